@@ -454,7 +454,7 @@ impl EventLoop {
     fn resolve(&mut self, host: &mut Host, datagram: &Outgoing) {
         let now = clock::now();
         let asked = host.resolved_at.get(&datagram.to).is_some_and(|at| now < *at + ANSWER_PATIENCE);
-        if now >= host.links_settle || asked || !datagram.heartbeat.flags.has(Flags::ANSWER_ME) {
+        if now >= host.links_settle || asked || !datagram.heartbeat.flags.contains(Flags::ANSWER_ME) {
             return;
         }
         if let Some(neighbour) = self.gossip.place_of(&datagram.to).map(|place| place.ip())

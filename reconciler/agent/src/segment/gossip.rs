@@ -232,11 +232,11 @@ impl Gossip {
         if !self.versions.received(&opened.sender, opened.version, opened.newest) {
             return None;
         }
-        let heartbeat = Heartbeat::from_bytes(&opened.payload).ok()?;
+        let heartbeat = Heartbeat::from_bytes(&opened.payload)?;
         let (now, from_ip) = (clock::now(), from.ip());
         self.shared_names.received(now, &opened.sender, opened.epoch, opened.counter, from_ip);
         Counters::count(&self.counters.received);
-        self.counters.round_trips.peer_seen(&opened.sender, opened.epoch, heartbeat.flags.has(Flags::GOODBYE));
+        self.counters.round_trips.peer_seen(&opened.sender, opened.epoch, heartbeat.flags.contains(Flags::GOODBYE));
         if let Ok(at) = heartbeat.peers.binary_search_by(|report| report.name.cmp(&self.me)) {
             self.counters.round_trips.answer_received(&opened.sender, heartbeat.peers[at].counter, now);
         }
@@ -274,7 +274,7 @@ impl Gossip {
         }
         if self.socket.send_to(&sealed, to).is_ok() {
             self.counters.sent.fetch_add(1, Ordering::Relaxed);
-            if datagram.heartbeat.flags.has(Flags::ANSWER_ME) {
+            if datagram.heartbeat.flags.contains(Flags::ANSWER_ME) {
                 self.counters.round_trips.request_sent(&datagram.to, datagram.counter, clock::now());
             }
         }

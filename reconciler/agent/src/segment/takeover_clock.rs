@@ -148,7 +148,7 @@ impl TakeoverClock {
     /// Notes a heartbeat that arrived at `now`.
     pub fn heard(&mut self, now: Instant, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) {
         // Without a lease the kernel of that node lets no answer pass.
-        if !heartbeat.flags.has(Flags::LEASED) || heartbeat.flags.has(Flags::GOODBYE) {
+        if !heartbeat.flags.contains(Flags::LEASED) || heartbeat.flags.contains(Flags::GOODBYE) {
             return;
         }
         if !self.peers.contains_key(from) {
@@ -436,7 +436,7 @@ mod tests {
         let (before, accepted) = (view(1, &["a", "b"]), view(2, &["b"]));
         clock.heard(at(1_000), &node("a"), 1, &heartbeat(Flags::LEASED, None));
         // The cleanup helper says goodbye, and the daemon starts again.
-        clock.heard(at(1_050), &node("a"), 1, &heartbeat(Flags::LEASED.with(Flags::GOODBYE), None));
+        clock.heard(at(1_050), &node("a"), 1, &heartbeat(Flags::LEASED | Flags::GOODBYE, None));
         clock.heard(at(1_100), &node("a"), 2, &heartbeat(Flags::LEASED, None));
         accept(&mut clock, 0, &before, "a");
         accept(&mut clock, 1_190, &accepted, "b");

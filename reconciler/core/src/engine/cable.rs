@@ -62,7 +62,7 @@ impl Cable {
 
     /// A heartbeat of a peer arrived.
     pub fn receive(&mut self, now: Instant, beat: Duration, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) {
-        let is_multicast = heartbeat.flags.has(Flags::MULTICAST);
+        let is_multicast = heartbeat.flags.contains(Flags::MULTICAST);
         self.counts.receive(now, loss::span(beat), (from, epoch), is_multicast, &heartbeat.gossip);
     }
 

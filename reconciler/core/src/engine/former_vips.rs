@@ -83,7 +83,7 @@ impl FormerVips {
             return;
         }
         for report in &mut heartbeat.peers {
-            report.says = report.says.and(Says::HOLDS_CONNECTIONS, true);
+            report.says |= Says::HOLDS_CONNECTIONS;
         }
         let sent = self.sent.entry(to.cloned()).or_default();
         heartbeat.gossip.push(self.messages[*sent % self.messages.len()].clone());
@@ -96,7 +96,7 @@ impl FormerVips {
         if peer.epoch < epoch {
             *peer = OfPeer { epoch, ..OfPeer::default() };
         }
-        peer.has_any = heartbeat.peers.iter().any(|report| report.says.has(Says::HOLDS_CONNECTIONS));
+        peer.has_any = heartbeat.peers.iter().any(|report| report.says.contains(Says::HOLDS_CONNECTIONS));
         heartbeat.gossip.iter().for_each(|message| peer.receive(message));
     }
 

@@ -396,7 +396,7 @@ impl Engine {
         }
         self.members.meet(now, from, epoch);
         self.connections.former_vips.receive(from, epoch, heartbeat);
-        self.note_holder(now, from, heartbeat.flags.has(Flags::GOODBYE));
+        self.note_holder(now, from, heartbeat.flags.contains(Flags::GOODBYE));
         for message in heartbeat.gossip.iter().filter(|message| !is_mail(message) && !is_number(message)) {
             self.members.hear(now, message);
         }

@@ -13,7 +13,6 @@ use super::Engine;
 use super::alone::ServedAlone;
 use crate::announce::conflict::ForeignClaim;
 use crate::manifest::desired::{About, Spread};
-use crate::membership::list::Standing;
 use crate::membership::protocol::NoVote;
 use crate::membership::record::NodeRecord;
 use crate::membership::view::View;
@@ -138,7 +137,7 @@ impl Engine {
                 let me = name == *protocol.me();
                 let hears = me || protocol.hears(now, &name);
                 let left = if me { protocol.said_goodbye() } else { protocol.has_left(&name) };
-                let suspect = self.members.standing(&name) == Some(Standing::Suspect);
+                let suspect = self.members.state(&name) == Some(foca::State::Suspect);
                 let state = match (member.is_some(), hears) {
                     _ if left => MemberState::Left,
                     (true, true) if suspect => MemberState::Suspect,

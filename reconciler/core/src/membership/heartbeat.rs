@@ -2,8 +2,10 @@
 //!
 //! In: values. Out: [`Heartbeat`] and its bytes. Not here: the seal around it (`wire`), when to send it (`protocol`).
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use bitflags::bitflags;
 use serde::{Deserialize, Serialize};
 
 use super::record::NodeRecord;
@@ -75,37 +77,24 @@ pub struct Heartbeat {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Flags(u8);
 
-impl Flags {
-    /// The receiver must answer at once.
-    pub const ANSWER_ME: Self = Self(1);
-    /// The sender holds nothing, and never will again in this incarnation.
-    pub const GOODBYE: Self = Self(2);
-    /// The regular heartbeat of a pair. The receiver may align its own heartbeats with it.
-    pub const BEAT: Self = Self(4);
-    /// The sender lacks the receiver's record.
-    pub const WANT_RECORD: Self = Self(8);
-    /// The sender has a lease, so it may answer for the VIPs that a view gives it.
-    pub const LEASED: Self = Self(16);
-    /// The sender is isolated: `eligibility` addresses the other isolated nodes that it hears, not a view.
-    pub const ALONE: Self = Self(32);
-    /// One datagram for all peers, sent by multicast.
-    pub const MULTICAST: Self = Self(64);
-    /// The next voter set on the sender's disk is final: the sender knows that a majority has written it.
-    pub const CONFIGURATION_STAYS: Self = Self(128);
-
-    /// Are all flags of `other` set?
-    pub const fn has(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
-
-    /// Those that describe the sender, and not the datagram.
-    pub const fn of_sender(self) -> Self {
-        Self(self.0 & !(Self::ANSWER_ME.0 | Self::BEAT.0 | Self::WANT_RECORD.0 | Self::MULTICAST.0))
-    }
-
-    /// The flags of both.
-    pub const fn with(self, other: Self) -> Self {
-        Self(self.0 | other.0)
+bitflags! {
+    impl Flags: u8 {
+        /// The receiver must answer at once.
+        const ANSWER_ME = 1;
+        /// The sender holds nothing, and never will again in this incarnation.
+        const GOODBYE = 2;
+        /// The regular heartbeat of a pair. The receiver may align its own heartbeats with it.
+        const BEAT = 4;
+        /// The sender lacks the receiver's record.
+        const WANT_RECORD = 8;
+        /// The sender has a lease, so it may answer for the VIPs that a view gives it.
+        const LEASED = 16;
+        /// The sender is isolated: `eligibility` addresses the other isolated nodes that it hears, not a view.
+        const ALONE = 32;
+        /// One datagram for all peers, sent by multicast.
+        const MULTICAST = 64;
+        /// The next voter set on the sender's disk is final: the sender knows that a majority has written it.
+        const CONFIGURATION_STAYS = 128;
     }
 }
 
@@ -126,34 +115,22 @@ pub struct PeerReport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Says(u8);
 
-impl Says {
-    /// The counter is acknowledged, for L after the peer sent it.
-    pub const ACK: Self = Self(1);
-    /// The peer is silent or sent a goodbye.
-    pub const GONE: Self = Self(2);
-    /// The sender has heard the peer without a gap for `join`.
-    pub const STEADY: Self = Self(4);
-    /// The sender has heard the peer without a gap for 2 D, which is enough when the view has lost its majority.
-    pub const THERE: Self = Self(8);
-    /// The peer's multicast heartbeats arrive.
-    pub const MULTICAST: Self = Self(16);
-    /// The sender has open connections of VIPs that moved to other nodes. It says so to every peer.
-    pub const HOLDS_CONNECTIONS: Self = Self(32);
-
-    /// Are all findings of `other` among these?
-    pub const fn has(self, other: Self) -> bool {
-        self.0 & other.0 == other.0
-    }
-
-    /// Adds `other` if the condition holds.
-    pub const fn and(self, other: Self, condition: bool) -> Self {
-        if condition { Self(self.0 | other.0) } else { self }
+bitflags! {
+    impl Says: u8 {
+        /// The counter is acknowledged, for L after the peer sent it.
+        const ACK = 1;
+        /// The peer is silent or sent a goodbye.
+        const GONE = 2;
+        /// The sender has heard the peer without a gap for `join`.
+        const STEADY = 4;
+        /// The sender has heard the peer without a gap for 2 D, which is enough when the view has lost its majority.
+        const THERE = 8;
+        /// The peer's multicast heartbeats arrive.
+        const MULTICAST = 16;
+        /// The sender has open connections of VIPs that moved to other nodes. It says so to every peer.
+        const HOLDS_CONNECTIONS = 32;
     }
 }
-
-/// Why bytes are not a heartbeat.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NotAHeartbeat;
 
 impl Heartbeat {
     /// The bytes to be sealed.
@@ -168,12 +145,9 @@ impl Heartbeat {
     /// them asks again, for fewer. `None` if not even the rest fits: `manifest` limits the nodes of a revision, so that
     /// their heartbeats do fit.
     pub fn to_bytes_within(&self, limit: usize) -> Option<Vec<u8>> {
-        let bytes = self.to_bytes();
-        if bytes.len() <= limit {
-            return Some(bytes);
-        }
-        let mut less = self.clone();
-        loop {
+        let (mut bytes, mut fitting) = (self.to_bytes(), Cow::Borrowed(self));
+        while bytes.len() > limit {
+            let less = fitting.to_mut();
             if !less.eligibilities.is_empty() {
                 less.eligibilities.truncate(less.eligibilities.len() / 2);
             } else if !less.want_eligibilities.is_empty() {
@@ -181,19 +155,14 @@ impl Heartbeat {
             } else if less.views.pop().is_none() && less.gossip.pop().is_none() && less.record.take().is_none() {
                 less.configuration.take()?;
             }
-            let bytes = less.to_bytes();
-            if bytes.len() <= limit {
-                return Some(bytes);
-            }
+            bytes = less.to_bytes();
         }
+        Some(bytes)
     }
 
-    /// The heartbeat in an opened datagram. Trailing bytes are refused.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, NotAHeartbeat> {
-        match postcard::take_from_bytes(bytes) {
-            Ok((heartbeat, [])) => Ok(heartbeat),
-            _ => Err(NotAHeartbeat),
-        }
+    /// The heartbeat in an opened datagram; `None` for other bytes, also for trailing ones.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        postcard::take_from_bytes(bytes).ok().and_then(|(heartbeat, rest)| rest.is_empty().then_some(heartbeat))
     }
 }
 

@@ -57,17 +57,6 @@ impl foca::Identity for Id {
     }
 }
 
-/// The state of a node according to foca.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
-    /// The node answers.
-    Alive,
-    /// Another node got no answer from it.
-    Suspect,
-    /// The node is down or has left.
-    Down,
-}
-
 /// Takes in the reports of losses that foca spreads. foca owns it, so the list reads a shared inbox.
 #[derive(Debug, Default)]
 struct Reports {
@@ -102,16 +91,19 @@ impl BroadcastHandler<Id> for Reports {
     }
 }
 
+type List = Foca<Id, PostcardCodec, ChaCha8Rng, Reports>;
+type Runtime = AccumulatingRuntime<Id>;
+
 /// The member list of this node.
 pub struct MemberList {
-    foca: Foca<Id, PostcardCodec, ChaCha8Rng, Reports>,
+    foca: List,
     inbox: Arc<Mutex<Vec<LossReport>>>,
     /// The newest report of each node, and when it arrived.
     reports: BTreeMap<NodeName, (Instant, LossReport)>,
     /// Interval between messages with reports, and when the next one may leave.
     heartbeat: Duration,
     spread_at: Instant,
-    runtime: AccumulatingRuntime<Id>,
+    runtime: Runtime,
     timers: BTreeMap<(Instant, u64), Timer<Id>>,
     armed: u64,
     outbox: Vec<(NodeName, Vec<u8>)>,
@@ -140,19 +132,12 @@ fn config(heartbeat: Duration) -> Config {
 impl MemberList {
     /// A list that contains only this node.
     pub fn new(me: &NodeName, epoch: u64, heartbeat: Duration) -> Self {
-        let mut seed = [0; 32];
-        seed.copy_from_slice(&Digest::of(format!("{me}@{epoch}").as_bytes()).0);
+        let random = ChaCha8Rng::from_seed(Digest::of(format!("{me}@{epoch}").as_bytes()).0);
         let id = Id { name: me.clone(), epoch, renewals: 0 };
         let handler = Reports::default();
         Self {
             inbox: handler.inbox.clone(),
-            foca: Foca::with_custom_broadcast(
-                id,
-                config(heartbeat),
-                ChaCha8Rng::from_seed(seed),
-                PostcardCodec,
-                handler,
-            ),
+            foca: Foca::with_custom_broadcast(id, config(heartbeat), random, PostcardCodec, handler),
             reports: BTreeMap::new(),
             heartbeat,
             spread_at: Instant::ZERO,
@@ -165,8 +150,7 @@ impl MemberList {
 
     /// Gives foca a message that came with a heartbeat.
     pub fn hear(&mut self, now: Instant, message: &[u8]) {
-        let result = self.foca.handle_data(message, &mut self.runtime);
-        self.settle(now, result);
+        self.call(now, |foca, runtime| foca.handle_data(message, runtime));
     }
 
     /// Notes that this node hears a peer. foca asks a peer that the list lacks for the other members. A suspected peer
@@ -182,8 +166,7 @@ impl MemberList {
             None => {
                 let id = Id { name: name.clone(), epoch, renewals: 0 };
                 self.learn(now, Member::alive(id.clone()));
-                let result = self.foca.announce(id, &mut self.runtime);
-                self.settle(now, result);
+                self.call(now, |foca, runtime| foca.announce(id, runtime));
             }
         }
     }
@@ -194,8 +177,7 @@ impl MemberList {
     /// Never: plain values always serialize.
     pub fn spread(&mut self, now: Instant, report: &LossReport) {
         let bytes = postcard::to_allocvec(report).expect("plain values serialize");
-        let result = self.foca.add_broadcast(&bytes).map(|_| ());
-        self.settle(now, result);
+        self.call(now, |foca, _| foca.add_broadcast(&bytes).map(drop));
     }
 
     /// The newest report of each node that arrived since then.
@@ -219,36 +201,27 @@ impl MemberList {
 
     /// Tells foca the state of a member. foca spreads it.
     fn learn(&mut self, now: Instant, member: Member<Id>) {
-        let result = self.foca.apply_many(std::iter::once(member), true, &mut self.runtime);
-        self.settle(now, result);
+        self.call(now, |foca, runtime| foca.apply_many(std::iter::once(member), true, runtime));
     }
 
     /// Continues as a new incarnation with a later epoch.
     pub fn renew(&mut self, now: Instant, epoch: u64) {
         let me = self.foca.identity();
-        if me.epoch == epoch {
-            return;
+        if me.epoch != epoch {
+            self.change_identity(now, Id { epoch, renewals: 0, ..me.clone() });
         }
-        let id = Id { name: me.name.clone(), epoch, renewals: 0 };
-        let result = self.foca.change_identity(id, &mut self.runtime);
-        self.settle(now, result);
     }
 
     /// Handles the timers that are due.
     pub fn tick(&mut self, now: Instant) {
-        while let Some(entry) = self.timers.first_entry() {
-            if entry.key().0 > now {
-                break;
-            }
+        while let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now) {
             let timer = entry.remove();
-            let result = self.foca.handle_timer(timer, &mut self.runtime);
-            self.settle(now, result);
+            self.call(now, |foca, runtime| foca.handle_timer(timer, runtime));
         }
         // Probes alone would take seconds to carry a report to all nodes.
         if self.foca.custom_broadcast_backlog() > 0 && now >= self.spread_at {
             self.spread_at = now + self.heartbeat;
-            let result = self.foca.broadcast(&mut self.runtime);
-            self.settle(now, result);
+            self.call(now, |foca, runtime| foca.broadcast(runtime));
         }
     }
 
@@ -263,18 +236,14 @@ impl MemberList {
     }
 
     /// The state of a node; `None` if foca never heard of it.
-    pub fn standing(&self, name: &NodeName) -> Option<Standing> {
-        let member = self.foca.iter_membership_state().find(|member| member.id().name == *name)?;
-        Some(match member.state() {
-            State::Alive => Standing::Alive,
-            State::Suspect => Standing::Suspect,
-            State::Down => Standing::Down,
-        })
+    pub fn state(&self, name: &NodeName) -> Option<State> {
+        self.find(|member| member.id().name == *name).map(|member| member.state())
     }
 
-    /// Turns foca's output into values. If foca has declared this node down, its foca identity is renewed, which costs
+    /// Calls foca, and turns its output into values. If foca has declared this node down, its foca identity is renewed, which costs
     /// no epoch. A message or call that foca refuses changes nothing.
-    fn settle(&mut self, now: Instant, _: Result<(), foca::Error>) {
+    fn call(&mut self, now: Instant, call: impl FnOnce(&mut List, &mut Runtime) -> Result<(), foca::Error>) {
+        let _ = call(&mut self.foca, &mut self.runtime);
         let mut defunct = false;
         while let Some(notice) = self.runtime.to_notify() {
             defunct |= matches!(notice, OwnedNotification::Defunct);
@@ -291,10 +260,12 @@ impl MemberList {
         }
         if defunct {
             let me = self.foca.identity();
-            let id = Id { renewals: me.renewals + 1, ..me.clone() };
-            let result = self.foca.change_identity(id, &mut self.runtime);
-            self.settle(now, result);
+            self.change_identity(now, Id { renewals: me.renewals + 1, ..me.clone() });
         }
+    }
+
+    fn change_identity(&mut self, now: Instant, id: Id) {
+        self.call(now, |foca, runtime| foca.change_identity(id, runtime));
     }
 }
 
@@ -337,8 +308,8 @@ mod tests {
         lists[0].1.meet(Instant::ZERO, &name("b"), 1);
         lists[1].1.meet(Instant::ZERO, &name("c"), 1);
         carry(&mut lists, Instant::ZERO, Instant::ZERO + Duration::from_secs(10), "");
-        assert_eq!(lists[0].1.standing(&name("c")), Some(Standing::Alive));
-        assert_eq!(lists[2].1.standing(&name("a")), Some(Standing::Alive));
+        assert_eq!(lists[0].1.state(&name("c")), Some(State::Alive));
+        assert_eq!(lists[2].1.state(&name("a")), Some(State::Alive));
     }
 
     #[test]
@@ -349,8 +320,8 @@ mod tests {
         let met = Instant::ZERO + Duration::from_secs(5);
         carry(&mut lists, Instant::ZERO, met, "");
         carry(&mut lists, met, met + Duration::from_secs(30), "c");
-        assert_eq!(lists[0].1.standing(&name("c")), Some(Standing::Down));
-        assert_eq!(lists[0].1.standing(&name("b")), Some(Standing::Alive));
+        assert_eq!(lists[0].1.state(&name("c")), Some(State::Down));
+        assert_eq!(lists[0].1.state(&name("b")), Some(State::Alive));
     }
 
     #[test]
@@ -360,9 +331,9 @@ mod tests {
         carry(&mut lists, Instant::ZERO, Instant::ZERO + Duration::from_secs(2), "");
         let now = Instant::ZERO + Duration::from_secs(2);
         lists[0].1.exclude(now, &name("b"), 1);
-        assert_eq!(lists[0].1.standing(&name("b")), Some(Standing::Down));
+        assert_eq!(lists[0].1.state(&name("b")), Some(State::Down));
         lists[0].1.meet(now, &name("b"), 2);
-        assert_eq!(lists[0].1.standing(&name("b")), Some(Standing::Alive));
+        assert_eq!(lists[0].1.state(&name("b")), Some(State::Alive));
     }
 
     /// A node refutes a suspicion only once. After that message was lost, the node stayed suspected for good.
@@ -375,9 +346,9 @@ mod tests {
         let list = &mut lists[0].1;
         let b = Id { name: name("b"), epoch: 1, renewals: 0 };
         list.learn(met, Member::new(b, 0, State::Suspect));
-        assert_eq!(list.standing(&name("b")), Some(Standing::Suspect));
+        assert_eq!(list.state(&name("b")), Some(State::Suspect));
         list.meet(met, &name("b"), 1);
-        assert_eq!(list.standing(&name("b")), Some(Standing::Alive));
+        assert_eq!(list.state(&name("b")), Some(State::Alive));
     }
 
     #[test]
@@ -421,7 +392,7 @@ mod tests {
                 list.hear(now, &answer);
             }
         }
-        assert_eq!(list.standing(&name("b")), Some(Standing::Alive));
+        assert_eq!(list.state(&name("b")), Some(State::Alive));
         assert_eq!(earlier.num_members(), 1);
     }
 

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::heartbeat::{Flags, Heartbeat, PeerReport, Says};
 use super::record::NodeRecord;
-use super::view::{Configuration, ViewId};
+use super::view::{Configuration, View, ViewId};
 use crate::digest::Digest;
 use crate::name::NodeName;
 use crate::time::Instant;
@@ -114,12 +114,15 @@ impl Peer {
         }
         contact.spared = false;
         contact.heard_at = Some(now);
-        if heartbeat.flags.has(Flags::MULTICAST) {
+        if heartbeat.flags.contains(Flags::MULTICAST) {
             contact.multicast_at = Some(now);
         }
         self.counter = counter;
+        self.goodbye |= heartbeat.flags.contains(Flags::GOODBYE);
+        self.owed.answer |= heartbeat.flags.contains(Flags::ANSWER_ME);
+        self.owed.record |= heartbeat.flags.contains(Flags::WANT_RECORD);
         // The last words of a dead daemon say nothing about its disk.
-        self.was_empty |= heartbeat.disk.is_none() && !heartbeat.flags.has(Flags::GOODBYE);
+        self.was_empty |= heartbeat.disk.is_none() && !heartbeat.flags.contains(Flags::GOODBYE);
         let voters = heartbeat.configuration.clone().filter(Configuration::is_sound);
         let next_view = heartbeat.views.iter().find(|view| Some(view.id()) > heartbeat.accepted);
         let mut peers = heartbeat.peers.clone();
@@ -130,7 +133,7 @@ impl Peer {
             peers,
             views: next_view.cloned().into_iter().collect(),
             configuration: voters.or_else(|| self.reported.configuration.take()),
-            flags: flags.of_sender(),
+            flags: flags - (Flags::ANSWER_ME | Flags::BEAT | Flags::WANT_RECORD | Flags::MULTICAST),
             longest,
             disk,
             accepted,
@@ -145,9 +148,14 @@ impl Peer {
         }
     }
 
+    /// Has it accepted this view or a higher one?
+    pub fn has_reached(&self, view: &View) -> bool {
+        self.reported.accepted >= Some(view.id())
+    }
+
     /// Did it have a lease by its last report?
     pub const fn is_leased(&self) -> bool {
-        self.reported.flags.has(Flags::LEASED) && !self.reported.flags.has(Flags::GOODBYE)
+        self.reported.flags.contains(Flags::LEASED) && !self.reported.flags.contains(Flags::GOODBYE)
     }
 
     /// Notes how long this node's answer to the last datagram may count. An earlier answer may count longer, if the
@@ -173,17 +181,17 @@ impl Peer {
     /// Does it report that this incarnation is gone: silent, left, or replaced by a later one?
     pub fn says_gone(&self, name: &NodeName, epoch: u64) -> bool {
         self.report_of(name)
-            .is_some_and(|report| report.epoch > epoch || (report.epoch == epoch && report.says.has(Says::GONE)))
+            .is_some_and(|report| report.epoch > epoch || (report.epoch == epoch && report.says.contains(Says::GONE)))
     }
 
     /// Does it report that it hears this incarnation?
     pub fn says_heard(&self, name: &NodeName, epoch: u64) -> bool {
         self.report_of(name)
-            .is_some_and(|report| report.epoch == epoch && report.counter > 0 && !report.says.has(Says::GONE))
+            .is_some_and(|report| report.epoch == epoch && report.counter > 0 && !report.says.contains(Says::GONE))
     }
 
     /// Does its report on this incarnation have all of these flags?
     pub fn says(&self, name: &NodeName, epoch: u64, flags: Says) -> bool {
-        self.report_of(name).is_some_and(|report| report.epoch == epoch && report.says.has(flags))
+        self.report_of(name).is_some_and(|report| report.epoch == epoch && report.says.contains(flags))
     }
 }

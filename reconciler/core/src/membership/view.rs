@@ -53,34 +53,35 @@ impl Configuration {
         Some(Self { number: self.number.saturating_add(1), current: next, next: None })
     }
 
+    /// The set of voters, or the old and the new one.
+    pub fn sets(&self) -> impl Iterator<Item = &BTreeSet<NodeName>> {
+        std::iter::once(&*self.current).chain(self.next.as_deref())
+    }
+
     /// Is the name in one of the sets?
     pub fn contains(&self, name: &NodeName) -> bool {
-        self.current.contains(name) || self.next.as_ref().is_some_and(|next| next.contains(name))
+        self.sets().any(|set| set.contains(name))
     }
 
     /// The names of all voters.
     pub fn names(&self) -> BTreeSet<NodeName> {
-        let mut names = (*self.current).clone();
-        names.extend(self.next.iter().flat_map(|next| next.iter().cloned()));
-        names
+        self.sets().flatten().cloned().collect()
     }
 
     /// Do more than half of each set satisfy `holds`?
     pub fn majority(&self, mut holds: impl FnMut(&NodeName) -> bool) -> bool {
-        let mut of = |set: &BTreeSet<NodeName>| {
-            let quorum = set.len() / 2 + 1;
-            set.iter().filter(|name| holds(name)).take(quorum).count() == quorum
-        };
-        of(&self.current) && self.next.as_ref().is_none_or(|next| of(next))
+        self.sets().all(|set| is_majority(set, &mut holds))
     }
 
     /// Is this valid: no set is empty, and there are two exactly in odd configurations? One from the network may not be.
     pub fn is_sound(&self) -> bool {
-        let two = self.next.is_some();
-        two == (self.number % 2 == 1)
-            && !self.current.is_empty()
-            && self.next.as_ref().is_none_or(|next| !next.is_empty())
+        self.next.is_some() == (self.number % 2 == 1) && self.sets().all(|set| !set.is_empty())
     }
+}
+
+/// Does more than half of the set satisfy `holds`?
+pub(super) fn is_majority(set: &BTreeSet<NodeName>, mut holds: impl FnMut(&NodeName) -> bool) -> bool {
+    set.iter().filter(|name| holds(name)).nth(set.len() / 2).is_some()
 }
 
 /// A member of a view.

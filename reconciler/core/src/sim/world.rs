@@ -803,7 +803,7 @@ impl World {
             return heartbeat;
         }
         let read = Heartbeat::from_bytes(&heartbeat.to_bytes());
-        assert_eq!(read.as_ref(), Ok(&heartbeat), "a heartbeat survives its bytes");
+        assert_eq!(read.as_ref(), Some(&heartbeat), "a heartbeat survives its bytes");
         heartbeat
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::Protocol;
 use crate::membership::peer::Peer;
 use crate::membership::rule::Rule;
-use crate::membership::view::{Configuration, View, ViewId};
+use crate::membership::view::{Configuration, View, ViewId, is_majority};
 use crate::name::NodeName;
 use crate::time::Instant;
 
@@ -35,7 +35,7 @@ pub(super) enum Refusal {
 impl Protocol {
     /// May this view be accepted now?
     pub(super) fn check(&self, now: Instant, view: &View) -> Result<(), Refusal> {
-        if self.current.view.as_ref().is_some_and(|accepted| view.id() <= accepted.id()) {
+        if Some(view.id()) <= self.accepted_id() {
             return Err(Refusal::NotHigher);
         }
         let names_majority = self.majority(view.configuration(), |name| view.members().contains_key(name));
@@ -61,11 +61,9 @@ impl Protocol {
             return Err(Refusal::Generation);
         }
         if let Some(accepted) = &self.current.view {
-            let leaves_out = accepted
-                .members()
-                .iter()
-                .any(|(name, member)| !view.has(name, member.epoch) && !self.is_gone(now, name, member.epoch));
-            if leaves_out && self.keeps(Rule::LeftOutAreGone) {
+            let mut left_out = accepted.members().iter().filter(|(name, member)| !view.has(name, member.epoch));
+            if left_out.any(|(name, member)| !self.is_gone(now, name, member.epoch)) && self.keeps(Rule::LeftOutAreGone)
+            {
                 return Err(Refusal::LeavesOut);
             }
         }
@@ -77,7 +75,7 @@ impl Protocol {
 
     /// The highest view that a peer accepted or proposes, and that this node can accept too.
     pub(super) fn acceptable_view(&self, now: Instant) -> Option<Arc<View>> {
-        let floor = self.current.view.as_ref().map(|view| view.id());
+        let floor = self.accepted_id();
         let accepted = self.peers.values().filter_map(|peer| self.bodies.views.get(&peer.reported.accepted?));
         let held_back = self.heard(now).filter_map(|peer| peer.reported.views.first());
         let mut higher: Vec<_> = accepted.chain(held_back).filter(|view| Some(view.id()) > floor).collect();
@@ -96,7 +94,7 @@ impl Protocol {
         if !view.configuration().current.contains(&self.me) || !self.takes(&self.me, view.configuration().number - 1) {
             return false;
         }
-        let went = |peer: &Peer| self.is_heard(now, peer) && peer.reported.accepted >= Some(view.id());
+        let went = |peer: &Peer| self.is_heard(now, peer) && peer.has_reached(view);
         let comes = |name: &NodeName| {
             let is_old = view.configuration().current.contains(name);
             if is_old { self.is_there(now, name) } else { self.peers.get(name).is_some_and(went) }
@@ -108,20 +106,12 @@ impl Protocol {
     /// they acknowledge nobody before they have accepted a view, so they go first. Once too few nodes stay for a
     /// majority of the old voters, this node follows anyway.
     pub(super) fn costs_the_lease(&self, now: Instant, view: &View) -> bool {
-        let Some(old) = self
-            .current
-            .view
-            .as_ref()
-            .map(|accepted| accepted.configuration())
-            .filter(|old| *old != view.configuration())
-        else {
-            return false;
-        };
+        let old = self.accepted().map(|accepted| accepted.configuration());
+        let Some(old) = old.filter(|old| *old != view.configuration()) else { return false };
         if self.lease.is_none() || self.majority_ack(view.configuration()) > now + self.times().slack() {
             return false;
         }
-        let has_it =
-            |name: &NodeName| self.peers.get(name).is_some_and(|peer| peer.reported.accepted >= Some(view.id()));
+        let has_it = |name: &NodeName| self.peers.get(name).is_some_and(|peer| peer.has_reached(view));
         let patient = self.waits.held_back_since.is_none_or(|since| now < since + self.timing.heartbeat * 2);
         patient || old.majority(|name| *name == self.me || (self.is_there(now, name) && !has_it(name)))
     }
@@ -133,16 +123,11 @@ impl Protocol {
         // peer's lease is over.
         let counts = self.peers.values().map(|peer| peer.contact.counts_until).max().unwrap_or(now);
         let new = if self.current.view.is_none() { Instant::ZERO } else { counts.max(now + self.timing.silence) };
-        let from = view
-            .members()
-            .iter()
-            .map(|(name, member)| {
-                let kept =
-                    self.current.acked_from.get(name).filter(|(epoch, _)| *epoch == member.epoch).map(|(_, at)| *at);
-                (name.clone(), (member.epoch, kept.unwrap_or(new)))
-            })
-            .collect();
-        self.current.acked_from = from;
+        let earlier = std::mem::take(&mut self.current.acked_from);
+        for (name, member) in view.members() {
+            let kept = earlier.get(name).filter(|(epoch, _)| *epoch == member.epoch);
+            self.current.acked_from.insert(name.clone(), kept.copied().unwrap_or((member.epoch, new)));
+        }
         self.note_owned(now);
         self.loaded.in_force = Some(view.body().generation);
         self.led_by = self.led_by.take().filter(|configuration| configuration.number > view.configuration().number);
@@ -164,25 +149,18 @@ impl Protocol {
 
     /// Does this node, or a peer's accepted view, refer to this view?
     pub(super) fn is_in_use(&self, id: &ViewId) -> bool {
-        self.current.view.as_ref().is_some_and(|view| view.id() == *id)
-            || self.current.before.as_ref().is_some_and(|view| view.id() == *id)
+        self.accepted().into_iter().chain(self.before()).any(|view| view.id() == *id)
             || self.peers.values().any(|peer| peer.reported.accepted == Some(*id))
     }
 
     /// Drops bodies and facts that nothing refers to any more.
     pub(super) fn forget(&mut self) {
-        let gone: Vec<_> = self.bodies.views.keys().copied().filter(|id| !self.is_in_use(id)).collect();
-        for id in gone {
-            self.bodies.views.remove(&id);
-        }
-        let told: BTreeSet<ViewId> = self.current.settled.iter().copied().filter(|id| self.is_in_use(id)).collect();
-        self.current.settled = told;
-        let mut named: BTreeSet<_> = self
-            .bodies
-            .views
-            .values()
-            .flat_map(|view| view.members().values().map(|member| member.eligibility))
-            .collect();
+        let mut views = std::mem::take(&mut self.bodies.views);
+        views.retain(|id, _| self.is_in_use(id));
+        let members = views.values().flat_map(|view| view.members().values());
+        let mut named: BTreeSet<_> = members.map(|member| member.eligibility).collect();
+        self.bodies.views = views;
+        self.current.settled = self.current.settled.iter().copied().filter(|id| self.is_in_use(id)).collect();
         named.extend(self.peers.values().map(|peer| peer.reported.eligibility));
         named.extend([self.own.digest, self.bodies.empty_eligibility]);
         self.bodies.eligibilities.retain(|digest, _| named.contains(digest));
@@ -190,58 +168,46 @@ impl Protocol {
 
     /// Computes the lease from the acknowledgements that count for the accepted view.
     pub(super) fn renew_lease(&mut self, now: Instant) {
-        let Some(view) = self.current.view.as_ref().filter(|view| view.has(&self.me, self.incarnation.epoch)) else {
+        let Some(view) = self.own_view() else {
             self.lease = None;
             return;
         };
         // A single voter needs no acknowledgement. It renews its lease with its own heartbeat.
         let until = self.majority_ack(view.configuration()).min(now + self.timing.lease);
         let until = if self.keeps(Rule::LeaseFollowsVoters) { until } else { until.max(self.lease.unwrap_or(until)) };
-        match self.lease {
-            // `begin` finds a lapse first in the next step.
-            Some(_) => {
-                self.lease = Some(until);
-                self.wake(until);
+        if self.lease.is_none() {
+            if until <= now {
+                return;
             }
-            None if until > now => {
-                self.lease = Some(until);
-                self.recorded.voters = None;
-                self.incarnation.had_lease = true;
-                self.own.changed_at = now;
-                self.wake(until);
-                self.tell_all();
-            }
-            None => {}
+            self.recorded.voters = None;
+            self.incarnation.had_lease = true;
+            self.own.changed_at = now;
+            self.tell_all();
         }
+        // If this end has passed, `begin` finds the lapse in the next step.
+        self.lease = Some(until);
+        self.wake(until);
     }
 
     /// Until when does a majority of each set acknowledge this node?
     pub(super) fn majority_ack(&self, configuration: &Configuration) -> Instant {
-        let of = |set: &BTreeSet<NodeName>| {
-            let mut until: Vec<Instant> = set
-                .iter()
-                .map(|name| {
-                    if *name == self.me {
-                        return Instant::NEVER;
-                    }
-                    self.peers.get(name).and_then(|peer| peer.ack_until).unwrap_or(Instant::ZERO)
-                })
-                .collect();
-            until.sort_unstable_by(|a, b| b.cmp(a));
-            until[set.len() / 2]
+        let ack_of = |name: &NodeName| {
+            let of_peer = || self.peers.get(name).and_then(|peer| peer.ack_until).unwrap_or(Instant::ZERO);
+            if *name == self.me { Instant::NEVER } else { of_peer() }
         };
-        let current = of(&configuration.current);
-        match &configuration.next {
-            Some(next) if self.keeps(Rule::BothMajorities) => current.min(of(next)),
-            _ => current,
-        }
+        let of = |set: &BTreeSet<NodeName>| {
+            let mut until: Vec<Instant> = set.iter().map(ack_of).collect();
+            *until.select_nth_unstable((set.len() - 1) / 2).1
+        };
+        self.sets_of(configuration).map(of).fold(Instant::NEVER, Instant::min)
     }
 
     /// Do more than half of each set satisfy `holds`?
     pub(super) fn majority(&self, configuration: &Configuration, mut holds: impl FnMut(&NodeName) -> bool) -> bool {
-        if self.keeps(Rule::BothMajorities) {
-            return configuration.majority(holds);
-        }
-        configuration.current.iter().filter(|name| holds(name)).count() * 2 > configuration.current.len()
+        self.sets_of(configuration).all(|set| is_majority(set, &mut holds))
+    }
+
+    fn sets_of<'a>(&self, configuration: &'a Configuration) -> impl Iterator<Item = &'a BTreeSet<NodeName>> {
+        configuration.sets().take(if self.keeps(Rule::BothMajorities) { 2 } else { 1 })
     }
 }

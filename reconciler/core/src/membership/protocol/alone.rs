@@ -53,12 +53,8 @@ impl Protocol {
     /// A node that has heard no lease since it booted first waits for as long as a majority takes for its first view.
     fn alone_at(&self) -> Instant {
         let first = if self.disk.configuration.is_some() { self.timing.join } else { self.timing.form };
-        let since = if self.isolation.had_company {
-            self.isolation.company_at
-        } else {
-            self.isolation.company_at.max(self.incarnation.boot + first)
-        };
-        since + self.timing.silence + self.timing.heartbeat
+        let earliest = if self.isolation.had_company { Instant::ZERO } else { self.incarnation.boot + first };
+        self.isolation.company_at.max(earliest) + self.timing.silence + self.timing.heartbeat
     }
 
     /// A node that was never in a view cannot know whether its cluster runs under other names. The history decides.
@@ -88,9 +84,8 @@ impl Protocol {
     }
 
     fn others_alone(&self, now: Instant) -> impl Iterator<Item = (&NodeName, &Peer)> {
-        self.peers
-            .iter()
-            .filter(move |(_, peer)| peer.reported.flags.has(Flags::ALONE) && !peer.goodbye && self.is_heard(now, peer))
+        let is_alone = |peer: &Peer| peer.reported.flags.contains(Flags::ALONE) && !peer.goodbye;
+        self.peers.iter().filter(move |(_, peer)| is_alone(peer) && self.is_heard(now, peer))
     }
 
     /// Did any reachable peer report that it is isolated?
@@ -100,12 +95,7 @@ impl Protocol {
 
     /// Does every majority need this node, as with two?
     pub(super) fn is_needed_by_all(&self) -> bool {
-        self.isolation.may_serve
-            && self
-                .disk
-                .configuration
-                .as_ref()
-                .is_some_and(|configuration| !configuration.majority(|name| *name != self.me))
+        self.isolation.may_serve && self.disk().is_some_and(|voters| !voters.majority(|name| *name != self.me))
     }
 
     /// The lease has just lapsed. Does this node keep its VIPs? One of two does, unless it stood still: nobody can
@@ -117,7 +107,7 @@ impl Protocol {
     /// Is this node between its lapse and the time at which it counts as isolated? A peer that has a lease by the
     /// same view leaves it the VIPs that it owned there until the next view, which cannot be established without it.
     pub fn waits_alone(&self, now: Instant) -> bool {
-        let last = self.current.view.as_ref().map(|view| view.id());
+        let last = self.accepted_id();
         let mut leased = self.leased(now);
         self.is_needed_by_all()
             && self.lease.is_none()
@@ -132,7 +122,7 @@ impl Protocol {
         let outside = leased.peek().is_none() && !self.is_member();
         let names_me = |peer: &Peer| {
             let view = peer.reported.accepted.and_then(|id| self.bodies.views.get(&id));
-            view.is_some_and(|view| view.has(&self.me, self.incarnation.epoch))
+            view.is_some_and(|view| view.has(&self.me, self.epoch()))
         };
         outside || leased.any(|peer| !names_me(peer))
     }
@@ -146,11 +136,12 @@ impl Protocol {
 
     /// The flags that every datagram of this node carries.
     pub(super) fn standing_flags(&self) -> Flags {
-        let flags = if self.own.goodbye { Flags::GOODBYE } else { Flags::default() };
-        let flags = if self.lease.is_some() { flags.with(Flags::LEASED) } else { flags };
-        let flags =
-            if self.knows_that_its_configuration_stays() { flags.with(Flags::CONFIGURATION_STAYS) } else { flags };
-        if self.isolation.is_alone { flags.with(Flags::ALONE) } else { flags }
+        let mut flags = Flags::empty();
+        flags.set(Flags::GOODBYE, self.own.goodbye);
+        flags.set(Flags::LEASED, self.lease.is_some());
+        flags.set(Flags::CONFIGURATION_STAYS, self.knows_that_its_configuration_stays());
+        flags.set(Flags::ALONE, self.isolation.is_alone);
+        flags
     }
 }
 
@@ -169,7 +160,7 @@ mod tests {
         here.allow_alone(true);
         let company = node("b", Some(&disk), "a b").common(at(0));
         let mut alone = company.clone();
-        alone.flags = alone.flags.with(Flags::ALONE);
+        alone.flags |= Flags::ALONE;
         let mut takes = |millis: u64, heartbeat| {
             here.begin(at(millis));
             here.hear(at(millis), &name("b"), 7, millis, heartbeat).unwrap();

@@ -60,44 +60,24 @@ impl Protocol {
         if !self.peers.values().filter_map(|peer| peer.reported.disk).any(|disk| differs(disk, own)) {
             return;
         }
-        let theirs = self.configuration_told_to_stay(mine).or_else(|| {
-            let stay = self.configuration_that_stays(mine).filter(|stay| differs(*stay, own))?;
-            let told = self
-                .peers
-                .values()
-                .filter(|peer| peer.reported.disk == Some(stay))
-                .filter_map(|peer| peer.reported.configuration.as_ref());
-            told.filter(|configuration| pace::named(configuration) == stay)
-                .find(|configuration| configuration.current == mine.current)
+        // A node that does not hear the whole majority relies on a peer that does.
+        let stay = self.configuration_that_stays(mine);
+        let remaining = self.peers.values().filter_map(|peer| {
+            let theirs = peer.reported.configuration.as_ref().filter(|theirs| theirs.current == mine.current)?;
+            let is_sure = mine.next.is_some() && peer.reported.flags.contains(Flags::CONFIGURATION_STAYS);
+            let tag = pace::named(theirs);
+            (peer.reported.disk == Some(tag) && differs(tag, own) && (is_sure || stay == Some(tag)))
+                .then_some((!is_sure, theirs))
         });
-        if let Some(theirs) = theirs.cloned() {
-            self.take(theirs);
+        if let Some((_, theirs)) = remaining.min_by_key(|(is_derived, _)| *is_derived) {
+            self.take(theirs.clone());
         }
-    }
-
-    /// Other voters for this odd configuration of which a peer knows that a majority wrote them. A node that does not hear
-    /// that whole majority cannot tell by itself.
-    fn configuration_told_to_stay(&self, mine: &Configuration) -> Option<&Configuration> {
-        mine.next.as_ref()?;
-        let sure = self.peers.values().filter(|peer| peer.reported.flags.has(Flags::CONFIGURATION_STAYS));
-        let mut theirs = sure.filter_map(|peer| {
-            peer.reported
-                .configuration
-                .as_ref()
-                .filter(|configuration| peer.reported.disk == Some(pace::named(configuration)))
-        });
-        theirs.find(|configuration| {
-            configuration.number == mine.number && configuration.current == mine.current && *configuration != mine
-        })
     }
 
     /// Are this node's next voters on its disk and on those of a majority? Then they remain.
     pub(super) fn knows_that_its_configuration_stays(&self) -> bool {
-        let next =
-            self.disk.configuration.as_ref().filter(|configuration| configuration.next.is_some() && self.is_written());
-        next.zip(self.disk.tag).is_some_and(|(configuration, tag)| {
-            self.is_completed(configuration) || self.majority_has(configuration, tag)
-        })
+        let next = self.disk().filter(|mine| mine.next.is_some() && self.is_written());
+        next.zip(self.disk.tag).is_some_and(|(mine, tag)| self.is_completed(mine) || self.majority_has(mine, tag))
     }
 
     /// Did a peer report the voters that complete this change?
@@ -113,11 +93,9 @@ impl Protocol {
         if self.majority(mine, |name| self.is_there(now, name) && self.takes(name, mine.number)) {
             return;
         }
-        let told = self.heard(now).filter_map(|peer| peer.reported.configuration.as_ref());
         let can_be_had = |configuration: &&Configuration| self.majority(configuration, |name| self.is_there(now, name));
-        let mut next: Vec<&Configuration> = told
-            .filter(|configuration| configuration.number == mine.number + 1 && configuration.current == mine.current)
-            .collect();
+        let follows = |next: &&Configuration| next.number == mine.number + 1 && next.current == mine.current;
+        let mut next: Vec<&Configuration> = self.reported_voters(now).filter(follows).collect();
         // If none of these can get a majority, everything is taken back. That is not allowed while an unreachable
         // node may have given one of them its majority, nor after somebody went on from there.
         let back = mine.towards((*mine.current).clone());
@@ -125,10 +103,8 @@ impl Protocol {
         if are_known && !next.is_empty() && !next.iter().any(can_be_had) {
             next.push(&back);
         }
-        if let Some(highest) =
-            next.into_iter().filter(can_be_had).max_by_key(|configuration| pace::named(configuration)).cloned()
-        {
-            self.take(highest);
+        if let Some(highest) = next.into_iter().filter(can_be_had).max_by_key(|next| pace::named(next)) {
+            self.take(highest.clone());
         }
     }
 
@@ -146,14 +122,14 @@ impl Protocol {
 
     /// Does the accepted view count by voters that this node has replaced?
     pub(super) fn gave_up_its_configuration(&self) -> bool {
-        let Some((view, disk)) = self.current.view.as_ref().zip(self.disk.configuration.as_ref()) else { return false };
+        let Some((view, disk)) = self.accepted().zip(self.disk.configuration.as_ref()) else { return false };
         view.configuration().number == disk.number && view.configuration() != disk
     }
 
     /// The accepted view, counted by the voters for which this node gave way, if it did.
     pub(super) fn standing(&self) -> Option<Arc<View>> {
         let view = self.current.view.clone()?;
-        let Some(disk) = self.disk.configuration.as_ref().filter(|_| self.gave_up_its_configuration()) else {
+        let Some(disk) = self.disk().filter(|_| self.gave_up_its_configuration()) else {
             return Some(view);
         };
         Some(Arc::new(View::new(ViewBody { configuration: disk.clone(), ..view.body().clone() })))
@@ -162,7 +138,7 @@ impl Protocol {
     /// Did this node's next voters cross with a peer's, and can only a node decide that is unreachable or cannot
     /// write? Then it does not help to propose above each other.
     pub(super) fn is_undecided(&self, now: Instant) -> bool {
-        let Some((mine, own)) = self.disk.configuration.as_ref().zip(self.disk.tag) else { return false };
+        let Some((mine, own)) = self.disk().zip(self.disk.tag) else { return false };
         self.hears_rival_voters(now, own)
             && self.configuration_that_stays(mine).is_none()
             && !self.can_have_majority(now, mine)
@@ -218,9 +194,7 @@ mod tests {
                 let heartbeats = ["b", "c", "d"].map(|peer| {
                     let mut heartbeat = node(peer, Some(&theirs), "a b c d e").common(at(millis));
                     heartbeat.configuration = Some(theirs.clone());
-                    if do_know {
-                        heartbeat.flags = heartbeat.flags.with(Flags::CONFIGURATION_STAYS);
-                    }
+                    heartbeat.flags.set(Flags::CONFIGURATION_STAYS, do_know);
                     (peer, heartbeat)
                 });
                 here.step(millis, &heartbeats.each_ref().map(|(peer, heartbeat)| (*peer, 7, heartbeat)));

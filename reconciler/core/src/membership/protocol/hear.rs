@@ -36,11 +36,11 @@ impl Protocol {
         if (epoch, counter) <= (peer.epoch, peer.counter) {
             return Err(Unheard::Stale);
         }
-        let is_first = heartbeat.flags.has(Flags::MULTICAST)
+        let is_first = heartbeat.flags.contains(Flags::MULTICAST)
             && peer.contact.multicast_at.is_none_or(|at| now >= at + self.timing.heartbeat * 3);
         let went_on = peer.reported.accepted != heartbeat.accepted;
         let is_back = epoch > peer.epoch || peer.contact.silent_since.is_some();
-        let was_alone = peer.reported.flags.has(Flags::ALONE) && peer.contact.silent_since.is_none();
+        let was_alone = peer.reported.flags.contains(Flags::ALONE) && peer.contact.silent_since.is_none();
         if epoch > peer.epoch && self.current.view.as_ref().is_some_and(|view| view.has(from, peer.epoch)) {
             peer.replaced = (!peer.goodbye).then_some((peer.epoch, peer.contact.counts_until));
         }
@@ -50,19 +50,10 @@ impl Protocol {
             self.isolation.company_at = now;
             self.isolation.had_company = true;
         }
-        if heartbeat.flags.has(Flags::GOODBYE) {
-            peer.goodbye = true;
-        }
         // A peer that is no longer isolated was heard by a node with a lease. It serves its VIPs until a view gives
         // them to others.
-        if was_alone && !peer.reported.flags.has(Flags::ALONE) && !peer.goodbye {
+        if was_alone && !peer.reported.flags.contains(Flags::ALONE) && !peer.goodbye {
             self.isolation.since = now;
-        }
-        if heartbeat.flags.has(Flags::ANSWER_ME) {
-            peer.owed.answer = true;
-        }
-        if heartbeat.flags.has(Flags::WANT_RECORD) {
-            peer.owed.record = true;
         }
         peer.owed.views.extend(heartbeat.want_views.iter().copied().filter(|id| self.bodies.views.contains_key(id)));
         peer.owed.eligibilities.extend(
@@ -81,10 +72,10 @@ impl Protocol {
         }
         self.note_longest(now);
         self.renew_lease(now);
-        if heartbeat.flags.has(Flags::BEAT) {
+        if heartbeat.flags.contains(Flags::BEAT) {
             self.follow_beat(now, from);
         }
-        if heartbeat.flags.has(Flags::MULTICAST) {
+        if heartbeat.flags.contains(Flags::MULTICAST) {
             self.keep_distance(now, from);
         }
         if is_back || is_first {
@@ -112,9 +103,9 @@ impl Protocol {
         let are_on_disk = self.keeps(Rule::LeasesAreOnDisk);
         let Some(peer) = self.peers.get_mut(from) else { return };
         let Some(report) = peer.report_of(&self.me) else { return };
-        let (epoch, counter, acked) = (report.epoch, report.counter, report.says.has(Says::ACK));
+        let (epoch, counter, acked) = (report.epoch, report.counter, report.says.contains(Says::ACK));
         if epoch > self.incarnation.epoch {
-            let is_gone = report.says.has(Says::GONE);
+            let is_gone = report.says.contains(Says::GONE);
             return self.hear_of_later_epoch(now, epoch, is_gone);
         }
         if epoch != self.incarnation.epoch {
@@ -190,6 +181,11 @@ impl Protocol {
         peer.contact.heard_at.is_some() && peer.contact.silent_since.is_none() && !self.is_silent(now, peer)
     }
 
+    /// The peer of this name, if it is heard.
+    pub(super) fn reachable(&self, now: Instant, name: &NodeName) -> Option<&Peer> {
+        self.peers.get(name).filter(|peer| self.is_heard(now, peer))
+    }
+
     /// All peers that are heard.
     pub(super) fn heard(&self, now: Instant) -> impl Iterator<Item = &Peer> {
         self.peers.values().filter(move |peer| self.is_heard(now, peer))
@@ -220,7 +216,7 @@ impl Protocol {
 
     /// Reachable, and not leaving.
     pub(super) fn is_there(&self, now: Instant, name: &NodeName) -> bool {
-        *name == self.me || self.peers.get(name).is_some_and(|peer| self.is_heard(now, peer) && !peer.goodbye)
+        *name == self.me || self.reachable(now, name).is_some_and(|peer| !peer.goodbye)
     }
 
     /// The epoch under which a name runs now.

@@ -111,13 +111,11 @@ impl Protocol {
             self.majority(configuration, |other| *other == self.me || self.hears(now, other))
         };
         let waits = self.is_member() && !self.is_settled() && now >= self.current.accepted_at + self.timing.settle;
-        let in_vain = self.current.view.as_ref().zip(self.disk.configuration.as_ref()).filter(|_| waits).is_some_and(
+        let in_vain = self.accepted().zip(self.disk.configuration.as_ref()).filter(|_| waits).is_some_and(
             |(view, configuration)| !self.hears_majority(now, &self.me, configuration, &view.body().generation),
         );
         let mut named_by = self.may_be_named_by.clone();
-        named_by.retain(|configuration| {
-            self.disk.configuration.as_ref().is_none_or(|disk| configuration.number >= disk.number)
-        });
+        named_by.retain(|configuration| self.disk().is_none_or(|disk| configuration.number >= disk.number));
         if (in_vain || !named_by.iter().all(hears)) && self.keeps(Rule::LapseIsFinal) {
             return self.begin_incarnation(now);
         }
@@ -138,7 +136,7 @@ impl Protocol {
     /// is not settled, and nobody starts a VIP. So this node begins a new incarnation, which is named only when it
     /// can take part.
     pub(super) fn make_room(&mut self, now: Instant) {
-        let mine = self.current.view.as_ref().map(|view| view.id());
+        let mine = self.accepted_id();
         let lacks = |view: &View| {
             let is_named = view.has(&self.me, self.incarnation.epoch) && Some(view.id()) > mine;
             is_named && !self.loaded.order.contains(&view.body().generation)
@@ -154,24 +152,20 @@ impl Protocol {
             return;
         }
         let at = *self.waits.lacking_since.get_or_insert(now) + self.timing.join * 2;
-        if now < at {
-            self.wake(at);
-        } else {
+        if self.waited_until(now, at) {
             self.begin_incarnation(now);
         }
     }
 
     /// Does a reachable peer have voters of a later configuration than the accepted view's?
     pub fn is_outlived(&self, now: Instant) -> bool {
-        self.current.view.as_ref().is_some_and(|view| self.is_left_behind(now, view))
+        self.accepted().is_some_and(|view| self.is_left_behind(now, view))
     }
 
     /// A later configuration counts only once a majority of the view's own voters has gone over to it.
     pub(super) fn is_left_behind(&self, now: Instant, view: &View) -> bool {
-        if !self.peers.keys().any(|name| self.is_ahead(now, view, name)) {
-            return false;
-        }
-        !self.can_have_majority(now, view.configuration())
+        self.peers.keys().any(|name| self.is_ahead(now, view, name))
+            && !self.can_have_majority(now, view.configuration())
     }
 
     /// Forgets the accepted view of a node that serves nothing, if others have left its configuration behind or may have
@@ -179,8 +173,7 @@ impl Protocol {
     /// the present views leave out, so the node could never go on from it, and its proposals would disturb the others.
     /// Forgetting is as safe as a restart of the host, and costs the same wait.
     pub(super) fn start_over_if_outlived(&mut self, now: Instant) {
-        let is_superseded =
-            self.current.view.as_ref().is_some_and(|view| self.is_superseded(now, view.configuration()));
+        let is_superseded = self.accepted().is_some_and(|view| self.is_superseded(now, view.configuration()));
         let is_outlived = is_superseded || self.is_outlived(now);
         let is_over = self.gave_up_its_configuration() || (is_outlived && !self.isolation.is_alone);
         if self.lease.is_some() || !is_over {
@@ -188,8 +181,7 @@ impl Protocol {
             return;
         }
         let at = *self.waits.outlived_since.get_or_insert(now) + self.timing.join;
-        if now < at {
-            self.wake(at);
+        if !self.waited_until(now, at) {
             return;
         }
         self.note_end();

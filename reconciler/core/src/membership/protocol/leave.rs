@@ -21,7 +21,7 @@ impl Protocol {
     /// Could other nodes soon start VIPs that a member gives away? Not before the view is settled, nor while new
     /// voters are on their way to the disks: the next view counts by those, and waits for all of them.
     pub fn may_hand_over(&self) -> bool {
-        self.is_settled() && !self.current.view.as_ref().is_some_and(|view| self.is_outgrown(view))
+        self.is_settled() && !self.accepted().is_some_and(|view| self.is_outgrown(view))
     }
 
     /// A member keeps VIPs that nobody could start. `engine::lag` deals with members that keep a view from being

@@ -50,7 +50,7 @@ use super::peer::Peer;
 use super::record::NodeRecord;
 use super::rule::Rule;
 use super::timing::Timing;
-use super::view::{Configuration, View};
+use super::view::{Configuration, View, ViewId};
 use crate::digest::Digest;
 use crate::name::NodeName;
 use crate::placement::generation::Generation;
@@ -178,13 +178,13 @@ impl Protocol {
             without: birth.without,
             timing,
             closeness: Closeness::Never,
-            incarnation: Incarnation::new(birth.epoch, birth.at),
+            incarnation: Incarnation { epoch: birth.epoch, boot: birth.at, ..Incarnation::default() },
             peers: BTreeMap::new(),
             disk: Disk::new(birth.on_disk),
             led_by: None,
             recorded: RecordedVoters::default(),
             loaded: Loaded::default(),
-            current: Current::new(birth.at),
+            current: Current { accepted_at: birth.at, ..Current::default() },
             bodies: Bodies::default(),
             may_be_named_by: Vec::new(),
             started_over: false,
@@ -194,7 +194,7 @@ impl Protocol {
             pace: Pace::new(birth.at),
             record: Arc::new(NodeRecord::default()),
             gossip: BTreeMap::new(),
-            isolation: Isolation::new(birth.at),
+            isolation: Isolation { company_at: birth.at, ..Isolation::default() },
         }
     }
 
@@ -223,6 +223,10 @@ impl Protocol {
         self.current.view.as_ref()
     }
 
+    fn accepted_id(&self) -> Option<ViewId> {
+        self.accepted().map(|view| view.id())
+    }
+
     /// The view that was accepted before that one.
     pub const fn before(&self) -> Option<&Arc<View>> {
         self.current.before.as_ref()
@@ -240,7 +244,11 @@ impl Protocol {
 
     /// Is the present incarnation a member of the accepted view?
     pub fn is_member(&self) -> bool {
-        self.current.view.as_ref().is_some_and(|view| view.has(&self.me, self.incarnation.epoch))
+        self.own_view().is_some()
+    }
+
+    fn own_view(&self) -> Option<&Arc<View>> {
+        self.accepted().filter(|view| view.has(&self.me, self.epoch()))
     }
 
     /// The eligibility behind a digest that a view names.
@@ -278,8 +286,7 @@ impl Protocol {
 
     /// Is this peer reachable, with voters of a later configuration than the view's on its disk?
     fn is_ahead(&self, now: Instant, view: &View, name: &NodeName) -> bool {
-        let peer = self.peers.get(name).filter(|peer| self.is_heard(now, peer));
-        peer.and_then(|peer| peer.reported.disk).is_some_and(|(number, _)| number > view.configuration().number)
+        self.hears(now, name) && !self.takes(name, view.configuration().number)
     }
 
     /// Has the present incarnation said goodbye?
@@ -330,7 +337,7 @@ impl Protocol {
     /// The epoch of a peer, and its present eligibility, also if it is isolated.
     pub fn peer_now(&self, name: &NodeName) -> Option<(u64, Option<&Arc<NodeEligibility>>)> {
         let peer = self.peers.get(name).filter(|peer| peer.contact.heard_at.is_some())?;
-        let is_alone = peer.reported.flags.has(Flags::ALONE);
+        let is_alone = peer.reported.flags.contains(Flags::ALONE);
         let eligibility = if is_alone { peer.reported.eligibility } else { self.eligibility_of(peer) };
         Some((peer.epoch, self.bodies.eligibilities.get(&eligibility)))
     }
@@ -342,7 +349,7 @@ impl Protocol {
 
     /// Is a peer reachable?
     pub fn hears(&self, now: Instant, name: &NodeName) -> bool {
-        self.peers.get(name).is_some_and(|peer| self.is_heard(now, peer))
+        self.reachable(now, name).is_some()
     }
 
     /// The generation of the last view; before the first view the one that was loaded first, as the disk keeps that.
@@ -386,7 +393,11 @@ impl Protocol {
         self.pace.due = self.pace.due.min(at);
     }
 
-    // ---- events ----
+    /// Has this time come? If not, the protocol is stepped then.
+    fn waited_until(&mut self, now: Instant, at: Instant) -> bool {
+        self.wake(if now < at { at } else { Instant::NEVER });
+        now >= at
+    }
 
     /// Comes first in each step: did this node stand still, and is its lease over? True if the lease lapsed.
     pub fn begin(&mut self, now: Instant) -> bool {
@@ -477,10 +488,9 @@ impl Protocol {
 
     /// Has a majority gone on to a view that this node cannot accept because its disk has not written the voters?
     pub fn waits_for_disk(&self, now: Instant) -> bool {
-        let mine = self.current.view.as_ref().map(|view| view.id());
         let stands = |view: &View| {
-            let has_it = |peer: &Peer| self.is_heard(now, peer) && peer.reported.accepted >= Some(view.id());
-            Some(view.id()) > mine && view.configuration().majority(|name| self.peers.get(name).is_some_and(has_it))
+            let has_it = |name: &NodeName| self.reachable(now, name).is_some_and(|peer| peer.has_reached(view));
+            Some(view.id()) > self.accepted_id() && view.configuration().majority(has_it)
         };
         !self.is_written() && self.bodies.views.values().any(|view| stands(view))
     }
@@ -510,9 +520,7 @@ impl Protocol {
     /// The record that the status shows of this node. It travels without hurry.
     pub fn set_record(&mut self, record: NodeRecord) {
         self.record = Arc::new(record);
-        for peer in self.peers.values_mut() {
-            peer.owed.record = true;
-        }
+        self.peers.values_mut().for_each(|peer| peer.owed.record = true);
     }
 
     /// A message of foca to a peer. It travels with the next heartbeat.
@@ -568,13 +576,11 @@ impl Protocol {
         // Otherwise two nodes that propose the same view to each other would not notice that the new member wrote
         // other voters meanwhile.
         self.waits.held_back = theirs.filter(|view| self.suits_members(view)).or(own);
-        match &self.waits.held_back {
-            None => self.waits.held_back_since = None,
-            Some(_) if self.waits.held_back_since.is_none() => {
-                self.waits.held_back_since = Some(now);
-                self.tell_all();
-            }
-            Some(_) => {}
+        if self.waits.held_back.is_none() {
+            self.waits.held_back_since = None;
+        } else if self.waits.held_back_since.is_none() {
+            self.waits.held_back_since = Some(now);
+            self.tell_all();
         }
         None
     }
@@ -591,15 +597,11 @@ impl Protocol {
 
     /// Peers are all nodes that are declared, voters, recorded voters, or members of the accepted view.
     fn track_peers(&mut self) {
-        let mut names: BTreeSet<NodeName> =
-            self.loaded.newest_names().map_or_else(BTreeSet::new, |names| (**names).clone());
-        for configuration in self.disk.configuration.iter().chain(&self.led_by).chain(&self.recorded.voters) {
-            names.extend(configuration.names());
-        }
-        if let Some(view) = &self.current.view {
-            names.extend(view.configuration().names());
-            names.extend(view.members().keys().cloned());
-        }
+        let known = self.disk.configuration.iter().chain(&self.led_by).chain(&self.recorded.voters);
+        let voters = known.chain(self.accepted().map(|view| view.configuration())).flat_map(Configuration::sets);
+        let mut names: BTreeSet<NodeName> = voters.flatten().cloned().collect();
+        names.extend(self.loaded.newest_names().into_iter().flat_map(|names| names.iter().cloned()));
+        names.extend(self.accepted().into_iter().flat_map(|view| view.members().keys().cloned()));
         names.remove(&self.me);
         self.peers.retain(|name, _| names.contains(name));
         self.gossip.retain(|name, _| names.contains(name));
@@ -609,9 +611,7 @@ impl Protocol {
     }
 
     fn tell_all(&mut self) {
-        for peer in self.peers.values_mut() {
-            peer.owed.tell = true;
-        }
+        self.peers.values_mut().for_each(|peer| peer.owed.tell = true);
     }
 
     /// The number of present voters that come before this node by name. The first one proposes first.

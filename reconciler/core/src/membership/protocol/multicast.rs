@@ -88,7 +88,7 @@ impl Protocol {
         let reached: Vec<NodeName> =
             self.peers.iter().filter(|(_, peer)| self.is_reached(now, peer)).map(|(name, _)| name.clone()).collect();
         let mut heartbeat = self.common(now);
-        heartbeat.flags = heartbeat.flags.with(Flags::MULTICAST);
+        heartbeat.flags |= Flags::MULTICAST;
         let spreading = self.timing.heartbeat * 3;
         heartbeat.views.extend(self.current.view.clone().filter(|_| now < self.current.accepted_at + spreading));
         heartbeat.views.extend(self.waits.held_back.clone());

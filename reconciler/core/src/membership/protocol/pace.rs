@@ -7,12 +7,14 @@
 //! something is late. All heartbeats of a cluster coincide, so that every node has fresh acknowledgements right after
 //! each of them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Outgoing, Protocol};
 use crate::digest::Digest;
 use crate::membership::heartbeat::{Flags, Heartbeat, PeerReport, Says};
 use crate::membership::peer::{Owed, Peer};
+use crate::membership::rule::Rule;
 use crate::membership::view::{Configuration, ViewId};
 use crate::name::NodeName;
 use crate::time::Instant;
@@ -74,9 +76,10 @@ impl Protocol {
     pub(super) fn steadiness(&self, now: Instant, peer: &Peer) -> Says {
         let since = peer.contact.steady_since.filter(|_| self.is_heard(now, peer) && !peer.goodbye);
         let lasted = since.map_or(Duration::ZERO, |since| now.since(since));
-        Says::default()
-            .and(Says::STEADY, since.is_some() && lasted >= self.timing.join)
-            .and(Says::THERE, since.is_some() && lasted >= self.timing.silence * 2)
+        let mut says = Says::empty();
+        says.set(Says::STEADY, lasted >= self.timing.join);
+        says.set(Says::THERE, lasted >= self.timing.silence * 2);
+        says
     }
 
     /// Comes last in each step: all datagrams that are due now. Afterwards [`Protocol::due`] is right.
@@ -87,26 +90,13 @@ impl Protocol {
         if now >= self.pace.beat_at {
             let beat = self.timing.heartbeat;
             self.pace.beat_at = if now.since(self.pace.beat_at) < beat { self.pace.beat_at + beat } else { now + beat };
-            let due: Vec<(NodeName, Owed)> =
-                self.peers.iter().map(|(name, peer)| (name.clone(), self.owed_each_beat(now, name, peer))).collect();
-            for (name, due) in due {
-                let peer = self.peers.get_mut(&name).expect("a peer");
-                if due.ask {
-                    peer.asked_at = Some(now);
-                }
-                let owed = &mut peer.owed;
-                (owed.beat, owed.ask, owed.tell) = (owed.beat || due.beat, owed.ask || due.ask, owed.tell || due.tell);
-            }
+            self.peers.keys().cloned().collect::<Vec<_>>().iter().for_each(|name| self.owe_heartbeat(now, name));
         }
         self.wake(self.pace.beat_at);
         self.ask_out_of_turn(now);
 
-        let owed: Vec<(NodeName, Owed)> = self
-            .peers
-            .iter_mut()
-            .filter(|(_, peer)| peer.owed.anything())
-            .map(|(name, peer)| (name.clone(), std::mem::take(&mut peer.owed)))
-            .collect();
+        let owed = self.peers.iter_mut().filter(|(_, peer)| peer.owed.anything());
+        let owed: Vec<_> = owed.map(|(name, peer)| (name.clone(), std::mem::take(&mut peer.owed))).collect();
         if owed.is_empty() {
             return Vec::new();
         }
@@ -121,22 +111,23 @@ impl Protocol {
     fn farewell(&mut self, now: Instant, common: &Heartbeat) -> Vec<Outgoing> {
         let Some(epoch) = self.incarnation.ended.take() else { return Vec::new() };
         let peers: Vec<NodeName> = self.peers.keys().cloned().collect();
-        let heartbeat = Heartbeat { flags: common.flags.with(Flags::GOODBYE), ..common.clone() };
-        peers
-            .into_iter()
-            .map(|to| Outgoing { to, epoch, counter: self.count(now), heartbeat: heartbeat.clone() })
-            .collect()
+        let heartbeat = Heartbeat { flags: common.flags | Flags::GOODBYE, ..common.clone() };
+        let goodbye = |to| Outgoing { to, epoch, counter: self.count(now), heartbeat: heartbeat.clone() };
+        peers.into_iter().map(goodbye).collect()
     }
 
-    /// The datagram that a peer is due at a heartbeat.
-    fn owed_each_beat(&self, now: Instant, name: &NodeName, peer: &Peer) -> Owed {
-        if self.is_reached(now, peer) {
-            let lacks_eligibility = !self.bodies.eligibilities.contains_key(&peer.reported.eligibility);
-            let lacks_news = peer.lacks_record() || peer.reported.disk != self.disk.tag;
-            return Owed { ask: lacks_eligibility, tell: lacks_news, ..Owed::default() };
-        }
+    /// Notes the datagram that a peer is due at a heartbeat.
+    fn owe_heartbeat(&mut self, now: Instant, name: &NodeName) {
+        let peer = &self.peers[name];
+        let is_reached = self.is_reached(now, peer);
         // Nodes that know different peers may disagree on who begins. To a silent peer both send.
-        Owed { beat: self.starts(&self.me, name) || self.is_silent(now, peer), ..Owed::default() }
+        let beats = !is_reached && (self.starts(&self.me, name) || self.is_silent(now, peer));
+        let peer = self.peers.get_mut(name).expect("a peer");
+        peer.owed.beat |= beats;
+        peer.owed.tell |= is_reached && (peer.lacks_record() || peer.reported.disk != self.disk.tag);
+        if is_reached && !self.bodies.eligibilities.contains_key(&peer.reported.eligibility) {
+            (peer.owed.ask, peer.asked_at) = (true, Some(now));
+        }
     }
 
     /// Asks peers from which something is late, every `retry`.
@@ -144,13 +135,13 @@ impl Protocol {
         let timing = self.times();
         let asked_recently = |at: Instant, span: Duration| now < at + span;
         let few_beats = timing.heartbeat * 3;
-        let majority_ack = self.current.view.as_ref().filter(|_| self.lease.is_some()).map(|view| {
+        let majority_ack = self.accepted().filter(|_| self.lease.is_some()).map(|view| {
             // The next voters count, too. With three nodes one acknowledgement is enough, with four it takes two, and
             // the fourth need not be up.
             let held_back = self.waits.held_back.as_ref().map(|view| view.configuration());
             let held_back =
                 held_back.filter(|_| self.waits.held_back_since.is_some_and(|at| asked_recently(at, few_beats)));
-            let written = self.disk.configuration.as_ref().filter(|disk| disk.number != view.configuration().number);
+            let written = self.disk().filter(|disk| disk.number != view.configuration().number);
             let next = held_back.or(written).map_or(Instant::NEVER, |configuration| self.majority_ack(configuration));
             next.min(self.majority_ack(view.configuration()))
         });
@@ -160,7 +151,7 @@ impl Protocol {
         if self.is_strained(now) {
             self.strain(now);
         }
-        let accepted = self.current.view.as_ref().map(|view| view.id());
+        let accepted = self.accepted_id();
         let spreading = accepted.is_some() && asked_recently(self.current.accepted_at, few_beats);
         let newly_silent: Vec<(NodeName, u64)> = self
             .current
@@ -216,7 +207,7 @@ impl Protocol {
 
     /// Peers that have accepted a higher view whose body, or an eligibility named in it, this node lacks.
     fn lacking_bodies(&self) -> Vec<NodeName> {
-        let floor = self.current.view.as_ref().map(|view| view.id());
+        let floor = self.accepted_id();
         let lacks = |id: &ViewId| {
             self.bodies.views.get(id).is_none_or(|view| {
                 view.members().values().any(|member| !self.bodies.eligibilities.contains_key(&member.eligibility))
@@ -228,34 +219,29 @@ impl Protocol {
 
     /// The part of the heartbeat that is the same for all peers in this step.
     pub(super) fn common(&self, now: Instant) -> Heartbeat {
-        let accepted = self.current.view.as_ref();
-        let peers = self
-            .peers
-            .iter()
-            .map(|(name, peer)| {
-                let named = accepted.and_then(|view| view.members().get(name)).map_or(0, |member| member.epoch);
-                let epoch = peer.epoch.max(named);
-                let heard = peer.epoch == epoch && peer.contact.heard_at.is_some();
-                let gone = self.is_gone(now, name, epoch);
-                let says = if heard { self.steadiness(now, peer) } else { Says::default() };
-                let says = says.and(Says::GONE, gone).and(Says::ACK, heard && self.acks(now, name, epoch));
-                let says = says.and(Says::MULTICAST, heard && self.hears_multicast(now, peer));
-                PeerReport { name: name.clone(), epoch, counter: if heard { peer.counter } else { 0 }, says }
-            })
-            .collect();
+        let report = |(name, peer): (&NodeName, &Peer)| {
+            let named = self.accepted().and_then(|view| view.members().get(name)).map_or(0, |member| member.epoch);
+            let epoch = peer.epoch.max(named);
+            let heard = peer.epoch == epoch && peer.contact.heard_at.is_some();
+            let mut says = if heard { self.steadiness(now, peer) } else { Says::empty() };
+            says.set(Says::GONE, self.is_gone(now, name, epoch));
+            says.set(Says::ACK, heard && self.acks(now, name, epoch));
+            says.set(Says::MULTICAST, heard && self.hears_multicast(now, peer));
+            PeerReport { name: name.clone(), epoch, counter: if heard { peer.counter } else { 0 }, says }
+        };
         Heartbeat {
             flags: self.standing_flags(),
             lease: in_micros(self.times().lease),
             loaded: self.loaded.order.clone(),
             longest: in_micros(self.disk.stored.longest.min(self.disk.longest)),
             disk: self.reported_disk(now),
-            accepted: accepted.map(|view| view.id()),
+            accepted: self.accepted_id(),
             before: self.current.before.as_ref().map(|view| view.id()),
             clean: self.current.clean,
             known_clean: self.current.known_clean.iter().cloned().collect(),
             settled: self.current.settled.iter().copied().collect(),
             eligibility: self.reported_eligibility(),
-            peers,
+            peers: self.peers.iter().map(report).collect(),
             record_version: self.record.version,
             ..Heartbeat::default()
         }
@@ -269,8 +255,6 @@ impl Protocol {
 
     /// Does this node acknowledge this incarnation?
     fn acks(&self, now: Instant, name: &NodeName, epoch: u64) -> bool {
-        use crate::membership::rule::Rule;
-
         let Some(view) = &self.current.view else { return false };
         if !view.has(name, epoch) {
             return !self.keeps(Rule::AckMembersOnly);
@@ -281,17 +265,11 @@ impl Protocol {
 
     fn compose(&mut self, now: Instant, common: &Heartbeat, to: NodeName, owed: Owed) -> Outgoing {
         let mut heartbeat = common.clone();
-        let asks = owed.beat || owed.ask;
-        heartbeat.flags = heartbeat
-            .flags
-            .with(if asks { Flags::ANSWER_ME } else { Flags::default() })
-            .with(if owed.beat { Flags::BEAT } else { Flags::default() });
-        let gossip = self.gossip.remove(&to);
-        heartbeat.gossip = gossip.unwrap_or_default();
         let peer = &self.peers[&to];
-        if peer.lacks_record() {
-            heartbeat.flags = heartbeat.flags.with(Flags::WANT_RECORD);
-        }
+        heartbeat.flags.set(Flags::ANSWER_ME, owed.beat || owed.ask);
+        heartbeat.flags.set(Flags::BEAT, owed.beat);
+        heartbeat.flags.set(Flags::WANT_RECORD, peer.lacks_record());
+        heartbeat.gossip = self.gossip.remove(&to).unwrap_or_default();
         if owed.record {
             heartbeat.record = Some(self.record.clone());
         }
@@ -312,24 +290,17 @@ impl Protocol {
         {
             heartbeat.configuration = Some(disk.clone());
         }
-        heartbeat.want_views.extend(peer.reported.accepted.filter(|id| {
-            self.current.view.as_ref().is_none_or(|view| *id > view.id()) && !self.bodies.views.contains_key(id)
-        }));
+        let is_wanted = |id: &ViewId| Some(*id) > self.accepted_id() && !self.bodies.views.contains_key(id);
+        heartbeat.want_views.extend(peer.reported.accepted.filter(is_wanted));
         let named = peer.reported.accepted.and_then(|id| self.bodies.views.get(&id));
         let of_members = named.into_iter().flat_map(|view| view.members().values().map(|member| member.eligibility));
         let unknown = of_members
             .chain([peer.reported.eligibility])
             .filter(|digest| !self.bodies.eligibilities.contains_key(digest) && peer.contact.heard_at.is_some());
-        heartbeat.want_eligibilities.extend(unknown);
-        heartbeat.want_eligibilities.sort_unstable();
-        heartbeat.want_eligibilities.dedup();
-        // Eligibilities of an attached view are attached, too.
+        heartbeat.want_eligibilities.extend(unknown.collect::<BTreeSet<_>>());
         heartbeat.views.extend(views.iter().filter_map(|id| self.bodies.views.get(id).cloned()));
-        heartbeat.views.extend(self.waits.held_back.clone().filter(|view| peer.reported.accepted < Some(view.id())));
-        heartbeat
-            .eligibilities
-            .extend(eligibilities.iter().filter_map(|digest| self.bodies.eligibilities.get(digest).cloned()));
-
+        heartbeat.views.extend(self.waits.held_back.clone().filter(|view| !peer.has_reached(view)));
+        heartbeat.eligibilities.extend(eligibilities.iter().filter_map(|it| self.eligibility_body(it).cloned()));
         Outgoing { to, epoch: self.incarnation.epoch, counter: self.count(now), heartbeat }
     }
 
@@ -355,14 +326,14 @@ mod tests {
         for millis in (1..3_000).step_by(10) {
             step(&mut here, millis, true);
         }
-        assert!(step(&mut here, 3_001, true).has(Says::STEADY));
+        assert!(step(&mut here, 3_001, true).contains(Says::STEADY));
         for millis in (3_011..3_201).step_by(10) {
             step(&mut here, millis, false);
         }
         assert!(!here.hears(at(3_200), &b), "it is silent");
         // After a stall, D begins anew, because silence during it means nothing.
         let says = step(&mut here, 3_400, false);
-        assert!(!says.has(Says::THERE) && !says.has(Says::STEADY));
+        assert!(!says.contains(Says::THERE) && !says.contains(Says::STEADY));
         assert!(!here.hears(at(3_400), &b), "but nobody was heard");
         step(&mut here, 3_410, true);
         assert!(here.hears(at(3_410), &b));

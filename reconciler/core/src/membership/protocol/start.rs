@@ -26,24 +26,24 @@ pub enum Start {
 impl Protocol {
     /// Has a majority accepted the view, by answers to questions of the last L?
     pub fn is_established(&self, now: Instant) -> bool {
-        let Some(view) = self.current.view.as_ref().filter(|view| view.has(&self.me, self.incarnation.epoch)) else {
-            return false;
-        };
+        self.is_accepted_by(|peer| {
+            peer.echo_until.is_some_and(|until| now < until) || !self.keeps(Rule::EvidenceIsFresh)
+        })
+    }
+
+    /// Do this node and the members that satisfy `holds` make up a majority that has accepted the view?
+    fn is_accepted_by(&self, holds: impl Fn(&Peer) -> bool) -> bool {
+        let Some(view) = self.own_view() else { return false };
+        let accepts =
+            |name: &NodeName, peer: &Peer| view.has(name, peer.epoch) && peer.reported.accepted == Some(view.id());
         self.majority(view.configuration(), |name| {
-            if *name == self.me {
-                return true;
-            }
-            let (Some(peer), Some(member)) = (self.peers.get(name), view.members().get(name)) else { return false };
-            let fresh = peer.echo_until.is_some_and(|until| now < until);
-            peer.epoch == member.epoch
-                && peer.reported.accepted == Some(view.id())
-                && (fresh || !self.keeps(Rule::EvidenceIsFresh))
+            *name == self.me || self.peers.get(name).is_some_and(|peer| accepts(name, peer) && holds(peer))
         })
     }
 
     /// Is this node clean in the accepted view?
     pub fn is_clean(&self) -> bool {
-        self.current.view.as_ref().is_some_and(|view| self.current.clean == Some(view.id()))
+        self.accepted().is_some_and(|view| self.current.clean == Some(view.id()))
     }
 
     /// The view is established, and this node has stopped all VIPs that it does not own in it.
@@ -53,7 +53,7 @@ impl Protocol {
             return;
         }
         self.current.clean = Some(view.id());
-        if view.has(&self.me, self.incarnation.epoch) {
+        if view.has(&self.me, self.epoch()) {
             self.current.known_clean.insert(self.me.clone());
         }
         self.note_settled();
@@ -62,7 +62,7 @@ impl Protocol {
 
     /// Is every member of the accepted view known to be clean?
     pub fn is_settled(&self) -> bool {
-        self.current.view.as_ref().is_some_and(|view| self.current.settled.contains(&view.id()))
+        self.accepted().is_some_and(|view| self.current.settled.contains(&view.id()))
     }
 
     /// Is this member known to be clean in the accepted view?
@@ -120,7 +120,7 @@ impl Protocol {
         if self.own.goodbye || self.lease.is_none_or(|until| now >= until) || !self.is_established(now) {
             return Start::Nothing;
         }
-        if self.current.settled.contains(&view.id()) || !self.keeps(Rule::HandedNeverAssumed) {
+        if self.is_settled() || !self.keeps(Rule::HandedNeverAssumed) {
             return Start::All;
         }
         let Some(before) = &self.current.before else { return Start::Nothing };
@@ -131,15 +131,7 @@ impl Protocol {
         {
             return Start::Nothing;
         }
-        let straight = |name: &NodeName| {
-            let Some(member) = view.members().get(name) else { return false };
-            if *name == self.me {
-                return true;
-            }
-            let Some(peer) = self.peers.get(name) else { return false };
-            let came = peer.reported.before == Some(before.id()) || !self.keeps(Rule::StraightAfter);
-            peer.epoch == member.epoch && peer.reported.accepted == Some(view.id()) && came
-        };
-        if self.majority(view.configuration(), straight) { Start::After(before.clone()) } else { Start::Nothing }
+        let came = |peer: &Peer| peer.reported.before == Some(before.id()) || !self.keeps(Rule::StraightAfter);
+        if self.is_accepted_by(came) { Start::After(before.clone()) } else { Start::Nothing }
     }
 }

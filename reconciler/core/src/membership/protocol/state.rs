@@ -24,7 +24,7 @@ use crate::time::Instant;
 const GENERATIONS_KEPT: usize = 4;
 
 /// The present incarnation of this node.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Incarnation {
     pub epoch: u64,
     /// When the daemon started, or forgot its last view.
@@ -39,21 +39,6 @@ pub(super) struct Incarnation {
     /// Until then this node leaves its name to another machine that uses it, and for how long it did so last.
     pub yields_until: Instant,
     pub yields_for: Duration,
-}
-
-impl Incarnation {
-    pub const fn new(epoch: u64, boot: Instant) -> Self {
-        Self {
-            epoch,
-            boot,
-            ended: None,
-            heard_epoch: 0,
-            lapses: 0,
-            had_lease: false,
-            yields_until: Instant::ZERO,
-            yields_for: Duration::ZERO,
-        }
-    }
 }
 
 /// The state on disk, and the state that is to be there.
@@ -74,15 +59,8 @@ pub(super) struct Disk {
 
 impl Disk {
     pub fn new(stored: OnDisk) -> Self {
-        let tag = stored.configuration.as_ref().map(named);
-        Self {
-            configuration: stored.configuration.clone(),
-            longest: stored.longest,
-            stored,
-            changed: true,
-            tag,
-            stored_tag: tag,
-        }
+        let (configuration, tag) = (stored.configuration.clone(), stored.configuration.as_ref().map(named));
+        Self { configuration, longest: stored.longest, stored, changed: true, tag, stored_tag: tag }
     }
 
     pub fn write(&mut self, configuration: Configuration) {
@@ -154,7 +132,7 @@ impl Loaded {
 }
 
 /// The accepted view, and the knowledge about it.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Current {
     pub view: Option<Arc<View>>,
     pub accepted_at: Instant,
@@ -166,20 +144,6 @@ pub(super) struct Current {
     pub known_clean: BTreeSet<NodeName>,
     /// Views that are known to be settled.
     pub settled: BTreeSet<ViewId>,
-}
-
-impl Current {
-    pub const fn new(now: Instant) -> Self {
-        Self {
-            view: None,
-            accepted_at: now,
-            before: None,
-            acked_from: BTreeMap::new(),
-            clean: None,
-            known_clean: BTreeSet::new(),
-            settled: BTreeSet::new(),
-        }
-    }
 }
 
 /// Bodies of views and eligibilities, which heartbeats name by their digests.
@@ -196,12 +160,8 @@ impl Default for Bodies {
     fn default() -> Self {
         let empty = Arc::new(NodeEligibility::default());
         let empty_eligibility = empty.digest();
-        Self {
-            views: BTreeMap::new(),
-            eligibilities: BTreeMap::from([(empty_eligibility, empty)]),
-            empty_eligibility,
-            highest: 0,
-        }
+        let eligibilities = BTreeMap::from([(empty_eligibility, empty)]);
+        Self { views: BTreeMap::new(), eligibilities, empty_eligibility, highest: 0 }
     }
 }
 
@@ -266,7 +226,7 @@ pub(super) struct Waits {
 }
 
 /// The datagrams that were sent, and when to send next.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Pace {
     pub counter: u64,
     /// Counters of recent datagrams, when each was sent, and for how long an answer counts.
@@ -280,7 +240,7 @@ pub(super) struct Pace {
 }
 
 /// When to send to all nodes at once.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct GroupPace {
     /// Multicast replaces at least two pairs.
     pub is_used: bool,
@@ -293,16 +253,8 @@ pub(super) struct GroupPace {
 
 impl Pace {
     pub fn new(now: Instant) -> Self {
-        let group = GroupPace { is_used: false, due: Instant::NEVER, tried_since: Instant::ZERO, tries: 0 };
-        Self {
-            counter: 0,
-            sent: VecDeque::new(),
-            beat_at: now,
-            group,
-            is_close: false,
-            strain: Strain::default(),
-            due: now,
-        }
+        let group = GroupPace { due: Instant::NEVER, ..GroupPace::default() };
+        Self { beat_at: now, group, due: now, ..Self::default() }
     }
 
     /// The counter of a datagram that is sent now. Its acknowledgement counts from now on.
@@ -331,7 +283,7 @@ impl Pace {
 }
 
 /// Whether this node is without a view, and may serve VIPs of `available` pools.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Isolation {
     /// There are VIPs that an isolated node may serve.
     pub may_serve: bool,
@@ -342,10 +294,4 @@ pub(super) struct Isolation {
     pub is_alone: bool,
     /// Since when `is_alone` has its value.
     pub since: Instant,
-}
-
-impl Isolation {
-    pub const fn new(now: Instant) -> Self {
-        Self { may_serve: false, company_at: now, had_company: false, is_alone: false, since: Instant::ZERO }
-    }
 }

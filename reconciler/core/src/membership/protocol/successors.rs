@@ -82,7 +82,7 @@ impl Protocol {
     /// Pools that keep the newest generation from taking effect, because no member could own them by it, each with
     /// the nodes that could.
     pub fn waits_for(&self, now: Instant) -> BTreeMap<&PoolName, Vec<&NodeName>> {
-        let Some((view, newest)) = self.current.view.as_ref().zip(self.loaded.order.first()) else {
+        let Some((view, newest)) = self.accepted().zip(self.loaded.order.first()) else {
             return BTreeMap::new();
         };
         self.missing_successors(now, view, view.members(), newest)
