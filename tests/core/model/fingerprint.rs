@@ -148,7 +148,7 @@ impl Walk<'_> {
             return matches!((name, key), ("Protocol", "peers") | ("Peer", "counter"));
         }
         self.oldest = match key {
-            "ack_until" => 0,
+            "ack_until" | "lapses_at" => 0,
             "beat_at" | "silent_since" | "asked_at" => self.ages.heartbeat,
             "echo_sent" | "sent" => self.ages.lease,
             "heard_at" => self.ages.silence,

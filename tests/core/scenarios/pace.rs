@@ -70,6 +70,30 @@ fn stalling_host_keeps_its_lease() {
     assert_eq!(lan.starts, starts);
 }
 
+/// Peers miss no heartbeat of a node that stands still for less than D minus half a heartbeat. Its lease may have ended by then.
+#[test]
+fn first_stall_moves_no_vip() {
+    for phase in (0..50).step_by(5) {
+        let mut lan = Lan::serving(&generation(1));
+        lan.passes_multicast = true;
+        lan.run(Duration::from_secs(30));
+        let starts = lan.starts;
+        lan.stutter(0, Duration::from_millis(31_945 + phase), Duration::from_millis(58));
+        lan.run(Duration::from_secs(33));
+        assert_eq!(lan.starts, starts, "{phase} ms into the round");
+    }
+}
+
+/// A hypervisor stops all guests at once. No node has left another out, so all go on as before.
+#[test]
+fn stall_of_all_nodes_moves_no_vip() {
+    let mut lan = Lan::serving(&generation(1));
+    let (starts, view) = (lan.starts, lan.view(0));
+    (0..3).for_each(|node| lan.stutter(node, Duration::from_secs(7), Duration::from_millis(900)));
+    lan.run(Duration::from_secs(30));
+    assert_eq!((lan.starts, lan.view(0)), (starts, view));
+}
+
 /// Faults rarely come alone, and a longer lease survives more of them. With `profile: fast` it stays short.
 #[test]
 fn lease_is_longer_after_a_change_of_members() {

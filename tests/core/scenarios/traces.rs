@@ -12,14 +12,14 @@ use rendezvip_core::sim::{Options, run};
 const RECORDED: [(usize, u64, &str); 10] = [
     (2, 1, "sha256:3bad70e9dffd5bf4ed53ed92324a303a9a7b3d46cdd00f871f067f7111f9488a"),
     (2, 2, "sha256:944ac95d9cd257c42d6f0a131188209612278e8d114b8ed15135f4c185340bfa"),
-    (3, 3, "sha256:17a176b9087751c66b3da1d07c89b532864bf1cdaeade7a3516cc4b3bf6a39ce"),
+    (3, 3, "sha256:33afa6f1868f5370154cfdd1adfbc8ba4d0a8967d34959335c003fed3102548c"),
     (3, 4, "sha256:37891bac24132a28c5bba8817f32fc003e2e5673c17c3ef4a3aaed34db7d0845"),
-    (4, 5, "sha256:b3b62c58eca578674d5650a6d4288bf69d102c28bd88f40813bd70a61e662667"),
+    (4, 5, "sha256:13821c7ef73df850461555480e308fd1a60d1d888c38cf487393e97224a83561"),
     (4, 6, "sha256:4a40bf0728aa6bc3d9f2c5937884aaa79a49dbd17854db4ee3030f67db117aea"),
     (5, 7, "sha256:2644ebe70bb2c0ade48da6a87261107ef942fa757320d716d09bbbc36f33673d"),
-    (5, 8, "sha256:5210a1e42c5268471a4eb4084337cd9104e96a6d37ee3a67995209fde1e66a4e"),
+    (5, 8, "sha256:7ab6cda44eaa01c8cf4cac868f3f4a839947e63433e362feb79bdade59e3f464"),
     (6, 9, "sha256:9d74ff97609a37a0ecf6371e25f96bd3e4a4fe3288b79f1277119615a8c4c845"),
-    (7, 10, "sha256:f4eac856187819ca9c7ee9bc7c0c8a1d0e09d713196544d73a77b0ddd0f6e02d"),
+    (7, 10, "sha256:d8d891d02d03a4e0b8d108ab19d8351670de9ab595559d4a17e044733516fdce"),
 ];
 
 /// A refactoring must leave these as they are. A change that means to alter the protocol's behaviour records new ones.

@@ -175,17 +175,21 @@ impl Protocol {
         // A single voter needs no acknowledgement. It renews its lease with its own heartbeat.
         let until = self.majority_ack(view.configuration()).min(now + self.timing.lease);
         let until = if self.keeps(Rule::LeaseFollowsVoters) { until } else { until.max(self.lease.unwrap_or(until)) };
+        // To answer again is to start all VIPs. So it takes the same proof that no other node has them.
+        let may_resume = || until > now && self.is_settled() && self.is_established(now);
+        if (self.lease.is_none() && until <= now) || (self.is_expired(now) && !may_resume()) {
+            return;
+        }
         if self.lease.is_none() {
-            if until <= now {
-                return;
-            }
             self.recorded.voters = None;
             self.incarnation.had_lease = true;
             self.own.changed_at = now;
             self.tell_all();
         }
-        // If this end has passed, `begin` finds the lapse in the next step.
-        self.lease = Some(until);
+        if self.lease.replace(until) != Some(until) {
+            // The close watch ends the answers earlier than the long lease would, but not the incarnation.
+            self.lapses_at = until + (self.timing.lease - self.times().lease);
+        }
         self.wake(until);
     }
 

@@ -146,9 +146,13 @@ impl Protocol {
     }
 
     /// This node stood still. Silence of its peers meanwhile means nothing, so it does not count. As a node may stand
-    /// still again and again, a peer that is about to count as silent is asked first, but only once.
+    /// still again and again, a peer that is about to count as silent is asked first, but only once. The same goes for
+    /// the lease, unless the node may go on without one.
     pub(super) fn make_up_for(&mut self, now: Instant, stood: Duration) {
         let asked = now + self.timing.retry * 3;
+        if self.lease >= Some(self.pace.due) && !self.is_needed_by_all() {
+            self.lapses_at = self.lapses_at.max(asked);
+        }
         for peer in self.peers.values_mut().filter(|peer| peer.contact.silent_since.is_none()) {
             let least = if std::mem::replace(&mut peer.contact.spared, true) { now } else { asked };
             peer.contact.counts_until = (peer.contact.counts_until + stood).max(least);

@@ -162,6 +162,8 @@ pub struct Protocol {
     /// This node forgot a view of a configuration that others have left behind, and has accepted none since.
     started_over: bool,
     lease: Option<Instant>,
+    /// A lease that has ended may be renewed until then. The node answers for no VIP meanwhile.
+    lapses_at: Instant,
     own: OwnEligibility,
     waits: Waits,
     pace: Pace,
@@ -189,6 +191,7 @@ impl Protocol {
             may_be_named_by: Vec::new(),
             started_over: false,
             lease: None,
+            lapses_at: Instant::ZERO,
             own: OwnEligibility::new(birth.at),
             waits: Waits::default(),
             pace: Pace::new(birth.at),
@@ -213,9 +216,13 @@ impl Protocol {
         &self.timing
     }
 
-    /// The end of the lease, if there is one.
+    /// The end of the lease, until it has lapsed.
     pub const fn lease(&self) -> Option<Instant> {
         self.lease
+    }
+
+    fn is_expired(&self, now: Instant) -> bool {
+        self.lease.is_some_and(|until| now >= until)
     }
 
     /// The accepted view.
@@ -413,7 +420,7 @@ impl Protocol {
             self.isolation.company_at = now;
         }
         self.pace.due = Instant::NEVER;
-        let over = self.lease.is_some_and(|until| now >= until);
+        let over = self.is_expired(now) && self.waited_until(now, self.lapses_at);
         if over && self.keeps(Rule::LapseIsFinal) {
             self.begin_incarnation(now);
             self.incarnation.lapses += 1;
