@@ -10,16 +10,16 @@ use rendezvip_core::sim::{Options, run};
 
 /// Number of nodes, seed, trace.
 const RECORDED: [(usize, u64, &str); 10] = [
-    (2, 1, "sha256:3bad70e9dffd5bf4ed53ed92324a303a9a7b3d46cdd00f871f067f7111f9488a"),
+    (2, 1, "sha256:6aa2249a56612bb94f9726f7efd6ee057af002ad3b722ffd94f7f793aa122f04"),
     (2, 2, "sha256:944ac95d9cd257c42d6f0a131188209612278e8d114b8ed15135f4c185340bfa"),
-    (3, 3, "sha256:33afa6f1868f5370154cfdd1adfbc8ba4d0a8967d34959335c003fed3102548c"),
+    (3, 3, "sha256:78705fe8ffedfc5f473827376a36545dd532a17bfdc6f072d2cc69507d1f36c6"),
     (3, 4, "sha256:37891bac24132a28c5bba8817f32fc003e2e5673c17c3ef4a3aaed34db7d0845"),
-    (4, 5, "sha256:13821c7ef73df850461555480e308fd1a60d1d888c38cf487393e97224a83561"),
-    (4, 6, "sha256:4a40bf0728aa6bc3d9f2c5937884aaa79a49dbd17854db4ee3030f67db117aea"),
-    (5, 7, "sha256:2644ebe70bb2c0ade48da6a87261107ef942fa757320d716d09bbbc36f33673d"),
-    (5, 8, "sha256:7ab6cda44eaa01c8cf4cac868f3f4a839947e63433e362feb79bdade59e3f464"),
-    (6, 9, "sha256:9d74ff97609a37a0ecf6371e25f96bd3e4a4fe3288b79f1277119615a8c4c845"),
-    (7, 10, "sha256:d8d891d02d03a4e0b8d108ab19d8351670de9ab595559d4a17e044733516fdce"),
+    (4, 5, "sha256:fdc762156dc469b9044c36891d2c96da280f0dd5ddccda7aa02d6b33079d8baf"),
+    (4, 6, "sha256:86ac9bee657b552dcc8d8758e52badb39a9ff7724c366db4417ee2565fde8778"),
+    (5, 7, "sha256:58e9de668e400c33979469afa38db286599abe66b0fd4c10429a218940430721"),
+    (5, 8, "sha256:2abe493ee183b982edb6a7ead9495b26499b5fcf1ce4a08fe8b2caeac176d66a"),
+    (6, 9, "sha256:de048abac7f939329f7c03a9fbd278dfbfbb98135df73bdcae2ba1f6d5fbe235"),
+    (7, 10, "sha256:4fa2a97544431dbcbdcb2800839795ba169ea99b8c5fc7423d8f4fe02952d3e3"),
 ];
 
 /// A refactoring must leave these as they are. A change that means to alter the protocol's behaviour records new ones.

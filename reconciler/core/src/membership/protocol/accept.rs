@@ -16,61 +16,29 @@ use crate::time::Instant;
 /// The reason why a view cannot be accepted now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// It is not higher than the accepted one.
-    NotHigher,
-    /// It counts by older voters than those on disk or on the status branch, or by others of the same configuration.
-    Phase,
-    /// Its generation is not loaded.
-    Generation,
-    /// The body of an eligibility is missing.
-    Eligibility,
-    /// The node booted less than D ago, or waits for the recorded voters.
-    JustBooted,
-    /// It leaves out a member that is not gone.
-    LeavesOut,
-    /// It names no majority, or this node has no vote in it.
-    NotOurs,
+    /// The node has no part in it, or lacks something yet.
+    Unfit,
+    /// The view goes against what this node knows: it counts by outdated voters, or leaves out a member that is not gone.
+    Contradicted,
 }
 
 impl Protocol {
     /// May this view be accepted now?
     pub(super) fn check(&self, now: Instant, view: &View) -> Result<(), Refusal> {
-        if Some(view.id()) <= self.accepted_id() {
-            return Err(Refusal::NotHigher);
-        }
-        let names_majority = self.majority(view.configuration(), |name| view.members().contains_key(name));
-        let has_vote = self.disk.configuration.is_some() || self.are_latest(now, view.configuration());
-        let may_vote = view.configuration().contains(&self.me) && has_vote;
-        if !may_vote || !names_majority {
-            return Err(Refusal::NotOurs);
-        }
-        if let Some(disk) = &self.disk.configuration {
-            let configuration = view.configuration();
-            let other = configuration != disk && self.keeps(Rule::OneConfigurationPerNumber);
-            if configuration.number < disk.number || (configuration.number == disk.number && other) {
-                return Err(Refusal::Phase);
-            }
-        }
-        if self.is_superseded(now, view.configuration()) {
-            return Err(Refusal::Phase);
-        }
-        if !self.up_for_silence(now) || self.awaits_recorded(now) {
-            return Err(Refusal::JustBooted);
-        }
-        if !self.loaded.order.contains(&view.body().generation) {
-            return Err(Refusal::Generation);
-        }
-        if let Some(accepted) = &self.current.view {
-            let mut left_out = accepted.members().iter().filter(|(name, member)| !view.has(name, member.epoch));
-            if left_out.any(|(name, member)| !self.is_gone(now, name, member.epoch)) && self.keeps(Rule::LeftOutAreGone)
-            {
-                return Err(Refusal::LeavesOut);
-            }
-        }
-        if view.members().values().any(|member| !self.bodies.eligibilities.contains_key(&member.eligibility)) {
-            return Err(Refusal::Eligibility);
-        }
-        Ok(())
+        let require = |holds: bool, refusal: Refusal| if holds { Ok(()) } else { Err(refusal) };
+        let (voters, members) = (view.configuration(), view.members());
+        require(Some(view.id()) > self.accepted_id() && self.up_for_silence(now), Refusal::Unfit)?;
+        let has_vote = voters.contains(&self.me) && (self.disk().is_some() || self.are_latest(now, voters));
+        require(has_vote && self.majority(voters, |name| members.contains_key(name)), Refusal::Unfit)?;
+        let is_rival = |disk: &Configuration| disk != voters && self.keeps(Rule::OneConfigurationPerNumber);
+        let follows =
+            |disk: &Configuration| voters.number > disk.number || (voters.number == disk.number && !is_rival(disk));
+        require(self.disk().is_none_or(follows) && !self.is_superseded(now, voters), Refusal::Contradicted)?;
+        require(!self.awaits_recorded(now) && self.loaded.order.contains(&view.body().generation), Refusal::Unfit)?;
+        let mut present = self.accepted().into_iter().flat_map(|accepted| accepted.members());
+        let are_gone = present.all(|(name, it)| view.has(name, it.epoch) || self.is_gone(now, name, it.epoch));
+        require(are_gone || !self.keeps(Rule::LeftOutAreGone), Refusal::Contradicted)?;
+        require(members.values().all(|member| self.eligibility_body(&member.eligibility).is_some()), Refusal::Unfit)
     }
 
     /// The highest view that a peer accepted or proposes, and that this node can accept too.

@@ -3,12 +3,14 @@
 //! In: heartbeats of peers, time. Out: the state of each peer, acknowledgements of this node. Not here: views that
 //! follow from it (`accept`, `propose`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Protocol, Unheard};
 use crate::membership::heartbeat::{Flags, Heartbeat, Says};
 use crate::membership::peer::Peer;
 use crate::membership::rule::Rule;
+use crate::membership::view::View;
 use crate::name::NodeName;
 use crate::time::Instant;
 
@@ -120,8 +122,9 @@ impl Protocol {
         }
     }
 
-    pub(super) fn notice_silence(&mut self, now: Instant) {
-        let mut news = false;
+    /// True if a peer has just become silent.
+    pub(super) fn notice_silence(&mut self, now: Instant) -> bool {
+        let (mut lost_peer, mut news) = (false, false);
         let mut wake = Instant::NEVER;
         let heard_first = self.incarnation.boot + self.timing.silence;
         for (name, peer) in &mut self.peers {
@@ -136,6 +139,7 @@ impl Protocol {
             }
             if peer.contact.silent_since.is_none() {
                 peer.contact.silent_since = Some(now);
+                lost_peer |= peer.contact.heard_at.is_some();
                 news |= self.current.view.as_ref().is_some_and(|view| view.members().contains_key(name));
             }
         }
@@ -143,6 +147,7 @@ impl Protocol {
         if news {
             self.tell_all();
         }
+        lost_peer
     }
 
     /// This node stood still. Silence of its peers meanwhile means nothing, so it does not count. As a node may stand
@@ -195,7 +200,13 @@ impl Protocol {
         self.peers.values().filter(move |peer| self.is_heard(now, peer))
     }
 
-    /// Those that had a lease by their last report.
+    /// The views of reachable peers that are higher than the accepted one.
+    pub(super) fn higher_views(&self, now: Instant) -> impl Iterator<Item = &Arc<View>> {
+        let higher = self.heard(now).map(|peer| peer.reported.accepted).filter(|id| *id > self.accepted_id());
+        higher.filter_map(|id| self.bodies.views.get(&id?))
+    }
+
+    /// Reachable peers that had a lease by their last report.
     pub(super) fn leased(&self, now: Instant) -> impl Iterator<Item = &Peer> {
         self.heard(now).filter(|peer| peer.is_leased())
     }

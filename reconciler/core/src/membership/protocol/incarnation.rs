@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::state::{Disk, Incarnation, Isolation, Loaded, OwnEligibility};
-use super::{Birth, Protocol};
+use super::Protocol;
+use super::state::{Current, Waits};
 use crate::membership::rule::Rule;
 use crate::membership::view::{Configuration, View};
 use crate::name::NodeName;
@@ -20,11 +20,13 @@ const LONGEST_YIELD: Duration = Duration::from_secs(600);
 impl Protocol {
     /// Ends this incarnation and begins the next one, for which no earlier acknowledgement counts.
     pub(super) fn begin_incarnation(&mut self, now: Instant) {
-        self.note_end();
+        // A node that serves VIPs alone keeps them in the next incarnation, so it says no goodbye.
+        if !self.own.goodbye && !self.isolation.is_alone && !self.is_needed_by_all() {
+            self.incarnation.ended.get_or_insert(self.incarnation.epoch);
+        }
         self.incarnation.epoch = self.epoch_after_this(now);
         self.disk.changed = true;
         self.lease = None;
-        self.may_be_named_by.clear();
         self.current.clean = None;
         self.own.goodbye = false;
         for peer in self.peers.values_mut() {
@@ -36,7 +38,7 @@ impl Protocol {
 
     /// The epoch after this one. If the clock is behind, several incarnations may begin below the epoch that peers
     /// know, and end before anything is on disk. Each of them skips another distance, so that peers tell them apart.
-    pub(super) fn epoch_after_this(&self, now: Instant) -> u64 {
+    fn epoch_after_this(&self, now: Instant) -> u64 {
         const DISTANCES: u64 = 1 << 20;
         if self.incarnation.heard_epoch <= self.incarnation.epoch || now < self.incarnation.yields_until {
             return self.incarnation.epoch.saturating_add(1);
@@ -66,95 +68,43 @@ impl Protocol {
         }
     }
 
-    /// Prepares the goodbye of the present incarnation. A node that serves VIPs alone keeps them in the next one, so it says none.
-    pub(super) fn note_end(&mut self) {
-        if !self.own.goodbye && !self.isolation.is_alone && !self.is_needed_by_all() {
-            self.incarnation.ended.get_or_insert(self.incarnation.epoch);
-        }
-    }
-
-    /// Begins a new incarnation if this one was left out of a higher view and has no lease, or if a view names it
-    /// that it can never accept: that view would never be settled.
-    pub(super) fn outlive_exclusion(&mut self, now: Instant) {
-        // The view's voters do not include this node: others went over to a later configuration, and could not leave this
-        // incarnation out.
-        let stranded =
-            |view: &Arc<View>| !view.configuration().contains(&self.me) && view.has(&self.me, self.incarnation.epoch);
-        if !self.own.goodbye
-            && self.peers.values().filter_map(|peer| self.bodies.views.get(&peer.reported.accepted?)).any(stranded)
-        {
-            return self.begin_incarnation(now);
-        }
-        let Some(accepted) = &self.current.view else { return };
-        if self.lease.is_some() || !accepted.has(&self.me, self.incarnation.epoch) {
-            return;
-        }
-        // A view of a node that is no longer reachable may date from before a restart of all nodes.
-        let left_out = self.heard(now).filter_map(|peer| peer.reported.accepted).any(|id| {
-            id > accepted.id()
-                && self.bodies.views.get(&id).is_some_and(|view| !view.has(&self.me, self.incarnation.epoch))
-        });
-        if left_out {
-            self.begin_incarnation(now);
-        }
-    }
-
-    /// Others may name this node in a view because it reported to hear a majority. If it loses that majority before
-    /// it has a lease, it never accepts the view. If the view counts by other voters, the node never sees it
-    /// established. In both cases the view would never be settled. So the node begins a new incarnation, which is
-    /// named only once it exchanges heartbeats with a majority.
-    pub(super) fn outlive_deafness(&mut self, now: Instant) {
-        if self.lease.is_some() || self.own.goodbye {
-            return;
-        }
-        let hears = |configuration: &Configuration| {
-            self.majority(configuration, |other| *other == self.me || self.hears(now, other))
+    /// Have peers accepted a view that this incarnation keeps from being settled, or that has left it out for good? They may not leave
+    /// out a reachable member, whether it can accept their view or not.
+    pub(super) fn is_in_the_way(&mut self, now: Instant) -> bool {
+        let names_me = |view: &View| view.has(&self.me, self.epoch());
+        let is_out = |view: &Arc<View>| {
+            let has_no_vote = !view.configuration().contains(&self.me) && !self.own.goodbye;
+            if names_me(view) { has_no_vote } else { self.lease.is_none() && self.is_member() }
         };
-        let waits = self.is_member() && !self.is_settled() && now >= self.current.accepted_at + self.timing.settle;
-        let in_vain = self.accepted().zip(self.disk.configuration.as_ref()).filter(|_| waits).is_some_and(
-            |(view, configuration)| !self.hears_majority(now, &self.me, configuration, &view.body().generation),
-        );
-        let mut named_by = self.may_be_named_by.clone();
-        named_by.retain(|configuration| self.disk().is_none_or(|disk| configuration.number >= disk.number));
-        if (in_vain || !named_by.iter().all(hears)) && self.keeps(Rule::LapseIsFinal) {
-            return self.begin_incarnation(now);
+        if self.higher_views(now).any(is_out) {
+            return true;
         }
+        // After restarts the others may have only later generations. This node gets some time to load theirs.
+        let lacks = |view: &Arc<View>| {
+            let went = |name: &NodeName| self.reachable(now, name).is_some_and(|peer| peer.has_reached(view));
+            names_me(view)
+                && !self.has_loaded(&self.me, &view.body().generation)
+                && self.majority(view.configuration(), went)
+        };
+        let is_awaited = self.higher_views(now).any(lacks);
+        self.waits.lacking_since = is_awaited.then(|| self.waits.lacking_since.unwrap_or(now));
+        self.waits.lacking_since.is_some_and(|since| self.waited_until(now, since + self.timing.join * 2))
+    }
+
+    /// Has this node lost a majority before it got a lease? Others may have named it in a view because it reported to hear one. It would
+    /// never see that view established, so the view would never be settled. The next incarnation is named only once it exchanges
+    /// heartbeats with a majority.
+    pub(super) fn is_cut_off(&self, now: Instant, lost_peer: bool) -> bool {
+        if self.lease.is_some() || self.own.goodbye || !self.keeps(Rule::LapseIsFinal) {
+            return false;
+        }
+        let is_deaf = |voters: &Configuration| !self.majority(voters, |name| *name == self.me || self.hears(now, name));
         // The others may have completed a change of which this node knows only the beginning, or have begun one.
-        let known = self.disk.configuration.iter().chain(&self.led_by);
-        for configuration in
-            known.flat_map(|configuration| [Some(configuration.clone()), configuration.completed()]).flatten()
-        {
-            if !named_by.contains(&configuration) && hears(&configuration) {
-                named_by.push(configuration);
-            }
-        }
-        self.may_be_named_by = named_by;
-    }
-
-    /// After restarts the other nodes may have only later generations, and go on by one of them with this node as a
-    /// member, because they may not leave out a reachable node. Until this node has loaded that generation, the view
-    /// is not settled, and nobody starts a VIP. So this node begins a new incarnation, which is named only when it
-    /// can take part.
-    pub(super) fn make_room(&mut self, now: Instant) {
-        let mine = self.accepted_id();
-        let lacks = |view: &View| {
-            let is_named = view.has(&self.me, self.incarnation.epoch) && Some(view.id()) > mine;
-            is_named && !self.loaded.order.contains(&view.body().generation)
-        };
-        let went = |view: &View, name: &NodeName| {
-            self.peers
-                .get(name)
-                .is_some_and(|peer| self.is_heard(now, peer) && peer.reported.accepted == Some(view.id()))
-        };
-        let waited_for = |view: &Arc<View>| lacks(view) && self.majority(view.configuration(), |name| went(view, name));
-        if !self.bodies.views.values().any(waited_for) {
-            self.waits.lacking_since = None;
-            return;
-        }
-        let at = *self.waits.lacking_since.get_or_insert(now) + self.timing.join * 2;
-        if self.waited_until(now, at) {
-            self.begin_incarnation(now);
-        }
+        let mut known = self.disk().into_iter().chain(&self.led_by);
+        let is_late = !self.is_settled() && now >= self.current.accepted_at + self.timing.settle;
+        let waits = self.own_view().filter(|_| is_late).zip(self.disk());
+        (lost_peer && known.any(|voters| is_deaf(voters) || voters.completed().is_some_and(|next| is_deaf(&next))))
+            || waits.is_some_and(|(view, voters)| !self.hears_majority(now, &self.me, voters, &view.body().generation))
     }
 
     /// Does a reachable peer have voters of a later configuration than the accepted view's?
@@ -171,42 +121,30 @@ impl Protocol {
     /// Forgets the accepted view of a node that serves nothing, if others have left its configuration behind or may have
     /// done so out of reach, or if this node gave up its voters. Such a view can name members that are reachable and that
     /// the present views leave out, so the node could never go on from it, and its proposals would disturb the others.
-    /// Forgetting is as safe as a restart of the host, and costs the same wait.
     pub(super) fn start_over_if_outlived(&mut self, now: Instant) {
         let is_superseded = self.accepted().is_some_and(|view| self.is_superseded(now, view.configuration()));
         let is_outlived = is_superseded || self.is_outlived(now);
         let is_over = self.gave_up_its_configuration() || (is_outlived && !self.isolation.is_alone);
-        if self.lease.is_some() || !is_over {
-            self.waits.outlived_since = None;
-            return;
+        let is_due = is_over && self.lease.is_none();
+        self.waits.outlived_since = is_due.then(|| self.waits.outlived_since.unwrap_or(now));
+        if self.waits.outlived_since.is_some_and(|since| self.waited_until(now, since + self.timing.join)) {
+            self.start_over(now);
+            self.started_over = true;
         }
-        let at = *self.waits.outlived_since.get_or_insert(now) + self.timing.join;
-        if !self.waited_until(now, at) {
-            return;
-        }
-        self.note_end();
-        let epoch = self.epoch_after_this(now);
-        let birth = Birth {
-            me: self.me.clone(),
-            epoch,
-            on_disk: self.disk.stored.clone(),
-            at: now,
-            without: self.without.clone(),
-        };
-        let old = std::mem::replace(self, Self::new(birth, self.timing));
-        // The knowledge that does not depend on views.
-        self.loaded = Loaded { owned_at: Default::default(), ..old.loaded };
-        self.own = OwnEligibility { changed_at: now, goodbye: false, ..old.own };
-        self.bodies.eligibilities.insert(self.own.digest, self.own.body.clone());
-        self.disk = Disk { changed: true, ..old.disk };
-        self.recorded = old.recorded;
-        self.incarnation = Incarnation { epoch: self.incarnation.epoch, boot: now, heard_epoch: 0, ..old.incarnation };
-        (self.pace.counter, self.pace.strain) = (old.pace.counter, old.pace.strain);
-        self.closeness = old.closeness;
-        self.isolation = Isolation { is_alone: false, since: Instant::ZERO, ..old.isolation };
-        self.record = old.record;
-        self.started_over = true;
+    }
+
+    /// Forgets all views and peers. That is as safe as a restart of the host, and costs the same wait.
+    pub(super) fn start_over(&mut self, now: Instant) {
+        self.peers.clear();
+        self.led_by = None;
+        self.current = Current { accepted_at: now, ..Current::default() };
+        self.waits = Waits::default();
+        self.loaded.owned_at.clear();
+        self.incarnation.boot = now;
+        self.own.changed_at = now;
+        self.forget();
         self.track_peers();
-        self.tell_all();
+        self.begin_incarnation(now);
+        self.isolation.is_alone = false;
     }
 }

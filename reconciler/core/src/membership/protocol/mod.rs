@@ -156,9 +156,6 @@ pub struct Protocol {
     loaded: Loaded,
     current: Current,
     bodies: Bodies,
-    /// Voters of which this node reported to hear a majority in this incarnation: others may have named it in a view
-    /// that counts by these.
-    may_be_named_by: Vec<Configuration>,
     /// This node forgot a view of a configuration that others have left behind, and has accepted none since.
     started_over: bool,
     lease: Option<Instant>,
@@ -188,7 +185,6 @@ impl Protocol {
             loaded: Loaded::default(),
             current: Current { accepted_at: birth.at, ..Current::default() },
             bodies: Bodies::default(),
-            may_be_named_by: Vec::new(),
             started_over: false,
             lease: None,
             lapses_at: Instant::ZERO,
@@ -479,13 +475,7 @@ impl Protocol {
         let known = self.disk.configuration.iter().chain(&self.recorded.voters).map(|known| known.number);
         let configuration = Configuration::formed(names, self.epoch(), told.chain(known).max());
         self.disk.write(configuration);
-        self.led_by = None;
-        self.current.view = None;
-        self.current.before = None;
-        self.current.acked_from.clear();
-        self.incarnation.boot = now;
-        self.track_peers();
-        self.begin_incarnation(now);
+        self.start_over(now);
     }
 
     /// Are the voters by which this node goes on disk?
@@ -495,11 +485,11 @@ impl Protocol {
 
     /// Has a majority gone on to a view that this node cannot accept because its disk has not written the voters?
     pub fn waits_for_disk(&self, now: Instant) -> bool {
-        let stands = |view: &View| {
+        let stands = |view: &Arc<View>| {
             let has_it = |name: &NodeName| self.reachable(now, name).is_some_and(|peer| peer.has_reached(view));
-            Some(view.id()) > self.accepted_id() && view.configuration().majority(has_it)
+            view.configuration().majority(has_it)
         };
-        !self.is_written() && self.bodies.views.values().any(|view| stands(view))
+        !self.is_written() && self.higher_views(now).any(stands)
     }
 
     /// The state to write to disk, if it changed. [`Protocol::persisted`] confirms it.
@@ -543,13 +533,13 @@ impl Protocol {
 
     /// Everything that follows from the present knowledge: accept a view, or propose one. True if the view changed.
     pub fn advance(&mut self, now: Instant) -> bool {
-        self.notice_silence(now);
+        let lost_peer = self.notice_silence(now);
         self.learn_voters(now);
         self.give_away_if_taken(now);
         self.give_way(now);
-        self.outlive_exclusion(now);
-        self.outlive_deafness(now);
-        self.make_room(now);
+        if self.is_in_the_way(now) || self.is_cut_off(now, lost_peer) {
+            self.begin_incarnation(now);
+        }
         self.start_over_if_outlived(now);
         let mut changed = false;
         // Each round raises the number of the accepted view, and a second proposal needs news, so this ends.
