@@ -86,7 +86,8 @@ fn question(nodes: &BTreeSet<NodeName>) -> String {
     let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
     format!(
         "This forms the cluster again from {}.\n\
-         Make sure that every other node is off. If one still runs, a VIP can have two owners.\n\
+         Make sure that every other node is off, and stays off until the status branch names the new voters.\n\
+         If one runs, a VIP can have two owners.\n\
          Type `yes` to continue: ",
         names.join(", ")
     )
@@ -101,7 +102,8 @@ mod tests {
         let nodes = ["edge-b", "edge-a"].iter().map(|name| NodeName::new(name).unwrap()).collect();
         insta::assert_snapshot!(question(&nodes), @r"
         This forms the cluster again from edge-a, edge-b.
-        Make sure that every other node is off. If one still runs, a VIP can have two owners.
+        Make sure that every other node is off, and stays off until the status branch names the new voters.
+        If one runs, a VIP can have two owners.
         Type `yes` to continue: 
         ");
     }

@@ -171,6 +171,8 @@ struct Node {
     waiting: VecDeque<Datagram>,
     drained: bool,
     boots: u32,
+    /// It has answered again after its lease had ended, without a lapse.
+    resumed: bool,
 }
 
 /// The cluster at one instant.
@@ -272,7 +274,7 @@ impl Node {
         if protocol.begin(now) {
             self.lose();
         }
-        let epoch = protocol.epoch();
+        let (epoch, was_held) = (protocol.epoch(), self.held);
         what(&mut protocol);
         loop {
             if protocol.epoch() != epoch {
@@ -326,7 +328,9 @@ impl Node {
                 self.unstarted = false;
             }
         }
+        let has_ended = was_held && now >= self.until;
         self.until = protocol.lease().unwrap_or(Instant::ZERO);
+        self.resumed |= has_ended && self.held && now < self.until;
         let sent = protocol.flush(now);
         self.protocol = Some(protocol);
         sent
@@ -349,6 +353,7 @@ impl Cluster {
                 waiting: VecDeque::new(),
                 drained: false,
                 boots: 0,
+                resumed: false,
             };
             node.boot(me, now, &pace, without);
             node.boots = 0;
@@ -392,6 +397,11 @@ impl Cluster {
     /// Whether the node has lost its lease since it booted.
     pub fn lapsed(&self, node: usize) -> bool {
         self.nodes[node].protocol.as_ref().is_some_and(|it| it.lapses() > 0)
+    }
+
+    /// Whether the node has answered again after its lease had ended, without a lapse.
+    pub fn resumed(&self, node: usize) -> bool {
+        self.nodes[node].resumed
     }
 
     /// Whether the node has a settled view without the other.
@@ -626,7 +636,7 @@ impl Cluster {
         let ages = self.pace.ages();
         self.seen = fingerprint(self.now, &ages, &protocols, &on_their_way, |hasher: &mut DefaultHasher, age| {
             for node in &self.nodes {
-                (node.held, node.unstarted, node.epoch, node.paused, node.drained).hash(hasher);
+                (node.held, node.unstarted, node.epoch, node.paused, node.drained, node.resumed).hash(hasher);
                 age(node.until).min(0).hash(hasher);
                 node.disk.configuration.as_ref().map(|disk| disk.number).hash(hasher);
             }

@@ -21,6 +21,7 @@ const TAKEN_OVER: &str = "another node takes over";
 const LEFT_OUT: &str = "the others go on without a node";
 const CAME_BACK: &str = "a node that restarted comes back";
 const LAPSED: &str = "a lease lapses";
+const RESUMED: &str = "a lease that has ended is renewed";
 const HANDED_BACK: &str = "the VIP returns to the first node";
 
 /// The faults that a cluster at rest may suffer.
@@ -59,6 +60,7 @@ impl Model for World {
             Property::sometimes(LEFT_OUT, |_, state: &Cluster| state.goes_on_without(1, 0)),
             Property::sometimes(CAME_BACK, |_, state: &Cluster| (0..NODES).any(|node| state.came_back(node))),
             Property::sometimes(LAPSED, |_, state: &Cluster| (0..NODES).any(|node| state.lapsed(node))),
+            Property::sometimes(RESUMED, |_, state: &Cluster| state.resumed(0)),
             Property::sometimes(HANDED_BACK, |_, state: &Cluster| state.lapsed(0) && state.answers(0)),
         ]
     }
@@ -120,7 +122,8 @@ fn is_found(without: &[Rule], pace: Pace, menu: Vec<Fault>, max: u32) {
 #[test]
 fn one_owner_despite_pauses_and_crashes() {
     let menu = of_each(&[Fault::Pause, Fault::Crash]);
-    holds("pauses and crashes", menu, if is_deep() { 3 } else { 2 }, &[TAKEN_OVER, LEFT_OUT, CAME_BACK, LAPSED]);
+    let happens = [TAKEN_OVER, LEFT_OUT, CAME_BACK, LAPSED, RESUMED];
+    holds("pauses and crashes", menu, if is_deep() { 3 } else { 2 }, &happens);
 }
 
 /// Datagrams are lost or late on single links, each in one direction.

@@ -101,6 +101,27 @@ fn reinstalled_host_beside_one_that_is_off() {
     }
 }
 
+/// A person formed the cluster on a node that nobody heard, and whose clock is behind. The others changed their voters meanwhile, and
+/// reached the same number. Neither side ever gave way.
+#[test]
+fn formed_voters_outrank_later_changes() {
+    let grown = generation_of(2, &MORE[..4]);
+    let mut lan = Lan::new_among(4);
+    lan.set_clock(2, -3_600_000);
+    lan.boot(2, &generation(1));
+    may_form(&mut lan, &[0, 1, 2, 3], Forming::All);
+    lan.load(&generation(1));
+    lan.run(FORMED);
+    lan.isolate(2);
+    lan.step(2, Event::Form([NAMES[1], NAMES[2]].map(|name| NodeName::new(name).unwrap()).into()));
+    lan.load(&grown);
+    lan.run(FORMED);
+    lan.join(2);
+    lan.run(FORMED);
+    assert_eq!(lan.served(), VIPS);
+    assert!((0..4).all(|node| *lan.voters(node).current == grown.names()), "{:?}", lan.voters(2));
+}
+
 /// The voters changed while one node was cut off. A host of the new voters is installed anew, and hears only that node.
 #[test]
 fn reinstalled_host_revives_no_old_majority() {

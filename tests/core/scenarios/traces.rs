@@ -10,16 +10,16 @@ use rendezvip_core::sim::{Options, run};
 
 /// Number of nodes, seed, trace.
 const RECORDED: [(usize, u64, &str); 10] = [
-    (2, 1, "sha256:6aa2249a56612bb94f9726f7efd6ee057af002ad3b722ffd94f7f793aa122f04"),
-    (2, 2, "sha256:944ac95d9cd257c42d6f0a131188209612278e8d114b8ed15135f4c185340bfa"),
-    (3, 3, "sha256:78705fe8ffedfc5f473827376a36545dd532a17bfdc6f072d2cc69507d1f36c6"),
-    (3, 4, "sha256:37891bac24132a28c5bba8817f32fc003e2e5673c17c3ef4a3aaed34db7d0845"),
-    (4, 5, "sha256:fdc762156dc469b9044c36891d2c96da280f0dd5ddccda7aa02d6b33079d8baf"),
-    (4, 6, "sha256:86ac9bee657b552dcc8d8758e52badb39a9ff7724c366db4417ee2565fde8778"),
-    (5, 7, "sha256:58e9de668e400c33979469afa38db286599abe66b0fd4c10429a218940430721"),
-    (5, 8, "sha256:2abe493ee183b982edb6a7ead9495b26499b5fcf1ce4a08fe8b2caeac176d66a"),
-    (6, 9, "sha256:de048abac7f939329f7c03a9fbd278dfbfbb98135df73bdcae2ba1f6d5fbe235"),
-    (7, 10, "sha256:4fa2a97544431dbcbdcb2800839795ba169ea99b8c5fc7423d8f4fe02952d3e3"),
+    (2, 1, "sha256:9e2f4b551a83a84d324f58ba16964b23b00805ea66736a1e70217a235b61f6aa"),
+    (2, 2, "sha256:3046f16f1629520e846495597d260b874b2a608c0e53ecadd73da6483fbc6cb5"),
+    (3, 3, "sha256:c88a8610cd60da4e5b16f634064de2b14d1aadf60d54a91b1d5c739ef5411a05"),
+    (3, 4, "sha256:6bfa177cc45ce40e86d7f5a51376e2d85c26ffbfa40ae8c50e17dbe3adfd6a41"),
+    (4, 5, "sha256:fbef681ccef42d1264227ffbbaa370b1973fc7727e38fc9d7427f7747a9517ab"),
+    (4, 6, "sha256:b02e6c0b8e7acac56962d7731dc51911f166bc40eea469da593ce61248221121"),
+    (5, 7, "sha256:1c3670e84b5154c705efbf7e578935387b92021c8ec7cb1d037892d3fd409ab8"),
+    (5, 8, "sha256:420c81d7937e4f79f43e32dd14fbd6698b0f9463f3cd0b7c2541600e1e0abfd8"),
+    (6, 9, "sha256:57e381a2d53003036b10e2768a03798a55b7cbed04d3705a89faf092b9907697"),
+    (7, 10, "sha256:8ccc030b07df26a79dc0a4b50fd92623928a24972551b724b4d8c34aad40dc66"),
 ];
 
 /// A refactoring must leave these as they are. A change that means to alter the protocol's behaviour records new ones.

@@ -31,9 +31,10 @@ impl Configuration {
 
     /// The same for a node that started with this epoch, in milliseconds since 1970. Nodes whose disks are lost may form a new
     /// cluster while one of the last cluster still runs. Its voters must never count as the later ones. As the number contains the
-    /// time, they do not: voters change far less often than once a second. The number is above the highest known one, too.
+    /// time, they do not: voters change far less often than once a second. The number is well above the highest known one,
+    /// too: if those voters come back and change, they must not reach the same number.
     pub fn formed(names: BTreeSet<NodeName>, epoch: u64, highest: Option<u64>) -> Self {
-        let above = highest.map_or(0, |number| (number / 2).saturating_add(1).saturating_mul(2));
+        let above = highest.map_or(0, |number| (number / 2).saturating_add(100).saturating_mul(2));
         Self { number: Self::number_at(epoch).max(above), ..Self::first(names) }
     }
 

@@ -1,7 +1,7 @@
 //! Attacks: scripted faults, each the counter-example to one rule of the protocol.
 //!
-//! In: random numbers, the number of nodes. Out: [`Strike`]s with the time of each. Not here: their effect
-//! (`world::injection`), random faults (`faults`).
+//! In: random numbers, the number of nodes. Out: [`Fault`]s with the time of each. Not here: their effect
+//! (`world::injection`), their kinds and random ones (`faults`).
 //!
 //! Without its rule, two nodes would answer for one VIP under the attack. Roles and times depend on the seed. The times
 //! fit the default profile (L 165 ms, D 168 ms). With other profiles, an attack is only a series of faults.
@@ -9,38 +9,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::faults::{Fault, links};
 use super::random::Random;
-
-/// One step of an attack.
-#[derive(Debug, Clone)]
-pub(super) enum Strike {
-    /// Nothing gets from the first node to the second.
-    Cut(usize, usize),
-    /// Ends [`Strike::Cut`].
-    Mend(usize, usize),
-    /// The machine dies and comes back.
-    KillHost { node: usize, down: Duration },
-    /// The machine dies and comes back with an empty disk.
-    Reinstall { node: usize, down: Duration },
-    /// A planned stop. The node starts again later.
-    Leave(usize),
-    /// An operator drains or resumes the node.
-    Drain { node: usize, on: bool },
-    /// The interface loses the node's own addresses, and with them the subnets of the VIPs.
-    Renumber(usize),
-    /// A commit declares `names`. The nodes `by` load it within so many milliseconds.
-    Declare { names: BTreeSet<usize>, by: BTreeSet<usize>, within: u64 },
-    /// A commit changes the heartbeat. The nodes `by` load it within so many milliseconds.
-    Pace { heartbeat: Duration, by: BTreeSet<usize>, within: u64 },
-    /// The node sends an extra heartbeat.
-    Speak(usize),
-    /// The node loses its git server, or reaches it again.
-    GitAway { node: usize, on: bool },
-    /// A person forms the cluster anew on this node, from `names`.
-    Form { node: usize, names: BTreeSet<usize> },
-    /// Strikes that happen when the node next has voters of an odd (or an even) configuration on disk, before it reports them.
-    WhenItWrites { node: usize, odd: bool, then: Vec<Strike> },
-}
 
 /// An attack, named after the situation that a missing rule misjudges.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,9 +86,9 @@ impl Attack {
         }
     }
 
-    /// The strikes, each with its time since the beginning.
-    pub(super) fn strikes(self, random: &mut Random, nodes: usize) -> Vec<(Duration, Strike)> {
-        let mut plan = Plan { strikes: Vec::new(), nodes };
+    /// The faults, each with its time since the beginning.
+    pub(super) fn faults(self, random: &mut Random, nodes: usize) -> Vec<(Duration, Fault)> {
+        let mut plan = Plan { faults: Vec::new(), nodes };
         // Three nodes have roles, and the others none.
         let mut roles: Vec<usize> = (0..nodes).collect();
         for at in (1..nodes).rev() {
@@ -127,7 +97,9 @@ impl Attack {
         match self {
             Self::DeafReturn => deaf_return(&mut plan, random, roles[0]),
             Self::SkippedView => skipped_view(&mut plan, random, &roles),
-            Self::PlannedStop => plan.at(random.below(100), Strike::Leave(roles[0])),
+            Self::PlannedStop => {
+                plan.at(random.below(100), Fault::Leave { node: roles[0], down: Duration::from_millis(700) })
+            }
             Self::HeardAgain => heard_again(&mut plan, random, &roles),
             Self::AckedFromOutside => acked_from_outside(&mut plan, random, &roles),
             Self::TakenBackAtOnce => taken_back_at_once(&mut plan, random),
@@ -150,24 +122,24 @@ impl Attack {
             Self::LongerPace => longer_pace(&mut plan, random, roles[0]),
             Self::ShorterPace => shorter_pace(&mut plan, random, roles[0]),
         }
-        plan.strikes.sort_by_key(|(at, _)| *at);
-        plan.strikes
+        plan.faults.sort_by_key(|(at, _)| *at);
+        plan.faults
     }
 }
 
-/// A list of strikes to fill in.
+/// A list of faults to fill in.
 struct Plan {
-    strikes: Vec<(Duration, Strike)>,
+    faults: Vec<(Duration, Fault)>,
     nodes: usize,
 }
 
 impl Plan {
-    fn at(&mut self, millis: u64, strike: Strike) {
-        self.at_micros(millis * 1000, strike);
+    fn at(&mut self, millis: u64, fault: Fault) {
+        self.at_micros(millis * 1000, fault);
     }
 
-    fn at_micros(&mut self, micros: u64, strike: Strike) {
-        self.strikes.push((Duration::from_micros(micros), strike));
+    fn at_micros(&mut self, micros: u64, fault: Fault) {
+        self.faults.push((Duration::from_micros(micros), fault));
     }
 
     fn others(&self, node: usize) -> Vec<usize> {
@@ -175,24 +147,24 @@ impl Plan {
     }
 
     fn deafen(&mut self, millis: u64, node: usize) {
-        self.others(node).into_iter().for_each(|other| self.at(millis, Strike::Cut(other, node)));
+        self.at(millis, Fault::Cut(links(self.nodes, |_, to| to == node)));
     }
 
     fn mute(&mut self, millis: u64, node: usize) {
-        self.others(node).into_iter().for_each(|other| self.at(millis, Strike::Cut(node, other)));
+        self.at(millis, Fault::Cut(links(self.nodes, |from, _| from == node)));
     }
 
     fn hears_again(&mut self, millis: u64, node: usize) {
-        self.others(node).into_iter().for_each(|other| self.at(millis, Strike::Mend(other, node)));
+        self.at(millis, Fault::Mend(links(self.nodes, |_, to| to == node)));
     }
 
     fn is_heard_again(&mut self, millis: u64, node: usize) {
-        self.others(node).into_iter().for_each(|other| self.at(millis, Strike::Mend(node, other)));
+        self.at(millis, Fault::Mend(links(self.nodes, |from, _| from == node)));
     }
 
     fn declare(&mut self, millis: u64, names: &[usize], by: impl IntoIterator<Item = usize>, within: u64) {
         let names = names.iter().copied().collect();
-        self.at(millis, Strike::Declare { names, by: by.into_iter().collect(), within });
+        self.at(millis, Fault::Declare { names, by: by.into_iter().collect(), within });
     }
 }
 
@@ -210,12 +182,12 @@ fn deaf_return(plan: &mut Plan, random: &mut Random, node: usize) {
 fn skipped_view(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     let (owner, next, last) = (roles[0], roles[1], roles[2]);
     plan.deafen(0, last);
-    plan.at(1, Strike::Drain { node: owner, on: true });
+    plan.at(1, Fault::Drain { node: owner, on: true });
     let second = random.between(2, 9);
-    plan.at(second, Strike::Renumber(next));
+    plan.at(second, Fault::Renumber(next));
     let deaf = second * 1000 + random.below(150);
     for other in plan.others(next) {
-        plan.at_micros(deaf, Strike::Cut(other, next));
+        plan.at_micros(deaf, Fault::Cut(vec![(other, next)]));
     }
     plan.hears_again(second, last);
     plan.hears_again(second + 400, next);
@@ -225,18 +197,18 @@ fn skipped_view(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
 /// and relies on that report. Returns the time in milliseconds at which `voter` proposes to go on without it.
 fn verdict_taken_back(plan: &mut Plan, gap: u64, roles: &[usize]) -> u64 {
     let (owner, voter, third) = (roles[0], roles[1], roles[2]);
-    plan.at(0, Strike::Speak(owner));
-    plan.at(1, Strike::Cut(owner, third));
-    plan.at(gap, Strike::Speak(owner));
-    plan.at(gap + 1, Strike::Cut(owner, voter));
+    plan.at(0, Fault::Speak(owner));
+    plan.at(1, Fault::Cut(vec![(owner, third)]));
+    plan.at(gap, Fault::Speak(owner));
+    plan.at(gap + 1, Fault::Cut(vec![(owner, voter)]));
     // D, and some time for slow clocks.
     let verdict = 168 + 2;
-    plan.at(verdict, Strike::Cut(third, voter));
-    plan.at(verdict, Strike::Mend(owner, third));
-    plan.at(verdict, Strike::Speak(owner));
-    plan.at(verdict + 1, Strike::Speak(third));
+    plan.at(verdict, Fault::Cut(vec![(third, voter)]));
+    plan.at(verdict, Fault::Mend(vec![(owner, third)]));
+    plan.at(verdict, Fault::Speak(owner));
+    plan.at(verdict + 1, Fault::Speak(third));
     let out = gap + verdict;
-    plan.at(out + 1, Strike::Mend(third, voter));
+    plan.at(out + 1, Fault::Mend(vec![(third, voter)]));
     out
 }
 
@@ -250,12 +222,12 @@ fn acked_from_outside(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     let (owner, voter, third) = (roles[0], roles[1], roles[2]);
     let gap = random.between(45, 95);
     let out = verdict_taken_back(plan, gap, roles);
-    plan.at(170 + 3, Strike::Cut(owner, third));
-    plan.at(170 + 3, Strike::Cut(voter, third));
-    plan.at(out + 2, Strike::Mend(owner, voter));
-    plan.at(out + 2, Strike::Speak(owner));
-    plan.at(out + 3, Strike::Speak(voter));
-    plan.at(out + random.between(60, 95), Strike::Mend(voter, third));
+    plan.at(170 + 3, Fault::Cut(vec![(owner, third)]));
+    plan.at(170 + 3, Fault::Cut(vec![(voter, third)]));
+    plan.at(out + 2, Fault::Mend(vec![(owner, voter)]));
+    plan.at(out + 2, Fault::Speak(owner));
+    plan.at(out + 3, Fault::Speak(voter));
+    plan.at(out + random.between(60, 95), Fault::Mend(vec![(voter, third)]));
 }
 
 /// `b` and `c` go on without `a`, as `e` has also reported it as silent. `a` outbids them and is readmitted. `e`, which heard
@@ -263,26 +235,26 @@ fn acked_from_outside(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
 fn taken_back_at_once(plan: &mut Plan, random: &mut Random) {
     // Ordered by name: a node that is outbid waits longer the later its name comes.
     let [a, b, c, d, e] = [0, 1, 2, 3, 4];
-    plan.at(0, Strike::Speak(a));
-    plan.at(1, Strike::Cut(a, e));
+    plan.at(0, Fault::Speak(a));
+    plan.at(1, Fault::Cut(vec![(a, e)]));
     let gap = random.between(25, 90);
-    plan.at(gap, Strike::Speak(a));
-    plan.at(gap + 1, Strike::Cut(a, b));
-    plan.at(gap + 1, Strike::Cut(a, c));
+    plan.at(gap, Fault::Speak(a));
+    plan.at(gap + 1, Fault::Cut(vec![(a, b)]));
+    plan.at(gap + 1, Fault::Cut(vec![(a, c)]));
     // `b` and `c` no longer hear `e` and rely on its last report, while `e` hears `a` again.
-    plan.at(gap + 149, Strike::Cut(e, b));
-    plan.at(gap + 149, Strike::Cut(e, c));
-    plan.at(gap + 149, Strike::Mend(a, e));
-    plan.at(gap + 150, Strike::Speak(a));
-    plan.at(gap + 151, Strike::Cut(a, e));
-    plan.at(gap + 151, Strike::Speak(e));
+    plan.at(gap + 149, Fault::Cut(vec![(e, b)]));
+    plan.at(gap + 149, Fault::Cut(vec![(e, c)]));
+    plan.at(gap + 149, Fault::Mend(vec![(a, e)]));
+    plan.at(gap + 150, Fault::Speak(a));
+    plan.at(gap + 151, Fault::Cut(vec![(a, e)]));
+    plan.at(gap + 151, Fault::Speak(e));
     // `b` and `c` have gone on.
     for (from, to) in [(e, b), (e, c), (a, b), (a, c)] {
-        plan.at(gap + 171, Strike::Mend(from, to));
+        plan.at(gap + 171, Fault::Mend(vec![(from, to)]));
     }
     // `a` is about to outbid them.
     for from in [b, c, d] {
-        plan.at(gap + random.between(215, 226), Strike::Cut(from, e));
+        plan.at(gap + random.between(215, 226), Fault::Cut(vec![(from, e)]));
     }
     plan.is_heard_again(gap + 500, a);
     plan.hears_again(gap + 500, e);
@@ -297,20 +269,20 @@ fn two_changes(plan: &mut Plan, random: &mut Random, nodes: usize) {
     let first = 0;
     let kept = 1 + random.pick(nodes - 1);
     let rest: Vec<usize> = all.iter().copied().filter(|node| *node != kept).collect();
-    let second = Strike::Declare { names: [kept].into(), by: plan.others(first).into_iter().collect(), within: 10 };
-    let mut then: Vec<Strike> = plan.others(first).into_iter().map(|other| Strike::Cut(first, other)).collect();
-    then.extend(plan.others(first).into_iter().map(|other| Strike::Cut(other, first)));
+    let second = Fault::Declare { names: [kept].into(), by: plan.others(first).into_iter().collect(), within: 10 };
+    let mut then: Vec<Fault> = plan.others(first).into_iter().map(|other| Fault::Cut(vec![(first, other)])).collect();
+    then.extend(plan.others(first).into_iter().map(|other| Fault::Cut(vec![(other, first)])));
     then.push(second);
-    plan.at(0, Strike::WhenItWrites { node: first, odd: true, then });
+    plan.at(0, Fault::WhenItWrites { node: first, odd: true, then });
     plan.declare(0, &rest, all.clone(), 1);
     let apart = 5000 + random.below(2000);
     plan.mute(apart, kept);
     plan.deafen(apart, kept);
     plan.declare(apart, &all, 0..nodes, 10);
     for node in rest {
-        plan.at(apart + 20, Strike::KillHost { node, down: Duration::from_millis(random.between(50, 300)) });
+        plan.at(apart + 20, Fault::KillHost { node, down: Duration::from_millis(random.between(50, 300)) });
         for other in plan.others(kept) {
-            plan.at(apart + 20, Strike::Mend(node, other));
+            plan.at(apart + 20, Fault::Mend(vec![(node, other)]));
         }
     }
     plan.hears_again(apart + 8000, kept);
@@ -326,7 +298,7 @@ fn left_behind(plan: &mut Plan, random: &mut Random, kept: usize, apart: u64, la
     plan.declare(apart + 10, &all, all.clone(), 50);
     for node in plan.others(kept) {
         let down = Duration::from_millis(random.between(50, 300));
-        plan.at(apart + later, Strike::KillHost { node, down });
+        plan.at(apart + later, Fault::KillHost { node, down });
     }
     plan.hears_again(apart + 8000, kept);
     plan.is_heard_again(apart + 8000, kept);
@@ -345,11 +317,11 @@ fn lost_disk(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     let apart = missed + random.between(3000, 6000);
     plan.mute(apart, kept);
     plan.deafen(apart, kept);
-    plan.at(apart, Strike::Reinstall { node: emptied, down: Duration::from_millis(random.between(50, 500)) });
+    plan.at(apart, Fault::Reinstall { node: emptied, down: Duration::from_millis(random.between(50, 500)) });
     plan.declare(apart, &roles[..3], 0..plan.nodes, 50);
     for other in others {
-        plan.at(apart + 1, Strike::Mend(behind, other));
-        plan.at(apart + 1, Strike::Mend(other, behind));
+        plan.at(apart + 1, Fault::Mend(vec![(behind, other)]));
+        plan.at(apart + 1, Fault::Mend(vec![(other, behind)]));
     }
     plan.hears_again(apart + 8000, kept);
     plan.is_heard_again(apart + 8000, kept);
@@ -361,10 +333,10 @@ fn outgrown(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     let (old, new) = (&roles[..3], &roles[3..7]);
     plan.declare(0, old, 0..plan.nodes, 50);
     for new in new {
-        let mute = old.iter().map(|old| Strike::Cut(*new, *old)).collect();
-        plan.at(8000, Strike::WhenItWrites { node: *new, odd: true, then: mute });
-        let deaf = old.iter().map(|old| Strike::Cut(*old, *new)).collect();
-        plan.at(8000, Strike::WhenItWrites { node: *new, odd: false, then: deaf });
+        let mute = old.iter().map(|old| Fault::Cut(vec![(*new, *old)])).collect();
+        plan.at(8000, Fault::WhenItWrites { node: *new, odd: true, then: mute });
+        let deaf = old.iter().map(|old| Fault::Cut(vec![(*old, *new)])).collect();
+        plan.at(8000, Fault::WhenItWrites { node: *new, odd: false, then: deaf });
     }
     plan.declare(9000, &roles[..7], 0..plan.nodes, 50);
     let end = random.between(12_500, 15_000);
@@ -382,15 +354,15 @@ fn lease_of_the_old_set(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     roles.sort_unstable();
     let (last, new, owner) = (roles[1], &roles[2..6], roles[6]);
     plan.declare(0, &[roles[0], last, owner], 0..plan.nodes, 50);
-    plan.at(8000, Strike::GitAway { node: last, on: true });
+    plan.at(8000, Fault::GitAway { node: last, on: true });
     plan.declare(9000, &roles, 0..plan.nodes, 50);
     // The change is complete before the others find the owner silent, while its lease by the old voters would still be valid.
     let change = 13_000 + random.below(100);
     let cut = change + random.below(70);
-    plan.at(change, Strike::GitAway { node: last, on: false });
+    plan.at(change, Fault::GitAway { node: last, on: false });
     for other in new.iter().chain(&roles[..1]) {
-        plan.at(cut, Strike::Cut(owner, *other));
-        plan.at(change + 5000, Strike::Mend(owner, *other));
+        plan.at(cut, Fault::Cut(vec![(owner, *other)]));
+        plan.at(change + 5000, Fault::Mend(vec![(owner, *other)]));
     }
 }
 
@@ -403,15 +375,15 @@ fn formed_without(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
         let down = Duration::from_millis(back);
         let emptied = random.below(2) == 0;
         let node = *node;
-        plan.at(0, if emptied { Strike::Reinstall { node, down } } else { Strike::KillHost { node, down } });
+        plan.at(0, if emptied { Fault::Reinstall { node, down } } else { Fault::KillHost { node, down } });
         for other in left {
-            plan.at(9_900, Strike::Cut(node, *other));
-            plan.at(9_900, Strike::Cut(*other, node));
-            plan.at(back + 15_000, Strike::Mend(node, *other));
-            plan.at(back + 15_000, Strike::Mend(*other, node));
+            plan.at(9_900, Fault::Cut(vec![(node, *other)]));
+            plan.at(9_900, Fault::Cut(vec![(*other, node)]));
+            plan.at(back + 15_000, Fault::Mend(vec![(node, *other)]));
+            plan.at(back + 15_000, Fault::Mend(vec![(*other, node)]));
         }
     }
-    plan.at(3_000, Strike::Form { node: left[0], names: left.iter().copied().collect() });
+    plan.at(3_000, Fault::Form { node: left[0], names: left.iter().copied().collect() });
 }
 
 /// All nodes but `holder` forget their acknowledgements, while the lease of the holder goes on.
@@ -421,7 +393,7 @@ fn quick_restart(plan: &mut Plan, random: &mut Random, holder: usize) {
     plan.deafen(at, holder);
     for node in plan.others(holder) {
         let down = Duration::from_millis(random.between(5, 30));
-        plan.at(at + random.below(6), Strike::KillHost { node, down });
+        plan.at(at + random.below(6), Fault::KillHost { node, down });
     }
     plan.hears_again(at + 1500, holder);
     plan.is_heard_again(at + 1500, holder);
@@ -432,16 +404,16 @@ fn quick_restart(plan: &mut Plan, random: &mut Random, holder: usize) {
 fn other_pace(plan: &mut Plan, random: &mut Random, holder: usize) {
     let heartbeat = Duration::from_millis(random.between(20, 60));
     let by: BTreeSet<usize> = plan.others(holder).into_iter().collect();
-    plan.at(0, Strike::GitAway { node: holder, on: true });
-    plan.at(1, Strike::Pace { heartbeat, by, within: 5 });
+    plan.at(0, Fault::GitAway { node: holder, on: true });
+    plan.at(1, Fault::Pace { heartbeat, by, within: 5 });
     let cut = random.between(5, 300);
     plan.mute(cut, holder);
     plan.deafen(cut, holder);
     if random.below(2) == 0 {
         let node = plan.others(holder)[0];
-        plan.at(cut + 1, Strike::KillHost { node, down: Duration::from_millis(random.between(5, 30)) });
+        plan.at(cut + 1, Fault::KillHost { node, down: Duration::from_millis(random.between(5, 30)) });
     }
-    plan.at(cut + 1500, Strike::GitAway { node: holder, on: false });
+    plan.at(cut + 1500, Fault::GitAway { node: holder, on: false });
     plan.is_heard_again(cut + 1500, holder);
     plan.hears_again(cut + 1500, holder);
 }
@@ -450,14 +422,14 @@ fn other_pace(plan: &mut Plan, random: &mut Random, holder: usize) {
 fn longer_pace(plan: &mut Plan, random: &mut Random, holder: usize) {
     let heartbeat = Duration::from_millis(random.between(2000, 4000));
     let others = plan.others(holder);
-    others.iter().for_each(|node| plan.at(0, Strike::GitAway { node: *node, on: true }));
-    plan.at(1, Strike::Pace { heartbeat, by: [holder].into(), within: 5 });
+    others.iter().for_each(|node| plan.at(0, Fault::GitAway { node: *node, on: true }));
+    plan.at(1, Fault::Pace { heartbeat, by: [holder].into(), within: 5 });
     let cut = random.between(100, 300);
     plan.mute(cut, holder);
     plan.deafen(cut, holder);
     for node in others {
-        plan.at(cut + 8000, Strike::GitAway { node, on: false });
-        plan.at(cut + 1, Strike::KillHost { node, down: Duration::from_millis(random.between(5, 30)) });
+        plan.at(cut + 8000, Fault::GitAway { node, on: false });
+        plan.at(cut + 1, Fault::KillHost { node, down: Duration::from_millis(random.between(5, 30)) });
     }
     plan.is_heard_again(cut + 8000, holder);
     plan.hears_again(cut + 8000, holder);
@@ -471,14 +443,14 @@ fn longer_pace(plan: &mut Plan, random: &mut Random, holder: usize) {
 fn shorter_pace(plan: &mut Plan, random: &mut Random, holder: usize) {
     let mut others = plan.others(holder);
     let all: Vec<usize> = (0..plan.nodes).collect();
-    plan.at(0, Strike::Pace { heartbeat: Duration::from_secs(5), by: all.iter().copied().collect(), within: 5 });
+    plan.at(0, Fault::Pace { heartbeat: Duration::from_secs(5), by: all.iter().copied().collect(), within: 5 });
     let change = random.between(8000, 13_000);
     plan.declare(change, &all, [holder], 1);
     let second = others.swap_remove(random.pick(others.len()));
     plan.declare(change + 50, &all, [second], 1);
     plan.declare(change + 100, &all, others.clone(), 1);
     let mut kill = |at: u64, node: usize| {
-        plan.at(at, Strike::KillHost { node, down: Duration::from_millis(random.between(5, 30)) });
+        plan.at(at, Fault::KillHost { node, down: Duration::from_millis(random.between(5, 30)) });
     };
     others.iter().for_each(|node| kill(change + 500, *node));
     let cut = change + 1500;
@@ -495,18 +467,18 @@ fn all_replaced(plan: &mut Plan, random: &mut Random) {
     let (old, new): (Vec<usize>, Vec<usize>) = ((0..half).collect(), (half..plan.nodes).collect());
     plan.declare(0, &old, 0..plan.nodes, 50);
     for node in &new {
-        plan.at(12_000, Strike::Reinstall { node: *node, down: Duration::from_millis(500) });
+        plan.at(12_000, Fault::Reinstall { node: *node, down: Duration::from_millis(500) });
         for other in &old {
-            plan.at(12_000, Strike::Cut(*node, *other));
-            plan.at(12_000, Strike::Cut(*other, *node));
+            plan.at(12_000, Fault::Cut(vec![(*node, *other)]));
+            plan.at(12_000, Fault::Cut(vec![(*other, *node)]));
         }
     }
     let loaders = if random.below(2) == 0 { new.clone() } else { (0..plan.nodes).collect() };
     plan.declare(12_100, &new, loaders, 50);
     for node in &new {
         for other in &old {
-            plan.at(25_000, Strike::Mend(*node, *other));
-            plan.at(25_000, Strike::Mend(*other, *node));
+            plan.at(25_000, Fault::Mend(vec![(*node, *other)]));
+            plan.at(25_000, Fault::Mend(vec![(*other, *node)]));
         }
     }
     plan.declare(25_000, &new, 0..plan.nodes, 50);

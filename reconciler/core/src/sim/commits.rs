@@ -101,7 +101,7 @@ impl Commit {
     }
 
     /// The same for one of the first VIPs by its address.
-    pub fn is_loose(&self, vips: usize, address: Vip) -> bool {
+    pub fn may_have_two_owners(&self, vips: usize, address: Vip) -> bool {
         (0..vips).any(|index| vip(index) == address && self.is_available(index))
     }
 

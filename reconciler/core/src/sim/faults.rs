@@ -1,45 +1,109 @@
-//! Random faults: their kinds, rates and sizes, drawn for each episode.
+//! Faults: their kinds, and how random ones are drawn for each episode.
 //!
-//! In: random numbers. Out: the [`FaultRates`] of an episode, its [`Fault`]s, and a [`LastingFault`] that outlasts it.
-//! Not here: their effect (`world::injection`).
+//! In: random numbers. Out: [`Fault`]s, and the [`FaultRates`] of an episode. Not here: scripts of faults (`attacks`), their effect
+//! (`world::injection`).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::random::Random;
 
-/// A fault of a machine or of the LAN.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Something that happens to a machine, the LAN or the repository: at random, in an attack, or for a whole episode.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Fault {
     /// The daemon dies, and the kernel answers until the lease ends.
-    KillProcess { down: Duration },
-    /// The machine dies.
-    KillHost { down: Duration },
+    KillProcess { node: usize, down: Duration },
+    /// The machine dies and comes back.
+    KillHost { node: usize, down: Duration },
     /// The machine dies and comes back with an empty disk.
-    Reinstall { down: Duration },
+    Reinstall { node: usize, down: Duration },
     /// All machines die at once.
     KillAll { down: Duration },
-    /// The machine stands still, half of the time in the middle of its actions.
-    Pause { span: Duration, in_step: bool },
-    /// One link fails in one direction.
-    CutOneWay,
-    /// All links of a node fail, to it, from it, or both.
-    Isolate { inbound: bool, outbound: bool },
-    /// The nodes split into two groups, sometimes in one direction only.
-    Split { one_way: bool },
-    /// All links work again.
-    Mend,
-    /// A commit changes the desired state.
-    Commit,
-    /// A commit changes the declared nodes.
-    SetChange,
-    /// A planned stop.
-    Leave { down: Duration },
+    /// The machine dies and stays off.
+    Dead(usize),
+    /// The machine stands still, perhaps in the middle of its actions.
+    Pause { node: usize, span: Duration, in_step: bool },
+    /// A planned stop. The node starts again later.
+    Leave { node: usize, down: Duration },
+    /// The disk completes no write.
+    DiskHangs(usize),
+    /// These links carry nothing from their first node to their second.
+    Cut(Vec<(usize, usize)>),
+    /// These links work again.
+    Mend(Vec<(usize, usize)>),
+    /// The cable of the node loses datagrams.
+    WearOut(usize),
     /// An operator drains or resumes the node.
-    Drain,
+    Drain { node: usize, on: bool },
     /// The link of the interface goes down or up.
-    Interface,
+    Interface { node: usize, usable: bool },
+    /// The interface loses the node's own addresses, and with them the subnets of the VIPs.
+    Renumber(usize),
     /// The health check begins to fail or to pass.
-    Check,
+    Check { node: usize, passes: bool },
+    /// The node sends an extra heartbeat.
+    Speak(usize),
+    /// The node loses its git server, or reaches it again.
+    GitAway { node: usize, on: bool },
+    /// A commit changes the desired state at random.
+    Commit,
+    /// A commit changes the declared nodes at random.
+    SetChange,
+    /// A commit declares `names`. The nodes `by` load it within so many milliseconds.
+    Declare { names: BTreeSet<usize>, by: BTreeSet<usize>, within: u64 },
+    /// A commit changes the heartbeat. The nodes `by` load it within so many milliseconds.
+    Pace { heartbeat: Duration, by: BTreeSet<usize>, within: u64 },
+    /// A person forms the cluster anew on this node, from `names`.
+    Form { node: usize, names: BTreeSet<usize> },
+    /// Faults that happen when the node next has voters of an odd (or an even) configuration on disk, before it reports them.
+    WhenItWrites { node: usize, odd: bool, then: Vec<Self> },
+}
+
+/// The links between `nodes` nodes that satisfy `holds`, each from its first node to its second.
+pub(super) fn links(nodes: usize, holds: impl Fn(usize, usize) -> bool) -> Vec<(usize, usize)> {
+    let all = (0..nodes).flat_map(|from| (0..nodes).map(move |to| (from, to)));
+    all.filter(|(from, to)| from != to && holds(*from, *to)).collect()
+}
+
+impl Fault {
+    /// Nothing gets to the node, nothing from it, or both.
+    fn isolation(random: &mut Random, node: usize, nodes: usize) -> Self {
+        let (inbound, outbound) = [(true, false), (false, true), (true, true)][random.pick(3)];
+        Self::Cut(links(nodes, |from, to| (inbound && to == node) || (outbound && from == node)))
+    }
+
+    /// A node of at least three, and a fault of it that goes on while all others end; mostly none. The others must do without the node.
+    pub fn lasting(random: &mut Random, nodes: usize) -> Option<(usize, Self)> {
+        if nodes < 3 || random.below(3) > 0 {
+            return None;
+        }
+        let node = random.pick(nodes);
+        let other = (node + 1 + random.pick(nodes - 1)) % nodes;
+        let third = (0..nodes).find(|third| ![node, other].contains(third)).unwrap_or(other);
+        let fault = match random.below(12) {
+            0 => Self::Dead(node),
+            1..=3 => Self::isolation(random, node, nodes),
+            4 => Self::Cut(vec![(node, other), (other, node)]),
+            5 => Self::Cut(vec![(other, node), (node, third)]),
+            6 => Self::WearOut(node),
+            7 => Self::GitAway { node, on: true },
+            8 => Self::DiskHangs(node),
+            9 => Self::Check { node, passes: false },
+            10 => Self::Drain { node, on: true },
+            _ => Self::Interface { node, usable: false },
+        };
+        Some((node, fault))
+    }
+
+    /// Whether only the node's VIPs are affected, and not its vote.
+    pub const fn spares_the_vote(&self) -> bool {
+        matches!(self, Self::Check { .. } | Self::Drain { .. } | Self::Interface { .. })
+    }
+
+    /// How long the other nodes wait for the end of the fault.
+    pub const fn patience(&self) -> Duration {
+        Duration::from_secs(if matches!(self, Self::GitAway { .. } | Self::DiskHangs(_)) { 60 } else { 0 })
+    }
 }
 
 /// Rates and sizes of the faults in an episode.
@@ -90,7 +154,8 @@ impl FaultRates {
         Duration::from_micros(random.between(1, self.every.as_micros() as u64 * 2))
     }
 
-    pub fn fault(&self, random: &mut Random) -> Fault {
+    /// A fault of this node, or of the whole cluster.
+    pub fn fault(&self, random: &mut Random, node: usize, nodes: usize) -> Fault {
         let mut at = random.below(self.weights.iter().sum());
         let kind = self.weights.iter().position(|weight| {
             let here = at < *weight;
@@ -98,84 +163,33 @@ impl FaultRates {
             here
         });
         let down = Duration::from_millis([60, 180, 400, 2000, 9000][random.pick(5)] + random.below(300));
+        let coin = random.below(2) == 0;
         match kind.unwrap_or(0) {
-            0 => Fault::KillProcess { down },
-            1 => Fault::KillHost { down },
+            0 => Fault::KillProcess { node, down },
+            1 => Fault::KillHost { node, down },
             2 => Fault::KillAll { down },
-            3 | 4 => Fault::Pause {
-                span: Duration::from_millis([5, 40, 120, 170, 400, 3000][random.pick(6)] + random.below(60)),
-                in_step: random.below(2) == 0,
-            },
-            5 => Fault::CutOneWay,
-            6 => [(true, false), (false, true), (true, true)]
-                .map(|(inbound, outbound)| Fault::Isolate { inbound, outbound })[random.pick(3)],
-            7 => Fault::Split { one_way: random.below(3) == 0 },
-            8 => Fault::Mend,
+            3 | 4 => {
+                let span = Duration::from_millis([5, 40, 120, 170, 400, 3000][random.pick(6)] + random.below(60));
+                Fault::Pause { node, span, in_step: coin }
+            }
+            5 => Fault::Cut(vec![(node, random.pick(nodes))]),
+            6 => Fault::isolation(random, node, nodes),
+            7 => {
+                // The nodes split into two groups, sometimes in one direction only.
+                let one_way = random.below(3) == 0;
+                let side: Vec<bool> = (0..nodes).map(|_| random.below(2) == 0).collect();
+                Fault::Cut(links(nodes, |from, to| side[from] != side[to] && (!one_way || side[from])))
+            }
+            8 => Fault::Mend(links(nodes, |_, _| true)),
             9 => Fault::Commit,
             10 => Fault::SetChange,
-            11 => Fault::Leave { down },
-            12 => Fault::Reinstall { down: down + Duration::from_secs(1) },
-            _ => [Fault::Drain, Fault::Interface, Fault::Check][random.pick(3)],
+            11 => Fault::Leave { node, down: down + Duration::from_millis(300) },
+            12 => Fault::Reinstall { node, down: down + Duration::from_secs(1) },
+            _ => match random.below(3) {
+                0 => Fault::Drain { node, on: coin },
+                1 => Fault::Interface { node, usable: coin },
+                _ => Fault::Check { node, passes: coin },
+            },
         }
-    }
-}
-
-/// A fault of one node that goes on while all other faults end. The others must do without the node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LastingFault {
-    Dead,
-    Deaf,
-    Mute,
-    CutOff,
-    /// The node and this one do not hear each other, and the others hear both.
-    Estranged(usize),
-    /// The cable of the node loses datagrams.
-    WornOut,
-    /// The node does not hear the first of these, and the second does not hear the node.
-    Askew(usize, usize),
-    GitAway,
-    DiskHangs,
-    /// Its health check fails.
-    Fails,
-    /// An operator drained the node.
-    Drained,
-    /// Its interface has no link.
-    Unplugged,
-}
-
-impl LastingFault {
-    /// A node of at least three and its fault; mostly none.
-    pub fn draw(random: &mut Random, nodes: usize) -> Option<(usize, Self)> {
-        if nodes < 3 || random.below(3) > 0 {
-            return None;
-        }
-        let node = random.pick(nodes);
-        let other = (node + 1 + random.pick(nodes - 1)) % nodes;
-        let third = (0..nodes).find(|third| ![node, other].contains(third)).unwrap_or(other);
-        let all = [
-            Self::Dead,
-            Self::Deaf,
-            Self::Mute,
-            Self::CutOff,
-            Self::Estranged(other),
-            Self::WornOut,
-            Self::Askew(other, third),
-            Self::GitAway,
-            Self::DiskHangs,
-            Self::Fails,
-            Self::Drained,
-            Self::Unplugged,
-        ];
-        Some((node, all[random.pick(all.len())]))
-    }
-
-    /// Whether the node takes part in votes as if it were healthy.
-    pub fn votes(self) -> bool {
-        matches!(self, Self::Fails | Self::Drained | Self::Unplugged)
-    }
-
-    /// How long the other nodes wait for the end of the fault.
-    pub fn patience(self) -> Duration {
-        Duration::from_secs(if matches!(self, Self::GitAway | Self::DiskHangs) { 60 } else { 0 })
     }
 }

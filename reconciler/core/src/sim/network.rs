@@ -46,9 +46,9 @@ impl Network {
         }
     }
 
-    /// Nothing gets from one node to the other.
-    pub fn cut(&mut self, from: usize, to: usize) {
-        self.cuts.insert((from, to));
+    /// Nothing gets from the first node of each link to the second.
+    pub fn cut(&mut self, links: &[(usize, usize)]) {
+        self.cuts.extend(links);
     }
 
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
@@ -75,8 +75,8 @@ impl Network {
     }
 
     /// Ends [`Network::cut`].
-    pub fn mend_one(&mut self, from: usize, to: usize) {
-        self.cuts.remove(&(from, to));
+    pub fn mend_some(&mut self, links: &[(usize, usize)]) {
+        self.cuts.retain(|link| !links.contains(link));
     }
 
     /// Mends every link.

@@ -14,11 +14,10 @@ use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 
-use super::attacks::Strike;
 use super::checker::{Checker, Kernel};
-use super::commits::{Commit, name, service};
+use super::commits::{Commit, name};
 use super::disk::Disk;
-use super::faults::{FaultRates, LastingFault};
+use super::faults::{Fault, FaultRates};
 use super::flows::Flows;
 use super::network::Network;
 use super::node::{Clock, Deed, Machine};
@@ -87,11 +86,8 @@ enum Occurrence {
     WakeUp {
         node: usize,
     },
-    /// A healthy node stands still for a moment.
-    Stall {
-        node: usize,
-        span: Duration,
-    },
+    /// A fault that excuses no lost lease by itself.
+    Quiet(Fault),
     /// A disk has finished a write.
     Written {
         node: usize,
@@ -111,17 +107,16 @@ enum Occurrence {
         node: usize,
         since: Instant,
     },
-    Strike {
+    /// The next fault of an attack.
+    Scripted {
         episode: u64,
-        strike: Strike,
+        fault: Fault,
     },
     /// A daemon that has left exits, unless another one has started since.
     Exit {
         node: usize,
         since: Instant,
     },
-    /// A cable begins to lose datagrams.
-    WearOut,
     Heal,
     Judge,
 }
@@ -181,8 +176,10 @@ pub(super) struct World {
     report: Report,
     trace: Sha256,
     coded: u64,
-    /// Strikes that happen when a node next writes voters of an odd (or an even) configuration to disk.
-    armed: Vec<(usize, bool, Vec<Strike>)>,
+    /// Faults that happen when a node next writes voters of an odd (or an even) configuration to disk.
+    armed: Vec<(usize, bool, Vec<Fault>)>,
+    /// Machines that a person keeps off after forming the cluster without them, until the status branch names the new voters.
+    kept_off: BTreeSet<usize>,
     history: History,
     recorded: Recorded,
     /// The current incarnation of the node that is recorded.
@@ -192,13 +189,19 @@ pub(super) struct World {
 /// A fault of one node that outlasts the healing of all others.
 struct Lasting {
     draws: Random,
-    faulty: Vec<(usize, LastingFault)>,
+    faulty: Vec<(usize, Fault)>,
     /// Another fault has followed since the healing.
     struck_again: bool,
     /// A person has formed the cluster anew since the last judgement.
     formed: bool,
     /// VIPs that healthy nodes served when a commit came that may have to wait for a faulty one.
     kept: Vec<usize>,
+}
+
+impl Lasting {
+    fn has(&self, fault: &Fault) -> bool {
+        self.faulty.iter().any(|(_, lasting)| lasting == fault)
+    }
 }
 
 /// The nodes that the repository has declared.
@@ -282,12 +285,14 @@ impl World {
             trace: Sha256::new(),
             coded: 0,
             armed: Vec::new(),
+            kept_off: BTreeSet::new(),
             recording: None,
             options: options.clone(),
         };
         if options.faults == Faults::All && options.nodes > 2 && hosts.below(3) == 0 {
             // This host is declared, and installed only later.
-            world.lasting.faulty.push((hosts.pick(options.nodes), LastingFault::Dead));
+            let node = hosts.pick(options.nodes);
+            world.lasting.faulty.push((node, Fault::Dead(node)));
         }
         for node in 0..options.nodes {
             let at = Duration::from_micros(world.random.below(500_000));
@@ -335,19 +340,22 @@ impl World {
                     }
                 }
                 Occurrence::ReadVoters { node, since } => self.read_voters(node, since),
-                Occurrence::VotersWritten(voters) => self.recorded.write(voters),
+                Occurrence::VotersWritten(voters) => {
+                    self.kept_off.retain(|node| voters.contains(&name(*node)));
+                    self.recorded.write(voters);
+                }
                 Occurrence::Tick { node, tick } if self.machines[node].tick == tick => self.step(node, Event::Tick),
                 Occurrence::Tick { .. } => {}
                 Occurrence::Boot { node } => self.boot(node),
                 Occurrence::WakeUp { node } => self.wake_up(node),
-                Occurrence::Stall { node, span } => self.pause(node, span, false),
+                Occurrence::Quiet(fault) => self.apply(fault),
                 Occurrence::Written { node } => self.written(node),
                 Occurrence::CleanupHelper { node, epoch, words } => self.clean_up(node, epoch, &words),
                 Occurrence::NextFault { episode } => self.next_fault(episode),
                 Occurrence::JudgeLonely { node, since } => self.judge_lonely(node, since),
-                Occurrence::Strike { episode, strike } => {
+                Occurrence::Scripted { episode, fault } => {
                     if !self.healing && episode == self.report.episodes {
-                        self.strike(strike);
+                        self.strike(fault);
                     }
                 }
                 Occurrence::Exit { node, since } => {
@@ -357,11 +365,10 @@ impl World {
                 }
                 Occurrence::Heal => {
                     if self.options.faults == Faults::All {
-                        self.lasting.faulty.extend(LastingFault::draw(&mut self.lasting.draws, self.machines.len()));
+                        self.lasting.faulty.extend(Fault::lasting(&mut self.lasting.draws, self.machines.len()));
                     }
                     self.heal();
                 }
-                Occurrence::WearOut => self.wear_out(WORN.min(self.machines.len() - 1)),
                 Occurrence::Judge => self.judge(),
             }
         }
@@ -387,11 +394,12 @@ impl World {
         checker.violations.is_empty() && checker.restless.is_empty() && self.report.unanswered.is_empty() && flows_go_on
     }
 
-    // ---- machines ----
-
     fn boot(&mut self, node: usize) {
+        if self.kept_off.contains(&node) {
+            return self.after(Duration::from_secs(1), Occurrence::Boot { node });
+        }
         let machine = &mut self.machines[node];
-        if machine.engine.is_some() || self.lasting.faulty.contains(&(node, LastingFault::Dead)) {
+        if machine.engine.is_some() || self.lasting.has(&Fault::Dead(node)) {
             return;
         }
         // Close the fence before the node sends anything.
@@ -434,24 +442,12 @@ impl World {
         if let Some(generation) = self.machines[node].last_good.clone() {
             self.step(node, Event::Loaded(generation));
         }
-        if let Some((_, lasting)) = self.lasting.faulty.iter().find(|(faulty, _)| *faulty == node) {
-            self.apply(node, *lasting);
+        if let Some((_, fault)) = self.lasting.faulty.iter().find(|(at, fault)| *at == node && fault.spares_the_vote())
+        {
+            self.apply(fault.clone());
         }
         let delay = Duration::from_millis(self.random.between(1, 800));
         self.load_after(delay, node);
-    }
-
-    /// Applies the events of a lasting fault to a node that is up.
-    fn apply(&mut self, node: usize, lasting: LastingFault) {
-        match lasting {
-            LastingFault::Fails => {
-                self.machines[node].fails = true;
-                self.step(node, Event::Check { check: service(), passes: false });
-            }
-            LastingFault::Drained => self.step(node, Event::Drain),
-            LastingFault::Unplugged => self.step(node, Event::Interfaces(interfaces(false))),
-            _ => {}
-        }
     }
 
     fn stop(&mut self, node: usize, kernel_too: bool) {
@@ -503,7 +499,7 @@ impl World {
 
     /// Starts a write.
     fn write_on(&mut self, node: usize) {
-        if self.lasting.faulty.contains(&(node, LastingFault::DiskHangs)) {
+        if self.lasting.has(&Fault::DiskHangs(node)) {
             return;
         }
         let slow = self.slow_disks.as_micros() as u64;
@@ -525,7 +521,7 @@ impl World {
                 self.armed.iter().position(|(at, odd, _)| *at == node && *odd == (configuration.number % 2 == 1))
         {
             let (_, _, then) = self.armed.swap_remove(at);
-            then.into_iter().for_each(|strike| self.strike(strike));
+            then.into_iter().for_each(|fault| self.strike(fault));
         }
         self.step(node, Event::Persisted(on_disk));
     }
@@ -569,6 +565,8 @@ impl World {
         if engine.protocol().watches_closely() {
             machine.watched_closely_at = self.now;
         }
+        // The lease of a node that has said goodbye ends as planned.
+        let has_left = engine.protocol().said_goodbye();
         let step = match self.recording.as_mut().filter(|_| self.options.record == Some(node)) {
             Some((tape, writer)) => {
                 tape.step(engine, local, event, |entry| writer.entry(&entry).expect("memory takes it"))
@@ -581,10 +579,13 @@ impl World {
         let voters = self.recorded.news(local, engine.protocol()).filter(|_| !machine.git_away);
         if lapses > machine.lapses_seen {
             machine.lapses_seen = lapses;
-            if self.now > machine.excused_until {
+            if self.now > machine.excused_until && !has_left {
+                let is_short = self.now.since(machine.watched_closely_at) < Timing::default().lease;
                 self.report.false_takeovers += 1;
-                self.report.short_leases +=
-                    u64::from(self.now.since(machine.watched_closely_at) < Timing::default().lease);
+                self.report.short_leases += u64::from(is_short);
+                if explains {
+                    println!("{:?} {} lost its lease for no reason; close watch: {is_short}", self.now, name(node));
+                }
             }
         }
         machine.tick += 1;
@@ -716,7 +717,7 @@ impl World {
             self.kernels[node].held.insert(vip);
             self.flows.iter_mut().for_each(|flows| flows.start(self.now, node, vip));
             self.note(2, vip);
-            if self.options.spread == Spread::None && !self.commit.is_loose(self.options.vips, vip) {
+            if self.options.spread == Spread::None && !self.commit.may_have_two_owners(self.options.vips, vip) {
                 self.checker.started(self.now, node, vip);
             }
             if let Some(outage) = self.checker.found(self.now, vip) {
@@ -789,7 +790,7 @@ impl World {
             && self.all_run()
             && all_can_know;
         let (vips, commit) = (self.options.vips, &self.commit);
-        self.checker.judge(self.now, node, &self.kernels, |vip| !well && commit.is_loose(vips, vip));
+        self.checker.judge(self.now, node, &self.kernels, |vip| !well && commit.may_have_two_owners(vips, vip));
     }
 
     fn all_run(&self) -> bool {

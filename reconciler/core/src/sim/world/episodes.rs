@@ -6,14 +6,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{HEALING, Occurrence, WORN, World, interfaces};
+use super::{HEALING, Occurrence, WORN, World};
 use crate::engine::Engine;
 use crate::engine::event::Event;
 use crate::membership::view::Configuration;
 use crate::name::NodeName;
 use crate::sim::Faults;
-use crate::sim::commits::{name, service, vip};
-use crate::sim::faults::{Fault, FaultRates, LastingFault};
+use crate::sim::commits::{name, vip};
+use crate::sim::faults::{Fault, FaultRates};
 use crate::sim::node::Machine;
 use crate::sim::report::Violation;
 use crate::time::Instant;
@@ -46,12 +46,13 @@ impl World {
                 let node = self.random.pick(self.machines.len());
                 let down = Duration::from_secs(3);
                 let crash = self.options.faults == Faults::Crashes;
-                self.inject(node, if crash { Fault::KillHost { down } } else { Fault::Leave { down } });
+                let leave = Fault::Leave { node, down: down + Duration::from_millis(300) };
+                self.inject(if crash { Fault::KillHost { node, down } } else { leave });
                 self.after(Duration::from_secs(4), Occurrence::Heal);
             }
             Faults::Cables => {
                 let calm = Duration::from_secs(self.random.below(600));
-                self.after(calm, Occurrence::WearOut);
+                self.after(calm, Occurrence::Quiet(Fault::WearOut(WORN.min(self.machines.len() - 1))));
                 let worn = Duration::from_secs(self.random.between(30, 300));
                 self.after(calm + worn, Occurrence::Heal);
             }
@@ -64,10 +65,10 @@ impl World {
                     // Each length up to a quarter of a second is half as frequent as half that length.
                     let most = 1_000 << draws.between(2, 8);
                     let span = Duration::from_micros(draws.between(most / 2, most));
-                    stalls.push((after, Occurrence::Stall { node: draws.pick(self.machines.len()), span }));
+                    stalls.push((after, Fault::Pause { node: draws.pick(self.machines.len()), span, in_step: false }));
                     after += Duration::from_micros(draws.below(mean * 2));
                 }
-                stalls.into_iter().for_each(|(after, stall)| self.after(after, stall));
+                stalls.into_iter().for_each(|(after, stall)| self.after(after, Occurrence::Quiet(stall)));
                 self.after(STALLS, Occurrence::Heal);
             }
             Faults::None => self.after(Duration::from_secs(30), Occurrence::Heal),
@@ -105,23 +106,19 @@ impl World {
         self.disturbed_at = self.now;
         self.network.mend();
         self.armed.clear();
+        self.kept_off.clear();
         if self.options.faults == Faults::All {
             self.network.loss = self.options.loss.unwrap_or(0);
             self.network.twice = 0;
             self.network.late = 0;
         }
-        let patience = self
-            .lasting
-            .faulty
-            .first()
-            .copied()
-            .map_or(Duration::ZERO, |(node, lasting)| self.make_faulty(node, lasting));
+        let patience = self.lasting.faulty.first().cloned().map_or(Duration::ZERO, |faulty| self.make_faulty(faulty));
         // In some episodes an operator resumes every node, else only the drained ones.
         let impatient = self.random.below(2) == 0 && self.options.faults != Faults::Cables;
         for node in 0..self.machines.len() {
             self.excuse(node, Duration::from_secs(2));
             self.machines[node].pause_in_step = None;
-            self.machines[node].git_away = self.lasting.faulty.contains(&(node, LastingFault::GitAway));
+            self.machines[node].git_away = self.lasting.has(&Fault::GitAway { node, on: true });
             if self.machines[node].paused_until.is_some() {
                 self.machines[node].paused_until = Some(self.now);
                 self.wake_up(node);
@@ -138,19 +135,11 @@ impl World {
                 continue;
             }
             let drained = |machine: &Machine| machine.engine.as_ref().is_some_and(|it| it.protocol().is_draining());
-            if (impatient || drained(&self.machines[node]))
-                && !self.lasting.faulty.contains(&(node, LastingFault::Drained))
-            {
+            if (impatient || drained(&self.machines[node])) && !self.lasting.has(&Fault::Drain { node, on: true }) {
                 self.step(node, Event::Resume);
             }
-            self.step(
-                node,
-                Event::Interfaces(interfaces(!self.lasting.faulty.contains(&(node, LastingFault::Unplugged)))),
-            );
-            if !self.lasting.faulty.contains(&(node, LastingFault::Fails)) {
-                self.machines[node].fails = false;
-                self.step(node, Event::Check { check: service(), passes: true });
-            }
+            self.apply(Fault::Interface { node, usable: !self.lasting.has(&Fault::Interface { node, usable: false }) });
+            self.apply(Fault::Check { node, passes: !self.lasting.has(&Fault::Check { node, passes: false }) });
             let delay = Duration::from_millis(self.random.below(500));
             self.load_after(delay, node);
         }
@@ -158,31 +147,17 @@ impl World {
     }
 
     /// Injects a lasting fault. Returns how long the other nodes wait for this one.
-    fn make_faulty(&mut self, node: usize, lasting: LastingFault) -> Duration {
-        let others = (0..self.machines.len()).filter(|other| *other != node);
-        match lasting {
-            LastingFault::Dead => self.stop(node, true),
-            LastingFault::Deaf => others.for_each(|other| self.network.cut(other, node)),
-            LastingFault::Mute => others.for_each(|other| self.network.cut(node, other)),
-            LastingFault::CutOff => others.for_each(|other| {
-                self.network.cut(node, other);
-                self.network.cut(other, node);
-            }),
-            LastingFault::Estranged(other) => {
-                self.network.cut(node, other);
-                self.network.cut(other, node);
-                self.excuse(other, HEALING);
-            }
-            LastingFault::Askew(first, second) => {
-                self.network.cut(first, node);
-                self.network.cut(node, second);
-            }
-            LastingFault::WornOut => self.wear_out(node),
-            LastingFault::Fails | LastingFault::Drained | LastingFault::Unplugged => self.apply(node, lasting),
-            LastingFault::GitAway | LastingFault::DiskHangs => {}
+    fn make_faulty(&mut self, (node, fault): (usize, Fault)) -> Duration {
+        let patience = fault.patience();
+        self.excuse(node, patience + HEALING);
+        if let Fault::Cut(links) = &fault
+            && let [(_, other), (from, _)] = links[..]
+            && other == from
+        {
+            self.excuse(other, HEALING);
         }
-        self.excuse(node, lasting.patience() + HEALING);
-        lasting.patience()
+        self.apply(fault);
+        patience
     }
 
     /// Time for healing. All times of a cluster scale with its heartbeat, which may double where commits change it.
@@ -234,8 +209,13 @@ impl World {
         // A commit as a whole waits for the nodes that could carry its VIPs.
         let waits =
             (0..self.commit.vips).any(|index| !is_wanted(&index) && self.commit.carriers(index).next().is_some());
-        let silent: BTreeSet<usize> =
-            self.lasting.faulty.iter().filter(|(_, lasting)| !lasting.votes()).map(|(node, _)| *node).collect();
+        let silent: BTreeSet<usize> = self
+            .lasting
+            .faulty
+            .iter()
+            .filter(|(_, lasting)| !lasting.spares_the_vote())
+            .map(|(node, _)| *node)
+            .collect();
         let goes_on = self.goes_on_without(&silent);
         let is_judged = !waits && (silent.is_empty() || (goes_on && self.agrees_without(&silent)));
         let mut wanted: BTreeSet<usize> = (0..self.commit.vips).filter(|index| is_judged && is_wanted(index)).collect();
@@ -259,7 +239,7 @@ impl World {
                 self.write_on(node);
             }
             // Some dead machines are replaced, and the cluster may have changed meanwhile.
-            let is_replaced = lasting == LastingFault::Dead && self.lasting.draws.below(3) == 0;
+            let is_replaced = lasting == Fault::Dead(node) && self.lasting.draws.below(3) == 0;
             if is_replaced && self.can_do_without_disk(node) {
                 self.wipe(node);
             }
@@ -319,7 +299,7 @@ impl World {
             .filter(|node| self.lasting.faulty.iter().all(|(faulty, _)| faulty != node))
             .collect();
         let one = well[self.lasting.draws.pick(well.len())];
-        let (faulty, lasting) = self.lasting.faulty[0];
+        let (faulty, lasting) = self.lasting.faulty[0].clone();
         let drawn = self.lasting.draws.below(4);
         if self.explains() {
             println!("{:?} {} fault {drawn} beside {:?}", self.now, name(one), self.lasting.faulty);
@@ -327,19 +307,15 @@ impl World {
         match drawn {
             0 => {
                 for node in well {
-                    self.stop(node, true);
                     let down = Duration::from_millis(self.lasting.draws.between(50, 500));
-                    self.after(down, Occurrence::Boot { node });
+                    self.apply(Fault::KillHost { node, down });
                 }
             }
             1 => {
-                self.lasting.faulty.push((one, LastingFault::Dead));
+                self.lasting.faulty.push((one, Fault::Dead(one)));
                 self.stop(one, true);
             }
-            2 => {
-                self.step(one, Event::Leave);
-                self.after(Duration::from_millis(700), Occurrence::Boot { node: one });
-            }
+            2 => self.apply(Fault::Leave { node: one, down: Duration::from_millis(700) }),
             _ => {
                 let mut commit = self.commit.changed(&mut self.lasting.draws, self.machines.len(), self.options.vips);
                 if self.lasting.draws.below(2) == 0 {
@@ -351,7 +327,7 @@ impl World {
                 let waits = |engine: &Engine| engine.in_force().is_some_and(|in_force| in_force.names() != names);
                 let waits = well.iter().all(|node| self.machines[*node].engine.as_ref().is_some_and(waits));
                 let answers = |index: usize| well.iter().any(|node| self.kernels[*node].answers(self.now, vip(index)));
-                let waits = waits && lasting != LastingFault::DiskHangs;
+                let waits = waits && lasting != Fault::DiskHangs(faulty);
                 self.lasting.kept = (0..commit.vips).filter(|index| waits && answers(*index)).collect();
                 self.push_to_all(commit);
             }

@@ -1,6 +1,6 @@
 //! Faults, attacks and commits, as they hit the simulated machines.
 //!
-//! In: a [`Fault`] or a [`Strike`]. Out: changes of machines, links and the repository. Not here: when they come (`episodes`),
+//! In: a [`Fault`]. Out: changes of machines, links and the repository. Not here: when they come (`episodes`),
 //! how they are drawn (`faults`, `attacks`, `commits`).
 
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use crate::membership::view::Configuration;
 use crate::name::NodeName;
 use crate::placement::generation::Generation;
 use crate::sim::Faults;
-use crate::sim::attacks::{Attack, Strike};
+use crate::sim::attacks::Attack;
 use crate::sim::commits::{Commit, name, service};
 use crate::sim::disk::Disk;
 use crate::sim::faults::Fault;
@@ -26,9 +26,8 @@ impl World {
         if self.healing || episode != self.report.episodes {
             return;
         }
-        let fault = self.rates.fault(&mut self.random);
         let node = self.random.pick(self.machines.len());
-        self.inject(node, fault);
+        self.inject_at(node);
         let next = self.rates.next_in(&mut self.random);
         self.after(next, Occurrence::NextFault { episode });
     }
@@ -39,85 +38,98 @@ impl World {
             return;
         }
         let node = if self.random.below(2) == 0 { node } else { self.random.pick(self.machines.len()) };
-        let fault = self.rates.fault(&mut self.random);
-        self.inject(node, fault);
+        self.inject_at(node);
     }
 
-    pub(super) fn inject(&mut self, node: usize, fault: Fault) {
-        if self.explains() {
-            println!("{:?} {} fault: {fault:?}", self.now, name(node));
-        }
-        let nodes = self.machines.len();
-        let all = 0..nodes;
+    fn inject_at(&mut self, node: usize) {
+        let fault = self.rates.fault(&mut self.random, node, self.machines.len());
+        self.inject(fault);
+    }
+
+    /// Injects a fault, and measures the outage if a host of a calm cluster dies.
+    pub(super) fn inject(&mut self, fault: Fault) {
         let quiet = |since: Instant| self.now.since(since) > Duration::from_secs(4);
         // A node that has just booted waits, and the others wait for it.
         let calm = quiet(self.disturbed_at) && self.machines.iter().all(|m| m.engine.is_some() && quiet(m.up_since));
-        self.disturbed_at = self.now;
-        if !matches!(fault, Fault::KillHost { .. }) || !calm {
-            self.checker.forget();
-        }
-        let is_harmless = matches!(fault, Fault::Pause { span, .. } if self.is_survived(span));
-        for other in all.clone().filter(|_| !is_harmless) {
-            self.excuse(other, Duration::from_secs(2));
-        }
-        match fault {
-            Fault::KillHost { down } => {
-                if calm {
-                    for vip in self.kernels[node].held.clone() {
-                        self.checker.lost(self.now, vip);
-                    }
-                }
-                self.stop(node, true);
-                self.after(down, Occurrence::Boot { node });
-                let engines = self.machines.iter().filter_map(|machine| machine.engine.as_ref());
-                let slowest = engines.map(|engine| engine.protocol().timing().heartbeat).max();
-                if calm && down > LONELY && slowest <= Some(LONELY / 10) {
-                    self.after(LONELY, Occurrence::JudgeLonely { node, since: self.now });
-                }
+        let Fault::KillHost { node, down } = fault else { return self.strike(fault) };
+        let lost = self.kernels[node].held.clone();
+        self.strike(fault);
+        if calm {
+            lost.into_iter().for_each(|vip| self.checker.lost(self.now, vip));
+            let engines = self.machines.iter().filter_map(|machine| machine.engine.as_ref());
+            let slowest = engines.map(|engine| engine.protocol().timing().heartbeat).max();
+            if down > LONELY && slowest <= Some(LONELY / 10) {
+                self.after(LONELY, Occurrence::JudgeLonely { node, since: self.now });
             }
-            Fault::KillProcess { down } => {
+        }
+    }
+
+    /// Injects a fault, which excuses the leases that end soon afterwards.
+    pub(super) fn strike(&mut self, fault: Fault) {
+        if self.explains() {
+            println!("{:?} fault: {fault:?}", self.now);
+        }
+        self.disturbed_at = self.now;
+        self.checker.forget();
+        if !matches!(fault, Fault::Pause { span, .. } if self.is_survived(span)) {
+            (0..self.machines.len()).for_each(|node| self.excuse(node, Duration::from_secs(2)));
+        }
+        self.apply(fault);
+    }
+
+    /// Carries out a fault.
+    pub(super) fn apply(&mut self, fault: Fault) {
+        let nodes = self.machines.len();
+        match fault {
+            Fault::KillProcess { node, down } => {
                 if let Some(engine) = self.machines[node].engine.as_ref().filter(|_| self.order.is_multiple_of(2)) {
                     let (epoch, words) = (engine.protocol().epoch(), engine.protocol().last_words());
                     let after = Duration::from_micros(self.random.between(200, 30_000));
                     self.after(after, Occurrence::CleanupHelper { node, epoch, words: Arc::new(words) });
                 }
-                self.stop(node, false);
+                self.restart(node, false, down);
+            }
+            Fault::KillHost { node, down } => self.restart(node, true, down),
+            Fault::Reinstall { node, down } => self.reinstall(node, down),
+            Fault::KillAll { down } => {
+                for node in 0..nodes {
+                    let down = down + Duration::from_millis(self.random.below(400));
+                    self.restart(node, self.order.is_multiple_of(2), down);
+                }
+            }
+            Fault::Dead(node) => self.stop(node, true),
+            Fault::Pause { node, span, in_step } => self.pause(node, span, in_step),
+            Fault::Leave { node, down } => {
+                self.step(node, Event::Leave);
                 self.after(down, Occurrence::Boot { node });
             }
-            Fault::Reinstall { down } => self.reinstall(node, down),
-            Fault::KillAll { down } => {
-                for node in all {
-                    self.stop(node, self.order.is_multiple_of(2));
-                    let down = down + Duration::from_millis(self.random.below(400));
-                    self.after(down, Occurrence::Boot { node });
+            // No write begins while the fault lasts.
+            Fault::DiskHangs(_) => {}
+            Fault::Cut(links) => self.network.cut(&links),
+            Fault::Mend(links) => self.network.mend_some(&links),
+            Fault::WearOut(node) => self.wear_out(node),
+            Fault::Drain { node, on } => self.step(node, if on { Event::Drain } else { Event::Resume }),
+            Fault::Interface { node, usable } => self.step(node, Event::Interfaces(interfaces(usable))),
+            Fault::Renumber(node) => {
+                let mut interfaces = interfaces(true);
+                interfaces.values_mut().for_each(|interface| interface.subnets.clear());
+                self.step(node, Event::Interfaces(interfaces));
+            }
+            Fault::Check { node, passes } => {
+                self.machines[node].fails = !passes;
+                self.step(node, Event::Check { check: service(), passes });
+            }
+            Fault::Speak(node) => {
+                if let Some(generation) = self.machines[node].last_good.clone() {
+                    self.step(node, Event::Loaded(generation));
                 }
             }
-            Fault::Pause { span, in_step } => self.pause(node, span, in_step),
-            Fault::CutOneWay => {
-                let other = self.random.pick(nodes);
-                self.network.cut(node, other);
-            }
-            Fault::Isolate { inbound, outbound } => {
-                for other in all.filter(|other| *other != node) {
-                    if inbound {
-                        self.network.cut(other, node);
-                    }
-                    if outbound {
-                        self.network.cut(node, other);
-                    }
+            Fault::GitAway { node, on } => {
+                self.machines[node].git_away = on;
+                if !on {
+                    self.load_after(Duration::ZERO, node);
                 }
             }
-            Fault::Split { one_way } => {
-                let side: Vec<bool> = all.clone().map(|_| self.random.below(2) == 0).collect();
-                for from in all.clone() {
-                    for to in all.clone() {
-                        if side[from] != side[to] && (!one_way || side[from]) {
-                            self.network.cut(from, to);
-                        }
-                    }
-                }
-            }
-            Fault::Mend => self.network.mend(),
             Fault::Commit => {
                 let commit = self.commit.changed(&mut self.random, nodes, self.options.vips);
                 self.push_to_all(commit);
@@ -128,84 +140,29 @@ impl World {
                 commit.change_set(&mut self.random, nodes);
                 self.push_to_all(commit);
             }
-            Fault::Leave { down } => {
-                self.step(node, Event::Leave);
-                // Its service manager kills it after a while.
-                self.after(down + Duration::from_millis(300), Occurrence::Boot { node });
-            }
-            Fault::Drain => {
-                let event = if self.random.below(2) == 0 { Event::Drain } else { Event::Resume };
-                self.step(node, event);
-            }
-            Fault::Interface => {
-                let usable = self.random.below(2) == 0;
-                self.step(node, Event::Interfaces(interfaces(usable)));
-            }
-            Fault::Check => {
-                let passes = self.random.below(2) == 0;
-                self.machines[node].fails = !passes;
-                self.step(node, Event::Check { check: service(), passes });
-            }
-        }
-    }
-
-    pub(super) fn strike(&mut self, strike: Strike) {
-        if self.explains() {
-            println!("{:?} attack: {strike:?}", self.now);
-        }
-        self.disturbed_at = self.now;
-        self.checker.forget();
-        for node in 0..self.machines.len() {
-            self.excuse(node, Duration::from_secs(2));
-        }
-        match strike {
-            Strike::Cut(from, to) => self.network.cut(from, to),
-            Strike::Mend(from, to) => self.network.mend_one(from, to),
-            Strike::KillHost { node, down } => self.restart(node, down),
-            Strike::Reinstall { node, down } => self.reinstall(node, down),
-            Strike::Leave(node) => {
-                self.step(node, Event::Leave);
-                self.after(Duration::from_millis(700), Occurrence::Boot { node });
-            }
-            Strike::Drain { node, on } => self.step(node, if on { Event::Drain } else { Event::Resume }),
-            Strike::Renumber(node) => {
-                let mut interfaces = interfaces(true);
-                interfaces.values_mut().for_each(|interface| interface.subnets.clear());
-                self.step(node, Event::Interfaces(interfaces));
-            }
-            Strike::Declare { names, by, within } => {
+            Fault::Declare { names, by, within } => {
                 let first = self.first_commit();
                 self.push_to(Commit { declared: names, ..first }, &by, within);
             }
-            Strike::Pace { heartbeat, by, within } => {
+            Fault::Pace { heartbeat, by, within } => {
                 let mut commit = self.first_commit();
                 commit.failover.heartbeat = heartbeat;
                 self.push_to(commit, &by, within);
             }
-            Strike::Speak(node) => {
-                if let Some(generation) = self.machines[node].last_good.clone() {
-                    self.step(node, Event::Loaded(generation));
-                }
-            }
-            Strike::GitAway { node, on } => {
-                self.machines[node].git_away = on;
-                if !on {
-                    self.load_after(Duration::ZERO, node);
-                }
-            }
-            Strike::Form { node, names } => {
-                // The person makes sure that all others are off. An earlier fault may have started one.
-                if self.machines.iter().enumerate().all(|(at, machine)| names.contains(&at) || machine.engine.is_none())
-                {
+            Fault::Form { node, names } => {
+                // The person makes sure that all others are off and stay off. An earlier fault may have started one, or may do so soon.
+                let others: BTreeSet<usize> = (0..nodes).filter(|other| !names.contains(other)).collect();
+                if others.iter().all(|other| self.machines[*other].engine.is_none()) {
+                    self.kept_off = others;
                     self.step(node, Event::Form(names.into_iter().map(name).collect()));
                 }
             }
-            Strike::WhenItWrites { node, odd, then } => self.armed.push((node, odd, then)),
+            Fault::WhenItWrites { node, odd, then } => self.armed.push((node, odd, then)),
         }
     }
 
-    fn restart(&mut self, node: usize, down: Duration) {
-        self.stop(node, true);
+    fn restart(&mut self, node: usize, kernel_too: bool, down: Duration) {
+        self.stop(node, kernel_too);
         self.after(down, Occurrence::Boot { node });
     }
 
@@ -241,7 +198,7 @@ impl World {
 
     /// The machine comes back with an empty disk, unless that would be one too many.
     fn reinstall(&mut self, node: usize, down: Duration) {
-        self.restart(node, down);
+        self.restart(node, true, down);
         if self.options.faults == Faults::All && !self.can_do_without_disk(node) {
             return;
         }
@@ -267,13 +224,13 @@ impl World {
         let episode = self.report.episodes;
         let nodes = self.machines.len();
         let all: BTreeSet<usize> = (0..nodes).collect();
-        let calm = Strike::Declare { names: all.clone(), by: all, within: 50 };
-        self.after(Duration::ZERO, Occurrence::Strike { episode, strike: calm });
+        let calm = Fault::Declare { names: all.clone(), by: all, within: 50 };
+        self.after(Duration::ZERO, Occurrence::Scripted { episode, fault: calm });
         let begin = Duration::from_secs(8);
         let mut end = begin;
-        for (at, strike) in attack.strikes(&mut self.random, nodes) {
+        for (at, fault) in attack.faults(&mut self.random, nodes) {
             end = end.max(begin + at);
-            self.after(begin + at, Occurrence::Strike { episode, strike });
+            self.after(begin + at, Occurrence::Scripted { episode, fault });
         }
         self.after(end + Duration::from_millis(1500), Occurrence::Heal);
     }
