@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use super::nft::{GuardedInterface, TABLE};
 use super::nft_messages::{
     ACCEPT, ACK, DELCHAIN, DELRULE, DELSETELEM, DELTABLE, DROP, Expressions, GOTO, JUMP, LINK, META_MARK, NETWORK,
-    NEWSETELEM, REGISTER, RETURN, SET_TIMEOUT, SYN, Set, TYPE_INTEGER, Transaction,
+    NEWSETELEM, REGISTER, RETURN, SET_TIMEOUT, SYN, Set, TRANSPORT, TYPE_INTEGER, Transaction,
 };
 use crate::system::clock::LeaseEnd;
 use rendezvip_core::name::InterfaceName;
@@ -57,6 +57,15 @@ impl Coverage {
             Self::OwnFrames => &[FAMILY_NETDEV, FAMILY_ARP, FAMILY_INET],
         }
     }
+}
+
+/// How rules name the bytes of a frame that they rewrite.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rewrite {
+    /// By their offset in the frame, as rules read them.
+    ByFrame,
+    /// By their offset in their own header. Linux 7.3 lets no rule write beyond the header that it names.
+    ByHeader,
 }
 
 /// Whether a family's table has sets for IPv4 or for IPv6 addresses.
@@ -184,8 +193,8 @@ pub struct Batch {
     pub steps: Vec<Step>,
     /// The frames that the rules are for.
     pub coverage: Coverage,
-    /// Whether rules may rewrite frames.
-    pub rewrites: bool,
+    /// How rules rewrite frames, if they may.
+    pub rewrites: Option<Rewrite>,
     /// When the kernel stops guarding VIPs by itself. Only a daemon that stops sets this.
     pub expires: Option<Duration>,
 }
@@ -202,7 +211,7 @@ impl Batch {
             transaction: Transaction::new(TABLE, FAMILY_NETDEV),
             steps: Vec::with_capacity(64),
             coverage: Coverage::AllFrames,
-            rewrites: true,
+            rewrites: Some(Rewrite::ByFrame),
             expires: None,
         }
     }
@@ -429,14 +438,16 @@ impl Batch {
 
     /// Adds the rules that give solicitations from VIPs without a lease the interface's own address as their source.
     fn solicitation_rules(&mut self, chain: &str, interface: &GuardedInterface) {
-        let Some(own) = interface.own6.filter(|_| self.rewrites) else { return };
+        let Some((own, rewrite)) = interface.own6.zip(self.rewrites) else { return };
         // Interfaces share the chain of this family.
         let by = (self.transaction.family == FAMILY_INET).then_some(&interface.name);
         self.rule(chain, |e| e.leaves_by(by).solicitation_from(HELD6).within(LEASE).verdict(ACCEPT, None));
         self.rule(chain, |e| {
             e.leaves_by(by).solicitation_from(HELD6).in_set(MAY_BE_ALONE6).within(ALONE).verdict(ACCEPT, None)
         });
-        self.rule(chain, |e| e.leaves_by(by).solicitation_from(GUARDED6).set_ipv6_source(own).verdict(ACCEPT, None));
+        self.rule(chain, |e| {
+            e.leaves_by(by).solicitation_from(GUARDED6).set_ipv6_source(own, rewrite).verdict(ACCEPT, None)
+        });
     }
 
     /// Adds the chains that all interfaces share. They let claims of held VIPs pass within the lease, and drop other
@@ -574,6 +585,15 @@ impl Expressions<'_> {
         if self.family == FAMILY_NETDEV { (LINK, offset) } else { (NETWORK, offset - PACKET) }
     }
 
+    /// The same for bytes that a rule rewrites in a packet of neighbour discovery.
+    const fn place_to_write(&self, offset: u32, rewrite: Rewrite) -> (u32, u32) {
+        match rewrite {
+            Rewrite::ByFrame => self.place(offset),
+            Rewrite::ByHeader if offset < ICMPV6_TYPE => (NETWORK, offset - PACKET),
+            Rewrite::ByHeader => (TRANSPORT, offset - ICMPV6_TYPE),
+        }
+    }
+
     fn frame(&mut self, offset: u32, length: u32) -> &mut Self {
         let (base, offset) = self.place(offset);
         self.load(base, offset, length, 0)
@@ -632,21 +652,19 @@ impl Expressions<'_> {
         self.meta(30).numbers("byteorder", &[(1, REGISTER), (2, REGISTER), (3, 1), (4, 8), (5, 8)]).in_set(lease)
     }
 
-    fn set_ipv6_source(&mut self, source: Ipv6Addr) -> &mut Self {
+    fn set_ipv6_source(&mut self, source: Ipv6Addr, rewrite: Rewrite) -> &mut Self {
         self.constant(&source.octets());
-        let (base, offset) = self.place(IPV6_SOURCE);
+        let (base, offset) = self.place_to_write(IPV6_SOURCE, rewrite);
         // NFT_PAYLOAD_L4CSUM_PSEUDOHDR updates the ICMPv6 checksum.
         self.numbers("payload", &[(5, REGISTER), (2, base), (3, offset), (4, 16), (8, 1)])
     }
 
     /// Sets the override flag of an advertisement (RFC 4861, 4.4). A VIP has one owner, so the receiver must replace
     /// any other MAC address that it knows. Linux omits the flag in answers to unicast solicitations (`ndisc_recv_ns`).
-    fn override_others(&mut self, is_possible: bool) -> &mut Self {
-        if !is_possible {
-            return self;
-        }
+    fn override_others(&mut self, rewrite: Option<Rewrite>) -> &mut Self {
+        let Some(rewrite) = rewrite else { return self };
         self.frame(ND_FLAGS, 4).bits(&(!OVERRIDE).to_be_bytes(), &OVERRIDE.to_be_bytes());
-        let ((base, offset), (_, checksum)) = (self.place(ND_FLAGS), self.place(ICMPV6_CHECKSUM));
+        let [(base, offset), (_, checksum)] = [ND_FLAGS, ICMPV6_CHECKSUM].map(|at| self.place_to_write(at, rewrite));
         // NFT_PAYLOAD_CSUM_INET updates the checksum at the last offset.
         self.numbers("payload", &[(5, REGISTER), (2, base), (3, offset), (4, 4), (6, 1), (7, checksum)])
     }

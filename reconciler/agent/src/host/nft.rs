@@ -42,7 +42,7 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 
 pub use super::fence_rules::Coverage;
 use super::fence_rules::{
-    ALONE, Batch, FAMILY_ARP, FAMILY_NETDEV, GUARDED, HELD, LEASE, MAX_ELEMENTS, MAY_BE_ALONE, Step, header,
+    ALONE, Batch, FAMILY_ARP, FAMILY_NETDEV, GUARDED, HELD, LEASE, MAX_ELEMENTS, MAY_BE_ALONE, Rewrite, Step, header,
     interface_of_chain,
 };
 use super::nft_messages::{DELSETELEM, GETCHAIN, GETSETELEM, GETTABLE, NEWGEN, NEWSETELEM, SUBSYSTEM, message_type};
@@ -280,9 +280,12 @@ impl Fence {
             }
             other => other,
         };
-        if let Err(Refusal { errno: libc::EPERM, step: Some(Step::Rule) }) = built {
-            fence.table.batch.rewrites = false;
-            built = fence.build(found);
+        // In a user namespace, no rule may rewrite frames.
+        for (refused, rewrites) in [(libc::EINVAL, Some(Rewrite::ByHeader)), (libc::EPERM, None)] {
+            if matches!(built, Err(Refusal { errno, step: Some(Step::Rule) }) if errno == refused) {
+                fence.table.batch.rewrites = rewrites;
+                built = fence.build(found);
+            }
         }
         // An interface of the earlier process is gone, and before Linux 6.14 a chain needs its device.
         while let Err(Refusal { errno: libc::ENOENT | libc::ENODEV, step: Some(Step::Chain(index)) }) = built
@@ -345,7 +348,7 @@ impl Fence {
     /// Whether the kernel lets the fence rewrite frames. If not, a lingering IPv6 VIP serves a client only as long as
     /// the node knows the client's MAC address. An answer to a unicast solicitation then overrides no other.
     pub const fn rewrites(&self) -> bool {
-        self.table.batch.rewrites
+        self.table.batch.rewrites.is_some()
     }
 
     /// VIPs that the fence guards, including those of an earlier process.
