@@ -283,7 +283,7 @@ impl Runner {
         for mut command in commands {
             let (out, err) = (step("share the log", log.try_clone())?, step("share the log", log.try_clone())?);
             command.stdin(Stdio::null()).stdout(out).stderr(err);
-            children.push(step("start it", self.cluster.segment.node(name).place().spawn(command))?);
+            children.push(step("start it", self.cluster.segment.node(name).host().spawn(command))?);
         }
         for mut old in self.peers.insert(name, children).into_iter().flatten() {
             let _ = old.try_wait();
@@ -469,11 +469,11 @@ impl Runner {
 
     /// Strikes the victim.
     pub fn strike(&mut self, fault: Fault, victim: &'static str) -> Result<(), LabError> {
-        let place = self.cluster.segment.node(victim).place();
+        let host = self.cluster.segment.node(victim).host();
         let done = match fault {
             Fault::HostDeath => self.cluster.segment.power_off(victim),
-            Fault::KillAll => place.kill_all(),
-            Fault::Hang => place.stop_all(),
+            Fault::KillAll => host.kill_all(),
+            Fault::Hang => host.stop_all(),
             Fault::Cable => self.cluster.segment.pull_cable(victim),
             Fault::Switch => NODES.iter().try_for_each(|name| self.cluster.segment.pull_cable(name)),
             Fault::Drain => self.cluster.tell(victim, &["drain"]).map(drop),
@@ -514,7 +514,7 @@ impl Runner {
                 self.start(victim)
             }
             Fault::KillDaemon | Fault::KillAll | Fault::Stop => self.start(victim),
-            Fault::Hang => step("continue", self.cluster.segment.node(victim).place().continue_all()),
+            Fault::Hang => step("continue", self.cluster.segment.node(victim).host().continue_all()),
             Fault::Cable => step("plug in", self.cluster.segment.plug_cable(victim)),
             Fault::Switch => step("plug in", NODES.iter().try_for_each(|name| self.cluster.segment.plug_cable(name))),
             Fault::Drain => step("resume", self.cluster.tell(victim, &["resume"]).map(drop)),

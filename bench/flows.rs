@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use rendezvip_lab::bystander::Bystander;
 use rendezvip_lab::cluster::{Cluster, Layout};
-use rendezvip_lab::namespace::Place;
+use rendezvip_lab::namespace::Host;
 use rendezvip_lab::{LabError, now};
 
 use crate::lab::step;
@@ -40,9 +40,9 @@ const SERVERS: usize = 4;
 const SPAN: Duration = Duration::from_secs(5);
 
 /// Answers each connection with so many bytes.
-fn serve(place: &Place, size: usize) -> io::Result<()> {
+fn serve(host: &Host, size: usize) -> io::Result<()> {
     let port = PORT + u16::from(size > 1_000);
-    let listener = place.run(move || TcpListener::bind(("0.0.0.0", port)))?;
+    let listener = host.run(move || TcpListener::bind(("0.0.0.0", port)))?;
     for _ in 0..SERVERS {
         let listener = listener.try_clone()?;
         std::thread::spawn(move || {
@@ -57,7 +57,7 @@ fn serve(place: &Place, size: usize) -> io::Result<()> {
 }
 
 /// Sends requests for [`SPAN`]. Returns how many were answered in full, and how many were not.
-fn ask(place: &Place, vip: Ipv4Addr, size: usize) -> io::Result<(u64, u64)> {
+fn ask(host: &Host, vip: Ipv4Addr, size: usize) -> io::Result<(u64, u64)> {
     let port = PORT + u16::from(size > 1_000);
     let request = || -> io::Result<usize> {
         let mut stream = TcpStream::connect((vip, port))?;
@@ -79,7 +79,7 @@ fn ask(place: &Place, vip: Ipv4Addr, size: usize) -> io::Result<(u64, u64)> {
         }
         (answered, failed)
     };
-    let counts = place.run_on_threads(CLIENTS, client)?;
+    let counts = host.run_on_threads(CLIENTS, client)?;
     Ok(counts.into_iter().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1)))
 }
 
@@ -114,7 +114,7 @@ pub fn measure(book: &mut Book, rounds: usize) -> Result<(), LabError> {
     for name in NODES {
         cluster.start(name)?;
         for (_, size) in CASES {
-            step("start a server", serve(cluster.segment.node(name).place(), size))?;
+            step("start a server", serve(cluster.segment.node(name).host(), size))?;
         }
     }
     if all_claimed(&bystander, &vips, start, None).is_none() {
@@ -129,7 +129,7 @@ pub fn measure(book: &mut Book, rounds: usize) -> Result<(), LabError> {
                 let mut limit = Command::new("tc");
                 limit.args(["qdisc", "add", "dev", "eth0", "root", "tbf", "rate", RATE]);
                 limit.args(["burst", "64kb", "latency", "50ms"]);
-                let limited = step("run tc", cluster.segment.node(name).place().output(limit))?;
+                let limited = step("run tc", cluster.segment.node(name).host().output(limit))?;
                 if !limited.status.success() {
                     let why = String::from_utf8_lossy(&limited.stderr).into_owned();
                     return Err(LabError::Step { what: "limit a link".to_owned(), source: io::Error::other(why) });

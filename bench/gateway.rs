@@ -15,7 +15,7 @@ use std::time::Duration;
 use rendezvip_core::time::Instant;
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::connections::{OpenConnections, PORT, serve};
-use rendezvip_lab::namespace::Place;
+use rendezvip_lab::namespace::Host;
 use rendezvip_lab::{LabError, gateways, now};
 
 use crate::contender::{self, NODES};
@@ -42,10 +42,10 @@ pub fn measure(book: &mut Book, rounds: usize) -> Result<(), LabError> {
     Ok(())
 }
 
-fn shell(place: &Place, line: &str) -> Result<(), LabError> {
+fn shell(host: &Host, line: &str) -> Result<(), LabError> {
     let mut command = Command::new("sh");
     command.args(["-ec", line]);
-    let output = step(line, place.output(command))?;
+    let output = step(line, host.output(command))?;
     let why = || io::Error::other(String::from_utf8_lossy(&output.stderr).into_owned());
     step(line, if output.status.success() { Ok(()) } else { Err(why()) })
 }
@@ -80,7 +80,7 @@ fn round(who: &str, number: usize) -> Result<Row, LabError> {
     for name in NODES {
         let redirects = "net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.eth0.send_redirects=0";
         let routes = format!("sysctl -qw net.ipv4.ip_forward=1 {redirects}; ip route add {SERVER} via {beyond}");
-        shell(cluster.segment.node(name).place(), &routes)?;
+        shell(cluster.segment.node(name).host(), &routes)?;
     }
     shell(cluster.segment.client(), &format!("ip route add {SERVER} via 10.99.0.106"))?;
     let started = gateways::start(&cluster.segment, nft, has_conntrackd.then_some(conntrackd));
@@ -98,7 +98,7 @@ fn round(who: &str, number: usize) -> Result<Row, LabError> {
             let mut command = contender::keepalived(&config);
             let log = step("open a log", File::create(cluster.log(name)))?;
             command.stdin(Stdio::null()).stderr(step("share the log", log.try_clone())?).stdout(log);
-            step("start keepalived", cluster.segment.node(name).place().spawn(command))?;
+            step("start keepalived", cluster.segment.node(name).host().spawn(command))?;
         }
     }
     // The nodes agree on the preferred owner in this time.

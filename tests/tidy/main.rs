@@ -1,9 +1,10 @@
 //! Rules of this source tree, and statements about it in `ARCHITECTURE.md` and the manual.
 //!
-//! `modules`: headers, imports, and the limits of the core. `manual`: error codes, paths, tests and fields that the
+//! `modules`, `circles`: headers, imports, and the limits of the core. `manual`: error codes, paths, tests and fields that the
 //! documentation names. `leftovers`: text that must not be committed. `install`: the packages that
 //! `cargo install --git` finds.
 
+mod circles;
 mod install;
 mod leftovers;
 mod manual;

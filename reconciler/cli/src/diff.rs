@@ -10,7 +10,7 @@ use super::args::Format;
 use super::exit::Exit;
 use super::paint::Paint;
 use super::rollout::waits;
-use super::status::{age, name, note};
+use super::status::{name, note};
 use super::status_source::StatusSourceArgs;
 use super::terminal;
 use rendezvip_core::columns::columns;
@@ -120,7 +120,7 @@ pub fn human(snapshot: &Snapshot, difference: &Difference<'_>, now: WallTime, pa
                 name(vip.desired.as_ref()).to_owned(),
                 name(vip.actual.as_ref()).to_owned(),
                 paint.vip(vip.state),
-                age(now, vip.since),
+                now.age_of(vip.since),
                 note(vip),
             ]
         })

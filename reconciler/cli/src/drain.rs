@@ -15,8 +15,8 @@ use super::node_client::{NodeArgs, NodeClient, POLL_INTERVAL};
 use super::terminal;
 use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_agent::system::clock;
+use rendezvip_core::duration::written;
 use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::reader::written;
 use rendezvip_core::status::snapshot::Snapshot;
 
 /// Move this node's VIPs to other nodes, and accept none until `resume`

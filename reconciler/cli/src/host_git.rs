@@ -9,7 +9,7 @@ use std::time::Duration;
 use git2::Repository;
 
 use rendezvip_agent::system::clock;
-use rendezvip_core::manifest::reader::written;
+use rendezvip_core::duration::written;
 
 /// Maximum duration of a fetch.
 pub const FETCH_LIMIT: Duration = Duration::from_secs(60);

@@ -12,8 +12,8 @@ use super::args::{Format, time_limit};
 use super::exit::Exit;
 use super::{replay, terminal};
 use rendezvip_core::digest::Digest;
+use rendezvip_core::duration::written;
 use rendezvip_core::manifest::desired::{Failover, Profile, Spread};
-use rendezvip_core::manifest::reader::written;
 use rendezvip_core::sim::{Faults, Options, Outage, Report, Violation, run as simulate};
 use rendezvip_core::time::Instant;
 

@@ -116,7 +116,7 @@ pub fn human(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
         [
             member.node.to_string(),
             paint.member(member.state),
-            age(now, member.since),
+            now.age_of(member.since),
             holds.to_string(),
             member.revision.as_ref().map_or_else(String::new, |revision| printable(&revision.short()).into_owned()),
             member.version.as_deref().map_or_else(String::new, |version| printable(version).into_owned()),
@@ -130,7 +130,7 @@ pub fn human(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
             vip.pool.to_string(),
             paint.vip(vip.state),
             name(vip.actual.as_ref()).to_owned(),
-            age(now, vip.since),
+            now.age_of(vip.since),
             joined(&vip.names),
             note(vip),
         ]
@@ -224,16 +224,4 @@ pub fn described(about: &About) -> String {
 /// A node's name, or a dash.
 pub fn name(node: Option<&NodeName>) -> &str {
     node.map_or("-", NodeName::as_str)
-}
-
-/// The time since then in its two largest units, as kubectl writes it.
-pub fn age(now: WallTime, since: WallTime) -> String {
-    let seconds = now.as_millis().saturating_sub(since.as_millis()) / 1000;
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
-    match seconds {
-        0..60 => format!("{seconds}s"),
-        60..3_600 => format!("{minutes}m{}s", seconds % 60),
-        3_600..86_400 => format!("{hours}h{}m", minutes % 60),
-        _ => format!("{days}d{}h", hours % 24),
-    }
 }

@@ -9,7 +9,6 @@ use clap::Args;
 
 use super::host_git::FETCH_LIMIT;
 use super::node_client::{NodeArgs, NodeClient};
-use super::status::age;
 use super::status_branch::StatusBranch;
 use rendezvip_agent::shared::state::VipExplanation;
 use rendezvip_agent::system::cannot_run::CannotRun;
@@ -106,7 +105,7 @@ impl StatusSource {
             Self::Node(_) => None,
             Self::Branch(_) => Some(format!(
                 "the last report is {} old; nodes report only changes, so this does not show that they still run\n",
-                age(self.now(snapshot.at), snapshot.at)
+                self.now(snapshot.at).age_of(snapshot.at)
             )),
         }
     }

@@ -10,7 +10,7 @@ use clap::Args;
 use super::args::Format;
 use super::exit::Exit;
 use super::paint::Paint;
-use super::status::{age, described, joined, name};
+use super::status::{described, joined, name};
 use super::status_source::StatusSourceArgs;
 use super::terminal;
 use rendezvip_agent::shared::state::VipExplanation;
@@ -101,7 +101,7 @@ fn named(snapshot: &Snapshot, name: &HostName) -> Result<Vec<Vip>, Failure> {
 /// The explanation as text.
 pub fn human(explanation: &VipExplanation, now: WallTime, paint: Paint) -> String {
     let status = &explanation.status;
-    let since = age(now, status.since);
+    let since = now.age_of(status.since);
     let owner = match (&status.actual, &status.desired) {
         (Some(actual), Some(desired)) if actual == desired => format!("on {actual} for {since}"),
         (Some(actual), Some(desired)) => format!("on {actual} for {since}, moving to {desired}"),
@@ -157,7 +157,7 @@ pub fn human(explanation: &VipExplanation, now: WallTime, paint: Paint) -> Strin
         .iter()
         .rev()
         .map(|change| {
-            let at = format!("{} ago", age(now, change.at));
+            let at = format!("{} ago", now.age_of(change.at));
             let [from, to] = [&change.from, &change.to].map(|node| name(node.as_ref()).to_owned());
             [at, from, to, printable(&change.cause).into_owned()]
         })

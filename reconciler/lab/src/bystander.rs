@@ -19,7 +19,7 @@ use nix::sys::socket::{
 
 use super::frame::{Asker, Claim, Form, claim, question};
 use super::link::Mac;
-use super::namespace::Place;
+use super::namespace::Host;
 use super::pace::Pace;
 use super::{LabError, Step, now, receive};
 use rendezvip_agent::system::thread::Joined;
@@ -143,10 +143,10 @@ pub struct Bystander {
 }
 
 impl Bystander {
-    /// Starts a bystander inside `place`. `interface` leads to the segment; `addresses` are its own, from which it asks.
-    pub fn start(place: &Place, interface: &str, addresses: [IpAddr; 2]) -> Result<Self, LabError> {
+    /// Starts a bystander inside `host`. `interface` leads to the segment; `addresses` are its own, from which it asks.
+    pub fn start(host: &Host, interface: &str, addresses: [IpAddr; 2]) -> Result<Self, LabError> {
         let name = interface.to_owned();
-        let wire = place.run(move || Wire::open(&name)).step(|| format!("open a packet socket on {interface}"))?;
+        let wire = host.run(move || Wire::open(&name)).step(|| format!("open a packet socket on {interface}"))?;
         let shared =
             Arc::new(Shared { received: Mutex::default(), changed: Condvar::new(), pace: Pace::new(INTERVAL) });
         let wire = Arc::new(wire);

@@ -17,7 +17,7 @@ use nix::sys::socket::{
     sendto, setsockopt, socket,
 };
 
-use super::namespace::Place;
+use super::namespace::Host;
 use super::pace::Pace;
 use super::{LabError, Step, now, receive};
 use rendezvip_agent::doctor::probe::checksum;
@@ -137,9 +137,9 @@ pub struct Client {
 }
 
 impl Client {
-    /// Starts a client inside `place`, without any VIP to probe.
-    pub fn start(place: &Place) -> Result<Self, LabError> {
-        let sockets = place.run(Sockets::open).step(|| "open the client's sockets".to_owned())?;
+    /// Starts a client inside `host`, without any VIP to probe.
+    pub fn start(host: &Host) -> Result<Self, LabError> {
+        let sockets = host.run(Sockets::open).step(|| "open the client's sockets".to_owned())?;
         let shared = Arc::new(Shared { vips: Mutex::default(), changed: Condvar::new(), pace: Pace::new(INTERVAL) });
         let probing = Arc::clone(&shared);
         let thread =

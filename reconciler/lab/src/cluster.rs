@@ -188,7 +188,7 @@ impl Cluster {
         let mut command = Command::new(BINARY);
         command.arg("run").arg("--config").arg(self.config(name)).args(arguments).stdin(std::process::Stdio::null());
         command.stdout(log.try_clone().step(step)?).stderr(log);
-        let daemon = node.place().spawn(command).step(step)?;
+        let daemon = node.host().spawn(command).step(step)?;
         if let Some(mut old) = self.daemons.insert(name.to_owned(), daemon) {
             // Reap the daemon that was started before; the caller has ended it.
             let _ = old.try_wait();
@@ -227,7 +227,7 @@ impl Cluster {
     pub fn ask(&self, name: &str, arguments: &[&str]) -> io::Result<Output> {
         let mut command = Command::new(BINARY);
         command.args(arguments).arg("--config").arg(self.config(name));
-        self.segment.node(name).place().output(command)
+        self.segment.node(name).host().output(command)
     }
 
     /// Runs `rendezvip` like [`Self::ask`] and returns its output, or an error if the command fails.
@@ -268,7 +268,7 @@ impl Cluster {
     /// The subset of `vips` that a node has on eth0.
     pub fn on_interface(&self, name: &str, vips: &BTreeSet<IpAddr>) -> io::Result<BTreeSet<IpAddr>> {
         let vips = vips.clone();
-        self.segment.node(name).place().run(move || {
+        self.segment.node(name).host().run(move || {
             let addresses = nix::ifaddrs::getifaddrs()?.filter(|one| one.interface_name == "eth0");
             let found = addresses.filter_map(|one| {
                 let address = one.address?;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use super::namespace::Place;
+use super::namespace::Host;
 use super::{LabError, Step, now};
 use rendezvip_agent::system::thread;
 use rendezvip_core::time::Instant;
@@ -30,10 +30,10 @@ const PATIENCE: Duration = Duration::from_secs(3);
 const UNANSWERED: Duration = Duration::from_secs(1);
 
 /// Answers connections to any address of a host until the lab ends. The first byte is `name`, the rest an echo.
-pub fn serve(place: &Place, name: u8) -> Result<(), LabError> {
+pub fn serve(host: &Host, name: u8) -> Result<(), LabError> {
     let step = || "start a server".to_owned();
-    let listener = place.run(|| TcpListener::bind(("::", PORT))).step(step)?;
-    let socket = place.run(|| UdpSocket::bind(("::", PORT))).step(step)?;
+    let listener = host.run(|| TcpListener::bind(("::", PORT))).step(step)?;
+    let socket = host.run(|| UdpSocket::bind(("::", PORT))).step(step)?;
     let answer = move |mut stream: TcpStream| -> io::Result<()> {
         stream.set_nodelay(true)?;
         stream.write_all(&[name])?;
@@ -150,18 +150,18 @@ pub struct OpenConnections {
 
 impl OpenConnections {
     /// Opens so many TCP connections to each VIP.
-    pub fn open(client: &Place, vips: impl IntoIterator<Item = IpAddr>, count: usize) -> Result<Self, LabError> {
+    pub fn open(client: &Host, vips: impl IntoIterator<Item = IpAddr>, count: usize) -> Result<Self, LabError> {
         Self::open_by(connect, client, vips, count)
     }
 
     /// The same with UDP flows.
-    pub fn open_flows(client: &Place, vips: impl IntoIterator<Item = IpAddr>, count: usize) -> Result<Self, LabError> {
+    pub fn open_flows(client: &Host, vips: impl IntoIterator<Item = IpAddr>, count: usize) -> Result<Self, LabError> {
         Self::open_by(connect_flow, client, vips, count)
     }
 
     fn open_by(
         connect: fn(IpAddr) -> io::Result<Connection>,
-        client: &Place,
+        client: &Host,
         vips: impl IntoIterator<Item = IpAddr>,
         count: usize,
     ) -> Result<Self, LabError> {

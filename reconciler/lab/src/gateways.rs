@@ -43,12 +43,12 @@ pub fn scripts(conntrackd: &Path) -> io::Result<[PathBuf; 2]> {
 /// Sets the packet filter of both hosts, and starts conntrackd if there is one.
 pub fn start(segment: &Segment, nft: &Path, conntrackd: Option<&Path>) -> io::Result<()> {
     for (name, peer, ports) in PAIR {
-        let place = segment.node(name).place();
+        let host = segment.node(name).host();
         let file = |kind: &str| Path::new(ROOT).join(name).with_extension(kind);
         fs::write(file("nft"), read("hosts/gateway/etc/nftables.conf")?.replace("10000-39999", ports))?;
         let mut load = Command::new(nft);
         load.arg("-f").arg(file("nft"));
-        let loaded = place.output(load)?;
+        let loaded = host.output(load)?;
         if !loaded.status.success() {
             return Err(io::Error::other(String::from_utf8_lossy(&loaded.stderr).into_owned()));
         }
@@ -65,7 +65,7 @@ pub fn start(segment: &Segment, nft: &Path, conntrackd: Option<&Path>) -> io::Re
         let log = File::create(file("log"))?;
         let mut command = Command::new(conntrackd);
         command.arg("-C").arg(file("conf")).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        place.spawn(command)?;
+        host.spawn(command)?;
     }
     Ok(())
 }

@@ -66,14 +66,14 @@ impl Links {
         self.up(name)
     }
 
-    /// Adds a veth pair: `port` here, `inner` with `mac` in the network namespace `place`.
-    pub fn veth(&mut self, port: &str, inner: &str, mac: Mac, place: &File) -> io::Result<()> {
+    /// Adds a veth pair: `port` here, `inner` with `mac` in the network namespace `network`.
+    pub fn veth(&mut self, port: &str, inner: &str, mac: Mac, network: &File) -> io::Result<()> {
         // The kernel expects the peer as a complete link message without its netlink header.
         let mut peer = Writer::default();
         peer.begin(0, 0, 0, &link_header(0, 0));
         peer.put_str(IFLA_IFNAME, inner);
         peer.put(IFLA_ADDRESS, &mac);
-        peer.put_ne32(IFLA_NET_NS_FD, place.as_raw_fd().cast_unsigned());
+        peer.put_ne32(IFLA_NET_NS_FD, network.as_raw_fd().cast_unsigned());
         self.add(port, |writer| {
             writer.put_str(IFLA_INFO_KIND, "veth");
             writer.nest(IFLA_INFO_DATA, |writer| writer.put(VETH_INFO_PEER, &peer.bytes()[HEADER..]));

@@ -1,7 +1,7 @@
 //! Namespaces for a lab, which need no root and leave nothing behind.
 //!
 //! In: a command. Out: that command as a child of a new PID namespace's init, with root rights over network,
-//! mounts and processes of its own; and [`Place`], one host of the lab: network, processes, mounts, host name.
+//! mounts and processes of its own; and [`Host`], one host of the lab: network, processes, mounts, host name.
 //! Not here: links between places (`segment`), the programs in them.
 //!
 //! A lab has three kinds of processes. [`enter`] creates the namespaces and waits. [`init`] is
@@ -285,10 +285,10 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// One host of the lab: network, processes, mounts and host name of its own.
 ///
-/// A thread runs inside, and everything that it opens or starts belongs to the place. A socket belongs to the network
+/// A thread runs inside, and everything that it opens or starts belongs to the host. A socket belongs to the network
 /// namespace of the thread that created it, and a process inherits the namespaces of its parent thread.
 #[derive(Debug)]
-pub struct Place {
+pub struct Host {
     name: String,
     jobs: mpsc::Sender<Job>,
     network: File,
@@ -302,7 +302,7 @@ struct Init {
     answer: ChildStdout,
 }
 
-impl Place {
+impl Host {
     /// Creates a host called `name`, with `lo` as its only link.
     pub fn new(name: &str) -> Result<Self, LabError> {
         let (jobs, incoming) = mpsc::channel::<Job>();
@@ -399,7 +399,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Host {
     fn drop(&mut self) {
         let _ = self.power_off();
     }

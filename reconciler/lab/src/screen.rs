@@ -259,7 +259,7 @@ impl Screen {
                 (Health::Killed, "kill -9 of the daemon")
             }
             (b'h', _) => {
-                self.stage.cluster.segment.node(name).place().stop_all().step(|| format!("stop {name}"))?;
+                self.stage.cluster.segment.node(name).host().stop_all().step(|| format!("stop {name}"))?;
                 (Health::Hung, "SIGSTOP to all processes")
             }
             (b'c', _) => {
@@ -279,7 +279,7 @@ impl Screen {
                 (Health::Up, "daemon started")
             }
             (_, Health::Hung) => {
-                self.stage.cluster.segment.node(name).place().continue_all().step(|| format!("continue {name}"))?;
+                self.stage.cluster.segment.node(name).host().continue_all().step(|| format!("continue {name}"))?;
                 (Health::Up, "SIGCONT to all processes")
             }
             (_, Health::Cut) => {

@@ -13,7 +13,7 @@ use ipnet::IpNet;
 
 use super::faults::{self, Direction, Fault, Frames};
 use super::link::{Counters, Links, Mac};
-use super::namespace::{Place, ROOT};
+use super::namespace::{Host, ROOT};
 use super::{LabError, Step};
 
 /// The bridge that VIPs are on.
@@ -71,7 +71,7 @@ fn net(address: IpAddr, prefix: u8) -> IpNet {
 pub struct Node {
     name: String,
     seat: Seat,
-    place: Place,
+    host: Host,
     with_back: bool,
 }
 
@@ -87,8 +87,8 @@ impl Node {
     }
 
     /// Its namespaces.
-    pub const fn place(&self) -> &Place {
-        &self.place
+    pub const fn host(&self) -> &Host {
+        &self.host
     }
 
     /// Its disk: a folder that survives the host's processes and reboots.
@@ -108,17 +108,17 @@ impl Node {
 /// A layer-2 segment with hosts, removed when it is dropped.
 #[derive(Debug)]
 pub struct Segment {
-    switch: Place,
+    switch: Host,
     nodes: Vec<Node>,
-    client: Place,
-    bystander: Place,
+    client: Host,
+    bystander: Host,
     faults: Vec<Fault>,
 }
 
 impl Segment {
     /// Creates a segment with a node for each name. `gossip_network` gives each a second interface on another bridge.
     pub fn new(names: &[&str], gossip_network: bool) -> Result<Self, LabError> {
-        let switch = Place::new("switch")?;
+        let switch = Host::new("switch")?;
         switch
             .run(move || {
                 let mut links = Links::open()?;
@@ -132,8 +132,8 @@ impl Segment {
         let mut segment = Self { switch, nodes: Vec::new(), client, bystander, faults: Vec::new() };
         for (number, name) in (10..).zip(names) {
             let seat = Seat(number);
-            let place = Place::new(name)?;
-            let node = Node { name: (*name).to_owned(), seat, place, with_back: gossip_network };
+            let host = Host::new(name)?;
+            let node = Node { name: (*name).to_owned(), seat, host, with_back: gossip_network };
             fs::create_dir_all(node.disk()).step(|| format!("make the disk of {name}"))?;
             plug(&segment.switch, &node)?;
             segment.nodes.push(node);
@@ -160,17 +160,17 @@ impl Segment {
     }
 
     /// The namespaces of the bridges.
-    pub const fn switch(&self) -> &Place {
+    pub const fn switch(&self) -> &Host {
         &self.switch
     }
 
     /// The client's host.
-    pub const fn client(&self) -> &Place {
+    pub const fn client(&self) -> &Host {
         &self.client
     }
 
     /// The bystander's host.
-    pub const fn bystander(&self) -> &Place {
+    pub const fn bystander(&self) -> &Host {
         &self.bystander
     }
 
@@ -204,7 +204,7 @@ impl Segment {
             let mut links = Links::open()?;
             ports.iter().flatten().try_for_each(|port| links.down(port))
         })?;
-        node.place.power_off()
+        node.host.power_off()
     }
 
     /// Powers a node on: it boots with new namespaces and its old disk.
@@ -219,7 +219,7 @@ impl Segment {
                 ports.iter().flatten().try_for_each(|port| links.delete(port))
             })
             .step(|| format!("unplug {name}"))?;
-        let node = Node { name: name.to_owned(), seat: old.seat, place: Place::new(name)?, with_back: old.with_back };
+        let node = Node { name: name.to_owned(), seat: old.seat, host: Host::new(name)?, with_back: old.with_back };
         plug(&self.switch, &node)?;
         self.nodes[position] = node;
         // The rules went with the old port.
@@ -270,38 +270,37 @@ impl Segment {
 }
 
 /// A host that is not a node: the client or the bystander.
-fn guest(switch: &Place, name: &str, seat: Seat) -> Result<Place, LabError> {
-    let place = Place::new(name)?;
+fn guest(switch: &Host, name: &str, seat: Seat) -> Result<Host, LabError> {
+    let host = Host::new(name)?;
     // Skip duplicate address detection, which takes a second.
-    place
-        .run(|| fs::write("/proc/sys/net/ipv6/conf/default/accept_dad", "0"))
+    host.run(|| fs::write("/proc/sys/net/ipv6/conf/default/accept_dad", "0"))
         .step(|| format!("set up IPv6 of {name}"))?;
-    connect(switch, &place, LAN, &format!("lan-{}", seat.0), "eth0", seat.mac(), seat.networks().to_vec())
+    connect(switch, &host, LAN, &format!("lan-{}", seat.0), "eth0", seat.mac(), seat.networks().to_vec())
         .step(|| format!("plug {name} into the switch"))?;
-    Ok(place)
+    Ok(host)
 }
 
-fn plug(switch: &Place, node: &Node) -> Result<(), LabError> {
+fn plug(switch: &Host, node: &Node) -> Result<(), LabError> {
     let (seat, step) = (node.seat, || format!("plug {} into the switch", node.name));
-    connect(switch, &node.place, LAN, &node.port(), "eth0", seat.mac(), seat.networks().to_vec()).step(step)?;
+    connect(switch, &node.host, LAN, &node.port(), "eth0", seat.mac(), seat.networks().to_vec()).step(step)?;
     if node.with_back {
         let back = vec![net(seat.back().into(), 16)];
-        connect(switch, &node.place, BACK, &node.back_port(), "eth1", seat.back_mac(), back).step(step)?;
+        connect(switch, &node.host, BACK, &node.back_port(), "eth1", seat.back_mac(), back).step(step)?;
     }
     Ok(())
 }
 
 /// Connects a new `interface` of a host to a new `port` of a bridge.
 pub(super) fn connect(
-    switch: &Place,
-    place: &Place,
+    switch: &Host,
+    host: &Host,
     bridge: &str,
     port: &str,
     interface: &str,
     mac: Mac,
     addresses: Vec<IpNet>,
 ) -> io::Result<()> {
-    let (bridge, port, network) = (bridge.to_owned(), port.to_owned(), place.network().try_clone()?);
+    let (bridge, port, network) = (bridge.to_owned(), port.to_owned(), host.network().try_clone()?);
     let [outside, inside] = [interface.to_owned(), interface.to_owned()];
     switch.run(move || {
         let mut links = Links::open()?;
@@ -309,7 +308,7 @@ pub(super) fn connect(
         links.enslave(&port, &bridge)?;
         links.up(&port)
     })?;
-    place.run(move || {
+    host.run(move || {
         let mut links = Links::open()?;
         links.up("lo")?;
         links.up(&inside)?;

@@ -262,7 +262,7 @@ impl Stage {
     }
 
     fn metric(&self, name: &str, metric: &str) -> Option<String> {
-        let asked = self.cluster.segment.node(name).place().run(|| -> io::Result<String> {
+        let asked = self.cluster.segment.node(name).host().run(|| -> io::Result<String> {
             let mut socket = std::net::TcpStream::connect("127.0.0.1:9747")?;
             socket.set_read_timeout(Some(Duration::from_secs(1)))?;
             socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;

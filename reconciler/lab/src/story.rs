@@ -184,9 +184,9 @@ impl<'a> Story<'a> {
     fn hangs(&mut self) -> Result<(), LabError> {
         self.open("edge-b freezes (SIGSTOP to all its processes)")?;
         self.fault("edge-b", Duration::from_millis(300), None, |cluster| {
-            cluster.segment.node("edge-b").place().stop_all()
+            cluster.segment.node("edge-b").host().stop_all()
         })?;
-        self.stage.cluster.segment.node("edge-b").place().continue_all().step(|| "send SIGCONT".to_owned())?;
+        self.stage.cluster.segment.node("edge-b").host().continue_all().step(|| "send SIGCONT".to_owned())?;
         self.returns("its processes continue (SIGCONT) with their old state")
     }
 
@@ -203,7 +203,7 @@ impl<'a> Story<'a> {
         const COUNT: usize = 10;
         self.open("edge-b is drained for maintenance, while clients have open connections")?;
         for (name, initial) in NODES.iter().zip(*b"abc") {
-            serve(self.stage.cluster.segment.node(name).place(), initial)?;
+            serve(self.stage.cluster.segment.node(name).host(), initial)?;
         }
         let connections = OpenConnections::open(self.stage.cluster.segment.client(), self.stage.vips(), COUNT)?;
         self.line(&format!(

@@ -23,7 +23,7 @@ use ipnet::IpNet;
 use super::bystander::Bystander;
 use super::client::Client;
 use super::link::{Links, Mac};
-use super::namespace::{BINARY, Place, ROOT};
+use super::namespace::{BINARY, Host, ROOT};
 use super::segment::connect;
 use super::{LabError, Step, now};
 use networks::{Carried, Network, networks};
@@ -120,11 +120,11 @@ struct Guest {
     is_reachable: bool,
     client: Client,
     bystander: Bystander,
-    _place: Place,
+    _namespace: Host,
 }
 
 struct Machine {
-    place: Place,
+    namespace: Host,
     daemon: Child,
 }
 
@@ -133,7 +133,7 @@ struct Trial<'a> {
     setup: &'a Setup,
     peers: BTreeMap<String, IpAddr>,
     networks: Vec<Network>,
-    switch: Place,
+    switch: Host,
     guests: Vec<Guest>,
     machines: BTreeMap<String, Machine>,
     /// The host of each hardware address.
@@ -157,7 +157,7 @@ impl<'a> Trial<'a> {
                 .and_then(|()| private(&disk(host).join("gossip.key")))
                 .step(|| format!("write the files of {host}"))?;
         }
-        let switch = Place::new("switch")?;
+        let switch = Host::new("switch")?;
         let bridges: Vec<String> = (0..networks.len()).map(bridge).chain([TALK.to_owned()]).collect();
         switch
             .run(move || {
@@ -185,23 +185,23 @@ impl<'a> Trial<'a> {
     /// The guest of a network. It takes the first of the free addresses.
     fn guest(&self, at: usize) -> Result<Guest, LabError> {
         let network = &self.networks[at];
-        let place = Place::new(&format!("guest-{at}"))?;
+        let namespace = Host::new(&format!("guest-{at}"))?;
         let addresses = network.addresses(0);
         let of = |is_wanted: fn(&IpAddr) -> bool| addresses.iter().map(IpNet::addr).find(is_wanted);
         let own = [of(IpAddr::is_ipv4), of(IpAddr::is_ipv6)].map(|own| own.unwrap_or(Ipv4Addr::UNSPECIFIED.into()));
-        connect(&self.switch, &place, &bridge(at), &format!("g{at}"), "eth0", mac(at, 0, 0), addresses)
+        connect(&self.switch, &namespace, &bridge(at), &format!("g{at}"), "eth0", mac(at, 0, 0), addresses)
             .step(|| format!("plug the guest into network {at}"))?;
-        let client = Client::start(&place)?;
-        let bystander = Bystander::start(&place, "eth0", own)?;
+        let client = Client::start(&namespace)?;
+        let bystander = Bystander::start(&namespace, "eth0", own)?;
         client.watch(&network.vips);
         bystander.watch(&network.vips);
         let is_reachable = !network.is_ambiguous;
-        Ok(Guest { vips: network.vips.clone(), is_reachable, client, bystander, _place: place })
+        Ok(Guest { vips: network.vips.clone(), is_reachable, client, bystander, _namespace: namespace })
     }
 
     /// Boots a host with its interfaces, and starts its daemon.
     fn boot(&mut self, host: &str) -> Result<(), LabError> {
-        let place = Place::new(host)?;
+        let namespace = Host::new(host)?;
         let step = || format!("connect {host}");
         let number = self.setup.hosts.keys().position(|name| name == host).unwrap_or_default();
         let mut interfaces = Vec::new();
@@ -212,16 +212,16 @@ impl<'a> Trial<'a> {
                 let port = format!("h{number}-{at}-{position}");
                 // The first address belongs to the guest.
                 let addresses = network.addresses(position + 1);
-                connect(&self.switch, &place, &bridge(at), &port, name, mac, addresses).step(step)?;
+                connect(&self.switch, &namespace, &bridge(at), &port, name, mac, addresses).step(step)?;
                 self.macs.insert(mac, host.to_owned());
                 interfaces.push(name.as_str());
             }
         }
         let own = self.peers.get(host).map(|address| talk_net(*address)).into_iter().collect();
         let mac = mac(usize::from(u8::MAX), number + 1, 0);
-        connect(&self.switch, &place, TALK, &format!("h{number}-peers"), TALK, mac, own).step(step)?;
+        connect(&self.switch, &namespace, TALK, &format!("h{number}-peers"), TALK, mac, own).step(step)?;
         // A host with two interfaces on one network would answer for its VIPs on both.
-        place.run(|| fs::write("/proc/sys/net/ipv4/conf/all/arp_ignore", "1")).step(step)?;
+        namespace.run(|| fs::write("/proc/sys/net/ipv4/conf/all/arp_ignore", "1")).step(step)?;
         let config = disk(host).join("node.yaml");
         fs::write(&config, self.agent_file(host, &interfaces)).step(|| format!("write {}", config.display()))?;
         let step = || format!("start the daemon of {host}");
@@ -229,8 +229,8 @@ impl<'a> Trial<'a> {
         let mut command = Command::new(BINARY);
         command.arg("run").arg("--config").arg(config).stdin(Stdio::null());
         command.stdout(log.try_clone().step(step)?).stderr(log);
-        let daemon = place.spawn(command).step(step)?;
-        self.machines.insert(host.to_owned(), Machine { place, daemon });
+        let daemon = namespace.spawn(command).step(step)?;
+        self.machines.insert(host.to_owned(), Machine { namespace, daemon });
         Ok(())
     }
 
@@ -269,7 +269,7 @@ impl<'a> Trial<'a> {
             let mut links = Links::open()?;
             unplugged.iter().try_for_each(|port| links.down(port))
         })?;
-        machine.place.power_off()?;
+        machine.namespace.power_off()?;
         machine.daemon.wait()?;
         // The host boots with new interfaces.
         self.switch.run(move || {
@@ -346,7 +346,7 @@ impl<'a> Trial<'a> {
         let machine = self.machines.get(host).ok_or(io::ErrorKind::NotFound)?;
         let mut command = Command::new(BINARY);
         command.args(arguments).arg("--config").arg(disk(host).join("node.yaml"));
-        let output = machine.place.output(command)?;
+        let output = machine.namespace.output(command)?;
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 }

@@ -143,7 +143,7 @@ impl Lan {
         let Some(engine) = &mut self.engines[node] else { return };
         let Step { host, actions } = engine.step(self.now, event);
         let mut started = host.vips.changed_since(&self.kernels[node].vips);
-        started.retain(|vip| host.vips.place(*vip).is_some());
+        started.retain(|vip| host.vips.attachment(*vip).is_some());
         if !started.is_empty() {
             self.order += 1;
             self.coming.insert((self.now, self.order), (node, Event::Attached(started)));

@@ -397,7 +397,7 @@ impl Lan {
     fn follow(&mut self, node: usize, host: HostState) {
         let changed = host.vips.changed_since(&self.wanted[node].vips);
         let (started, others): (Vec<Vip>, Vec<Vip>) =
-            changed.into_iter().partition(|vip| host.vips.place(*vip).is_some());
+            changed.into_iter().partition(|vip| host.vips.attachment(*vip).is_some());
         for vip in others {
             self.held[node].remove(&vip);
             if host.vips.has_route(vip) {

@@ -33,7 +33,7 @@ fn address(text: &str) -> BTreeSet<IpAddr> {
 
 fn change(segment: &Segment, node: &str, interface: &'static str, vips: &BTreeSet<IpAddr>, add: bool) {
     let vips = vips.clone();
-    segment.node(node).place().run(move || {
+    segment.node(node).host().run(move || {
         let mut links = Links::open().unwrap();
         for vip in vips.into_iter().map(IpNet::from) {
             if add { links.add_address(interface, vip) } else { links.delete_address(interface, vip) }.unwrap();
@@ -42,7 +42,7 @@ fn change(segment: &Segment, node: &str, interface: &'static str, vips: &BTreeSe
 }
 
 fn send(segment: &Segment, node: &str, frame: Frame) {
-    segment.node(node).place().run(move || {
+    segment.node(node).host().run(move || {
         let index = nix::net::if_::if_nametoindex("eth0").unwrap();
         let socket = PacketSocket::open(&eth0(), index, Coverage::AllFrames).unwrap();
         assert_eq!(socket.send(&[frame.to_bytes()]).unwrap().sent, 1);
@@ -87,7 +87,7 @@ fn client_reaches_vip_by_responder() {
         change(&segment, "edge-a", "lo", &vips, true);
         let (port, held) = (port(&segment, "edge-a"), vips.clone());
         // A socket stays in the namespace where it was opened.
-        let (mut socket, _groups) = segment.node("edge-a").place().run(|| {
+        let (mut socket, _groups) = segment.node("edge-a").host().run(|| {
             std::fs::write("/proc/sys/net/ipv4/conf/eth0/arp_ignore", "1").unwrap();
             let index = nix::net::if_::if_nametoindex("eth0").unwrap();
             let mut groups = Groups::default();

@@ -54,7 +54,7 @@ fn kernel_silences_killed_node() {
         on_node(&stage, "edge-b", move |links| links.add_address("eth0", foreign)).unwrap();
         let start = now();
         let damage =
-            stage.strike("edge-b", PATIENCE, |cluster| cluster.segment.node("edge-b").place().kill_all()).unwrap();
+            stage.strike("edge-b", PATIENCE, |cluster| cluster.segment.node("edge-b").host().kill_all()).unwrap();
         survived(&mut stage, &damage, OUTAGE);
         let left = stage.cluster.on_interface("edge-b", &stage.vips()).unwrap();
         let healed = now();
@@ -84,7 +84,7 @@ fn frozen_node_is_silent_without_egress_hooks() {
             run(host, "nft add table netdev rendezvip");
             run(host, "nft add table arp rendezvip");
         });
-        let tables = run(stage.cluster.segment.node("edge-c").place(), "nft list tables");
+        let tables = run(stage.cluster.segment.node("edge-c").host(), "nft list tables");
         assert!(tables.contains("table inet rendezvip"), "{tables}");
         thaws(stage);
     });
@@ -92,10 +92,10 @@ fn frozen_node_is_silent_without_egress_hooks() {
 
 fn thaws(mut stage: Stage) {
     let start = now();
-    let damage = stage.strike("edge-c", PATIENCE, |cluster| cluster.segment.node("edge-c").place().stop_all()).unwrap();
+    let damage = stage.strike("edge-c", PATIENCE, |cluster| cluster.segment.node("edge-c").host().stop_all()).unwrap();
     survived(&mut stage, &damage, OUTAGE);
     let healed = now();
-    stage.cluster.segment.node("edge-c").place().continue_all().unwrap();
+    stage.cluster.segment.node("edge-c").host().continue_all().unwrap();
     returned(&mut stage, healed);
     one_owner(&stage, start);
 }
@@ -274,7 +274,7 @@ fn cluster_recovers_from_total_stop() {
         let mut stage = every_mode();
         let start = now();
         for name in NODES {
-            stage.cluster.segment.node(name).place().kill_all().unwrap();
+            stage.cluster.segment.node(name).host().kill_all().unwrap();
         }
         assert!(all_ended(&mut stage), "not every daemon ended\n{}", stage.logs());
         stage.start_all().unwrap();
@@ -306,7 +306,7 @@ fn crash_looping_node_is_held_back() {
         let is_long = std::env::var("RENDEZVIP_BATTERY").is_ok_and(|it| it == "long");
         for _ in 0..if is_long { 24 } else { 3 } {
             let damage =
-                stage.strike("edge-c", PATIENCE, |cluster| cluster.segment.node("edge-c").place().kill_all()).unwrap();
+                stage.strike("edge-c", PATIENCE, |cluster| cluster.segment.node("edge-c").host().kill_all()).unwrap();
             assert!(damage.outage <= OUTAGE, "{damage:?}\n{}", stage.logs());
             assert_eq!(damage.others_lost, 0, "the others' VIPs were touched\n{}", stage.logs());
             stage.cluster.start("edge-c").unwrap();

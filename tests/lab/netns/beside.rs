@@ -23,22 +23,22 @@ fn fence_lets_bridge_guests_pass() {
         std::fs::write(&config, text).unwrap();
         stage.start_all().unwrap();
         settle(&mut stage);
-        let place = stage.cluster.segment.node("edge-c").place();
+        let host = stage.cluster.segment.node("edge-c").host();
         for line in ["link add br9 type bridge", "link add port type veth peer name guest", "link set port master br9"]
         {
-            run(place, &format!("ip {line}"));
+            run(host, &format!("ip {line}"));
         }
-        let fence = || run(place, "nft list table netdev rendezvip");
+        let fence = || run(host, "nft list table netdev rendezvip");
         let right = |fence: &str| fence.contains("egress-br9") && !fence.contains("egress-port");
         assert!(within(Duration::from_secs(5), || right(&fence())), "{}", fence());
-        run(place, "ip link set port nomaster");
+        run(host, "ip link set port nomaster");
         assert!(within(Duration::from_secs(5), || fence().contains("egress-port")), "{}", fence());
         // If the bridge may not carry VIPs, the fence is on its port, which the host's own frames also pass.
-        let place = stage.cluster.segment.node("edge-b").place();
-        run(place, "ip link add br9 type bridge");
-        run(place, "ip link set eth0 master br9");
+        let host = stage.cluster.segment.node("edge-b").host();
+        run(host, "ip link add br9 type bridge");
+        run(host, "ip link set eth0 master br9");
         std::thread::sleep(Duration::from_secs(1));
-        let fence = run(place, "nft list table netdev rendezvip");
+        let fence = run(host, "nft list table netdev rendezvip");
         assert!(fence.contains("egress-eth0") && !fence.contains("egress-br9"), "{fence}");
     });
 }
@@ -52,7 +52,7 @@ fn vip_on_another_node_stays() {
         let (vip, owner) = wanted.iter().find(|(vip, _)| vip.is_ipv4()).unwrap();
         let other = NODES.into_iter().find(|name| stage.mac(name) != *owner).unwrap();
         let has = stage.mac(other);
-        run(stage.cluster.segment.node(other).place(), &format!("ip address add {vip}/32 dev eth0"));
+        run(stage.cluster.segment.node(other).host(), &format!("ip address add {vip}/32 dev eth0"));
         let start = now();
         stage.start_all().unwrap();
         let rest: BTreeSet<IpAddr> = wanted.keys().copied().filter(|one| one != vip).collect();
@@ -61,10 +61,10 @@ fn vip_on_another_node_stays() {
         std::thread::sleep(Duration::from_secs(4));
         assert_eq!(stage.claimed().get(vip), Some(&has), "{}", stage.logs());
         one_owner(&stage, start);
-        run(stage.cluster.segment.node(other).place(), &format!("ip address del {vip}/32 dev eth0"));
+        run(stage.cluster.segment.node(other).host(), &format!("ip address del {vip}/32 dev eth0"));
         settle(&mut stage);
         // If the address returns, rendezvip leaves it there and reports it.
-        run(stage.cluster.segment.node(other).place(), &format!("ip address add {vip}/32 dev eth0"));
+        run(stage.cluster.segment.node(other).host(), &format!("ip address add {vip}/32 dev eth0"));
         let told = stage.cluster.wait_status("edge-a", Duration::from_secs(5), |status| {
             let note = status.vips.iter().find(|one| one.vip.address() == *vip).and_then(|one| one.note.as_ref());
             note.is_some_and(|note| note.message == format!("{other} has the address as well, and not by rendezvip"))
@@ -83,7 +83,7 @@ fn pool_moves_from_keepalived_and_back() {
         settle(&mut stage);
         let vip: IpAddr = "10.99.0.100".parse().unwrap();
         let master = |stage: &Stage, verb: &str| {
-            run(stage.cluster.segment.node("edge-a").place(), &format!("ip address {verb} {vip}/32 dev eth0"));
+            run(stage.cluster.segment.node("edge-a").host(), &format!("ip address {verb} {vip}/32 dev eth0"));
         };
         master(&stage, "add");
         let start = now();
@@ -125,7 +125,7 @@ fn vips_of_kube_proxy_have_one_owner() {
             let config = stage.cluster.config(name);
             let any_interface = std::fs::read_to_string(&config).unwrap().replace(", interfaces: [eth0]", "");
             std::fs::write(config, any_interface).unwrap();
-            let place = stage.cluster.segment.node(name).place();
+            let place = stage.cluster.segment.node(name).host();
             run(place, "ip link add kube-ipvs0 type veth peer name ipvs-peer");
             run(place, "ip link set ipvs-peer up arp off");
             run(place, "ip link set kube-ipvs0 up arp off");
@@ -150,7 +150,7 @@ fn renamed_interface_keeps_no_vip() {
         let stage = stage(Layout { gossip_network: true, ..Layout::default() }, &[("pools/web.yaml", &pool)]);
         let its = stage.vips_of("edge-b");
         assert_eq!(on(&stage, "edge-b", "eth0").intersection(&its).count(), its.len());
-        run(stage.cluster.segment.node("edge-b").place(), "ip link set eth0 name lan0");
+        run(stage.cluster.segment.node("edge-b").host(), "ip link set eth0 name lan0");
         let gone = within(Duration::from_secs(10), || on(&stage, "edge-b", "lan0").is_disjoint(&its));
         assert!(gone, "{:?}", on(&stage, "edge-b", "lan0"));
     });

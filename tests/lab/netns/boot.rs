@@ -30,7 +30,7 @@ fn start_until_ready(stage: &Stage, name: &str) -> Child {
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_rendezvip"));
     command.arg("run").arg("--config").arg(stage.cluster.config(name)).env("NOTIFY_SOCKET", &path);
-    let daemon = node.place().spawn(command).unwrap();
+    let daemon = node.host().spawn(command).unwrap();
     let is_ready = || {
         let mut word = [0; 4096];
         let length = socket.recv(&mut word).expect("the daemon is ready in time");
@@ -42,7 +42,7 @@ fn start_until_ready(stage: &Stage, name: &str) -> Child {
 
 /// Programs on a node listen on these addresses from now on.
 fn bind(stage: &Stage, name: &str, vips: BTreeSet<IpAddr>) -> Vec<TcpListener> {
-    stage.cluster.segment.node(name).place().run(move || {
+    stage.cluster.segment.node(name).host().run(move || {
         let bound = |vip| TcpListener::bind((vip, PORT)).unwrap_or_else(|error| panic!("{vip}: {error}"));
         vips.into_iter().map(bound).collect()
     })
@@ -95,7 +95,7 @@ fn late_host_name_becomes_the_nodes() {
         let file = std::fs::read_to_string(&config).unwrap();
         std::fs::write(&config, file.replace("node: edge-a\n", "")).unwrap();
         let name = |stage: &Stage, name: &'static str| {
-            stage.cluster.segment.node("edge-a").place().run(move || sethostname(name)).unwrap();
+            stage.cluster.segment.node("edge-a").host().run(move || sethostname(name)).unwrap();
         };
         name(&stage, "localhost");
         stage.cluster.start("edge-a").unwrap();

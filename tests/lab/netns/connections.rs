@@ -39,7 +39,7 @@ pub fn served(attach: &str, more: &str) -> Stage {
 pub fn served_as(pool: &str) -> Stage {
     let stage = stage(Layout::default(), &[("pools/web.yaml", pool)]);
     for (name, initial) in NODES.into_iter().zip(*b"abc") {
-        serve(stage.cluster.segment.node(name).place(), initial).unwrap();
+        serve(stage.cluster.segment.node(name).host(), initial).unwrap();
     }
     stage
 }
@@ -176,7 +176,7 @@ fn lose_the_lease(attach: &str) {
     pin_to(stage, stage.mac("edge-a"));
     assert_eq!(connect(stage), [true; 2]);
     let processes = |stage: &Stage, goes_on: bool| {
-        let place = stage.cluster.segment.node("edge-a").place();
+        let place = stage.cluster.segment.node("edge-a").host();
         let done = if goes_on { place.continue_all() } else { place.stop_all() };
         done.unwrap();
     };
@@ -214,7 +214,7 @@ fn connections_survive_a_flushed_ruleset() {
         }
         let stage = &mut served("interface", "");
         let first = open(stage);
-        let flush = |stage: &Stage, name: &str| run(stage.cluster.segment.node(name).place(), "nft flush ruleset");
+        let flush = |stage: &Stage, name: &str| run(stage.cluster.segment.node(name).host(), "nft flush ruleset");
         stage.command("edge-a", &["drain"]).unwrap();
         moved_to(stage, "edge-b");
         flush(stage, "edge-a");
@@ -240,7 +240,7 @@ fn connections_through_a_node_survive_a_drain() {
         let stage = &mut served("interface", "");
         let router = stage.cluster.segment.node("edge-c");
         for setting in ["ip_forward=1", "conf.all.send_redirects=0", "conf.eth0.send_redirects=0"] {
-            run(router.place(), &format!("sysctl -qw net.ipv4.{setting}"));
+            run(router.host(), &format!("sysctl -qw net.ipv4.{setting}"));
         }
         let way = format!("ip route add 10.99.0.104 via {}", router.seat().v4());
         run(stage.cluster.segment.client(), &way);
@@ -293,7 +293,7 @@ fn all_nodes_serve_a_spread_vip() {
         assert!(shares.len() == 3 && shares.values().all(|count| *count >= 4), "{shares:?}\n{}", stage.logs());
         // The kernel forgets the routes to the other servers.
         for state in ["down", "up"] {
-            run(stage.cluster.segment.node("edge-a").place(), &format!("ip link set eth0 {state}"));
+            run(stage.cluster.segment.node("edge-a").host(), &format!("ip link set eth0 {state}"));
         }
         std::thread::sleep(Duration::from_secs(4));
         go_on(stage, "the owner's link flaps", &[&first]);
@@ -432,7 +432,7 @@ fn stopped_daemon_lets_unknown_connections_end() {
         moved_to(stage, "edge-b");
         // The service forgets its connections, and the client does not hear of it.
         let lost = open(stage);
-        let server = stage.cluster.segment.node("edge-b").place();
+        let server = stage.cluster.segment.node("edge-b").host();
         run(server, "nft add table inet silence");
         run(server, "nft add chain inet silence output { type filter hook output priority 0 ; }");
         run(server, "nft add rule inet silence output tcp flags & (rst | ack) == (rst | ack) drop");
@@ -448,7 +448,7 @@ const DISCARD: u16 = 9;
 
 /// Counts ICMP errors and datagrams to that port on each node.
 fn count_received(stage: &Stage) {
-    for place in NODES.map(|name| stage.cluster.segment.node(name).place()) {
+    for place in NODES.map(|name| stage.cluster.segment.node(name).host()) {
         run(place, "nft add table ip received");
         run(place, "nft add chain ip received input { type filter hook input priority 0 ; }");
         run(place, "nft add rule ip received input icmp type destination-unreachable counter");
@@ -457,7 +457,7 @@ fn count_received(stage: &Stage) {
 }
 
 fn received(stage: &Stage, name: &str) -> Vec<u64> {
-    let listed = run(stage.cluster.segment.node(name).place(), "nft list chain ip received input");
+    let listed = run(stage.cluster.segment.node(name).host(), "nft list chain ip received input");
     let counts = listed.split("counter packets ").skip(1);
     counts.map(|rest| rest.split(' ').next().unwrap().parse().unwrap()).collect()
 }
@@ -526,7 +526,7 @@ fn node_without_connections_resets_none() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "  spread: flows\n");
         for name in NODES {
-            let listener = stage.cluster.segment.node(name).place().run(|| TcpListener::bind(("::", BRIEF))).unwrap();
+            let listener = stage.cluster.segment.node(name).host().run(|| TcpListener::bind(("::", BRIEF))).unwrap();
             let answer = |mut stream: TcpStream| _ = stream.write_all(&[b'x'; 50_000]);
             std::thread::spawn(move || listener.incoming().flatten().for_each(answer));
         }

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::unistd::{chdir, pivot_root};
-use rendezvip_lab::namespace::Place;
+use rendezvip_lab::namespace::Host;
 
 use crate::needs;
 
@@ -39,7 +39,7 @@ const USERS: [&str; 4] = ["postgres", "postfix", "postdrop", "unbound"];
 /// Gives a host of the lab the files of these packages as its root directory. It can change them; `disk` holds its changes.
 ///
 /// The kernel refuses user namespaces below `chroot`, so the host's root moves.
-pub fn move_in(place: &Place, packages: &Path, disk: &Path) {
+pub fn move_in(host: &Host, packages: &Path, disk: &Path) {
     let [changes, work, root] = ["changes", "work", "root"].map(|name| disk.join(name));
     for folder in [&changes, &work, &root] {
         fs::create_dir_all(folder).unwrap();
@@ -56,11 +56,11 @@ pub fn move_in(place: &Place, packages: &Path, disk: &Path) {
         fs::write(etc.join(file), debian + &(101..).zip(&USERS).map(own).collect::<String>()).unwrap();
     }
     fs::write(etc.join("hosts"), "127.0.0.1 localhost\n").unwrap();
-    fs::write(etc.join("hostname"), place.name()).unwrap();
+    fs::write(etc.join("hostname"), host.name()).unwrap();
     let [packages, changes, work] =
         [packages, changes.as_path(), work.as_path()].map(|path| path.display().to_string());
     let layers = format!("lowerdir={packages},upperdir={changes},workdir={work}");
-    let moved = place.run(move || -> nix::Result<()> {
+    let moved = host.run(move || -> nix::Result<()> {
         let none: Option<&str> = None;
         mount(Some("overlay"), &root, Some("overlay"), MsFlags::empty(), Some(layers.as_str()))?;
         for kernel in ["dev", "proc", "sys", "run"] {
@@ -72,6 +72,6 @@ pub fn move_in(place: &Place, packages: &Path, disk: &Path) {
         chdir("/")?;
         umount2("/former", MntFlags::MNT_DETACH)
     });
-    moved.unwrap_or_else(|error| panic!("{} cannot become a Debian: {error}", place.name()));
-    place.run(|| fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")).unwrap();
+    moved.unwrap_or_else(|error| panic!("{} cannot become a Debian: {error}", host.name()));
+    host.run(|| fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")).unwrap();
 }

@@ -127,7 +127,7 @@ fn answer(segment: &Segment, folder: &Path, started: &mut BTreeMap<PathBuf, Chil
             let read = |name: &str| fs::read_to_string(asked.join(name)).unwrap();
             let mut command = script(folder, &read("command"));
             command.current_dir("/srv/vips").stdout(File::create(asked.join("out")).unwrap());
-            let child = segment.node(&read("host")).place().spawn(command).unwrap();
+            let child = segment.node(&read("host")).host().spawn(command).unwrap();
             started.insert(asked, child);
         }
     }
@@ -157,22 +157,22 @@ fn output(example: &Example, number: usize) -> String {
     assert!(script(&folder, SERVE).status().unwrap().success());
     let segment = Segment::new(&NODES, false).unwrap();
     for node in segment.nodes() {
-        node.place().run(furnish);
-        let began = node.place().output(script(&folder, BEGIN)).unwrap();
+        node.host().run(furnish);
+        let began = node.host().output(script(&folder, BEGIN)).unwrap();
         assert!(began.status.success(), "{}: {}", node.name(), String::from_utf8_lossy(&began.stderr));
     }
     if example.kind == CLUSTER {
         for node in segment.nodes() {
-            node.place().spawn(script(&folder, START)).unwrap().wait().unwrap();
+            node.host().spawn(script(&folder, START)).unwrap().wait().unwrap();
         }
-        let settled = segment.node("edge-a").place().output(script(&folder, SETTLE)).unwrap();
+        let settled = segment.node("edge-a").host().output(script(&folder, SETTLE)).unwrap();
         assert!(settled.status.success());
     }
     let (out, err) = (folder.join("out"), folder.join("err"));
     let mut command = script(&folder, &example.input);
     // Files, not pipes: a daemon that the script leaves running would hold a pipe open.
     command.current_dir("/srv/vips").stdout(File::create(&out).unwrap()).stderr(File::create(&err).unwrap());
-    let mut child = segment.node("edge-a").place().spawn(command).unwrap();
+    let mut child = segment.node("edge-a").host().spawn(command).unwrap();
     let (start, mut started) = (now(), BTreeMap::new());
     let mut ended = None;
     while ended.is_none() && now().since(start) < LIMIT {
@@ -180,7 +180,7 @@ fn output(example: &Example, number: usize) -> String {
         answer(&segment, &folder, &mut started);
         ended = child.try_wait().unwrap();
     }
-    segment.nodes().iter().for_each(|node| node.place().power_off().unwrap());
+    segment.nodes().iter().for_each(|node| node.host().power_off().unwrap());
     child.wait().unwrap();
     let read = |path: &Path| String::from_utf8_lossy(&fs::read(path).unwrap()).into_owned();
     let (said, complained) = (read(&out), read(&err));

@@ -399,8 +399,8 @@ fn large_ruleset_costs_no_vip() {
         std::fs::write(&rules, text).unwrap();
         let (lapses, start) = (stage.total("rendezvip_lapses_total"), now());
         let line = format!("nft -f {}", rules.display());
-        let place = |name: &str| stage.cluster.segment.node(name).place();
-        std::thread::scope(|scope| NODES.iter().for_each(|name| drop(scope.spawn(|| run(place(name), &line)))));
+        let namespace = |name: &str| stage.cluster.segment.node(name).host();
+        std::thread::scope(|scope| NODES.iter().for_each(|name| drop(scope.spawn(|| run(namespace(name), &line)))));
         std::thread::sleep(Duration::from_secs(1));
         assert_eq!(stage.total("rendezvip_lapses_total"), lapses, "{}", stage.logs());
         assert_eq!(moves(stage, start), BTreeMap::new(), "{}", stage.logs());

@@ -137,8 +137,8 @@ fn vip_moves_when_kernel_refuses_it() {
         let (v6, v4): (BTreeSet<IpAddr>, BTreeSet<IpAddr>) = its.into_iter().partition(IpAddr::is_ipv6);
         stage.client.mark();
         let start = now();
-        let place = stage.cluster.segment.node(&owner).place();
-        place.run(|| std::fs::write("/proc/sys/net/ipv6/conf/eth0/disable_ipv6", "1")).unwrap();
+        let host = stage.cluster.segment.node(&owner).host();
+        host.run(|| std::fs::write("/proc/sys/net/ipv6/conf/eth0/disable_ipv6", "1")).unwrap();
         // The status stops naming an owner that cannot have the VIP, within 1 s.
         let denied = stage.cluster.wait_status("edge-a", Duration::from_secs(2), |status| {
             let of = |vip: &IpAddr| status.vips.iter().find(|one| one.vip.address() == *vip);
@@ -353,7 +353,7 @@ fn gateway_and_network_addresses_are_refused() {
                             [10.99.0.0, 10.99.0.1, 10.99.0.100, 10.99.255.255]\n";
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", POOL)]).unwrap();
         for name in NODES {
-            run(stage.cluster.segment.node(name).place(), "ip route add default via 10.99.0.1");
+            run(stage.cluster.segment.node(name).host(), "ip route add default via 10.99.0.1");
         }
         stage.start_all().unwrap();
         let served: IpAddr = "10.99.0.100".parse().unwrap();
@@ -402,7 +402,7 @@ fn ipv6_vip_answers_without_link_local_address() {
         let pool = WEB.replace("fd99::100", "fd99::100-fd99::105");
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", &pool)]).unwrap();
         for name in NODES {
-            run(stage.cluster.segment.node(name).place(), "ip address flush dev eth0 scope link");
+            run(stage.cluster.segment.node(name).host(), "ip address flush dev eth0 scope link");
         }
         stage.start_all().unwrap();
         let vips: BTreeSet<IpAddr> = stage.vips().into_iter().filter(IpAddr::is_ipv6).collect();

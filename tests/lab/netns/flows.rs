@@ -24,9 +24,9 @@ const SAID: usize = 2;
 /// Echoes TCP and UDP on every address, with the initial of the server in front: `a`, `b` or `c`.
 fn serve(stage: &Stage, name: &str, vips: &[IpAddr]) {
     let initial = name.as_bytes()[name.len() - 1];
-    let place = stage.cluster.segment.node(name).place();
+    let host = stage.cluster.segment.node(name).host();
     let vips = vips.to_vec();
-    let (listener, sockets) = place.run(move || {
+    let (listener, sockets) = host.run(move || {
         // Lets every node bind a datagram socket to each VIP, so that answers come from the VIP.
         for family in ["ipv4", "ipv6"] {
             std::fs::write(format!("/proc/sys/net/{family}/ip_nonlocal_bind"), "1").unwrap();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::{OpenConnections, PORT, serve};
 use rendezvip_lab::gateways;
-use rendezvip_lab::namespace::{Place, ROOT};
+use rendezvip_lab::namespace::{Host, ROOT};
 use rendezvip_lab::segment::Segment;
 use rendezvip_lab::stage::Stage;
 
@@ -26,15 +26,15 @@ const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: ga
 const COUNT: usize = 50;
 
 /// Has the nodes route between the client and a server behind a router. Returns these two hosts.
-fn connect(segment: &Segment) -> [Place; 2] {
-    let router = Place::new("router").unwrap();
+fn connect(segment: &Segment) -> [Host; 2] {
+    let router = Host::new("router").unwrap();
     plug(segment, &router, "lan0", 60);
     run(&router, "ip address add 10.99.0.60/16 dev lan0");
     run(&router, "ip address add fd99::60/64 dev lan0 nodad");
     run(&router, "ip route add fd99::240 via fd99::105");
     let server = behind(&router, "server", "office0", 72);
     serve(&server, b's').unwrap();
-    for place in NODES.map(|name| segment.node(name).place()) {
+    for place in NODES.map(|name| segment.node(name).host()) {
         for setting in [
             "ipv4.ip_forward=1",
             "ipv4.conf.all.send_redirects=0",
@@ -53,7 +53,7 @@ fn connect(segment: &Segment) -> [Place; 2] {
 fn translate(stage: &Stage, translate: &str) {
     let segment = &stage.cluster.segment;
     for (name, ports) in NODES.into_iter().zip(["10000-29999", "30000-49999", "50000-65535"]) {
-        let place = segment.node(name).place();
+        let place = segment.node(name).host();
         run(place, "nft add table inet site");
         run(place, "nft add chain inet site out { type nat hook postrouting priority 100 ; }");
         for protocol in ["tcp", "udp"] {
@@ -145,7 +145,7 @@ fn switched_off_gateway_stops_nobody() {
 }
 
 /// Three nodes, two of which have the files of the recipe with conntrackd. Hooks stand for systemd.
-fn with_conntrackd(nft: &Path, conntrackd: &Path) -> (Stage, [Place; 2]) {
+fn with_conntrackd(nft: &Path, conntrackd: &Path) -> (Stage, [Host; 2]) {
     let [arrival, departure] = gateways::scripts(conntrackd).unwrap();
     let agent = format!("hooks: {{acquired: [{}], released: [{}]}}\n", arrival.display(), departure.display());
     let layout = Layout { agent, ..Layout::default() };
@@ -163,7 +163,7 @@ fn lose_a_gateway(drains: bool) {
     let Some(conntrackd) = needs::program("conntrackd", "conntrackd") else { return };
     let Some(nft) = needs::program("nftables", "nft") else { return };
     let (mut stage, _hosts) = with_conntrackd(&nft, &conntrackd);
-    let (client, server): (&Place, [IpAddr; 1]) = (stage.cluster.segment.client(), ["10.72.0.2".parse().unwrap()]);
+    let (client, server): (&Host, [IpAddr; 1]) = (stage.cluster.segment.client(), ["10.72.0.2".parse().unwrap()]);
     let connections =
         [OpenConnections::open(client, server, COUNT), OpenConnections::open_flows(client, server, COUNT)]
             .map(Result::unwrap);

@@ -252,7 +252,7 @@ fn failed_interface_is_an_incident() {
         let mut stage = stage(Layout { gossip_network: true, ..Layout::default() }, &[("pools/web.yaml", WEB)]);
         std::thread::sleep(REPORTED);
         let link = |stage: &Stage, state: &str| {
-            run(stage.cluster.segment.node("edge-b").place(), &format!("ip link set eth0 {state}"));
+            run(stage.cluster.segment.node("edge-b").host(), &format!("ip link set eth0 {state}"));
         };
         link(&stage, "down");
         same_lines_everywhere(&mut stage, &["the interface eth0 of edge-b is down"]);
@@ -273,7 +273,7 @@ fn power_failure_of_all_nodes_is_an_incident() {
         let mut stage = calm();
         std::thread::sleep(REPORTED);
         for name in NODES {
-            stage.cluster.segment.node(name).place().kill_all().unwrap();
+            stage.cluster.segment.node(name).host().kill_all().unwrap();
         }
         std::thread::sleep(Duration::from_secs(5));
         for name in NODES {

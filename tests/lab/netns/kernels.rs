@@ -9,7 +9,7 @@ use std::time::Duration;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::{OpenConnections, PORT, serve};
 use rendezvip_lab::link::{Links, Mac};
-use rendezvip_lab::namespace::Place;
+use rendezvip_lab::namespace::Host;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
 
@@ -43,8 +43,8 @@ fn succeeds(program: &str, arguments: &str) -> bool {
 }
 
 /// Connects a client to the segment like a virtual machine, by a tap device. Returns it with the program that carries its frames.
-fn virtual_machine(stage: &Stage) -> (Place, Child) {
-    let (guest, switch) = (Place::new("guest").unwrap(), stage.cluster.segment.switch());
+fn virtual_machine(stage: &Stage) -> (Host, Child) {
+    let (guest, switch) = (Host::new("guest").unwrap(), stage.cluster.segment.switch());
     let inner = guest.network().try_clone().unwrap();
     switch.run(move || {
         let mut links = Links::open().unwrap();
@@ -89,16 +89,16 @@ fn copies_pass_fair_queueing() {
         }
         let stage = &mut started(&pool("interface", ""));
         for (name, initial) in NODES.into_iter().zip(*b"abc") {
-            let place = stage.cluster.segment.node(name).place();
-            serve(place, initial).unwrap();
-            run(place, "tc qdisc replace dev eth0 root fq");
+            let host = stage.cluster.segment.node(name).host();
+            serve(host, initial).unwrap();
+            run(host, "tc qdisc replace dev eth0 root fq");
         }
         let (guest, mut carry) = virtual_machine(stage);
         let connections = OpenConnections::open(&guest, stage.vips(), 4).unwrap();
         drain(stage);
         assert!(within(LIMIT, || connections.report().all_go_on()), "{:?}\n{}", connections.report(), stage.logs());
         // Without the mark, copies keep their time.
-        let owner = stage.cluster.segment.node("edge-b").place();
+        let owner = stage.cluster.segment.node("edge-b").host();
         run(owner, "nft add table netdev spoiled");
         run(owner, "nft add chain netdev spoiled copies { type filter hook egress device eth0 priority -10 ; }");
         run(owner, "nft add rule netdev spoiled copies meta mark 118 meta mark set 0");
@@ -121,20 +121,20 @@ fn balanced_connections_survive_a_drain() {
         }
         let stage = &mut started(&pool("interface", ""));
         let segment = &stage.cluster.segment;
-        let direct = Place::new("direct").unwrap();
+        let direct = Host::new("direct").unwrap();
         plug(segment, &direct, "eth0", 60);
         run(&direct, "ip address add fd99::60/64 dev eth0 nodad");
         run(&direct, "ip address add fd99::100/128 dev lo");
         serve(&direct, b'd').unwrap();
         let containers = [("edge-a", b'a', 70), ("edge-b", b'b', 71)].map(|(name, initial, network)| {
-            let place = segment.node(name).place();
-            let container = behind(place, &format!("container-{initial}"), "box0", network);
+            let host = segment.node(name).host();
+            let container = behind(host, &format!("container-{initial}"), "box0", network);
             serve(&container, initial).unwrap();
             let services =
                 [("10.99.0.104", format!("10.{network}.0.2"), "-m"), ("[fd99::100]", "[fd99::60]".to_owned(), "-g")];
             for (vip, server, method) in services {
-                run(place, &format!("ipvsadm -A -t {vip}:{PORT} -s rr"));
-                run(place, &format!("ipvsadm -a -t {vip}:{PORT} -r {server}:{PORT} {method}"));
+                run(host, &format!("ipvsadm -A -t {vip}:{PORT} -s rr"));
+                run(host, &format!("ipvsadm -a -t {vip}:{PORT} -r {server}:{PORT} {method}"));
             }
             container
         });
@@ -176,8 +176,8 @@ fn announced_vip_moves_to_another_node() {
         if !has_owned_tables() {
             let node = stage.cluster.segment.node(&owner);
             let saved = node.disk().join("saved.nft");
-            std::fs::write(&saved, run(node.place(), "nft list ruleset")).unwrap();
-            run(node.place(), &format!("nft -c -f {}", saved.display()));
+            std::fs::write(&saved, run(node.host(), "nft list ruleset")).unwrap();
+            run(node.host(), &format!("nft -c -f {}", saved.display()));
             println!("nft accepts the ruleset that it saved on the owner");
         }
         let struck = now();

@@ -23,7 +23,7 @@ fn vips() -> BTreeSet<IpAddr> {
 
 /// Adds the addresses to a node without rendezvip.
 fn put(segment: &Segment, node: &str) {
-    segment.node(node).place().run(|| {
+    segment.node(node).host().run(|| {
         let mut links = Links::open().unwrap();
         for vip in vips() {
             links.add_address("eth0", IpNet::from(vip)).unwrap();
@@ -32,7 +32,7 @@ fn put(segment: &Segment, node: &str) {
 }
 
 fn take(segment: &Segment, node: &str) {
-    segment.node(node).place().run(|| {
+    segment.node(node).host().run(|| {
         let mut links = Links::open().unwrap();
         for vip in vips() {
             links.delete_address("eth0", IpNet::from(vip)).unwrap();
@@ -112,7 +112,7 @@ fn unplugged_and_dead_hosts_are_silent() {
 
         let mut sleeper = Command::new("sleep");
         sleeper.arg("1000");
-        let mut child = segment.node("edge-a").place().spawn(sleeper).unwrap();
+        let mut child = segment.node("edge-a").host().spawn(sleeper).unwrap();
         segment.power_off("edge-a").unwrap();
         assert!(!child.wait().unwrap().success(), "a process outlived its host");
         assert!(!client.answered(&vips(), Duration::from_millis(100)));
@@ -144,7 +144,7 @@ fn faults_drop_only_selected_frames() {
 
         // One way only: datagrams from edge-b to edge-a are lost, and those from edge-a to edge-b arrive.
         let udp = |name: &str| {
-            segment.node(name).place().run(|| {
+            segment.node(name).host().run(|| {
                 let socket = std::net::UdpSocket::bind("0.0.0.0:7847").unwrap();
                 socket.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
                 socket
@@ -178,8 +178,8 @@ fn signals_reach_one_node_only() {
             sleeper.arg("1000");
             sleeper
         };
-        let mut here = segment.node("edge-a").place().spawn(sleeper()).unwrap();
-        let mut there = segment.node("edge-b").place().spawn(sleeper()).unwrap();
+        let mut here = segment.node("edge-a").host().spawn(sleeper()).unwrap();
+        let mut there = segment.node("edge-b").host().spawn(sleeper()).unwrap();
         // A process stops and continues only when the scheduler next selects it.
         let becomes = |child: &std::process::Child, stopped: bool| {
             let until = now() + SOON;
@@ -194,14 +194,14 @@ fn signals_reach_one_node_only() {
                 std::thread::sleep(Duration::from_millis(5));
             }
         };
-        segment.node("edge-a").place().stop_all().unwrap();
+        segment.node("edge-a").host().stop_all().unwrap();
         assert!(becomes(&here, true) && becomes(&there, false));
-        segment.node("edge-a").place().continue_all().unwrap();
+        segment.node("edge-a").host().continue_all().unwrap();
         assert!(becomes(&here, false));
-        segment.node("edge-a").place().kill_all().unwrap();
+        segment.node("edge-a").host().kill_all().unwrap();
         assert!(!here.wait().unwrap().success());
         assert_eq!(there.try_wait().unwrap(), None);
-        let hostname = segment.node("edge-b").place().output(Command::new("hostname")).unwrap();
+        let hostname = segment.node("edge-b").host().output(Command::new("hostname")).unwrap();
         assert_eq!(String::from_utf8_lossy(&hostname.stdout).trim(), "edge-b");
     });
 }

@@ -76,7 +76,7 @@ impl Ear {
     fn at(stage: &Stage, name: &str) -> Self {
         let kind = socket2::Type::RAW.nonblocking();
         let open = move || socket2::Socket::new(socket2::Domain::IPV4, kind, Some(socket2::Protocol::UDP)).unwrap();
-        let socket = stage.cluster.segment.node(name).place().run(open);
+        let socket = stage.cluster.segment.node(name).host().run(open);
         setsockopt(&socket, ReceiveTimestampns, &true).unwrap();
         Self(socket)
     }
@@ -185,7 +185,7 @@ fn short_queue_loses_no_first_announcement() {
             ] {
                 let mut tc = std::process::Command::new(&tc);
                 tc.args(line.split(' '));
-                let output = stage.cluster.segment.node(name).place().output(tc).unwrap();
+                let output = stage.cluster.segment.node(name).host().output(tc).unwrap();
                 if !output.status.success() {
                     return needs::skip(format_args!(
                         "tc {line}: {}",

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use rendezvip_lab::cluster::Layout;
-use rendezvip_lab::namespace::{Place, ROOT};
+use rendezvip_lab::namespace::{Host, ROOT};
 use serde_json::Value;
 
 use crate::stages::{PATIENCE, WEB, stage, within};
@@ -16,8 +16,8 @@ use crate::{in_a_patient_lab, needs};
 /// The files that the package and the Ansible collection contain.
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../ansible/playbooks/files");
 
-fn get(place: &Place, path: String) -> io::Result<Value> {
-    place.run(move || {
+fn get(host: &Host, path: String) -> io::Result<Value> {
+    host.run(move || {
         let mut socket = TcpStream::connect("127.0.0.1:9090")?;
         socket.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())?;
         let mut answer = String::new();
@@ -28,9 +28,9 @@ fn get(place: &Place, path: String) -> io::Result<Value> {
 }
 
 /// The answer to a query; `None` before Prometheus listens.
-fn query(place: &Place, expression: &str) -> Option<Vec<Value>> {
+fn query(host: &Host, expression: &str) -> Option<Vec<Value>> {
     let encoded: String = expression.bytes().map(|byte| format!("%{byte:02X}")).collect();
-    let answer = get(place, format!("/api/v1/query?query={encoded}")).ok()?;
+    let answer = get(host, format!("/api/v1/query?query={encoded}")).ok()?;
     assert_eq!(answer["status"], "success", "{expression}: {answer}");
     answer["data"]["result"].as_array().cloned()
 }

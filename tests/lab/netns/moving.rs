@@ -15,7 +15,7 @@ use std::time::Duration;
 use rendezvip_core::status::snapshot::{Snapshot, VipState};
 use rendezvip_lab::bystander::Bystander;
 use rendezvip_lab::client::Client;
-use rendezvip_lab::namespace::{Place, ROOT};
+use rendezvip_lab::namespace::{Host, ROOT};
 use rendezvip_lab::now;
 use rendezvip_lab::segment::Segment;
 
@@ -119,7 +119,7 @@ impl Site {
         let bystander = Bystander::start(segment.bystander(), "eth0", segment.bystander_addresses()).unwrap();
         client.watch(&vips.iter().copied().collect());
         bystander.watch(&vips.iter().copied().collect());
-        for place in segment.nodes().iter().map(|node| node.place()).chain([segment.client()]) {
+        for place in segment.nodes().iter().map(|node| node.host()).chain([segment.client()]) {
             place.run(furnish);
             place.run(|| fs::create_dir("/etc/rendezvip")).unwrap();
         }
@@ -180,7 +180,7 @@ impl Site {
             let mut command = self.shell(&read("command"));
             let out = File::create(path.join("out")).unwrap();
             command.current_dir("/").stderr(out.try_clone().unwrap()).stdout(out);
-            let child = self.segment.node(&read("host")).place().spawn(command).unwrap();
+            let child = self.segment.node(&read("host")).host().spawn(command).unwrap();
             self.asked.push((path, child));
         }
         self.asked.retain_mut(|(path, child)| match child.try_wait().unwrap() {
@@ -193,8 +193,8 @@ impl Site {
         });
     }
 
-    fn place(&self, host: &str) -> &Place {
-        self.segment.node(host).place()
+    fn place(&self, host: &str) -> &Host {
+        self.segment.node(host).host()
     }
 
     /// Waits until the VIPs answer. `why` names the last step of the page.
@@ -319,11 +319,11 @@ fn page_leads_from_metallb_and_back() {
                 "- apiVersion: v1\n  kind: Node\n  metadata: {{name: {name}}}\n  status: {{addresses: [{{type: InternalIP, address: {address}}}]}}\n"
             );
             // Like kube-proxy in IPVS mode with `strictARP`: every node receives the traffic of every Service.
-            run(node.place(), "sysctl -qw net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2");
-            run(node.place(), "ip link add kube-ipvs0 type bridge");
-            run(node.place(), "ip link set kube-ipvs0 arp off");
+            run(node.host(), "sysctl -qw net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2");
+            run(node.host(), "ip link add kube-ipvs0 type bridge");
+            run(node.host(), "ip link set kube-ipvs0 arp off");
             for vip in vips {
-                run(node.place(), &format!("ip address add {vip}/32 dev kube-ipvs0"));
+                run(node.host(), &format!("ip address add {vip}/32 dev kube-ipvs0"));
             }
         }
         fs::write(site.folder.join("objects.yaml"), objects).unwrap();

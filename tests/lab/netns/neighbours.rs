@@ -32,8 +32,8 @@ fn any_arp_ignore_leaves_vips_reachable() {
         let its = stage.vips_of(owner);
         assert!(its.iter().any(IpAddr::is_ipv4), "{its:?}");
         for value in ["1", "2", "3", "8"] {
-            let place = stage.cluster.segment.node(owner).place();
-            place.run(move || std::fs::write("/proc/sys/net/ipv4/conf/eth0/arp_ignore", value)).unwrap();
+            let namespace = stage.cluster.segment.node(owner).host();
+            namespace.run(move || std::fs::write("/proc/sys/net/ipv4/conf/eth0/arp_ignore", value)).unwrap();
             // The daemon looks every 5 s.
             std::thread::sleep(Duration::from_secs(6));
             for guest in [stage.cluster.segment.client(), stage.cluster.segment.bystander()] {
@@ -129,7 +129,7 @@ fn saved_table_of_a_running_node_is_reported() {
         }
         let stage = &mut web();
         let owner = "edge-a";
-        let place = stage.cluster.segment.node(owner).place();
+        let place = stage.cluster.segment.node(owner).host();
         let saved = stage.cluster.segment.node(owner).disk().join("nftables.conf");
         std::fs::write(&saved, run(place, "nft list ruleset")).unwrap();
         // The file of this host alone.
@@ -154,13 +154,13 @@ fn drained_host_reaches_the_new_owner() {
         let stage = &mut Stage::new(&NODES, layout, &[("pools/web.yaml", pool)]).unwrap();
         for (name, initial) in NODES.into_iter().zip(*b"abc") {
             std::fs::write(ready(name), "").unwrap();
-            serve(stage.cluster.segment.node(name).place(), initial).unwrap();
+            serve(stage.cluster.segment.node(name).host(), initial).unwrap();
         }
         stage.start_all().unwrap();
         settle(stage);
         let host = "edge-a";
         let reached = |stage: &Stage| {
-            let connections = OpenConnections::open(stage.cluster.segment.node(host).place(), stage.vips(), 1);
+            let connections = OpenConnections::open(stage.cluster.segment.node(host).host(), stage.vips(), 1);
             connections.map(|it| it.report().by_server).unwrap_or_default()
         };
         assert_eq!(reached(stage), [('a', 2)].into());
@@ -238,7 +238,7 @@ fn large_set_costs_an_owner_no_lease() {
         let file = stage.cluster.segment.node(owner).disk().join("blocked.nft");
         std::fs::write(&file, large_set()).unwrap();
         let (began, lapses) = (now(), stage.total("rendezvip_lapses_total"));
-        run(stage.cluster.segment.node(owner).place(), &format!("nft -f {}", file.display()));
+        run(stage.cluster.segment.node(owner).host(), &format!("nft -f {}", file.display()));
         stage.watch();
         assert_eq!(stage.total("rendezvip_lapses_total"), lapses, "a lease was lost\n{}", stage.logs());
         assert_eq!(moves(stage, began), Default::default(), "{}", stage.logs());
@@ -284,7 +284,7 @@ fn busy_host_keeps_its_vips() {
         for (what, command) in steps {
             stage.client.mark();
             let began = now();
-            run(stage.cluster.segment.node(owner).place(), &command);
+            run(stage.cluster.segment.node(owner).host(), &command);
             let took = now().since(began);
             stage.watch();
             println!("{what}: {} ms, {} probes lost {:?}", took.as_millis(), stage.lost(), stage.losses(began));

@@ -13,7 +13,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use rendezvip_lab::cluster::Layout;
-use rendezvip_lab::namespace::{BINARY, Place, ROOT};
+use rendezvip_lab::namespace::{BINARY, Host, ROOT};
 use rendezvip_lab::segment::Node;
 use rendezvip_lab::stage::Stage;
 
@@ -32,7 +32,7 @@ fn cluster(names: &[&str], agent: String, pools: &[(&str, &str)]) -> Option<Stag
     let layout = Layout { heartbeat: Some(Duration::from_millis(500)), directory: true, agent, ..Layout::default() };
     let stage = Stage::new(names, layout, pools).unwrap();
     for node in stage.cluster.segment.nodes() {
-        debian::move_in(node.place(), &packages, &node.disk().join("debian"));
+        debian::move_in(node.host(), &packages, &node.disk().join("debian"));
     }
     debian::move_in(stage.cluster.segment.client(), &packages, &Path::new(ROOT).join("client"));
     Some(stage)
@@ -61,7 +61,7 @@ fn install(stage: &Stage, name: &str, recipe: &str, edit: impl Fn(String) -> Str
             let text = edit(fs::read_to_string(&path).unwrap());
             let inside = Path::new("/").join(path.strip_prefix(&from).unwrap());
             let mode = fs::metadata(&path).unwrap().permissions();
-            stage.cluster.segment.node(name).place().run(move || {
+            stage.cluster.segment.node(name).host().run(move || {
                 fs::create_dir_all(inside.parent().unwrap()).unwrap();
                 fs::write(&inside, text).unwrap();
                 fs::set_permissions(&inside, mode).unwrap();
@@ -90,12 +90,12 @@ fn start(stage: &Stage, name: &str, user: &str, line: &str) {
     let log = fs::File::options().create(true).append(true).open(node.disk().join("service")).unwrap();
     let mut command = shell(user, line);
     command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
-    node.place().spawn(command).unwrap();
+    node.host().spawn(command).unwrap();
 }
 
 /// Runs a command to its end and returns its output.
-fn run(place: &Place, user: &str, line: &str) -> Result<String, String> {
-    let output = place.output(shell(user, line)).unwrap();
+fn run(host: &Host, user: &str, line: &str) -> Result<String, String> {
+    let output = host.output(shell(user, line)).unwrap();
     let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     if output.status.success() { Ok(text) } else { Err(text) }
 }
@@ -193,12 +193,12 @@ fn vip_follows_the_primary_of_patroni() {
                 }
                 times.iter().fold(text, |text, (long, short)| text.replace(long, short))
             });
-            stage.cluster.segment.node(name).place().run(|| fs::create_dir_all("/run/postgresql").unwrap());
+            stage.cluster.segment.node(name).host().run(|| fs::create_dir_all("/run/postgresql").unwrap());
             start(&stage, name, "postgres", "set -a; . /etc/patroni_env.conf; exec patroni /etc/patroni/config.yml");
         }
         let patronictl = |stage: &Stage, name: &str, line: &str| {
             run(
-                stage.cluster.segment.node(name).place(),
+                stage.cluster.segment.node(name).host(),
                 "postgres",
                 &format!("patronictl -c /etc/patroni/config.yml {line}"),
             )
@@ -275,13 +275,13 @@ fn imported_hook_promotes_a_replica() {
         let first = "initdb -D /var/lib/db -U postgres --auth=trust >/dev/null && echo 'host all,replication all samenet trust' >>/var/lib/db/pg_hba.conf";
         for (name, create) in [("edge-a", first), ("edge-b", standby)] {
             install(&stage, name, "promote", |text| text);
-            let place = stage.cluster.segment.node(name).place();
-            place.run(|| fs::create_dir_all("/run/postgresql").unwrap());
-            run(place, "postgres", create).unwrap();
+            let host = stage.cluster.segment.node(name).host();
+            host.run(|| fs::create_dir_all("/run/postgresql").unwrap());
+            run(host, "postgres", create).unwrap();
             start(&stage, name, "postgres", "exec postgres -D /var/lib/db -c listen_addresses='*'");
             let sql = "CREATE ROLE rendezvip LOGIN; GRANT EXECUTE ON FUNCTION pg_promote TO rendezvip; CREATE TABLE rows (id int)";
             let sql = if name == "edge-a" { sql } else { "SELECT 1" };
-            let ready = || run(place, "root", &format!("psql -U postgres -v ON_ERROR_STOP=1 -c '{sql}'")).is_ok();
+            let ready = || run(host, "root", &format!("psql -U postgres -v ON_ERROR_STOP=1 -c '{sql}'")).is_ok();
             assert!(within(PATIENCE, ready), "{}", logs(&stage));
         }
         stage.start_all().unwrap();
@@ -289,7 +289,7 @@ fn imported_hook_promotes_a_replica() {
         writer.until(&stage, |name| name == "edge-a");
         let copied = || {
             run(
-                stage.cluster.segment.node("edge-b").place(),
+                stage.cluster.segment.node("edge-b").host(),
                 "root",
                 "psql -U postgres -Atc 'SELECT count(*) FROM rows'",
             )
@@ -323,7 +323,7 @@ fn services_answer_at_their_vips() {
             install(&stage, name, "proxy", |text| text);
             // Unbound cannot change its user here.
             install(&stage, name, "dns", |text| text.replace("server:", "server:\n    username: \"\""));
-            stage.cluster.segment.node(name).place().run(|| {
+            stage.cluster.segment.node(name).host().run(|| {
                 fs::create_dir_all("/var/lib/redis").unwrap();
                 // The package's trust anchor comes from a script that runs at installation.
                 fs::remove_file("/etc/unbound/unbound.conf.d/root-auto-trust-anchor-file.conf").unwrap();
@@ -359,7 +359,7 @@ fn services_answer_at_their_vips() {
         answers(&stage, "first");
         // Sentinel chooses among the replicas that it knows, and looks for them every 10 s.
         let knows_replicas = |name: &str| {
-            let info = run(stage.cluster.segment.node(name).place(), "root", "redis-cli -p 26379 info sentinel");
+            let info = run(stage.cluster.segment.node(name).host(), "root", "redis-cli -p 26379 info sentinel");
             info.is_ok_and(|info| info.contains("slaves=2,sentinels=3"))
         };
         let ready = within(START, || ["edge-b", "edge-c"].into_iter().all(knows_replicas));
@@ -406,7 +406,7 @@ fn mail_leaves_from_the_vip() {
                 "cp /usr/share/postfix/master.cf.dist /etc/postfix/master.cf; mkdir -p /var/lib/postfix /var/spool/postfix/pid
                  cd /var/spool/postfix && mkdir -p {folders} && chown postfix {folders} /var/lib/postfix"
             );
-            run(stage.cluster.segment.node(name).place(), "root", &prepare).unwrap();
+            run(stage.cluster.segment.node(name).host(), "root", &prepare).unwrap();
             start(&stage, name, "root", "exec /usr/lib/postfix/sbin/master -d");
         }
         stage.start_all().unwrap();

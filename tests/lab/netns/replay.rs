@@ -23,7 +23,7 @@ fn play(recording: &Path, more: &[&str]) -> (Option<i32>, String) {
 
 /// A metric of a node, as text.
 fn metric(stage: &Stage, name: &str, metric: &str) -> Option<String> {
-    let said = stage.cluster.segment.node(name).place().run(|| {
+    let said = stage.cluster.segment.node(name).host().run(|| {
         let mut stream = TcpStream::connect("127.0.0.1:9747").unwrap();
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
         let mut answer = String::new();

@@ -27,7 +27,7 @@ fn unanswered_vip_is_reported_until_answered() {
         let nft = |rules: &str| {
             let mut nft = Command::new("nft");
             nft.arg(rules);
-            let output = stage.cluster.segment.node(&owner).place().output(nft).unwrap();
+            let output = stage.cluster.segment.node(&owner).host().output(nft).unwrap();
             assert!(output.status.success(), "{output:?}");
         };
         // After the start each VIP is checked once, and all answer.

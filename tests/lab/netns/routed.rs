@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rendezvip_lab::connections::{OpenConnections, PORT, serve};
 use rendezvip_lab::link::Links;
-use rendezvip_lab::namespace::Place;
+use rendezvip_lab::namespace::Host;
 use rendezvip_lab::segment::Segment;
 use rendezvip_lab::stage::Stage;
 
@@ -17,10 +17,10 @@ use crate::stages::{NODES, run, within};
 
 /// Connects a new host by a cable to `port` of another one. Each side gets the address of its network with its own last digit: 1 for
 /// the port, 2 for the new host, which also sends everything else there.
-pub fn behind(router: &Place, name: &str, port: &str, network: u8) -> Place {
-    let place = Place::new(name).unwrap();
+pub fn behind(router: &Host, name: &str, port: &str, network: u8) -> Host {
+    let namespace = Host::new(name).unwrap();
     let addresses = move |last: u8| [format!("10.{network}.0.{last}/24"), format!("fd{network}::{last}/64")];
-    let (inner, outer) = (place.network().try_clone().unwrap(), port.to_owned());
+    let (inner, outer) = (namespace.network().try_clone().unwrap(), port.to_owned());
     let connect = move |links: &mut Links, interface: &str, last: u8| {
         links.up(interface).unwrap();
         addresses(last).iter().for_each(|one| links.add_address(interface, one.parse().unwrap()).unwrap());
@@ -33,31 +33,31 @@ pub fn behind(router: &Place, name: &str, port: &str, network: u8) -> Place {
             std::fs::write(format!("/proc/sys/net/{setting}"), "1").unwrap();
         }
     });
-    place.run(move || {
+    namespace.run(move || {
         let mut links = Links::open().unwrap();
         links.up("lo").unwrap();
         connect(&mut links, "eth0", 2);
     });
-    run(&place, &format!("ip route add default via 10.{network}.0.1"));
-    run(&place, &format!("ip route add default via fd{network}::1"));
-    place
+    run(&namespace, &format!("ip route add default via 10.{network}.0.1"));
+    run(&namespace, &format!("ip route add default via fd{network}::1"));
+    namespace
 }
 
 /// Connects a host to the VIPs' segment by a new interface, without addresses.
-pub fn plug(segment: &Segment, place: &Place, interface: &'static str, number: u8) {
-    let (inner, port) = (place.network().try_clone().unwrap(), format!("lan-{number}"));
+pub fn plug(segment: &Segment, namespace: &Host, interface: &'static str, number: u8) {
+    let (inner, port) = (namespace.network().try_clone().unwrap(), format!("lan-{number}"));
     segment.switch().run(move || {
         let mut links = Links::open().unwrap();
         links.veth(&port, interface, [2, 0, 0, 0, 0, number], &inner).unwrap();
         links.enslave(&port, "lan").unwrap();
         links.up(&port).unwrap();
     });
-    run(place, "ip link set lo up");
-    run(place, &format!("ip link set {interface} up"));
+    run(namespace, "ip link set lo up");
+    run(namespace, &format!("ip link set {interface} up"));
 }
 
 /// The servers that answer new connections to the VIPs.
-fn answers(place: &Place, vips: impl IntoIterator<Item = IpAddr>) -> Vec<Option<char>> {
+fn answers(namespace: &Host, vips: impl IntoIterator<Item = IpAddr>) -> Vec<Option<char>> {
     let vips: Vec<IpAddr> = vips.into_iter().collect();
     let ask = |vip: IpAddr| {
         let mut stream = TcpStream::connect_timeout(&SocketAddr::new(vip, PORT), Duration::from_secs(2)).ok()?;
@@ -66,7 +66,7 @@ fn answers(place: &Place, vips: impl IntoIterator<Item = IpAddr>) -> Vec<Option<
         stream.read_exact(&mut server).ok()?;
         Some(char::from(server[0]))
     };
-    place.run(move || vips.into_iter().map(ask).collect())
+    namespace.run(move || vips.into_iter().map(ask).collect())
 }
 
 /// Restarts the daemon of the first node. Its VIPs stay at the second one.
@@ -87,7 +87,7 @@ fn containers_reach_a_vip_that_moved_away() {
         let stage = &mut served_as(&pool("interface", "").replace("{after: 1s}", "manual"));
         let kept = OpenConnections::open(stage.cluster.segment.client(), stage.vips(), 1).unwrap();
         restart(stage);
-        let container = behind(stage.cluster.segment.node("edge-a").place(), "container", "box0", 70);
+        let container = behind(stage.cluster.segment.node("edge-a").host(), "container", "box0", 70);
         let reaches = within(Duration::from_secs(8), || answers(&container, stage.vips()) == [Some('a'); 2]);
         assert!(reaches, "{:?}\n{}", answers(&container, stage.vips()), stage.logs());
         assert!(kept.report().all_go_on(), "{:?}", kept.report());
@@ -100,10 +100,10 @@ fn bridged_packets_are_left_alone() {
     in_a_patient_lab(|| {
         let stage = &mut served_as(&pool("interface", "").replace("{after: 1s}", "manual"));
         let kept = OpenConnections::open(stage.cluster.segment.client(), stage.vips(), 1).unwrap();
-        let host = stage.cluster.segment.node("edge-a").place();
-        let [guest, owner] = ["guest", "owner"].map(|name| Place::new(name).unwrap());
-        for (number, place) in [(1, &guest), (2, &owner)] {
-            let (port, inner) = (format!("port{number}"), place.network().try_clone().unwrap());
+        let host = stage.cluster.segment.node("edge-a").host();
+        let [guest, owner] = ["guest", "owner"].map(|name| Host::new(name).unwrap());
+        for (number, namespace) in [(1, &guest), (2, &owner)] {
+            let (port, inner) = (format!("port{number}"), namespace.network().try_clone().unwrap());
             host.run(move || {
                 let mut links = Links::open().unwrap();
                 let _ = links.bridge("br9");
@@ -111,10 +111,10 @@ fn bridged_packets_are_left_alone() {
                 links.enslave(&port, "br9").unwrap();
                 links.up(&port).unwrap();
             });
-            run(place, "ip link set lo up");
-            run(place, "ip link set eth0 up");
-            run(place, &format!("ip address add 10.99.0.{}/16 dev eth0", 50 + number));
-            run(place, &format!("ip address add fd99::{}/64 dev eth0 nodad", 50 + number));
+            run(namespace, "ip link set lo up");
+            run(namespace, "ip link set eth0 up");
+            run(namespace, &format!("ip address add 10.99.0.{}/16 dev eth0", 50 + number));
+            run(namespace, &format!("ip address add fd99::{}/64 dev eth0 nodad", 50 + number));
         }
         // As the fence does on a bridge that leads to the segment.
         run(host, "ip link set br9 arp off");
@@ -130,17 +130,17 @@ fn bridged_packets_are_left_alone() {
 }
 
 /// A client behind a router, which is behind a node. That router is on the VIPs' segment as well, and answers take this shorter way.
-fn behind_two_routers(stage: &Stage, node: &str) -> (Place, Place) {
+fn behind_two_routers(stage: &Stage, node: &str) -> (Host, Host) {
     let segment = &stage.cluster.segment;
-    let router = behind(segment.node(node).place(), "router", "uplink0", 71);
+    let router = behind(segment.node(node).host(), "router", "uplink0", 71);
     let client = behind(&router, "far", "office0", 72);
     plug(segment, &router, "lan0", 60);
     run(&router, "ip address add 10.99.0.60/32 dev lan0");
     run(&router, "ip address add fd99::60/128 dev lan0 nodad");
     for name in NODES {
-        let (place, seat) = (segment.node(name).place(), segment.node(name).seat());
-        run(place, "ip route add 10.72.0.0/24 via 10.99.0.60");
-        run(place, "ip route add fd72::/64 via fd99::60");
+        let (namespace, seat) = (segment.node(name).host(), segment.node(name).seat());
+        run(namespace, "ip route add 10.72.0.0/24 via 10.99.0.60");
+        run(namespace, "ip route add fd72::/64 via fd99::60");
         run(&router, &format!("ip route add {} dev lan0", seat.v4()));
         run(&router, &format!("ip route add {} dev lan0", seat.v6()));
     }
@@ -196,7 +196,7 @@ fn spread_connections_survive_another_path() {
 fn containers_reach_a_spread_vip() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "  spread: flows\n");
-        let container = behind(stage.cluster.segment.node("edge-a").place(), "container", "box0", 70);
+        let container = behind(stage.cluster.segment.node("edge-a").host(), "container", "box0", 70);
         let vips: Vec<IpAddr> = stage.vips().into_iter().collect();
         assert_eq!(answers(&container, vips.repeat(6)), [Some('a'); 12], "{}", stage.logs());
     });
@@ -208,7 +208,7 @@ fn own_connections_are_reset_when_vip_arrives() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "");
         let kept = OpenConnections::open(stage.cluster.segment.client(), stage.vips(), 1).unwrap();
-        let own = OpenConnections::open(stage.cluster.segment.node("edge-b").place(), stage.vips(), 4).unwrap();
+        let own = OpenConnections::open(stage.cluster.segment.node("edge-b").host(), stage.vips(), 4).unwrap();
         stage.command("edge-a", &["drain"]).unwrap();
         moved_to(stage, "edge-b");
         assert!(within(Duration::from_secs(3), || own.report().broken == 8), "{:?}\n{}", own.report(), stage.logs());

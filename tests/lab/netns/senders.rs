@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::connections::{OpenConnections, serve};
-use rendezvip_lab::namespace::Place;
+use rendezvip_lab::namespace::Host;
 use rendezvip_lab::stage::Stage;
 
 use crate::connections::moved_to;
@@ -25,9 +25,9 @@ const SERVER: [&str; 2] = ["10.72.0.2", "fd72::2"];
 const VIPS: [&str; 2] = ["10.99.0.104", "fd99::104"];
 
 /// A server behind a router, to which all nodes have a route.
-fn server(stage: &Stage) -> [Place; 2] {
+fn server(stage: &Stage) -> [Host; 2] {
     let segment = &stage.cluster.segment;
-    let router = Place::new("router").unwrap();
+    let router = Host::new("router").unwrap();
     plug(segment, &router, "lan0", 60);
     for address in ["10.99.0.60/16", "10.99.0.61/16", "fd99::60/64 nodad", "fd99::61/64 nodad"] {
         run(&router, &format!("ip address add {address} dev lan0"));
@@ -43,8 +43,8 @@ fn server(stage: &Stage) -> [Place; 2] {
         }
     });
     for name in NODES {
-        run(segment.node(name).place(), "ip route add 10.72.0.0/24 via 10.99.0.60");
-        run(segment.node(name).place(), "ip route add fd72::/64 via fd99::60");
+        run(segment.node(name).host(), "ip route add 10.72.0.0/24 via 10.99.0.60");
+        run(segment.node(name).host(), "ip route add fd72::/64 via fd99::60");
     }
     [router, server]
 }
@@ -62,7 +62,7 @@ fn source(stage: &Stage, name: &str, to: &str, bound: Option<&str>) -> String {
         socket.connect(SocketAddr::new(to, 9)).unwrap();
         socket.local_addr().unwrap().ip().to_string()
     };
-    stage.cluster.segment.node(name).place().run(connect)
+    stage.cluster.segment.node(name).host().run(connect)
 }
 
 /// The address from which a datagram of an unconnected socket reached the server.
@@ -76,7 +76,7 @@ fn seen(stage: &Stage, name: &str, to: &str) -> Option<String> {
         let length = socket.recv(&mut answer).ok()?;
         Some(String::from_utf8_lossy(&answer[..length]).into_owned())
     };
-    stage.cluster.segment.node(name).place().run(ask)
+    stage.cluster.segment.node(name).host().run(ask)
 }
 
 #[track_caller]
@@ -116,7 +116,7 @@ fn new_connections_leave_from_the_vip() {
 
         let open = |stage: &Stage, name: &str| {
             let server = SERVER.map(|address| address.parse().unwrap());
-            OpenConnections::open(stage.cluster.segment.node(name).place(), server, COUNT).unwrap()
+            OpenConnections::open(stage.cluster.segment.node(name).host(), server, COUNT).unwrap()
         };
         let first = open(stage, "edge-a");
         stage.command("edge-a", &["drain"]).unwrap();
@@ -134,7 +134,7 @@ fn new_connections_leave_from_the_vip() {
         }
 
         // The next hop changes.
-        let on_b = |stage: &Stage, line: &str| run(stage.cluster.segment.node("edge-b").place(), line);
+        let on_b = |stage: &Stage, line: &str| run(stage.cluster.segment.node("edge-b").host(), line);
         let table =
             |stage: &Stage| ["-4", "-6"].map(|family| on_b(stage, &format!("ip {family} route show table {TABLE}")));
         on_b(stage, "ip route replace 10.72.0.0/24 via 10.99.0.61");
@@ -163,7 +163,7 @@ fn new_connections_leave_from_the_vip() {
         let connects = |stage: &Stage, name: &str| {
             let connect =
                 || TcpStream::connect_timeout(&"10.72.0.2:7001".parse().unwrap(), Duration::from_secs(1)).is_ok();
-            stage.cluster.segment.node(name).place().run(connect)
+            stage.cluster.segment.node(name).host().run(connect)
         };
         assert_eq!(["edge-b", "edge-c"].map(|name| connects(stage, name)), [false, true], "{}", stage.logs());
 

@@ -22,8 +22,8 @@ fn declared_check_follows_the_service() {
     in_a_patient_lab(|| {
         let stage = &mut calm();
         let listen = |stage: &Stage, name: &str| {
-            let place = stage.cluster.segment.node(name).place();
-            place.run(|| TcpListener::bind("0.0.0.0:5432").unwrap())
+            let host = stage.cluster.segment.node(name).host();
+            host.run(|| TcpListener::bind("0.0.0.0:5432").unwrap())
         };
         let mut services: BTreeMap<&str, TcpListener> = NODES.map(|name| (name, listen(stage, name))).into();
         let start = now();

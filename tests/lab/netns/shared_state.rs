@@ -45,7 +45,7 @@ fn wait(cluster: &Cluster, what: &str, right: impl Fn(&Snapshot) -> bool) -> Sna
 
 /// The node's HTTP answer to a request, with its head.
 fn http(cluster: &Cluster, request: &'static str) -> String {
-    cluster.segment.node("edge-a").place().run(move || {
+    cluster.segment.node("edge-a").host().run(move || {
         let mut stream = TcpStream::connect("127.0.0.1:9747").unwrap();
         stream.write_all(format!("{request} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
         let mut answer = String::new();

@@ -231,7 +231,7 @@ fn foreign_status_commits_are_kept() {
 
 /// Numbers of threads and open files of a node's daemon.
 fn resources(stage: &Stage, name: &str) -> (usize, usize) {
-    stage.cluster.segment.node(name).place().run(|| {
+    stage.cluster.segment.node(name).host().run(|| {
         let count = |path: &Path| std::fs::read_dir(path).map_or(0, Iterator::count);
         let all = std::fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());
         let daemons = all
@@ -265,8 +265,8 @@ fn hanging_git_server_is_reported() {
     in_an_idle_lab(|| {
         let stage = &mut calm();
         // For one node, a listener that never answers replaces the server. The node starts from its last good state.
-        let place = stage.cluster.segment.bystander();
-        let listener = place.run(|| std::net::TcpListener::bind("10.99.0.241:3000").unwrap());
+        let host = stage.cluster.segment.bystander();
+        let listener = host.run(|| std::net::TcpListener::bind("10.99.0.241:3000").unwrap());
         std::thread::spawn(move || {
             let mut held = Vec::new();
             held.extend(listener.incoming().flatten());

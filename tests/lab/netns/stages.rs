@@ -9,7 +9,7 @@ use rendezvip_core::time::Instant;
 use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::frame::Form;
 use rendezvip_lab::link::{Links, Mac};
-use rendezvip_lab::namespace::Place;
+use rendezvip_lab::namespace::Host;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::{Damage, Stage, TWO_AT_ONCE};
 
@@ -128,12 +128,12 @@ pub fn owner_of_v6(stage: &Stage) -> String {
 }
 
 pub fn on_node<T: Send + 'static>(stage: &Stage, name: &str, work: impl FnOnce(&mut Links) -> T + Send + 'static) -> T {
-    stage.cluster.segment.node(name).place().run(move || work(&mut Links::open().unwrap()))
+    stage.cluster.segment.node(name).host().run(move || work(&mut Links::open().unwrap()))
 }
 
 /// The addresses in the lab's VIP ranges on an interface of a node.
 pub fn on(stage: &Stage, name: &str, interface: &'static str) -> BTreeSet<IpAddr> {
-    let found = stage.cluster.segment.node(name).place().run(move || -> Vec<IpAddr> {
+    let found = stage.cluster.segment.node(name).host().run(move || -> Vec<IpAddr> {
         let addresses = nix::ifaddrs::getifaddrs().unwrap().filter(|one| one.interface_name == interface);
         let address = |one: nix::ifaddrs::InterfaceAddress| {
             let address = one.address?;
@@ -170,12 +170,12 @@ pub fn every_mode() -> Stage {
 }
 
 /// The same on hosts that are prepared first.
-pub fn every_mode_on(prepare: impl Fn(&Place)) -> Stage {
+pub fn every_mode_on(prepare: impl Fn(&Host)) -> Stage {
     let pools = EVERY_MODE.map(|(name, ..)| (format!("pools/{name}.yaml"), pool_of_every_mode(name)));
     let files: Vec<(&str, &str)> = pools.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
     let mut stage = Stage::new(&NODES, Layout::default(), &files).unwrap();
     NODES.iter().for_each(|name| terminate(&stage, name));
-    NODES.iter().for_each(|name| prepare(stage.cluster.segment.node(name).place()));
+    NODES.iter().for_each(|name| prepare(stage.cluster.segment.node(name).host()));
     stage.start_all().unwrap();
     settle(&mut stage);
     for name in NODES {
@@ -192,7 +192,7 @@ pub fn every_mode_on(prepare: impl Fn(&Place)) -> Stage {
 /// Accepts the traffic of `attach: none`, which rendezvip leaves to other software: here the kernel, by a local route.
 /// The kernel must not answer ARP for these VIPs, even while no daemon runs.
 pub fn terminate(stage: &Stage, name: &str) {
-    let place = stage.cluster.segment.node(name).place();
+    let place = stage.cluster.segment.node(name).host();
     place.run(|| std::fs::write("/proc/sys/net/ipv4/conf/eth0/arp_ignore", "1")).unwrap();
     for address in EVERY_MODE[2].2 {
         run(place, &format!("ip route add local {address} dev lo"));
@@ -202,7 +202,7 @@ pub fn terminate(stage: &Stage, name: &str) {
 /// Runs a command on a host and returns its output. Without the program it ends the calling test as skipped, which has
 /// this process to itself.
 #[track_caller]
-pub fn run(place: &Place, line: &str) -> String {
+pub fn run(place: &Host, line: &str) -> String {
     let mut words = line.split_whitespace();
     let name = words.next().unwrap();
     let package = match name {

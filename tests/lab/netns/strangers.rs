@@ -189,7 +189,7 @@ fn vips_of_a_foreign_host_stay() {
         };
         let batch = host.disk().join("addresses");
         std::fs::write(&batch, foreign.iter().map(add).collect::<String>()).unwrap();
-        run(host.place(), &format!("ip -batch {}", batch.display()));
+        run(host.host(), &format!("ip -batch {}", batch.display()));
         let start = now();
         for name in NODES {
             stage.cluster.start(name).unwrap();
@@ -238,7 +238,7 @@ fn thousand_vips_follow_a_stopped_keepalived() {
         command.arg("--pid").arg(disk.join("pid")).arg("--vrrp_pid").arg(disk.join("vrrp-pid"));
         let log = std::fs::File::create(disk.join("log")).unwrap();
         command.stdout(log.try_clone().unwrap()).stderr(log);
-        let mut keepalived = stage.cluster.segment.node(FOREIGN).place().spawn(command).unwrap();
+        let mut keepalived = stage.cluster.segment.node(FOREIGN).host().spawn(command).unwrap();
         let has_all = || on(stage, FOREIGN, "eth0").is_superset(&vips);
         assert!(within(PATIENCE, has_all), "{}", std::fs::read_to_string(disk.join("log")).unwrap());
 

@@ -81,7 +81,7 @@ fn node_without_nftables_votes() {
         let files = [("pools/web.yaml", WEB), ("nodes/edge-c.yaml", WITNESS)];
         let mut stage = Stage::new(&NODES, Layout::default(), &files).unwrap();
         let start = now();
-        stage.cluster.segment.node("edge-c").place().run(hide_nftables).unwrap();
+        stage.cluster.segment.node("edge-c").host().run(hide_nftables).unwrap();
         stage.start_all().unwrap();
         settle(&mut stage);
         let noted = |status: &Snapshot| {

@@ -1,11 +1,12 @@
 //! Facts about this host that `rendezvip doctor` judges, collected without changing anything.
 //!
 //! In: the node's own file, /proc, /sys, the kernel's answers, some seconds of time. Out: [`Facts`], with [`Seen::Not`]
-//! for everything that this user may not see. Not here: whether a fact is good or bad (`cli::doctor`).
+//! for everything that this user may not see. Not here: whether a fact is good or bad (`judge`).
 //!
 //! `pulse` measures how late a thread wakes, and `probe` measures round trips to peers. `trial` tests the fence in a
 //! network namespace of its own, so that it touches nothing of this host. `service` tries what the daemon will do, as its service.
 
+pub mod judge;
 mod offload;
 pub mod probe;
 pub mod pulse;
@@ -18,6 +19,7 @@ use std::net::{Ipv6Addr, UdpSocket};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ipnet::IpNet;
 use nix::errno::Errno;
@@ -31,13 +33,13 @@ use crate::disk::keyfile::KeyFile;
 use crate::disk::state;
 use crate::host::host_watch::MissingAddress;
 use crate::host::netlink::{self, Edit, Netlink};
-use crate::host::ruleset::SavedTables;
+use crate::host::ruleset::{self, SavedTables};
 use crate::host::solicited::Groups;
 use crate::host_name::node_name;
 use crate::segment::round_trips::RoundTripStats;
+use crate::shared::state::LoopTiming;
 use crate::source::directory;
-use crate::source::git::program;
-use crate::source::git::transport::path_of;
+use crate::source::git::program::{self, path_of};
 use crate::source::own_cluster::OwnCluster;
 use crate::system::cannot_run::CannotRun;
 use crate::system::error::HostError;
@@ -308,6 +310,72 @@ impl Peers {
     }
 }
 
+/// Heartbeats that tell enough about the round trip to a peer.
+const ENOUGH: usize = 20;
+
+/// Collects the facts. `span` is the duration of the measurement, `timing` what a running daemon reports.
+pub fn look(
+    service: Seen<Attempts>,
+    file: Option<&AgentFile>,
+    me: Option<&NodeName>,
+    desired: Option<&Desired>,
+    span: Duration,
+    daemon: Option<u32>,
+    timing: Option<LoopTiming>,
+) -> Facts {
+    let others: Option<Vec<_>> = desired.map(|desired| {
+        let others = desired.nodes.iter().filter(|(node, _)| Some(*node) != me);
+        others.map(|(node, it)| (node.clone(), it.address.ip())).collect()
+    });
+    let runs = timing.is_some() || daemon.is_some();
+    // Try the fence first. Its process must not run beside the thread that is measured.
+    let fence = trial::run();
+    let (pulse, clock) = pulse::feel(span);
+    let peers = match timing {
+        Some(LoopTiming { peers, latest_us, .. }) => {
+            // By multicast, nodes hardly ever ask each other. In pairs, one of them asks.
+            let is_measured = |trip: &RoundTripStats| trip.samples == 0 || trip.samples + trip.lost >= ENOUGH;
+            let mut others = others.unwrap_or_default();
+            others.retain(|(node, _)| !peers.iter().any(|trip| trip.node == *node && is_measured(trip)));
+            let probed = probe::ask(&others).unwrap_or_default();
+            let is_probed = |trip: &RoundTripStats| probed.iter().any(|other| other.node == trip.node);
+            let round_trips = peers.into_iter().filter(|trip| !is_probed(trip)).collect();
+            Peers::Daemon { round_trips, probed, latest_us }
+        }
+        None => match others {
+            None => {
+                Peers::Unknown("no daemon answers, and no desired state can be read here that names peers".to_owned())
+            }
+            Some(others) => probe::ask(&others).map_or_else(Peers::Unknown, Peers::Probed),
+        },
+    };
+    Facts {
+        kernel: kernel(),
+        preemption: preemption(),
+        fence,
+        rights: match &service {
+            Seen::So(attempts) if daemon.is_none() => attempts.rights.clone(),
+            _ => rights(daemon),
+        },
+        service,
+        pulse,
+        clock,
+        unlimited_chrony: unlimited_chrony(),
+        interfaces: interfaces(file, desired),
+        absent: file.map(absent).unwrap_or_default(),
+        missing_address: missing_address(me, desired),
+        displaced: BTreeMap::new(),
+        files: file.map(files).unwrap_or_default(),
+        state: file.map(state),
+        ports: file.filter(|_| !runs).map(ports),
+        programs: file.map(programs).unwrap_or_default(),
+        peers,
+        lingering: lingering(),
+        rivals: rivals(),
+        saved_tables: ruleset::saved(),
+    }
+}
+
 fn text(path: impl AsRef<Path>) -> Option<String> {
     fs::read_to_string(path).ok().map(|text| text.trim().to_owned())
 }
@@ -317,13 +385,13 @@ fn number(path: impl AsRef<Path>) -> u64 {
 }
 
 /// The kernel's release.
-pub fn kernel() -> String {
+fn kernel() -> String {
     text("/proc/sys/kernel/osrelease").unwrap_or_else(|| "unknown".to_owned())
 }
 
 /// The kernel's preemption modes, such as `none (voluntary) full`, on a host with one processor. On others the event loop moves away from
 /// a long system call. Only root can read them, and only if the kernel lets the administrator choose one (PREEMPT_DYNAMIC).
-pub fn preemption() -> Option<String> {
+fn preemption() -> Option<String> {
     let has_one = std::thread::available_parallelism().is_ok_and(|count| count.get() == 1);
     has_one.then(|| text("/sys/kernel/debug/sched/preempt")).flatten()
 }
@@ -390,13 +458,13 @@ pub fn desired(file: &AgentFile) -> Option<Desired> {
 }
 
 /// Interfaces that the node's own file allows, but that do not exist.
-pub fn absent(file: &AgentFile) -> Vec<String> {
+fn absent(file: &AgentFile) -> Vec<String> {
     let allowed = file.allow.interfaces.iter().flatten().map(ToString::to_string);
     allowed.filter(|name| if_nametoindex(name.as_str()).is_err()).collect()
 }
 
 /// The address of this node in the repository, if the host lacks it.
-pub fn missing_address(me: Option<&NodeName>, desired: Option<&Desired>) -> Option<MissingAddress> {
+fn missing_address(me: Option<&NodeName>, desired: Option<&Desired>) -> Option<MissingAddress> {
     let declared = desired?.nodes.get(me?)?.address.ip();
     MissingAddress::find(declared, &Netlink::open().and_then(|mut netlink| netlink.snapshot()).ok()?)
 }
@@ -472,7 +540,7 @@ fn filter(name: &InterfaceName, index: u32) -> Option<bool> {
 }
 
 /// The files that the node's own file names.
-pub fn files(file: &AgentFile) -> Vec<KeptFile> {
+fn files(file: &AgentFile) -> Vec<KeptFile> {
     let look = |field, path: &Path, secret| KeptFile {
         field,
         path: path.display().to_string(),
@@ -523,7 +591,7 @@ pub fn files(file: &AgentFile) -> Vec<KeptFile> {
 }
 
 /// The state directory. If it does not exist yet, the nearest existing parent shows where it will be.
-pub fn state(file: &AgentFile) -> State {
+fn state(file: &AgentFile) -> State {
     let mut place = file.state_dir.ancestors().filter_map(|folder| nix::sys::statfs::statfs(folder).ok());
     let kind = place.next().map(|it| it.filesystem_type());
     let volatile = kind.is_some_and(|kind| kind == nix::sys::statfs::TMPFS_MAGIC || kind.0 == RAMFS_MAGIC);
@@ -534,7 +602,7 @@ pub fn state(file: &AgentFile) -> State {
 const RAMFS_MAGIC: libc::__fsword_t = 0x8584_58f6;
 
 /// Ports that the daemon needs, but could not bind.
-pub fn ports(file: &AgentFile) -> Vec<Refusal> {
+fn ports(file: &AgentFile) -> Vec<Refusal> {
     let gossip = UdpSocket::bind(file.gossip.bind)
         .map(drop)
         .map_err(|error| HostError::bind(format!("UDP {} (gossip.bind)", file.gossip.bind), &error).into());
@@ -548,7 +616,7 @@ pub fn ports(file: &AgentFile) -> Vec<Refusal> {
 }
 
 /// Missing programs that the daemon would call, each with its package.
-pub fn programs(file: &AgentFile) -> Vec<Refusal> {
+fn programs(file: &AgentFile) -> Vec<Refusal> {
     let missing = program::missing(file, &std::env::var_os("PATH").unwrap_or_default());
     let refusal = |(name, package)| Refusal {
         code: Code::HelperFailed.to_string(),
@@ -559,7 +627,7 @@ pub fn programs(file: &AgentFile) -> Vec<Refusal> {
 }
 
 /// VIPs that moved away, and whose traffic this host still accepts: those with a local route and no address.
-pub fn lingering() -> BTreeSet<Vip> {
+fn lingering() -> BTreeSet<Vip> {
     // Without an answer there is nothing to say about them.
     let left = Netlink::open().and_then(|mut netlink| netlink.edits_to(&[])).unwrap_or_default();
     let (routes, addresses): (Vec<Edit>, Vec<Edit>) =
@@ -569,7 +637,7 @@ pub fn lingering() -> BTreeSet<Vip> {
 }
 
 /// Running programs that answer for addresses, as rendezvip does.
-pub fn rivals() -> Vec<String> {
+fn rivals() -> Vec<String> {
     running(&["keepalived", "kube-vip", "vrrpd", "ucarp", "corosync", "pacemakerd", "speaker", "cilium-agent"])
 }
 
@@ -587,7 +655,7 @@ fn running(programs: &[&str]) -> Vec<String> {
 }
 
 /// Whether chronyd runs without `maxslewrate` in its configuration.
-pub fn unlimited_chrony() -> bool {
+fn unlimited_chrony() -> bool {
     !running(&["chronyd"]).is_empty() && lacks_slew_limit(Path::new("/etc"))
 }
 

@@ -29,7 +29,7 @@ impl EventLoop {
     /// Takes the fence to the new state, except for VIPs that start.
     fn forbid(&mut self, host: &mut Host, wanted: &HostState, changed: &[Vip]) {
         let before = host.state.clone();
-        let is_stopped = |vip: &Vip| before.vips.place(*vip).is_some() && !wanted.vips.stays(*vip, &before.vips);
+        let is_stopped = |vip: &Vip| before.vips.attachment(*vip).is_some() && !wanted.vips.stays(*vip, &before.vips);
         let stopped: Vec<Vip> = changed.iter().copied().filter(is_stopped).collect();
         let mut without = HostState { vips: before.vips.clone(), ..wanted.clone() };
         stopped.iter().for_each(|vip| without.vips.set(*vip, None));
@@ -46,7 +46,7 @@ impl EventLoop {
     fn allow(&mut self, host: &mut Host, before: &HostState, changed: &[Vip]) {
         let state = host.state.clone();
         self.change_fence(host, &state);
-        let started: Vec<Vip> = changed.iter().copied().filter(|vip| state.vips.place(*vip).is_some()).collect();
+        let started: Vec<Vip> = changed.iter().copied().filter(|vip| state.vips.attachment(*vip).is_some()).collect();
         if !started.is_empty() {
             let (now, alone) = (clock::now(), state.lease.is_none());
             let new = started.into_iter().filter(|vip| !state.vips.stays(*vip, &before.vips));

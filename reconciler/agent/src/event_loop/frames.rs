@@ -27,7 +27,7 @@ impl EventLoop {
                     host.seen.extend(source.map(|mac| (link.index, mac)));
                 }
                 if link.is_silent {
-                    let is_here = |vip| host.state.vips.place(vip).is_some_and(|(on, _)| on == name);
+                    let is_here = |vip| host.state.vips.attachment(vip).is_some_and(|(on, _)| on == name);
                     let serves = |vip| is_here(vip) && self.engine.has_announced(vip);
                     let mac = host.interfaces.get(name).map(|it| it.mac).unwrap_or_default();
                     replies.extend(host_watch::reply_for_kernel(bytes, mac, serves).map(|reply| (name.clone(), reply)));

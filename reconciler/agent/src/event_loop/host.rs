@@ -59,10 +59,10 @@ impl EventLoop {
                 Change::AddressGone(index, address) if address.is_ours() => {
                     let Ok(vip) = Vip::new(address.address) else { continue };
                     let interface = self.monitor.snapshot().interfaces.get(index);
-                    let place = host.state.vips.place(vip);
+                    let attachment = host.state.vips.attachment(vip);
                     let on_loopback = interface.is_some_and(|it| it.loopback) && host.state.on_loopback.contains(&vip);
                     let on_interface = interface
-                        .zip(place)
+                        .zip(attachment)
                         .is_some_and(|(it, (name, attach))| attach == Attach::Interface && it.name == *name);
                     let belongs_here = on_loopback || on_interface;
                     let exists = self.monitor.snapshot().ours().any(|(_, ours)| ours.address == address.address);
@@ -76,7 +76,7 @@ impl EventLoop {
                 }
                 Change::LinkGone(interface) => {
                     let vips = &host.state.vips;
-                    let was_there = |vip: &Vip| vips.place(*vip).is_some_and(|(name, _)| *name == interface.name);
+                    let was_there = |vip: &Vip| vips.attachment(*vip).is_some_and(|(name, _)| *name == interface.name);
                     removed.extend(vips.served().filter(was_there));
                 }
                 _ => {}

@@ -59,8 +59,7 @@ use rendezvip_core::wire::ethernet::MacAddr;
 const REPORT_EVERY: Duration = Duration::from_millis(100);
 /// Maximum time between two reports, for values that change with time alone.
 const REPORT_AT_LEAST_EVERY: Duration = Duration::from_secs(1);
-/// Threshold for logging work that blocks the event loop. A lease survives a stall of 60 ms, 32 ms during a
-/// close watch, or 25 ms with profile `fast`.
+/// Threshold for logging work that blocks the event loop. A lease survives a stall of 60 ms, or 25 ms with profile `fast`.
 const BLOCKED: Duration = Duration::from_millis(20);
 /// Minimum time between two attempts to resolve a peer. A neighbour on the segment answers sooner.
 const ANSWER_PATIENCE: Duration = Duration::from_millis(10);
@@ -464,10 +463,6 @@ impl EventLoop {
             self.address_worker.give(Task::ResolveAnew { interface, neighbour });
         }
     }
-
-    // Host
-
-    // Cleanup helper and reports
 
     /// Updates the goodbyes that the cleanup helper sends. They depend on the incarnation and on the peers.
     fn update_goodbye(&mut self, host: &mut Host) {

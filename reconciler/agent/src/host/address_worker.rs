@@ -232,7 +232,7 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
         let before = std::mem::replace(&mut self.state, state.clone());
         let changed = state.vips.changed_since(&before.vips);
         // The tables of open connections keep new clients away from VIPs that moved. So these leave the host first.
-        let has_left = |vip: &Vip| before.vips.place(*vip).is_none() && state.vips.get(*vip).is_none();
+        let has_left = |vip: &Vip| before.vips.attachment(*vip).is_none() && state.vips.get(*vip).is_none();
         let (left, changed): (Vec<Vip>, Vec<Vip>) = changed.into_iter().partition(has_left);
         log_refused(self.netlink.apply(&left.into_iter().map(Edit::StopLingering).collect::<Vec<_>>()));
         // Before a VIP starts, the host knows where to pass the packets of older connections.
@@ -248,7 +248,7 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
             stay.networks.retain(|net, vip| before.senders.networks.get(net) == Some(vip));
             self.source_routes.follow(&Arc::new(stay));
         }
-        if changed.iter().any(|vip| before.vips.place(*vip).is_some()) {
+        if changed.iter().any(|vip| before.vips.attachment(*vip).is_some()) {
             self.add_delayed();
         }
         for vip in gone {
@@ -258,7 +258,7 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
         let (mut edits, mut left) = (Vec::new(), Vec::new());
         for vip in changed.iter().copied().filter(|vip| !state.vips.stays(*vip, &before.vips)) {
             let has_route = state.vips.has_route(vip);
-            if before.vips.place(vip).is_some() {
+            if before.vips.attachment(vip).is_some() {
                 edits.extend(has_route.then_some(Edit::Linger(vip)));
                 edits.extend(self.placed.remove(&vip).map(|interface| Edit::Remove { vip, interface }));
                 left.push(vip);
@@ -271,8 +271,8 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
             left.iter().for_each(|vip| self.leave(*vip));
             self.hooks.released(left);
         }
-        let place = |vip: Vip| state.vips.place(vip).map(|(interface, attach)| (interface.clone(), attach));
-        let started = changed.into_iter().filter_map(|vip| Some((vip, place(vip)?)));
+        let attachment = |vip: Vip| state.vips.attachment(vip).map(|(interface, attach)| (interface.clone(), attach));
+        let started = changed.into_iter().filter_map(|vip| Some((vip, attachment(vip)?)));
         self.attach(started.map(|(vip, (interface, attach))| Started { vip, interface, attach }).collect());
         // A VIP leaves `lo` after it got its new place.
         if !gone.is_empty() || state.on_loopback != before.on_loopback {

@@ -54,7 +54,7 @@ fn may_wait(old: &HostState, new: &HostState) -> bool {
     let is_later = |old: Option<Instant>, new: Option<Instant>| {
         old == new || old.zip(new).is_some_and(|(old, new)| new >= old && clock::now() < old)
     };
-    let serves = |state: &HostState, vip: &Vip| state.vips.place(*vip).is_some();
+    let serves = |state: &HostState, vip: &Vip| state.vips.attachment(*vip).is_some();
     is_later(old.lease, new.lease)
         && is_later(old.alone, new.alone)
         && (&old.guarded, &old.may_be_alone) == (&new.guarded, &new.may_be_alone)

@@ -419,7 +419,7 @@ impl Fence {
         let now = self.state.clone();
         let changed = now.vips.changed_since(&before.vips);
         let starts = |new: &HostState, old: &HostState| -> Vec<Vip> {
-            let starts = |vip: &Vip| new.vips.place(*vip).is_some() && old.vips.place(*vip).is_none();
+            let starts = |vip: &Vip| new.vips.attachment(*vip).is_some() && old.vips.attachment(*vip).is_none();
             changed.iter().copied().filter(starts).collect()
         };
         self.table.begin();

@@ -22,8 +22,10 @@ mod failure;
 mod followers;
 mod history;
 mod home;
+mod mirror;
 mod neighbours;
 pub mod program;
+mod progress;
 pub mod protocol;
 mod rights;
 mod signature;
@@ -600,7 +602,7 @@ impl Worker {
 
     fn start(&self, home_of: &str) -> Result<(OwnedFd, OwnedFd), Problem> {
         let mut command = Command::new(&self.config.program);
-        command.arg(child::COMMAND).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        command.arg(protocol::COMMAND).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         command.env_clear().env("HOME", home(&self.config, home_of)).current_dir("/");
         command.env("PATH", std::env::var_os("PATH").unwrap_or_else(|| PROGRAMS.into()));
         for name in ["https_proxy", "http_proxy", "no_proxy", "HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY"] {

@@ -1,13 +1,10 @@
 //! `rendezvip doctor`: whether this host is fit, what must be fixed, and which heartbeat suits it.
 //!
 //! In: the node's own file, the host. Out: findings for people or as JSON; exit code 1 if something must be fixed.
-//! Not here: collecting facts (`agent::doctor`), judging them (`judge`).
-
-mod judge;
+//! Not here: collecting facts and judging them (`agent::doctor`).
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -19,16 +16,15 @@ use super::exit::Exit;
 use super::node_client::{NodeClient, node_file};
 use super::paint::Paint;
 use super::terminal;
-use judge::{Finding, Fits, State};
-use rendezvip_agent::doctor::service::{self, Attempts};
-use rendezvip_agent::doctor::{self as host, Facts, Peers, Refusal, Seen, probe, pulse, trial};
-use rendezvip_agent::host::ruleset;
+use rendezvip_agent::doctor::judge::{self, Finding, Fits, State};
+use rendezvip_agent::doctor::service;
+use rendezvip_agent::doctor::{self as host, Facts, Peers, Refusal, Seen};
 use rendezvip_agent::host_name::node_name;
 use rendezvip_agent::segment::round_trips::RoundTripStats;
 use rendezvip_agent::shared::state::LoopTiming;
 use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::agent_file::{AgentFile, DEFAULT_PATH};
-use rendezvip_core::manifest::desired::{Desired, Failover};
+use rendezvip_core::manifest::agent_file::DEFAULT_PATH;
+use rendezvip_core::manifest::desired::Failover;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::note::Reason;
 use rendezvip_core::phrase::count as counted;
@@ -70,10 +66,6 @@ pub fn run(args: &Doctor) -> Exit {
     };
     let desired = file.as_ref().and_then(host::desired);
     let declared = declared(timing.as_ref(), desired.as_ref().map(|desired| desired.cluster.failover));
-    let others = desired.as_ref().map(|desired| {
-        let others = desired.nodes.iter().filter(|(node, _)| Some(*node) != name.as_ref());
-        others.map(|(node, it)| (node.clone(), it.address.ip())).collect()
-    });
     let service = match &file {
         Some(file) => match std::fs::read(&args.config) {
             Ok(text) => service::run(&text, file),
@@ -81,8 +73,7 @@ pub fn run(args: &Doctor) -> Exit {
         },
         None => Seen::Not("the node's own file has errors".to_owned()),
     };
-    let mut facts = look(service, file.as_ref(), desired.as_ref(), args.span, daemon, timing, others);
-    facts.missing_address = host::missing_address(name.as_ref(), desired.as_ref());
+    let mut facts = host::look(service, file.as_ref(), name.as_ref(), desired.as_ref(), args.span, daemon, timing);
     if let (Some(file), Peers::Daemon { .. }) = (&file, &facts.peers) {
         facts.displaced = NodeClient::of(file).status().map(|(status, _)| displaced(&status)).unwrap_or_default();
     }
@@ -109,67 +100,6 @@ fn declared(timing: Option<&LoopTiming>, failover: Option<Failover>) -> Option<F
     let heartbeat = timing.and_then(|timing| timing.heartbeat_ms).map(Duration::from_millis);
     let profile = failover.map(|failover| failover.profile).unwrap_or_default();
     heartbeat.map(|heartbeat| Failover::declared(heartbeat, profile)).or(failover)
-}
-
-/// Heartbeats that tell enough about the round trip to a peer.
-const ENOUGH: usize = 20;
-
-fn look(
-    service: Seen<Attempts>,
-    file: Option<&AgentFile>,
-    desired: Option<&Desired>,
-    span: Duration,
-    daemon: Option<u32>,
-    timing: Option<LoopTiming>,
-    others: Option<Vec<(NodeName, IpAddr)>>,
-) -> Facts {
-    let runs = timing.is_some() || daemon.is_some();
-    // Try the fence first. Its process must not run beside the thread that is measured.
-    let fence = trial::run();
-    let (pulse, clock) = pulse::feel(span);
-    let peers = match timing {
-        Some(LoopTiming { peers, latest_us, .. }) => {
-            // By multicast, nodes hardly ever ask each other. In pairs, one of them asks.
-            let is_measured = |trip: &RoundTripStats| trip.samples == 0 || trip.samples + trip.lost >= ENOUGH;
-            let mut others = others.unwrap_or_default();
-            others.retain(|(node, _)| !peers.iter().any(|trip| trip.node == *node && is_measured(trip)));
-            let probed = probe::ask(&others).unwrap_or_default();
-            let is_probed = |trip: &RoundTripStats| probed.iter().any(|other| other.node == trip.node);
-            let round_trips = peers.into_iter().filter(|trip| !is_probed(trip)).collect();
-            Peers::Daemon { round_trips, probed, latest_us }
-        }
-        None => match others {
-            None => {
-                Peers::Unknown("no daemon answers, and no desired state can be read here that names peers".to_owned())
-            }
-            Some(others) => probe::ask(&others).map_or_else(Peers::Unknown, Peers::Probed),
-        },
-    };
-    Facts {
-        kernel: host::kernel(),
-        preemption: host::preemption(),
-        fence,
-        rights: match &service {
-            Seen::So(attempts) if daemon.is_none() => attempts.rights.clone(),
-            _ => host::rights(daemon),
-        },
-        service,
-        pulse,
-        clock,
-        unlimited_chrony: host::unlimited_chrony(),
-        interfaces: host::interfaces(file, desired),
-        absent: file.map(host::absent).unwrap_or_default(),
-        missing_address: None,
-        displaced: BTreeMap::new(),
-        files: file.map(host::files).unwrap_or_default(),
-        state: file.map(host::state),
-        ports: file.filter(|_| !runs).map(host::ports),
-        programs: file.map(host::programs).unwrap_or_default(),
-        peers,
-        lingering: host::lingering(),
-        rivals: host::rivals(),
-        saved_tables: ruleset::saved(),
-    }
 }
 
 #[derive(Serialize)]

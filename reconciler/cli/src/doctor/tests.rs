@@ -1,6 +1,7 @@
 //! Invented hosts, and the output about them.
 
 use super::*;
+use rendezvip_agent::doctor::service::Attempts;
 use rendezvip_agent::doctor::trial::Trial;
 use rendezvip_agent::doctor::{Clock, Interface, KeptFile, Mode, Rights, State as StateFolder, Whose, pulse::Pulse};
 use rendezvip_agent::host::host_watch::MissingAddress;

@@ -14,13 +14,13 @@ use ipnet::IpNet;
 use serde::Serialize;
 
 use super::checks::{CheckRow, Results};
+use rendezvip_core::duration::in_words;
 use rendezvip_core::manifest::desired::{About, Desired, Failback, Partition, Pool, Profile, Rollout, Spread};
 use rendezvip_core::name::{ClusterName, HostName, NodeName, PoolName};
 use rendezvip_core::placement::node_eligibility::NodeEligibility;
 use rendezvip_core::placement::senders::{destinations, sending};
 use rendezvip_core::placement::spread::{Buckets, Service, Shares};
 use rendezvip_core::placement::{Cause, Move, Placement, Ranking, State, is_able, moves, place};
-use rendezvip_core::status::rollout::in_words;
 use rendezvip_core::vip::{self, Vip};
 
 /// A repository, and the owners of its VIPs.

@@ -120,7 +120,7 @@ impl Engine {
         let Some(placed) = &self.alone.placed else { return };
         let stays = |vip: &Vip| {
             let (wanted, served) = (placed.own.get(vip), self.vips.get(*vip));
-            wanted.zip(served).is_some_and(|(wanted, served)| wanted.is_same(&served.place))
+            wanted.zip(served).is_some_and(|(wanted, served)| wanted.is_same(&served.attachment))
         };
         let gone: Vec<Vip> = self.vips.alone().iter().copied().filter(|vip| !stays(vip)).collect();
         let takes = self.protocol.takes_alone(now);
@@ -128,16 +128,16 @@ impl Engine {
             .own
             .iter()
             .filter(|(vip, _)| takes && (!self.vips.serves(**vip) || gone.contains(vip)))
-            .map(|(vip, place)| (*vip, place.clone()))
+            .map(|(vip, attachment)| (*vip, attachment.clone()))
             .collect();
         self.stop_now(&gone);
         let mut any = false;
-        for (vip, place) in new {
+        for (vip, attachment) in new {
             let had_owner = self.protocol.accepted().is_some_and(|view| self.owner_in(view, vip).is_some());
-            if !self.may_claim(now, vip, &place.interface, had_owner) {
+            if !self.may_claim(now, vip, &attachment.interface, had_owner) {
                 continue;
             }
-            self.vips.start_alone(vip, place);
+            self.vips.start_alone(vip, attachment);
             any = true;
         }
         if any {
@@ -253,7 +253,7 @@ impl Engine {
         if !self.vips.alone().contains(&vip) {
             return false;
         }
-        if !self.vips.get(vip).is_some_and(|serving| serving.place.is_same(wanted)) {
+        if !self.vips.get(vip).is_some_and(|serving| serving.attachment.is_same(wanted)) {
             self.stop_now(&[vip]);
             return false;
         }

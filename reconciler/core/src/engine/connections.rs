@@ -130,9 +130,9 @@ struct Kept {
 
 impl Connections {
     /// Connections of a VIP that moves away go on here.
-    pub fn keep(&mut self, now: Instant, vip: Vip, place: &Attachment) {
-        let (until, accepts_until) = (now + place.linger, now + place.accepts);
-        let kept = Kept { since: now, until, accepts_until, attach: place.attach, is_closed: false };
+    pub fn keep(&mut self, now: Instant, vip: Vip, attachment: &Attachment) {
+        let (until, accepts_until) = (now + attachment.linger, now + attachment.accepts);
+        let kept = Kept { since: now, until, accepts_until, attach: attachment.attach, is_closed: false };
         self.kept.insert(vip, kept);
         self.changed = true;
     }
@@ -197,13 +197,15 @@ impl Engine {
 
     /// The service behind a VIP that moves away may still answer its connections. If the service failed or the link is
     /// down, clients should connect again.
-    pub(super) fn can_keep_connections(&self, now: Instant, vip: Vip, place: &Attachment) -> bool {
+    pub(super) fn can_keep_connections(&self, now: Instant, vip: Vip, attachment: &Attachment) -> bool {
         // After a stop nobody counts connections, and peers would forward packets in vain.
         let (at, connected) = &self.connections.connected;
         if self.departure.stopping && now < *at + FRESH && !connected.contains(&vip) {
             return false;
         }
-        !self.has_failing_check(vip) && !place.linger.is_zero() && self.eligibility.links.is_usable(&place.interface)
+        !self.has_failing_check(vip)
+            && !attachment.linger.is_zero()
+            && self.eligibility.links.is_usable(&attachment.interface)
     }
 
     fn has_failing_check(&self, vip: Vip) -> bool {
@@ -213,8 +215,8 @@ impl Engine {
 
     /// How long the host accepts traffic of a VIP that moves away and whose connections do not go on. While it does, its own programs
     /// do not reach the new owner. So that ends soon if the service here fails.
-    pub(super) fn accepts_for(&self, vip: Vip, place: &Attachment) -> Duration {
-        if self.has_failing_check(vip) { place.accepts.min(ARRIVAL) } else { place.accepts }
+    pub(super) fn accepts_for(&self, vip: Vip, attachment: &Attachment) -> Duration {
+        if self.has_failing_check(vip) { attachment.accepts.min(ARRIVAL) } else { attachment.accepts }
     }
 
     /// The service of these VIPs that moved away has begun to fail here.

@@ -59,7 +59,7 @@ impl Engine {
     /// A node that has no view yet goes by its newest generation: after a power failure, programs bind their VIPs before the other
     /// nodes are back. See [`Engine::unassigned`].
     pub(super) fn place_on_loopback(&mut self) {
-        let served = self.vips.served().filter(|(_, serving)| serving.place.attach == Attach::Loopback);
+        let served = self.vips.served().filter(|(_, serving)| serving.attachment.attach == Attach::Loopback);
         let mut wanted: BTreeSet<Vip> = served.map(|(vip, _)| vip).chain(self.connections.kept_on_loopback()).collect();
         if let Some(generation) = self.in_force().or_else(|| self.generations.newest())
             && let Some(me) = generation.desired.nodes.get(self.protocol.me()).filter(|me| me.weight > 0)

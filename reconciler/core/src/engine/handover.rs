@@ -59,16 +59,16 @@ impl Engine {
         };
         let mut probed = 0;
         for vip in ready {
-            let Some(place) = self.place_in(&view, vip) else { continue };
-            if self.goes_over(now, vip, &place) {
+            let Some(attachment) = self.attachment_in(&view, vip) else { continue };
+            if self.goes_over(now, vip, &attachment) {
                 continue;
             }
             let had_owner = self.protocol.before().is_some_and(|before| self.owner_in(before, vip).is_some());
-            if !self.may_claim(now, vip, &place.interface, had_owner) {
+            if !self.may_claim(now, vip, &attachment.interface, had_owner) {
                 probed += 1;
                 continue;
             }
-            self.vips.start(vip, place);
+            self.vips.start(vip, attachment);
             let from = self.protocol.before().and_then(|before| self.owner_in(before, vip)).cloned();
             if let Some(from) = from.as_ref().filter(|from| *from != self.protocol.me()) {
                 self.take_connections(now, from, &[vip]);
@@ -95,21 +95,21 @@ impl Engine {
         let is_mine = |vip: Vip| self.owner_in(&view, vip) == Some(self.protocol.me());
         // A VIP that this node still owns, but on another interface, is stopped and started again.
         let moved = self.vips.served().filter(|(vip, serving)| {
-            let stays =
-                is_mine(*vip) && self.place_in(&view, *vip).is_some_and(|wanted| wanted.is_same(&serving.place));
+            let stays = is_mine(*vip)
+                && self.attachment_in(&view, *vip).is_some_and(|wanted| wanted.is_same(&serving.attachment));
             !stays && !self.goes_on_alone(&view, *vip)
         });
         let moved: Vec<Vip> = moved.map(|(vip, _)| vip).collect();
         let mine: BTreeSet<Vip> = moved.iter().copied().filter(|vip| is_mine(*vip)).collect();
         let generation = self.generations.get(&view.body().generation).cloned();
-        let any = self.stop_each(&moved, |engine, vip, place| {
+        let any = self.stop_each(&moved, |engine, vip, attachment| {
             let is_declared = generation.as_ref().is_some_and(|generation| generation.declares(vip));
-            let goes_on = is_declared && !mine.contains(&vip) && engine.can_keep_connections(now, vip, place);
+            let goes_on = is_declared && !mine.contains(&vip) && engine.can_keep_connections(now, vip, attachment);
             if goes_on {
-                engine.connections.keep(now, vip, place);
+                engine.connections.keep(now, vip, attachment);
             }
-            let linger = if goes_on { place.linger } else { engine.accepts_for(vip, place) };
-            if is_declared && place.attach == Attach::Interface && !linger.is_zero() {
+            let linger = if goes_on { attachment.linger } else { engine.accepts_for(vip, attachment) };
+            if is_declared && attachment.attach == Attach::Interface && !linger.is_zero() {
                 engine.vips.linger(vip, now + linger);
             }
         });
@@ -124,20 +124,21 @@ impl Engine {
     fn attach_otherwise(&mut self, view: &View) {
         let changed = self.vips.served().filter_map(|(vip, serving)| {
             let stays = self.owner_in(view, vip) == Some(self.protocol.me());
-            let place = self.place_in(view, vip).filter(|_| stays)?;
-            let is_changed = place.interface == serving.place.interface && place.attach != serving.place.attach;
-            is_changed.then_some((vip, place))
+            let attachment = self.attachment_in(view, vip).filter(|_| stays)?;
+            let is_changed =
+                attachment.interface == serving.attachment.interface && attachment.attach != serving.attachment.attach;
+            is_changed.then_some((vip, attachment))
         });
         let changed: Vec<(Vip, Attachment)> = changed.collect();
         if changed.is_empty() {
             return;
         }
-        changed.into_iter().for_each(|(vip, place)| self.vips.attach_otherwise(vip, place));
+        changed.into_iter().for_each(|(vip, attachment)| self.vips.attach_otherwise(vip, attachment));
         self.place_on_loopback();
     }
 
-    /// The place of a VIP of a view on this node, if the node can have it.
-    pub(super) fn place_in(&self, view: &View, vip: Vip) -> Option<Attachment> {
+    /// How a VIP of a view is attached on this node, if the node can have it.
+    pub(super) fn attachment_in(&self, view: &View, vip: Vip) -> Option<Attachment> {
         // This node reports such a VIP as refused. Check it here too, so that no repository can assign it.
         if self.limits.forbids(vip).is_some() {
             return None;
@@ -170,11 +171,11 @@ impl Engine {
     pub(super) fn stop_all(&mut self, now: Instant) {
         let alone = self.vips.alone();
         let lost: Vec<Vip> = self.vips.served().map(|(vip, _)| vip).filter(|vip| !alone.contains(vip)).collect();
-        self.stop_each(&lost, |engine, vip, place| {
-            if engine.can_keep_connections(now, vip, place) {
-                engine.connections.keep(now, vip, place);
-                if place.attach == Attach::Interface {
-                    engine.vips.linger(vip, now + place.linger);
+        self.stop_each(&lost, |engine, vip, attachment| {
+            if engine.can_keep_connections(now, vip, attachment) {
+                engine.connections.keep(now, vip, attachment);
+                if attachment.attach == Attach::Interface {
+                    engine.vips.linger(vip, now + attachment.linger);
                 }
             }
         });
@@ -197,13 +198,13 @@ impl Engine {
     fn stop_each(&mut self, vips: &[Vip], mut linger: impl FnMut(&mut Self, Vip, &Attachment)) -> bool {
         let mut any = false;
         for vip in vips.iter().copied() {
-            let Some(mut place) = self.vips.stop(vip) else { continue };
+            let Some(mut attachment) = self.vips.stop(vip) else { continue };
             self.announcer.gave_up(vip);
             // A commit may have changed these since the VIP started.
             if let Some(pool) = self.in_force().and_then(|generation| generation.pool_of(vip)) {
-                (place.linger, place.accepts) = (pool.linger, pool.accepts());
+                (attachment.linger, attachment.accepts) = (pool.linger, pool.accepts());
             }
-            linger(self, vip, &place);
+            linger(self, vip, &attachment);
             any = true;
         }
         any

@@ -127,7 +127,7 @@ impl Standings {
     }
 
     /// The interface on which the host serves this VIP, and how it is attached there.
-    pub fn place(&self, vip: Vip) -> Option<(&InterfaceName, Attach)> {
+    pub fn attachment(&self, vip: Vip) -> Option<(&InterfaceName, Attach)> {
         match self.get(vip)? {
             Standing::Serving { interface, attach, .. } => Some((interface, *attach)),
             Standing::Accepting { .. } => None,
@@ -145,7 +145,7 @@ impl Standings {
 
     /// Whether the host serves this VIP on the same interface as in `before`.
     pub fn stays(&self, vip: Vip, before: &Self) -> bool {
-        self.place(vip).zip(before.place(vip)).is_some_and(|((new, _), (old, _))| new == old)
+        self.attachment(vip).zip(before.attachment(vip)).is_some_and(|((new, _), (old, _))| new == old)
     }
 
     /// All VIPs that the host serves.

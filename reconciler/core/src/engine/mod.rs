@@ -433,10 +433,10 @@ impl Engine {
     fn receive_frame(&mut self, now: Instant, interface: &InterfaceName, bytes: &[u8]) {
         self.note_host(now, interface, bytes);
         let (vips, guarded) = (&self.vips, &self.fence.guarded);
-        let served = |vip: Vip| vips.get(vip).filter(|serving| serving.place.interface == *interface);
+        let served = |vip: Vip| vips.get(vip).filter(|serving| serving.attachment.interface == *interface);
         // The kernel answers for its own addresses. A VIP has a local route before its address. With the route alone,
         // the kernel answers only for IPv4, and only without arp_ignore. Two equal answers do no harm.
-        let answered = |serving: &Serving| match serving.place.attach {
+        let answered = |serving: &Serving| match serving.attachment.attach {
             Attach::Interface => serving.announced && !serving.attached,
             Attach::Loopback | Attach::None => serving.attached,
         };

@@ -48,14 +48,14 @@ impl Engine {
                 continue;
             }
             let Some(record) = self.protocol.record_of(owner) else { continue };
-            let Some(place) = self.place_in(view, ranked.vip) else { continue };
-            let Some(interface) = self.eligibility.links.interfaces().get(&place.interface) else { continue };
+            let Some(attachment) = self.attachment_in(view, ranked.vip) else { continue };
+            let Some(interface) = self.eligibility.links.interfaces().get(&attachment.interface) else { continue };
             // Hosts that share a MAC address cannot be told apart, and a host without an address of the family cannot ask.
             let can_ask = interface.own.iter().any(|own| own.is_ipv4() == ranked.vip.is_ipv4());
             if record.macs.contains(&interface.mac) || !can_ask {
                 continue;
             }
-            let expected = Expected { iface: place.interface, macs: record.macs.clone() };
+            let expected = Expected { iface: attachment.interface, macs: record.macs.clone() };
             // While a view is new, the record of an owner may still be on its way, so the previous probes continue.
             let serves = record.started == Some(view.id()) && !record.exceptions.contains_key(&ranked.vip);
             if serves || self.announcer.probed_owner(ranked.vip) == Some(&expected) {

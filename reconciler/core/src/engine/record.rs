@@ -44,7 +44,7 @@ impl Engine {
     pub(super) fn note_removed(&mut self, now: Instant, vips: &[Vip]) {
         // The kernel itself removes addresses from an interface that goes down.
         let links = &self.eligibility.links;
-        let is_usable = |vip: &&Vip| self.vips.get(**vip).is_some_and(|it| links.is_usable(&it.place.interface));
+        let is_usable = |vip: &&Vip| self.vips.get(**vip).is_some_and(|it| links.is_usable(&it.attachment.interface));
         self.record.removed.extend(vips.iter().filter(is_usable).map(|vip| (*vip, now + REMOVED)));
     }
 

@@ -158,7 +158,8 @@ fn content(action: &Action) -> Option<Vec<u8>> {
 /// The differences of two states of the host.
 fn host_changes(now: Instant, before: &HostState, host: &HostState) -> Vec<Decided> {
     let changed = host.vips.changed_since(&before.vips);
-    let (started, others): (Vec<Vip>, Vec<Vip>) = changed.into_iter().partition(|vip| host.vips.place(*vip).is_some());
+    let (started, others): (Vec<Vip>, Vec<Vip>) =
+        changed.into_iter().partition(|vip| host.vips.attachment(*vip).is_some());
     let mut changes = Vec::new();
     for (verb, vips) in [("stop", others), ("start", started)].into_iter().filter(|(_, vips)| !vips.is_empty()) {
         let standings: Vec<_> = vips.iter().map(|vip| (vip, host.vips.get(*vip))).collect();

@@ -148,13 +148,13 @@ impl Engine {
     fn keep_spread(&mut self, now: Instant, vip: Vip, pool: Option<&Pool>) {
         let Some(pool) = pool else { return };
         let Some(interface) = interface_for(pool, self.protocol.own_eligibility(), vip) else { return };
-        let mut place = Attachment::new(interface, pool);
+        let mut attachment = Attachment::new(interface, pool);
         if self.fence.on_loopback.contains(&vip) {
             // A commit that ends `spread` may attach the VIP in another way.
-            place.attach = Attach::Loopback;
+            attachment.attach = Attach::Loopback;
         }
-        if self.can_keep_connections(now, vip, &place) {
-            self.connections.keep(now, vip, &place);
+        if self.can_keep_connections(now, vip, &attachment) {
+            self.connections.keep(now, vip, &attachment);
         }
     }
 

@@ -60,7 +60,7 @@ enum Phase {
 #[derive(Debug)]
 pub(super) struct Serving {
     /// Where it stands.
-    pub place: Attachment,
+    pub attachment: Attachment,
     /// The neighbours received an announcement; the address may still be on its way to the kernel.
     pub announced: bool,
     /// The kernel has the address.
@@ -144,9 +144,11 @@ impl VipState {
     /// How the VIP has to stand on the host.
     fn standing(&self) -> Option<Standing> {
         match &self.phase {
-            Phase::Serving(Serving { place, start, .. }) => {
-                Some(Standing::Serving { interface: place.interface.clone(), attach: place.attach, start: *start })
-            }
+            Phase::Serving(Serving { attachment, start, .. }) => Some(Standing::Serving {
+                interface: attachment.interface.clone(),
+                attach: attachment.attach,
+                start: *start,
+            }),
             Phase::Starting { lingers_until: Some(until) } | Phase::Lingering { until } => {
                 Some(Standing::Accepting { until: *until })
             }
@@ -163,7 +165,7 @@ impl VipState {
             Phase::Serving(serving) => Keys {
                 starting: serving.authority == Authority::AloneAndAssigned,
                 serving: true,
-                answered_here: !serving.attached || serving.place.attach != Attach::Interface,
+                answered_here: !serving.attached || serving.attachment.attach != Attach::Interface,
                 attached: serving.attached,
                 alone: serving.authority != Authority::View,
                 ..keys
@@ -280,21 +282,25 @@ impl Vips {
     }
 
     /// This node starts to answer for the VIP under the lease of its view.
-    pub fn start(&mut self, vip: Vip, place: Attachment) {
-        self.serve(vip, place, |_| Authority::View);
+    pub fn start(&mut self, vip: Vip, attachment: Attachment) {
+        self.serve(vip, attachment, |_| Authority::View);
     }
 
     /// Like [`Vips::start`], under the lease that the node gives itself.
-    pub fn start_alone(&mut self, vip: Vip, place: Attachment) {
-        self.serve(vip, place, |is_assigned| if is_assigned { Authority::AloneAndAssigned } else { Authority::Alone });
+    pub fn start_alone(&mut self, vip: Vip, attachment: Attachment) {
+        self.serve(
+            vip,
+            attachment,
+            |is_assigned| if is_assigned { Authority::AloneAndAssigned } else { Authority::Alone },
+        );
     }
 
-    fn serve(&mut self, vip: Vip, place: Attachment, authority: impl FnOnce(bool) -> Authority) {
+    fn serve(&mut self, vip: Vip, attachment: Attachment, authority: impl FnOnce(bool) -> Authority) {
         self.changes += 1;
         let start = self.changes;
         self.change(vip, |state| {
             let authority = authority(state.keys().starting);
-            state.phase = Phase::Serving(Serving { place, announced: false, attached: false, authority, start });
+            state.phase = Phase::Serving(Serving { attachment, announced: false, attached: false, authority, start });
         });
     }
 
@@ -312,7 +318,7 @@ impl Vips {
             let is_assigned = state.keys().starting;
             let next = if is_assigned { Phase::Starting { lingers_until: None } } else { Phase::Idle };
             match std::mem::replace(&mut state.phase, next) {
-                Phase::Serving(serving) => Some(serving.place),
+                Phase::Serving(serving) => Some(serving.attachment),
                 _ => None,
             }
         })
@@ -422,10 +428,10 @@ impl Vips {
     }
 
     /// The VIP gets another place on the same interface. The neighbours need not know.
-    pub fn attach_otherwise(&mut self, vip: Vip, place: Attachment) {
+    pub fn attach_otherwise(&mut self, vip: Vip, attachment: Attachment) {
         self.change(vip, |state| {
             if let Some(serving) = state.serving_mut() {
-                (serving.place, serving.attached) = (place, false);
+                (serving.attachment, serving.attached) = (attachment, false);
             }
         });
     }
@@ -434,7 +440,7 @@ impl Vips {
     pub fn announce(&mut self, vip: Vip) -> Option<&InterfaceName> {
         let serving = self.states.get_mut(&vip)?.serving_mut().filter(|serving| !serving.announced)?;
         serving.announced = true;
-        Some(&serving.place.interface)
+        Some(&serving.attachment.interface)
     }
 
     // ---- without a view ----
@@ -534,7 +540,7 @@ mod tests {
         format!("10.99.0.{last}").parse().unwrap()
     }
 
-    fn place() -> Attachment {
+    fn attachment() -> Attachment {
         Attachment::new(&InterfaceName::new("eth0").unwrap(), &Pool::default())
     }
 
@@ -557,8 +563,8 @@ mod tests {
             match draw(14) {
                 0 | 1 => vips.assign(vip),
                 2 => vips.unassign_all(),
-                3 => vips.start(vip, place()),
-                4 => vips.start_alone(vip, place()),
+                3 => vips.start(vip, attachment()),
+                4 => vips.start_alone(vip, attachment()),
                 5 => _ = vips.stop(vip),
                 6 if !vips.serves(vip) => vips.linger(vip, now + Duration::from_secs(draw(9))),
                 7 => _ = vips.end_linger(now, |_| false),

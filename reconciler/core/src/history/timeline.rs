@@ -13,6 +13,7 @@ use super::incident::{Incident, Line, incidents};
 use super::journal::Journal;
 use super::record::{Kind, Level, Record};
 use super::vip_list::VipList;
+use crate::duration::roughly;
 use crate::name::{NodeName, PoolName};
 use crate::revision::Revision;
 use crate::status::{AddressBook, WallTime};
@@ -95,21 +96,6 @@ fn vips_in_words(line: &Line<'_>, book: &AddressBook) -> String {
 /// A duration that was rounded up to milliseconds.
 fn at_most(millis: u32) -> String {
     if millis < 10_000 { format!("{millis} ms") } else { roughly(millis.into()) }
-}
-
-/// A duration in at most two units, rounded up: `42 s`, `5 min 33 s`, `3 h`.
-pub fn roughly(millis: u64) -> String {
-    let seconds = millis.div_ceil(1_000);
-    let (number, per, large, small) = match seconds {
-        0..120 => return format!("{seconds} s"),
-        120..7_200 => (seconds, 60, "min", "s"),
-        7_200..172_800 => (seconds.div_ceil(60), 60, "h", "min"),
-        _ => (seconds.div_ceil(3_600), 24, "days", "h"),
-    };
-    match number % per {
-        0 => format!("{} {large}", number / per),
-        rest => format!("{} {large} {rest} {small}", number / per),
-    }
 }
 
 /// The event as a sentence without a full stop. `says_why` is set if no other event of the incident names the cause.

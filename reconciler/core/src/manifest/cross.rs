@@ -12,7 +12,7 @@ use ipnet::IpNet;
 
 use super::addresses::{MAX_VIPS, confuses_buggy_firmware, step};
 use super::canonical;
-use super::desired::{Attach, Cluster, Desired, IfAllFail, Node, Partition, Pool};
+use super::desired::{Attach, Cluster, Desired, IfAllFail, Partition, Pool};
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::kinds::vip_pool::{Draft as PoolDraft, Entry, LINGER};
 use super::kinds::{Draft, NodeDraft, node};
@@ -291,18 +291,13 @@ fn host_names(draft: &Draft, vips: &[Claim], out: &mut Vec<Diagnostic>) {
     }
 }
 
-/// Whether this node can own VIPs of the pool, according to both documents.
-pub(super) fn can_own(pool: &PoolDraft, node: &Node) -> bool {
-    node.weight != 0 && pool.fields.selects(node)
-}
-
 fn references(pool: &PoolDraft, nodes: &BTreeMap<&NodeName, &NodeDraft>, draft: &Draft, out: &mut Vec<Diagnostic>) {
     // The missing node may be in an unreadable document.
     if draft.hides_nodes || nodes.is_empty() {
         return;
     }
-    let nameless = draft.nameless.iter().any(|node| can_own(pool, &node.fields));
-    if !nameless && !nodes.values().any(|node| can_own(pool, &node.fields)) {
+    let nameless = draft.nameless.iter().any(|node| pool.can_be_owned_by(&node.fields));
+    if !nameless && !nodes.values().any(|node| pool.can_be_owned_by(&node.fields)) {
         let place = pool.selector_place.as_ref().unwrap_or(&pool.place);
         let wanted: Vec<String> = pool.fields.selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let witnesses = nodes.values().any(|node| pool.fields.selects(&node.fields));
@@ -372,7 +367,7 @@ fn warn(draft: &Draft, nodes: &BTreeMap<&NodeName, &NodeDraft>, vips: &[Claim], 
     }
     let mut ipv6 = 0;
     for (index, pool) in draft.pools.iter().enumerate() {
-        let owners: Vec<_> = nodes.values().filter(|node| can_own(pool, &node.fields)).collect();
+        let owners: Vec<_> = nodes.values().filter(|node| pool.can_be_owned_by(&node.fields)).collect();
         if let ([only], true) = (owners.as_slice(), nodes.len() > 1) {
             let place = pool.selector_place.as_ref().unwrap_or(&pool.place);
             let message =

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::diagnostic::{Code, Diagnostic, Span, meant, one_of, quoted};
 use super::field::Word;
 use super::tree::{Key, Node, Value};
+use crate::duration::written;
 use crate::name::NameError;
 
 /// Collects the problems of one file.
@@ -394,18 +395,6 @@ pub fn duration(text: &str) -> Result<Duration, &'static str> {
     match number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor)) {
         Some(millis) if millis <= year => Ok(Duration::from_millis(millis)),
         _ => Err("is longer than a year"),
-    }
-}
-
-/// The shortest way to write a whole number of milliseconds.
-pub fn written(duration: Duration) -> String {
-    let millis = duration.as_millis();
-    match [(3_600_000, "h"), (60_000, "m"), (1_000, "s")]
-        .into_iter()
-        .find(|(unit, _)| millis > 0 && millis.is_multiple_of(*unit))
-    {
-        Some((unit, name)) => format!("{}{name}", millis / unit),
-        None => format!("{millis}ms"),
     }
 }
 

@@ -8,10 +8,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 
-use super::cross::can_own;
-use super::desired::{Attach, Spread};
 use super::diagnostic::{Code, Diagnostic, Location, quoted};
-use super::kinds::{NodeDraft, place, vip_pool};
+use super::kinds::vip_pool::{self, Attach, Spread};
+use super::kinds::{NodeDraft, place};
 use super::reader::Reader;
 use super::tree::{Node, Value};
 use crate::name::NodeName;
@@ -107,7 +106,9 @@ pub(super) fn check(
             }
             let earlier = claims.entry(*net).or_default();
             let shared = earlier.iter().find_map(|(other, at)| {
-                let node = nodes.values().find(|node| can_own(pool, &node.fields) && can_own(other, &node.fields))?;
+                let node = nodes
+                    .values()
+                    .find(|node| pool.can_be_owned_by(&node.fields) && other.can_be_owned_by(&node.fields))?;
                 Some((other, at, &node.name))
             });
             if let Some((other, at, node)) = shared

@@ -12,7 +12,7 @@ pub enum Rule {
     SilenceOutlastsLease,
     /// D outlasts the lease that the peer reports, which may differ from this node's own.
     LeasesAreTold,
-    /// A lease that has expired is never renewed.
+    /// A lease that has lapsed is never renewed.
     LapseIsFinal,
     /// A start before the view is settled needs a majority that came directly from the previous view.
     StraightAfter,

@@ -681,7 +681,7 @@ impl World {
         let before = std::mem::replace(&mut kernel.wanted, host.clone());
         let changed = host.vips.changed_since(&before.vips);
         let (starting, others): (Vec<Vip>, Vec<Vip>) =
-            changed.into_iter().partition(|vip| host.vips.place(*vip).is_some());
+            changed.into_iter().partition(|vip| host.vips.attachment(*vip).is_some());
         kernel.starting = starting;
         for vip in others {
             if self.kernels[node].held.remove(&vip) {

@@ -13,6 +13,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::condition::{Condition, ConditionType, Truth, carry_over};
+pub use super::document::Files;
+use super::document::{API_VERSION, Document, document};
 use super::markdown;
 use super::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
 use super::wall_time::WallTime;
@@ -26,29 +28,11 @@ use crate::placement::spread::Shares;
 use crate::revision::Revision;
 use crate::vip::Vip;
 
-/// Contents by path below `status/`: `pools/POOL.yaml`, `nodes/NODE.yaml`, `cluster.yaml`, `SUMMARY.md`.
-pub type Files = BTreeMap<String, String>;
-
 /// `SUMMARY.md` lists the VIPs of a pool up to this number. The pool's own file always has all of them.
 const MAX_LISTED: usize = 256;
 
 /// The start of the line that dates `SUMMARY.md`.
 const CHANGED: &str = "Last changed at ";
-
-/// One status document.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Document<S> {
-    #[serde(rename = "apiVersion")]
-    pub(super) api_version: String,
-    kind: String,
-    pub(super) metadata: Metadata,
-    pub(super) status: S,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Metadata {
-    pub(super) name: String,
-}
 
 /// `status` of a PoolStatus.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,35 +97,6 @@ impl NodeBody {
         let ready = self.conditions.iter().any(|it| it.kind == ConditionType::Ready && it.status == Truth::True);
         self.state.unwrap_or(if ready { MemberState::Alive } else { MemberState::Dead })
     }
-}
-
-pub(super) const API_VERSION: &str = "rendezvip/v1";
-
-pub(super) fn document<S: Serialize>(kind: &str, name: &str, status: S) -> String {
-    let metadata = Metadata { name: name.to_owned() };
-    let document = Document { api_version: API_VERSION.to_owned(), kind: kind.to_owned(), metadata, status };
-    quoted(&serde_yaml::to_string(&document).expect("a status document serializes"))
-}
-
-/// Quotes times and IPv6 addresses. Readers of YAML 1.1 (PyYAML, Ansible) would parse the former as dates, and an address
-/// such as `2001:10:20:30:40:50:51:52` as a number in base 60.
-fn quoted(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + text.len() / 16);
-    for line in text.lines() {
-        match line.rsplit_once(": ") {
-            Some((key, value))
-                if ["since", "lastTransitionTime", "- vip"].contains(&key.trim_start())
-                    && value.contains(':')
-                    && value.bytes().all(|b| b.is_ascii_alphanumeric() || b":-.".contains(&b)) =>
-            {
-                let _ = writeln!(out, "{key}: '{value}'");
-            }
-            _ => {
-                let _ = writeln!(out, "{line}");
-            }
-        }
-    }
-    out
 }
 
 /// The documents in `folder` by name, and the path of the first damaged one. Documents with another `apiVersion` are skipped.

@@ -5,6 +5,7 @@
 
 pub mod address_book;
 pub mod condition;
+mod document;
 pub mod files;
 pub mod markdown;
 pub mod message;

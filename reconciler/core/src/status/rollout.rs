@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::files::{API_VERSION, Document, Files, document};
+use super::document::{API_VERSION, Document, Files, document};
 use super::snapshot::Snapshot;
 use super::wall_time::WallTime;
+use crate::duration::{in_unit, in_words};
 use crate::name::ClusterName;
 use crate::revision::Revision;
 
@@ -129,21 +130,6 @@ pub fn render(snapshot: &Snapshot, asked: &[u64], previous: &Files) -> Option<St
     });
     let body = Body { rollout: snapshot.rollout.clone(), runs };
     (body != Body::default()).then(|| document("RolloutStatus", cluster.as_str(), body))
-}
-
-/// `30 min`, `90 s`, `4 h`.
-pub fn in_words(seconds: u64) -> String {
-    let (number, unit) = in_unit(seconds, seconds);
-    format!("{number} {unit}")
-}
-
-/// A part of a duration, rounded down, in the unit that suits the whole.
-const fn in_unit(part: u64, whole: u64) -> (u64, &'static str) {
-    match whole {
-        7_200.. if whole.is_multiple_of(3_600) => (part / 3_600, "h"),
-        60.. if whole.is_multiple_of(60) => (part / 60, "min"),
-        _ => (part, "s"),
-    }
 }
 
 impl Rollout {

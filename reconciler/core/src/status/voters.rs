@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::files::{API_VERSION, Document, Files, document};
+use super::document::{API_VERSION, Document, Files, document};
 use crate::membership::view::Configuration;
 use crate::name::{ClusterName, NodeName};
 

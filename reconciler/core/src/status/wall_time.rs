@@ -17,6 +17,11 @@ pub struct WallTime(u64);
 const LAST: u64 = 253_402_207_200_000;
 
 impl WallTime {
+    /// The time since an earlier one, for a table.
+    pub fn age_of(self, earlier: Self) -> String {
+        crate::duration::compact(self.as_millis().saturating_sub(earlier.as_millis()) / 1000)
+    }
+
     /// The time this number of milliseconds after 1970-01-01T00:00:00Z, at most the end of the year 9999.
     pub const fn from_millis(millis: u64) -> Self {
         Self(if millis > LAST { LAST } else { millis })

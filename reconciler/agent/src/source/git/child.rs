@@ -5,18 +5,18 @@
 //!
 //! The child ends when its standard input closes, which also happens if the parent dies.
 
-use std::io::{BufRead as _, Write as _};
-use std::path::Path;
+use std::io::BufRead as _;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
 
 use git2::{ErrorCode, Oid, Repository};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
+use super::mirror::{create, descends_from, hash, oid, open, problem, unusable};
+use super::progress::send;
 use super::protocol::{Answer, Content, Job, Line, Pull, Renewal, Request, TreeFile};
 use super::transport::{self, Failed};
 use super::tree::{self, KnownClusters, Manifest, PassedOver};
-use super::{commit, credentials, failure, followers, history, verify};
+use super::{commit, credentials, followers, history, verify};
 use rendezvip_core::manifest;
 use rendezvip_core::manifest::agent_file::without_credentials;
 use rendezvip_core::manifest::agent_file::{Remote, VerifyMode};
@@ -25,14 +25,8 @@ use rendezvip_core::revision::CommitHash;
 use rendezvip_core::source::IN_FORCE;
 use rendezvip_core::source::problem::{Code, Problem};
 
-/// Minimum time between two reports of progress.
-const PROGRESS: Duration = Duration::from_millis(500);
-
 /// A reference that keeps the running commit in the mirror.
 const RUNNING: &str = "refs/rendezvip/running";
-
-/// The hidden command that starts [`main`].
-pub const COMMAND: &str = "__git";
 
 /// Reads a request, does the job and answers. If git starts the command as a credential helper, `operation` is the
 /// helper's argument.
@@ -61,30 +55,6 @@ fn end_with_parent() {
     }
     // Kill the whole group, because git does not end with this process.
     let _ = nix::sys::signal::killpg(nix::unistd::getpgrp(), nix::sys::signal::Signal::SIGKILL);
-}
-
-pub(super) fn send(line: &Line) {
-    if let Ok(text) = serde_json::to_string(line) {
-        let mut out = std::io::stdout().lock();
-        let _ = writeln!(out, "{text}");
-        let _ = out.flush();
-    }
-}
-
-/// Reports progress to the parent.
-pub(super) fn report_progress() {
-    send(&Line::Progress);
-}
-
-/// Reports progress, at most once in [`PROGRESS`].
-pub(super) fn ticker() -> impl FnMut() {
-    let mut last = Instant::now();
-    move || {
-        if last.elapsed() >= PROGRESS {
-            last = Instant::now();
-            report_progress();
-        }
-    }
 }
 
 #[expect(unsafe_code, reason = "libgit2's options are those of the whole process; nix has no call for `nice`")]
@@ -168,40 +138,6 @@ fn in_mirror(request: &Request, job: impl Fn(&Repository, bool) -> Result<Answer
     }
     let _ = remove();
     answer.map_err(|failed| failed.problem)
-}
-
-fn open(path: &Path) -> Result<Repository, Problem> {
-    Repository::open_bare(path).map_err(|error| unusable(path, &error.message()))
-}
-
-fn create(path: &Path) -> Result<Repository, Problem> {
-    let made = Repository::init_bare(path).and_then(|_| Repository::open_bare(path));
-    made.map_err(|error| unusable(path, &error.message()))
-}
-
-fn unusable(path: &Path, error: &dyn std::fmt::Display) -> Problem {
-    Problem::new(Code::StateUnusable, format!("the mirror {} cannot be opened: {error}", path.display()))
-}
-
-pub(super) fn oid(commit: CommitHash) -> Result<Oid, Problem> {
-    Oid::from_bytes(&commit.0).map_err(problem)
-}
-
-pub(super) fn hash(oid: Oid) -> CommitHash {
-    let mut bytes = [0; 20];
-    bytes.copy_from_slice(&oid.as_bytes()[..20]);
-    CommitHash(bytes)
-}
-
-/// Whether `commit` is, or descends from, the commit whose hash starts with `ancestor`. The history is complete, so a
-/// commit that is missing is no ancestor.
-fn descends_from(repository: &Repository, commit: Oid, ancestor: &str) -> Result<bool, Problem> {
-    let ancestor = match repository.find_commit_by_prefix(ancestor) {
-        Ok(ancestor) => ancestor.id(),
-        Err(error) if matches!(error.code(), ErrorCode::NotFound | ErrorCode::Ambiguous) => return Ok(false),
-        Err(error) => return Err(problem(error)),
-    };
-    Ok(ancestor == commit || repository.graph_descendant_of(commit, ancestor).map_err(problem)?)
 }
 
 /// Whether the history of `head` may replace the running one, because an operator accepted one of these commits.
@@ -296,21 +232,6 @@ fn do_pull(repository: &Repository, remote: &Remote, pull: &Pull, is_new: bool) 
         return Err(problem.clone().into());
     }
     Ok(Answer::Pulled { commit: hash(head), lineage: (from_activated, from_accepted), files })
-}
-
-pub(super) fn problem(error: git2::Error) -> Problem {
-    // A full disk does not damage the mirror, and a new one would not fit either.
-    let code = if failure::is_disk_full(error.message()) { Code::HelperFailed } else { Code::StateUnusable };
-    Problem::new(code, format!("the mirror: {}", error.message()))
-}
-
-/// The tree of `commit` at `path`.
-pub(super) fn tree_at<'r>(
-    repository: &'r Repository,
-    commit: Oid,
-    path: &str,
-) -> Result<Option<git2::Tree<'r>>, git2::Error> {
-    tree::folder(repository, &repository.find_commit(commit)?.tree()?, path)
 }
 
 /// The manifests in `commit`, and a refusal for each folder or file that was one in the running commit and can no longer be read.

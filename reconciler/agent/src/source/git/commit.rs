@@ -8,10 +8,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use git2::{ObjectType, Oid, Repository, Signature, Time, TreeWalkMode, TreeWalkResult};
 
-use super::child::{hash, oid, problem};
+use super::mirror::{hash, oid, problem};
 use super::neighbours::{self, Reports};
 use super::protocol::{Answer, Commit};
 use super::transport::{self, Failed, Refused};
+use super::tree::{folder_of, graft, tree_at};
 use super::{followers, signature};
 use rendezvip_core::history;
 use rendezvip_core::manifest::agent_file::Remote;
@@ -128,7 +129,7 @@ fn own_folder(repository: &Repository, job: &Commit, desired: Option<Oid>) -> Re
     let (Some(desired), Some(cluster)) = (desired, &job.snapshot.cluster) else { return Ok(job.path.clone()) };
     // The mirror may lack the commit, which `tree` reports.
     let Ok(commit) = repository.find_commit(desired) else { return Ok(job.path.clone()) };
-    super::tree::folder_of(repository, &commit.tree()?, &job.path, cluster)
+    folder_of(repository, &commit.tree()?, &job.path, cluster)
 }
 
 /// Fetches the status branch and reads the file with the voters.
@@ -142,7 +143,7 @@ pub fn voters(
     let Some(head) = fetch(repository, remote, branch)? else { return Ok(Answer::Voters(None)) };
     let reports = Reports::find(repository, head, None).map_err(problem)?.of(path, cluster);
     let path = reports.iter().find(|it| *it == path).or(reports.first()).map_or(path, String::as_str);
-    let Some(folder) = super::child::tree_at(repository, head, &folder(path)).map_err(problem)? else {
+    let Some(folder) = tree_at(repository, head, &folder(path)).map_err(problem)? else {
         return Ok(Answer::Voters(None));
     };
     let Some(file) = folder.get_name(voters::FILE) else { return Ok(Answer::Voters(None)) };
@@ -266,7 +267,7 @@ fn parents(
 /// The files below `folder` in the tree of `commit`.
 fn read_files(repository: &Repository, commit: Oid, folder: &str) -> Result<Files, git2::Error> {
     let mut files = Files::new();
-    let Some(tree) = super::child::tree_at(repository, commit, folder)? else { return Ok(files) };
+    let Some(tree) = tree_at(repository, commit, folder)? else { return Ok(files) };
     let mut found = Vec::new();
     tree.walk(TreeWalkMode::PreOrder, |parent, entry| {
         if entry.kind() == Some(ObjectType::Blob)
@@ -330,23 +331,6 @@ fn folder_tree(repository: &Repository, files: &Files) -> Result<Oid, git2::Erro
     for (folder, files) in folders {
         builder.insert(folder, folder_tree(repository, &files)?, 0o040_000)?;
     }
-    builder.write()
-}
-
-/// `root` with the tree `ours` at the path `parts`.
-pub fn graft(
-    repository: &Repository,
-    root: Option<&git2::Tree<'_>>,
-    parts: &[&str],
-    ours: Oid,
-) -> Result<Oid, git2::Error> {
-    let [name, rest @ ..] = parts else { return Ok(ours) };
-    let below = match root.and_then(|root| root.get_name(name)) {
-        Some(entry) if entry.kind() == Some(ObjectType::Tree) => Some(repository.find_tree(entry.id())?),
-        _ => None,
-    };
-    let mut builder = repository.treebuilder(root)?;
-    builder.insert(name, graft(repository, below.as_ref(), rest, ours)?, 0o040_000)?;
     builder.write()
 }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use git2::{ErrorCode, Oid, Repository, Tree};
 
-use super::child::{oid, problem};
+use super::mirror::{oid, problem};
 use super::neighbours::Reports;
 use super::protocol::Prove;
 use super::{transport, tree};

@@ -16,7 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use git2::{ErrorCode, Odb, Oid, Repository};
 
-use super::child::{hash, oid, problem, ticker};
+use super::mirror::{hash, oid, problem};
+use super::progress::ticker;
 use super::protocol::History;
 use super::tree::{KnownClusters, Manifest, folder, survey};
 use rendezvip_core::manifest::declared::{self, Declared};

@@ -89,7 +89,7 @@ fn git_config(settings: &Path, has_credentials: bool) -> String {
     if has_credentials {
         // The empty value removes the credential helpers of the administrator.
         let process = std::process::id();
-        let command = super::child::COMMAND;
+        let command = super::protocol::COMMAND;
         text += &format!("[credential]\n\thelper =\n\thelper = /proc/{process}/exe {command}\n");
     }
     text

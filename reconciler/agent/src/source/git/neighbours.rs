@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 
 use git2::{Commit, ObjectType, Oid, Repository, Tree};
 
-use super::commit::graft;
-use super::tree::folder_of;
+use super::tree::{folder_of, graft};
 use rendezvip_core::manifest::include::is_in;
 use rendezvip_core::manifest::listing::STATUS_FOLDER;
 use rendezvip_core::name::ClusterName;

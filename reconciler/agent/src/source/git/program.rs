@@ -5,13 +5,13 @@
 
 use std::ffi::OsStr;
 use std::io::{Read, Write as _};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use super::activity::Activity;
-use super::child::{report_progress, ticker};
-use super::transport::path_of;
+use super::progress::{report_progress, ticker};
 use rendezvip_core::manifest::agent_file::{AgentFile, Source, StatusTarget};
 use rendezvip_core::source::problem::{Code, Problem};
 
@@ -121,6 +121,16 @@ fn read(from: Option<impl Read>) -> String {
     String::from_utf8_lossy(&kept).into_owned()
 }
 
+/// The path of a repository on this host.
+pub fn path_of(url: &str) -> Option<PathBuf> {
+    if let Some(path) = url.strip_prefix("file://") {
+        return Some(path.into());
+    }
+    // The short form of ssh URLs in git.
+    let ssh = url.find(':').is_some_and(|colon| url.find('/').is_none_or(|slash| colon < slash));
+    (!ssh && !url.contains("://")).then(|| url.into())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -153,5 +163,19 @@ mod tests {
         let mut cat = Command::new("sh");
         let output = run(cat.args(["-c", "tee /dev/stderr; exit 3"]), input.as_bytes()).unwrap();
         assert_eq!((output.is_success, output.stdout.len(), output.stderr.len()), (false, 300_000, 300_000));
+    }
+
+    #[test]
+    fn path_differs_from_server() {
+        for (url, path) in [
+            ("/srv/vips.git", Some("/srv/vips.git")),
+            ("file:///srv/vips.git", Some("/srv/vips.git")),
+            ("./a:b", Some("./a:b")),
+            ("git@git.example:vips.git", None),
+            ("ssh://git@git.example/vips.git", None),
+            ("https://git.example/vips.git", None),
+        ] {
+            assert_eq!(path_of(url), path.map(Into::into), "{url}");
+        }
     }
 }

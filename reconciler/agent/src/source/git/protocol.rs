@@ -19,6 +19,9 @@ use rendezvip_core::source::rollout::Proof;
 use rendezvip_core::status::Snapshot;
 use rendezvip_core::status::files::Files;
 
+/// The hidden command that starts the child process.
+pub const COMMAND: &str = "__git";
+
 /// A job with its repositories.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Request {

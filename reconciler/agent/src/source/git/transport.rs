@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use git2::{Oid, Repository, Signature};
 
 use super::protocol::Line;
-use super::{child, failure, home, program};
+use super::{failure, home, mirror, program, progress};
 use rendezvip_core::manifest::agent_file::Remote;
 use rendezvip_core::manifest::agent_file::without_credentials;
 use rendezvip_core::manifest::diagnostic::printable;
@@ -34,7 +34,7 @@ impl From<Problem> for Failed {
 pub fn fetch(repository: &Repository, remote: &Remote, wanted: &str, reference: &str) -> Result<Option<Oid>, Failed> {
     make_room(repository, reference);
     // git would report a problem with access rights instead.
-    if let Some(Err(error)) = path_of(&remote.url).map(std::fs::metadata) {
+    if let Some(Err(error)) = program::path_of(&remote.url).map(std::fs::metadata) {
         let message = format!("{}: {error}", without_credentials(&remote.url));
         return Err(Problem::new(Code::FetchFailed, message).into());
     }
@@ -52,15 +52,15 @@ pub fn fetch(repository: &Repository, remote: &Remote, wanted: &str, reference: 
         let may_be_mirror = !failure::is_known(&output.stderr);
         return Err(Failed { problem: failure::describe(remote, &output.stderr, Code::FetchFailed), may_be_mirror });
     }
-    child::send(&Line::IsLocal(true));
-    let commit = repository.find_reference(reference).and_then(|it| it.peel_to_commit()).map_err(child::problem)?;
+    progress::send(&Line::IsLocal(true));
+    let commit = repository.find_reference(reference).and_then(|it| it.peel_to_commit()).map_err(mirror::problem)?;
     Ok(Some(commit.id()))
 }
 
 /// Whether `remote` has this branch or tag.
 pub fn ask(repository: &Repository, remote: &Remote, wanted: &str) -> Result<bool, Problem> {
     let (mut git, url) = home::git(repository, remote)?;
-    child::send(&Line::IsLocal(false));
+    progress::send(&Line::IsLocal(false));
     let output = program::run(git.args(["ls-remote", "--"]).arg(url).arg(wanted), &[])?;
     if output.is_success {
         return Ok(!output.stdout.trim().is_empty());
@@ -75,7 +75,7 @@ pub fn ask_to_push(repository: &Repository, remote: &Remote, branch: &str) -> Re
         let tree = repository.find_tree(repository.treebuilder(None)?.write()?)?;
         repository.commit(None, &author, &author, "", &tree, &[])
     };
-    match push(repository, remote, branch, commit().map_err(child::problem)?, &["--dry-run"]) {
+    match push(repository, remote, branch, commit().map_err(mirror::problem)?, &["--dry-run"]) {
         // The branch exists, and the commit is no descendant of it.
         Ok(()) | Err(Refused::Lost | Refused::Locked(_)) => Ok(()),
         Err(Refused::Because(problem)) => Err(problem),
@@ -103,7 +103,7 @@ pub fn push(
     options: &[&str],
 ) -> Result<(), Refused> {
     let (mut git, url) = home::git(repository, remote).map_err(Refused::Because)?;
-    child::send(&Line::IsLocal(false));
+    progress::send(&Line::IsLocal(false));
     git.args(["push", "--porcelain", "--progress", "--no-verify", "--no-follow-tags", "--recurse-submodules=no"]);
     git.args(options).arg("--");
     let refspec = format!("{commit}:refs/heads/{branch}");
@@ -182,16 +182,6 @@ pub fn repack(repository: &Repository) -> Result<(), Problem> {
     Err(Problem::new(Code::StateUnusable, message))
 }
 
-/// The path of a repository on this host.
-pub fn path_of(url: &str) -> Option<PathBuf> {
-    if let Some(path) = url.strip_prefix("file://") {
-        return Some(path.into());
-    }
-    // The short form of ssh URLs in git.
-    let ssh = url.find(':').is_some_and(|colon| url.find('/').is_none_or(|slash| colon < slash));
-    (!ssh && !url.contains("://")).then(|| url.into())
-}
-
 /// Removes obstacles to writing a reference. A killed git leaves its lock file. A lane runs one job at a time and no
 /// two lanes write the same reference, so an existing lock is stale. Also, `release` is a file where `release/1.0`
 /// needs a folder; the node no longer follows the former.
@@ -242,20 +232,6 @@ pub fn partial_packs(mirror: &Path) -> Vec<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn path_differs_from_server() {
-        for (url, path) in [
-            ("/srv/vips.git", Some("/srv/vips.git")),
-            ("file:///srv/vips.git", Some("/srv/vips.git")),
-            ("./a:b", Some("./a:b")),
-            ("git@git.example:vips.git", None),
-            ("ssh://git@git.example/vips.git", None),
-            ("https://git.example/vips.git", None),
-        ] {
-            assert_eq!(path_of(url), path.map(Into::into), "{url}");
-        }
-    }
 
     #[test]
     fn push_is_refused_for_a_reason() {

@@ -277,3 +277,20 @@ fn target(repository: &Repository, link: Oid) -> Option<String> {
     let blob = (length <= LONGEST_LINK).then(|| repository.find_blob(link).ok()).flatten()?;
     Some(String::from_utf8_lossy(blob.content()).into_owned())
 }
+
+/// The tree of `commit` at `path`.
+pub fn tree_at<'r>(repository: &'r Repository, commit: Oid, path: &str) -> Result<Option<Tree<'r>>, git2::Error> {
+    folder(repository, &repository.find_commit(commit)?.tree()?, path)
+}
+
+/// `root` with the tree `ours` at the path `parts`.
+pub fn graft(repository: &Repository, root: Option<&Tree<'_>>, parts: &[&str], ours: Oid) -> Result<Oid, git2::Error> {
+    let [name, rest @ ..] = parts else { return Ok(ours) };
+    let below = match root.and_then(|root| root.get_name(name)) {
+        Some(entry) if entry.kind() == Some(ObjectType::Tree) => Some(repository.find_tree(entry.id())?),
+        _ => None,
+    };
+    let mut builder = repository.treebuilder(root)?;
+    builder.insert(name, graft(repository, below.as_ref(), rest, ours)?, 0o040_000)?;
+    builder.write()
+}

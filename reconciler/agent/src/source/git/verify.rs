@@ -10,8 +10,9 @@
 
 use git2::{ErrorCode, Oid, Repository, Sort};
 
-use super::child::{oid, problem, ticker};
 use super::home;
+use super::mirror::{oid, problem};
+use super::progress::ticker;
 use super::signature::Keys;
 use rendezvip_core::manifest::agent_file::{Verify, VerifyMode};
 use rendezvip_core::manifest::diagnostic::printable;

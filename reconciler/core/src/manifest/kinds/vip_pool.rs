@@ -245,6 +245,11 @@ pub(in super::super) struct Draft {
 }
 
 impl Draft {
+    /// Whether this node can own VIPs of the pool, according to both documents.
+    pub fn can_be_owned_by(&self, node: &super::node::Node) -> bool {
+        node.weight != 0 && self.fields.selects(node)
+    }
+
     /// A document of which nothing was read yet.
     pub fn at(place: Location) -> Self {
         Self {

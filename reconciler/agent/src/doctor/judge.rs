@@ -1,23 +1,23 @@
 //! Judges a host: what is fine, worth knowing or must be fixed, and which heartbeat suits it.
 //!
-//! In: [`Facts`]. Out: [`Finding`]s in a fixed order, and [`Fits`]. Not here: collecting facts (`agent::doctor`),
-//! output (`mod`).
+//! In: [`Facts`]. Out: [`Finding`]s in a fixed order, and [`Fits`]. Not here: collecting facts (`doctor`),
+//! output (`cli`).
 
 use std::path::Path;
 use std::time::Duration;
 
 use serde::Serialize;
 
-use rendezvip_agent::doctor::capability::{IPC_LOCK, NET_ADMIN, NET_RAW, SYS_NICE};
-use rendezvip_agent::doctor::service::Attempts;
-use rendezvip_agent::doctor::trial::Trial;
-use rendezvip_agent::doctor::{Facts, Interface, KeptFile, Mode, Peers, Refusal, Rights, Seen, Whose};
-use rendezvip_agent::host::host_watch::MissingAddress;
-use rendezvip_agent::host::nft::Coverage;
-use rendezvip_agent::host::ruleset::SavedTables;
-use rendezvip_agent::system::error::HostCode;
+use super::capability::{IPC_LOCK, NET_ADMIN, NET_RAW, SYS_NICE};
+use super::service::Attempts;
+use super::trial::Trial;
+use super::{Facts, Interface, KeptFile, Mode, Peers, Refusal, Rights, Seen, Whose};
+use crate::host::host_watch::MissingAddress;
+use crate::host::nft::Coverage;
+use crate::host::ruleset::SavedTables;
+use crate::system::error::HostCode;
+use rendezvip_core::duration::written;
 use rendezvip_core::manifest::desired::{Failover, Profile};
-use rendezvip_core::manifest::reader::written;
 use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::phrase::and_more;
 use rendezvip_core::time::micros;
@@ -37,6 +37,7 @@ pub enum State {
 }
 
 impl State {
+    /// The verdict as people read it.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Fine => "fine",

@@ -1,0 +1,52 @@
+//! The node's bare copy of the repository, as libgit2 opens it.
+//!
+//! In: its path, hashes of commits. Out: the repository, its ids and errors in the project's own types. Not here: fetching
+//! (`transport`), files in a commit (`tree`).
+
+use std::path::Path;
+
+use git2::{ErrorCode, Oid, Repository};
+
+use super::failure;
+use rendezvip_core::revision::CommitHash;
+use rendezvip_core::source::problem::{Code, Problem};
+
+pub fn open(path: &Path) -> Result<Repository, Problem> {
+    Repository::open_bare(path).map_err(|error| unusable(path, &error.message()))
+}
+
+pub fn create(path: &Path) -> Result<Repository, Problem> {
+    let made = Repository::init_bare(path).and_then(|_| Repository::open_bare(path));
+    made.map_err(|error| unusable(path, &error.message()))
+}
+
+pub fn unusable(path: &Path, error: &dyn std::fmt::Display) -> Problem {
+    Problem::new(Code::StateUnusable, format!("the mirror {} cannot be opened: {error}", path.display()))
+}
+
+pub fn oid(commit: CommitHash) -> Result<Oid, Problem> {
+    Oid::from_bytes(&commit.0).map_err(problem)
+}
+
+pub fn hash(oid: Oid) -> CommitHash {
+    let mut bytes = [0; 20];
+    bytes.copy_from_slice(&oid.as_bytes()[..20]);
+    CommitHash(bytes)
+}
+
+pub fn problem(error: git2::Error) -> Problem {
+    // A full disk does not damage the mirror, and a new one would not fit either.
+    let code = if failure::is_disk_full(error.message()) { Code::HelperFailed } else { Code::StateUnusable };
+    Problem::new(code, format!("the mirror: {}", error.message()))
+}
+
+/// Whether `commit` is, or descends from, the commit whose hash starts with `ancestor`. The history is complete, so a
+/// commit that is missing is no ancestor.
+pub fn descends_from(repository: &Repository, commit: Oid, ancestor: &str) -> Result<bool, Problem> {
+    let ancestor = match repository.find_commit_by_prefix(ancestor) {
+        Ok(ancestor) => ancestor.id(),
+        Err(error) if matches!(error.code(), ErrorCode::NotFound | ErrorCode::Ambiguous) => return Ok(false),
+        Err(error) => return Err(problem(error)),
+    };
+    Ok(ancestor == commit || repository.graph_descendant_of(commit, ancestor).map_err(problem)?)
+}

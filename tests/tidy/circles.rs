@@ -1,0 +1,98 @@
+//! Files import each other in no circle of more than two.
+//!
+//! A folder's own file and the files inside it are one unit, so imports between them do not count.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use regex::Regex;
+
+use crate::{none, sources};
+
+type Module = Vec<String>;
+
+/// The paths that a `use` declaration names: `a::{b, c::d}` gives `a::b` and `a::c::d`.
+fn paths(tree: &str) -> Vec<String> {
+    let (mut prefixes, mut current, mut all) = (vec![String::new()], String::new(), Vec::new());
+    for sign in tree.chars().chain([',']) {
+        let prefix = prefixes.last().cloned().unwrap_or_default();
+        match sign {
+            '{' => prefixes.push(prefix + std::mem::take(&mut current).trim()),
+            ',' | '}' => {
+                all.extend(std::mem::take(&mut current).split_whitespace().next().map(|last| prefix + last));
+                prefixes.truncate(prefixes.len() - usize::from(sign == '}'));
+            }
+            _ => current.push(sign),
+        }
+    }
+    all
+}
+
+/// The file that a path in the module `from` leads to.
+fn target(from: &Module, path: &str, files: &BTreeMap<Module, String>) -> Module {
+    let mut module = from.clone();
+    for part in path.split("::") {
+        match part {
+            "crate" => module.clear(),
+            "super" => drop(module.pop()),
+            _ if files.contains_key(&[&module[..], &[part.to_owned()]].concat()) => module.push(part.to_owned()),
+            _ => break,
+        }
+    }
+    module
+}
+
+/// The groups of more than two files in which each reaches all others by imports.
+fn circles(files: &BTreeMap<Module, String>) -> BTreeSet<String> {
+    let path = Regex::new(r"(?m)^[^/\n]*?\b((?:crate|super)::(?:\w+::)*(?:\{[^;]*\}|\w+))").unwrap();
+    let imports = |from: &Module| -> BTreeSet<Module> {
+        let named = path.captures_iter(&files[from]).flat_map(|found| paths(&found[1]));
+        named
+            .map(|path| target(from, &path, files))
+            .filter(|to| !from.starts_with(to) && !to.starts_with(from))
+            .collect()
+    };
+    let imports: BTreeMap<&Module, BTreeSet<Module>> = files.keys().map(|from| (from, imports(from))).collect();
+    let reached = |from: &Module| {
+        let (mut seen, mut next) = (BTreeSet::new(), vec![from.clone()]);
+        while let Some(one) = next.pop() {
+            next.extend(imports[&one].iter().filter(|to| seen.insert((*to).clone())).cloned());
+        }
+        seen
+    };
+    let reached: BTreeMap<&Module, BTreeSet<Module>> = files.keys().map(|from| (from, reached(from))).collect();
+    let circle = |from: &Module| -> Vec<String> {
+        reached[from].iter().filter(|to| reached[to].contains(from)).map(|to| to.join("/")).collect()
+    };
+    files.keys().map(circle).filter(|circle| circle.len() > 2).map(|circle| circle.join(", ")).collect()
+}
+
+fn module(path: &str) -> Module {
+    let parts = path.trim_end_matches(".rs").split('/');
+    parts.filter(|part| !["mod", "lib", "main"].contains(part)).map(str::to_owned).collect()
+}
+
+#[test]
+fn no_circle_has_three_files() {
+    for src in ["agent", "cli", "core", "lab"].map(|name| format!("reconciler/{name}/src/")) {
+        let files = sources(&src).into_iter().filter(|file| !file.path.ends_with("tests.rs")).map(|file| {
+            let code = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+            (module(&file.path[src.len()..]), code.to_owned())
+        });
+        none(&circles(&files.collect()).into_iter().collect::<Vec<_>>(), "circles of imports");
+    }
+}
+
+#[test]
+fn circle_of_three_is_found() {
+    let found = |last: &str| {
+        let files = [
+            ("a/mod.rs", ""),
+            ("a/b.rs", "use super::{\n    c::{X, Y},\n    Z,\n};"),
+            ("a/c.rs", "fn f(_: crate::d::T) {}"),
+            ("d.rs", last),
+        ];
+        circles(&files.into_iter().map(|(path, text)| (module(path), text.to_owned())).collect())
+    };
+    assert_eq!(found("use crate::a::b::T;"), BTreeSet::from(["a/b, a/c, d".to_owned()]));
+    assert_eq!(found("use crate::a::c::T;\n// use crate::a::b::T;"), BTreeSet::new());
+}
