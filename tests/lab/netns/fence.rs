@@ -310,8 +310,8 @@ fn fence_reads_frames_from_their_first_byte() {
             if let Some(rule) = line.strip_prefix("netdev rendezvip ") {
                 chain = rule.split(' ').next().unwrap();
             }
-            // Packets that come in have passed the kernel's checks.
-            if line.contains("payload ") && !chain.starts_with("ingress-") {
+            // Packets that come in have passed the kernel's checks. Writes let no frame pass, and later kernels dictate their headers.
+            if line.contains("payload load") && !chain.starts_with("ingress-") {
                 // The flags of TCP, in packets that are no claims.
                 let is_right = line.contains("@ link header +") || line.contains("@ transport header + 13 ");
                 assert!(is_right, "{chain}: {line}");
