@@ -164,7 +164,7 @@ impl Walk<'_> {
             ("Protocol", "me" | "timing" | "without" | "record") => false,
             ("Incarnation", "lapses") | ("Loaded", "declared" | "forming") | ("Bodies", "empty_eligibility") => false,
             // No node serves alone in this model.
-            ("Protocol", "isolation" | "gossip") => false,
+            ("Protocol", "alone" | "gossip") => false,
             // Its digest stands beside it; and the next counter is above all others.
             ("OwnEligibility", "body") | ("Pace", "counter") => false,
             ("Peer", "record") | ("Heartbeat", "record_version") => false,

@@ -510,3 +510,17 @@ fn healed_partition_delays_no_failback() {
         assert_eq!(relay(&lan), before);
     }
 }
+
+/// A node that woke up asked to renew its lease. The node that served alone heard of that lease, and yielded to nobody.
+#[test]
+fn paused_node_displaces_no_isolated_one() {
+    let mut lan = Lan::settled(&[1, 1, 1]);
+    lan.kill(1);
+    lan.run(Duration::from_secs(1));
+    let paused = lan.engines[0].take();
+    lan.run(Duration::from_secs(1));
+    assert_eq!(lan.owned(), (0, 4));
+    lan.engines[0] = paused;
+    lan.run(Duration::from_millis(100));
+    assert_eq!(lan.owned(), (0, 4));
+}

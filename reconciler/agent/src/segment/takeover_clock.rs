@@ -18,6 +18,7 @@ use rendezvip_core::announce::conflict::Claim;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::history::record::MARGIN_MS;
 use rendezvip_core::membership::heartbeat::{Flags, Heartbeat};
+use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::membership::view::{View, ViewId};
 use rendezvip_core::name::{InterfaceName, NodeName};
 use rendezvip_core::time::Instant;
@@ -67,6 +68,8 @@ struct Answering {
     epoch: u64,
     /// When its last datagram with a lease arrived.
     last: Instant,
+    /// For how long it may have reported a lease that had ended, before it lapsed.
+    lapsed_after: Duration,
     /// Views in which it has stopped what it does not own, each with the arrival of the last datagram before it said so.
     clean: VecDeque<(ViewId, Instant)>,
     /// Its present eligibility.
@@ -147,6 +150,20 @@ impl TakeoverClock {
 
     /// Notes a heartbeat that arrived at `now`.
     pub fn heard(&mut self, now: Instant, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) {
+        let has_it = |accepted: &Accepted| accepted.view.has(from, epoch);
+        // A node that stood still reports its lease for a moment after it was left out.
+        if self.views.back().is_some_and(|latest| !has_it(latest)) && self.views.iter().any(has_it) {
+            return;
+        }
+        // The goodbye after a lapse. That of the cleanup helper names no lease.
+        if heartbeat.flags & (Flags::LEASED | Flags::GOODBYE) == Flags::GOODBYE
+            && heartbeat.lease > 0
+            && let Some([Some(known), _]) = self.peers.get_mut(from)
+            && known.epoch == epoch
+        {
+            let timing = Timing::default();
+            known.lapsed_after = timing.lease - timing.close().lease;
+        }
         // Without a lease the kernel of that node lets no answer pass.
         if !heartbeat.flags.contains(Flags::LEASED) || heartbeat.flags.contains(Flags::GOODBYE) {
             return;
@@ -180,6 +197,7 @@ impl TakeoverClock {
                 *latest = Some(Answering {
                     epoch,
                     last: now,
+                    lapsed_after: Duration::ZERO,
                     clean: VecDeque::new(),
                     eligibility: heartbeat.eligibility,
                     earlier: VecDeque::new(),
@@ -272,7 +290,7 @@ impl TakeoverClock {
             [clean.map(|(_, last)| *last), last_eligible.map(|(_, last)| *last)]
                 .into_iter()
                 .flatten()
-                .fold(known.last, Instant::min)
+                .fold(known.last.before(known.lapsed_after), Instant::min)
         });
         // Without a majority no view tells that this node had the VIP meanwhile.
         let mine = self.served.get(&vip).filter(|served| start.alone && served.until <= start.at);
@@ -428,6 +446,27 @@ mod tests {
         assert!(clock.take_done(at(millis), &node("b")).is_empty(), "the interface has not sent it yet");
         clock.sent(at(millis), &eth0);
         clock.take_done(at(millis), &node("b")).pop()?.unanswered.map(|it| it.as_millis())
+    }
+
+    /// A node reports its lease until it lapses, and its kernel may have stopped answering 58 ms earlier.
+    #[test]
+    fn ended_lease_shortens_no_bound() {
+        let bound_after = |later: &[(u64, Flags)]| {
+            let (mut clock, vip) = (TakeoverClock::default(), "10.99.0.100".parse().unwrap());
+            accept(&mut clock, 0, &view(1, &["a", "b"]), "a");
+            clock.heard(at(1_000), &node("a"), 1, &heartbeat(Flags::LEASED, None));
+            for (millis, flags) in later {
+                if *millis > 1_190 {
+                    accept(&mut clock, 1_190, &view(2, &["b"]), "b");
+                }
+                clock.heard(at(*millis), &node("a"), 1, &Heartbeat { lease: 165_000, ..heartbeat(*flags, None) });
+            }
+            accept(&mut clock, 1_190, &view(2, &["b"]), "b");
+            clock.took(at(1_200), vip, false);
+            announce(&mut clock, vip, 1_230)
+        };
+        assert_eq!(bound_after(&[(1_005, Flags::GOODBYE)]), Some(245 + 58), "it heard nobody");
+        assert_eq!(bound_after(&[(1_195, Flags::LEASED)]), Some(245), "it stood still");
     }
 
     #[test]

@@ -149,7 +149,7 @@ impl Engine {
 
     /// Computes the owners among the nodes that are alone, if one of the inputs changed.
     fn place_alone(&mut self, now: Instant) {
-        let eligibilities = self.protocol.isolated_eligibilities(now);
+        let eligibilities = self.protocol.alone_eligibilities(now);
         let generation = self.protocol.alone_generation(now).and_then(|digest| self.generations.get(&digest).cloned());
         let Some(generation) = generation else {
             self.alone.placed = None;

@@ -154,10 +154,10 @@ impl Protocol {
             self.own.changed_at = now;
             self.tell_all();
         }
-        if self.lease.replace(until) != Some(until) {
-            // The close watch ends the answers earlier than the long lease would, but not the incarnation.
-            self.lapses_at = until + (self.timing.lease - self.times().lease);
-        }
+        // The close watch ends the answers earlier than the long lease would, but not the incarnation.
+        let lapses_at = until + (self.timing.lease - self.times().lease);
+        let is_shorter = self.lease.replace(until) > Some(until);
+        self.lapses_at = if is_shorter { lapses_at } else { lapses_at.max(self.lapses_at) };
         self.wake(until);
     }
 

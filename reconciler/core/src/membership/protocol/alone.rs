@@ -16,45 +16,45 @@ use crate::time::Instant;
 impl Protocol {
     /// Are there VIPs that an isolated node may serve?
     pub const fn allow_alone(&mut self, allowed: bool) {
-        self.isolation.may_serve = allowed;
+        self.alone.may_serve = allowed;
     }
 
     /// Has this node been without a lease, and heard no node with one, for D and a heartbeat?
     pub const fn is_alone(&self) -> bool {
-        self.isolation.is_alone
+        self.alone.is_alone
     }
 
     /// Has this node reported its isolation for long enough to hear of others that became isolated at the same
     /// moment? Before that it takes nothing, or both would.
     pub fn takes_alone(&self, now: Instant) -> bool {
-        self.isolation.is_alone && now >= self.isolation.since + self.timing.retry
+        self.alone.is_alone && now >= self.alone.since + self.timing.retry
     }
 
     /// Notes whether this node is isolated, and tells all peers when that changes.
     pub(super) fn notice_company(&mut self, now: Instant) {
         if self.lease.is_some() {
-            self.isolation.company_at = now;
-            self.isolation.had_company = true;
+            self.alone.company_at = now;
+            self.alone.had_company = true;
         }
-        let may = self.isolation.may_serve && self.lease.is_none() && !self.own.goodbye && self.may_do_without();
+        let may = self.alone.may_serve && self.lease.is_none() && !self.own.goodbye && self.may_do_without();
         let at = self.alone_at();
         let alone = may && now >= at;
-        if alone != self.isolation.is_alone {
-            self.isolation.is_alone = alone;
-            self.isolation.since = now;
+        if alone != self.alone.is_alone {
+            self.alone.is_alone = alone;
+            self.alone.since = now;
             self.own.changed_at = now;
             self.tell_all();
         }
         if may && !self.takes_alone(now) {
-            self.wake(if alone { self.isolation.since + self.timing.retry } else { at });
+            self.wake(if alone { self.alone.since + self.timing.retry } else { at });
         }
     }
 
     /// A node that has heard no lease since it booted first waits for as long as a majority takes for its first view.
     fn alone_at(&self) -> Instant {
         let first = if self.disk.configuration.is_some() { self.timing.join } else { self.timing.form };
-        let earliest = if self.isolation.had_company { Instant::ZERO } else { self.incarnation.boot + first };
-        self.isolation.company_at.max(earliest) + self.timing.silence + self.timing.heartbeat
+        let earliest = if self.alone.had_company { Instant::ZERO } else { self.incarnation.boot + first };
+        self.alone.company_at.max(earliest) + self.timing.silence + self.timing.heartbeat
     }
 
     /// A node that was never in a view cannot know whether its cluster runs under other names. The history decides.
@@ -63,7 +63,7 @@ impl Protocol {
     }
 
     /// All isolated nodes that hear each other, this one included, with their eligibilities.
-    pub fn isolated_eligibilities(&self, now: Instant) -> BTreeMap<NodeName, Digest> {
+    pub fn alone_eligibilities(&self, now: Instant) -> BTreeMap<NodeName, Digest> {
         let others = self.others_alone(now).map(|(name, peer)| (name.clone(), peer.reported.eligibility));
         others
             .filter(|(_, eligibility)| self.bodies.eligibilities.contains_key(eligibility))
@@ -95,13 +95,13 @@ impl Protocol {
 
     /// Does every majority need this node, as with two?
     pub(super) fn is_needed_by_all(&self) -> bool {
-        self.isolation.may_serve && self.disk().is_some_and(|voters| !voters.majority(|name| *name != self.me))
+        self.alone.may_serve && self.disk().is_some_and(|voters| !voters.majority(|name| *name != self.me))
     }
 
     /// The lease has just lapsed. Does this node keep its VIPs? One of two does, unless it stood still: nobody can
     /// have a lease without it, and the death of the other node should not interrupt its own VIPs.
     pub fn goes_on(&self, now: Instant) -> bool {
-        self.is_needed_by_all() && !self.own.draining && self.isolation.company_at != now
+        self.is_needed_by_all() && !self.own.draining && self.alone.company_at != now
     }
 
     /// Is this node between its lapse and the time at which it counts as isolated? A peer that has a lease by the
@@ -140,7 +140,7 @@ impl Protocol {
         flags.set(Flags::GOODBYE, self.own.goodbye);
         flags.set(Flags::LEASED, self.lease.is_some());
         flags.set(Flags::CONFIGURATION_STAYS, self.knows_that_its_configuration_stays());
-        flags.set(Flags::ALONE, self.isolation.is_alone);
+        flags.set(Flags::ALONE, self.alone.is_alone);
         flags
     }
 }

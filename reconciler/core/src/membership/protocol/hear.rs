@@ -49,13 +49,13 @@ impl Protocol {
         peer.hear(now, epoch, counter, heartbeat);
         peer.count_on(now + silence, lease);
         if peer.is_leased() {
-            self.isolation.company_at = now;
-            self.isolation.had_company = true;
+            self.alone.company_at = now;
+            self.alone.had_company = true;
         }
         // A peer that is no longer isolated was heard by a node with a lease. It serves its VIPs until a view gives
         // them to others.
         if was_alone && !peer.reported.flags.contains(Flags::ALONE) && !peer.goodbye {
-            self.isolation.since = now;
+            self.alone.since = now;
         }
         peer.owed.views.extend(heartbeat.want_views.iter().copied().filter(|id| self.bodies.views.contains_key(id)));
         peer.owed.eligibilities.extend(
@@ -122,9 +122,9 @@ impl Protocol {
         }
     }
 
-    /// True if a peer has just become silent.
-    pub(super) fn notice_silence(&mut self, now: Instant) -> bool {
-        let (mut lost_peer, mut news) = (false, false);
+    /// Returns the peers that have just become silent.
+    pub(super) fn notice_silence(&mut self, now: Instant) -> Vec<NodeName> {
+        let (mut lost, mut news) = (Vec::new(), false);
         let mut wake = Instant::NEVER;
         let heard_first = self.incarnation.boot + self.timing.silence;
         for (name, peer) in &mut self.peers {
@@ -139,7 +139,7 @@ impl Protocol {
             }
             if peer.contact.silent_since.is_none() {
                 peer.contact.silent_since = Some(now);
-                lost_peer |= peer.contact.heard_at.is_some();
+                lost.extend(peer.contact.heard_at.map(|_| name.clone()));
                 news |= self.current.view.as_ref().is_some_and(|view| view.members().contains_key(name));
             }
         }
@@ -147,7 +147,7 @@ impl Protocol {
         if news {
             self.tell_all();
         }
-        lost_peer
+        lost
     }
 
     /// This node stood still. Silence of its peers meanwhile means nothing, so it does not count. As a node may stand
@@ -155,7 +155,9 @@ impl Protocol {
     /// the lease, unless the node may go on without one.
     pub(super) fn make_up_for(&mut self, now: Instant, stood: Duration) {
         let asked = now + self.timing.retry * 3;
-        if self.lease >= Some(self.pace.due) && !self.is_needed_by_all() {
+        // After a longer stall, an isolated peer may serve this node's VIPs, or a person may have formed the cluster anew.
+        let longest = if self.alone.may_serve { self.timing.lease } else { self.timing.join };
+        if self.lease >= Some(self.pace.due) && stood <= longest && !self.is_needed_by_all() {
             self.lapses_at = self.lapses_at.max(asked);
         }
         for peer in self.peers.values_mut().filter(|peer| peer.contact.silent_since.is_none()) {

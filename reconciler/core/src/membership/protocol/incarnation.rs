@@ -21,7 +21,7 @@ impl Protocol {
     /// Ends this incarnation and begins the next one, for which no earlier acknowledgement counts.
     pub(super) fn begin_incarnation(&mut self, now: Instant) {
         // A node that serves VIPs alone keeps them in the next incarnation, so it says no goodbye.
-        if !self.own.goodbye && !self.isolation.is_alone && !self.is_needed_by_all() {
+        if !self.own.goodbye && !self.alone.is_alone && !self.is_needed_by_all() {
             self.incarnation.ended.get_or_insert(self.incarnation.epoch);
         }
         self.incarnation.epoch = self.epoch_after_this(now);
@@ -94,16 +94,19 @@ impl Protocol {
     /// Has this node lost a majority before it got a lease? Others may have named it in a view because it reported to hear one. It would
     /// never see that view established, so the view would never be settled. The next incarnation is named only once it exchanges
     /// heartbeats with a majority.
-    pub(super) fn is_cut_off(&self, now: Instant, lost_peer: bool) -> bool {
+    pub(super) fn is_cut_off(&self, now: Instant, lost: &[NodeName]) -> bool {
         if self.lease.is_some() || self.own.goodbye || !self.keeps(Rule::LapseIsFinal) {
             return false;
         }
-        let is_deaf = |voters: &Configuration| !self.majority(voters, |name| *name == self.me || self.hears(now, name));
+        let is_lost = |voters: &Configuration| {
+            lost.iter().any(|name| voters.contains(name))
+                && !self.majority(voters, |name| *name == self.me || self.hears(now, name))
+        };
         // The others may have completed a change of which this node knows only the beginning, or have begun one.
         let mut known = self.disk().into_iter().chain(&self.led_by);
         let is_late = !self.is_settled() && now >= self.current.accepted_at + self.timing.settle;
         let waits = self.own_view().filter(|_| is_late).zip(self.disk());
-        (lost_peer && known.any(|voters| is_deaf(voters) || voters.completed().is_some_and(|next| is_deaf(&next))))
+        known.any(|voters| is_lost(voters) || voters.completed().is_some_and(|next| is_lost(&next)))
             || waits.is_some_and(|(view, voters)| !self.hears_majority(now, &self.me, voters, &view.body().generation))
     }
 
@@ -124,7 +127,7 @@ impl Protocol {
     pub(super) fn start_over_if_outlived(&mut self, now: Instant) {
         let is_superseded = self.accepted().is_some_and(|view| self.is_superseded(now, view.configuration()));
         let is_outlived = is_superseded || self.is_outlived(now);
-        let is_over = self.gave_up_its_configuration() || (is_outlived && !self.isolation.is_alone);
+        let is_over = self.gave_up_its_configuration() || (is_outlived && !self.alone.is_alone);
         let is_due = is_over && self.lease.is_none();
         self.waits.outlived_since = is_due.then(|| self.waits.outlived_since.unwrap_or(now));
         if self.waits.outlived_since.is_some_and(|since| self.waited_until(now, since + self.timing.join)) {
@@ -145,6 +148,6 @@ impl Protocol {
         self.forget();
         self.track_peers();
         self.begin_incarnation(now);
-        self.isolation.is_alone = false;
+        self.alone.is_alone = false;
     }
 }

@@ -62,7 +62,7 @@ pub use multicast::{MULTICAST_FROM, Multicast};
 pub use recorded::Recorded;
 use recorded::RecordedVoters;
 pub use start::Start;
-use state::{Bodies, Current, Disk, Incarnation, Isolation, Loaded, OwnEligibility, Pace, Waits};
+use state::{Alone, Bodies, Current, Disk, Incarnation, Loaded, OwnEligibility, Pace, Waits};
 pub use voters::NoVote;
 pub use watch::Closeness;
 
@@ -166,7 +166,7 @@ pub struct Protocol {
     pace: Pace,
     record: Arc<NodeRecord>,
     gossip: BTreeMap<NodeName, Vec<Vec<u8>>>,
-    isolation: Isolation,
+    alone: Alone,
 }
 
 impl Protocol {
@@ -193,7 +193,7 @@ impl Protocol {
             pace: Pace::new(birth.at),
             record: Arc::new(NodeRecord::default()),
             gossip: BTreeMap::new(),
-            isolation: Isolation { company_at: birth.at, ..Isolation::default() },
+            alone: Alone { company_at: birth.at, ..Alone::default() },
         }
     }
 
@@ -413,7 +413,7 @@ impl Protocol {
         }
         // The lease that this node granted itself is over, too. Peers that came meanwhile must be heard first.
         if now.since(self.pace.due) > self.timing.lease {
-            self.isolation.company_at = now;
+            self.alone.company_at = now;
         }
         self.pace.due = Instant::NEVER;
         let over = self.is_expired(now) && self.waited_until(now, self.lapses_at);
@@ -533,11 +533,11 @@ impl Protocol {
 
     /// Everything that follows from the present knowledge: accept a view, or propose one. True if the view changed.
     pub fn advance(&mut self, now: Instant) -> bool {
-        let lost_peer = self.notice_silence(now);
+        let lost = self.notice_silence(now);
         self.learn_voters(now);
         self.give_away_if_taken(now);
         self.give_way(now);
-        if self.is_in_the_way(now) || self.is_cut_off(now, lost_peer) {
+        if self.is_in_the_way(now) || self.is_cut_off(now, &lost) {
             self.begin_incarnation(now);
         }
         self.start_over_if_outlived(now);
