@@ -150,6 +150,7 @@ struct Found {
     restless: usize,
     lost_flows: usize,
     hung_flows: usize,
+    formed_by_hand: u64,
     takeovers: u64,
     false_takeovers: u64,
     short_leases: u64,
@@ -217,6 +218,7 @@ pub fn run(args: &Simulate) -> Exit {
         restless: report.restless.len(),
         lost_flows: report.lost_flows.len(),
         hung_flows: report.hung_flows.len(),
+        formed_by_hand: report.formed_by_hand,
         takeovers: report.takeovers,
         false_takeovers: report.false_takeovers,
         short_leases: report.short_leases,
@@ -257,6 +259,9 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         let lost = verdict(report.lost_flows.len());
         let _ = writeln!(text, "connections that a planned move ended {lost}");
         let _ = writeln!(text, "clients of a dead node without a reset {}", verdict(report.hung_flows.len()));
+    }
+    if report.formed_by_hand > 0 {
+        let _ = writeln!(text, "lost disks needed `rendezvip form` {} times", report.formed_by_hand);
     }
     let outage = &found.outage_ms;
     let _ = writeln!(

@@ -200,7 +200,8 @@ impl World {
         if self.explains() {
             self.show_all();
         }
-        if self.lasting.faulty.is_empty() && self.needs_person() && !std::mem::replace(&mut self.lasting.formed, true) {
+        let all_vote = self.lasting.faulty.iter().all(|(_, fault)| fault.spares_the_vote());
+        if all_vote && self.needs_person() && !std::mem::replace(&mut self.lasting.formed, true) {
             return self.form_by_hand();
         }
         self.lasting.formed = false;
@@ -258,6 +259,7 @@ impl World {
 
     /// A person makes sure that all nodes run and hear each other, and forms the cluster anew.
     fn form_by_hand(&mut self) {
+        self.report.formed_by_hand += 1;
         if let Some(node) = self.commit.declared.first().copied() {
             let names = self.commit.declared.iter().map(|node| name(*node)).collect();
             self.step(node, Event::Form(names));
