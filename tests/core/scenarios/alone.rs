@@ -511,7 +511,7 @@ fn healed_partition_delays_no_failback() {
     }
 }
 
-/// A node that woke up asked to renew its lease. The node that served alone heard of that lease, and yielded to nobody.
+/// A node reported its expired lease after a pause. The isolated node yielded to that lease, and no node served the VIPs.
 #[test]
 fn paused_node_displaces_no_isolated_one() {
     let mut lan = Lan::settled(&[1, 1, 1]);

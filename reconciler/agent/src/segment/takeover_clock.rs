@@ -68,7 +68,7 @@ struct Answering {
     epoch: u64,
     /// When its last datagram with a lease arrived.
     last: Instant,
-    /// For how long it may have reported a lease that had ended, before it lapsed.
+    /// Maximum time between the end of its lease and its lapse.
     lapsed_after: Duration,
     /// Views in which it has stopped what it does not own, each with the arrival of the last datagram before it said so.
     clean: VecDeque<(ViewId, Instant)>,
@@ -155,7 +155,7 @@ impl TakeoverClock {
         if self.views.back().is_some_and(|latest| !has_it(latest)) && self.views.iter().any(has_it) {
             return;
         }
-        // The goodbye after a lapse. That of the cleanup helper names no lease.
+        // This goodbye follows a lapse. The cleanup helper's goodbye has a lease of zero.
         if heartbeat.flags & (Flags::LEASED | Flags::GOODBYE) == Flags::GOODBYE
             && heartbeat.lease > 0
             && let Some([Some(known), _]) = self.peers.get_mut(from)

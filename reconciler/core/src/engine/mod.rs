@@ -234,7 +234,7 @@ impl Engine {
             self.set_due(now);
             return actions;
         }
-        // An expired lease is final, so check for it before anything can renew it.
+        // A lapse is final, so check for it before anything can renew the lease.
         if self.protocol.begin(now) {
             self.go_on_alone(now);
             self.stop_all(now);

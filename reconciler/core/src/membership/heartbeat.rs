@@ -87,7 +87,7 @@ bitflags! {
         const BEAT = 4;
         /// The sender lacks the receiver's record.
         const WANT_RECORD = 8;
-        /// The sender has a lease, so it may answer for the VIPs that a view gives it.
+        /// The sender's lease has not lapsed, so it may answer for the VIPs that a view gives it.
         const LEASED = 16;
         /// The sender is isolated: `eligibility` addresses the other isolated nodes that it hears, not a view.
         const ALONE = 32;

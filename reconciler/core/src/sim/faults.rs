@@ -72,7 +72,7 @@ impl Fault {
         Self::Cut(links(nodes, |from, to| (inbound && to == node) || (outbound && from == node)))
     }
 
-    /// A node of at least three, and a fault of it that goes on while all others end; mostly none. The others must do without the node.
+    /// Draws a node and a fault that outlasts the healing, in a third of the cases. Clusters of fewer than three nodes get none.
     pub fn lasting(random: &mut Random, nodes: usize) -> Option<(usize, Self)> {
         if nodes < 3 || random.below(3) > 0 {
             return None;

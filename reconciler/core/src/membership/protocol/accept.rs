@@ -143,7 +143,7 @@ impl Protocol {
         // A single voter needs no acknowledgement. It renews its lease with its own heartbeat.
         let until = self.majority_ack(view.configuration()).min(now + self.timing.lease);
         let until = if self.keeps(Rule::LeaseFollowsVoters) { until } else { until.max(self.lease.unwrap_or(until)) };
-        // To answer again is to start all VIPs. So it takes the same proof that no other node has them.
+        // Renewing an expired lease restarts all VIPs, so it needs the same proof as a start.
         let may_resume = || until > now && self.is_settled() && self.is_established(now);
         if (self.lease.is_none() && until <= now) || (self.is_expired(now) && !may_resume()) {
             return;
@@ -154,7 +154,7 @@ impl Protocol {
             self.own.changed_at = now;
             self.tell_all();
         }
-        // The close watch ends the answers earlier than the long lease would, but not the incarnation.
+        // A short lease stops the answers early, but lapses only when the long one would.
         let lapses_at = until + (self.timing.lease - self.times().lease);
         let is_shorter = self.lease.replace(until) > Some(until);
         self.lapses_at = if is_shorter { lapses_at } else { lapses_at.max(self.lapses_at) };

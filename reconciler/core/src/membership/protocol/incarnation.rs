@@ -91,7 +91,7 @@ impl Protocol {
         self.waits.lacking_since.is_some_and(|since| self.waited_until(now, since + self.timing.join * 2))
     }
 
-    /// Has this node lost a majority before it got a lease? Others may have named it in a view because it reported to hear one. It would
+    /// Has this node lost a majority before it got a lease? Others may have named it in a view because it reported one. It would
     /// never see that view established, so the view would never be settled. The next incarnation is named only once it exchanges
     /// heartbeats with a majority.
     pub(super) fn is_cut_off(&self, now: Instant, lost: &[NodeName]) -> bool {
