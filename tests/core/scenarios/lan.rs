@@ -239,6 +239,7 @@ impl Lan {
     /// The host loses power.
     pub fn kill(&mut self, node: usize) {
         self.down.insert(node);
+        self.coming.retain(|_, (to, event)| *to != node || !matches!(event, Event::Persisted(_)));
         self.held[node].clear();
         (self.on_loopback[node], self.shared[node]) = Default::default();
     }

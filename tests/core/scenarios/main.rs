@@ -17,6 +17,7 @@
 //! | `large` | do nine nodes behave like three? |
 //! | `mutants` | is each rule of the protocol needed? |
 //! | `loopback` | which VIPs does a node have on `lo`? |
+//! | `lost_vote` | what if changes of the voters crossed, and the deciding disk is lost? |
 //! | `pace` | how often do the nodes send, and which stalls do leases survive? |
 //! | `partial_links` | what if some nodes do not hear each other? |
 //! | `random_faults` | does anything break under all faults together? |
@@ -45,6 +46,7 @@ mod lagging;
 mod lan;
 mod large;
 mod loopback;
+mod lost_vote;
 mod mutants;
 mod notes;
 mod pace;

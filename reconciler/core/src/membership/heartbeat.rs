@@ -129,6 +129,8 @@ bitflags! {
         const MULTICAST = 16;
         /// The sender has open connections of VIPs that moved to other nodes. It says so to every peer.
         const HOLDS_CONNECTIONS = 32;
+        /// The sender has next voters on disk, and is writing no others. It says so to every peer.
+        const NEXT_WRITTEN = 64;
     }
 }
 

@@ -35,6 +35,8 @@ pub enum Attack {
     ForgottenSets,
     /// The voters shrink to one node, which is isolated. One of the others never heard of it, and another lost its disk.
     LostDisk,
+    /// Two changes of the voters cross, and the node that could decide loses its disk. Then the network splits again and again.
+    LostVote,
     /// A majority dies, and a person forms the cluster without it. Then it comes back behind a cut, partly with empty disks.
     FormedWithout,
     /// The voters grow by a majority, and the old ones do not hear that the change is complete.
@@ -55,7 +57,7 @@ pub enum Attack {
 
 impl Attack {
     /// All of them.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::DeafReturn,
         Self::SkippedView,
         Self::PlannedStop,
@@ -66,6 +68,7 @@ impl Attack {
         Self::LeftBehind,
         Self::ForgottenSets,
         Self::LostDisk,
+        Self::LostVote,
         Self::FormedWithout,
         Self::Outgrown,
         Self::LeaseOfTheOldSet,
@@ -113,6 +116,7 @@ impl Attack {
                 left_behind(&mut plan, random, roles[0], apart, 1);
             }
             Self::LostDisk => lost_disk(&mut plan, random, &roles),
+            Self::LostVote => lost_vote(&mut plan, random),
             Self::FormedWithout => formed_without(&mut plan, random, &roles),
             Self::Outgrown => outgrown(&mut plan, random, &roles),
             Self::LeaseOfTheOldSet => lease_of_the_old_set(&mut plan, random, &roles),
@@ -325,6 +329,34 @@ fn lost_disk(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     }
     plan.hears_again(apart + 8000, kept);
     plan.is_heard_again(apart + 8000, kept);
+}
+
+/// Of three voters, the first writes one change and the second another. The third may have written that one too.
+fn lost_vote(plan: &mut Plan, random: &mut Random) {
+    let nodes = plan.nodes;
+    let some = |random: &mut Random| -> BTreeSet<usize> {
+        let kept = (0..nodes).filter(|node| *node != 2).nth(random.pick(nodes - 1));
+        (0..nodes).filter(|_| random.below(2) == 0).chain(kept).collect()
+    };
+    plan.declare(0, &[0, 1, 2], 0..nodes, 50);
+    let second = Fault::Declare { names: some(random), by: (1..nodes).collect(), within: 10 };
+    let lost = vec![Fault::Reinstall { node: 2, down: Duration::from_millis(random.between(50, 500)) }];
+    let lost = Fault::WhenItWrites { node: 1 + random.pick(2), odd: true, then: lost };
+    let then = vec![Fault::Cut(links(nodes, |from, to| from == 0 || to == 0)), second, lost];
+    plan.at(6000, Fault::WhenItWrites { node: 0, odd: true, then });
+    plan.at(6000, Fault::Declare { names: some(random), by: (0..nodes).collect(), within: 1 });
+    plan.at(random.between(6200, 7000), Fault::Mend(links(nodes, |_, _| true)));
+    let mut at = random.between(8500, 11_000);
+    for _ in 0..3 {
+        let side = some(random);
+        plan.at(at, Fault::Cut(links(nodes, |from, to| side.contains(&from) != side.contains(&to))));
+        plan.at(at, Fault::Declare { names: some(random), by: (0..nodes).collect(), within: 50 });
+        plan.at(at + random.below(500), Fault::KillHost { node: random.pick(nodes), down: Duration::from_millis(200) });
+        at += random.between(1000, 6000);
+        plan.at(at, Fault::Mend(links(nodes, |_, _| true)));
+        at += random.below(3000);
+    }
+    plan.at(at, Fault::Declare { names: (0..nodes).collect(), by: (0..nodes).collect(), within: 50 });
 }
 
 /// Four nodes join three and are a majority without them. The three do not hear the four complete the change, and still count

@@ -15,13 +15,13 @@
 //! nodes are down. A majority that wrote nothing continues without those few. It changes to other voters for the same
 //! configuration, if necessary from the old names to the same names (`voters`). The few adopt these and return.
 //!
-//! Limit: if a majority wrote different versions and cannot find out what the missing nodes wrote, it waits for them or
-//! for a person.
+//! If only lost disks could decide between two versions, either may have won. The nodes then skip the decision: the next odd
+//! configuration needs a majority of the new voters of both. `docs/internals/changes.md` names the limits.
 
 use std::sync::Arc;
 
 use super::{Protocol, pace};
-use crate::membership::heartbeat::Flags;
+use crate::membership::heartbeat::{Flags, Says};
 use crate::membership::view::{Configuration, View, ViewBody};
 use crate::name::NodeName;
 use crate::time::Instant;
@@ -90,7 +90,8 @@ impl Protocol {
     fn choose(&mut self, now: Instant) {
         let Some(mine) = &self.disk.configuration else { return };
         // Nodes without next voters go on by the present ones.
-        if self.majority(mine, |name| self.is_there(now, name) && self.takes(name, mine.number)) {
+        let goes_on = self.majority(mine, |name| self.has_come(now, name) && self.takes(name, mine.number));
+        if goes_on || !self.majority(mine, |name| self.has_come(now, name)) {
             return;
         }
         let can_be_had = |configuration: &&Configuration| self.majority(configuration, |name| self.is_there(now, name));
@@ -106,6 +107,56 @@ impl Protocol {
         if let Some(highest) = next.into_iter().filter(can_be_had).max_by_key(|next| pace::named(next)) {
             self.take(highest.clone());
         }
+    }
+
+    /// Goes on by the new voters of both versions, once every lease by earlier voters is over.
+    pub(super) fn join_both_versions(&mut self, now: Instant) {
+        let both = self.both_versions(now);
+        self.waits.undecidable_since = both.as_ref().map(|_| self.waits.undecidable_since.unwrap_or(now));
+        let Some((both, since)) = both.zip(self.waits.undecidable_since) else { return };
+        if self.waited_until(now, since + self.timing.join.max(self.outlasting(self.disk.longest))) {
+            self.take(both);
+        }
+    }
+
+    /// The voters that follow two versions between which only lost disks could decide. Whichever won, its next change has the same
+    /// number and needs one of the two majorities.
+    fn both_versions(&self, now: Instant) -> Option<Configuration> {
+        let mine = self.disk().filter(|_| self.is_written())?;
+        let disks = || self.on_disk(mine);
+        let first = disks().flatten().min().filter(|first| first.0 % 2 == 1 && first.0 >= mine.number)?;
+        let last = disks().flatten().max().filter(|last| differs(first, *last))?;
+        let versions = || self.reported_voters(now).chain([mine]).filter(|it| it.current == mine.current);
+        let after = |tag: Tag| versions().find(|it| pace::named(it) == tag)?.completed();
+        let both = after(first)?.towards((*after(last)?.current).clone());
+        let is_open = disks().flatten().all(|disk| disk == first || disk == last)
+            && disks().flatten().count() * 2 > mine.current.len()
+            && that_stay(first.0, &disks().collect::<Vec<_>>()).is_none()
+            && self.heard(now).all(|peer| peer.reported.disk.is_none_or(|disk| disk.0 <= first.0));
+        let can_be_had = both.contains(&self.me) && both.majority(|name| self.is_there(now, name));
+        (is_open && can_be_had && mine.current.iter().all(|name| self.stands_still(now, name, mine, first.0)))
+            .then_some(both)
+    }
+
+    /// Can this old voter neither go over to a third version, by what it knew of a lost disk, nor renew a lease by earlier voters?
+    fn stands_still(&self, now: Instant, name: &NodeName, old: &Configuration, number: u64) -> bool {
+        // The inner value is `None` for a node without a view.
+        let view_of = |name: &NodeName| match self.reachable(now, name).map(|peer| peer.reported.accepted) {
+            Some(Some(id)) => self.bodies.views.get(&id).map(Some),
+            Some(None) => Some(None),
+            None => (*name == self.me).then(|| self.accepted()),
+        };
+        let is_on = |name| view_of(name).is_some_and(|view| view.is_none_or(|it| it.configuration().number >= number));
+        let mut members = view_of(name).flatten().into_iter().flat_map(|view| view.members());
+        let is_fresh = self.peers.get(name).is_none_or(|peer| {
+            peer.echo_until.is_some_and(|until| now < until + self.timing.lease)
+                && (peer.reported.disk.is_none() || peer.says(&self.me, self.epoch(), Says::NEXT_WRITTEN))
+        });
+        let hears = |other: &NodeName| other == name || self.does_hear(now, name, other) == Some(true);
+        is_fresh
+            && is_on(name)
+            && old.current.iter().all(hears)
+            && members.all(|(member, it)| is_on(member) || self.calls_gone(now, name, member, it.epoch))
     }
 
     /// The report on a node's very first voters while they are on their way to its disk: it says that there are some,

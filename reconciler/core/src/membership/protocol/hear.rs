@@ -62,6 +62,9 @@ impl Protocol {
             heartbeat.want_eligibilities.iter().copied().filter(|id| self.bodies.eligibilities.contains_key(id)),
         );
 
+        if heartbeat.configuration.as_ref().is_some_and(|it| it.next.is_some()) {
+            self.track_peers();
+        }
         self.hear_of_me(from, now);
         self.bodies.receive(heartbeat);
         // Numbers start again after a restart of all nodes. So views are kept because they are in use, not because

@@ -278,7 +278,7 @@ impl Protocol {
     fn can_have_majority(&self, now: Instant, configuration: &Configuration) -> bool {
         let tag = pace::named(configuration);
         let takes_it =
-            |name: &NodeName| self.is_there(now, name) && self.takes(name, tag.0) && !self.has_rival_voters(name, tag);
+            |name: &NodeName| self.has_come(now, name) && self.takes(name, tag.0) && !self.has_rival_voters(name, tag);
         self.majority(configuration, takes_it)
     }
 
@@ -537,6 +537,7 @@ impl Protocol {
         self.learn_voters(now);
         self.give_away_if_taken(now);
         self.give_way(now);
+        self.join_both_versions(now);
         if self.is_in_the_way(now) || self.is_cut_off(now, &lost) {
             self.begin_incarnation(now);
         }
@@ -592,9 +593,12 @@ impl Protocol {
         })
     }
 
-    /// Peers are all nodes that are declared, voters, recorded voters, or members of the accepted view.
+    /// Peers are all nodes that are declared, voters by any version, recorded voters, or members of the accepted view.
     fn track_peers(&mut self) {
         let known = self.disk.configuration.iter().chain(&self.led_by).chain(&self.recorded.voters);
+        let newest = self.newest_configuration().map(|newest| newest.number);
+        let reported = self.peers.values().filter_map(|peer| peer.reported.configuration.as_ref());
+        let known = known.chain(reported.filter(|rival| Some(rival.number) == newest));
         let voters = known.chain(self.accepted().map(|view| view.configuration())).flat_map(Configuration::sets);
         let mut names: BTreeSet<NodeName> = voters.flatten().cloned().collect();
         names.extend(self.loaded.newest_names().into_iter().flat_map(|names| names.iter().cloned()));

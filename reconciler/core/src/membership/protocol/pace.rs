@@ -92,7 +92,10 @@ impl Protocol {
             self.pace.beat_at = if now.since(self.pace.beat_at) < beat { self.pace.beat_at + beat } else { now + beat };
             self.peers.keys().cloned().collect::<Vec<_>>().iter().for_each(|name| self.owe_heartbeat(now, name));
         }
-        self.wake(self.pace.beat_at);
+        // Without pairs, the heartbeat can wait for the next multicast.
+        if !self.pace.group.is_used || self.peers.values().any(|peer| !self.is_reached(now, peer)) {
+            self.wake(self.pace.beat_at);
+        }
         self.ask_out_of_turn(now);
 
         let owed = self.peers.iter_mut().filter(|(_, peer)| peer.owed.anything());
@@ -227,6 +230,7 @@ impl Protocol {
             says.set(Says::GONE, self.is_gone(now, name, epoch));
             says.set(Says::ACK, heard && self.acks(now, name, epoch));
             says.set(Says::MULTICAST, heard && self.hears_multicast(now, peer));
+            says.set(Says::NEXT_WRITTEN, self.is_written() && self.disk().is_some_and(|it| it.next.is_some()));
             PeerReport { name: name.clone(), epoch, counter: if heard { peer.counter } else { 0 }, says }
         };
         Heartbeat {

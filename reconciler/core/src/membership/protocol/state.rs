@@ -219,6 +219,8 @@ pub(super) struct Waits {
     pub blocked_since: Option<Instant>,
     /// Others have left the configuration of the accepted view behind.
     pub outlived_since: Option<Instant>,
+    /// Since when only lost disks could decide between two versions of the next voters.
+    pub undecidable_since: Option<Instant>,
     /// The accepted view has no majority any more.
     pub lost_since: Option<Instant>,
     /// A majority has a view that names this node, and that it cannot accept because it lacks the generation.

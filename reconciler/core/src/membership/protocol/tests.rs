@@ -227,3 +227,31 @@ fn outdated_view_is_forgotten() {
     assert!(run(510..2_400, true), "those of now may come to it yet");
     assert!(!run(2_400..9_000, true), "b cannot take it back, and a still offers it");
 }
+
+/// After a stall, the node has some time to ask for its lease. An old ack that waited in the socket must not take that time away.
+#[test]
+fn late_ack_hastens_no_lapse() {
+    let voters = Configuration::first(names("a b c"));
+    let mut here = node("a", Some(&voters), "a b c");
+    let heartbeat = here.accepting(&view(1, &voters, "one", "a b c"));
+    here.step(500, &[("b", 7, &heartbeat)]);
+    for (now, until) in [(500, 600), (599, 601)] {
+        here.make_up_for(at(now), Duration::from_millis(50));
+        here.peers.get_mut(&name("b")).unwrap().ack_until = Some(at(until));
+        here.renew_lease(at(now));
+    }
+    assert_eq!((here.lease(), here.lapses_at), (Some(at(601)), at(599) + here.timing.retry * 3));
+}
+
+/// The disk of a node may name voters that were retired long ago. Then it never hears a majority of them.
+#[test]
+fn only_silent_voters_end_an_incarnation() {
+    let epoch_after = |silent: &str| {
+        let mut here = node("c", Some(&Configuration::first(names("a b c"))), "a c d");
+        let heartbeat = here.common(at(0));
+        here.step(1, &[(silent, 7, &heartbeat)]);
+        (10..400).step_by(10).for_each(|millis| drop(here.step(millis, &[])));
+        here.epoch()
+    };
+    assert_eq!((epoch_after("d"), epoch_after("a")), (7, 8));
+}

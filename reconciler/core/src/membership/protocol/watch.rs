@@ -55,6 +55,11 @@ pub enum Closeness {
 }
 
 impl Protocol {
+    /// The longest time from the end of a lease to its lapse.
+    pub fn lapse_delay(&self) -> Duration {
+        if self.closeness == Closeness::Never { Duration::ZERO } else { self.timing.lease - self.timing.close().lease }
+    }
+
     /// Sets when this node may ask for the shorter lease.
     pub fn set_closeness(&mut self, closeness: Closeness) {
         self.closeness = closeness;

@@ -248,13 +248,10 @@ impl World {
         self.heal();
     }
 
-    /// Are the disks of a majority of some voters empty, or the one that would decide between two changes? Nobody else can tell
-    /// what was on them.
+    /// Do the latest voters lack a majority of their disks? Nobody else can tell what was on them.
     fn needs_person(&self) -> bool {
-        let on_disk = || self.machines.iter().map(|machine| machine.disk.holds.configuration.as_ref());
         let full = self.with_disks();
         self.latest_voters().into_iter().any(|configuration| !configuration.majority(|voter| full.contains(voter)))
-            || (full.len() < self.machines.len() && is_undecided(|| (0..).map(name).zip(on_disk())))
     }
 
     /// A person makes sure that all nodes run and hear each other, and forms the cluster anew.
