@@ -36,9 +36,9 @@ const CHUNK: usize = 256;
 /// is removed anyway: a worker that is blocked for so long blocks this thread as well.
 const ROUTE_PATIENCE: Duration = Duration::from_secs(1);
 
-/// More IPv6 VIPs than this get their addresses only after a delay. On a host with hundreds of addresses the kernel
-/// takes up to half a millisecond for each, on a processor that the clients' first packets need just then. Meanwhile
-/// clients find the new owner through its local routes.
+/// More VIPs than this get their addresses only while no other task waits, and those of IPv6 after a delay. On a host with hundreds of
+/// addresses the kernel takes up to half a millisecond for each, on a processor that the clients' first packets need just then.
+/// Meanwhile clients find the new owner through its local routes.
 const MAX_IMMEDIATE: usize = 16;
 const DELAY: Duration = Duration::from_millis(150);
 
@@ -64,6 +64,7 @@ impl VipInterface {
 }
 
 /// A VIP to add to the host.
+#[derive(Clone)]
 struct Started {
     vip: Vip,
     interface: InterfaceName,
@@ -133,7 +134,7 @@ impl AddressWorker {
                 on_loopback: BTreeSet::new(),
                 hooks: &hooks,
                 deliver: &deliver,
-                delayed: None,
+                delayed: Vec::new(),
             };
             work.run(&inbox);
         })?;
@@ -172,23 +173,22 @@ struct Work<'a, Deliver> {
     on_loopback: BTreeSet<Vip>,
     hooks: &'a Hooks,
     deliver: &'a Deliver,
-    /// VIPs that a local route serves until they get their addresses, and when that is due.
-    delayed: Option<(Instant, Vec<Started>)>,
+    /// VIPs that a local route serves until they get their addresses, in chunks, and when each is due.
+    delayed: Vec<(Instant, Vec<Started>)>,
 }
 
 impl<Deliver: Fn(Event)> Work<'_, Deliver> {
     fn run(&mut self, inbox: &Receiver<Task>) {
         loop {
-            let delayed = self.delayed.as_ref().map(|(due, _)| *due);
-            let task = match delayed.into_iter().chain(self.source_routes.next_deadline()).min() {
+            let task = match self.delayed.iter().map(|(due, _)| *due).chain(self.source_routes.next_deadline()).min() {
                 None => inbox.recv().map_err(RecvTimeoutError::from),
                 Some(due) => inbox.recv_timeout(due.since(clock::now())),
             };
             match task {
                 Ok(task) => self.perform(task),
                 Err(RecvTimeoutError::Timeout) => {
-                    if delayed.is_some_and(|due| clock::now() >= due) {
-                        self.add_delayed();
+                    if let Some(next) = self.delayed.iter().position(|(due, _)| clock::now() >= *due) {
+                        self.add_chunk(next);
                     }
                     self.source_routes.tick();
                 }
@@ -277,6 +277,9 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
         // A VIP leaves `lo` after it got its new place.
         if !gone.is_empty() || state.on_loopback != before.on_loopback {
             self.on_loopback(&state.on_loopback);
+        }
+        if state.senders != before.senders {
+            self.add_delayed();
         }
         self.source_routes.follow(&state.senders);
     }
@@ -393,22 +396,32 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
                 (self.deliver)(Event::Accepts(accepted));
             }
         }
-        served.retain(|vip| !vip.is_ipv4());
-        let delayed = |one: &Started| served.len() > MAX_IMMEDIATE && served.contains(&one.vip);
-        let (delayed, now): (Vec<Started>, Vec<Started>) = started.into_iter().partition(delayed);
-        // These VIPs are already announced, so solicitations arrive before their addresses are added.
-        delayed.iter().for_each(|one| self.receive_solicitations(one));
-        self.add(&now);
-        if !delayed.is_empty() {
-            self.delayed.get_or_insert_with(|| (clock::now() + DELAY, Vec::new())).1.extend(delayed);
+        let (v4, v6) = started.into_iter().partition(|one| one.vip.is_ipv4());
+        let mut now = Vec::new();
+        for (family, delay) in [(v4, Duration::ZERO), (v6, DELAY)] {
+            let (mut by_route, others): (Vec<Started>, Vec<Started>) =
+                Vec::into_iter(family).partition(|one| served.contains(&one.vip));
+            now.extend(others);
+            if by_route.len() <= MAX_IMMEDIATE {
+                now.append(&mut by_route);
+            }
+            // These VIPs are already announced, so solicitations arrive before their addresses are added.
+            by_route.iter().for_each(|one| self.receive_solicitations(one));
+            self.delayed.extend(by_route.chunks(CHUNK).map(|chunk| (clock::now() + delay, chunk.to_vec())));
         }
+        self.add(&now);
     }
 
     fn add_delayed(&mut self) {
-        if let Some((_, delayed)) = self.delayed.take() {
-            self.add(&delayed);
-            delayed.iter().for_each(|one| self.leave(one.vip));
+        while !self.delayed.is_empty() {
+            self.add_chunk(0);
         }
+    }
+
+    fn add_chunk(&mut self, place: usize) {
+        let (_, chunk) = self.delayed.remove(place);
+        self.add(&chunk);
+        chunk.iter().for_each(|one| self.leave(one.vip));
     }
 
     /// Makes the VIP's interface receive neighbour solicitations for it.

@@ -61,6 +61,11 @@ impl Prober {
         self.questions.contains_key(&vip)
     }
 
+    /// Whether any VIP is being probed before its start, and not because a foreign host claims it.
+    pub fn delays_a_start(&self) -> bool {
+        self.questions.values().any(|question| question.interval == PROBE_INTERVAL)
+    }
+
     /// The answer no longer matters.
     pub fn forget(&mut self, vip: Vip) {
         if let Some(question) = self.questions.remove(&vip) {

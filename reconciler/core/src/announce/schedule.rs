@@ -7,6 +7,7 @@
 //! - An IPv6 VIP is announced three times, a second apart (RFC 4861, section 7.2.6: MAX_NEIGHBOR_ADVERTISEMENT and
 //!   RetransTimer).
 //! - The first round goes out in one batch, as far as the limit allows.
+//! - Near the limit, its second form waits while probes for other VIPs need the room.
 //! - Later rounds are evenly spaced and stay below the rate for refreshes. If many VIPs would take too long, later rounds
 //!   alternate between the two forms.
 //! - The limit counts every frame that this node sends on an interface in any second, also those of other parts
@@ -96,6 +97,8 @@ struct Lane {
     /// First announcements: one form of all VIPs goes before the other form of any.
     urgent: BTreeSet<(Form, Vip)>,
     urgent_since: Instant,
+    /// The second form of first announcements waits.
+    yields: bool,
     /// Time of each VIP's next frame.
     later: BTreeSet<(Instant, Vip)>,
     /// Frames of all later rounds that are not sent yet.
@@ -165,6 +168,13 @@ impl Schedule {
         }
         if let Some(lane) = self.lanes.get_mut(iface) {
             lane.count(now, 1);
+        }
+    }
+
+    /// Comes before [`Schedule::poll`]. `are_probing`: do VIPs wait for probes, before they get any announcement?
+    pub fn yield_to_probes(&mut self, are_probing: impl Fn() -> bool) {
+        for lane in self.lanes.values_mut() {
+            lane.yields = !lane.urgent.is_empty() && lane.in_window * 2 > self.rate && are_probing();
         }
     }
 
@@ -245,12 +255,17 @@ impl Lane {
         }
     }
 
+    fn has_urgent(&self) -> bool {
+        self.urgent.first().is_some_and(|(form, _)| *form == Form::Request || !self.yields)
+    }
+
     fn first_round(&mut self, now: Instant, rate: usize) -> Vec<(Form, Vip)> {
-        if self.urgent.is_empty() {
+        if !self.has_urgent() {
             return Vec::new();
         }
         let room = self.room(now, rate);
-        let due: Vec<_> = std::iter::from_fn(|| self.urgent.pop_first()).take(room).collect();
+        let due: Vec<_> =
+            std::iter::from_fn(|| self.has_urgent().then(|| self.urgent.pop_first())?).take(room).collect();
         if !due.is_empty() {
             self.count(now, due.len());
             self.last_sent = now;
@@ -322,7 +337,7 @@ impl Lane {
     }
 
     fn deadline(&self, rate: usize) -> Option<Instant> {
-        let urgent = (!self.urgent.is_empty()).then_some(self.urgent_since);
+        let urgent = self.has_urgent().then_some(self.urgent_since);
         let later = self.later.first().map(|(due, _)| (*due).max(self.later_not_before));
         let rest = (!self.held.is_empty()).then(|| (self.last_sent + REST).max(self.later_not_before));
         let due = [urgent, later, rest].into_iter().flatten().min()?;

@@ -247,6 +247,7 @@ impl Announcer {
         for (interface, _) in &self.out {
             self.schedule.sent(now, interface);
         }
+        self.schedule.yield_to_probes(|| self.prober.delays_a_start());
         let due = self.schedule.poll(now);
         let room = self.schedule.room(now);
         for (interface, vip) in self.prober.poll(now, room) {
@@ -288,6 +289,29 @@ impl Announcer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Probes and first announcements of a third of 10,000 VIPs exceed the limit of a second. Second forms used to fill the next one.
+    #[test]
+    fn second_forms_delay_no_start() {
+        let mut announcer = Announcer::new();
+        let eth0 = InterfaceName::new("eth0").unwrap();
+        let interface = LocalInterface { usable: true, mac: [2, 0, 0, 0, 0, 1], ..LocalInterface::default() };
+        announcer.set_interfaces(Instant::ZERO, &BTreeMap::from([(eth0.clone(), interface)]));
+        let vip = |number: u32| format!("10.0.{}.{}", number / 200, number % 200 + 1).parse().unwrap();
+        let mut waiting: Vec<Vip> = (0..3_400).map(vip).collect();
+        let (mut now, mut sent, mut last_start) = (Instant::ZERO, 0, Instant::ZERO);
+        while now < Instant::ZERO + Duration::from_millis(2_500) {
+            announcer.frames_were_read(now);
+            let free: Vec<Vip> = waiting.extract_if(.., |vip| announcer.is_free(now, &eth0, *vip)).collect();
+            announcer.taken(now, &eth0, &free);
+            last_start = if free.is_empty() { last_start } else { now };
+            sent += announcer.poll(now).len();
+            assert!(announcer.next_deadline() > now, "the node would spin at {now:?}");
+            now = announcer.next_deadline();
+        }
+        assert!(waiting.is_empty() && last_start < Instant::ZERO + Duration::from_millis(1_450), "{last_start:?}");
+        assert!(sent >= 3_400 * 5, "three probes and both forms: {sent}");
+    }
 
     #[test]
     fn forgotten_questions_wake_nobody() {
