@@ -3,7 +3,6 @@
 //! In: the node's own file. Out: an error with a code if the node cannot start; otherwise it runs until a signal stops it.
 //! Not here: the work of the threads (`event_loop`, `address_worker`, `reconcile_loop`).
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -17,13 +16,14 @@ use crate::disk::state::State;
 use crate::disk::state_writer::StateWriter;
 use crate::event_loop::EventLoop;
 use crate::event_loop::recorder::{Finished, Recorder, RecordingFile};
-use crate::host::address_worker::{AddressWorker, Task};
+use crate::host::address_worker::AddressWorker;
+use crate::host::between_runs;
 use crate::host::cleanup::CleanupHelper;
 use crate::host::connection_count::{self, ConnectionWatch};
 use crate::host::connections::Connections;
 use crate::host::fence_worker::FenceWorker;
 use crate::host::monitor::Monitor;
-use crate::host::netlink::{Edit, Netlink, restore_settings, silence_loopback};
+use crate::host::netlink::{Netlink, restore_settings, silence_loopback};
 use crate::host::nft::{Coverage, Fence};
 use crate::host::ruleset::RulesetWatch;
 use crate::host::source_routes::SourceRoutes;
@@ -53,11 +53,8 @@ use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::source::{Config, Source};
 use rendezvip_core::status::scribe::Scribe;
 use rendezvip_core::status::wall_time::WallTime;
-use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::version::Versions;
 
-/// Time for which a stopping node still accepts new clients of VIPs that it has handed over and that have no connections.
-const LINGER_AT_STOP: Duration = Duration::from_secs(2);
 /// Maximum time to wait for the last hooks.
 const HOOKS_AT_STOP: Duration = Duration::from_secs(5);
 /// Maximum time to wait until other nodes have taken over all VIPs.
@@ -107,8 +104,7 @@ pub fn run(
         tracing::warn!(%error, "this host may send from a VIP that it does not have");
     }
     let mut netlink = Netlink::open()?;
-    let kept = netlink.kept()?;
-    remove_leftovers(&mut netlink, &kept)?;
+    let kept = between_runs::take_over(&mut netlink)?;
     let connections = match Connections::open(kept.keys().copied().collect()) {
         Ok(connections) => Some(connections),
         Err(error) => {
@@ -257,10 +253,16 @@ pub fn run(
         .map_err(|error| no_thread(&error))?;
 
     let mut service_manager = ServiceManager::new(shared.clone(), inlet.clone(), is_prepared);
-    let end = server.wait_for_end(&event_loop_ended, || {
-        service_manager.update();
-        host_name.must_start_again(&shared)
-    });
+    let end = loop {
+        let pause = service_manager.update();
+        if host_name.must_start_again(&shared) {
+            break End::Renamed;
+        }
+        if server.is_stopped() || event_thread.is_finished() {
+            break End::Stopped;
+        }
+        std::thread::park_timeout(pause);
+    };
     if end == End::Stopped {
         service_manager::stopping();
     }
@@ -299,31 +301,6 @@ fn no_thread(error: &std::io::Error) -> CannotRun {
     CannotRun::Host(HostError::new(HostCode::Refused, "start", "a thread", error.raw_os_error()))
 }
 
-/// Removes the addresses and routes that a crashed daemon left behind. VIPs that one left for their connections get a local route
-/// instead of the address, as any VIP that moved away.
-fn remove_leftovers(netlink: &mut Netlink, kept: &BTreeMap<Vip, Duration>) -> Result<(), HostError> {
-    let edits = netlink.edits_to(&kept.keys().map(|vip| Edit::Linger(*vip)).collect::<Vec<_>>())?;
-    let count = edits.iter().filter(|edit| !kept.contains_key(&edit.vip())).count();
-    if count > 0 {
-        tracing::warn!(count, "removing addresses and routes that an earlier daemon left behind");
-    }
-    for (_, error) in netlink.apply(&edits) {
-        tracing::warn!(%error, "cannot remove an address or route of an earlier daemon; the fence keeps it silent");
-    }
-    Ok(())
-}
-
-/// VIPs that stay on the host for their open connections when the daemon stops, and for how long.
-fn keep_connected(event_loop: &EventLoop) -> BTreeMap<Vip, Duration> {
-    let now = clock::now();
-    let kept: BTreeMap<Vip, Duration> =
-        event_loop.engine.kept_connections().map(|(vip, until)| (vip, until.since(now))).collect();
-    let connected = connection_count::connected(event_loop.engine.in_force().map(|generation| &**generation));
-    // If the kernel does not answer, any of them may have connections.
-    let is_used = |vip: &Vip| connected.as_ref().map_or(true, |connected| connected.contains(vip));
-    kept.into_iter().filter(|(vip, left)| is_used(vip) && left.as_secs() > 0).collect()
-}
-
 /// VIPs stay on `lo` without a daemon. The next orderly stop restores the settings.
 fn stay_silent(state: &State) {
     match silence_loopback() {
@@ -339,64 +316,11 @@ fn stay_silent(state: &State) {
     }
 }
 
-/// Removes everything that the daemon created on the host, except VIPs with open connections. Returns whether any of them stay.
+/// Ends all parts of the event loop. Returns whether VIPs with open connections stay on the host.
 fn release_host(event_loop: EventLoop) -> bool {
-    event_loop.address_worker.finish();
-    let mut kept = keep_connected(&event_loop);
-    let seconds = |left: &Duration| u32::try_from(left.as_secs()).unwrap_or(u32::MAX - 1);
-    let mut wanted: Vec<Edit> =
-        kept.iter().map(|(vip, left)| Edit::Keep { vip: *vip, seconds: seconds(left) }).collect();
-    let mut netlink = Netlink::open();
-    if let Ok(netlink) = &mut netlink {
-        for (edit, error) in netlink.apply(&wanted) {
-            tracing::warn!(%error, "open connections of the VIP end with this daemon");
-            kept.remove(&edit.vip());
-        }
-        wanted.retain(|edit| kept.contains_key(&edit.vip()));
-        netlink.await_routes(&kept.keys().copied().collect::<Vec<_>>(), LINGER_AT_STOP);
-    }
-    if event_loop.engine.lingering().any(|vip| !kept.contains_key(&vip)) {
-        std::thread::sleep(LINGER_AT_STOP);
-    }
-    event_loop.address_worker.give(Task::LeaveConnections(kept.clone()));
-    drop(event_loop.address_worker);
-    let mut fence = event_loop.fence.stop();
-    let cleaned = netlink.and_then(|mut netlink| {
-        let edits = netlink.edits_to(&wanted)?;
-        match netlink.apply(&edits).into_iter().next() {
-            Some((_, error)) => Err(error),
-            // With `attach: none` another program has a local route for the VIP, and Linux answers ARP for such addresses.
-            None => {
-                let others = fence.guarded().filter(|vip| !kept.contains_key(vip));
-                Ok(others.copied().find(|vip| netlink.has_route(*vip)))
-            }
-        }
-    });
-    // As long as an address is left, the fence has to stay closed, or this host would answer beside the new owner.
-    match cleaned {
-        Ok(None) if !kept.is_empty() => {
-            tracing::info!(
-                vips = kept.len(),
-                "VIPs with open connections stay on this host until `handover.linger` is over; it answers no ARP for them"
-            );
-            if let Err(error) = fence.expire(&kept) {
-                tracing::warn!(%error, "the fence stays closed for all VIPs, not only for as long as connections are open");
-            }
-        }
-        Ok(None) => {
-            if let Err(error) = fence.remove() {
-                tracing::warn!(%error, "cannot remove the nftables table `rendezvip`; it stays, and blocks the VIPs on this host");
-            }
-        }
-        Ok(Some(vip)) => {
-            tracing::info!(%vip, "another program on this host still has a route for the VIP; the fence stays closed");
-        }
-        Err(error) => {
-            tracing::error!(%error, "cannot remove all VIPs from this host; the fence stays closed, so that it does not answer for them");
-        }
-    }
+    let vips_stay = between_runs::leave(&event_loop.engine, event_loop.address_worker, event_loop.fence);
     if let Err(error) = event_loop.cleanup.dismiss() {
         tracing::warn!(%error, "the cleanup helper did not answer and was killed");
     }
-    !kept.is_empty()
+    vips_stay
 }

@@ -96,6 +96,7 @@ pub fn start(
                     tokio::task::spawn_blocking(move || reload(&shared));
                 }
             }
+            shared.wake_main_thread();
         }
     };
     thread::start("http", move || runtime.block_on(serve)).map_err(explain)?;

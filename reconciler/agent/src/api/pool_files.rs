@@ -66,6 +66,11 @@ impl PoolFiles {
         self.handover.as_mut()?.report(now)
     }
 
+    /// Whether any pool has services that hand over. Their files and reports change without a new status.
+    pub fn hands_over(&self) -> bool {
+        self.handover.as_ref().is_some_and(ServiceHandover::has_pools)
+    }
+
     fn write(&mut self, pools: BTreeSet<PoolName>) {
         let Some(folder) = &self.folder else { return };
         let path = |pool: &PoolName| folder.join(pool.to_string());

@@ -2,8 +2,7 @@
 //!
 //! In: signals. Out: [`End`], why the daemon shall end. Not here: HTTP (`http`) and the control socket (`control`).
 
-use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
-use std::time::Duration;
+use std::sync::mpsc::{Receiver, TryRecvError};
 
 use super::control::SocketFile;
 
@@ -29,19 +28,8 @@ impl Server {
         Self { stop, _control: control }
     }
 
-    /// Waits for a signal, until the event loop has ended by itself, or until `is_renamed`, which is called again and again.
-    pub fn wait_for_end(&self, event_loop_ended: &Receiver<()>, mut is_renamed: impl FnMut() -> bool) -> End {
-        const INTERVAL: Duration = Duration::from_millis(50);
-        while !is_renamed() {
-            match self.stop.recv_timeout(INTERVAL) {
-                Ok(()) | Err(RecvTimeoutError::Disconnected) => return End::Stopped,
-                Err(RecvTimeoutError::Timeout) => {}
-            }
-            match event_loop_ended.try_recv() {
-                Err(TryRecvError::Empty) => {}
-                Ok(()) | Err(TryRecvError::Disconnected) => return End::Stopped,
-            }
-        }
-        End::Renamed
+    /// Whether a signal has asked the daemon to stop.
+    pub fn is_stopped(&self) -> bool {
+        self.stop.try_recv() != Err(TryRecvError::Empty)
     }
 }

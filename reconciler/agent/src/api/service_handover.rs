@@ -74,6 +74,11 @@ impl ServiceHandover {
         });
     }
 
+    /// Whether any pool has `handover.finish`.
+    pub fn has_pools(&self) -> bool {
+        !self.pools.is_empty()
+    }
+
     /// Whether any service has to wait.
     pub fn is_waiting(&self) -> bool {
         !self.waits.is_empty()

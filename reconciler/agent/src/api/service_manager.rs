@@ -25,6 +25,9 @@ use rendezvip_core::time::Instant;
 /// Minimum interval between two updates of the status line.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Interval between two updates while something changes without a new status: the preparation of the host, services that hand over.
+const BUSY_INTERVAL: Duration = Duration::from_millis(50);
+
 /// Other services start once this one is ready, and a proxy among them binds VIPs on `lo`. Without a desired state on disk, these are
 /// unknown until the first fetch. The start does not wait for it any longer than this.
 const PREPARATION: Duration = Duration::from_secs(10);
@@ -66,7 +69,8 @@ impl ServiceManager {
     }
 
     /// Sends the notifications that are due. The watchdog gets one only if the event loop has run since the last one.
-    pub fn update(&mut self) {
+    /// Returns the time until the next update, unless the status changes earlier.
+    pub fn update(&mut self) -> Duration {
         let now = clock::now();
         if let Some((is_prepared, until)) = &self.preparing
             && (now >= *until || is_prepared.try_recv() != Err(TryRecvError::Empty))
@@ -93,6 +97,9 @@ impl ServiceManager {
                 self.status = status;
             }
         }
+        let is_busy = self.preparing.is_some() || self.pool_files.hands_over();
+        let next = self.watchdog_interval.map_or(self.next_status, |_| self.next_watchdog.min(self.next_status));
+        if is_busy { BUSY_INTERVAL } else { next.since(now).max(BUSY_INTERVAL) }
     }
 }
 

@@ -36,7 +36,7 @@ impl EventLoop {
             }
         }
         let any = !received.is_empty();
-        host.has_more_frames = received.len() >= BATCH;
+        (host.has_more_frames, host.frames_read_at) = (received.len() >= BATCH, clock::now());
         self.transmit(host, replies);
         for event in received {
             self.step(host, event);

@@ -11,8 +11,7 @@ mod host;
 pub mod recorder;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::fd::AsFd;
-use std::sync::Arc;
+use std::os::fd::{AsFd, AsRawFd, RawFd};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::Duration;
@@ -39,7 +38,7 @@ use crate::shared::message::Message;
 use crate::shared::state::SharedState;
 use crate::system::clock::{self, WallClock};
 use crate::system::error::HostError;
-use crate::system::processor_watch::{self, Waiting};
+use crate::system::processor_watch::ProcessorWatch;
 use recorder::Recorder;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::engine::Engine;
@@ -121,6 +120,7 @@ struct Host {
     fence_broken_since: Option<Instant>,
     /// More frames wait in a socket than one round reads.
     has_more_frames: bool,
+    frames_read_at: Instant,
     /// MAC addresses that sent ARP or neighbour discovery, with the index of the interface.
     seen: BTreeSet<(u32, MacAddr)>,
     watch: Option<FenceWatch>,
@@ -145,8 +145,16 @@ struct Host {
     mailbox: Mailbox,
     /// For how long nobody answered for the VIPs that this node takes.
     takeovers: TakeoverClock,
-    /// Whether the event loop waits for events, for the threads that watch it.
-    waiting: Arc<Waiting>,
+    processor_watch: ProcessorWatch,
+}
+
+/// The descriptors that ended a wait. Asking the others would cost a system call each, in every round.
+struct Ready(Vec<RawFd>);
+
+impl Ready {
+    fn has(&self, descriptor: &impl AsFd) -> bool {
+        self.0.contains(&descriptor.as_fd().as_raw_fd())
+    }
 }
 
 impl EventLoop {
@@ -157,18 +165,18 @@ impl EventLoop {
         let fence = self.fence.lock();
         host.watch = (fence.keeping() == Keeping::Ordinary).then(|| fence.watch().ok()).flatten();
         drop(fence);
-        if let Err(error) = processor_watch::start(nix::unistd::gettid(), &host.waiting) {
+        if let Err(error) = host.processor_watch.start() {
             tracing::warn!(%error, "cannot watch the event loop: long system calls of other programs may cost this node its lease");
         }
         self.refresh_host(&mut host);
         while !host.left {
-            self.wait(&host);
-            self.round(&mut host);
+            let ready = self.wait(&host);
+            self.round(&mut host, &ready);
         }
         self
     }
 
-    fn wait(&self, host: &Host) {
+    fn wait(&self, host: &Host) -> Ready {
         let now = clock::now();
         let mut until = self.engine.next_deadline();
         if host.report_pending {
@@ -192,19 +200,19 @@ impl EventLoop {
             wanted.set(PollFlags::POLLOUT, link.outbox.wants_room());
             PollFd::new(link.socket.as_fd(), wanted)
         }));
-        host.waiting.set(true);
-        let _ = ppoll(&mut fds, Some(TimeSpec::from_duration(patience)), None);
-        host.waiting.set(false);
+        let _ =
+            host.processor_watch.during(patience, || ppoll(&mut fds, Some(TimeSpec::from_duration(patience)), None));
         let late = clock::now().since(until);
         if until > now && late > Duration::from_millis(5) {
             Counters::count(&self.shared.counters.late);
             self.shared.counters.latest.fetch_max(rendezvip_core::time::micros(late), Ordering::Relaxed);
         }
+        Ready(fds.iter().filter(|it| it.any() != Some(false)).map(|it| it.as_fd().as_raw_fd()).collect())
     }
 
-    fn round(&mut self, host: &mut Host) {
+    fn round(&mut self, host: &mut Host, ready: &Ready) {
         Counters::count(&self.shared.counters.rounds);
-        if self.clock.stepped() {
+        if ready.has(&self.clock) && self.clock.stepped() {
             // The kernel compares the ends of both leases with the wall clock.
             let renewed = self.fence.lock().renew();
             renewed.unwrap_or_else(|error| self.close_fence(host, &error));
@@ -221,7 +229,9 @@ impl EventLoop {
             }
         }
         self.tick(host);
-        self.inlet.clear_wake();
+        if ready.has(&self.inlet) {
+            self.inlet.clear_wake();
+        }
         let end = clock::now() + INLET_TIME;
         while let Ok(handed) = self.outlet.try_recv() {
             let event = match handed {
@@ -264,19 +274,24 @@ impl EventLoop {
             }
         }
         let mut changes = Vec::new();
-        if let Err(error) = self.monitor.read(&mut changes) {
+        if self.monitor.socket().is_none_or(|socket| ready.has(&socket))
+            && let Err(error) = self.monitor.read(&mut changes)
+        {
             tracing::error!(%error, "cannot read the kernel's notices about addresses and interfaces; retrying");
         }
         if !changes.is_empty() {
             self.host_changed(host, &changes);
         }
-        self.receive_frames(host);
+        if host.links.values().any(|link| ready.has(&link.socket)) || clock::now() >= host.frames_read_at + FRAMES_WAIT
+        {
+            self.receive_frames(host);
+        }
         self.resume_sending(host);
-        if host.watch.as_mut().is_some_and(FenceWatch::touched) {
+        if host.watch.as_mut().is_some_and(|watch| ready.has(watch) && watch.touched()) {
             self.fence.rebuild();
             self.address_worker.give(Task::ShareAnew);
         }
-        if clock::now() >= host.cleanup_at && self.cleanup.is_gone() {
+        if ready.has(&self.cleanup) && self.cleanup.is_gone() {
             match CleanupHelper::spawn() {
                 Ok(cleanup) => {
                     tracing::warn!("the cleanup helper died; started another");
@@ -332,7 +347,7 @@ impl EventLoop {
     }
 
     fn step_at(&mut self, host: &mut Host, now: Instant, event: Event) {
-        host.takeovers.step(now);
+        host.takeovers.step(now, self.engine.protocol().lapse_delay());
         if let Event::Heartbeat { from, epoch, heartbeat, .. } = &event {
             host.takeovers.heard(now, from, *epoch, heartbeat);
             for bytes in heartbeat.gossip.iter().filter(|bytes| is_mail(bytes)) {

@@ -41,6 +41,9 @@ const TRACKED: std::ops::RangeInclusive<u8> = 2..=6;
 /// IPS_ASSURED: a UDP flow with packets in both directions for more than two seconds.
 const ASSURED: u32 = 1 << 2;
 
+/// Number of tracked connections. A dump takes milliseconds even without any, because it visits each bucket of the table.
+const TRACKED_COUNT: &str = "/proc/sys/net/netfilter/nf_conntrack_count";
+
 /// IPVS's connections (net/netfilter/ipvs/ip_vs_conn.c), with their origin.
 const BALANCED: &str = "/proc/thread-self/net/ip_vs_conn_sync";
 
@@ -85,7 +88,8 @@ pub fn count(generation: Option<&Generation>) -> io::Result<Counts> {
     }
     let mut others = BTreeMap::new();
     // Where nothing tracks connections, nothing translates addresses.
-    if let Ok(mut channel) = Channel::open(NETLINK_NETFILTER) {
+    let is_empty = std::fs::read(TRACKED_COUNT).is_ok_and(|count| count == b"0\n");
+    if !is_empty && let Ok(mut channel) = Channel::open(NETLINK_NETFILTER) {
         let is_vip = |address: &IpAddr| {
             Vip::new(*address).is_ok_and(|vip| generation.is_none_or(|generation| generation.declares(vip)))
         };

@@ -3,6 +3,7 @@
 //! In: VIPs, leases, interfaces. Out: changes of the kernel, its notices. Not here: which VIP belongs where (`engine`).
 
 pub mod address_worker;
+pub mod between_runs;
 pub mod cleanup;
 pub mod connection_count;
 pub mod connection_table;

@@ -18,7 +18,6 @@ use rendezvip_core::announce::conflict::Claim;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::history::record::MARGIN_MS;
 use rendezvip_core::membership::heartbeat::{Flags, Heartbeat};
-use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::membership::view::{View, ViewId};
 use rendezvip_core::name::{InterfaceName, NodeName};
 use rendezvip_core::time::Instant;
@@ -128,6 +127,7 @@ enum Life {
 pub struct TakeoverClock {
     /// The times of the last two steps of the event loop. In the latest it may have noticed that the host stood still.
     steps: [Instant; 2],
+    lapse_delay: Duration,
     /// VIPs that this node served and stopped.
     served: BTreeMap<Vip, Served>,
     /// The latest incarnation of each peer, and the one before it.
@@ -143,9 +143,9 @@ pub struct TakeoverClock {
 }
 
 impl TakeoverClock {
-    /// The event loop works.
-    pub const fn step(&mut self, now: Instant) {
-        self.steps = [self.steps[1], now];
+    /// The event loop works. `lapse_delay`: the longest time from the end of a lease to its lapse, by the timing in force.
+    pub const fn step(&mut self, now: Instant, lapse_delay: Duration) {
+        (self.steps, self.lapse_delay) = ([self.steps[1], now], lapse_delay);
     }
 
     /// Notes a heartbeat that arrived at `now`.
@@ -161,8 +161,7 @@ impl TakeoverClock {
             && let Some([Some(known), _]) = self.peers.get_mut(from)
             && known.epoch == epoch
         {
-            let timing = Timing::default();
-            known.lapsed_after = timing.lease - timing.close().lease;
+            known.lapsed_after = self.lapse_delay;
         }
         // Without a lease the kernel of that node lets no answer pass.
         if !heartbeat.flags.contains(Flags::LEASED) || heartbeat.flags.contains(Flags::GOODBYE) {
@@ -453,6 +452,7 @@ mod tests {
     fn ended_lease_shortens_no_bound() {
         let bound_after = |later: &[(u64, Flags)]| {
             let (mut clock, vip) = (TakeoverClock::default(), "10.99.0.100".parse().unwrap());
+            clock.lapse_delay = Duration::from_millis(58);
             accept(&mut clock, 0, &view(1, &["a", "b"]), "a");
             clock.heard(at(1_000), &node("a"), 1, &heartbeat(Flags::LEASED, None));
             for (millis, flags) in later {
@@ -484,8 +484,8 @@ mod tests {
         clock.took(at(1_200), vip, false);
         assert_eq!(announce(&mut clock, vip, 1_230), Some(245));
         // Much later the VIP moves to another interface of this node.
-        clock.step(at(59_990));
-        clock.step(at(60_000));
+        clock.step(at(59_990), Duration::ZERO);
+        clock.step(at(60_000), Duration::ZERO);
         clock.stopped(&node("b"), &[vip], Some(at(60_100)));
         clock.took(at(60_000), vip, false);
         assert_eq!(announce(&mut clock, vip, 60_001), None);
@@ -505,7 +505,7 @@ mod tests {
             accept(&mut clock, 10, &life(1, [1, 1]), "b");
             clock.took(at(20), vip, false);
             assert_eq!(announce(&mut clock, vip, 21), None);
-            [1_100, 1_160, 1_165].into_iter().for_each(|millis| clock.step(at(millis)));
+            [1_100, 1_160, 1_165].into_iter().for_each(|millis| clock.step(at(millis), Duration::ZERO));
             clock.stopped(&node("b"), &[vip], Some(at(1_165)));
             // For a moment a view gives the VIP to the other node, which never starts it.
             accept(&mut clock, 4_800, &life(2, epochs), "c");
@@ -524,8 +524,8 @@ mod tests {
         clock.took(at(1_400), vip, true);
         assert_eq!(announce(&mut clock, vip, 1_402), Some(402 + 15));
         // Its interface fails for a moment.
-        clock.step(at(1_500));
-        clock.step(at(1_510));
+        clock.step(at(1_500), Duration::ZERO);
+        clock.step(at(1_510), Duration::ZERO);
         clock.stopped(&node("b"), &[vip], None);
         clock.took(at(1_600), vip, true);
         assert_eq!(announce(&mut clock, vip, 1_601), Some(101 + 15));
@@ -543,8 +543,8 @@ mod tests {
         clock.took(at(1_101), vip, false);
         assert_eq!(announce(&mut clock, vip, 1_102), Some(98 + 15));
         // Nobody owns the VIP for a moment, and then it returns.
-        clock.step(at(1_140));
-        clock.step(at(1_150));
+        clock.step(at(1_140), Duration::ZERO);
+        clock.step(at(1_150), Duration::ZERO);
         clock.stopped(&node("b"), &[vip], None);
         accept(&mut clock, 1_150, &view(3, &["b"]), "");
         accept(&mut clock, 1_199, &view(4, &["b"]), "b");

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::thread::{self, Thread};
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -154,17 +155,21 @@ pub struct SharedState {
     peer_reports: Arc<Mutex<PeerReports>>,
     is_declared: Arc<AtomicBool>,
     messages: Sender<Message>,
+    main_thread: Thread,
     /// Counts of the event loop.
     pub counters: Arc<Counters>,
 }
 
 impl SharedState {
-    /// An empty state, and the reconcile loop's end of the queue.
+    /// An empty state, and the reconcile loop's end of the queue. The calling thread counts as the main one.
     pub fn new() -> (Self, Receiver<Message>) {
         let (messages, inbox) = channel();
         let counters = Arc::new(Counters::default());
         let (published, journal, peer_reports, is_declared) = Default::default();
-        (Self { published, journal, peer_reports, is_declared, messages, counters }, inbox)
+        (
+            Self { published, journal, peer_reports, is_declared, messages, main_thread: thread::current(), counters },
+            inbox,
+        )
     }
 
     /// The current status. `None` until the event loop has sent its first report.
@@ -175,6 +180,12 @@ impl SharedState {
     /// Replaces the status.
     pub fn publish(&self, published: Published) {
         *self.published.write().unwrap_or_else(PoisonError::into_inner) = Some(published);
+        self.wake_main_thread();
+    }
+
+    /// Ends a sleep of the main thread, which follows the status and waits for the end of the daemon.
+    pub fn wake_main_thread(&self) {
+        self.main_thread.unpark();
     }
 
     /// The current status, with the number of open connections on each node.

@@ -1,10 +1,13 @@
 //! Moves the event loop to another processor if a system call blocks the one that it waits for.
 //!
-//! In: whether the event loop waits for events. Out: the processors that it may use. Not here: its priority (`priority`).
+//! In: the waits of the event loop. Out: the processors that it may use. Not here: its priority (`priority`).
 //!
 //! With `preempt=none` or `preempt=voluntary`, a system call keeps its processor until it ends, also from real-time threads. Loading a
 //! ruleset with 300,000 networks takes most of a second, and a lease survives 60 ms. The kernel wakes a thread on the processor where it
 //! ran last, and leaves it there.
+//!
+//! The watchers sleep until a wait of the event loop outlasts its deadline, so they cost nothing at rest. Timers still expire on a blocked
+//! processor.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -13,13 +16,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 use nix::unistd::Pid;
 
 use super::priority;
 use super::thread;
 
-/// Time between two looks of a watcher at the event loop.
-const PAUSE: Duration = Duration::from_millis(20);
+/// Time from the event loop's deadline to the first look at it, and between two looks while it is overdue.
+const PAUSE: Duration = Duration::from_millis(4);
 
 /// Maximum length of the kernel's text about a thread: 52 numbers and a name.
 const STAT: usize = 2_048;
@@ -27,15 +31,15 @@ const STAT: usize = 2_048;
 /// Longer than a thread takes to wake up.
 const WAKES_UP: Duration = Duration::from_millis(1);
 
-/// Whether the event loop waits for events. Then the kernel has no reason to list it as running.
+/// The event loop's side of the watch. It does nothing until it is started, and on a host with one processor.
 #[derive(Debug, Default)]
-pub struct Waiting(AtomicBool);
+pub struct ProcessorWatch(Option<Arc<Waiting>>);
 
-impl Waiting {
-    /// The event loop begins to wait, or has something to do.
-    pub fn set(&self, waits: bool) {
-        self.0.store(waits, Ordering::Relaxed);
-    }
+#[derive(Debug)]
+struct Waiting {
+    /// The event loop waits for events, so the kernel has no reason to list it as running.
+    waits: AtomicBool,
+    overdue: TimerFd,
 }
 
 /// The kernel's view of a thread (proc_pid_stat(5)).
@@ -56,24 +60,39 @@ impl Seen {
     }
 }
 
-/// Watches the thread with this number for as long as it runs, from two other threads. One system call blocks one processor, and no
-/// processor serves both watchers.
-pub fn start(event_loop: Pid, waiting: &Arc<Waiting>) -> std::io::Result<()> {
-    let all = processors(&sched_getaffinity(event_loop)?);
-    if all.len() < 2 {
-        return Ok(());
+impl ProcessorWatch {
+    /// Watches the calling thread for as long as it runs, from two other threads. One system call blocks one processor, and no
+    /// processor serves both watchers.
+    pub fn start(&mut self) -> std::io::Result<()> {
+        let event_loop = nix::unistd::gettid();
+        let all = processors(&sched_getaffinity(event_loop)?);
+        if all.len() < 2 {
+            return Ok(());
+        }
+        let overdue = TimerFd::new(ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_CLOEXEC)?;
+        let waiting = self.0.insert(Arc::new(Waiting { waits: AtomicBool::new(false), overdue }));
+        for half in [0, 1] {
+            let own = set_of(all.iter().copied().skip(half).step_by(2));
+            let (all, waiting) = (all.clone(), waiting.clone());
+            thread::start("processor_watch", move || {
+                let _ = sched_setaffinity(Pid::from_raw(0), &own);
+                let _ = priority::raise();
+                watch(event_loop, &all, &waiting);
+            })?;
+        }
+        Ok(())
     }
-    for half in [0, 1] {
-        let own = set_of(all.iter().copied().skip(half).step_by(2));
-        let (all, waiting) = (all.clone(), waiting.clone());
-        thread::start("processor_watch", move || {
-            let _ = sched_setaffinity(Pid::from_raw(0), &own);
-            let _ = priority::raise();
-            std::thread::sleep(if half == 0 { PAUSE } else { PAUSE / 2 });
-            watch(event_loop, &all, &waiting);
-        })?;
+
+    /// Runs a wait of the event loop, which should return within `patience`.
+    pub fn during<T>(&self, patience: Duration, wait: impl FnOnce() -> T) -> T {
+        let Some(waiting) = &self.0 else { return wait() };
+        let looks = Expiration::IntervalDelayed((patience + PAUSE).into(), PAUSE.into());
+        let _ = waiting.overdue.set(looks, TimerSetTimeFlags::empty());
+        waiting.waits.store(true, Ordering::Relaxed);
+        let result = wait();
+        waiting.waits.store(false, Ordering::Relaxed);
+        result
     }
-    Ok(())
 }
 
 fn watch(event_loop: Pid, all: &[usize], waiting: &Waiting) {
@@ -84,7 +103,7 @@ fn watch(event_loop: Pid, all: &[usize], waiting: &Waiting) {
         let length = stat.read_at(&mut text, 0).ok()?;
         Seen::parse(std::str::from_utf8(&text[..length]).ok()?)
     };
-    let is_stuck = |seen: &Seen| seen.is_runnable && waiting.0.load(Ordering::Relaxed);
+    let is_stuck = |seen: &Seen| seen.is_runnable && waiting.waits.load(Ordering::Relaxed);
     let mut has_moved = false;
     while let Some(seen) = look() {
         if is_stuck(&seen) {
@@ -101,7 +120,9 @@ fn watch(event_loop: Pid, all: &[usize], waiting: &Waiting) {
         } else if std::mem::take(&mut has_moved) {
             let _ = sched_setaffinity(event_loop, &set_of(all.iter().copied()));
         }
-        std::thread::sleep(PAUSE);
+        if has_moved || waiting.overdue.wait().is_err() {
+            std::thread::sleep(PAUSE);
+        }
     }
 }
 

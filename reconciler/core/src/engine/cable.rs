@@ -149,7 +149,6 @@ impl Engine {
         let me = self.protocol.me();
         let peers: BTreeSet<&NodeName> = self.protocol.peers().collect();
         self.cable.counts.retain(|name| peers.contains(name));
-        self.connections.former_vips.retain(|name| peers.contains(name));
         let losses = self.cable.counts.losses(now, span);
         let reports = self.members.reports(now.before(span * loss::SPANS));
         let is_at_fault = |name: &NodeName| reports.get(name).is_some_and(|report| report.is_at_fault);

@@ -402,6 +402,8 @@ impl Engine {
         let closed = closed.chain(unassigned.iter().copied()).collect();
         served.extend(unassigned);
         connections.former_vips.set(&kept);
+        let peers: BTreeSet<&NodeName> = self.protocol.peers().collect();
+        connections.former_vips.retain(|name| peers.contains(name));
         let shared = Shared { kept, closed, served, owned, holders, silent, owners, spread };
         if shared != *connections.shared {
             connections.shared = Arc::new(shared);
