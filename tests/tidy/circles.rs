@@ -73,7 +73,7 @@ fn module(path: &str) -> Module {
 
 #[test]
 fn no_circle_has_three_files() {
-    for src in ["agent", "cli", "core", "lab"].map(|name| format!("reconciler/{name}/src/")) {
+    for src in ["agent", "cli", "core", "import", "lab"].map(|name| format!("reconciler/{name}/src/")) {
         let files = sources(&src).into_iter().filter(|file| !file.path.ends_with("tests.rs")).map(|file| {
             let code = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
             (module(&file.path[src.len()..]), code.to_owned())

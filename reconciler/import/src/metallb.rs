@@ -9,14 +9,12 @@
 mod fields;
 mod objects;
 mod parts;
-mod patches;
 mod pool;
 mod reader;
 mod release;
 mod remarks;
 mod selection;
 mod selector;
-mod services;
 mod speakers;
 mod yaml;
 
@@ -82,7 +80,7 @@ pub fn import(
     }
     drop_old_config(&mut objects, &mut draft);
     speakers::find(&mut objects, &mut draft);
-    services::match_live(&mut objects);
+    reader::services::match_live(&mut objects);
     draft.nodes = std::mem::take(&mut objects.nodes);
     let pools = std::mem::take(&mut objects.pools);
     let imported = pool::all(&pools, &objects, &mut draft);
@@ -158,7 +156,7 @@ fn note_missing(pools: &[objects::Pool], objects: &Objects, draft: &mut Draft) {
         draft.note(Fate::Differs, (file, *line), message);
     }
     let ranges: Vec<Range> =
-        pools.iter().flat_map(|pool| &pool.entries).filter_map(|(entry, _)| pool::ends(entry)).collect();
+        pools.iter().flat_map(|pool| &pool.entries).filter_map(|(entry, _)| objects::ends(entry)).collect();
     for (address, used) in &objects.used {
         if !ranges.iter().any(|range| (range.first..=range.last).contains(address)) {
             let message = format!(

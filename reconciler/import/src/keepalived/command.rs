@@ -9,7 +9,7 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-use super::host::{differs, lost};
+use super::notes::{differs, lost};
 use super::syntax::Statement;
 use crate::draft::Draft;
 use crate::shell::quoted;

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use super::host::instance::{Instance, State};
 use super::identity::{Book, Named};
-use super::instance::{Instance, State};
 use super::routers::Member;
 use crate::draft::{Draft, FailbackDraft, Fate};
 use rendezvip_core::name::NodeName;

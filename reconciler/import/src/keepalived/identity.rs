@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use super::host::Host;
-use super::instance::Instance;
+use super::host::instance::Instance;
 use super::routers::{self, Routers};
 use crate::draft::{Draft, Fate, NodeDraft, name_of_address, named};
 use rendezvip_core::name::{InterfaceName, NodeName};

@@ -8,18 +8,16 @@
 //! priority become `prefer`, so the master stays the owner, and the addresses stay `together`. A label keeps hosts without
 //! the instance out of its pool.
 
-mod checks;
 mod command;
 mod directives;
 mod election;
 mod files;
 mod health;
-mod hooks;
 mod host;
 mod identity;
-mod instance;
 mod interfaces;
 mod lines;
+mod notes;
 mod probe;
 mod release;
 mod routers;
@@ -31,8 +29,8 @@ use std::path::{Path, PathBuf};
 
 pub use directives::SETTINGS;
 pub use files::Files;
+use host::instance::{Instance, State};
 use identity::{Book, Named, Read};
-use instance::{Instance, State};
 use release::Moving;
 use routers::{Member, Routers};
 
@@ -61,7 +59,7 @@ pub fn import(
     let pools = draft.pools.iter().flat_map(|(name, pool)| pool.carriers.keys().map(move |vip| (*vip, name.clone())));
     let pools = pools.collect();
     for host in &hosts {
-        hooks::finish(host, &pools, &mut draft);
+        host::hooks::finish(&host.name, &host.host, &pools, &mut draft);
     }
     note_islands(&mut draft);
     if let Some(first) = hosts.iter().flat_map(|host| &host.host.instances).next() {

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::host::Host;
-use super::instance::Instance;
+use super::host::instance::Instance;
 use rendezvip_core::vip::Vip;
 
 /// An instance and the index of its host.

@@ -7,11 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ipnet::IpNet;
+
 use super::selector::Selector;
-use super::services::Unaddressed;
 use super::speakers::{Speakers, Taint};
 use super::yaml::Location;
 use crate::draft::{Draft, Fate, NodeDraft};
+use rendezvip_core::manifest::addresses::Range;
 use rendezvip_core::name::{InterfaceName, NodeName};
 
 /// The content of all files.
@@ -168,4 +170,32 @@ impl Objects {
             draft.note(Fate::Lost, (file, line), message);
         }
     }
+}
+
+/// A Service of a repository whose address no file has.
+pub struct Unaddressed {
+    /// Its namespace, if the file has it.
+    pub namespace: Option<String>,
+    /// Its name.
+    pub name: String,
+    /// Its first line.
+    pub place: Location,
+    /// The pool that it asks for. `None` stands for any pool with `autoAssign`.
+    pub pool: Option<String>,
+}
+
+impl Unaddressed {
+    /// May its address be in the pool?
+    pub fn may_use(&self, pool: &Pool) -> bool {
+        self.pool.as_ref().map_or(pool.auto_assign, |name| *name == pool.name)
+    }
+}
+
+/// The first and the last address of an entry, however wide it is.
+pub fn ends(entry: &str) -> Option<Range> {
+    if let Ok(net) = entry.trim().parse::<IpNet>() {
+        return Some(Range { first: net.network(), last: net.broadcast() });
+    }
+    let (first, last) = entry.split_once('-').unwrap_or((entry, entry));
+    Some(Range { first: first.trim().parse().ok()?, last: last.trim().parse().ok()? })
 }

@@ -6,8 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::objects::{Advertisement, Objects, Pool, Used};
-use super::pool::ends;
+use super::objects::{Advertisement, Objects, Pool, Used, ends};
 use crate::draft::{Draft, Fate};
 use rendezvip_core::phrase::some;
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::objects::{Objects, Pool};
+use super::objects::{Objects, Pool, ends};
 use super::parts::{self, Part};
 use super::selection::{prefer, scores, select};
 use super::yaml::Location;
@@ -50,15 +50,6 @@ fn too_wide<'a>(pools: impl Iterator<Item = &'a Pool>) -> BTreeSet<(String, Loca
         out.insert(entry.clone());
     }
     out
-}
-
-/// The first and the last address of an entry, however wide it is.
-pub fn ends(entry: &str) -> Option<Range> {
-    if let Ok(net) = entry.trim().parse::<IpNet>() {
-        return Some(Range { first: net.network(), last: net.broadcast() });
-    }
-    let (first, last) = entry.split_once('-').unwrap_or((entry, entry));
-    Some(Range { first: first.trim().parse().ok()?, last: last.trim().parse().ok()? })
 }
 
 /// The used addresses of an entry that is too wide for a repository, such as the /64 of most IPv6 pools.

@@ -3,15 +3,19 @@
 //! In: YAML trees. Out: [`Objects`], and a note for each field without a counterpart. Not here: Services (`services`), the nodes on which
 //! MetalLB runs (`speakers`), patches of kustomize (`patches`).
 
+mod patches;
+pub mod services;
+mod speakers;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::NAMESPACE;
 use super::fields::{ADVERTISEMENT, CONFIG, EXCLUDED_INTERFACES, OLD_POOL, POOL, SETTINGS};
 use super::objects::{Advertisement, Objects, Pool, Source};
+use super::remarks;
 use super::selector::Selector;
 use super::speakers::{OS, Taint};
 use super::yaml::{Location, Origin, at, get, is_true, items, mapping, text, texts};
-use super::{patches, remarks};
 use crate::draft::{Draft, Fate, NodeDraft};
 use crate::outcome::{Outcome, find};
 use rendezvip_core::manifest::tree::{self, Node, Value};

@@ -1,15 +1,14 @@
 //! The nodes on which MetalLB's speakers run. No other node announces.
 //!
-//! In: the speakers' DaemonSet, the values of a chart or the operator's object, and the labels and taints of the nodes. Out: the nodes
+//! In: what the `reader` found about the speakers, and the labels and taints of the nodes. Out: the nodes
 //! without a speaker. Not here: the nodes that an L2Advertisement selects (`selection`).
 
 use std::collections::BTreeMap;
 
 use super::objects::{Objects, Pool};
-use super::reader::{Reader, namespace_of};
-use super::yaml::{Location, at, get, is_true, items, mapping, text, texts};
+use super::yaml::{Location, get, text};
 use crate::draft::{Draft, Fate};
-use rendezvip_core::manifest::tree::{Node, Value};
+use rendezvip_core::manifest::tree::Node;
 
 /// The label that excludes a node from MetalLB since 0.14. kubeadm sets it on control planes.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
@@ -29,17 +28,17 @@ pub struct Speakers {
     /// Its namespace and name, if the files tell.
     pub daemon_set: Option<(String, String)>,
     /// Its node selectors, each with the field and the place.
-    selectors: Vec<(String, Location, BTreeMap<String, String>)>,
+    pub selectors: Vec<(String, Location, BTreeMap<String, String>)>,
     /// The taints that it tolerates. Missing parts match all.
-    tolerations: Vec<[Option<String>; 3]>,
+    pub tolerations: Vec<[Option<String>; 3]>,
     /// Whether the files have the DaemonSet itself, and so all of its tolerations.
-    is_complete: bool,
+    pub is_complete: bool,
     /// `speaker.tolerateMaster: false`.
-    avoids_control_plane: bool,
+    pub avoids_control_plane: bool,
     /// `--ignore-exclude-lb`.
-    ignores_excluded: bool,
+    pub ignores_excluded: bool,
     /// The minor version of MetalLB.
-    minor: Option<u32>,
+    pub minor: Option<u32>,
 }
 
 /// A taint of a node.
@@ -108,61 +107,7 @@ pub fn find(objects: &mut Objects, draft: &mut Draft) {
     }
 }
 
-fn some_nodes(field: &str) -> String {
+/// The note about a field that keeps the speakers from some nodes.
+pub fn some_nodes(field: &str) -> String {
     format!("{field}: MetalLB runs on some nodes only; select them with `nodeSelector` in the pools")
-}
-
-impl Reader<'_> {
-    /// Reads the speakers' DaemonSet. Returns false for any other.
-    pub fn daemon_set(&mut self, root: &Node, called: &str) -> bool {
-        let containers = items(at(root, &["spec", "template", "spec", "containers"]));
-        let is_speaker = |image: &&str| image.contains("metallb") && image.contains("speaker");
-        let image = containers.iter().filter_map(|one| text(get(one, "image")?)).find(is_speaker);
-        if image.is_none() && called != "speaker" && !called.ends_with("metallb-speaker") {
-            return false;
-        }
-        let minor = image.and_then(|image| image.rsplit_once(":v0.")?.1.split('.').next()?.parse().ok());
-        let arguments = containers.iter().flat_map(|one| texts(get(one, "args")));
-        let ignores_excluded =
-            arguments.into_iter().any(|it| it.starts_with("--ignore-exclude-lb") && !it.ends_with("=false"));
-        let speakers = &mut self.objects.speakers;
-        speakers.daemon_set = Some((namespace_of(root).to_owned(), called.to_owned()));
-        speakers.is_complete = true;
-        speakers.ignores_excluded |= ignores_excluded;
-        speakers.minor = minor;
-        let fields = ["nodeSelector", "tolerations", "affinity"].map(|field| format!("spec.template.spec.{field}"));
-        self.placement(root, fields.each_ref().map(String::as_str));
-        true
-    }
-
-    /// Reads the parts of the chart's values that decide where MetalLB announces.
-    pub fn speaker(&mut self, values: &Node) {
-        self.placement(values, ["speaker.nodeSelector", "speaker.tolerations", "speaker.affinity"]);
-        let flag = |name| at(values, &["speaker", name]).filter(|node| text(node).is_some());
-        let speakers = &mut self.objects.speakers;
-        speakers.avoids_control_plane |= flag("tolerateMaster").is_some_and(|node| !is_true(Some(node)));
-        speakers.ignores_excluded |= is_true(flag("ignoreExcludeLB"));
-    }
-
-    /// Reads the node selector, the tolerations and the affinity of the speakers from the fields with these paths.
-    pub fn placement(&mut self, root: &Node, fields: [&str; 3]) {
-        let [selector, tolerations, affinity] = fields.map(|field| at(root, &field.split('.').collect::<Vec<_>>()));
-        let mut wanted = mapping(selector);
-        // Every node here runs Linux.
-        wanted.retain(|key, value| !(OS.contains(&key.as_str()) && value == "linux"));
-        if let Some(node) = selector.filter(|_| !wanted.is_empty()) {
-            self.objects.speakers.selectors.push((fields[0].to_owned(), self.origin.of(node), wanted));
-        }
-        let toleration = |node: &Node| {
-            let word = |key| get(node, key).and_then(text).map(str::to_owned);
-            let is_any = word("operator").as_deref() == Some("Exists");
-            [word("key"), (!is_any).then(|| word("value").unwrap_or_default()), word("effect")]
-        };
-        self.objects.speakers.tolerations.extend(items(tolerations).iter().map(toleration));
-        if let Some(node) =
-            affinity.filter(|node| matches!(&node.value, Value::Mapping(entries) if !entries.is_empty()))
-        {
-            self.note(Fate::Lost, node, some_nodes(fields[2]));
-        }
-    }
 }

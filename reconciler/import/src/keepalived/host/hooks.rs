@@ -8,15 +8,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::command;
-use super::directives::INSTANCE;
-use super::host::{Host, differs, lost, note_hidden};
-use super::identity::Named;
-use super::interfaces::Interfaces;
-use super::syntax::Statement;
+use super::Host;
 use crate::draft::{Action, Draft};
+use crate::keepalived::command;
+use crate::keepalived::directives::INSTANCE;
+use crate::keepalived::interfaces::Interfaces;
+use crate::keepalived::notes::{differs, lost, note_hidden};
+use crate::keepalived::syntax::Statement;
 use crate::shell::quoted;
-use rendezvip_core::name::PoolName;
+use rendezvip_core::name::{NodeName, PoolName};
 use rendezvip_core::vip::Vip;
 
 /// A command, and the instances that it belongs to.
@@ -203,9 +203,9 @@ fn arguments(entry: &Statement, object: &str, interfaces: &Interfaces) -> Option
 /// Puts the commands into the node's own file, once `pools` has the pool of each VIP.
 ///
 /// The VIPs of a pool move together, so one of them stands for all. The VIPs of an instance may be in several pools.
-pub fn finish(host: &Named, pools: &BTreeMap<Vip, PoolName>, draft: &mut Draft) {
+pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, draft: &mut Draft) {
     let mut own: BTreeMap<&str, BTreeMap<&PoolName, Vip>> = BTreeMap::new();
-    for instance in &host.host.instances {
+    for instance in &host.instances {
         for vip in instance.vips.keys() {
             if let Some(pool) = pools.get(vip) {
                 own.entry(&instance.name).or_default().entry(pool).or_insert(*vip);
@@ -215,12 +215,12 @@ pub fn finish(host: &Named, pools: &BTreeMap<Vip, PoolName>, draft: &mut Draft) 
     // An instance without VIPs moves with its group.
     let vips_of = |name: &String| -> BTreeMap<&PoolName, Vip> {
         let of_group =
-            || host.host.groups_of(name).flat_map(|group| &group.members).filter_map(|member| own.get(member.as_str()));
+            || host.groups_of(name).flat_map(|group| &group.members).filter_map(|member| own.get(member.as_str()));
         own.get(name.as_str()).or_else(|| of_group().next()).cloned().unwrap_or_default()
     };
     let mut calls: Vec<(Call, BTreeMap<&PoolName, Vip>)> = Vec::new();
     let mut left = BTreeSet::new();
-    for call in &host.host.calls {
+    for call in &host.calls {
         let vips: BTreeMap<&PoolName, Vip> = call.instances.iter().flat_map(vips_of).collect();
         if vips.is_empty() {
             lost(&call.statement, "no VIP here moves with it, so no node runs it; keep keepalived for it", draft);
@@ -246,13 +246,13 @@ pub fn finish(host: &Named, pools: &BTreeMap<Vip, PoolName>, draft: &mut Draft) 
         let left = left.into_iter().collect::<Vec<_>>().join(", ");
         let task =
             format!("keep keepalived with the instances that run {left}: they have no VIP that a node could serve.");
-        draft.decisions.push(Action { node: Some(host.name.clone()), task, commands: Vec::new() });
+        draft.decisions.push(Action { node: Some(node.clone()), task, commands: Vec::new() });
     }
     let all: BTreeSet<&PoolName> = own.values().flat_map(BTreeMap::keys).copied().collect();
     for (Call { is_start, mut command, instances, block, .. }, vips) in calls {
         if let Some((kind, name)) = block {
             let state = if is_start { "MASTER" } else { "BACKUP" };
-            let members = host.host.instances.iter().filter(|instance| instances.contains(&instance.name));
+            let members = host.instances.iter().filter(|instance| instances.contains(&instance.name));
             let priority = members.map(|instance| instance.priority).max().unwrap_or(0);
             command = format!("{command} {kind} {} {state} {priority}", quoted(&name));
         }
@@ -260,7 +260,7 @@ pub fn finish(host: &Named, pools: &BTreeMap<Vip, PoolName>, draft: &mut Draft) 
             let vips: Vec<String> = vips.values().map(|vip| format!("*\" {vip} \"*")).collect();
             command = format!("case \" $* \" in {}) {command} ;; esac", vips.join("|"));
         }
-        let own = draft.hosts.entry(host.name.clone()).or_default();
+        let own = draft.hosts.entry(node.clone()).or_default();
         let hook = if is_start { &mut own.acquired } else { &mut own.released };
         if !hook.contains(&command) {
             hook.push(command);

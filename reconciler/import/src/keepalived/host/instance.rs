@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::Host;
 use super::checks::{self, Tracked, seconds};
-use super::directives::{ADDRESS, INSTANCE, SETTINGS};
 use super::hooks::{self, Block};
-use super::host::{Host, differs, lost, value};
-use super::interfaces::Interfaces;
-use super::syntax::{Location, Statement};
 use crate::draft::{Draft, Fate};
+use crate::keepalived::directives::{ADDRESS, INSTANCE, SETTINGS};
+use crate::keepalived::interfaces::Interfaces;
+use crate::keepalived::notes::{differs, lost, value};
+use crate::keepalived::syntax::{Location, Statement};
 use crate::outcome::{Outcome, find};
 use rendezvip_core::name::{CheckName, InterfaceName};
 use rendezvip_core::vip::Vip;

@@ -3,10 +3,10 @@
 //! In: the patches of a Kustomization, or of an object of Flux or Argo CD. Out: a note for each that changes an object of interest. Not here:
 //! their effect, which only kustomize knows.
 
-use super::NAMESPACE;
-use super::reader::Reader;
-use super::yaml::{at, get, items, text};
+use super::Reader;
 use crate::draft::Fate;
+use crate::metallb::NAMESPACE;
+use crate::metallb::yaml::{at, get, items, text};
 use rendezvip_core::manifest::tree::{self, Node, Value};
 
 /// The fields with patches.

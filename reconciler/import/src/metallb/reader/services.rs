@@ -6,30 +6,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::objects::{Objects, Pool, Used};
-use super::reader::Reader;
-use super::yaml::{Location, at, get, items, mapping, text};
+use super::Reader;
 use crate::draft::Fate;
+use crate::metallb::objects::{Objects, Unaddressed, Used};
+use crate::metallb::yaml::{at, get, items, mapping, text};
 use rendezvip_core::manifest::tree::Node;
-
-/// A Service of a repository whose address no file has.
-pub struct Unaddressed {
-    /// Its namespace, if the file has it.
-    namespace: Option<String>,
-    /// Its name.
-    pub name: String,
-    /// Its first line.
-    pub place: Location,
-    /// The pool that it asks for. `None` stands for any pool with `autoAssign`.
-    pool: Option<String>,
-}
-
-impl Unaddressed {
-    /// May its address be in the pool?
-    pub fn may_use(&self, pool: &Pool) -> bool {
-        self.pool.as_ref().map_or(pool.auto_assign, |name| *name == pool.name)
-    }
-}
 
 /// Drops Services of a repository that the cluster printed as well.
 pub fn match_live(objects: &mut Objects) {

@@ -10,13 +10,14 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::directives::{FILE, PROCESS, SCRIPT};
-use super::host::{Host, differs, lost, note_hidden, value};
+use super::Host;
 use super::instance::{Instance, Weighted};
-use super::interfaces::Interfaces;
-use super::syntax::{Location, Statement};
-use super::{command, probe};
 use crate::draft::{CheckDraft, Draft, Fate, HostDraft, ProbeDraft, named};
+use crate::keepalived::directives::{FILE, PROCESS, SCRIPT};
+use crate::keepalived::interfaces::Interfaces;
+use crate::keepalived::notes::{differs, lost, note_hidden, value};
+use crate::keepalived::syntax::{Location, Statement};
+use crate::keepalived::{command, probe};
 use crate::shell::{hidden_files, quoted};
 use rendezvip_core::name::{CheckName, InterfaceName};
 

@@ -1,0 +1,49 @@
+//! Notes about statements that are not carried over as they are.
+//!
+//! In: a statement, and a reason. Out: a note of the draft. Not here: the fate of each directive (`directives`).
+
+use std::str::FromStr;
+
+use super::syntax::{Location, Statement};
+use crate::draft::{Draft, Fate};
+use crate::shell::hidden_files;
+
+/// The value of a directive. Without a valid one, a note says what counts instead.
+pub fn value<T: FromStr>(statement: &Statement, instead: &str, draft: &mut Draft) -> Option<T> {
+    let word = statement.word(1).unwrap_or_default();
+    let value = word.parse().ok();
+    if value.is_none() {
+        let why = if word.contains('$') { "no given file defines this value" } else { "not a valid value" };
+        lost(statement, &format!("{why}; {instead}"), draft);
+    }
+    value
+}
+
+/// Notes that a statement is not carried over.
+pub fn lost(statement: &Statement, why: &str, draft: &mut Draft) {
+    let what = if statement.words.is_empty() { "a block without a name".to_owned() } else { shown(statement) };
+    draft.note(Fate::Lost, statement.place.at(), format!("{what}: {why}"));
+}
+
+/// Notes that a statement works differently.
+pub fn differs(statement: &Statement, how: &str, draft: &mut Draft) {
+    draft.note(Fate::Differs, statement.place.at(), format!("{}: {how}", shown(statement)));
+}
+
+/// Notes programs in folders that the service does not see.
+pub fn note_hidden(command: &str, place: &Location, draft: &mut Draft) {
+    for path in hidden_files(command) {
+        let message = format!(
+            "{path}: the service does not see this folder, so the program would fail; copy it, as the next steps say"
+        );
+        draft.note(Fate::Lost, place.at(), message);
+    }
+}
+
+/// The statement in one line, without secrets.
+fn shown(statement: &Statement) -> String {
+    match statement.keyword() {
+        "auth_pass" | "key" => statement.keyword().to_owned(),
+        _ => statement.words.join(" "),
+    }
+}
