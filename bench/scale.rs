@@ -34,9 +34,10 @@ use lab::step;
 use results::{Book, Row};
 
 const USAGE: &str = "\
-usage: scale [--rounds N] [--parts LIST] [--out FOLDER] [--keep]
+usage: scale [--rounds N] [--parts LIST] [--beside FILE]... [--out FOLDER] [--keep]
   --rounds N    rounds of cold start and death (3); of everything short, three times as many
   --parts LIST  of many,history,commit,plan,sites,simulate,flows,report; default: all (report alone measures nothing)
+  --beside FILE another build, which takes turns with this one in `many`; its figures are only printed
   --out FOLDER  writes the page and the measurements there (`docs`, seen from the workspace); else to stdout
   --keep        adds to the measurements that are there";
 
@@ -59,6 +60,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 struct Options {
     rounds: usize,
     parts: String,
+    beside: Vec<PathBuf>,
     out: Option<PathBuf>,
     keep: bool,
 }
@@ -71,6 +73,7 @@ fn options(words: &[String]) -> Result<Options, String> {
     let mut options = Options {
         rounds: 3,
         parts: "many,history,commit,plan,sites,simulate,flows".to_owned(),
+        beside: Vec::new(),
         out: None,
         keep: false,
     };
@@ -81,6 +84,7 @@ fn options(words: &[String]) -> Result<Options, String> {
             "--rounds" => options.rounds = value()?.parse().map_err(|_| "--rounds needs a number".to_owned())?,
             "--parts" => options.parts.clone_from(value()?),
             "--out" => options.out = Some(results::folder(value()?)),
+            "--beside" => options.beside.push(value()?.into()),
             "--keep" => options.keep = true,
             _ => return Err(format!("unknown option {word}")),
         }
@@ -98,7 +102,8 @@ fn bench(options: Options) -> Result<(), LabError> {
         step("write the book", book.machine())?;
         for round in 1..=options.rounds {
             if has("many") {
-                many(&mut book, round)?;
+                many(&mut book, round, Path::new(BINARY))?;
+                options.beside.iter().try_for_each(|program| many(&mut Book::default(), round, program))?;
             }
         }
         if has("history") {
@@ -193,12 +198,14 @@ fn all_claimed(bystander: &Bystander, vips: &BTreeSet<IpAddr>, since: Instant, b
 }
 
 /// Ten thousand VIPs: cold start, memory, processor time, frames of an idle cluster, death of a node.
-fn many(book: &mut Book, round: usize) -> Result<(), LabError> {
+fn many(book: &mut Book, round: usize, program: &Path) -> Result<(), LabError> {
     /// Time after which the daemons are idle.
     const CALM: Duration = Duration::from_secs(10);
     const OVER: Duration = Duration::from_secs(20);
-    let row = |case: &str| Row::new("rendezvip", case, MANY, "IPv4", round);
+    let build = program.file_name().unwrap_or_default().to_string_lossy();
+    let row = |case: &str| Row::new(&build, case, MANY, "IPv4", round);
     let mut cluster = cluster(Layout::default(), MANY)?;
+    NODES.iter().for_each(|name| cluster.install(name, program));
     let bystander = Bystander::start(cluster.segment.bystander(), "eth0", cluster.segment.bystander_addresses())?;
     let vips: BTreeSet<IpAddr> = (0..MANY).map(vip).collect();
     // The bystander only listens, because questions would load the starting nodes.

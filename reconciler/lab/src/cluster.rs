@@ -46,6 +46,8 @@ pub struct Cluster {
     pub repository: Repository,
     layout: Layout,
     daemons: BTreeMap<String, Child>,
+    /// Nodes that have another build than this one.
+    programs: BTreeMap<String, PathBuf>,
 }
 
 /// The output of `rendezvip plan --format json`.
@@ -95,7 +97,7 @@ impl Cluster {
     /// Creates another cluster with its own segment in the same lab. Its nodes follow an existing repository.
     pub fn following(repository: Repository, names: &[&str], layout: Layout) -> Result<Self, LabError> {
         let segment = Segment::new(names, layout.gossip_network)?;
-        let cluster = Self { segment, repository, layout, daemons: BTreeMap::new() };
+        let cluster = Self { segment, repository, layout, daemons: BTreeMap::new(), programs: BTreeMap::new() };
         let key = Command::new(BINARY)
             .arg("keygen")
             .output()
@@ -175,6 +177,15 @@ impl Cluster {
         read().unwrap_or_else(|error| format!("no log: {error}"))
     }
 
+    /// Installs another build on a node, for its next start and its commands.
+    pub fn install(&mut self, name: &str, program: &Path) {
+        self.programs.insert(name.to_owned(), program.to_owned());
+    }
+
+    fn command(&self, name: &str) -> Command {
+        Command::new(self.programs.get(name).map_or(Path::new(BINARY), PathBuf::as_path))
+    }
+
     /// Starts a node's daemon, as its service manager would.
     pub fn start(&mut self, name: &str) -> Result<(), LabError> {
         self.start_with(name, &[])
@@ -185,7 +196,7 @@ impl Cluster {
         let node = self.segment.node(name);
         let step = || format!("start the daemon of {name}");
         let log = File::options().create(true).append(true).open(self.log(name)).step(step)?;
-        let mut command = Command::new(BINARY);
+        let mut command = self.command(name);
         command.arg("run").arg("--config").arg(self.config(name)).args(arguments).stdin(std::process::Stdio::null());
         command.stdout(log.try_clone().step(step)?).stderr(log);
         let daemon = node.host().spawn(command).step(step)?;
@@ -225,7 +236,7 @@ impl Cluster {
 
     /// Runs `rendezvip` with these arguments and `--config` inside a node.
     pub fn ask(&self, name: &str, arguments: &[&str]) -> io::Result<Output> {
-        let mut command = Command::new(BINARY);
+        let mut command = self.command(name);
         command.args(arguments).arg("--config").arg(self.config(name));
         self.segment.node(name).host().output(command)
     }
