@@ -5,7 +5,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::api::server::{End, Server};
@@ -240,15 +240,15 @@ pub fn run(
     let reconcile_loop =
         thread::start("reconcile_loop", move || reconcile_loop.run()).map_err(|error| no_thread(&error))?;
     let (ended, event_loop_ended) = channel();
+    let ended = Ended(ended, shared.clone());
     let event_thread = std::thread::Builder::new()
         .name("event_loop".to_owned())
         .spawn(move || {
             if let Err(error) = priority::raise() {
                 tracing::warn!(%error, "the event loop has no real-time priority: a busy host may cost this node its lease; `rendezvip doctor` names the remedy");
             }
-            let event_loop = event_loop.run();
-            let _ = ended.send(());
-            event_loop
+            let _ended = ended;
+            event_loop.run()
         })
         .map_err(|error| no_thread(&error))?;
 
@@ -258,7 +258,7 @@ pub fn run(
         if host_name.must_start_again(&shared) {
             break End::Renamed;
         }
-        if server.is_stopped() || event_thread.is_finished() {
+        if server.is_stopped() || event_loop_ended.try_recv().is_ok() {
             break End::Stopped;
         }
         std::thread::park_timeout(pause);
@@ -271,7 +271,7 @@ pub fn run(
         inlet.put(Event::Connected(connected));
     }
     inlet.put(Event::Leave);
-    if event_loop_ended.recv_timeout(HANDOVER_TIMEOUT).is_err() {
+    if event_loop_ended.recv_timeout(HANDOVER_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
         tracing::warn!("other nodes have not taken over all VIPs in time; this node releases them now and stops");
         inlet.put(Event::Abandon);
     }
@@ -295,6 +295,16 @@ pub fn run(
     let _ = hooks_ended.recv_timeout(HOOKS_AT_STOP);
     tracing::info!("stopped");
     Ok(end)
+}
+
+/// Tells the main thread that the event loop has ended, also by a panic.
+struct Ended(Sender<()>, SharedState);
+
+impl Drop for Ended {
+    fn drop(&mut self) {
+        let _ = self.0.send(());
+        self.1.wake_main_thread();
+    }
 }
 
 fn no_thread(error: &std::io::Error) -> CannotRun {

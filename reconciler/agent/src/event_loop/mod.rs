@@ -148,7 +148,7 @@ struct Host {
     processor_watch: ProcessorWatch,
 }
 
-/// The descriptors that ended a wait. Asking the others would cost a system call each, in every round.
+/// Descriptors that `ppoll` reported. Reading the others would cost a system call each.
 struct Ready(Vec<RawFd>);
 
 impl Ready {

@@ -36,9 +36,9 @@ const CHUNK: usize = 256;
 /// is removed anyway: a worker that is blocked for so long blocks this thread as well.
 const ROUTE_PATIENCE: Duration = Duration::from_secs(1);
 
-/// More VIPs than this get their addresses only while no other task waits, and those of IPv6 after a delay. On a host with hundreds of
-/// addresses the kernel takes up to half a millisecond for each, on a processor that the clients' first packets need just then.
-/// Meanwhile clients find the new owner through its local routes.
+/// Maximum number of VIPs per family that get their addresses at once. Larger groups follow in chunks between tasks, IPv6 after
+/// `DELAY`. On a host with hundreds of addresses the kernel takes up to half a millisecond for each, on a processor that the clients'
+/// first packets need just then. Meanwhile clients find the new owner through its local routes.
 const MAX_IMMEDIATE: usize = 16;
 const DELAY: Duration = Duration::from_millis(150);
 
@@ -248,12 +248,12 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
             stay.networks.retain(|net, vip| before.senders.networks.get(net) == Some(vip));
             self.source_routes.follow(&Arc::new(stay));
         }
-        if changed.iter().any(|vip| before.vips.attachment(*vip).is_some()) {
-            self.add_delayed();
-        }
         for vip in gone {
             self.placed.remove(vip);
             self.on_loopback.remove(vip);
+        }
+        if changed.iter().any(|vip| before.vips.attachment(*vip).is_some()) {
+            self.add_delayed();
         }
         let (mut edits, mut left) = (Vec::new(), Vec::new());
         for vip in changed.iter().copied().filter(|vip| !state.vips.stays(*vip, &before.vips)) {
@@ -274,12 +274,13 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
         let attachment = |vip: Vip| state.vips.attachment(vip).map(|(interface, attach)| (interface.clone(), attach));
         let started = changed.into_iter().filter_map(|vip| Some((vip, attachment(vip)?)));
         self.attach(started.map(|(vip, (interface, attach))| Started { vip, interface, attach }).collect());
-        // A VIP leaves `lo` after it got its new place.
+        // A VIP leaves `lo` once it has its new address or a local route.
         if !gone.is_empty() || state.on_loopback != before.on_loopback {
             self.on_loopback(&state.on_loopback);
         }
         if state.senders != before.senders {
-            self.add_delayed();
+            let senders: BTreeSet<&Vip> = state.senders.networks.values().collect();
+            self.add_delayed_if(|one| senders.contains(&one.vip));
         }
         self.source_routes.follow(&state.senders);
     }
@@ -413,8 +414,12 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
     }
 
     fn add_delayed(&mut self) {
-        while !self.delayed.is_empty() {
-            self.add_chunk(0);
+        self.add_delayed_if(|_| true);
+    }
+
+    fn add_delayed_if(&mut self, is_needed: impl Fn(&Started) -> bool) {
+        while let Some(next) = self.delayed.iter().position(|(_, chunk)| chunk.iter().any(&is_needed)) {
+            self.add_chunk(next);
         }
     }
 

@@ -1,4 +1,4 @@
-//! The host while no daemon runs: it has only VIPs with open connections, behind a closed fence, and the kernel ends both in time.
+//! Prepares the host at a start and cleans it at a stop. Only VIPs with open connections stay, fenced, until they expire.
 //!
 //! In: the engine's last state at a stop; whatever the kernel has at a start. Out: a host with nothing else of the agent. Not here: a
 //! daemon that dies (`cleanup`), the host while the engine runs (`address_worker`).

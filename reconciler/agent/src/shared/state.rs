@@ -161,7 +161,7 @@ pub struct SharedState {
 }
 
 impl SharedState {
-    /// An empty state, and the reconcile loop's end of the queue. The calling thread counts as the main one.
+    /// An empty state, and the reconcile loop's end of the queue. Call this on the main thread.
     pub fn new() -> (Self, Receiver<Message>) {
         let (messages, inbox) = channel();
         let counters = Arc::new(Counters::default());

@@ -7,7 +7,7 @@
 //! ran last, and leaves it there.
 //!
 //! The watchers sleep until a wait of the event loop outlasts its deadline, so they cost nothing at rest. Timers still expire on a blocked
-//! processor.
+//! processor. A datagram that arrives earlier waits for that deadline, a heartbeat at most.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -22,7 +22,7 @@ use nix::unistd::Pid;
 use super::priority;
 use super::thread;
 
-/// Time from the event loop's deadline to the first look at it, and between two looks while it is overdue.
+/// Delay from the event loop's deadline to the first check, and between checks while it is overdue.
 const PAUSE: Duration = Duration::from_millis(4);
 
 /// Maximum length of the kernel's text about a thread: 52 numbers and a name.

@@ -7,7 +7,7 @@
 //! - An IPv6 VIP is announced three times, a second apart (RFC 4861, section 7.2.6: MAX_NEIGHBOR_ADVERTISEMENT and
 //!   RetransTimer).
 //! - The first round goes out in one batch, as far as the limit allows.
-//! - Near the limit, its second form waits while probes for other VIPs need the room.
+//! - Near the limit, its ARP replies wait for the probes of other VIPs.
 //! - Later rounds are evenly spaced and stay below the rate for refreshes. If many VIPs would take too long, later rounds
 //!   alternate between the two forms.
 //! - The limit counts every frame that this node sends on an interface in any second, also those of other parts
@@ -97,7 +97,7 @@ struct Lane {
     /// First announcements: one form of all VIPs goes before the other form of any.
     urgent: BTreeSet<(Form, Vip)>,
     urgent_since: Instant,
-    /// The second form of first announcements waits.
+    /// ARP replies of the first round wait.
     yields: bool,
     /// Time of each VIP's next frame.
     later: BTreeSet<(Instant, Vip)>,
@@ -171,7 +171,7 @@ impl Schedule {
         }
     }
 
-    /// Comes before [`Schedule::poll`]. `are_probing`: do VIPs wait for probes, before they get any announcement?
+    /// Call before [`Schedule::poll`]. `are_probing` reports whether probes delay any VIP's start.
     pub fn yield_to_probes(&mut self, are_probing: impl Fn() -> bool) {
         for lane in self.lanes.values_mut() {
             lane.yields = !lane.urgent.is_empty() && lane.in_window * 2 > self.rate && are_probing();

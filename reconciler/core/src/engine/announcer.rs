@@ -290,9 +290,9 @@ impl Announcer {
 mod tests {
     use super::*;
 
-    /// Probes and first announcements of a third of 10,000 VIPs exceed the limit of a second. Second forms used to fill the next one.
+    /// Probes and first announcements of a third of 10,000 VIPs exceed the limit of a second. ARP replies must not fill the next one.
     #[test]
-    fn second_forms_delay_no_start() {
+    fn arp_replies_delay_no_start() {
         let mut announcer = Announcer::new();
         let eth0 = InterfaceName::new("eth0").unwrap();
         let interface = LocalInterface { usable: true, mac: [2, 0, 0, 0, 0, 1], ..LocalInterface::default() };
