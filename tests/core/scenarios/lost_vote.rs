@@ -136,7 +136,7 @@ fn unheard_successors_keep_vote_lost() {
     }
 }
 
-/// The lost vote completed a change to the first node alone. That node is still writing so, and is cut off before it has.
+/// The lost vote completed a change to the first node alone. That node is cut off while it still writes the result.
 #[test]
 fn slow_disk_keeps_vote_lost() {
     for edition in 0..6 {

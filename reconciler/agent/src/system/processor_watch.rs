@@ -6,7 +6,7 @@
 //! ruleset with 300,000 networks takes most of a second, and a lease survives 60 ms. The kernel wakes a thread on the processor where it
 //! ran last, and leaves it there.
 //!
-//! The watchers sleep until a wait of the event loop outlasts its deadline, so they cost nothing at rest. Timers still expire on a blocked
+//! The watchers sleep until a wait of the event loop outlasts its deadline, so they do not wake at rest. Timers still expire on a blocked
 //! processor. A datagram that arrives earlier waits for that deadline, a heartbeat at most.
 
 use std::fs::File;
@@ -31,7 +31,7 @@ const STAT: usize = 2_048;
 /// Longer than a thread takes to wake up.
 const WAKES_UP: Duration = Duration::from_millis(1);
 
-/// The event loop's side of the watch. It does nothing until it is started, and on a host with one processor.
+/// The event loop's side of the watch. It is inactive before its start, and on a host with one processor.
 #[derive(Debug, Default)]
 pub struct ProcessorWatch(Option<Arc<Waiting>>);
 

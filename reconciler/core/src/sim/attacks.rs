@@ -1,4 +1,4 @@
-//! Attacks: scripted faults, each the counter-example to one rule of the protocol.
+//! Attacks: scripted faults, most of them the counter-example to one rule of the protocol.
 //!
 //! In: random numbers, the number of nodes. Out: [`Fault`]s with the time of each. Not here: their effect
 //! (`world::injection`), their kinds and random ones (`faults`).

@@ -44,7 +44,7 @@ pub struct Report {
     pub lost_flows: Vec<Violation>,
     /// A connection that no node knew got no reset for a second: the owner of the VIP, and the node that kept it from that.
     pub hung_flows: Vec<Violation>,
-    /// How often a person had to form the cluster anew, because lost disks left the voters undecided.
+    /// How often a person had to form the cluster anew, because the voters had lost a majority of their disks.
     pub formed_by_hand: u64,
     /// VIPs taken over from a crashed owner.
     pub takeovers: u64,

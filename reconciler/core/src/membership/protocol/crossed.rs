@@ -109,7 +109,7 @@ impl Protocol {
         }
     }
 
-    /// Goes on by the new voters of both versions, once every lease by earlier voters is over.
+    /// Writes the new voters of both versions, once all leases that rest on earlier voters have ended.
     pub(super) fn join_both_versions(&mut self, now: Instant) {
         let both = self.both_versions(now);
         self.waits.undecidable_since = both.as_ref().map(|_| self.waits.undecidable_since.unwrap_or(now));
@@ -134,12 +134,12 @@ impl Protocol {
             && that_stay(first.0, &disks().collect::<Vec<_>>()).is_none()
             && self.heard(now).all(|peer| peer.reported.disk.is_none_or(|disk| disk.0 <= first.0));
         let can_be_had = both.contains(&self.me) && both.majority(|name| self.is_there(now, name));
-        (is_open && can_be_had && mine.current.iter().all(|name| self.stands_still(now, name, mine, first.0)))
+        (is_open && can_be_had && mine.current.iter().all(|name| self.is_quiescent(now, name, mine, first.0)))
             .then_some(both)
     }
 
-    /// Can this old voter neither go over to a third version, by what it knew of a lost disk, nor renew a lease by earlier voters?
-    fn stands_still(&self, now: Instant, name: &NodeName, old: &Configuration, number: u64) -> bool {
+    /// Whether this old voter can no longer switch to a third version, or renew a lease that rests on earlier voters.
+    fn is_quiescent(&self, now: Instant, name: &NodeName, old: &Configuration, number: u64) -> bool {
         // The inner value is `None` for a node without a view.
         let view_of = |name: &NodeName| match self.reachable(now, name).map(|peer| peer.reported.accepted) {
             Some(Some(id)) => self.bodies.views.get(&id).map(Some),
