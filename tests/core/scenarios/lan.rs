@@ -244,6 +244,14 @@ impl Lan {
         (self.on_loopback[node], self.shared[node]) = Default::default();
     }
 
+    /// The daemon dies, and its cleanup helper says goodbye for it.
+    pub fn crash(&mut self, node: usize) {
+        let protocol = self.engines[node].protocol();
+        let (epoch, words, me) = (protocol.epoch(), protocol.last_words(), MORE[self.names[node]]);
+        self.kill(node);
+        self.carry(node, |name| name != me, epoch, u64::MAX, words);
+    }
+
     /// The host boots, with this as the last desired state on its disk.
     pub fn boot(&mut self, node: usize, generation: &Arc<Generation>) {
         self.down.remove(&node);
@@ -289,6 +297,17 @@ impl Lan {
         let period = (*on + *off).as_micros() as u64;
         let into = at.as_micros() % period;
         if into < on.as_micros() as u64 { at } else { at + Duration::from_micros(period - into) }
+    }
+
+    /// Runs until a heartbeat of this node is on its way, and returns a copy.
+    pub fn catch_heartbeat(&mut self, node: usize) -> Event {
+        let is_its = |event: &&Event| matches!(event, Event::Heartbeat { from, .. } if from.as_str() == MORE[node]);
+        loop {
+            if let Some(event) = self.coming.values().map(|(_, event)| event).find(is_its) {
+                return event.clone();
+            }
+            self.run(Duration::from_micros(50));
+        }
     }
 
     /// Nothing gets from the first node to the second any more.

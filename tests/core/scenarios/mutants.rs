@@ -54,7 +54,7 @@ fn start_without_handover_is_noticed() {
 /// A node loses its voters in a crash.
 #[test]
 fn forgotten_voters_are_noticed() {
-    attack_shows(Attack::LeftBehind, &[Rule::ConfigurationOnDisk], 3);
+    attack_shows(Attack::LeftBehind, &[Rule::ConfigurationOnDisk, Rule::RecordedVotersGoOn], 3);
 }
 
 /// A node reports voters before they are on its disk.

@@ -1,12 +1,14 @@
 //! Some links work in one direction only or not at all, for long.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::membership::view::Configuration;
 use rendezvip_core::name::NodeName;
+use rendezvip_core::placement::generation::Generation;
 
-use crate::lan::{Lan, MORE, VIPS, generation, generation_of, generation_with};
+use crate::lan::{Lan, MORE, VIPS, generation, generation_of, generation_where, generation_with};
 
 /// A node no longer hears one of two others, and the third hears both. The old eligibility that it remembers must not replace the newer
 /// one again and again (found by the model checker).
@@ -296,6 +298,44 @@ fn voters_change_once_next_ones_can() {
     assert_eq!((lan.report(1).voters, lan.served()), (next.names().into_iter().collect(), VIPS), "{:?}", lan.held);
     assert!((3..5).all(|node| lan.held[node].is_empty()), "{:?}", lan.held);
     assert!(lan.gap < Duration::from_millis(300), "a VIP was unserved for {:?}", lan.gap);
+}
+
+/// The only node that may own the pool exchanges heartbeats with two of four others, and a commit removes one of these two (found by
+/// the seed 901955 with 5 nodes).
+#[test]
+fn voters_keep_the_last_possible_owner() {
+    let mut lan = Lan::formed_among(5, &owned_by(1, &MORE[..5], &MORE[..1]));
+    lan.cut(2, 0);
+    lan.cut(0, 1);
+    lan.run(Duration::from_secs(5));
+    lan.gap = Duration::ZERO;
+    lan.load(&owned_by(2, &MORE[..4], &MORE[..1]));
+    lan.run(Duration::from_secs(10));
+    assert_eq!((lan.runs(0), lan.report(0).voters.len()), ("edition 2", 5));
+    lan.mend(0, 1);
+    lan.run(Duration::from_secs(10));
+    assert_eq!(lan.report(0).voters.len(), 4);
+    assert!(lan.gap < Duration::from_millis(1), "a VIP was unserved for {:?}", lan.gap);
+}
+
+/// The owner would hear no majority of four, but the fourth node can take its place.
+#[test]
+fn new_voter_succeeds_the_last_owner() {
+    let mut lan = Lan::formed_among(4, &owned_by(1, &MORE[..3], &MORE[..1]));
+    [2, 3].iter().for_each(|other| lan.cut(0, *other));
+    lan.run(Duration::from_secs(5));
+    lan.load(&owned_by(2, &MORE[..4], &[MORE[0], MORE[3]]));
+    lan.run(Duration::from_secs(20));
+    assert_eq!(lan.held[3].len(), VIPS, "{:?}", lan.held);
+}
+
+/// A desired state in which only these nodes may own the pool.
+fn owned_by(edition: u32, nodes: &[&str], owners: &[&str]) -> Arc<Generation> {
+    let pool = "kind: VipPool\nmetadata: {name: web}\n\
+                spec: {addresses: [10.99.1.1-10.99.1.9], nodeSelector: {matchLabels: {owns: web}}}\n";
+    let label =
+        |text: String, name| text.replace(&format!("{name}, labels: {{"), &format!("{name}, labels: {{owns: web, "));
+    generation_where(edition, nodes, pool, |text| owners.iter().fold(text.to_owned(), label))
 }
 
 /// Five nodes, of which all but the first are declared. The first two of these do not hear each other.

@@ -93,6 +93,91 @@ fn reinstalled_nodes_found_no_second_cluster() {
     reunite(lan);
 }
 
+/// The cut ends for a moment, and the daemon of the recorded voter dies. Its goodbye names no disk, which is no empty disk (found by
+/// the seed 901854 with 3 nodes).
+#[test]
+fn dead_daemon_has_no_empty_disk() {
+    for (are_wiped, heard_for) in [(false, 0), (false, 70), (true, 0), (true, 70)] {
+        let mut lan = formed_by_a_person();
+        let record = record(&lan, 0);
+        for node in [1, 2] {
+            if are_wiped {
+                lan.wipe(node);
+            }
+            lan.boot(node, &generation(1));
+            lan.step(node, record.clone());
+            lan.step(node, Event::MayForm(generation(1).names(), Forming::Majority));
+        }
+        lan.run(A_WHILE);
+        lan.join(0);
+        lan.run(Duration::from_millis(heard_for));
+        lan.crash(0);
+        lan.run(Duration::from_secs(1));
+        lan.isolate(0);
+        lan.boot(0, &generation(1));
+        lan.run(A_WHILE);
+        assert_eq!(lan.held[0].len(), VIPS, "wiped: {are_wiped}, heard for {heard_for} ms: {:?}", lan.held);
+        reunite(lan);
+    }
+}
+
+/// A person forms the cluster from two of five nodes. One of the two loses its disk, and meets the other three before its partner.
+#[test]
+fn emptied_voter_frees_no_old_majority() {
+    let five = generation_of(1, &MORE[..5]);
+    for are_wiped in [false, true] {
+        let mut lan = Lan::formed_among(5, &five);
+        (2..5).for_each(|node| lan.kill(node));
+        lan.run(Duration::from_secs(5));
+        lan.step(0, Event::Form(names(&[0, 1])));
+        lan.run(Duration::from_secs(5));
+        let record = record(&lan, 0);
+        lan.isolate(0);
+        lan.kill(1);
+        (2..5).for_each(|node| lan.cut(node, 1));
+        for node in 1..5 {
+            if node == 1 || are_wiped {
+                lan.wipe(node);
+            }
+            lan.boot(node, &five);
+            lan.step(node, record.clone());
+            lan.step(node, Event::MayForm(five.names(), Forming::Majority));
+        }
+        lan.run(A_WHILE);
+        lan.isolate(1);
+        lan.mend(0, 1);
+        lan.mend(1, 0);
+        lan.run(A_WHILE);
+        assert_eq!(lan.held[0].len() + lan.held[1].len(), VIPS, "wiped: {are_wiped}: {:?}", lan.held);
+        [0, 1].iter().for_each(|node| lan.join(*node));
+        lan.run(A_WHILE);
+        assert_eq!((lan.served(), lan.report(4).voters.len()), (VIPS, 5), "{:?}", lan.held);
+    }
+}
+
+/// A heartbeat from before the person came arrives late, and names the old voters.
+#[test]
+fn late_heartbeat_frees_no_old_majority() {
+    let mut lan = Lan::serving(&generation(1));
+    lan.kill(1);
+    lan.kill(2);
+    lan.run(Duration::from_secs(5));
+    let late = lan.catch_heartbeat(0);
+    lan.step(0, Event::Form(names(&[0])));
+    lan.run(Duration::from_secs(5));
+    lan.isolate(0);
+    let record = record(&lan, 0);
+    for node in [1, 2] {
+        lan.boot(node, &generation(1));
+        lan.step(node, record.clone());
+    }
+    lan.run(A_WHILE);
+    [1, 2].iter().for_each(|node| lan.step(*node, late.clone()));
+    lan.run(A_WHILE);
+    assert_eq!(lan.held[0].len(), VIPS, "{:?}", lan.held);
+    reunite(lan);
+}
+
 /// Two nodes were not dead, but cut off from everybody, and hear each other first.
 #[test]
 fn isolated_nodes_give_up_their_view() {

@@ -18,8 +18,8 @@ const RECORDED: [(usize, u64, &str); 10] = [
     (4, 6, "sha256:2933b8b6e802c522e4b640eaa2af1b83e77d84fc552984c347bf00896924d0ef"),
     (5, 7, "sha256:64b1304ab442332566bf65f53f2ee604447e66941277e8c74eeb993c5790b9d8"),
     (5, 8, "sha256:e2654d82700e9ff014e541d03a1a65a7bc485b9fd4a562773159541d55cf1e74"),
-    (6, 9, "sha256:0513b6c5fc4669c67613ecc2ba96071b561dd70944f7761af441099f89754627"),
-    (7, 10, "sha256:4a2738ee2d121cbf555e5be82022bb8a5d5d0455ca983832d8fca2cc5bca8382"),
+    (6, 9, "sha256:3a5bce79a2de645c51e587148384636288254abe34e4a769292012401c176c78"),
+    (7, 10, "sha256:873fd90874ea40f985a4de7239b7f9c145d06a65ee7d4f927d43d0c5ec0c91bb"),
 ];
 
 /// A refactoring must leave these as they are. A change that means to alter the protocol's behaviour records new ones.

@@ -73,7 +73,7 @@ impl Engine {
             return;
         }
         for name in self.protocol.peers() {
-            if let Some(newest) = self.protocol.loaded_by(name) {
+            if let Some(newest) = self.protocol.newest_of(name) {
                 self.departure.lag.peer_loaded(now, name, newest);
             }
         }
@@ -81,7 +81,7 @@ impl Engine {
         let in_force = view.as_ref().map(|view| &view.body().generation);
         let own = self.protocol.loaded().first();
         let is_ahead = |name: &NodeName| {
-            let newest = self.protocol.loaded_by(name);
+            let newest = self.protocol.newest_of(name);
             newest.is_some() && newest != own && newest != in_force && self.departure.lag.is_ahead(name)
         };
         let is_heard_ahead = |name: &NodeName| is_ahead(name) && self.protocol.hears(now, name);

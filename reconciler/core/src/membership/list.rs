@@ -273,12 +273,9 @@ impl MemberList {
 mod tests {
     use super::*;
     use crate::loss::{Loss, LossCounts};
+    use crate::membership::protocol::tests::name;
 
     const HEARTBEAT: Duration = Duration::from_millis(100);
-
-    fn name(text: &str) -> NodeName {
-        NodeName::new(text).unwrap()
-    }
 
     /// Carries messages between lists until the given time, each within a heartbeat. `deaf` neither sends nor receives.
     fn carry(lists: &mut [(&str, MemberList)], from: Instant, until: Instant, deaf: &str) {

@@ -199,10 +199,7 @@ impl<'de> Deserialize<'de> for View {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn names(text: &str) -> BTreeSet<NodeName> {
-        text.split(' ').map(|name| NodeName::new(name).unwrap()).collect()
-    }
+    use crate::membership::protocol::tests::names;
 
     #[test]
     fn voter_change_needs_both_majorities() {

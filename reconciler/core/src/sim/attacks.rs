@@ -416,6 +416,23 @@ fn formed_without(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
         }
     }
     plan.at(3_000, Fault::Form { node: left[0], names: left.iter().copied().collect() });
+    if random.below(2) == 0 {
+        return;
+    }
+    // Some links across the cut work for a moment, in which a new voter loses its daemon or its disk.
+    let across = links(plan.nodes, |from, to| left.contains(&from) != left.contains(&to));
+    let mut at = back + random.between(3_000, 5_000);
+    for round in 0..3 {
+        let all = random.below(2) == 0;
+        plan.at(at, Fault::Mend(across.iter().copied().filter(|_| all || random.below(2) == 0).collect()));
+        at += random.below(200);
+        let (node, down) = (left[random.pick(left.len())], Duration::from_millis(random.between(20, 500)));
+        let loses_disk = round == 0 && left.len() > 1 && random.below(2) == 0;
+        plan.at(at, if loses_disk { Fault::Reinstall { node, down } } else { Fault::KillProcess { node, down } });
+        at += random.between(30, if loses_disk { 2_500 } else { 100 });
+        plan.at(at, Fault::Cut(across.clone()));
+        at += random.between(500, 2_500);
+    }
 }
 
 /// All nodes but `holder` forget their acknowledgements, while the lease of the holder goes on.

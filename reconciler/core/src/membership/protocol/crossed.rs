@@ -180,9 +180,7 @@ impl Protocol {
     /// The accepted view, counted by the voters for which this node gave way, if it did.
     pub(super) fn standing(&self) -> Option<Arc<View>> {
         let view = self.current.view.clone()?;
-        let Some(disk) = self.disk().filter(|_| self.gave_up_its_configuration()) else {
-            return Some(view);
-        };
+        let Some(disk) = self.disk().filter(|_| self.gave_up_its_configuration()) else { return Some(view) };
         Some(Arc::new(View::new(ViewBody { configuration: disk.clone(), ..view.body().clone() })))
     }
 

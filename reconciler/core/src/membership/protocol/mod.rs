@@ -35,7 +35,7 @@ mod start;
 mod state;
 mod successors;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 mod voters;
 mod watch;
 
@@ -343,11 +343,6 @@ impl Protocol {
         let is_alone = peer.reported.flags.contains(Flags::ALONE);
         let eligibility = if is_alone { peer.reported.eligibility } else { self.eligibility_of(peer) };
         Some((peer.epoch, self.bodies.eligibilities.get(&eligibility)))
-    }
-
-    /// The newest generation that a peer reports as loaded.
-    pub fn loaded_by(&self, name: &NodeName) -> Option<&Digest> {
-        self.peers.get(name).and_then(|peer| peer.reported.loaded.first())
     }
 
     /// Is a peer reachable?

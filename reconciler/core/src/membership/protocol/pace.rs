@@ -156,16 +156,12 @@ impl Protocol {
         }
         let accepted = self.accepted_id();
         let spreading = accepted.is_some() && asked_recently(self.current.accepted_at, few_beats);
-        let newly_silent: Vec<(NodeName, u64)> = self
-            .current
-            .view
-            .iter()
-            .flat_map(|view| view.members())
-            .filter_map(|(name, member)| {
-                let since = self.peers.get(name)?.contact.silent_since?;
-                asked_recently(since, timing.heartbeat).then(|| (name.clone(), member.epoch))
-            })
-            .collect();
+        let members = self.current.view.iter().flat_map(|view| view.members());
+        let newly_silent = members.filter_map(|(name, member)| {
+            let since = self.peers.get(name)?.contact.silent_since?;
+            asked_recently(since, timing.heartbeat).then_some((name, member.epoch))
+        });
+        let newly_silent: Vec<(&NodeName, u64)> = newly_silent.collect();
         let lacking = self.lacking_bodies();
 
         let mut wake = risk_at.filter(|at| *at > now).unwrap_or(Instant::NEVER);
@@ -191,7 +187,7 @@ impl Protocol {
                 wake = wake.min(ages_at);
             }
             let lacks_view = spreading && peer.reported.accepted < accepted;
-            let lacks_verdict = newly_silent.iter().any(|(gone, epoch)| gone != name && !peer.says_gone(gone, *epoch));
+            let lacks_verdict = newly_silent.iter().any(|(gone, epoch)| *gone != name && !peer.says_gone(gone, *epoch));
             let has_body = lacking.contains(name);
             if !(late || at_risk || lacks_view || lacks_verdict || has_body) {
                 continue;

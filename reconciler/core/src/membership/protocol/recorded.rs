@@ -81,21 +81,28 @@ impl Protocol {
         later.map(named).or(self.disk.stored_tag).or(self.on_its_way())
     }
 
-    /// May later voters than these run, as far as this node can tell? They may unless half of them are here with older disks, or
-    /// peers have a lease by older voters.
+    /// May later voters than these run? They may unless peers have a lease by older voters, or all of them are here with older
+    /// disks. A single one that is away could bring the others back.
     pub(super) fn is_superseded(&self, now: Instant, configuration: &Configuration) -> bool {
         let recorded = self.recorded.voters.as_ref().filter(|voters| voters.number > configuration.number);
         let Some(recorded) = recorded else { return false };
-        let is_older = |disk: Option<Tag>| disk.is_none_or(|(number, _)| number < recorded.number);
-        let may_have = |name: &NodeName| *name != self.me && !(self.hears(now, name) && is_older(self.disk_of(name)));
-        let older_run = self.leased(now).any(|peer| is_older(peer.reported.disk));
-        self.keeps(Rule::RecordedVotersGoOn) && !older_run && recorded.majority(may_have)
+        let is_older = |name: &NodeName| {
+            self.answers(now, name) && self.disk_of(name).is_none_or(|(number, _)| number < recorded.number)
+        };
+        let older_run = self.peers.iter().any(|(name, peer)| peer.is_leased() && is_older(name));
+        let are_older = recorded.sets().flatten().all(|name| *name == self.me || is_older(name));
+        self.keeps(Rule::RecordedVotersGoOn) && !older_run && !are_older
     }
 
     /// May the recorded voters run where this node does not hear them? Then its empty disk learns no others, and founds no cluster.
     pub(super) fn is_run_elsewhere(&self, now: Instant) -> bool {
-        let is_away = |name: &NodeName| *name != self.me && !self.hears(now, name);
-        let is_run = self.recorded.voters.as_ref().is_some_and(|voters| voters.majority(is_away));
-        is_run && self.leased(now).next().is_none() && self.keeps(Rule::RecordedVotersGoOn)
+        let is_run = self.recorded.voters.as_ref().is_some_and(|it| !it.majority(|name| self.answers(now, name)));
+        let is_led = self.peers.iter().any(|(name, peer)| peer.is_leased() && self.answers(now, name));
+        is_run && !is_led && self.keeps(Rule::RecordedVotersGoOn)
+    }
+
+    /// Whether the node's last report describes its present disk. A late datagram does not, nor the goodbye of a dead daemon.
+    fn answers(&self, now: Instant, name: &NodeName) -> bool {
+        self.is_there(now, name) && self.peers.get(name).is_none_or(|peer| peer.echo_until > Some(now))
     }
 }

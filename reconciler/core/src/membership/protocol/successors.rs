@@ -68,6 +68,24 @@ impl Protocol {
         carriers.filter(|(_, carriers): &(_, Vec<_>)| !carriers.is_empty()).collect()
     }
 
+    /// Would a pool lose its possible owners because none of them exchanges heartbeats with a majority of these voters?
+    pub(super) fn strands_a_pool(&self, now: Instant, view: &View, next: &Configuration, by: &Digest) -> bool {
+        let Some(generation) = self.loaded.generations.get(by) else { return false };
+        let there = next.sets().flatten().filter(|name| self.is_there(now, name));
+        let (stay, drop_out): (Vec<_>, Vec<_>) = there.partition(|name| self.hears_majority(now, name, next, by));
+        let strands = |pool: &PoolName| {
+            drop_out.iter().any(|it| self.is_able(view.members(), generation, pool, it))
+                && !stay.iter().any(|it| self.could_own(generation, pool, it))
+        };
+        generation.desired.pools.keys().any(strands)
+    }
+
+    /// Could this node own VIPs of the pool once it is a member, by the eligibility that it reports?
+    fn could_own(&self, by: &Generation, pool: &PoolName, name: &NodeName) -> bool {
+        let reported = self.peers.get(name).map_or(self.reported_eligibility(), |peer| peer.reported.eligibility);
+        self.eligibility_body(&reported).is_some_and(|eligibility| is_able(&by.desired, eligibility, name, pool))
+    }
+
     /// Before another view is accepted: notes the pools that had a possible owner until now.
     pub(super) fn note_owned(&mut self, now: Instant) {
         let Some(view) = self.current.view.clone() else { return };
@@ -96,7 +114,7 @@ impl Protocol {
         pool: &PoolName,
         name: &NodeName,
     ) -> bool {
-        let eligibility = members.get(name).and_then(|member| self.bodies.eligibilities.get(&member.eligibility));
+        let eligibility = members.get(name).and_then(|member| self.eligibility_body(&member.eligibility));
         eligibility.is_some_and(|eligibility| is_able(&by.desired, eligibility, name, pool))
     }
 
@@ -110,6 +128,7 @@ impl Protocol {
         members: &BTreeMap<NodeName, Member>,
     ) -> Option<BTreeMap<NodeName, Member>> {
         let newest = self.loaded.order.first()?;
+        let by = self.loaded.generations.get(newest)?;
         let missing = self.missing_successors(now, view, members, newest);
         // A member that lacks this generation could not accept the view, and a change of the generation moves VIPs.
         if missing.is_empty() || !self.is_settled() || !self.present_have(now, members, newest) {
@@ -118,14 +137,8 @@ impl Protocol {
         let mut with = members.clone();
         self.let_join(now, view, configuration, &mut with, false, newest);
         // This commit takes effect as soon as they are members. It may be the only one that they know.
-        let comes = |name: &NodeName, pool: &PoolName| {
-            let eligibility =
-                self.peers.get(name).and_then(|peer| self.bodies.eligibilities.get(&peer.reported.eligibility));
-            let could = eligibility
-                .zip(self.loaded.generations.get(newest))
-                .is_some_and(|(it, by)| is_able(&by.desired, it, name, pool));
-            could && with.contains_key(name) && !members.contains_key(name)
-        };
-        missing.iter().all(|(pool, carriers)| carriers.iter().any(|name| comes(name, pool))).then_some(with)
+        let is_new = |name: &NodeName| with.contains_key(name) && !members.contains_key(name);
+        let mut missing = missing.iter();
+        missing.all(|(pool, names)| names.iter().any(|it| is_new(it) && self.could_own(by, pool, it))).then_some(with)
     }
 }

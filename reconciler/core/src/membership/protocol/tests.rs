@@ -8,11 +8,11 @@ pub(super) fn at(millis: u64) -> Instant {
     Instant::from_micros(millis * 1_000)
 }
 
-pub(super) fn name(text: &str) -> NodeName {
+pub fn name(text: &str) -> NodeName {
     NodeName::new(text).unwrap()
 }
 
-pub(super) fn names(text: &str) -> BTreeSet<NodeName> {
+pub fn names(text: &str) -> BTreeSet<NodeName> {
     text.split(' ').map(name).collect()
 }
 
