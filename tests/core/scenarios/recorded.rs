@@ -155,6 +155,35 @@ fn emptied_voter_frees_no_old_majority() {
     }
 }
 
+/// The sole recorded voter takes two nodes in and loses its disk, before the branch names the three.
+#[test]
+fn emptied_voter_may_have_successors() {
+    let five = generation_of(1, &MORE[..5]);
+    let mut lan = Lan::formed_among(5, &five);
+    (1..5).for_each(|node| lan.kill(node));
+    lan.run(Duration::from_secs(5));
+    lan.step(0, Event::Form(names(&[0])));
+    lan.run(Duration::from_secs(5));
+    let record = record(&lan, 0);
+    [1, 2].iter().for_each(|node| lan.boot(*node, &five));
+    lan.run(A_WHILE);
+    lan.kill(0);
+    lan.wipe(0);
+    [1, 2].iter().for_each(|node| lan.isolate(*node));
+    lan.mend(1, 2);
+    lan.mend(2, 1);
+    for node in [0, 3, 4] {
+        lan.boot(node, &five);
+        lan.step(node, record.clone());
+        lan.step(node, Event::MayForm(five.names(), Forming::Majority));
+    }
+    lan.run(A_WHILE);
+    assert_eq!(lan.held[1].len() + lan.held[2].len(), VIPS, "{:?}", lan.held);
+    [1, 2].iter().for_each(|node| lan.join(*node));
+    lan.run(A_WHILE);
+    assert_eq!((lan.served(), lan.report(4).voters.len()), (VIPS, 5), "{:?}", lan.held);
+}
+
 /// A heartbeat from before the person came arrives late, and names the old voters.
 #[test]
 fn late_heartbeat_frees_no_old_majority() {

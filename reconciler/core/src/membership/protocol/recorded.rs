@@ -81,24 +81,24 @@ impl Protocol {
         later.map(named).or(self.disk.stored_tag).or(self.on_its_way())
     }
 
-    /// May later voters than these run? They may unless peers have a lease by older voters, or all of them are here with older
-    /// disks. A single one that is away could bring the others back.
+    /// May later voters than these run? They may unless peers have a lease by older voters. Their lost disks prove nothing: a single
+    /// node could bring them back, or they had successors that the branch does not name yet.
     pub(super) fn is_superseded(&self, now: Instant, configuration: &Configuration) -> bool {
         let recorded = self.recorded.voters.as_ref().filter(|voters| voters.number > configuration.number);
         let Some(recorded) = recorded else { return false };
-        let is_older = |name: &NodeName| {
-            self.answers(now, name) && self.disk_of(name).is_none_or(|(number, _)| number < recorded.number)
-        };
-        let older_run = self.peers.iter().any(|(name, peer)| peer.is_leased() && is_older(name));
-        let are_older = recorded.sets().flatten().all(|name| *name == self.me || is_older(name));
-        self.keeps(Rule::RecordedVotersGoOn) && !older_run && !are_older
+        let mut disks = self.disks_with_a_lease(now);
+        self.keeps(Rule::RecordedVotersGoOn) && !disks.any(|(number, _)| number < recorded.number)
     }
 
     /// May the recorded voters run where this node does not hear them? Then its empty disk learns no others, and founds no cluster.
     pub(super) fn is_run_elsewhere(&self, now: Instant) -> bool {
         let is_run = self.recorded.voters.as_ref().is_some_and(|it| !it.majority(|name| self.answers(now, name)));
-        let is_led = self.peers.iter().any(|(name, peer)| peer.is_leased() && self.answers(now, name));
-        is_run && !is_led && self.keeps(Rule::RecordedVotersGoOn)
+        is_run && self.disks_with_a_lease(now).next().is_none() && self.keeps(Rule::RecordedVotersGoOn)
+    }
+
+    fn disks_with_a_lease(&self, now: Instant) -> impl Iterator<Item = Tag> {
+        let leased = self.peers.iter().filter(move |(name, peer)| peer.is_leased() && self.answers(now, name));
+        leased.filter_map(|(_, peer)| peer.reported.disk)
     }
 
     /// Whether the node's last report describes its present disk. A late datagram does not, nor the goodbye of a dead daemon.
