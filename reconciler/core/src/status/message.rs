@@ -101,14 +101,15 @@ fn sentences(previous: &Files, snapshot: &Snapshot, why: Why<'_>) -> Vec<String>
         let members = snapshot.members.iter().filter(|m| m.state == MemberState::Alive).count();
         sentences.push(format!("First report: {held} of {} VIPs held by {members} nodes", snapshot.vips.len()));
     }
-    let stalled = snapshot.conditions.iter().find(|c| c.kind == ConditionType::Stalled && c.status == Truth::True);
     if let (Some(revision), false) = (&snapshot.revision, observed == snapshot.revision) {
         sentences.push(format!("{} runs", revision.short()));
     }
-    if let (Some(stalled), Some(attempted)) = (stalled, &snapshot.attempted)
-        && !previous.values().any(|text| text.contains(&format!("reason: {}", stalled.reason)))
-    {
-        sentences.push(format!("{} is refused: {}", attempted.short(), stalled.reason));
+    let was_refused = |refusal| {
+        let before = files::parse(previous, snapshot.node.clone(), snapshot.at);
+        before.is_ok_and(|before| refusal_in(&before) == Some(refusal))
+    };
+    if let Some((attempted, reason)) = refusal_in(snapshot).filter(|refusal| !was_refused(*refusal)) {
+        sentences.push(format!("{} is refused: {reason}", attempted.short()));
     }
 
     let waits = |rollout: Option<&rollout::Rollout>| rollout.and_then(|rollout| rollout.sentence(None));
@@ -178,6 +179,12 @@ fn sentences(previous: &Files, snapshot: &Snapshot, why: Why<'_>) -> Vec<String>
         });
     }
     sentences
+}
+
+/// The newest revision and the reason, if the cluster is stalled.
+fn refusal_in(snapshot: &Snapshot) -> Option<(&Revision, &str)> {
+    let stalled = snapshot.conditions.iter().find(|c| c.kind == ConditionType::Stalled && c.status == Truth::True)?;
+    Some((snapshot.attempted.as_ref()?, &stalled.reason))
 }
 
 fn first_and_count(vips: &[Vip], book: &AddressBook) -> String {

@@ -111,3 +111,19 @@ fn prefix_comes_first() {
     Rendezvip-Cluster: lab
     ");
 }
+
+#[test]
+fn each_refused_commit_is_named_once() {
+    let refusing = |number: u8| {
+        let mut next = Snapshot { attempted: Some(revision(number)), ..snapshot() };
+        let stalled = next.conditions.iter_mut().find(|it| it.kind == ConditionType::Stalled).unwrap();
+        (stalled.status, stalled.reason) = (Truth::True, "InvalidManifests".to_owned());
+        next
+    };
+    let previous = files::render(&refusing(2), &first());
+    let subjects = [2, 3].map(|number| message("", &previous, &refusing(number), &[], &|_, _, _| None));
+    assert_eq!(
+        subjects.each_ref().map(|message| message.lines().next().unwrap()),
+        ["Conditions changed [skip ci]", "main@sha1:030303030303 is refused: InvalidManifests [skip ci]"]
+    );
+}
