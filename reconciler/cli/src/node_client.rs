@@ -75,10 +75,7 @@ fn reachable(address: SocketAddr) -> SocketAddr {
 
 /// Percent-encodes everything but letters and digits: a branch name can contain any character.
 fn escaped(value: &str) -> String {
-    let escaped = |byte: u8| {
-        if byte.is_ascii_alphanumeric() { char::from(byte).to_string() } else { format!("%{byte:02X}") }
-    };
-    value.bytes().map(escaped).collect()
+    percent_encoding::utf8_percent_encode(value, percent_encoding::NON_ALPHANUMERIC).to_string()
 }
 
 impl NodeClient {

@@ -19,7 +19,7 @@ pub struct CommitHash(pub [u8; 20]);
 
 impl fmt::Display for CommitHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -33,15 +33,7 @@ impl FromStr for CommitHash {
     type Err = NotARevision;
 
     fn from_str(text: &str) -> Result<Self, NotARevision> {
-        if text.len() != 40 || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-            return Err(NotARevision);
-        }
-        let mut bytes = [0; 20];
-        for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks(2)) {
-            let pair = std::str::from_utf8(pair).map_err(|_| NotARevision)?;
-            *byte = u8::from_str_radix(pair, 16).map_err(|_| NotARevision)?;
-        }
-        Ok(Self(bytes))
+        hex::FromHex::from_hex(text).map(Self).map_err(|_| NotARevision)
     }
 }
 

@@ -202,11 +202,7 @@ fn checksum(from: Ipv6Addr, to: Ipv6Addr, body: &[u8]) -> u16 {
     if pseudo.len() % 2 == 1 {
         pseudo.push(0);
     }
-    let mut sum: u32 = pseudo.chunks_exact(2).map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]]))).sum();
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    !u16::try_from(sum).unwrap_or(0)
+    rendezvip_agent::doctor::probe::checksum(&pseudo)
 }
 
 #[cfg(test)]

@@ -127,9 +127,8 @@ impl Secret {
     fn signs_body(&self, headers: &HeaderMap, body: &[u8]) -> bool {
         let hub = ["x-hub-signature-256", "x-hub-signature"].into_iter().find_map(|name| text(headers, name));
         let signature = hub.and_then(|value| value.strip_prefix("sha256="));
-        let Some(signature) = signature.or_else(|| text(headers, "x-gitea-signature")).and_then(from_hex) else {
-            return false;
-        };
+        let signature = signature.or_else(|| text(headers, "x-gitea-signature")).map(hex::decode);
+        let Some(Ok(signature)) = signature else { return false };
         let signs = |content: &[u8]| {
             Self::mac(self.0.as_bytes(), &[content]).is_some_and(|mac| mac.verify_slice(&signature).is_ok())
         };
@@ -168,14 +167,6 @@ fn form_payload(headers: &HeaderMap, body: &[u8]) -> Option<String> {
     }
     let (_, payload) = form_urlencoded::parse(body).find(|(name, _)| name == "payload")?;
     Some(payload.into_owned())
-}
-
-/// The 32 bytes of a SHA-256 MAC in hexadecimal.
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u8>> =
-        text.chars().map(|digit| digit.to_digit(16).and_then(|value| u8::try_from(value).ok())).collect();
-    let digits = digits.filter(|digits| digits.len() == 64)?;
-    Some(digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())
 }
 
 #[derive(Debug)]

@@ -62,11 +62,7 @@ impl Key {
 
     /// The key file's line for this key, without a line end. It is secret.
     pub fn line(&self) -> String {
-        use fmt::Write as _;
-        self.secret.iter().fold(format!("{PREFIX}:{}:", self.id), |mut line, byte| {
-            let _ = write!(line, "{byte:02x}");
-            line
-        })
+        format!("{PREFIX}:{}:{}", self.id, hex::encode(self.secret))
     }
 
     pub(super) const fn secret(&self) -> &[u8; 32] {
@@ -140,16 +136,11 @@ impl FromStr for Key {
         else {
             return Err(KeyFault::NotAKey);
         };
-        let hexadecimal = |text: &str, len| text.len() == len && text.bytes().all(|b| b.is_ascii_hexdigit());
-        if !hexadecimal(id, 8) || !hexadecimal(digits, 64) {
+        let (Ok(id), Ok(secret)) = (hex::FromHex::from_hex(id), hex::FromHex::from_hex(digits)) else {
             return Err(KeyFault::NotAKey);
-        }
-        let mut secret = [0; 32];
-        for (at, byte) in secret.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&digits[2 * at..2 * at + 2], 16).map_err(|_| KeyFault::NotAKey)?;
-        }
+        };
         let key = Self::new(secret);
-        if u32::from_str_radix(id, 16) == Ok(key.id.0) { Ok(key) } else { Err(KeyFault::Damaged) }
+        if u32::from_be_bytes(id) == key.id.0 { Ok(key) } else { Err(KeyFault::Damaged) }
     }
 }
 

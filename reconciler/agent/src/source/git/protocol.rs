@@ -167,7 +167,7 @@ pub enum Content {
     /// UTF-8.
     Text(String),
     /// Other bytes, as two hexadecimal digits each.
-    Bytes(#[serde(with = "digits")] Vec<u8>),
+    Bytes(#[serde(with = "hex")] Vec<u8>),
     /// The file exceeds the limit for manifests.
     TooLong,
     /// No manifest is allowed at this path.
@@ -181,23 +181,6 @@ impl Content {
         let is_plain = |text: &&str| !text.bytes().any(|byte| byte < b' ' && !b"\t\n\r".contains(&byte));
         let text = std::str::from_utf8(bytes).ok().filter(is_plain);
         text.map_or_else(|| Self::Bytes(bytes.to_vec()), |text| Self::Text(text.to_owned()))
-    }
-}
-
-mod digits {
-    use serde::{Deserialize as _, Deserializer, Serializer, de::Error as _};
-
-    pub fn serialize<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
-        const DIGITS: &[u8; 16] = b"0123456789abcdef";
-        let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-        serializer.serialize_str(&digits.map(|digit| char::from(DIGITS[usize::from(digit)])).collect::<String>())
-    }
-
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-        let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
-        bytes.ok_or_else(|| D::Error::custom("two digits a byte"))
     }
 }
 
