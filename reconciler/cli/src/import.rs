@@ -24,7 +24,7 @@ use rendezvip_agent::source::directory;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::tree::{MAX_FILE_BYTES, decode};
 use rendezvip_core::name::{ClusterName, NodeName};
-use rendezvip_import::draft::{Draft, Fate, Note};
+use rendezvip_import::draft::{Draft, Fate};
 use rendezvip_import::{keepalived, metallb};
 use rendezvip_lab::{LabError, namespace};
 
@@ -209,9 +209,8 @@ fn draft(from: &Program, common: &Common) -> Result<Draft, Failure> {
 /// Why nothing was imported: the addresses that cannot be VIPs, or else all that is lost.
 fn without_pools(draft: &Draft, from: &Program) -> Failure {
     let lost = || draft.notes.iter().filter(|note| note.fate == Fate::Lost);
-    let of_addresses = |note: &&Note| draft.left_out.values().any(|reason| note.message.contains(reason.as_str()));
-    let only_addresses = lost().any(|note| of_addresses(&note));
-    let notes = lost().filter(|note| !only_addresses || of_addresses(note));
+    let only_addresses = lost().any(|note| note.is_left_out);
+    let notes = lost().filter(|note| !only_addresses || note.is_left_out);
     let notes: String = notes.map(|note| format!("\n  {}:{}: {}", note.file, note.line, note.message)).collect();
     let message = format!("these files declare no address that rendezvip can take over{notes}");
     let help = match from {

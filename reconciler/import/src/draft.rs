@@ -165,6 +165,15 @@ pub struct Note {
     pub fate: Fate,
     /// The explanation.
     pub message: String,
+    /// Whether it explains an entry of [`Draft::left_out`].
+    pub is_left_out: bool,
+}
+
+impl Note {
+    /// A note on this file and line.
+    pub fn new(fate: Fate, (file, line): (&str, u32), message: String) -> Self {
+        Self { file: file.to_owned(), line, fate, message, is_left_out: false }
+    }
 }
 
 /// The result for a statement of the configuration.
@@ -208,13 +217,13 @@ impl Draft {
 
     /// Adds a note.
     pub fn note(&mut self, fate: Fate, at: (&str, u32), message: impl Into<String>) {
-        self.notes.insert(Note { file: at.0.to_owned(), line: at.1, fate, message: message.into() });
+        self.notes.insert(Note::new(fate, at, message.into()));
     }
 
     /// Adds a note on an address that is served today and that no manifest has.
     pub fn leave_out(&mut self, address: &str, at: (&str, u32), reason: impl Into<String>) {
         let reason = reason.into();
-        self.note(Fate::Lost, at, format!("{address}: {reason}"));
+        self.notes.insert(Note { is_left_out: true, ..Note::new(Fate::Lost, at, format!("{address}: {reason}")) });
         self.left_out.insert(address.to_owned(), reason);
     }
 
@@ -339,7 +348,7 @@ impl PoolDraft {
         }
         match self.failback {
             Some(FailbackDraft::Manual) => text += "  failback: manual\n",
-            Some(FailbackDraft::After(after)) => text += &format!("  failback: {{after: {}}}\n", duration(after)),
+            Some(FailbackDraft::After(after)) => text += &format!("  failback: {{after: {}}}\n", in_seconds(after)),
             None => {}
         }
         if self.available {
@@ -377,8 +386,8 @@ impl HostDraft {
             text += &format!(
                 "  {}: {{{probe}, interval: {}, timeout: {}, fall: {}, rise: {}}}\n",
                 scalar(name.as_str()),
-                duration(check.interval),
-                duration(check.timeout),
+                in_seconds(check.interval),
+                in_seconds(check.timeout),
                 check.fall,
                 check.rise,
             );
@@ -490,7 +499,8 @@ fn mapping(indent: &str, entries: &BTreeMap<String, String>) -> String {
     entries.iter().map(|(key, value)| format!("{indent}{}: {}\n", scalar(key), scalar(value))).collect()
 }
 
-fn duration(duration: Duration) -> String {
+/// A duration in seconds, as keepalived's files have it, so that people recognise the number.
+fn in_seconds(duration: Duration) -> String {
     match duration.as_millis() {
         ms if ms % 1000 == 0 => format!("{}s", ms / 1000),
         ms => format!("{ms}ms"),

@@ -547,7 +547,7 @@ const fn name_of(action: &Action) -> &'static str {
 
 fn log(note: &Note) {
     match note {
-        Note::View(view) => tracing::info!(view = view.trim_start_matches("view "), "accepted a view"),
+        Note::View(view) => tracing::info!(view, "accepted a view"),
         Note::Lapsed { epoch } => {
             tracing::warn!(epoch, "the lease expired: this node stopped all VIPs that need a majority")
         }

@@ -9,10 +9,10 @@ use super::name_or_nobody;
 const NOTICES: usize = 9;
 
 /// The plan as workflow commands.
-pub fn github(plan: &Plan) -> String {
-    let mut text = format!("::notice title=rendezvip plan::{}\n", escaped(&plan.headline()));
+pub fn github(title: &str, plan: &Plan) -> String {
+    let mut text = format!("::notice title={title}::{}\n", escaped(&plan.headline()));
     for note in plan.notes() {
-        text += &format!("::warning title=rendezvip plan::{}\n", escaped(&note));
+        text += &format!("::warning title={title}::{}\n", escaped(&note));
     }
     for one in plan.moves.iter().take(NOTICES) {
         let (from, to) = (name_or_nobody(one.from.as_ref()), name_or_nobody(one.to.as_ref()));

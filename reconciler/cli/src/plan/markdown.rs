@@ -26,8 +26,8 @@ const OWNERS: usize = 200;
 const NODES: usize = 100;
 
 /// The plan as Markdown; `owners` adds the owner of each VIP.
-pub fn markdown(plan: &Plan, with_owners: bool) -> String {
-    let mut text = format!("### rendezvip plan: {}\n\n", plan.headline());
+pub fn markdown(heading: &str, plan: &Plan, with_owners: bool) -> String {
+    let mut text = format!("{heading}: {}\n\n", plan.headline());
     text += &format!(
         "{} on {}, digest `{}`",
         vip::count(plan.after.placement.len()),

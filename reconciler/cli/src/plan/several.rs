@@ -12,6 +12,8 @@ use crate::findings::Format;
 use rendezvip_core::phrase::some;
 use rendezvip_core::vip::{self, Vip};
 
+const TITLE: &str = "rendezvip plan";
+
 /// Maximum number of VIPs that are named one by one.
 const NAMED: usize = 3;
 
@@ -27,23 +29,15 @@ pub fn report(plans: &[(String, Plan)], shared: &BTreeSet<Vip>, format: Format, 
             format!("{{\"clusters\":{{\n{}}}}}\n", clusters.join(","))
         }
         Format::Markdown => {
-            let mut text = format!("### rendezvip plan: {}\n", headline(plans));
+            let mut text = format!("### {TITLE}: {}\n", headline(plans));
             text.extend(repeated(plans, shared).map(|note| format!("\n{note}.\n")));
             // A comment has room for the moves of many clusters, not for all owners.
-            text.extend(sections().map(|(name, plan)| {
-                markdown(plan, false).replacen("### rendezvip plan: ", &format!("\n#### {name}: "), 1)
-            }));
+            text.extend(sections().map(|(name, plan)| markdown(&format!("\n#### {name}"), plan, false)));
             text
         }
-        Format::Github => {
-            let mut text = String::new();
-            for (name, plan) in plans {
-                text += &github(plan).replace("title=rendezvip plan::", &format!("title=rendezvip plan of {name}::"));
-            }
-            text
-        }
+        Format::Github => plans.iter().map(|(name, plan)| github(&format!("{TITLE} of {name}"), plan)).collect(),
         Format::Human | Format::Gitlab | Format::Sarif => {
-            let mut text = headline(plans).replace("; ", "\n") + "\n";
+            let mut text = headlines(plans).join("\n") + "\n";
             text.extend(repeated(plans, shared).map(|note| format!("note: {}\n", note.replace('`', ""))));
             text.extend(sections().map(|(name, plan)| format!("\n== {name} ==\n{}", human(plan, owners))));
             text
@@ -54,14 +48,18 @@ pub fn report(plans: &[(String, Plan)], shared: &BTreeSet<Vip>, format: Format, 
 fn one(plan: &Plan, format: Format, owners: bool) -> String {
     match format {
         Format::Json => json(plan),
-        Format::Markdown => markdown(plan, owners),
-        Format::Github => github(plan),
+        Format::Markdown => markdown(&format!("### {TITLE}"), plan, owners),
+        Format::Github => github(TITLE, plan),
         Format::Human | Format::Gitlab | Format::Sarif => human(plan, owners),
     }
 }
 
 /// What happens in each cluster: `berlin: 3 VIPs move; paris: nothing changes`.
 pub fn headline(plans: &[(String, Plan)]) -> String {
+    headlines(plans).join("; ")
+}
+
+fn headlines(plans: &[(String, Plan)]) -> Vec<String> {
     let line = |(name, plan): &(String, Plan)| {
         let what = match &plan.base {
             Some(_) if !plan.has_changes() => "nothing changes".to_owned(),
@@ -70,7 +68,7 @@ pub fn headline(plans: &[(String, Plan)]) -> String {
         };
         if plans.len() == 1 { plan.headline() } else { format!("{name}: {what}") }
     };
-    plans.iter().map(line).collect::<Vec<_>>().join("; ")
+    plans.iter().map(line).collect()
 }
 
 /// Warnings about addresses and node names that two clusters declare. The first is right on different networks. Nodes with such a name

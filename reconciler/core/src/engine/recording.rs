@@ -206,7 +206,7 @@ fn describe_action(action: &Action) -> String {
 
 fn describe_note(note: &Note) -> String {
     match note {
-        Note::View(view) => format!("accepted {view}"),
+        Note::View(view) => format!("accepted view {view}"),
         Note::Lapsed { epoch } => format!("the lease expired, new epoch {epoch}"),
         Note::Took { vip, from: Some(from) } => format!("took {vip} from {from}"),
         Note::Took { vip, from: None } => format!("took {vip}"),

@@ -142,18 +142,10 @@ fn address(text: &str) -> Result<IpAddr, Fault> {
         return Ok(address);
     }
     let message = format!("{} is not an address", quoted(text));
-    let octets: Vec<&str> = text.split('.').collect();
-    let digits = |octet: &&str| !octet.is_empty() && octet.len() <= 10 && octet.bytes().all(|b| b.is_ascii_digit());
-    let help = if octets.len() == 4 && octets.iter().all(digits) {
-        let trimmed = octets.iter().map(|octet| match octet.trim_start_matches('0') {
-            "" => "0",
-            rest => rest,
-        });
-        let better = trimmed.collect::<Vec<_>>().join(".");
-        match better.parse::<Ipv4Addr>() {
-            Ok(_) if better != text => format!("leading zeros mean octal to some readers: write `{better}`"),
-            _ => "each number of an IPv4 address is at most 255".to_owned(),
-        }
+    let help = if let Some(help) = leading_zeros(text) {
+        help
+    } else if octets(text).is_some() {
+        "each number of an IPv4 address is at most 255".to_owned()
     } else if text.contains('%') {
         "an address of a pool has no zone: leave `%…` out, and name the interface under `interfaces`".to_owned()
     } else if text.starts_with('[') {
@@ -162,6 +154,18 @@ fn address(text: &str) -> Result<IpAddr, Fault> {
         "write an address (10.0.0.1, \"fd00::1\"), a range (10.0.0.1-10.0.0.9) or a CIDR (10.0.0.0/28)".to_owned()
     };
     Err(fault(Code::BadAddress, message, help))
+}
+
+/// The four numbers of a text that looks like an IPv4 address.
+fn octets(text: &str) -> Option<[u64; 4]> {
+    let number = |digits: &str| digits.parse().ok().filter(|_| digits.len() <= 10 && !digits.starts_with('+'));
+    text.split('.').map(number).collect::<Option<Vec<u64>>>()?.try_into().ok()
+}
+
+/// The remedy for an IPv4 address whose only fault is leading zeros.
+pub(super) fn leading_zeros(text: &str) -> Option<String> {
+    let better: Ipv4Addr = octets(text)?.map(|octet| octet.to_string()).join(".").parse().ok()?;
+    (better.to_string() != text).then(|| format!("leading zeros mean octal to some readers: write `{better}`"))
 }
 
 fn cidr(text: &str, base: &str, length: &str) -> Result<Range, Fault> {

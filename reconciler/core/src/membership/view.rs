@@ -175,7 +175,7 @@ impl View {
 
 impl fmt::Debug for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "view {}, configuration {}:", self.id, self.body.configuration.number)?;
+        write!(f, "{}, configuration {}:", self.id, self.body.configuration.number)?;
         self.body.members.iter().try_for_each(|(name, member)| write!(f, " {name}@{}", member.epoch))
     }
 }

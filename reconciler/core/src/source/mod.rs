@@ -31,6 +31,7 @@ use crate::manifest::diagnostic::Diagnostic;
 use crate::name::{ClusterName, NodeName};
 use crate::phrase::some;
 use crate::revision::{CommitHash, Revision};
+use crate::status::condition::NOTHING_ACTIVATED;
 use crate::status::{self, Condition, ConditionType, Truth, WallTime};
 use crate::time::{Instant, micros};
 use pending::{Candidate, Pending};
@@ -664,7 +665,7 @@ impl Source {
         };
         let ready = match (self.refused_for(), &self.activated) {
             (Some(refusal), _) => (Truth::False, refusal.code.reason(), format!("{runs}; {}", self.refused(refusal))),
-            (None, None) => (Truth::False, "NothingActivated", runs.clone()),
+            (None, None) => (Truth::False, NOTHING_ACTIVATED, runs.clone()),
             (None, Some(_)) => (Truth::True, "Running", format!("{runs}{accepted}")),
         };
         let reconciling = match (&self.trouble, &self.loaded) {

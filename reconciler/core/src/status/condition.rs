@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::wall_time::WallTime;
 
+/// The reason of `Ready` until the first revision runs.
+pub const NOTHING_ACTIVATED: &str = "NothingActivated";
+
 /// The type of a condition, in the order of the output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ConditionType {
@@ -74,7 +77,7 @@ impl Condition {
 
 /// Sets `Ready` to false with this reason, unless it already has a more serious one.
 pub fn say_not_ready(conditions: &mut [Condition], reason: &str, message: &str) {
-    let fine = |it: &&mut Condition| it.status == Truth::True || it.reason == "NothingActivated";
+    let fine = |it: &&mut Condition| it.status == Truth::True || it.reason == NOTHING_ACTIVATED;
     for ready in conditions.iter_mut().filter(|it| it.kind == ConditionType::Ready).filter(fine) {
         (ready.status, ready.reason, ready.message) = (Truth::False, reason.to_owned(), message.to_owned());
     }

@@ -147,6 +147,17 @@ fn running(pools: &BTreeMap<String, PoolBody>, nodes: &BTreeMap<String, NodeBody
     pools.next().or_else(|| nodes.values().find_map(|node| node.observed_revision.clone()))
 }
 
+/// The page for people in every folder with a report.
+pub const SUMMARY: &str = "SUMMARY.md";
+
+/// The reason of `Ready` for a pool whose VIPs are all served.
+const HELD: &str = "Held";
+
+/// The cluster and the verdict in the heading of a [`SUMMARY`].
+pub fn heading(page: &str) -> Option<(&str, &str)> {
+    page.lines().next()?.strip_prefix("# ")?.split_once(": ")
+}
+
 /// The files for a snapshot. A time is copied from `previous` if the value that it belongs to has not changed.
 pub fn render(snapshot: &Snapshot, previous: &Files) -> Files {
     let mut snapshot = snapshot.clone();
@@ -202,11 +213,10 @@ pub fn render(snapshot: &Snapshot, previous: &Files) -> Files {
         files.extend(written.map(|text| (voters::FILE.to_owned(), text)));
     }
     // The page has the time of the last change, or it would differ each time.
-    let dated =
-        previous.get("SUMMARY.md").filter(|_| files.iter().all(|(path, text)| previous.get(path) == Some(text)));
+    let dated = previous.get(SUMMARY).filter(|_| files.iter().all(|(path, text)| previous.get(path) == Some(text)));
     let date = |line: &str| line.strip_prefix(CHANGED)?.split(". ").next()?.parse().ok();
     let changed = dated.and_then(|page| page.lines().find_map(date)).unwrap_or(now);
-    files.insert("SUMMARY.md".to_owned(), summary(&snapshot, changed));
+    files.insert(SUMMARY.to_owned(), summary(&snapshot, changed));
     files
 }
 
@@ -268,7 +278,7 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
         }
     }
     let count: usize = pools.values().map(|pool| pool.vips.len()).sum();
-    for ready in snapshot.conditions.iter_mut().filter(|it| it.status == Truth::True && it.reason == "Held") {
+    for ready in snapshot.conditions.iter_mut().filter(|it| it.status == Truth::True && it.reason == HELD) {
         ready.message = all_held(count);
     }
     let vips = Arc::make_mut(&mut snapshot.vips);
@@ -345,7 +355,7 @@ fn explain(vip: &VipStatus) -> (&str, String) {
     }
     let name = |node: &Option<NodeName>| node.as_ref().map_or_else(|| "no owner".to_owned(), ToString::to_string);
     match vip.state {
-        VipState::Held => ("Held", format!("served by {}", name(&vip.actual))),
+        VipState::Held => (HELD, format!("served by {}", name(&vip.actual))),
         VipState::Moving => ("Moving", format!("moving from {} to {}", name(&vip.actual), name(&vip.desired))),
         VipState::Unowned => ("Unowned", "no eligible node".to_owned()),
         VipState::Conflict => ("Conflict", "a foreign host claims it".to_owned()),
@@ -392,7 +402,7 @@ fn pool_conditions(snapshot: &Snapshot, vips: &[VipStatus], now: WallTime) -> Ve
     let ready = match (explain_all(&problems), whole(ConditionType::Ready)) {
         (Some((reason, message)), _) => (Truth::False, reason.to_owned(), message),
         (None, Some(ready)) if ready.status != Truth::True => take(ready),
-        (None, _) => (Truth::True, "Held".to_owned(), all_held(vips.len())),
+        (None, _) => (Truth::True, HELD.to_owned(), all_held(vips.len())),
     };
     let reconciling = match (explain_all(&moving), whole(ConditionType::Reconciling)) {
         (Some((reason, message)), _) => (Truth::True, reason.to_owned(), message),

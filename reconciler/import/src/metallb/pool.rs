@@ -14,7 +14,7 @@ use super::objects::{Objects, Pool, ends};
 use super::parts::{self, Part};
 use super::selection::{prefer, scores, select};
 use super::yaml::Location;
-use crate::draft::{CheckDraft, Draft, Fate, PoolDraft, ProbeDraft, named};
+use crate::draft::{CheckDraft, Draft, Fate, Note, PoolDraft, ProbeDraft, named};
 use rendezvip_core::digest::Digest;
 use rendezvip_core::manifest::addresses::{self, Fault, MAX_VIPS, Range};
 use rendezvip_core::manifest::diagnostic::Code;
@@ -145,7 +145,7 @@ fn pool(
                 let is_wide = fault.code == Code::TooManyVips;
                 let reason =
                     if is_wide { format!("{}; {LIST_SERVICES}", fault.message) } else { fault.message.clone() };
-                draft.note(Fate::Lost, here, reason.clone());
+                draft.notes.insert(Note { is_left_out: true, ..Note::new(Fate::Lost, here, reason.clone()) });
                 draft.left_out.insert(entry.clone(), reason);
                 continue;
             }

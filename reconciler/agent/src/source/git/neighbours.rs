@@ -12,9 +12,8 @@ use super::tree::{folder_of, graft};
 use rendezvip_core::manifest::include::is_in;
 use rendezvip_core::manifest::listing::STATUS_FOLDER;
 use rendezvip_core::name::ClusterName;
+use rendezvip_core::status::files::{self, SUMMARY};
 
-/// The page that every folder with a report has.
-const SUMMARY: &str = "SUMMARY.md";
 /// The table of all clusters, at the top of the branch. Forges show it beside the list of files.
 const OVERVIEW: [&str; 2] = [STATUS_FOLDER, "README.md"];
 
@@ -76,7 +75,7 @@ fn at<'r>(repository: &'r Repository, tree: &Tree<'_>, path: &str) -> Option<Tre
 fn heading(repository: &Repository, root: &Tree<'_>, status: &Path) -> Option<(String, String)> {
     let page = repository.find_blob(root.get_path(&status.join(SUMMARY)).ok()?.id()).ok()?;
     let text = String::from_utf8_lossy(page.content());
-    let (name, verdict) = text.lines().next()?.trim_start_matches("# ").split_once(": ")?;
+    let (name, verdict) = files::heading(&text)?;
     Some((name.to_owned(), verdict.to_owned()))
 }
 

@@ -141,10 +141,7 @@ fn address(r: &mut Reader<'_>, node: &tree::Node) -> Option<SocketAddr> {
         None
     };
     let Some(address) = address else {
-        let help = match addresses::parse(text).err() {
-            Some(fault) if fault.help.contains("octal") => fault.help,
-            _ => form.to_owned(),
-        };
+        let help = addresses::leading_zeros(text).unwrap_or_else(|| form.to_owned());
         return refuse(format!("address cannot be {}", quoted(text)), help);
     };
     let zeros = text.rsplit_once(':').is_some_and(|(host, port)| {
