@@ -84,7 +84,7 @@ fn state_directory_is_read_whole() {
         let path = released.path(node);
         let [voters, desired] = ["phase", "desired"].map(|name| std::fs::read(path.join(name)).expect("a file"));
         let state = State::open(&path).expect("it opens");
-        let on_disk = state.on_disk().expect("the voters are read");
+        let on_disk = state.membership().expect("the voters are read");
         assert_eq!(on_disk.epoch, epoch, "{node}: the incarnation");
         assert_eq!(next_epoch(on_disk.epoch, 0, 0), epoch + 1, "{node}: a clock that is behind does not reuse it");
         let voters_read = on_disk.configuration.clone().expect("the node has joined a cluster");
@@ -100,7 +100,7 @@ fn state_directory_is_read_whole() {
         assert_eq!(state.damped().expect("it is read").len(), damped);
 
         // The released build can read the files again after a downgrade: they do not change when they are saved.
-        state.save_on_disk(&on_disk).expect("it is saved");
+        state.save_membership(&on_disk).expect("it is saved");
         state.save_last_good(&good.revision, &good.desired).expect("it is saved");
         assert_eq!(std::fs::read(path.join("phase")).expect("a file"), voters, "{node}");
         assert_eq!(std::fs::read(path.join("desired")).expect("a file"), desired, "{node}");

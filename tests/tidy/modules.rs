@@ -81,7 +81,8 @@ fn is_of_tests(file: &File, all: &[File]) -> bool {
     let stem = name.trim_end_matches(".rs");
     let parents = [format!("{folder}/mod.rs"), format!("{folder}.rs")];
     all.iter().any(|parent| {
-        let named = parents.contains(&parent.path) && parent.text.contains(&format!("#[cfg(test)]\nmod {stem};"));
+        let declares = |prefix: &&str| parent.text.contains(&format!("#[cfg(test)]\n{prefix}mod {stem};"));
+        let named = parents.contains(&parent.path) && ["", "pub(super) "].iter().any(declares);
         let beside = parent.path.starts_with(folder)
             && parent.text.contains(&format!("#[cfg(test)]\n#[path = \"{name}\"]\nmod tests;"));
         named || beside

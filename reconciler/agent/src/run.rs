@@ -115,7 +115,7 @@ pub fn run(
 
     let now = clock::now();
     let wall = clock::realtime_ns(now) / 1_000_000;
-    let on_disk = state.on_disk()?;
+    let on_disk = state.membership()?;
     let epoch = next_epoch(on_disk.epoch, wall, getrandom::u32().unwrap_or_default());
     *shared.journal() = Journal::restore(LogId { node: me.clone(), epoch }, &state.history());
     let last_alive = state.last_alive().and_then(|at| at.duration_since(UNIX_EPOCH).ok());

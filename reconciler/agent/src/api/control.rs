@@ -25,7 +25,7 @@ use crate::shared::state::SharedState;
 use crate::system::cannot_run::CannotRun;
 use rendezvip_core::failure::Failure;
 
-/// Maximum length of a command: `form` with a few thousand names.
+/// Maximum length of a command or its reply: `form` with a few thousand names.
 const MAX_COMMAND_BYTES: u64 = 256 * 1024;
 /// Maximum number of simultaneous connections. Further ones wait in the socket's queue.
 const MAX_CONNECTIONS: usize = 8;

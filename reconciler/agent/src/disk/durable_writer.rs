@@ -41,7 +41,7 @@ fn run(state: &State, inbox: &Receiver<OnDisk>, deliver: impl Fn(Event)) {
     while let Some(newest) = next {
         // Each value replaces the previous one, so only the newest has to be written.
         let newest = inbox.try_iter().last().unwrap_or(newest);
-        match state.save_on_disk(&newest) {
+        match state.save_membership(&newest) {
             Ok(()) => {
                 reported = None;
                 deliver(Event::Persisted(newest));
@@ -87,7 +87,7 @@ mod tests {
         };
         writer.write(max_lease(165));
         assert_eq!(persisted(), max_lease(165));
-        assert_eq!(state.on_disk(), Ok(max_lease(165)));
+        assert_eq!(state.membership(), Ok(max_lease(165)));
 
         let away = dir.path().join("away");
         std::fs::rename(&path, &away).unwrap();
@@ -95,6 +95,6 @@ mod tests {
         assert!(inbox.recv_timeout(Duration::from_millis(200)).is_err(), "the directory is missing");
         std::fs::rename(&away, &path).unwrap();
         assert_eq!(persisted(), max_lease(300));
-        assert_eq!(state.on_disk(), Ok(max_lease(300)));
+        assert_eq!(state.membership(), Ok(max_lease(300)));
     }
 }

@@ -120,7 +120,7 @@ impl State {
 
     /// The incarnation, the voters and the max lease; zeros if nothing was saved yet. A damaged file is an error: a node
     /// that forgot its voters must join as a new one, and only a person can decide that.
-    pub fn on_disk(&self) -> Result<OnDisk, Problem> {
+    pub fn membership(&self) -> Result<OnDisk, Problem> {
         let Some(bytes) = self.read("phase")? else { return Ok(OnDisk::default()) };
         match postcard::take_from_bytes(&bytes) {
             Ok((on_disk, [])) => Ok(on_disk),
@@ -133,7 +133,7 @@ impl State {
     }
 
     /// Saves the incarnation, the voters and the max lease. They survive a power failure once this returns.
-    pub fn save_on_disk(&self, on_disk: &OnDisk) -> Result<(), Problem> {
+    pub fn save_membership(&self, on_disk: &OnDisk) -> Result<(), Problem> {
         let bytes = postcard::to_allocvec(on_disk).expect("names and numbers serialize");
         self.write("phase", &bytes)
     }
@@ -264,14 +264,14 @@ mod tests {
         {
             let state = State::open(&path).unwrap();
             assert_eq!(state.last_good(), Ok(None));
-            assert_eq!(state.on_disk(), Ok(OnDisk::default()));
-            state.save_on_disk(&on_disk(0)).unwrap();
-            state.save_on_disk(&on_disk(2)).unwrap();
+            assert_eq!(state.membership(), Ok(OnDisk::default()));
+            state.save_membership(&on_disk(0)).unwrap();
+            state.save_membership(&on_disk(2)).unwrap();
             state.save_damped(&damped).unwrap();
             state.save_last_good(&revision, &desired()).unwrap();
         }
         let state = State::open(&path).unwrap();
-        assert_eq!(state.on_disk(), Ok(on_disk(2)));
+        assert_eq!(state.membership(), Ok(on_disk(2)));
         assert_eq!(state.damped(), Ok(damped));
         let good = state.last_good().unwrap().unwrap();
         assert_eq!((good.revision, good.desired), (revision, desired()));
@@ -307,25 +307,25 @@ mod tests {
     fn damaged_voters_are_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let state = State::open(dir.path()).unwrap();
-        state.save_on_disk(&on_disk(0)).unwrap();
+        state.save_membership(&on_disk(0)).unwrap();
         let mut bytes = fs::read(dir.path().join("phase")).unwrap();
         *bytes.last_mut().unwrap() ^= 1;
         fs::write(dir.path().join("phase"), bytes).unwrap();
-        assert_eq!(state.on_disk().unwrap_err().code, Code::StateDamaged);
+        assert_eq!(state.membership().unwrap_err().code, Code::StateDamaged);
         fs::write(dir.path().join("phase"), "short").unwrap();
-        assert_eq!(state.on_disk().unwrap_err().code, Code::StateDamaged);
+        assert_eq!(state.membership().unwrap_err().code, Code::StateDamaged);
         state.write("phase", b"of another version").unwrap();
-        assert_eq!(state.on_disk().unwrap_err().code, Code::StateDamaged);
+        assert_eq!(state.membership().unwrap_err().code, Code::StateDamaged);
     }
 
     #[test]
     fn interrupted_write_keeps_the_old_file() {
         let dir = tempfile::tempdir().unwrap();
         let state = State::open(dir.path()).unwrap();
-        state.save_on_disk(&on_disk(0)).unwrap();
+        state.save_membership(&on_disk(0)).unwrap();
         fs::write(dir.path().join("phase.new"), "half").unwrap();
-        assert_eq!(state.on_disk(), Ok(on_disk(0)));
-        state.save_on_disk(&on_disk(2)).unwrap();
-        assert_eq!(state.on_disk(), Ok(on_disk(2)));
+        assert_eq!(state.membership(), Ok(on_disk(0)));
+        state.save_membership(&on_disk(2)).unwrap();
+        assert_eq!(state.membership(), Ok(on_disk(2)));
     }
 }

@@ -410,7 +410,7 @@ fn service(all: &mut Findings, attempts: &Seen<Attempts>) {
 fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
     let pulse = &facts.pulse;
     let measured = match latest_delay(facts) {
-        Some(latest) => format!("the daemon's beat came {} late at the worst since it started", millis(latest)),
+        Some(latest) => format!("the daemon's event loop woke {} late at the worst since it started", millis(latest)),
         None => format!(
             "a thread at {} priority came {} late at the worst, 99 of 100 times {} at most, in {}",
             if pulse.real_time { "real-time" } else { "ordinary" },
@@ -446,7 +446,7 @@ fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
         && pulse.real_time
         && latest_us > fits.survives_us
     {
-        let message = format!("the running daemon's beat came {} late once since it started", millis(latest_us));
+        let message = format!("the running daemon's event loop woke {} late once since it started", millis(latest_us));
         all.note(
             "lateness",
             message,

@@ -47,9 +47,11 @@ use crate::system::priority;
 use pulse::Pulse;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::agent_file::{AgentFile, Remote, Source, StatusTarget};
-use rendezvip_core::manifest::desired::Desired;
+use rendezvip_core::manifest::desired::{Desired, Failover};
 use rendezvip_core::name::{InterfaceName, NodeName};
+use rendezvip_core::note::Reason;
 use rendezvip_core::source::problem::Code;
+use rendezvip_core::status::Snapshot;
 use rendezvip_core::vip::Vip;
 use service::Attempts;
 use trial::Trial;
@@ -666,6 +668,20 @@ fn lacks_slew_limit(etc: &Path) -> bool {
     let texts: Vec<String> = files.filter_map(text).collect();
     let mut lines = texts.iter().flat_map(|text| text.lines());
     !texts.is_empty() && !lines.any(|line| line.trim_start().starts_with("maxslewrate"))
+}
+
+/// Nodes whose host lacks its declared address, by their reports to this one.
+pub fn displaced(status: &Snapshot) -> BTreeMap<NodeName, String> {
+    let notes = status.members.iter().flat_map(|member| member.notes().map(|note| (&member.node, note)));
+    let missing = notes.filter(|(_, note)| note.reason == Reason::AddressMissing);
+    missing.map(|(node, note)| (node.clone(), note.message.clone())).collect()
+}
+
+/// The heartbeat of the running daemon, or else the declared one.
+pub fn declared(timing: Option<&LoopTiming>, failover: Option<Failover>) -> Option<Failover> {
+    let heartbeat = timing.and_then(|timing| timing.heartbeat_ms).map(Duration::from_millis);
+    let profile = failover.map(|failover| failover.profile).unwrap_or_default();
+    heartbeat.map(|heartbeat| Failover::declared(heartbeat, profile)).or(failover)
 }
 
 #[cfg(test)]

@@ -90,7 +90,7 @@ impl HistoryWriter {
         last_alive: Option<WallTime>,
     ) -> Self {
         let saved = shared.journal().changes();
-        let interrupted = observer::interrupted_life(me, &shared.journal()).zip(last_alive);
+        let interrupted = observer::interrupted_incarnation(me, &shared.journal()).zip(last_alive);
         Self {
             me: me.clone(),
             saved,
@@ -163,8 +163,8 @@ impl HistoryWriter {
     /// If all nodes lose their power, nobody sees the others die. If only a daemon crashes, its peers may think that it was
     /// stopped.
     fn explain_last_end(&mut self) {
-        let Some((life, last_alive)) = self.interrupted.take() else { return };
-        let ends = observer::unseen_ends(&self.me, life, last_alive, &self.missing, &self.shared.journal());
+        let Some((incarnation, last_alive)) = self.interrupted.take() else { return };
+        let ends = observer::unseen_ends(&self.me, incarnation, last_alive, &self.missing, &self.shared.journal());
         self.append(ends);
     }
 
@@ -266,18 +266,16 @@ impl HistoryWriter {
     /// Saves the latest changes before the daemon ends. Other nodes send notifications from now on.
     pub fn finish(&mut self, state_writer: &StateWriter) {
         self.append_early();
-        let life = observer::interrupted_life(&self.me, &self.shared.journal());
+        let incarnation = observer::interrupted_incarnation(&self.me, &self.shared.journal());
         // This daemon may have stopped before it could join, and before it knew how the last one ended.
-        let is_its_own = |life: &String| {
-            let is_earlier = self.interrupted.as_ref().is_some_and(|(earlier, _)| earlier == life);
-            !is_earlier && !self.shared.journal().has(&Kind::Died, life)
+        let is_its_own = |incarnation: &String| {
+            let is_earlier = self.interrupted.as_ref().is_some_and(|(earlier, _)| earlier == incarnation);
+            !is_earlier && !self.shared.journal().has(&Kind::Died, incarnation)
         };
-        let life = life.filter(is_its_own);
-        self.append(
-            life.map(|life| {
-                observer::end(&self.me, life, self.common(clock::wall()), Kind::Left, End::Stopped.as_str())
-            }),
-        );
+        let incarnation = incarnation.filter(is_its_own);
+        self.append(incarnation.map(|incarnation| {
+            observer::end(&self.me, incarnation, self.common(clock::wall()), Kind::Left, End::Stopped.as_str())
+        }));
         self.save(clock::now(), state_writer);
     }
 

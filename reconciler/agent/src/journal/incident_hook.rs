@@ -246,9 +246,9 @@ mod tests {
     }
 
     fn died(minute: u64, epoch: u64) -> Record {
-        let life = format!("edge-b@{epoch}");
+        let incarnation = format!("edge-b@{epoch}");
         let record = Record::new(WallTime::from_millis(minute * MINUTE_MS), Kind::Died, Some(&node("edge-b")));
-        Record { key: life.clone(), cause: life, ..record }
+        Record { key: incarnation.clone(), cause: incarnation, ..record }
     }
 
     /// Polls the hook of a node in one second of the hour after the first.

@@ -102,53 +102,53 @@ pub struct Observer {
 }
 
 /// The common cause of all records about the end of an incarnation.
-fn life(name: &NodeName, epoch: u64) -> String {
+fn incarnation(name: &NodeName, epoch: u64) -> String {
     format!("{name}@{epoch}")
 }
 
 /// The key of the record that a node joined.
-fn joined(life: &str) -> String {
-    format!("joined {life}")
+fn joined(incarnation: &str) -> String {
+    format!("joined {incarnation}")
 }
 
 /// The last incarnation of a node that joined.
-fn last_life(name: &NodeName, journal: &Journal) -> Option<String> {
+fn last_incarnation(name: &NodeName, journal: &Journal) -> Option<String> {
     let is_its = |record: &&Record| record.kind == Kind::Joined && record.node.as_ref() == Some(name);
     Some(journal.newest().find(is_its)?.key.strip_prefix(&joined(""))?.to_owned())
 }
 
 /// The last incarnation of this node, `me`, if it did not record that it was stopped. Its peers may take a crash for a stop.
-pub fn interrupted_life(me: &NodeName, journal: &Journal) -> Option<String> {
-    let life = last_life(me, journal)?;
-    let is_own_stop = |record: &Record| record.kind == Kind::Left && record.key == life;
+pub fn interrupted_incarnation(me: &NodeName, journal: &Journal) -> Option<String> {
+    let incarnation = last_incarnation(me, journal)?;
+    let is_own_stop = |record: &Record| record.kind == Kind::Left && record.key == incarnation;
     let was_stopped = journal.records().any(|(log, _, record)| log.node == *me && is_own_stop(record));
-    (!was_stopped).then_some(life)
+    (!was_stopped).then_some(incarnation)
 }
 
-/// Records that the other nodes lack about the end of `life`, the last incarnation of `me`, which was alive at `last_alive`.
+/// Records that the other nodes lack about the end of `incarnation`, the last one of `me`, which was alive at `last_alive`.
 /// If no node saw that end, all of them failed, and so did those that are still `missing`.
 pub fn unseen_ends(
     me: &NodeName,
-    life: String,
+    incarnation: String,
     last_alive: WallTime,
     missing: &[NodeName],
     journal: &Journal,
 ) -> Vec<Record> {
-    if journal.has(&Kind::Died, &life) {
+    if journal.has(&Kind::Died, &incarnation) {
         return Vec::new();
     }
-    if let Some(left) = journal.newest().find(|record| record.kind == Kind::Left && record.key == life) {
-        return vec![end(me, life, left.at, Kind::Died, End::Crashed.as_str())];
+    if let Some(left) = journal.newest().find(|record| record.kind == Kind::Left && record.key == incarnation) {
+        return vec![end(me, incarnation, left.at, Kind::Died, End::Crashed.as_str())];
     }
-    let has_ended = |life: &String| [Kind::Died, Kind::Left].iter().any(|kind| journal.has(kind, life));
-    let missing = missing.iter().filter_map(|name| Some((name, last_life(name, journal)?)));
-    let ended = std::iter::once((me, life)).chain(missing.filter(|(_, life)| !has_ended(life)));
-    ended.map(|(name, life)| end(name, life, last_alive, Kind::Died, End::Unseen.as_str())).collect()
+    let has_ended = |incarnation: &String| [Kind::Died, Kind::Left].iter().any(|kind| journal.has(kind, incarnation));
+    let missing = missing.iter().filter_map(|name| Some((name, last_incarnation(name, journal)?)));
+    let ended = std::iter::once((me, incarnation)).chain(missing.filter(|(_, incarnation)| !has_ended(incarnation)));
+    ended.map(|(name, incarnation)| end(name, incarnation, last_alive, Kind::Died, End::Unseen.as_str())).collect()
 }
 
 /// A record about the end of an incarnation. All nodes give it the same key, and it causes what follows.
-pub fn end(name: &NodeName, life: String, at: WallTime, kind: Kind, reason: &str) -> Record {
-    Record { key: life.clone(), cause: life, ..Record::new(at, kind, Some(name)).because(reason) }
+pub fn end(name: &NodeName, incarnation: String, at: WallTime, kind: Kind, reason: &str) -> Record {
+    Record { key: incarnation.clone(), cause: incarnation, ..Record::new(at, kind, Some(name)).because(reason) }
 }
 
 impl Observer {
@@ -182,14 +182,14 @@ impl Observer {
     }
 
     /// The incarnation of this node in the last established view.
-    fn my_life(&self) -> String {
+    fn my_incarnation(&self) -> String {
         let member = self.view.as_ref().and_then(|view| view.members().get(&self.me));
-        life(&self.me, member.map_or(0, |member| member.epoch))
+        incarnation(&self.me, member.map_or(0, |member| member.epoch))
     }
 
     /// The cause of all that follows from a lost lease. Empty if this node has had none since its start.
-    fn life_in_view(&self) -> String {
-        if self.view.is_some() { self.my_life() } else { String::new() }
+    fn incarnation_in_view(&self) -> String {
+        if self.view.is_some() { self.my_incarnation() } else { String::new() }
     }
 
     /// An operator drained this node, or ended that.
@@ -198,7 +198,7 @@ impl Observer {
             return None;
         }
         let kind = if drained { Kind::Drained } else { Kind::Resumed };
-        let cause = if drained { self.my_life() } else { String::new() };
+        let cause = if drained { self.my_incarnation() } else { String::new() };
         Some(Record { cause, ..Record::new(at, kind, Some(&self.me)) })
     }
 
@@ -220,7 +220,7 @@ impl Observer {
             return None;
         }
         let kind = if passes { Kind::CheckPassed } else { Kind::CheckFailed };
-        let cause = if passes { String::new() } else { self.my_life() };
+        let cause = if passes { String::new() } else { self.my_incarnation() };
         let unanswered_ms = failing_for.filter(|_| !passes).map(rounded_up);
         Some(Record { cause, unanswered_ms, ..Record::new(at, kind, Some(&self.me)).because(check.as_str()) })
     }
@@ -305,13 +305,13 @@ impl Observer {
         if let Some(missing) = moment.missing_address(&self.me) {
             reason = format!("{missing}; {reason}");
         }
-        Some(end(&self.me, self.my_life(), moment.wall(moment.now), Kind::Lapsed, &reason))
+        Some(end(&self.me, self.my_incarnation(), moment.wall(moment.now), Kind::Lapsed, &reason))
     }
 
     /// This node hears no majority, or hears one again.
     fn majority(&mut self, moment: &Moment<'_>, journal: &Journal) -> Option<Record> {
         let record = |kind| Record::new(moment.wall(moment.now), kind, Some(&self.me));
-        let life = self.life_in_view();
+        let incarnation = self.incarnation_in_view();
         let (too_few, patience) = match &moment.report.view {
             Some(_) => (moment.report.too_few, NO_MAJORITY_AFTER),
             None => (moment.too_few_at_start(), NO_MAJORITY_AT_START),
@@ -325,7 +325,7 @@ impl Observer {
                 }
                 *recorded = true;
                 let record = record(Kind::NoMajority).because(&format!("{heard} of {all} nodes, itself included"));
-                return Some(Record { key: life.clone(), cause: life, ..record });
+                return Some(Record { key: incarnation.clone(), cause: incarnation, ..record });
             }
             (None, Some((_, recorded))) => {
                 let record = recorded.then(|| record(Kind::Majority));
@@ -407,7 +407,7 @@ impl Observer {
         }
         let record = |(name, is_up): (InterfaceName, bool)| {
             let kind = if is_up { Kind::InterfaceUp } else { Kind::InterfaceDown };
-            let cause = if is_up { String::new() } else { self.my_life() };
+            let cause = if is_up { String::new() } else { self.my_incarnation() };
             Record { cause, ..Record::new(moment.wall(moment.now), kind, Some(&self.me)).because(name.as_str()) }
         };
         changed.into_iter().map(record).collect()
@@ -421,7 +421,7 @@ impl Observer {
         }
         let record = |kind| Record::new(moment.wall(moment.now), kind, Some(&self.me));
         Some(match note {
-            Some(note) => Record { cause: self.my_life(), ..record(Kind::LinkBad).because(&note) },
+            Some(note) => Record { cause: self.my_incarnation(), ..record(Kind::LinkBad).because(&note) },
             None => record(Kind::LinkSound),
         })
     }
@@ -447,7 +447,7 @@ impl Observer {
                 None => *name == self.me,
             };
             if is_new {
-                let key = joined(&life(name, member.epoch));
+                let key = joined(&incarnation(name, member.epoch));
                 let record = Record { key, ..Record::new(moment.wall(now), Kind::Joined, Some(name)) };
                 self.propose(now, view, record);
             }
@@ -594,8 +594,8 @@ impl Observer {
             };
             let cause = match &from {
                 // No other node can say what happened, because this one lost its lease.
-                _ if alone => self.life_in_view(),
-                Some((name, epoch)) => moment.cause_of_move(name, *epoch, pool, &why),
+                _ if alone => self.incarnation_in_view(),
+                Some((name, epoch)) => moment.incident_of_move(name, *epoch, pool, &why),
                 None => moment.change_of_view(),
             };
             // The former owner accepts traffic for much longer than this node needs.
@@ -686,8 +686,8 @@ impl Moment<'_> {
         let at = silent.or(heard_at).unwrap_or(self.now);
         // The others still hear a node that they cannot reach.
         match self.missing_address(name).filter(|_| is_back) {
-            Some(missing) => end(name, life(name, epoch), self.wall(at), Kind::Died, &missing),
-            None => end(name, life(name, epoch), self.wall(at), kind, how.as_str()),
+            Some(missing) => end(name, incarnation(name, epoch), self.wall(at), Kind::Died, &missing),
+            None => end(name, incarnation(name, epoch), self.wall(at), kind, how.as_str()),
         }
     }
 
@@ -697,7 +697,7 @@ impl Moment<'_> {
     }
 
     /// The cause that a move shares with the record about it.
-    fn cause_of_move(&self, from: &NodeName, epoch: u64, pool: &Pool, why: &MoveCause) -> String {
+    fn incident_of_move(&self, from: &NodeName, epoch: u64, pool: &Pool, why: &MoveCause) -> String {
         let known = self.report.nodes.get(from);
         let eligibility = known.and_then(|known| known.latest_eligibility.as_ref());
         // A drained or stopping node is eligible for nothing.
@@ -706,7 +706,7 @@ impl Moment<'_> {
         let lost_interface = matches!(why, MoveCause::Ineligible { no_interface: true, .. });
         let has_bad_link = self.report.note_of(from, &Reason::BadLink).is_some();
         if gives_away || lost_interface || has_bad_link || !self.is_member(from, epoch) {
-            life(from, epoch)
+            incarnation(from, epoch)
         } else if matches!(why, MoveCause::Commit(_)) {
             self.report.generation.as_ref().map(|generation| generation.digest().short()).unwrap_or_default()
         } else {

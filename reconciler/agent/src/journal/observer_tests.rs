@@ -165,11 +165,11 @@ fn waiting_records_follow_the_corrected_clock() {
 fn commit_without_changes_is_no_event() {
     let mut journal = journal("edge-a");
     let mut seen = Vec::new();
-    for (life, addresses) in ["10.99.0.100", "10.99.0.100", "10.99.0.101"].into_iter().enumerate() {
+    for (incarnation, addresses) in ["10.99.0.100", "10.99.0.100", "10.99.0.101"].into_iter().enumerate() {
         let mut observer = Observer::new(node("edge-a"));
         let report = Arc::new(in_view(1, report(addresses)));
         for second in 0..33 {
-            let number = u8::try_from(life * 33 + second).unwrap();
+            let number = u8::try_from(incarnation * 33 + second).unwrap();
             let mut snapshot = report.snapshot(wall(0), Vec::new());
             snapshot.revision = Some(Revision::git("main", CommitHash([number; 20])));
             let now = u64::from(number) * 10;
@@ -208,18 +208,18 @@ fn repeated_removal_is_recorded_again() {
 
 /// The records of edge-b at its next start.
 fn last_end(journal: &Journal) -> Vec<String> {
-    let Some(life) = interrupted_life(&node("edge-b"), journal) else { return Vec::new() };
-    let ends = unseen_ends(&node("edge-b"), life, wall(60), &[node("edge-a"), node("edge-c")], journal);
+    let Some(incarnation) = interrupted_incarnation(&node("edge-b"), journal) else { return Vec::new() };
+    let ends = unseen_ends(&node("edge-b"), incarnation, wall(60), &[node("edge-a"), node("edge-c")], journal);
     ends.iter().map(|end| format!("{}: {}", end.key, end.reason)).collect()
 }
 
 #[test]
 fn only_unseen_ends_are_recorded_later() {
     let joined = |name: &str| {
-        let key = joined(&life(&node(name), 1));
+        let key = joined(&incarnation(&node(name), 1));
         Record { key, ..Record::new(wall(0), Kind::Joined, Some(&node(name))) }
     };
-    let ended = |name: &str, kind| end(&node(name), life(&node(name), 1), wall(50), kind, "");
+    let ended = |name: &str, kind| end(&node(name), incarnation(&node(name), 1), wall(50), kind, "");
     let mut before = journal("edge-b");
     ["edge-a", "edge-b", "edge-c"].iter().for_each(|name| before.append(joined(name)));
     before.append(ended("edge-c", Kind::Left));
@@ -234,7 +234,10 @@ fn only_unseen_ends_are_recorded_later() {
         journal
     };
     // All hosts lost their power, and edge-a does not start again.
-    assert_eq!(last_end(&before), ["edge-b@1", "edge-a@1"].map(|life| format!("{life}: {}", End::Unseen)));
+    assert_eq!(
+        last_end(&before),
+        ["edge-b@1", "edge-a@1"].map(|incarnation| format!("{incarnation}: {}", End::Unseen))
+    );
     // Its peers heard the goodbye of the cleanup helper.
     assert_eq!(last_end(&with("edge-a", ended("edge-b", Kind::Left))), [format!("edge-b@1: {}", End::Crashed)]);
     assert!(last_end(&with("edge-a", ended("edge-b", Kind::Died))).is_empty());

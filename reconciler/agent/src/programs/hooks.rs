@@ -112,7 +112,7 @@ pub(crate) fn run(program: &Path, arguments: &[String], input: Option<&str>) -> 
     let result = run_within(program, arguments, input, RUN_TIMEOUT);
     if let Err(reason) = &result {
         let arguments = arguments.join(" ");
-        tracing::warn!(program = %program.display(), arguments, %reason, "a hook failed; this node does not run it again");
+        tracing::warn!(program = %program.display(), arguments, %reason, "a hook failed; this node does not retry the call");
     }
     result.is_ok()
 }

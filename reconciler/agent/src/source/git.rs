@@ -6,10 +6,11 @@
 //! ```text
 //!  callers  ──submit──▶ lane `source` ──▶ child per job ──▶ git ──▶ server
 //!      ▲                lane `status` ──▶ child per job ──▶ git ──▶ server
+//!      │                lane `history` ─▶ child per job
 //!      └────deliver──────┴── one thread each, a few jobs wait, a child without progress is killed
 //! ```
 //!
-//! The lanes are independent, so that a hanging server of one does not delay the other. Each lane accepts a limited number of
+//! The lanes are independent, so that a hanging server of one does not delay the others. Each lane accepts a limited number of
 //! waiting jobs and refuses more.
 
 #![expect(clippy::disallowed_methods, reason = "the shell reads clocks")]
@@ -78,7 +79,7 @@ pub const LIMIT: Duration = Duration::from_secs(3600);
 const REACH_LIMIT: Duration = Duration::from_secs(15);
 
 /// Maximum time without progress.
-const SILENCE: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The directories in which a systemd service finds programs, for a daemon without `PATH`.
 const PROGRAMS: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -90,7 +91,7 @@ const PACKS: usize = 50;
 const LOOSE: usize = 27;
 
 /// Pause after a failed attempt to merge packs.
-const AGAIN: Duration = Duration::from_secs(3600);
+const REPACK_RETRY: Duration = Duration::from_secs(3600);
 
 /// After everything was fetched into a new mirror in vain, the pause is this many times as long as that took.
 const RENEWAL_PAUSE: u32 = 10;
@@ -145,7 +146,7 @@ impl GitConfig {
             status,
             own_cluster: OwnCluster::new(node.clone(), None),
             limit: LIMIT,
-            silence: SILENCE,
+            silence: STALL_TIMEOUT,
         }
     }
 }
@@ -384,7 +385,7 @@ impl Worker {
                 && let Err(problem) = self.repack()
             {
                 tracing::warn!(%problem, "cannot merge the packs of the mirror; the node goes on and tries again in an hour");
-                repack_after = Instant::now() + AGAIN;
+                repack_after = Instant::now() + REPACK_RETRY;
             }
         }
     }

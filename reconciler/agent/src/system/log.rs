@@ -1,6 +1,6 @@
 //! The daemon's log: a thread writes it to stderr, so that no other thread waits for the reader.
 //!
-//! In: log lines. Out: the same on stderr. Not here: their content and format.
+//! In: log lines. Out: the same on stderr. Not here: their format and level (`run.rs` of the `cli`).
 //!
 //! journald stops reading when its disk hangs. An event loop that wrote to stderr itself would block then, and lose its
 //! lease.

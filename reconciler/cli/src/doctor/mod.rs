@@ -3,7 +3,6 @@
 //! In: the node's own file, the host. Out: findings for people or as JSON; exit code 1 if something must be fixed.
 //! Not here: collecting facts and judging them (`agent::doctor`).
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,14 +20,10 @@ use rendezvip_agent::doctor::service;
 use rendezvip_agent::doctor::{self as host, Facts, Peers, Refusal, Seen};
 use rendezvip_agent::host_name::node_name;
 use rendezvip_agent::segment::round_trips::RoundTripStats;
-use rendezvip_agent::shared::state::LoopTiming;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::agent_file::DEFAULT_PATH;
-use rendezvip_core::manifest::desired::Failover;
 use rendezvip_core::name::NodeName;
-use rendezvip_core::note::Reason;
 use rendezvip_core::phrase::count as counted;
-use rendezvip_core::status::snapshot::Snapshot;
 
 /// Check this host for problems, and recommend a heartbeat interval
 ///
@@ -65,7 +60,7 @@ pub fn run(args: &Doctor) -> Exit {
         _ => None,
     };
     let desired = file.as_ref().and_then(host::desired);
-    let declared = declared(timing.as_ref(), desired.as_ref().map(|desired| desired.cluster.failover));
+    let declared = host::declared(timing.as_ref(), desired.as_ref().map(|desired| desired.cluster.failover));
     let service = match &file {
         Some(file) => match std::fs::read(&args.config) {
             Ok(text) => service::run(&text, file),
@@ -75,7 +70,7 @@ pub fn run(args: &Doctor) -> Exit {
     };
     let mut facts = host::look(service, file.as_ref(), name.as_ref(), desired.as_ref(), args.span, daemon, timing);
     if let (Some(file), Peers::Daemon { .. }) = (&file, &facts.peers) {
-        facts.displaced = NodeClient::of(file).status().map(|(status, _)| displaced(&status)).unwrap_or_default();
+        facts.displaced = NodeClient::of(file).status().map(|(status, _)| host::displaced(&status)).unwrap_or_default();
     }
     let fits = judge::fits(&facts, declared);
     let name = name.as_ref().map(NodeName::as_str);
@@ -86,20 +81,6 @@ pub fn run(args: &Doctor) -> Exit {
     };
     terminal::print(&text);
     if findings.iter().any(|finding| finding.state == State::Mend) { Exit::Bad } else { Exit::Fine }
-}
-
-/// Nodes whose host lacks its declared address, as they told this one.
-fn displaced(status: &Snapshot) -> BTreeMap<NodeName, String> {
-    let notes = status.members.iter().flat_map(|member| member.notes().map(|note| (&member.node, note)));
-    let missing = notes.filter(|(_, note)| note.reason == Reason::AddressMissing);
-    missing.map(|(node, note)| (node.clone(), note.message.clone())).collect()
-}
-
-/// The heartbeat of the running daemon, or else the declared one.
-fn declared(timing: Option<&LoopTiming>, failover: Option<Failover>) -> Option<Failover> {
-    let heartbeat = timing.and_then(|timing| timing.heartbeat_ms).map(Duration::from_millis);
-    let profile = failover.map(|failover| failover.profile).unwrap_or_default();
-    heartbeat.map(|heartbeat| Failover::declared(heartbeat, profile)).or(failover)
 }
 
 #[derive(Serialize)]

@@ -1,5 +1,7 @@
 //! Invented hosts, and the output about them.
 
+use std::collections::BTreeMap;
+
 use super::*;
 use rendezvip_agent::doctor::service::Attempts;
 use rendezvip_agent::doctor::trial::Trial;
@@ -7,8 +9,9 @@ use rendezvip_agent::doctor::{Clock, Interface, KeptFile, Mode, Rights, State as
 use rendezvip_agent::host::host_watch::MissingAddress;
 use rendezvip_agent::host::nft::Coverage;
 use rendezvip_agent::host::ruleset::SavedTables;
+use rendezvip_agent::shared::state::LoopTiming;
 use rendezvip_agent::system::error::HostError;
-use rendezvip_core::manifest::desired::Profile;
+use rendezvip_core::manifest::desired::{Failover, Profile};
 use rendezvip_core::name::NodeName;
 
 fn trip(node: &str, p50: u64, lost: usize) -> RoundTripStats {
@@ -271,7 +274,10 @@ fn lateness(facts: &Facts) -> (State, String) {
 fn ordinary_thread_does_not_judge_daemon() {
     let ordinary = Pulse { real_time: false, ..unfit().pulse };
     let (state, message) = lateness(&Facts { pulse: ordinary, ..fit() });
-    assert_eq!((state, &*message), (State::Fine, "the daemon's beat came 2.1 ms late at the worst since it started"));
+    assert_eq!(
+        (state, &*message),
+        (State::Fine, "the daemon's event loop woke 2.1 ms late at the worst since it started")
+    );
     let alone = Facts { pulse: ordinary, peers: Peers::Probed(Vec::new()), ..fit() };
     assert_eq!(lateness(&alone).0, State::Note);
     assert_eq!(lateness(&Facts { pulse: unfit().pulse, ..alone }).0, State::Mend);
@@ -306,8 +312,8 @@ fn chrony_without_slew_limit_is_a_note() {
 #[test]
 fn running_heartbeat_comes_first() {
     let timing = LoopTiming { heartbeat_ms: Some(1000), late: 0, latest_us: 0, peers: Vec::new() };
-    assert_eq!(declared(Some(&timing), None), Some(Failover { heartbeat: Duration::from_secs(1), ..DECLARED }));
-    assert_eq!(declared(None, Some(DECLARED)), Some(DECLARED));
+    assert_eq!(host::declared(Some(&timing), None), Some(Failover { heartbeat: Duration::from_secs(1), ..DECLARED }));
+    assert_eq!(host::declared(None, Some(DECLARED)), Some(DECLARED));
 }
 
 #[test]

@@ -89,7 +89,7 @@ bitflags! {
         const WANT_RECORD = 8;
         /// The sender's lease has not lapsed, so it may answer for the VIPs that a view gives it.
         const LEASED = 16;
-        /// The sender is isolated: `eligibility` addresses the other isolated nodes that it hears, not a view.
+        /// The sender is alone: `eligibility` addresses the other nodes that are alone, not a view.
         const ALONE = 32;
         /// One datagram for all peers, sent by multicast.
         const MULTICAST = 64;

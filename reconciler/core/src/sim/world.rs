@@ -47,7 +47,7 @@ const HEALING: Duration = Duration::from_secs(15);
 /// Time without faults after which no node serves alone any more; at least three heartbeats.
 const TOGETHER: Duration = Duration::from_secs(5);
 /// Time after which a surviving node serves the VIPs that it may serve alone.
-const LONELY: Duration = Duration::from_secs(1);
+const ALONE_WITHIN: Duration = Duration::from_secs(1);
 /// In some runs, wall clocks are wrong by up to so many milliseconds.
 const DAY: u64 = 86_400_000;
 /// The node whose cable is bad again and again with [`Faults::Cables`].
@@ -103,7 +103,7 @@ enum Occurrence {
     },
     /// A machine died while there was no other fault: the survivors serve what they may serve alone, unless another fault came
     /// since.
-    JudgeLonely {
+    JudgeAlone {
         node: usize,
         since: Instant,
     },
@@ -352,7 +352,7 @@ impl World {
                 Occurrence::Written { node } => self.written(node),
                 Occurrence::CleanupHelper { node, epoch, words } => self.clean_up(node, epoch, &words),
                 Occurrence::NextFault { episode } => self.next_fault(episode),
-                Occurrence::JudgeLonely { node, since } => self.judge_lonely(node, since),
+                Occurrence::JudgeAlone { node, since } => self.judge_alone(node, since),
                 Occurrence::Scripted { episode, fault } => {
                     if !self.healing && episode == self.report.episodes {
                         self.strike(fault);

@@ -1,8 +1,8 @@
-//! Isolation: this node has no view and hears no node with a lease. It may then serve VIPs of `available` pools.
+//! Alone: this node has no view and hears no node with a lease. It may then serve VIPs of `available` pools.
 //!
-//! In: the lease, which peers report a lease, the eligibilities of other isolated nodes. Out: whether this node is
-//! isolated, and with whom. Not here: which VIPs these are, and serving them (`engine`). Nothing here touches views,
-//! acknowledgements or the lease: for everything else, an isolated node is one without a lease, which is eligible for nothing.
+//! In: the lease, which peers report a lease, the eligibilities of other such nodes. Out: whether this node is
+//! alone, and with whom. Not here: which VIPs these are, and serving them (`engine`). Nothing here touches views,
+//! acknowledgements or the lease: for everything else, a node that is alone is one without a lease, which is eligible for nothing.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::name::NodeName;
 use crate::time::Instant;
 
 impl Protocol {
-    /// Are there VIPs that an isolated node may serve?
+    /// Are there VIPs that a node may serve alone?
     pub const fn allow_alone(&mut self, allowed: bool) {
         self.alone.may_serve = allowed;
     }
@@ -24,13 +24,13 @@ impl Protocol {
         self.alone.is_alone
     }
 
-    /// Has this node reported its isolation for long enough to hear of others that became isolated at the same
+    /// Has this node reported that it is alone for long enough to hear of others that became alone at the same
     /// moment? Before that it takes nothing, or both would.
     pub fn takes_alone(&self, now: Instant) -> bool {
         self.alone.is_alone && now >= self.alone.since + self.timing.retry
     }
 
-    /// Notes whether this node is isolated, and tells all peers when that changes.
+    /// Notes whether this node is alone, and tells all peers when that changes.
     pub(super) fn notice_company(&mut self, now: Instant) {
         if self.lease.is_some() {
             self.alone.company_at = now;
@@ -62,7 +62,7 @@ impl Protocol {
         self.disk.configuration.is_some() || self.loaded.forming().is_some_and(|forming| forming != Forming::ByHand)
     }
 
-    /// All isolated nodes that hear each other, this one included, with their eligibilities.
+    /// All nodes that are alone and hear each other, this one included, with their eligibilities.
     pub fn alone_eligibilities(&self, now: Instant) -> BTreeMap<NodeName, Digest> {
         let others = self.others_alone(now).map(|(name, peer)| (name.clone(), peer.reported.eligibility));
         others
@@ -71,7 +71,7 @@ impl Protocol {
             .collect()
     }
 
-    /// The generation by which isolated nodes place VIPs: the newest that all of them have loaded.
+    /// The generation by which nodes that are alone place VIPs: the newest that all of them have loaded.
     pub fn alone_generation(&self, now: Instant) -> Option<Digest> {
         let others: Vec<&Vec<Digest>> = self.others_alone(now).map(|(_, peer)| &peer.reported.loaded).collect();
         // If they disagree on the newest, all take the one that is newest for most.
@@ -88,7 +88,7 @@ impl Protocol {
         self.peers.iter().filter(move |(_, peer)| is_alone(peer) && self.is_heard(now, peer))
     }
 
-    /// Did any reachable peer report that it is isolated?
+    /// Did any reachable peer report that it is alone?
     pub fn hears_one_alone(&self, now: Instant) -> bool {
         self.others_alone(now).next().is_some()
     }
@@ -104,7 +104,7 @@ impl Protocol {
         self.is_needed_by_all() && !self.own.draining && self.alone.company_at != now
     }
 
-    /// Is this node between its lapse and the time at which it counts as isolated? A peer that has a lease by the
+    /// Is this node between its lapse and the time at which it counts as alone? A peer that has a lease by the
     /// same view leaves it the VIPs that it owned there until the next view, which cannot be established without it.
     pub fn waits_alone(&self, now: Instant) -> bool {
         let last = self.accepted_id();
@@ -127,8 +127,8 @@ impl Protocol {
         outside || leased.any(|peer| !names_me(peer))
     }
 
-    /// The eligibility in heartbeats: the present one, or the one that the node will have with a lease. Isolated
-    /// nodes go by that.
+    /// The eligibility in heartbeats: the present one, or the one that the node will have with a lease. Nodes
+    /// that are alone go by that.
     pub(super) fn reported_eligibility(&self) -> Digest {
         let could = self.lease.is_none() && !self.own.draining && !self.own.goodbye;
         if could { self.own.digest } else { self.effective_eligibility() }
@@ -151,7 +151,7 @@ mod tests {
     use crate::membership::protocol::tests::{at, name, names, node};
     use crate::membership::view::Configuration;
 
-    /// It serves until a view gives its VIPs to others, and reports that it is no longer isolated as soon as it hears
+    /// It serves until a view gives its VIPs to others, and reports that it is no longer alone as soon as it hears
     /// of a lease, before it has its own (seed 0x386 of five nodes, after 4 h).
     #[test]
     fn readmitted_node_keeps_its_vips() {

@@ -52,7 +52,7 @@ impl Protocol {
             self.alone.company_at = now;
             self.alone.had_company = true;
         }
-        // A peer that is no longer isolated was heard by a node with a lease. It serves its VIPs until a view gives
+        // A peer that is no longer alone was heard by a node with a lease. It serves its VIPs until a view gives
         // them to others.
         if was_alone && !peer.reported.flags.contains(Flags::ALONE) && !peer.goodbye {
             self.alone.since = now;
@@ -158,7 +158,7 @@ impl Protocol {
     /// the lease, unless the node may go on without one.
     pub(super) fn make_up_for(&mut self, now: Instant, stood: Duration) {
         let asked = now + self.timing.retry * 3;
-        // After a longer stall, an isolated peer may serve this node's VIPs, or a person may have formed the cluster anew.
+        // After a longer stall, a peer may serve this node's VIPs alone, or a person may have formed the cluster anew.
         let longest = if self.alone.may_serve { self.timing.lease } else { self.timing.join };
         if self.lease >= Some(self.pace.due) && stood <= longest && !self.is_needed_by_all() {
             self.lapses_at = self.lapses_at.max(asked);

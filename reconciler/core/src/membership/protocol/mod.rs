@@ -15,7 +15,7 @@
 //! | `incarnation`, `leave` | when this node begins anew, and how it leaves |
 //! | `pace`, `multicast` | when to send, and what |
 //! | `watch` | how long the next leases are |
-//! | `alone` | what an isolated node may do |
+//! | `alone` | what a node may do while it is alone |
 //!
 //! Call order in one step: first [`Protocol::begin`], which finds stalls and lapses before anything can revive a
 //! lease; then the events; then [`Protocol::advance`] until it reports no change; then [`Protocol::multicast`] and
@@ -337,7 +337,7 @@ impl Protocol {
         self.peers.get(name).and_then(|peer| peer.contact.heard_at)
     }
 
-    /// The epoch of a peer, and its present eligibility, also if it is isolated.
+    /// The epoch of a peer, and its present eligibility, also if it is alone.
     pub fn peer_now(&self, name: &NodeName) -> Option<(u64, Option<&Arc<NodeEligibility>>)> {
         let peer = self.peers.get(name).filter(|peer| peer.contact.heard_at.is_some())?;
         let is_alone = peer.reported.flags.contains(Flags::ALONE);

@@ -287,7 +287,7 @@ impl Pace {
 /// Whether this node is without a view, and may serve VIPs of `available` pools.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Alone {
-    /// There are VIPs that an isolated node may serve.
+    /// There are VIPs that a node may serve alone.
     pub may_serve: bool,
     /// When this node last had a lease, or heard a node with one.
     pub company_at: Instant,

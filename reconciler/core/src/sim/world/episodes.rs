@@ -166,7 +166,7 @@ impl World {
     }
 
     /// One machine is dead and there was no other fault: checks that the survivors serve what they may serve alone.
-    pub(super) fn judge_lonely(&mut self, dead: usize, since: Instant) {
+    pub(super) fn judge_alone(&mut self, dead: usize, since: Instant) {
         let disturbed = self.disturbed_at != since || !self.network.is_whole();
         if disturbed || self.machines[dead].engine.is_some() {
             return;

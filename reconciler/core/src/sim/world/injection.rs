@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{LONELY, Occurrence, World, interfaces};
+use super::{ALONE_WITHIN, Occurrence, World, interfaces};
 use crate::engine::event::Event;
 use crate::membership::protocol::{Forming, outlives};
 use crate::membership::timing::Timing;
@@ -58,8 +58,8 @@ impl World {
             lost.into_iter().for_each(|vip| self.checker.lost(self.now, vip));
             let engines = self.machines.iter().filter_map(|machine| machine.engine.as_ref());
             let slowest = engines.map(|engine| engine.protocol().timing().heartbeat).max();
-            if down > LONELY && slowest <= Some(LONELY / 10) {
-                self.after(LONELY, Occurrence::JudgeLonely { node, since: self.now });
+            if down > ALONE_WITHIN && slowest <= Some(ALONE_WITHIN / 10) {
+                self.after(ALONE_WITHIN, Occurrence::JudgeAlone { node, since: self.now });
             }
         }
     }
