@@ -3,7 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use rendezvip_core::announce::conflict::{Claim, Conflicts};
-use rendezvip_core::announce::frames::Port;
+use rendezvip_core::announce::frames::LocalInterface;
 use rendezvip_core::announce::responder::answer;
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::time::Instant;
@@ -12,7 +12,7 @@ use rendezvip_core::wire::frame::Frame;
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(frame) = Frame::parse(bytes) else { return };
-    let port = Port { mac: MacAddr([2, 0, 0, 0, 0, 0x0a]), own: Vec::new(), router: false };
+    let port = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 0x0a]));
     if let Some(reply) = answer(&frame, &port, |_| true) {
         assert_eq!(Frame::parse(&reply.to_bytes()), Ok(reply));
     }

@@ -4,16 +4,16 @@ use std::net::IpAddr;
 
 use proptest::prelude::*;
 use rendezvip_core::announce::conflict::{Claim, Conflicts, Verdict};
-use rendezvip_core::announce::frames::Port;
+use rendezvip_core::announce::frames::LocalInterface;
 use rendezvip_core::announce::responder::answer;
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::time::Instant;
 use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_core::wire::frame::Frame;
 
-fn port() -> Port {
+fn port() -> LocalInterface {
     let own: [IpAddr; 2] = ["10.99.0.10".parse().unwrap(), "fe80::a".parse().unwrap()];
-    Port { mac: MacAddr([2, 0, 0, 0, 0, 0x0a]), own: own.to_vec(), router: false }
+    LocalInterface { own: own.to_vec(), ..LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 0x0a])) }
 }
 
 /// The frames of `tests/vectors/frames.txt`.

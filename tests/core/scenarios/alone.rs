@@ -17,6 +17,7 @@ use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
+use rendezvip_core::wire::ethernet::MacAddr;
 
 /// Two pools of four VIPs each, the strict `web` and the available `relay`, and nodes with these weights.
 fn generation(weights: &[u8]) -> Arc<Generation> {
@@ -107,7 +108,7 @@ impl Lan {
         self.engines[node] = Some(Engine::new(birth, Timing::default()));
         let eth0 = LocalInterface {
             usable: true,
-            mac: [2, 0, 0, 0, 0, node as u8],
+            mac: MacAddr([2, 0, 0, 0, 0, node as u8]),
             subnets: ["10.99.0.0/16".parse().unwrap()].into(),
             ..LocalInterface::default()
         };
@@ -413,7 +414,7 @@ fn lost_link_ends_serving_alone() {
     lan.kill(1);
     lan.millis(1_000);
     assert_eq!(lan.owned(), (0, 4));
-    let down = LocalInterface { mac: [2, 0, 0, 0, 0, 0], ..LocalInterface::default() };
+    let down = LocalInterface { mac: MacAddr([2, 0, 0, 0, 0, 0]), ..LocalInterface::default() };
     lan.step(0, Event::Interfaces([(InterfaceName::new("eth0").unwrap(), down)].into()));
     lan.millis(150);
     assert_eq!(lan.owned(), (0, 0));

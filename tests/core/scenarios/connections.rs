@@ -101,7 +101,7 @@ fn old_connections_silence_no_other_vip() {
         lan.run(STEP);
     }
     lan.run(Duration::from_millis(300));
-    let quiet: BTreeSet<Vip> = lan.shared[2].served.intersection(&lan.held[2]).copied().collect();
+    let quiet: BTreeSet<Vip> = lan.shared[2].known_elsewhere.intersection(&lan.held[2]).copied().collect();
     assert_eq!(quiet, old, "clients of all other VIPs are reset at once");
     let [drained, owner] = [1, 2].map(|node| NodeName::new(NAMES[node]).unwrap());
     assert_eq!(lan.shared[2].holders, [(drained, old.clone())].into());
@@ -140,7 +140,7 @@ fn drained_node_resets_no_connection_of_others() {
         let mut lan = Lan::serving(&pool(spec));
         lan.step(1, Event::Drain);
         lan.run(Duration::from_secs(1));
-        assert_eq!(lan.shared[1].served.union(&lan.shared[1].kept).count(), 9, "{spec}");
+        assert_eq!(lan.shared[1].known_elsewhere.union(&lan.shared[1].kept).count(), 9, "{spec}");
         assert!(lan.shared[1].owned.is_empty());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rendezvip_core::announce::frames::{self, Port};
+use rendezvip_core::announce::frames::{self, LocalInterface};
 use rendezvip_core::announce::schedule::{Announcement, Form};
 use rendezvip_core::engine::event::{Event, Limits};
 use rendezvip_core::membership::protocol::Forming;
@@ -21,7 +21,7 @@ fn answers(lan: &mut Lan, askers: &[usize], vip: Vip, seconds: u32) {
         for asker in askers {
             let interface = InterfaceName::new("eth0").unwrap();
             let announcement = Announcement { iface: interface.clone(), vip, form: Form::Request };
-            let port = Port { mac: MacAddr(MAC), own: Vec::new(), router: false };
+            let port = LocalInterface::with_mac(MacAddr(MAC));
             let bytes = frames::announcement(&announcement, &port).to_bytes();
             lan.step(*asker, Event::Frame { interface, bytes });
         }

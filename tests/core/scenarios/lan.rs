@@ -23,6 +23,7 @@ use rendezvip_core::status::condition::{Condition, ConditionType, Truth};
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
+use rendezvip_core::wire::ethernet::MacAddr;
 
 /// The nodes of a cluster of three.
 pub const NAMES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
@@ -144,7 +145,7 @@ pub struct Lan {
 fn eth0(usable: bool) -> Event {
     let eth0 = LocalInterface {
         usable,
-        mac: [2, 0, 0, 0, 0, 1],
+        mac: MacAddr([2, 0, 0, 0, 0, 1]),
         subnets: ["10.99.0.0/16".parse().unwrap()].into(),
         ..LocalInterface::default()
     };

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use rendezvip_agent::host::nft::Coverage;
 use rendezvip_agent::host::solicited::Groups;
 use rendezvip_agent::segment::packet::PacketSocket;
-use rendezvip_core::announce::frames::{Port, announcement};
+use rendezvip_core::announce::frames::{LocalInterface, announcement};
 use rendezvip_core::announce::responder::answer;
 use rendezvip_core::announce::schedule::{Announcement, Form};
 use rendezvip_core::name::InterfaceName;
@@ -49,9 +49,9 @@ fn send(segment: &Segment, node: &str, frame: Frame) {
     });
 }
 
-fn port(segment: &Segment, node: &str) -> Port {
+fn port(segment: &Segment, node: &str) -> LocalInterface {
     let mac: [u8; 6] = segment.node(node).seat().mac();
-    Port { mac: MacAddr(mac), own: Vec::new(), router: false }
+    LocalInterface::with_mac(MacAddr(mac))
 }
 
 #[test]

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 
 use rendezvip_agent::host::cleanup::{CleanupHelper, CleanupState, Goodbye};
 use rendezvip_agent::host::connections::Connections;
+use rendezvip_agent::host::device::Device;
 use rendezvip_agent::host::netlink::{Edit, Netlink};
-use rendezvip_agent::host::nft::{Fence, GuardedInterface};
+use rendezvip_agent::host::nft::Fence;
 use rendezvip_core::name::InterfaceName;
 
 use crate::namespace::{host, role, veth, vip, vips, within};
@@ -23,7 +24,7 @@ pub fn daemon(port: u16, orderly: bool) {
     let interface = nix::net::if_::if_nametoindex("va").unwrap();
     let vips = [vip("10.99.0.100"), vip("fd99::100")];
     let mut fence = Fence::open().unwrap();
-    fence.interfaces(&[GuardedInterface { name: InterfaceName::new("va").unwrap(), index: 0, own6: None }]).unwrap();
+    fence.interfaces(&[Device::named(InterfaceName::new("va").unwrap())]).unwrap();
     fence.follow(&host(&vips, &vips, Duration::from_secs(600))).unwrap();
     let mut netlink = Netlink::open().unwrap();
     assert_eq!(netlink.apply(&vips.map(|vip| Edit::Add { vip, interface })), []);

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_agent::host::connections::Connections;
+use rendezvip_agent::host::device::Device;
 use rendezvip_agent::host::fence_worker::FenceWorker;
-use rendezvip_agent::host::nft::{Coverage, Fence, GuardedInterface, Keeping};
+use rendezvip_agent::host::nft::{Coverage, Fence, Keeping};
 use rendezvip_agent::system::clock;
 use rendezvip_agent::system::error::HostCode;
 use rendezvip_core::engine::host::HostState;
@@ -22,8 +23,8 @@ use crate::{debian, in_a_lab, needs};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn guarded(name: &str, own6: Option<&str>) -> GuardedInterface {
-    GuardedInterface { name: InterfaceName::new(name).unwrap(), index: 0, own6: own6.map(|own| own.parse().unwrap()) }
+fn guarded(name: &str, own6: Option<&str>) -> Device {
+    Device { own6: own6.map(|own| own.parse().unwrap()), ..Device::named(InterfaceName::new(name).unwrap()) }
 }
 
 #[test]
@@ -237,10 +238,8 @@ fn loads_at_boot(coverage: Coverage) {
     let versions = || versions(newer.as_deref());
     let both = [vip("10.99.0.100"), vip("fd99::100")];
     let mut fence = Fence::open_as(Keeping::Owned, coverage).unwrap();
-    let interfaces = ["va", "vb", "lan+", "lan_1"].map(|name| GuardedInterface {
-        index: nix::net::if_::if_nametoindex(name).unwrap(),
-        ..guarded(name, Some("fe80::1"))
-    });
+    let interfaces = ["va", "vb", "lan+", "lan_1"]
+        .map(|name| Device { index: nix::net::if_::if_nametoindex(name).unwrap(), ..guarded(name, Some("fe80::1")) });
     fence.interfaces(&interfaces).unwrap();
     let state = host(&both, &both, MINUTE);
     fence.follow(&HostState { alone: state.lease, may_be_alone: Arc::new(both.into()), ..state }).unwrap();

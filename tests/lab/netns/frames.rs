@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nix::poll::{PollFd, PollFlags, poll};
+use rendezvip_agent::host::device::Device;
 use rendezvip_agent::host::netlink::{Edit, Netlink, prepare_interface};
-use rendezvip_agent::host::nft::{Coverage, Fence, GuardedInterface, Keeping};
+use rendezvip_agent::host::nft::{Coverage, Fence, Keeping};
 use rendezvip_agent::segment::outbox::Outbox;
 use rendezvip_agent::segment::packet::{PacketSocket, Sent};
 use rendezvip_agent::system::clock::{self, LeaseEnd};
@@ -64,7 +65,7 @@ impl Segment {
         // The link-local and solicited-node groups exist once duplicate address detection is over.
         let until = Instant::now() + Duration::from_secs(10);
         let own6 = loop {
-            match netlink.snapshot().unwrap().interfaces[&interface].own6() {
+            match Device::of(&netlink.snapshot().unwrap().interfaces[&interface]).own6 {
                 Some(own6) if !is_tentative(own6) => break own6,
                 _ => assert!(Instant::now() < until, "no link-local address"),
             }
@@ -73,7 +74,7 @@ impl Segment {
         let snapshot = netlink.snapshot().unwrap();
         let node_mac = snapshot.interfaces[&interface].mac.unwrap();
         let mut fence = Fence::open_as(Keeping::Owned, coverage).unwrap();
-        fence.interfaces(&[GuardedInterface { name: va.clone(), index: interface, own6: Some(own6) }]).unwrap();
+        fence.interfaces(&[Device { index: interface, own6: Some(own6), ..Device::named(va.clone()) }]).unwrap();
         let state = host(&vips(), &vips(), Duration::ZERO);
         fence.follow(&state).unwrap();
         assert_eq!(netlink.apply(&vips().map(|vip| Edit::Add { vip, interface })), []);
@@ -355,7 +356,7 @@ fn filters_packet_sockets(coverage: Coverage) {
     {
         let name = InterfaceName::new("tagged").unwrap();
         let socket = PacketSocket::open(&name, index, Coverage::AllFrames).unwrap();
-        segment.fence.interfaces(&[GuardedInterface { name, index, own6: None }]).unwrap();
+        segment.fence.interfaces(&[Device { index, ..Device::named(name) }]).unwrap();
         let batch = [&request, &advertisement];
         assert_eq!(socket.send(&batch).unwrap(), Sent { sent: 0, dropped: vec![0, 1], left: 0 });
         segment.lease(Duration::from_secs(60));

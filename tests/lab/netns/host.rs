@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use rendezvip_agent::doctor::{self, Seen};
-use rendezvip_agent::host::address_worker::{AddressWorker, Task, VipInterface};
+use rendezvip_agent::host::address_worker::{AddressWorker, Task};
+use rendezvip_agent::host::device::Device;
 use rendezvip_agent::host::monitor::Monitor;
 use rendezvip_agent::host::netlink::{Change, Edit, Netlink, PROTOCOL, prepare_interface};
 use rendezvip_agent::host::source_routes::SourceRoutes;
@@ -114,7 +115,7 @@ fn refused_vip_leaves_the_foreign_address() {
             AddressWorker::start(Netlink::open().unwrap(), SourceRoutes::open().unwrap(), None, hooks, |_| ()).unwrap();
         let mut netlink = Netlink::open().unwrap();
         let name = InterfaceName::new("va").unwrap();
-        let site = VipInterface::of(&netlink.snapshot().unwrap().interfaces[&interface]);
+        let site = Device::of(&netlink.snapshot().unwrap().interfaces[&interface]);
         address_worker.give(Task::Interfaces([(name, site)].into()));
         let mut state = HostState::default();
         both.iter().for_each(|vip| state.vips.set(*vip, Some(serving(Attach::Interface))));
@@ -159,7 +160,7 @@ fn attached_vip_accepts_traffic_at_once() {
         ip("addr flush dev va scope link");
         ip("link set lo up");
         let mut netlink = Netlink::open().unwrap();
-        let site = VipInterface::of(&netlink.snapshot().unwrap().interfaces[&interface]);
+        let site = Device::of(&netlink.snapshot().unwrap().interfaces[&interface]);
         let service = std::net::UdpSocket::bind("[::]:7000").unwrap();
         let client = std::net::UdpSocket::bind("[::]:0").unwrap();
         let (hooks, _ended) = Hooks::start(agent_file::Hooks::default()).unwrap();

@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Refusal, Seen};
 use crate::host::connection_table::{ConnectionTable, Content, NextHop, Reached, Spread};
-use crate::host::nft::{Coverage, Fence, GuardedInterface, Keeping};
+use crate::host::device::Device;
+use crate::host::nft::{Coverage, Fence, Keeping};
 use crate::system::clock;
 use crate::system::error::{HostCode, HostError};
 use rendezvip_core::engine::host::{HostState, Standing};
@@ -128,7 +129,7 @@ fn lease() -> Result<(Keeping, Coverage), HostError> {
     let mut fence = Fence::open()?;
     let mut state = HostState { lease: Some(clock::now() + Duration::from_secs(1)), ..HostState::default() };
     if let (Ok(interface), Ok(vip)) = (InterfaceName::new("lo"), "192.0.2.1".parse()) {
-        fence.interfaces(&[GuardedInterface { name: interface.clone(), index: 0, own6: None }])?;
+        fence.interfaces(&[Device::named(interface.clone())])?;
         state.guarded = Some(Arc::new([vip].into()));
         state.vips.set(vip, Some(Standing::Serving { interface, attach: Attach::None, start: 0 }));
     }

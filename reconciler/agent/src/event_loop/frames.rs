@@ -26,11 +26,14 @@ impl EventLoop {
                 if host.seen.len() < MAX_SEEN {
                     host.seen.extend(source.map(|mac| (link.index, mac)));
                 }
-                if link.is_silent {
+                if link.is_silent
+                    && let Some(interface) = host.interfaces.get(name)
+                {
                     let is_here = |vip| host.state.vips.attachment(vip).is_some_and(|(on, _)| on == name);
                     let serves = |vip| is_here(vip) && self.engine.has_announced(vip);
-                    let mac = host.interfaces.get(name).map(|it| it.mac).unwrap_or_default();
-                    replies.extend(host_watch::reply_for_kernel(bytes, mac, serves).map(|reply| (name.clone(), reply)));
+                    replies.extend(
+                        host_watch::reply_for_kernel(bytes, interface, serves).map(|reply| (name.clone(), reply)),
+                    );
                 }
                 received.push(Event::Frame { interface: name.clone(), bytes: bytes.to_vec() });
             }

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{EventLoop, Host, Link, timed};
-use crate::host::address_worker::{Task, VipInterface};
+use crate::host::address_worker::Task;
+use crate::host::device::Device;
 use crate::host::host_watch::{self, MissingAddress, is_link_local};
 use crate::host::netlink::{Address, Change, Interface, Snapshot, prepare_interface};
-use crate::host::nft::GuardedInterface;
 use crate::segment::outbox::Outbox;
 use crate::segment::packet::PacketSocket;
 use crate::shared::message::Message;
@@ -102,16 +102,15 @@ impl EventLoop {
     pub(super) fn refresh_host(&mut self, host: &mut Host) {
         let snapshot = self.monitor.snapshot().clone();
         let interfaces = self.local_interfaces(&snapshot);
-        let vip_interfaces: BTreeMap<InterfaceName, VipInterface> = snapshot
+        let devices: BTreeMap<InterfaceName, Device> = snapshot
             .interfaces
             .values()
             .filter(|interface| !interface.loopback)
-            .map(|interface| (interface.name.clone(), VipInterface::of(interface)))
+            .map(|interface| (interface.name.clone(), Device::of(interface)))
             .collect();
         self.place_fence();
         let is_gone = |(name, link): &(&InterfaceName, &Link)| {
-            vip_interfaces.get(*name).is_none_or(|interface| interface.index != link.index)
-                || !interfaces.contains_key(*name)
+            devices.get(*name).is_none_or(|interface| interface.index != link.index) || !interfaces.contains_key(*name)
         };
         let gone: Vec<InterfaceName> = host.links.iter().filter(is_gone).map(|(name, _)| name.clone()).collect();
         let closed: Vec<Link> = gone.iter().filter_map(|name| host.links.remove(name)).collect();
@@ -122,7 +121,7 @@ impl EventLoop {
         // An interface without a subnet can carry no VIP, so it needs no socket. Containers come and go, so a host may
         // have hundreds of such interfaces, and closing one socket takes the kernel some 16 ms.
         for name in interfaces.iter().filter(|(_, it)| !it.subnets.is_empty()).map(|(name, _)| name) {
-            let Some(VipInterface { index, .. }) = vip_interfaces.get(name) else { continue };
+            let Some(Device { index, .. }) = devices.get(name) else { continue };
             if !host.links.contains_key(name) {
                 self.prepare(name, !host.state.on_loopback.is_empty());
                 match PacketSocket::open(name, *index, self.fence.coverage()) {
@@ -137,7 +136,7 @@ impl EventLoop {
                 }
             }
         }
-        self.address_worker.give(Task::Interfaces(vip_interfaces));
+        self.address_worker.give(Task::Interfaces(devices));
         if interfaces != host.interfaces {
             host.interfaces = interfaces.clone();
             self.step(host, Event::Interfaces(interfaces));
@@ -165,10 +164,7 @@ impl EventLoop {
         let may_carry = |interface: &Interface| !interface.loopback && self.allowed(&interface.name);
         let is_covered =
             |interface: &Interface| interface.bridge.and_then(|bridge| interfaces.get(&bridge)).is_some_and(may_carry);
-        let places = interfaces.values().filter(|it| may_carry(it) && !is_covered(it)).map(|interface| {
-            GuardedInterface { name: interface.name.clone(), index: interface.index, own6: interface.own6() }
-        });
-        self.fence.place(places.collect());
+        self.fence.place(interfaces.values().filter(|it| may_carry(it) && !is_covered(it)).map(Device::of).collect());
     }
 
     /// Tells the engine which addresses cannot be VIPs: those that the segment needs for itself, and those that the
@@ -249,7 +245,7 @@ impl EventLoop {
                     .collect();
                 let local = LocalInterface {
                     usable: interface.up && interface.running && self.no_fence.is_none(),
-                    mac: interface.mac.map(|mac| mac.0).unwrap_or_default(),
+                    mac: interface.mac.unwrap_or_default(),
                     subnets,
                     own: own.iter().filter(|address| address.may_speak()).map(|address| address.address).collect(),
                     router: forwards(&interface.name),

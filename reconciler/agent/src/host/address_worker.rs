@@ -14,7 +14,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use super::connections::{Connections, Sharing};
-use super::netlink::{Edit, Interface, Netlink};
+use super::device::Device;
+use super::netlink::{Edit, Netlink};
 use super::solicited::Groups;
 use super::source_routes::SourceRoutes;
 use crate::programs::hooks::Hooks;
@@ -42,27 +43,6 @@ const ROUTE_PATIENCE: Duration = Duration::from_secs(1);
 const MAX_IMMEDIATE: usize = 16;
 const DELAY: Duration = Duration::from_millis(150);
 
-/// An interface that can carry VIPs.
-#[derive(Debug, Clone, Copy)]
-pub struct VipInterface {
-    /// The kernel's index of the interface.
-    pub index: u32,
-    /// See [`Interface::asks_for_neighbours`].
-    asks_for_neighbours: bool,
-}
-
-impl VipInterface {
-    /// Reads the relevant properties of an interface.
-    pub fn of(interface: &Interface) -> Self {
-        Self { index: interface.index, asks_for_neighbours: interface.asks_for_neighbours() }
-    }
-
-    /// Whether the host can answer clients of a VIP that has a local route, but no address yet.
-    const fn answers_by_route(self, vip: Vip) -> bool {
-        vip.is_ipv4() || self.asks_for_neighbours
-    }
-}
-
 /// A VIP to add to the host.
 #[derive(Clone)]
 struct Started {
@@ -75,7 +55,7 @@ struct Started {
 #[derive(Debug)]
 pub enum Task {
     /// The current interfaces by name.
-    Interfaces(BTreeMap<InterfaceName, VipInterface>),
+    Interfaces(BTreeMap<InterfaceName, Device>),
     /// Bring the VIPs on this host to this state, and report what the kernel accepted and refused.
     Follow {
         /// The new state.
@@ -167,7 +147,7 @@ struct Work<'a, Deliver> {
     joined: BTreeMap<Vip, (InterfaceName, u32)>,
     /// Index of the interface that each VIP was added to. The interface may have another name by now.
     placed: BTreeMap<Vip, u32>,
-    interfaces: BTreeMap<InterfaceName, VipInterface>,
+    interfaces: BTreeMap<InterfaceName, Device>,
     /// Index of `lo`.
     loopback: u32,
     on_loopback: BTreeSet<Vip>,
@@ -307,7 +287,7 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
     }
 
     /// Updates the interfaces. A recreated device has no memberships, so its groups are joined again.
-    fn interfaces(&mut self, known: BTreeMap<InterfaceName, VipInterface>) {
+    fn interfaces(&mut self, known: BTreeMap<InterfaceName, Device>) {
         self.interfaces = known;
         let moved = |(vip, (name, index)): (&Vip, &(InterfaceName, u32))| {
             let interface = self.interfaces.get(name).filter(|interface| interface.index != *index)?;

@@ -17,7 +17,7 @@ use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_SOCK_DIAG};
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
 
-use super::tlv::{Channel, NLM_F_DUMP, address, attribute};
+use super::tlv::{Channel, address, attribute};
 use crate::system::thread;
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::manifest::desired::Pool;
@@ -151,8 +151,8 @@ fn balanced(line: &str) -> Option<IpAddr> {
     u32::from_str_radix(vip, 16).map(|bits| Ipv4Addr::from_bits(bits).into()).or_else(|_| vip.parse()).ok()
 }
 
-fn dump(channel: &mut Channel, kind: u16, fixed: &[u8], mut each: impl FnMut(&[u8])) -> io::Result<()> {
-    match channel.ask(kind, NLM_F_DUMP, fixed, |_| (), |message| each(message.body)) {
+fn dump(channel: &mut Channel, kind: u16, fixed: &[u8], each: impl FnMut(&[u8])) -> io::Result<()> {
+    match channel.list(kind, fixed, each) {
         // Connections came and went meanwhile.
         Err(error) if error.raw_os_error() == Some(libc::EINTR) => Ok(()),
         other => other,

@@ -37,6 +37,7 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::net::if_::if_nameindex;
 
 use super::fence_rules::FAMILY_NETDEV;
+use super::netlink::octets;
 use super::nft::OWNER_PERSIST;
 use super::nft_messages::{
     ACCEPT, ACK, DELTABLE, DROP, Expressions, GOTO, META_IIF, META_MARK, META_PKTTYPE, NEWSETELEM, REGISTER, SYN, Set,
@@ -493,11 +494,4 @@ impl ConnectionTable {
 /// Elements of a set that is no map.
 fn keys<K: Into<Vec<u8>>>(keys: impl Iterator<Item = K>) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> {
     keys.map(|key| (key.into(), None))
-}
-
-fn octets(address: IpAddr) -> Vec<u8> {
-    match address {
-        IpAddr::V4(v4) => v4.octets().to_vec(),
-        IpAddr::V6(v6) => v6.octets().to_vec(),
-    }
 }

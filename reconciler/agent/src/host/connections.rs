@@ -92,7 +92,7 @@ impl Connections {
 
     /// Passes packets on as wanted from now on.
     pub fn share(&mut self, shared: &Shared, wanted: &Sharing) {
-        let Shared { kept, closed, served, owned, holders, silent, owners, spread } = shared;
+        let Shared { kept, closed, known_elsewhere, owned, holders, silent, owners, spread } = shared;
         let names = holders.keys().chain(owners.keys()).chain(spread.iter().flat_map(|one| &one.nodes));
         let names: BTreeSet<&NodeName> = names.collect();
         let known = if names.is_empty() { BTreeSet::new() } else { self.next_hops.neighbours() };
@@ -136,7 +136,7 @@ impl Connections {
             asked.filter_map(router).collect::<BTreeMap<_, _>>().into_values().collect()
         });
         let content = Content {
-            vips: kept.union(served).copied().collect(),
+            vips: kept.union(known_elsewhere).copied().collect(),
             closed: wanted.routes(closed),
             owned: owned.clone(),
             spread: spread.collect(),

@@ -24,7 +24,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::nft::{GuardedInterface, TABLE};
+use super::device::Device;
+use super::nft::TABLE;
 use super::nft_messages::{
     ACCEPT, ACK, DELCHAIN, DELRULE, DELSETELEM, DELTABLE, DROP, Expressions, GOTO, JUMP, LINK, META_MARK, NETWORK,
     NEWSETELEM, REGISTER, RETURN, SET_TIMEOUT, SYN, Set, TRANSPORT, TYPE_INTEGER, Transaction,
@@ -353,7 +354,7 @@ impl Batch {
     }
 
     /// Adds the chains of an interface. `index` is its place in the list of interfaces.
-    pub fn interface_chains(&mut self, index: usize, interface: &GuardedInterface) {
+    pub fn interface_chains(&mut self, index: usize, interface: &Device) {
         let device = Some(interface.name.as_str());
         for (hook, prefix) in [(NETDEV_INGRESS, INGRESS), (NETDEV_EGRESS, EGRESS)] {
             if hook == NETDEV_INGRESS || self.coverage == Coverage::AllFrames {
@@ -374,7 +375,7 @@ impl Batch {
 
     /// Replaces the rules that name interfaces and stand in chains that these share. Only a kernel without egress hooks has such
     /// rules.
-    pub fn interface_rules(&mut self, interfaces: &[GuardedInterface]) {
+    pub fn interface_rules(&mut self, interfaces: &[Device]) {
         if self.coverage == Coverage::AllFrames {
             return;
         }
@@ -404,7 +405,7 @@ impl Batch {
     }
 
     /// Replaces the rules that contain the interface's own address.
-    pub fn replace_egress_rules(&mut self, interface: &GuardedInterface) {
+    pub fn replace_egress_rules(&mut self, interface: &Device) {
         if self.coverage == Coverage::AllFrames {
             self.delete_rules(&chain_name(EGRESS, &interface.name));
             self.egress_rules(interface);
@@ -412,7 +413,7 @@ impl Batch {
     }
 
     /// Deletes the chains of an interface.
-    pub fn delete_interface_chains(&mut self, interface: &GuardedInterface) {
+    pub fn delete_interface_chains(&mut self, interface: &Device) {
         let prefixes = if self.coverage == Coverage::AllFrames { &[INGRESS, EGRESS][..] } else { &[INGRESS] };
         for prefix in prefixes {
             let chain = chain_name(prefix, &interface.name);
@@ -425,7 +426,7 @@ impl Batch {
         self.to(Step::Rule).command(DELRULE, |w| w.put_str(2, chain));
     }
 
-    fn egress_rules(&mut self, interface: &GuardedInterface) {
+    fn egress_rules(&mut self, interface: &Device) {
         let chain = chain_name(EGRESS, &interface.name);
         self.rule(&chain, |e| e.arp().verdict(GOTO, Some(ARP)));
         self.solicitation_rules(&chain, interface);
@@ -437,7 +438,7 @@ impl Batch {
     }
 
     /// Adds the rules that give solicitations from VIPs without a lease the interface's own address as their source.
-    fn solicitation_rules(&mut self, chain: &str, interface: &GuardedInterface) {
+    fn solicitation_rules(&mut self, chain: &str, interface: &Device) {
         let Some((own, rewrite)) = interface.own6.zip(self.rewrites) else { return };
         // Interfaces share the chain of this family.
         let by = (self.transaction.family == FAMILY_INET).then_some(&interface.name);

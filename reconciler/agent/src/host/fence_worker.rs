@@ -21,7 +21,8 @@
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-use super::nft::{Coverage, Fence, GuardedInterface};
+use super::device::Device;
+use super::nft::{Coverage, Fence};
 use crate::system::clock;
 use crate::system::error::{HostCode, HostError};
 use crate::system::priority;
@@ -33,7 +34,7 @@ use rendezvip_core::vip::Vip;
 /// Changes that may be delayed.
 #[derive(Debug, Default)]
 struct Pending {
-    interfaces: Option<Vec<GuardedInterface>>,
+    interfaces: Option<Vec<Device>>,
     /// Another program changed the table.
     rebuild: bool,
     state: Option<HostState>,
@@ -162,6 +163,8 @@ impl FenceWorker {
             }
             Some(last) if may_wait(&last, wanted) => {
                 (pending.last, pending.state) = (Some(wanted.clone()), Some(wanted.clone()));
+                // Otherwise the worker would wake only to wait for this lock.
+                drop(pending);
                 self.shared.changed.notify_one();
                 return Ok(());
             }
@@ -175,7 +178,7 @@ impl FenceWorker {
     }
 
     /// Puts the fence on exactly these interfaces. Does not wait for the kernel.
-    pub fn place(&self, interfaces: Vec<GuardedInterface>) {
+    pub fn place(&self, interfaces: Vec<Device>) {
         lock(&self.shared.pending).interfaces = Some(interfaces);
         self.shared.changed.notify_one();
     }

@@ -9,12 +9,11 @@ use std::net::IpAddr;
 
 use super::netlink::Snapshot;
 use crate::system::clock;
-use rendezvip_core::announce::frames::Port;
+use rendezvip_core::announce::frames::LocalInterface;
 use rendezvip_core::announce::responder::answer;
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::note::{Note, Reason};
 use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_core::wire::frame::{Body, Frame};
 
 /// Maximum difference in speed between two clocks (docs/internals/protocol.md), in parts per million.
@@ -33,10 +32,9 @@ pub fn answers_arp(interface: &InterfaceName) -> bool {
 }
 
 /// The reply to an ARP request that the kernel ignores, if `holds` says that this node serves the VIP on that interface.
-pub fn reply_for_kernel(request: &[u8], mac: [u8; 6], holds: impl Fn(Vip) -> bool) -> Option<Vec<u8>> {
+pub fn reply_for_kernel(request: &[u8], interface: &LocalInterface, holds: impl Fn(Vip) -> bool) -> Option<Vec<u8>> {
     let frame = Frame::parse(request).ok().filter(|frame| matches!(frame.body, Body::Arp(_)))?;
-    let port = Port { mac: MacAddr(mac), own: Vec::new(), router: false };
-    Some(answer(&frame, &port, holds)?.to_bytes())
+    Some(answer(&frame, interface, holds)?.to_bytes())
 }
 
 /// The address of this node in the repository, if no interface of the host has it. The other nodes cannot reach this one then.
@@ -115,6 +113,7 @@ fn describe<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use rendezvip_core::wire::ethernet::MacAddr;
 
     #[test]
     fn changed_settings_are_described() {
@@ -141,9 +140,9 @@ mod tests {
             &[0, 0, 0, 0, 0, 0, 10, 99, 0, 100],
         ]
         .concat();
-        let mac = [2, 0, 0, 0, 0, 1];
-        let reply = reply_for_kernel(&request, mac, |vip| vip.to_string() == "10.99.0.100").unwrap();
+        let eth0 = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 1]));
+        let reply = reply_for_kernel(&request, &eth0, |vip| vip.to_string() == "10.99.0.100").unwrap();
         assert_eq!((&reply[..6], &reply[22..32]), (&request[6..12], &[2, 0, 0, 0, 0, 1, 10, 99, 0, 100][..]));
-        assert_eq!(reply_for_kernel(&request, mac, |_| false), None);
+        assert_eq!(reply_for_kernel(&request, &eth0, |_| false), None);
     }
 }

@@ -8,6 +8,7 @@ pub mod cleanup;
 pub mod connection_count;
 pub mod connection_table;
 pub mod connections;
+pub mod device;
 pub(crate) mod fence_rules;
 pub mod fence_worker;
 pub mod host_watch;

@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use netlink_sys::protocols::NETLINK_ROUTE;
@@ -135,31 +135,10 @@ impl fmt::Debug for Interface {
 }
 
 impl Interface {
-    /// An IPv6 address of the node itself on this interface, preferably link-local. Solicitations of a lingering VIP
-    /// are sent from it.
-    pub fn own6(&self) -> Option<Ipv6Addr> {
-        let own = self.addresses.values().filter(|address| !address.is_ours() && !address.is_duplicate());
-        let own6 = own.filter_map(|address| match address.address {
-            IpAddr::V6(v6) if !v6.is_loopback() => Some(v6),
-            _ => None,
-        });
-        own6.max_by_key(Ipv6Addr::is_unicast_link_local)
-    }
-
     /// Whether the host has an address of its own there, beyond the link-local ones that every interface gets.
     pub fn has_own_address(&self) -> bool {
         let is_link_local = |address: IpAddr| matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
         self.addresses.values().any(|one| !one.is_ours() && !is_link_local(one.address))
-    }
-
-    /// Whether the interface has a link-local address that is ready for use. Without one the kernel sends no
-    /// solicitation on behalf of an address that is not on the interface (ndisc_send_ns), and tries again only a second
-    /// later.
-    pub fn asks_for_neighbours(&self) -> bool {
-        let unfit = libc::IFA_F_TENTATIVE | libc::IFA_F_OPTIMISTIC | libc::IFA_F_DADFAILED;
-        self.addresses.values().any(|one| {
-            matches!(one.address, IpAddr::V6(address) if address.is_unicast_link_local()) && one.flags & unfit == 0
-        })
     }
 
     /// The properties whose change counts as a change of the interface itself.
@@ -327,10 +306,10 @@ impl Edit {
     }
 }
 
-pub(super) fn octets(address: IpAddr, put: impl FnOnce(&[u8])) {
+pub(super) fn octets(address: IpAddr) -> Vec<u8> {
     match address {
-        IpAddr::V4(v4) => put(&v4.octets()),
-        IpAddr::V6(v6) => put(&v6.octets()),
+        IpAddr::V4(v4) => v4.octets().to_vec(),
+        IpAddr::V6(v6) => v6.octets().to_vec(),
     }
 }
 
@@ -346,10 +325,9 @@ fn write_address(writer: &mut Writer, sequence: u32, kind: u16, flags: u16, vip:
     let scope = if vip.is_ipv4() && interface == LOOPBACK { SCOPE_HOST } else { 0 };
     let [a, b, c, d] = interface.to_ne_bytes();
     writer.begin(kind, NLM_F_REQUEST | flags, sequence, &[family, prefix, 0, scope, a, b, c, d]);
-    octets(vip.address(), |bytes| {
-        writer.put(libc::IFA_LOCAL, bytes);
-        writer.put(libc::IFA_ADDRESS, bytes);
-    });
+    let address = octets(vip.address());
+    writer.put(libc::IFA_LOCAL, &address);
+    writer.put(libc::IFA_ADDRESS, &address);
     if kind == NEWADDR {
         if !vip.is_ipv4() {
             writer.put_ne32(libc::IFA_FLAGS, libc::IFA_F_NODAD);
@@ -373,7 +351,7 @@ fn write_route(writer: &mut Writer, sequence: u32, kind: u16, flags: u16, vip: V
     let (family, prefix) = family(vip.address());
     let fixed = [family, prefix, 0, 0, TABLE_LOCAL, PROTOCOL, SCOPE_HOST, TYPE_LOCAL, 0, 0, 0, 0];
     writer.begin(kind, NLM_F_REQUEST | flags, sequence, &fixed);
-    octets(vip.address(), |bytes| writer.put(libc::RTA_DST, bytes));
+    writer.put(libc::RTA_DST, &octets(vip.address()));
     writer.put_ne32(libc::RTA_OIF, LOOPBACK);
     writer.end();
 }
@@ -543,7 +521,7 @@ impl Netlink {
     /// Passes the route that the kernel would use to `each`.
     fn route_to(&mut self, destination: IpAddr, mut each: impl FnMut(&[u8])) -> io::Result<()> {
         let (family, prefix) = family(destination);
-        let to = |writer: &mut Writer| octets(destination, |bytes| writer.put(libc::RTA_DST, bytes));
+        let to = |writer: &mut Writer| writer.put(libc::RTA_DST, &octets(destination));
         let fixed = [family, prefix, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
         self.channel.ask(GETROUTE, NLM_F_ACK, &fixed, to, |message| each(message.body))
     }
@@ -571,7 +549,7 @@ impl Netlink {
         let fixed = [family, 0, 0, 0, a, b, c, d, 0, 0, 0, 0];
         let mut ask = |kind: u16| {
             let mut state = 0;
-            let to = |writer: &mut Writer| octets(neighbour, |bytes| writer.put(libc::NDA_DST, bytes));
+            let to = |writer: &mut Writer| writer.put(libc::NDA_DST, &octets(neighbour));
             let answer = self.channel.ask(kind, NLM_F_ACK, &fixed, to, |message| {
                 state = message.body.get(8..10).map_or(0, |state| u16::from_ne_bytes([state[0], state[1]]));
             });

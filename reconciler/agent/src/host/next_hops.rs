@@ -14,7 +14,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::connection_table::NextHop;
 use super::netlink::{PROTOCOL, family, octets};
-use super::tlv::{Channel, Message, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, Writer, address, attribute, ne32};
+use super::tlv::{Channel, NLM_F_ACK, NLM_F_CREATE, Writer, address, attribute, ne32};
 use crate::system::error::{HostError, errno};
 use rendezvip_core::wire::ethernet::MacAddr;
 
@@ -60,17 +60,11 @@ impl NextHops {
     pub fn neighbours(&mut self) -> BTreeSet<(u32, MacAddr)> {
         let mut known = BTreeSet::new();
         // struct ndmsg; all zero stands for every family and interface.
-        let _ = self.channel.ask(
-            libc::RTM_GETNEIGH,
-            NLM_F_DUMP,
-            &[0; 12],
-            |_| (),
-            |Message { body, .. }| {
-                let mac = body.get(12..).and_then(|rest| attribute(rest, libc::NDA_LLADDR));
-                let mac = mac.and_then(|mac| Some(MacAddr(mac.try_into().ok()?)));
-                known.extend(body.get(4..).and_then(ne32).zip(mac));
-            },
-        );
+        let _ = self.channel.list(libc::RTM_GETNEIGH, &[0; 12], |body| {
+            let mac = body.get(12..).and_then(|rest| attribute(rest, libc::NDA_LLADDR));
+            let mac = mac.and_then(|mac| Some(MacAddr(mac.try_into().ok()?)));
+            known.extend(body.get(4..).and_then(ne32).zip(mac));
+        });
         known
     }
 
@@ -158,7 +152,7 @@ impl NextHops {
         };
         let attributes = |writer: &mut Writer| {
             // RTA_DST and NDA_DST are both 1.
-            octets(address, |bytes| writer.put(libc::RTA_DST, bytes));
+            writer.put(libc::RTA_DST, &octets(address));
             if is_route {
                 writer.put_ne32(libc::RTA_OIF, interface);
             }
@@ -173,18 +167,12 @@ impl NextHops {
         let mut left = Vec::new();
         for family in [libc::AF_INET as u8, libc::AF_INET6 as u8] {
             let fixed = [family, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-            let _ = self.channel.ask(
-                libc::RTM_GETROUTE,
-                NLM_F_DUMP,
-                &fixed,
-                |_| (),
-                |Message { body, .. }| {
-                    let [_, _, _, _, TABLE_MAIN, PROTOCOL, _, TYPE_UNICAST, ..] = body else { return };
-                    let rest = body.get(12..).unwrap_or_default();
-                    let interface = attribute(rest, libc::RTA_OIF).and_then(ne32);
-                    left.extend(attribute(rest, libc::RTA_DST).and_then(address).zip(interface));
-                },
-            );
+            let _ = self.channel.list(libc::RTM_GETROUTE, &fixed, |body| {
+                let [_, _, _, _, TABLE_MAIN, PROTOCOL, _, TYPE_UNICAST, ..] = body else { return };
+                let rest = body.get(12..).unwrap_or_default();
+                let interface = attribute(rest, libc::RTA_OIF).and_then(ne32);
+                left.extend(attribute(rest, libc::RTA_DST).and_then(address).zip(interface));
+            });
         }
         for (address, interface) in left {
             let _ = self.change(libc::RTM_DELROUTE, 0, address, interface, None);

@@ -33,13 +33,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::Ipv6Addr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
+use super::device::Device;
 pub use super::fence_rules::Coverage;
 use super::fence_rules::{
     ALONE, Batch, FAMILY_ARP, FAMILY_NETDEV, GUARDED, HELD, LEASE, MAX_ELEMENTS, MAY_BE_ALONE, Rewrite, Step, header,
@@ -69,20 +69,6 @@ const PERSIST: u32 = 0x4;
 
 /// Maximum size of an element in bytes: an IPv6 key, and the address as a comment for people.
 const MAX_ELEMENT_SIZE: usize = 80;
-
-/// An interface whose outgoing frames pass the fence.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GuardedInterface {
-    /// Its name. The fence follows the name, not the index.
-    pub name: InterfaceName,
-    /// Its index, which tells a recreated device from the old one. Before Linux 6.16 the kernel deletes a chain with
-    /// its device, and the new device has none.
-    pub index: u32,
-    /// An IPv6 address of the node itself on this interface (link-local is enough). Solicitations from a VIP that is
-    /// not held get it as their source, so that lingering traffic continues and announces nothing. Without such an
-    /// address they are dropped.
-    pub own6: Option<Ipv6Addr>,
-}
 
 /// How well the kernel protects the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -228,7 +214,7 @@ pub struct Fence {
     keeping: Keeping,
     /// Two ticks of the kernel's timeouts.
     slack: Duration,
-    interfaces: Vec<GuardedInterface>,
+    interfaces: Vec<Device>,
     /// The host as the kernel has it.
     state: HostState,
     /// The kernel refused a change, so it may have another state.
@@ -325,7 +311,7 @@ impl Fence {
     /// version says.
     fn has_egress_hook(&mut self) -> Result<bool, Refusal> {
         let Ok(name) = InterfaceName::new("lo") else { return Ok(true) };
-        let interface = GuardedInterface { name, index: 0, own6: None };
+        let interface = Device::named(name);
         self.table.begin();
         self.table.batch.interface_chains(0, &interface);
         self.table.batch.delete_interface_chains(&interface);
@@ -370,13 +356,13 @@ impl Fence {
 
     /// Puts the fence on exactly these interfaces. Before Linux 6.16 a missing interface is the error
     /// `InterfaceMissing`. Later kernels accept the name, and the fence is there when the interface appears.
-    pub fn interfaces(&mut self, wanted: &[GuardedInterface]) -> Result<(), HostError> {
+    pub fn interfaces(&mut self, wanted: &[Device]) -> Result<(), HostError> {
         if wanted == self.interfaces {
             return Ok(());
         }
         let old = std::mem::replace(&mut self.interfaces, wanted.to_vec());
         // Since Linux 6.14, the chain of a deleted device stays without a hook. After a rename it stays on the old device.
-        let is_replaced = |new: &GuardedInterface| old.iter().any(|old| old.name == new.name && old.index != new.index);
+        let is_replaced = |new: &Device| old.iter().any(|old| old.name == new.name && old.index != new.index);
         if wanted.iter().any(is_replaced) {
             return self.build(Found::Nothing).map_err(|refusal| self.misses_interface(old, refusal));
         }
@@ -396,7 +382,7 @@ impl Fence {
         self.commit().map_err(|refusal| self.misses_interface(old, refusal))
     }
 
-    fn misses_interface(&mut self, old: Vec<GuardedInterface>, refusal: Refusal) -> HostError {
+    fn misses_interface(&mut self, old: Vec<Device>, refusal: Refusal) -> HostError {
         let error = self.explain("put on its interfaces", refusal);
         self.interfaces = old;
         error
@@ -436,8 +422,8 @@ impl Fence {
 
     /// Adds elements to the transaction. If it outgrows a send, it is committed and a new one begins.
     fn elements(&mut self, message: u16, sets: [&str; 2], vips: &[Vip]) -> Result<(), Refusal> {
-        let limit = self.table.channel.as_ref().map_or(usize::MAX, Channel::send_limit);
         for vips in vips.chunks(MAX_ELEMENTS) {
+            let limit = self.table.channel.as_ref().map_or(usize::MAX, Channel::send_limit);
             // Each VIP has an element in up to two tables.
             if self.table.batch.transaction.writer.size() + 2 * MAX_ELEMENT_SIZE * MAX_ELEMENTS > limit {
                 self.commit()?;
@@ -559,7 +545,7 @@ impl Fence {
             if name(1) == Some(TABLE)
                 && let Some(name) = name(3).and_then(interface_of_chain)
             {
-                interfaces.push(GuardedInterface { name, index: 0, own6: None });
+                interfaces.push(Device::named(name));
             }
         })
     }

@@ -270,16 +270,9 @@ impl SourceRoutes {
     fn find_peers(&mut self) {
         let (peers, mut found) = (&self.peers, BTreeSet::new());
         // struct ndmsg; all zero stands for every family and interface.
-        let listed = self.channel.ask(
-            libc::RTM_GETNEIGH,
-            NLM_F_DUMP,
-            &[0; 12],
-            |_| (),
-            |message| {
-                found
-                    .extend(neighbour(message.body).filter(|(_, mac)| peers.contains(mac)).map(|(address, _)| address));
-            },
-        );
+        let listed = self.channel.list(libc::RTM_GETNEIGH, &[0; 12], |body| {
+            found.extend(neighbour(body).filter(|(_, mac)| peers.contains(mac)).map(|(address, _)| address));
+        });
         if let Err(error) = listed {
             tracing::debug!(%error, "cannot list the neighbours; notices will name them");
         }
@@ -422,20 +415,14 @@ impl SourceRoutes {
     fn set_rules(&mut self, family: u8, wanted: &[Rule]) -> io::Result<()> {
         let mut present: Vec<Rule> = Vec::new();
         let fixed = [family, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-        self.channel.ask(
-            libc::RTM_GETRULE,
-            NLM_F_DUMP,
-            &fixed,
-            |_| (),
-            |message| {
-                let Some(rest) = message.body.get(12..) else { return };
-                if attribute(rest, FRA_PROTOCOL) == Some(&[PROTOCOL]) {
-                    let source = attribute(rest, FRA_SRC).and_then(address);
-                    let source = source.and_then(|source| IpNet::new(source, message.body[2]).ok());
-                    present.push((source, attribute(rest, FRA_TABLE).and_then(ne32).unwrap_or_default()));
-                }
-            },
-        )?;
+        self.channel.list(libc::RTM_GETRULE, &fixed, |body| {
+            let Some(rest) = body.get(12..) else { return };
+            if attribute(rest, FRA_PROTOCOL) == Some(&[PROTOCOL]) {
+                let source = attribute(rest, FRA_SRC).and_then(address);
+                let source = source.and_then(|source| IpNet::new(source, body[2]).ok());
+                present.push((source, attribute(rest, FRA_TABLE).and_then(ne32).unwrap_or_default()));
+            }
+        })?;
         if present == wanted {
             return Ok(());
         }
@@ -447,7 +434,7 @@ impl SourceRoutes {
     fn change_rule(&mut self, kind: u16, flags: u16, family: u8, (source, table): &Rule) -> io::Result<()> {
         let length = source.map_or(0, |source| source.prefix_len());
         let attributes = |writer: &mut Writer| {
-            source.iter().for_each(|source| octets(source.addr(), |bytes| writer.put(FRA_SRC, bytes)));
+            source.iter().for_each(|source| writer.put(FRA_SRC, &octets(source.addr())));
             writer.put_str(FRA_IIFNAME, "lo");
             writer.put_ne32(FRA_PRIORITY, PRIORITY);
             writer.put_ne32(FRA_TABLE, *table);
@@ -459,13 +446,13 @@ impl SourceRoutes {
 
     fn change(&mut self, kind: u16, flags: u16, (to, tos, metric): &Key, route: &Route) -> io::Result<()> {
         let attributes = |writer: &mut Writer| {
-            octets(to.addr(), |bytes| writer.put(libc::RTA_DST, bytes));
+            writer.put(libc::RTA_DST, &octets(to.addr()));
             writer.put_ne32(libc::RTA_TABLE, TABLE);
             if *metric != 0 {
                 writer.put_ne32(libc::RTA_PRIORITY, *metric);
             }
             route.attributes.iter().for_each(|(kind, value)| writer.put(*kind, value));
-            route.source.iter().for_each(|source| octets(*source, |bytes| writer.put(libc::RTA_PREFSRC, bytes)));
+            route.source.iter().for_each(|source| writer.put(libc::RTA_PREFSRC, &octets(*source)));
         };
         let (family, _) = family(to.addr());
         let fixed = [family, to.prefix_len(), 0, *tos, 0, PROTOCOL, route.scope, route.kind, route.onlink, 0, 0, 0];

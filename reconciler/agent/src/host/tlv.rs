@@ -335,6 +335,11 @@ impl Channel {
             .map_or(64 * 1024, |size| size.saturating_sub(64))
     }
 
+    /// Asks for a list without a filter, and passes the body of each entry to `each`. Fails as [`Self::ask`] does.
+    pub fn list(&mut self, kind: u16, fixed: &[u8], mut each: impl FnMut(&[u8])) -> io::Result<()> {
+        self.ask(kind, NLM_F_DUMP, fixed, |_| (), |message| each(message.body))
+    }
+
     /// Sends a request and passes each message of the answer to `each`. `flags` is NLM_F_DUMP for a list, or else NLM_F_ACK. Returns EINTR
     /// if a list changed meanwhile: entries may be missing, so the caller repeats the request ([`until_complete`]). EPROTO means that the
     /// kernel did not answer.

@@ -120,7 +120,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::announce::frames::{Port, announcement};
+    use rendezvip_core::announce::frames::{LocalInterface, announcement};
     use rendezvip_core::announce::schedule::{Announcement, Form};
     use rendezvip_core::wire::ethernet::MacAddr;
 
@@ -133,7 +133,7 @@ mod tests {
     }
 
     fn frame(number: u8) -> Vec<u8> {
-        let port = Port { mac: MacAddr([2, 0, 0, 0, 0, 1]), own: Vec::new(), router: false };
+        let port = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 1]));
         announcement(&Announcement { iface: eth0(), vip: vip(number), form: Form::Request }, &port).to_bytes()
     }
 

@@ -111,11 +111,11 @@ struct Served {
     epoch: Option<u64>,
 }
 
-/// The incarnation in which this node served a VIP.
+/// The end of the incarnation in which this node served a VIP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Life {
+enum Ending {
     /// It lasts.
-    GoesOn,
+    None,
     /// It ended. A peer went on, may have been in a majority, and may have served the VIP meanwhile.
     Own,
     /// It ended, and so did those of all peers: nobody served the VIP meanwhile.
@@ -251,11 +251,11 @@ impl TakeoverClock {
         let first = self.views.range(..end).rposition(|accepted| !is_mine(accepted)).map_or(0, |at| at + 1);
         let since = if first < end { self.views[first].at } else { Instant::NEVER };
         if let Some(served) = self.served.get(&vip).filter(|served| served.until > since && served.until <= start.at) {
-            let (epoch, lost) = (served.epoch?, self.lost_life(me, *served));
-            if lost == Life::GoesOn && !start.alone {
+            let (epoch, lost) = (served.epoch?, self.ending(me, *served));
+            if lost == Ending::None && !start.alone {
                 return None;
             }
-            let since = Some(served.until).filter(|_| lost == Life::OfAll || start.alone);
+            let since = Some(served.until).filter(|_| lost == Ending::OfAll || start.alone);
             return Some(taken(Some((me.clone(), epoch)), since, Handover::None));
         }
         let Some((name, last)) = self.former_owner(me, vip, first) else {
@@ -265,7 +265,7 @@ impl TakeoverClock {
             let Some(served) = self.served.get(&vip).filter(|served| served.until <= start.at) else {
                 return Some(taken(None, None, Handover::None));
             };
-            let since = Some(served.until).filter(|_| self.lost_life(me, *served) != Life::Own);
+            let since = Some(served.until).filter(|_| self.ending(me, *served) != Ending::Own);
             return Some(taken(Some((name, served.epoch?)), since, Handover::None));
         }
         let before = &self.views[last];
@@ -322,21 +322,21 @@ impl TakeoverClock {
         if owner == me {
             return self.served.get(&vip).is_some_and(|served| served.until > self.views[views.start].at);
         }
-        let lives = self.peers.get(owner).into_iter().flatten().flatten();
-        let mut started = lives.flat_map(|life| &life.started);
+        let incarnations = self.peers.get(owner).into_iter().flatten().flatten();
+        let mut started = incarnations.flat_map(|incarnation| &incarnation.started);
         started.any(|id| self.views.range(views.clone()).any(|accepted| accepted.view.id() == *id))
     }
 
     /// Whether this node, `me`, lost its lease after it had served a VIP.
-    fn lost_life(&self, me: &NodeName, served: Served) -> Life {
+    fn ending(&self, me: &NodeName, served: Served) -> Ending {
         let epoch_in = |view: &View| view.members().get(me).map(|member| member.epoch);
         let Some(latest) = self.views.back().filter(|latest| epoch_in(&latest.view) != served.epoch) else {
-            return Life::GoesOn;
+            return Ending::None;
         };
         let before = self.views.iter().rfind(|accepted| epoch_in(&accepted.view) == served.epoch);
         let goes_on =
             |before: &Accepted| latest.view.members().iter().any(|(name, member)| before.view.has(name, member.epoch));
-        if before.is_some_and(|before| !goes_on(before)) { Life::OfAll } else { Life::Own }
+        if before.is_some_and(|before| !goes_on(before)) { Ending::OfAll } else { Ending::Own }
     }
 
     /// This node, `me`, stopped these VIPs. Its lease lasted until `lease`.
@@ -392,7 +392,7 @@ impl TakeoverClock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rendezvip_core::announce::frames::{Port, announcement};
+    use rendezvip_core::announce::frames::{LocalInterface, announcement};
     use rendezvip_core::announce::schedule::{Announcement, Form};
     use rendezvip_core::membership::protocol::{Birth, OnDisk, Protocol};
     use rendezvip_core::membership::timing::Timing;
@@ -439,7 +439,7 @@ mod tests {
     /// Announces `vip` at `millis` and returns the bound in milliseconds.
     fn announce(clock: &mut TakeoverClock, vip: Vip, millis: u64) -> Option<u128> {
         let eth0 = InterfaceName::new("eth0").unwrap();
-        let port = Port { mac: MacAddr([2, 0, 0, 0, 0, 1]), own: Vec::new(), router: false };
+        let port = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 1]));
         let frame = announcement(&Announcement { iface: eth0.clone(), vip, form: Form::Request }, &port).to_bytes();
         clock.handed(&eth0, &[frame]);
         assert!(clock.take_done(at(millis), &node("b")).is_empty(), "the interface has not sent it yet");
@@ -495,21 +495,21 @@ mod tests {
     #[test]
     fn lost_lease_counts_from_its_end() {
         let vip = "10.99.0.100".parse().unwrap();
-        let life = |number, epochs: [u64; 2]| {
+        let incarnation = |number, epochs: [u64; 2]| {
             let member = |(name, epoch)| (node(name), Member { epoch, eligibility: Digest::default() });
             view_of(number, ["b", "c"].into_iter().zip(epochs).map(member).collect())
         };
         // The other node may have served the VIP if it still has its lease.
         for (epochs, bound) in [([2, 2], Some(5_000 - 1_160 + 15)), ([2, 1], None)] {
             let mut clock = TakeoverClock::default();
-            accept(&mut clock, 10, &life(1, [1, 1]), "b");
+            accept(&mut clock, 10, &incarnation(1, [1, 1]), "b");
             clock.took(at(20), vip, false);
             assert_eq!(announce(&mut clock, vip, 21), None);
             [1_100, 1_160, 1_165].into_iter().for_each(|millis| clock.step(at(millis), Duration::ZERO));
             clock.stopped(&node("b"), &[vip], Some(at(1_165)));
             // For a moment a view gives the VIP to the other node, which never starts it.
-            accept(&mut clock, 4_800, &life(2, epochs), "c");
-            accept(&mut clock, 4_900, &life(3, epochs), "b");
+            accept(&mut clock, 4_800, &incarnation(2, epochs), "c");
+            accept(&mut clock, 4_900, &incarnation(3, epochs), "b");
             clock.took(at(4_990), vip, false);
             assert_eq!(announce(&mut clock, vip, 5_000), bound);
         }

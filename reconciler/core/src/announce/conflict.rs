@@ -438,13 +438,13 @@ mod tests {
     /// Every frame from which a receiver updates its neighbour cache is a claim.
     #[test]
     fn all_frames_but_probes_claim() {
-        use super::super::frames::{Port, announcement, probe, question};
+        use super::super::frames::{LocalInterface, announcement, probe, question};
         use super::super::responder::answer;
         use super::super::schedule::{Announcement, Form};
 
         let claim =
             |frame: &Frame| Claim::of(&eth0(), frame).map(|claim| (claim.vip.to_string(), claim.mac, claim.kind));
-        let port = |own: &str| Port { mac: FOREIGN, own: vec![own.parse().unwrap()], router: false };
+        let port = |own: &str| LocalInterface { own: vec![own.parse().unwrap()], ..LocalInterface::with_mac(FOREIGN) };
         for (text, client) in [("10.99.0.100", "10.99.0.200"), ("fd99::100", "fd99::200")] {
             let vip: Vip = text.parse().unwrap();
             let of = |kind| Some((text.to_owned(), FOREIGN, kind));
@@ -455,7 +455,7 @@ mod tests {
             assert_eq!(claim(&probe(vip, &port(client))), None);
             let other: Vip = client.parse().unwrap();
             assert_eq!(claim(&question(other, &port(text)).unwrap()), of(ClaimKind::Asked));
-            let asked = question(vip, &Port { mac: PEER, ..port(client) }).unwrap();
+            let asked = question(vip, &LocalInterface { mac: PEER, ..port(client) }).unwrap();
             assert_eq!(claim(&answer(&asked, &port(client), |_| true).unwrap()), of(ClaimKind::Answered));
         }
     }

@@ -3,7 +3,11 @@
 //! In: an address, and the interface that sends. Out: [`Frame`]s. Not here: when to send them (`schedule`), replies
 //! (`responder`), bytes (`wire`).
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
 
 use super::schedule::{Announcement, Form};
 use crate::vip::Vip;
@@ -12,18 +16,27 @@ use crate::wire::ethernet::MacAddr;
 use crate::wire::frame::{Body, Frame};
 use crate::wire::ndp::{self, ALL_NODES, Advertisement, Solicitation, multicast_mac, solicited_node};
 
-/// An interface of this node, as its frames show it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Port {
+/// An interface of this node, as it is now.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LocalInterface {
+    /// Up, with carrier.
+    pub usable: bool,
     /// Its MAC address.
     pub mac: MacAddr,
+    /// The subnets of its own addresses.
+    pub subnets: BTreeSet<IpNet>,
     /// The node's own addresses on it, without VIPs. The first one of a family is the source of questions.
     pub own: Vec<IpAddr>,
     /// The node forwards IPv6 here. Hosts remove a router whose advertisement denies it (RFC 4861, section 7.2.5).
     pub router: bool,
 }
 
-impl Port {
+impl LocalInterface {
+    /// A usable interface without addresses.
+    pub fn with_mac(mac: MacAddr) -> Self {
+        Self { usable: true, mac, ..Self::default() }
+    }
+
     fn v4(&self) -> Option<Ipv4Addr> {
         self.own.iter().find_map(|own| match own {
             IpAddr::V4(own) => Some(*own),
@@ -42,11 +55,11 @@ impl Port {
         v6().find(|own| !own.is_unicast_link_local()).or_else(|| v6().next())
     }
 
-    fn arp(&self, destination: MacAddr, repr: arp::Repr) -> Frame {
+    pub(super) fn arp(&self, destination: MacAddr, repr: arp::Repr) -> Frame {
         Frame { destination, source: self.mac, body: Body::Arp(repr) }
     }
 
-    fn ndp(&self, destination: MacAddr, repr: ndp::Repr) -> Frame {
+    pub(super) fn ndp(&self, destination: MacAddr, repr: ndp::Repr) -> Frame {
         Frame { destination, source: self.mac, body: Body::Ndp(repr) }
     }
 
@@ -81,25 +94,17 @@ impl Port {
             overrides: true,
         })
     }
-
-    pub(super) fn reply(&self, destination: MacAddr, repr: arp::Repr) -> Frame {
-        self.arp(destination, repr)
-    }
-
-    pub(super) fn advertise(&self, destination: MacAddr, repr: ndp::Repr) -> Frame {
-        self.ndp(destination, repr)
-    }
 }
 
 /// The frame of an announcement: a gratuitous ARP (RFC 5227, section 2.3; RFC 5944, section 4.6), or an unsolicited
 /// advertisement with override (RFC 4861, section 7.2.6).
-pub fn announcement(announcement: &Announcement, port: &Port) -> Frame {
+pub fn announcement(announcement: &Announcement, port: &LocalInterface) -> Frame {
     port.claim(announcement.vip.address(), announcement.form)
 }
 
 /// Asks whether a host has this address, without claiming any: an ARP probe (RFC 5227, section 2.1.1) or a solicitation
 /// from :: (RFC 4862, section 5.4.2). It changes no neighbour cache.
-pub fn probe(vip: Vip, port: &Port) -> Frame {
+pub fn probe(vip: Vip, port: &LocalInterface) -> Frame {
     match vip.address() {
         IpAddr::V4(target) => ask_v4(port, Ipv4Addr::UNSPECIFIED, target),
         IpAddr::V6(target) => ask_v6(port, Ipv6Addr::UNSPECIFIED, target),
@@ -108,7 +113,7 @@ pub fn probe(vip: Vip, port: &Port) -> Frame {
 
 /// Asks for an address as a client does, from the node's own address. `None` if the node has none of that family. The answer
 /// goes to this node only.
-pub fn question(vip: Vip, port: &Port) -> Option<Frame> {
+pub fn question(vip: Vip, port: &LocalInterface) -> Option<Frame> {
     Some(match vip.address() {
         IpAddr::V4(target) => ask_v4(port, port.v4()?, target),
         IpAddr::V6(target) => ask_v6(port, port.v6()?, target),
@@ -117,7 +122,7 @@ pub fn question(vip: Vip, port: &Port) -> Option<Frame> {
 
 /// Announces the node's own addresses after a change of its MAC address, so that peers do not send heartbeats to the old one until
 /// their neighbour entries expire. IPv4 addresses are announced in both forms.
-pub fn own_addresses(port: &Port) -> Vec<Frame> {
+pub fn own_addresses(port: &LocalInterface) -> Vec<Frame> {
     port.own
         .iter()
         .flat_map(|own| {
@@ -127,7 +132,7 @@ pub fn own_addresses(port: &Port) -> Vec<Frame> {
         .collect()
 }
 
-fn ask_v4(port: &Port, sender_ip: Ipv4Addr, target_ip: Ipv4Addr) -> Frame {
+fn ask_v4(port: &LocalInterface, sender_ip: Ipv4Addr, target_ip: Ipv4Addr) -> Frame {
     port.arp(
         MacAddr::BROADCAST,
         arp::Repr {
@@ -140,7 +145,7 @@ fn ask_v4(port: &Port, sender_ip: Ipv4Addr, target_ip: Ipv4Addr) -> Frame {
     )
 }
 
-fn ask_v6(port: &Port, source: Ipv6Addr, target: Ipv6Addr) -> Frame {
+fn ask_v6(port: &LocalInterface, source: Ipv6Addr, target: Ipv6Addr) -> Frame {
     let destination = solicited_node(target);
     let source_mac = (!source.is_unspecified()).then_some(port.mac);
     port.ndp(
@@ -154,11 +159,11 @@ mod tests {
     use super::*;
     use crate::name::InterfaceName;
 
-    fn port() -> Port {
-        Port {
+    fn port() -> LocalInterface {
+        LocalInterface {
             mac: MacAddr([2, 0, 0, 0, 0, 0x0a]),
             own: ["fe80::a", "10.99.0.10", "fd99::a", "10.99.0.11"].map(|own| own.parse().unwrap()).to_vec(),
-            router: false,
+            ..LocalInterface::default()
         }
     }
 
@@ -197,7 +202,7 @@ mod tests {
             vip: "fd99::100".parse().unwrap(),
             form: Form::Request,
         };
-        let frame = announcement(&announced, &Port { router: true, ..port() });
+        let frame = announcement(&announced, &LocalInterface { router: true, ..port() });
         assert!(frame.to_string().ends_with(" router override"), "{frame}");
     }
 
@@ -205,7 +210,7 @@ mod tests {
     #[test]
     fn probes_claim_no_address() {
         let [v4, v6] = ["10.99.0.100", "fd99::100"].map(|vip| vip.parse().unwrap());
-        let lonely = Port { own: vec!["fe80::a".parse().unwrap()], ..port() };
+        let lonely = LocalInterface { own: vec!["fe80::a".parse().unwrap()], ..port() };
         let frames = [
             Some(probe(v4, &port())),
             Some(probe(v6, &port())),

@@ -8,14 +8,14 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use super::frames::Port;
+use super::frames::LocalInterface;
 use crate::vip::Vip;
 use crate::wire::arp::{self, Operation};
 use crate::wire::frame::{Body, Frame};
 use crate::wire::ndp::{self, ALL_NODES, Solicitation, multicast_mac};
 
 /// The reply to a frame, if that asks this interface for a VIP that the node holds.
-pub fn answer(received: &Frame, port: &Port, holds: impl Fn(Vip) -> bool) -> Option<Frame> {
+pub fn answer(received: &Frame, port: &LocalInterface, holds: impl Fn(Vip) -> bool) -> Option<Frame> {
     let for_us = received.destination == port.mac || received.destination.is_multicast();
     if !for_us || received.source == port.mac {
         return None;
@@ -28,7 +28,7 @@ pub fn answer(received: &Frame, port: &Port, holds: impl Fn(Vip) -> bool) -> Opt
 }
 
 /// RFC 826, "Packet Reception". A probe, from 0.0.0.0, gets a reply like any request (RFC 5227, section 2.4, case (a)).
-fn answer_arp(asked: &arp::Repr, port: &Port, holds: impl Fn(Vip) -> bool) -> Option<Frame> {
+fn answer_arp(asked: &arp::Repr, port: &LocalInterface, holds: impl Fn(Vip) -> bool) -> Option<Frame> {
     let vip = Vip::new(IpAddr::V4(asked.target_ip)).ok()?;
     // A request from the VIP itself is a claim.
     let asks = asked.operation == Operation::Request && asked.sender_ip != asked.target_ip;
@@ -42,7 +42,7 @@ fn answer_arp(asked: &arp::Repr, port: &Port, holds: impl Fn(Vip) -> bool) -> Op
         target_mac: asked.sender_mac,
         target_ip: asked.sender_ip,
     };
-    Some(port.reply(asked.sender_mac, reply))
+    Some(port.arp(asked.sender_mac, reply))
 }
 
 /// RFC 4861, section 7.2.4: a solicited advertisement to the host that asked, or an unsolicited one to all nodes if the
@@ -50,7 +50,7 @@ fn answer_arp(asked: &arp::Repr, port: &Port, holds: impl Fn(Vip) -> bool) -> Op
 fn answer_solicitation(
     received: &Frame,
     asked: &Solicitation,
-    port: &Port,
+    port: &LocalInterface,
     holds: impl Fn(Vip) -> bool,
 ) -> Option<Frame> {
     let vip = Vip::new(IpAddr::V6(asked.target)).ok()?;
@@ -58,10 +58,10 @@ fn answer_solicitation(
         return None;
     }
     if asked.source == Ipv6Addr::UNSPECIFIED {
-        return Some(port.advertise(multicast_mac(ALL_NODES), port.advertisement(asked.target, ALL_NODES, false)));
+        return Some(port.ndp(multicast_mac(ALL_NODES), port.advertisement(asked.target, ALL_NODES, false)));
     }
     let mac = asked.source_mac.unwrap_or(received.source);
-    mac.is_unicast().then(|| port.advertise(mac, port.advertisement(asked.target, asked.source, true)))
+    mac.is_unicast().then(|| port.ndp(mac, port.advertisement(asked.target, asked.source, true)))
 }
 
 #[cfg(test)]
@@ -77,8 +77,11 @@ mod tests {
     const CLIENT: MacAddr = MacAddr([2, 0, 0, 0, 0, 0xc]);
     const VIP4: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 100);
 
-    fn port() -> Port {
-        Port { mac: MacAddr([2, 0, 0, 0, 0, 0x0a]), own: vec!["10.99.0.10".parse().unwrap()], router: false }
+    fn port() -> LocalInterface {
+        LocalInterface {
+            own: vec!["10.99.0.10".parse().unwrap()],
+            ..LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 0x0a]))
+        }
     }
 
     fn vip6() -> Ipv6Addr {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::event::LocalInterface;
 use crate::announce::conflict::{Claim, Conflicts, ForeignClaim, Verdict};
-use crate::announce::frames::{Port, announcement, own_addresses, probe, question};
+use crate::announce::frames::{announcement, own_addresses, probe, question};
 use crate::announce::probe::{PROBE_INTERVAL, PROBES, Prober};
 use crate::announce::resolve::{Contradiction, Expected, Resolver};
 use crate::announce::responder::answer;
@@ -36,8 +36,7 @@ pub(super) type Frames = Vec<(InterfaceName, Frame)>;
 pub(super) struct Announcer {
     schedule: Schedule,
     conflicts: Conflicts,
-    ports: BTreeMap<InterfaceName, Port>,
-    usable: BTreeSet<InterfaceName>,
+    interfaces: BTreeMap<InterfaceName, LocalInterface>,
     /// Probes VIPs without a previous owner.
     prober: Prober,
     /// VIPs for which no host answered a probe, with the time of the result.
@@ -53,8 +52,7 @@ impl Announcer {
         Self {
             schedule: Schedule::new(10_000, 15),
             conflicts: Conflicts::new(),
-            ports: BTreeMap::new(),
-            usable: BTreeSet::new(),
+            interfaces: BTreeMap::new(),
             prober: Prober::default(),
             free: BTreeMap::new(),
             found_free: false,
@@ -86,22 +84,19 @@ impl Announcer {
     /// The interfaces changed: a new MAC address and a link that is back are announced.
     pub fn set_interfaces(&mut self, now: Instant, interfaces: &BTreeMap<InterfaceName, LocalInterface>) {
         for (name, interface) in interfaces {
-            let port = Port { mac: MacAddr(interface.mac), own: interface.own.clone(), router: interface.router };
-            let new_mac = self.ports.get(name).is_some_and(|known| known.mac != port.mac);
+            let known = self.interfaces.get(name);
+            let new_mac = known.is_some_and(|known| known.mac != interface.mac);
             if new_mac {
                 // Announce the node's own addresses first. Otherwise acknowledgements of peers go to the old MAC
                 // address.
-                self.out.extend(own_addresses(&port).into_iter().map(|frame| (name.clone(), frame)));
+                self.out.extend(own_addresses(interface).into_iter().map(|frame| (name.clone(), frame)));
             }
-            let back = interface.usable && !self.usable.contains(name);
-            self.ports.insert(name.clone(), port);
-            if new_mac || back {
+            if new_mac || (interface.usable && !known.is_some_and(|known| known.usable)) {
                 self.schedule.repeat_on(now, name);
             }
         }
-        self.ports.retain(|name, _| interfaces.contains_key(name));
-        self.usable = interfaces.iter().filter(|(_, it)| it.usable).map(|(name, _)| name.clone()).collect();
-        let ours = self.ports.values().map(|port| port.mac).collect();
+        self.interfaces.clone_from(interfaces);
+        let ours = self.interfaces.values().map(|port| port.mac).collect();
         let verdicts = self.conflicts.set_ours(ours);
         self.follow(now, verdicts);
     }
@@ -154,7 +149,7 @@ impl Announcer {
 
     /// Asks for the address of another host at each of these MAC addresses, and not all hosts.
     pub fn ask_host(&mut self, interface: &InterfaceName, address: Vip, macs: impl Iterator<Item = MacAddr>) {
-        let Some(question) = self.ports.get(interface).and_then(|port| question(address, port)) else { return };
+        let Some(question) = self.interfaces.get(interface).and_then(|port| question(address, port)) else { return };
         let questions = macs.map(|mac| Frame { destination: mac, ..question });
         self.out.extend(questions.map(|question| (interface.clone(), question)));
     }
@@ -164,7 +159,9 @@ impl Announcer {
     pub fn frames_were_read(&mut self, now: Instant) {
         for (interface, vip) in self.prober.unanswered(now) {
             // A probe on a link without carrier reached no host.
-            if self.conflicts.foreign_claim(vip).is_none() && self.usable.contains(&interface) {
+            if self.conflicts.foreign_claim(vip).is_none()
+                && self.interfaces.get(&interface).is_some_and(|it| it.usable)
+            {
                 self.free.insert(vip, now);
                 self.found_free = true;
             }
@@ -209,7 +206,7 @@ impl Announcer {
             let verdicts = self.conflicts.received(now, &claim, served(claim.vip), is_probed);
             self.follow(now, verdicts);
         }
-        if let Some(port) = self.ports.get(interface)
+        if let Some(port) = self.interfaces.get(interface)
             && let Some(reply) = answer(&frame, port, answered)
         {
             self.out.push((interface.clone(), reply));
@@ -251,14 +248,14 @@ impl Announcer {
         let due = self.schedule.poll(now);
         let room = self.schedule.room(now);
         for (interface, vip) in self.prober.poll(now, room) {
-            if let Some(port) = self.ports.get(&interface) {
+            if let Some(port) = self.interfaces.get(&interface) {
                 self.schedule.sent(now, &interface);
                 self.out.push((interface, probe(vip, port)));
             }
         }
         if self.schedule.room(now) > 0 {
             for (interface, vip) in self.resolver.poll(now) {
-                if let Some(port) = self.ports.get(&interface) {
+                if let Some(port) = self.interfaces.get(&interface) {
                     let frame = question(vip, port).unwrap_or_else(|| probe(vip, port));
                     self.schedule.sent(now, &interface);
                     self.out.push((interface, frame));
@@ -266,7 +263,7 @@ impl Announcer {
             }
         }
         for due in due {
-            if let Some(port) = self.ports.get(&due.iface) {
+            if let Some(port) = self.interfaces.get(&due.iface) {
                 self.out.push((due.iface.clone(), announcement(&due, port)));
             }
         }
@@ -295,7 +292,7 @@ mod tests {
     fn arp_replies_delay_no_start() {
         let mut announcer = Announcer::new();
         let eth0 = InterfaceName::new("eth0").unwrap();
-        let interface = LocalInterface { usable: true, mac: [2, 0, 0, 0, 0, 1], ..LocalInterface::default() };
+        let interface = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 1]));
         announcer.set_interfaces(Instant::ZERO, &BTreeMap::from([(eth0.clone(), interface)]));
         let vip = |number: u32| format!("10.0.{}.{}", number / 200, number % 200 + 1).parse().unwrap();
         let mut waiting: Vec<Vip> = (0..3_400).map(vip).collect();
@@ -317,7 +314,7 @@ mod tests {
     fn forgotten_questions_wake_nobody() {
         let mut announcer = Announcer::new();
         let eth0 = InterfaceName::new("eth0").unwrap();
-        let interface = LocalInterface { usable: true, mac: [2, 0, 0, 0, 0, 1], ..LocalInterface::default() };
+        let interface = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 1]));
         announcer.set_interfaces(Instant::ZERO, &BTreeMap::from([(eth0.clone(), interface)]));
         let vip = "10.0.0.7".parse().unwrap();
         assert!(!announcer.is_free(Instant::ZERO, &eth0, vip), "a probe comes first");

@@ -393,18 +393,18 @@ impl Engine {
         let is_silent = |holder: &Holder| holder.reported.is_none() && holder.alive_until != Instant::NEVER;
         let silent = self.connections.holders.iter().filter(|(_, holder)| is_silent(holder));
         let silent = silent.map(|(name, _)| name.clone()).collect();
-        let (mut served, owned) = self.known_elsewhere(&holders);
-        let owners = self.owners_of(&served);
+        let (mut known_elsewhere, owned) = self.known_elsewhere(&holders);
+        let owners = self.owners_of(&known_elsewhere);
         let unassigned = self.unassigned();
         let connections = &mut self.connections;
         let kept: BTreeSet<Vip> = connections.kept.keys().copied().collect();
         let closed = connections.kept.iter().filter(|(_, kept)| kept.is_closed).map(|(vip, _)| *vip);
         let closed = closed.chain(unassigned.iter().copied()).collect();
-        served.extend(unassigned);
+        known_elsewhere.extend(unassigned);
         connections.former_vips.set(&kept);
         let peers: BTreeSet<&NodeName> = self.protocol.peers().collect();
         connections.former_vips.retain(|name| peers.contains(name));
-        let shared = Shared { kept, closed, served, owned, holders, silent, owners, spread };
+        let shared = Shared { kept, closed, known_elsewhere, owned, holders, silent, owners, spread };
         if shared != *connections.shared {
             connections.shared = Arc::new(shared);
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+pub use crate::announce::frames::LocalInterface;
 use crate::membership::heartbeat::Heartbeat;
 use crate::membership::protocol::{Forming, OnDisk, Recorded};
 use crate::name::{CheckName, InterfaceName, NodeName, PoolName};
@@ -132,19 +133,4 @@ impl Limits {
             .is_some_and(outside)
             .then(|| "it is outside allow.prefixes of the node's file".to_owned())
     }
-}
-
-/// An interface as it is now.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct LocalInterface {
-    /// Up, with carrier.
-    pub usable: bool,
-    /// Its hardware address.
-    pub mac: [u8; 6],
-    /// The subnets of its own addresses (not of VIPs).
-    pub subnets: BTreeSet<IpNet>,
-    /// Its own addresses, the primary one of a family first.
-    pub own: Vec<IpAddr>,
-    /// Whether the host forwards IPv6 there.
-    pub router: bool,
 }

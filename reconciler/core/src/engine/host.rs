@@ -69,7 +69,7 @@ pub struct Shared {
     /// owns them.
     pub closed: BTreeSet<Vip>,
     /// VIPs on this host of which other nodes may have connections.
-    pub served: BTreeSet<Vip>,
+    pub known_elsewhere: BTreeSet<Vip>,
     /// Those of them that this node owns. It passes on packets that came through a peer, too.
     pub owned: BTreeSet<Vip>,
     /// Nodes that get a copy of each packet for these VIPs whose connection this host does not know. The owner resets such a

@@ -14,7 +14,6 @@ use ipnet::IpNet;
 use super::event::LocalInterface;
 use crate::name::InterfaceName;
 use crate::time::Instant;
-use crate::wire::ethernet::MacAddr;
 
 /// The host's interfaces.
 #[derive(Debug, Default)]
@@ -84,7 +83,7 @@ impl Links {
     /// Their hardware addresses, ascending.
     pub fn macs(&self) -> Vec<[u8; 6]> {
         let macs = self.interfaces.values().map(|interface| interface.mac);
-        let macs: BTreeSet<[u8; 6]> = macs.filter(|mac| MacAddr(*mac).is_unicast()).collect();
+        let macs: BTreeSet<[u8; 6]> = macs.filter(|mac| mac.is_unicast()).map(|mac| mac.0).collect();
         macs.into_iter().collect()
     }
 

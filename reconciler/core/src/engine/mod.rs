@@ -502,7 +502,7 @@ mod tests {
         let me = NodeName::new("edge-a").unwrap();
         let birth = Birth { me, epoch: 1, on_disk: OnDisk::default(), at: Instant::ZERO, without: Default::default() };
         let mut engine = Engine::new(birth, Timing::default());
-        let interface = LocalInterface { usable: true, mac: [2, 0, 0, 0, 0, 1], ..LocalInterface::default() };
+        let interface = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 1]));
         let interfaces = BTreeMap::from([(InterfaceName::new("eth0").unwrap(), interface)]);
         let mut now = Instant::from_micros(10_000_000);
         engine.step(now, Event::Interfaces(interfaces));

@@ -52,7 +52,7 @@ impl Engine {
             let Some(interface) = self.eligibility.links.interfaces().get(&attachment.interface) else { continue };
             // Hosts that share a MAC address cannot be told apart, and a host without an address of the family cannot ask.
             let can_ask = interface.own.iter().any(|own| own.is_ipv4() == ranked.vip.is_ipv4());
-            if record.macs.contains(&interface.mac) || !can_ask {
+            if record.macs.contains(&interface.mac.0) || !can_ask {
                 continue;
             }
             let expected = Expected { iface: attachment.interface, macs: record.macs.clone() };

@@ -578,7 +578,7 @@ mod tests {
         let desired = load(&[SourceFile { path: "all.yaml".to_owned(), text: REPOSITORY.into() }]).desired.unwrap();
         let interface = LocalInterface {
             usable: true,
-            mac: [2, 0, 0, 0, 0, 1],
+            mac: crate::wire::ethernet::MacAddr([2, 0, 0, 0, 0, 1]),
             subnets: ["10.99.0.0/16".parse().unwrap(), "fd99::/64".parse().unwrap()].into(),
             own: vec!["10.99.0.10".parse().unwrap(), "fe80::1".parse().unwrap()],
             router: true,

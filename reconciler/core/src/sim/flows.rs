@@ -189,14 +189,14 @@ impl Flows {
             *node == owner || owners.get(&name(owner)).is_some_and(|vips| vips.contains(&vip))
         };
         let Some(spreading) = self.spreading(owner, vip) else {
-            let is_quiet = self.shared[owner].served.contains(&vip);
+            let is_quiet = self.shared[owner].known_elsewhere.contains(&vip);
             let mut holders = (0..self.shared.len()).filter(|node| is_quiet && holds(&self.shared[owner], *node, vip));
             return holders.find(|node| !refuses(node));
         };
         BUCKETS.into_iter().find_map(|bucket| {
             let numbers = std::iter::once(&spreading.to).chain(&spreading.before).map(|to| to[bucket]);
             let receivers: BTreeSet<usize> = numbers.map(|number| self.node(owner, spreading, number)).collect();
-            let is_alone = |node: &usize| receivers.len() == 1 && !self.shared[*node].served.contains(&vip);
+            let is_alone = |node: &usize| receivers.len() == 1 && !self.shared[*node].known_elsewhere.contains(&vip);
             receivers.iter().copied().find(|node| !refuses(node) && !is_alone(node))
         })
     }
@@ -206,7 +206,7 @@ impl Flows {
         let (Flow { vip, server, .. }, shared) = (*flow, &self.shared);
         let (_, owner) = *self.owners.iter().find(|(owned, _)| *owned == vip)?;
         let Some(bucket) = flow.bucket else {
-            let passes_on = shared[owner].served.contains(&vip) && holds(&shared[owner], server, vip);
+            let passes_on = shared[owner].known_elsewhere.contains(&vip) && holds(&shared[owner], server, vip);
             return (owner != server && (!passes_on || !shared[server].kept.contains(&vip))).then_some(owner);
         };
         let Some(spreading) = self.spreading(owner, vip) else { return (owner != server).then_some(owner) };
@@ -216,7 +216,7 @@ impl Flows {
         if !receivers.contains(&server) || !has_vip(server) {
             return Some(owner);
         }
-        let resets = |node: &usize| *node != server && has_vip(*node) && !shared[*node].served.contains(&vip);
+        let resets = |node: &usize| *node != server && has_vip(*node) && !shared[*node].known_elsewhere.contains(&vip);
         receivers.into_iter().find(resets)
     }
 }
@@ -243,7 +243,7 @@ mod tests {
         let kept = keeps.then_some(vip).into_iter().collect();
         flows.share(at(10), 0, Shared { kept, ..Shared::default() });
         let holders = passes_on.then(|| (name(0), [vip].into())).into_iter().collect();
-        flows.share(at(11), 1, Shared { served: [vip].into(), holders, ..Shared::default() });
+        flows.share(at(11), 1, Shared { known_elsewhere: [vip].into(), holders, ..Shared::default() });
         flows.start(at(11), 1, vip);
         flows
     }
@@ -264,7 +264,7 @@ mod tests {
         flows.share(at(0), 0, Shared { spread: vec![spreading(Vec::new())], ..Shared::default() });
         flows.start(at(0), 0, vip);
         assert_eq!((flows.open.len(), flows.violations.len()), (BUCKETS.len(), 0));
-        flows.share(at(1), 2, Shared { served: [vip].into(), ..Shared::default() });
+        flows.share(at(1), 2, Shared { known_elsewhere: [vip].into(), ..Shared::default() });
         flows.share(at(1), 0, Shared { spread: vec![to_both], ..Shared::default() });
         assert_eq!(flows.violations, [], "the third is quiet");
         flows.share(at(2), 2, Shared::default());

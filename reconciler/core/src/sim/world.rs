@@ -40,6 +40,7 @@ use crate::name::{InterfaceName, NodeName};
 use crate::placement::generation::Generation;
 use crate::time::Instant;
 use crate::vip::Vip;
+use crate::wire::ethernet::MacAddr;
 use recorded::Recorded;
 
 /// Time in which a healed cluster has to answer for every VIP.
@@ -821,6 +822,11 @@ fn interfaces(usable: bool) -> BTreeMap<InterfaceName, LocalInterface> {
     let subnet = "10.1.0.0/16".parse().expect("a subnet");
     BTreeMap::from([(
         eth0,
-        LocalInterface { usable, mac: [2, 0, 0, 0, 0, 1], subnets: [subnet].into(), ..LocalInterface::default() },
+        LocalInterface {
+            usable,
+            mac: MacAddr([2, 0, 0, 0, 0, 1]),
+            subnets: [subnet].into(),
+            ..LocalInterface::default()
+        },
     )])
 }

@@ -9,7 +9,7 @@ pub use pnet_packet::ethernet::{EtherType, EtherTypes};
 use pnet_packet::ethernet::{Ethernet, EthernetPacket, MutableEthernetPacket};
 
 /// The address of an Ethernet interface.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, serde::Serialize, serde::Deserialize)]
 pub struct MacAddr(pub [u8; 6]);
 
 impl MacAddr {
