@@ -131,6 +131,8 @@ pub struct Lan {
     pub starts: usize,
     /// Whether the switch passes multicast.
     pub passes_multicast: bool,
+    /// Changes each heartbeat as it leaves.
+    pub edit: fn(&mut Heartbeat),
     /// Number of datagrams that the nodes sent.
     pub sent: usize,
     /// The shortest time that was left of a lease.
@@ -194,6 +196,7 @@ impl Lan {
             spoke_at: BTreeMap::new(),
             starts: 0,
             passes_multicast: false,
+            edit: |_| (),
             sent: 0,
             slack: Duration::MAX,
             had: BTreeSet::new(),
@@ -448,7 +451,15 @@ impl Lan {
     }
 
     /// A datagram leaves for the nodes of these names.
-    fn carry(&mut self, node: usize, is_for: impl Fn(&str) -> bool, epoch: u64, counter: u64, heartbeat: Heartbeat) {
+    fn carry(
+        &mut self,
+        node: usize,
+        is_for: impl Fn(&str) -> bool,
+        epoch: u64,
+        counter: u64,
+        mut heartbeat: Heartbeat,
+    ) {
+        (self.edit)(&mut heartbeat);
         let from = NodeName::new(MORE[self.names[node]]).unwrap();
         let heartbeat = Arc::new(heartbeat);
         self.sent += 1;

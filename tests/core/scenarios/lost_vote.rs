@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
+use rendezvip_core::digest::Digest;
 use rendezvip_core::engine::event::Event;
+use rendezvip_core::membership::heartbeat::{Heartbeat, Says};
 use rendezvip_core::membership::protocol::Forming;
-use rendezvip_core::membership::view::Configuration;
+use rendezvip_core::membership::view::{Configuration, Member, View, ViewBody};
 use rendezvip_core::name::NodeName;
 
 use crate::lan::{Lan, MORE, VIPS, every, generation_of};
@@ -60,6 +63,37 @@ fn cluster_goes_on_without_lost_vote() {
         boot(&mut lan, 0..5, 3);
         lan.run(PATIENCE);
         assert_eq!(lan.served(), VIPS, "{disks:?}: {:?}", lan.held);
+    }
+}
+
+/// Makes a heartbeat report a view by these voters with these members.
+fn accepting(heartbeat: &mut Heartbeat, configuration: Configuration, members: &[usize]) {
+    let member = Member { epoch: 1, eligibility: heartbeat.eligibility };
+    let members = names(members).into_iter().map(|name| (name, member)).collect();
+    let view = View::new(ViewBody { number: 1, configuration, generation: Digest::default(), members });
+    (heartbeat.accepted, heartbeat.views) = (Some(view.id()), vec![Arc::new(view)]);
+}
+
+/// While any of these holds, an old voter could still switch to another version, or renew a lease by earlier voters.
+#[test]
+fn busy_voters_skip_no_decision() {
+    let cases: [(_, fn(&mut Heartbeat)); 5] = [
+        ("its disk still writes", |it| it.peers.iter_mut().for_each(|peer| peer.says -= Says::NEXT_WRITTEN)),
+        ("its reports are old", |it| it.peers.iter_mut().for_each(|peer| peer.counter = 1)),
+        ("it does not hear the third", |it| it.peers.retain(|peer| peer.name.as_str() != MORE[2])),
+        ("its view is by the old voters", |it| accepting(it, three(0), &[])),
+        ("a member of its view may lag", |it| accepting(it, three(0).towards(names(&[0, 1])), &[5])),
+    ];
+    for (case, edit) in cases {
+        let [one, other] = [&[0, 1][..], &[0, 1, 2]].map(|aim| Some(three(0).towards(names(aim))));
+        let mut lan = switched_off(&[one, other, None]);
+        lan.edit = edit;
+        boot(&mut lan, 0..3, 3);
+        lan.run(PATIENCE);
+        assert_eq!([lan.number(0), lan.number(1)], [1, 1], "{case}");
+        lan.edit = |_| ();
+        lan.run(PATIENCE);
+        assert_eq!(lan.served(), VIPS, "{case}: {:?}", lan.held);
     }
 }
 
