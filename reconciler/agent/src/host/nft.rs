@@ -374,7 +374,7 @@ impl Fence {
         for (index, new) in wanted.iter().enumerate() {
             match old.iter().find(|old| old.name == new.name) {
                 None => batch.interface_chains(index, new),
-                Some(same) if same == new => {}
+                Some(same) if same.own6 == new.own6 => {}
                 Some(_) => batch.replace_egress_rules(new),
             }
         }

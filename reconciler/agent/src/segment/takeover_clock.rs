@@ -114,7 +114,7 @@ struct Served {
 /// The end of the incarnation in which this node served a VIP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Ending {
-    /// It lasts.
+    /// The incarnation continues.
     None,
     /// It ended. A peer went on, may have been in a majority, and may have served the VIP meanwhile.
     Own,

@@ -369,8 +369,8 @@ impl Report {
             let names: Vec<&str> = self.superseded_by.iter().map(NodeName::as_str).collect();
             let message = format!(
                 "by the status branch, the cluster went on with {} as voters, which may run out of reach: this node takes nothing \
-                 over until it hears them; if they are off for good, run `rendezvip form --nodes` with the names of all nodes that \
-                 are left",
+                 over until it hears them; if they are off for good or lost their disks, run `rendezvip form --nodes` with the \
+                 names of all nodes that are left",
                 names.join(", ")
             );
             return say_not_ready(conditions, NO_QUORUM, &message);

@@ -81,8 +81,8 @@ impl Protocol {
         later.map(named).or(self.disk.stored_tag).or(self.on_its_way())
     }
 
-    /// May later voters than these run? They may unless peers have a lease by older voters. Their lost disks prove nothing: a single
-    /// node could bring them back, or they had successors that the branch does not name yet.
+    /// May later voters than these run? They may unless peers have a lease by older voters. Empty disks of recorded voters prove
+    /// nothing: a single node could bring them back, or they had successors that the branch does not name yet.
     pub(super) fn is_superseded(&self, now: Instant, configuration: &Configuration) -> bool {
         let recorded = self.recorded.voters.as_ref().filter(|voters| voters.number > configuration.number);
         let Some(recorded) = recorded else { return false };
