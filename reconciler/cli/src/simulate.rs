@@ -254,7 +254,7 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
     let verdict = |count: usize| if count == 0 { "never".to_owned() } else { format!("BROKEN, {count} times") };
     let _ = writeln!(text, "two nodes answered for one VIP     {}", verdict(report.violations.len()));
     let _ = writeln!(text, "a VIP unanswered after healing     {}", verdict(report.unanswered.len()));
-    let _ = writeln!(text, "a VIP moved back and forth         {}", verdict(report.restless.len()));
+    let _ = writeln!(text, "a VIP or view went back and forth  {}", verdict(report.restless.len()));
     if matches!(args.faults, Kind::Leaves | Kind::None) {
         let lost = verdict(report.lost_flows.len());
         let _ = writeln!(text, "connections that a planned move ended {lost}");

@@ -7,7 +7,7 @@ use rendezvip_core::engine::event::Event;
 use rendezvip_core::membership::protocol::Forming;
 use rendezvip_core::placement::generation::Generation;
 
-use crate::lan::{Lan, NAMES, generation_with};
+use crate::lan::{Lan, NAMES, generation_where, generation_with};
 
 /// A pool with a health check and these addresses.
 fn checked(addresses: &str) -> Arc<Generation> {
@@ -143,4 +143,22 @@ fn released_pool_has_no_owner_while_all_checks_fail() {
     check(&mut lan, 2, true);
     lan.run(Duration::from_millis(500));
     assert_eq!(owners(&lan), [2]);
+}
+
+/// All checks fail, and a commit cordons the last owner. It claimed the pool in each settled view and released it in the next one, so the
+/// nodes accepted hundreds of views a second (found by the seed 912599 with 3 nodes).
+#[test]
+fn cordoned_last_owner_leaves_the_view_alone() {
+    let mut lan = serving(&checked("10.99.1.1"));
+    let owner = owners(&lan)[0];
+    (1..=3).for_each(|step| check(&mut lan, (owner + step) % 3, false));
+    lan.run(Duration::from_secs(1));
+    assert_eq!(owners(&lan), [owner]);
+    let pool = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1], health: [app]}\n";
+    let address = format!("address: \"10.99.0.{}:7847\"", owner + 10);
+    lan.load(&generation_where(2, &NAMES, pool, |text| text.replace(&address, &format!("{address}, cordon: true"))));
+    lan.run(Duration::from_secs(2));
+    let before = lan.view(0);
+    lan.run(Duration::from_secs(2));
+    assert_eq!((lan.runs(0), lan.view(0)), ("edition 2", before));
 }

@@ -300,19 +300,14 @@ impl Eligibility {
         if declared.if_all_fail == IfAllFail::Release {
             return false;
         }
+        let are_others_able = ownership.others_able.is_some_and(|able| able.contains(pool));
         let is_own = ownership.own.contains(pool);
-        let others_own = ownership.others_own.contains(pool);
-        if is_own || others_own {
+        if are_others_able || is_own || ownership.others_own.contains(pool) || !ownership.once_own.contains(pool) {
             self.ownerless_since.remove(pool);
+            return is_own && !are_others_able;
         }
-        let Some(others_able) = ownership.others_able else { return is_own };
-        if others_able.contains(pool) {
-            return false;
-        }
-        if is_own {
-            return true;
-        }
-        if others_own || !ownership.once_own.contains(pool) {
+        // A claim begins in a settled view, and outlasts the view that it causes. That view may give this node nothing.
+        if ownership.others_able.is_none() && !self.ownerless_since.contains_key(pool) {
             return false;
         }
         // Nodes that may not have the pool do not count.

@@ -38,7 +38,7 @@ pub struct Report {
     /// No node answered for a VIP in time after healing, or only one with a bad cable.
     pub unanswered: Vec<Violation>,
     /// A VIP moved back and forth between nodes more than ten times within a second, or because of one bad cable more than twelve times
-    /// within an hour.
+    /// within an hour. Or the nodes did not stop accepting views after the faults had ended.
     pub restless: Vec<Violation>,
     /// A planned change ended an open connection within `handover.linger`: its server, and the node that did not pass packets on.
     pub lost_flows: Vec<Violation>,

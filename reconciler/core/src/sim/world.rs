@@ -172,6 +172,8 @@ pub(super) struct World {
     commit: Commit,
     generation: Arc<Generation>,
     healing: bool,
+    /// The highest number of a view when the faults last ended.
+    view_at_healing: u64,
     /// The time of the last fault other than random loss.
     disturbed_at: Instant,
     report: Report,
@@ -280,6 +282,7 @@ impl World {
             commit,
             generation,
             healing: true,
+            view_at_healing: 0,
             disturbed_at: Instant::ZERO,
             recorded: Recorded::new(options.seed),
             report: Report { span: options.span, ..Report::default() },

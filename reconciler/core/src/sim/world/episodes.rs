@@ -22,6 +22,9 @@ use crate::vip::Vip;
 /// The length of an episode of [`Faults::Stalls`].
 const STALLS: Duration = Duration::from_secs(3_600);
 
+/// Maximum number of views for each node after the faults have ended. Nodes that undo each other's proposals accept thousands.
+const MAX_VIEWS: u64 = 200;
+
 impl World {
     fn begin_episode(&mut self) {
         self.healing = false;
@@ -103,6 +106,7 @@ impl World {
         }
         self.judge_worn();
         self.healing = true;
+        self.view_at_healing = self.highest_view();
         self.disturbed_at = self.now;
         self.network.mend();
         self.armed.clear();
@@ -227,6 +231,9 @@ impl World {
         for vip in self.checker.unanswered(self.now, &wanted, &self.kernels) {
             self.report.unanswered.push(Violation { at: self.now, vip, nodes: [node; 2] });
         }
+        if self.highest_view() > self.view_at_healing + MAX_VIEWS * self.machines.len() as u64 {
+            self.checker.restless.push(Violation { at: self.now, vip: vip(0), nodes: [node; 2] });
+        }
         (0..self.machines.len()).for_each(|node| self.judge_kernel(node));
         if faulty.is_empty() {
             return self.begin_episode();
@@ -246,6 +253,11 @@ impl World {
             }
         }
         self.heal();
+    }
+
+    fn highest_view(&self) -> u64 {
+        let views = self.machines.iter().filter_map(|machine| machine.engine.as_ref()?.protocol().accepted());
+        views.map(|view| view.id().number).max().unwrap_or(0)
     }
 
     /// Do the latest voters lack a majority of their disks? Nobody else can tell what was on them.
