@@ -162,3 +162,16 @@ fn cordoned_last_owner_leaves_the_view_alone() {
     lan.run(Duration::from_secs(2));
     assert_eq!((lan.runs(0), lan.view(0)), ("edition 2", before));
 }
+
+/// The only healthy node cannot carry one of two VIPs, so a failing node has that one as a last resort. It must not claim the pool again
+/// in each view that is not settled yet.
+#[test]
+fn last_resort_leaves_the_view_alone() {
+    let mut lan = serving(&checked_with("10.99.1.1-10.99.1.2", "takeOver"));
+    lan.step(0, Event::Foreign(["10.99.1.2".parse().unwrap()].into()));
+    (1..3).for_each(|node| check(&mut lan, node, false));
+    lan.run(Duration::from_secs(1));
+    let before = lan.view(0);
+    lan.run(Duration::from_secs(1));
+    assert_eq!((lan.view(0), lan.served(), lan.held[0].len()), (before, 2, 1), "{:?}", lan.held);
+}

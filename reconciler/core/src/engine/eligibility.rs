@@ -51,6 +51,8 @@ pub(super) struct Eligibility {
     withheld: BTreeMap<PoolName, usize>,
     /// Pools that the node keeps although their checks fail here, because they fail everywhere.
     kept: BTreeSet<PoolName>,
+    /// Pools that the node has left to others, because their checks fail here.
+    released: BTreeSet<PoolName>,
     /// Since when a pool that this node once owned has no owner.
     ownerless_since: BTreeMap<PoolName, Instant>,
 }
@@ -100,6 +102,8 @@ impl Eligibility {
         self.hold_back(now, generation, me, ownership, &mut eligibility, &mut next);
         self.withheld = leave_out(&mut eligibility, &generations, me);
         self.kept.clear();
+        let failing: BTreeSet<&PoolName> = generations.iter().flat_map(|by| self.failing_pools(by)).collect();
+        self.released.retain(|pool| failing.contains(pool));
         // The placement asks for these only where the generation in force suspends the pool.
         let is_on_bad_cable = |pool: &Pool, vip: Vip, eligibility: &NodeEligibility| {
             let bad = ownership.bad_cables;
@@ -300,7 +304,10 @@ impl Eligibility {
         if declared.if_all_fail == IfAllFail::Release {
             return false;
         }
-        let are_others_able = ownership.others_able.is_some_and(|able| able.contains(pool));
+        // With `takeOver`, a node may own VIPs of a pool that it has released. That is no reason to claim it in the next view.
+        let stays_released = self.released.remove(pool) && declared.if_all_fail == IfAllFail::TakeOver;
+        let are_others_able = ownership.others_able.map_or(stays_released, |able| able.contains(pool));
+        self.released.extend(are_others_able.then(|| pool.clone()));
         let is_own = ownership.own.contains(pool);
         if are_others_able || is_own || ownership.others_own.contains(pool) || !ownership.once_own.contains(pool) {
             self.ownerless_since.remove(pool);
