@@ -670,7 +670,7 @@ fn lacks_slew_limit(etc: &Path) -> bool {
     !texts.is_empty() && !lines.any(|line| line.trim_start().starts_with("maxslewrate"))
 }
 
-/// Nodes whose host lacks its declared address, by their reports to this one.
+/// Nodes that report that their host lacks its declared address.
 pub fn displaced(status: &Snapshot) -> BTreeMap<NodeName, String> {
     let notes = status.members.iter().flat_map(|member| member.notes().map(|note| (&member.node, note)));
     let missing = notes.filter(|(_, note)| note.reason == Reason::AddressMissing);

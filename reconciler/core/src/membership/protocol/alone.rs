@@ -24,8 +24,8 @@ impl Protocol {
         self.alone.is_alone
     }
 
-    /// Has this node reported that it is alone for long enough to hear of others that became alone at the same
-    /// moment? Before that it takes nothing, or both would.
+    /// Has this node been alone for long enough to hear of others that lost their lease at the same moment? Before that
+    /// it takes nothing, or both would.
     pub fn takes_alone(&self, now: Instant) -> bool {
         self.alone.is_alone && now >= self.alone.since + self.timing.retry
     }
