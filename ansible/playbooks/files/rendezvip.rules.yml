@@ -149,8 +149,10 @@ groups:
           description: The previous commit stays in effect. `rendezvip status` shows the reason, such as a git server that does not answer.
 
       - alert: RendezvipNodeFlaps
-        # The counter of datagrams starts again with the daemon.
-        expr: increase(rendezvip_lapses_total[30m]) + resets(rendezvip_datagrams_sent_total[30m]) > 2.5
+        # The counter of datagrams starts again with the daemon. A pause within the patience is no fault.
+        expr: >-
+          clamp_min(increase(rendezvip_lapses_total[30m]) - (increase(rendezvip_pauses_total[30m]) or 0 * rendezvip_lapses_total), 0)
+          + resets(rendezvip_datagrams_sent_total[30m]) > 2.5
         labels:
           severity: warning
         annotations:

@@ -14,6 +14,7 @@ use crate::disk::keyfile::KeyFile;
 use crate::disk::state_writer::StateWriter;
 use crate::host::lifelines::Lifelines;
 use crate::host::ruleset::RulesetWatch;
+use crate::host::traffic::Traffic;
 use crate::journal::history_writer::HistoryWriter;
 use crate::journal::last_status::last_status;
 use crate::journal::status_history::StatusHistory;
@@ -130,6 +131,7 @@ pub struct LoopState {
     shared_names: Vec<SharedName>,
     host_notes: Vec<Note>,
     multicast_log: MulticastLog,
+    traffic: Traffic,
 }
 
 impl LoopState {
@@ -211,6 +213,10 @@ impl ReconcileLoop {
             Message::Damped(damped) => {
                 let consequence = "after a restart, this node may take VIPs back too early";
                 self.state_writer.save(consequence, move |state| state.save_damped(&damped));
+            }
+            Message::Strains(strains) => {
+                let consequence = "after a restart, this node may ask for too short a lease";
+                self.state_writer.save(consequence, move |state| state.save_strains(&strains));
             }
             Message::Owners(owners) => {
                 let consequence = "after a restart, this node may not know which VIPs it owned last";
@@ -599,6 +605,7 @@ impl ReconcileLoop {
             self.state.read_voters_at = now + RECORD_INTERVAL;
         }
         self.state.multicast_log.observe(now, report.multicast);
+        self.state.traffic.measure(now, &report).into_iter().for_each(|bytes| self.inlet.put(Event::Load(bytes)));
         self.note_running(&report);
         self.compare_with_peers(now, &report);
         let report = Arc::new(report);
@@ -616,7 +623,7 @@ impl ReconcileLoop {
         self.scribe.observe(now, &snapshot, elected == Some(&self.me));
         self.history.observe(now, &report, &snapshot, self.source.problem());
         self.state.history.add_vip_conditions(&mut snapshot);
-        self.state.soak = self.history.soak(now, &snapshot);
+        self.state.soak = self.history.soak(now, &snapshot, report.patience());
         self.accept_history_of_peers(&report);
         self.shared.publish(Published { snapshot: Arc::new(snapshot), report });
     }

@@ -187,6 +187,7 @@ fn start(
     });
     inlet.put(Event::Damped(damped.collect()));
     inlet.put(Event::Owners(state.owners()?));
+    inlet.put(Event::Strains(state.strains()));
     inlet.put(Event::DefinedChecks(file.checks.keys().cloned().collect()));
     if !kept.is_empty() {
         tracing::info!(vips = kept.len(), "open connections from before the restart stay open on this node");

@@ -264,6 +264,7 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         (Breach::Unreached, "a client sent to a former owner   "),
         (Breach::Unhealthy, "an unhealthy node kept a VIP      "),
         (Breach::Unexplained, "a VIP moved without a reason      "),
+        (Breach::Impatient, "a VIP did not sit out a pause     "),
         (Breach::Premature, "a commit ran before it was allowed"),
     ] {
         let _ = writeln!(text, "{promise} {}", verdict(report.breaches.iter().filter(|(it, _)| *it == kind).count()));
@@ -308,6 +309,7 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
             Breach::Unreached => format!("the client does not send to node {node}, which owns {vip}"),
             Breach::Unhealthy => format!("node {node} owns {vip} although its check fails"),
             Breach::Unexplained => format!("{vip} moves to node {node} without a reason"),
+            Breach::Impatient => format!("{vip} moves to node {node} within the patience"),
             Breach::Premature => format!("node {node} runs a commit that has to wait"),
         };
         (broken, what)

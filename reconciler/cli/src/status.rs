@@ -3,6 +3,7 @@
 //! In: a node's snapshot, or the status branch of a clone. Out: tables for people, the snapshot's JSON for programs.
 //! Not here: the content of the snapshot (`status`).
 
+use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::name::{HostName, NodeName};
 use rendezvip_core::phrase::count;
 use rendezvip_core::status::condition::{ConditionType, Truth};
-use rendezvip_core::status::snapshot::{Snapshot, VipState, VipStatus};
+use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState, VipStatus};
 use rendezvip_core::status::wall_time::WallTime;
 
 /// Pause between two reads of `--watch`.
@@ -124,6 +125,7 @@ pub fn human(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
         ]
     });
     text += &table(["NODE", "STATE", "SINCE", "VIPS", "REVISION", "VERSION", "NOTE"], members);
+    text += &failover_times(snapshot);
     let vips = snapshot.vips.iter().map(|vip| {
         [
             vip.vip.to_string(),
@@ -149,6 +151,20 @@ pub fn human(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
         open.map(|(member, open)| format!("{} to VIPs on {}\n", count(open, "open TCP connection"), member.node));
     let open: String = open.collect();
     if open.is_empty() { text } else { text + "\n" + &open }
+}
+
+/// A line for each failover time, with the live nodes that have it.
+fn failover_times(snapshot: &Snapshot) -> String {
+    let live = || snapshot.members.iter().filter(|member| member.state == MemberState::Alive);
+    let mut nodes: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (member, time) in live().filter_map(|member| Some((member, member.failover.as_ref()?))) {
+        nodes.entry(printable(&time.to_string()).into_owned()).or_default().push(member.node.as_str());
+    }
+    let line = |(time, names): (String, Vec<&str>)| {
+        let names = if names.len() == live().count() { "every node".to_owned() } else { names.join(", ") };
+        format!("failover of {names}: {time}\n")
+    };
+    nodes.into_iter().map(line).collect()
 }
 
 fn headline(snapshot: &Snapshot, paint: Paint) -> String {

@@ -45,6 +45,8 @@ words! {
         ForeignClaim = "ForeignClaim",
         /// The owner cannot serve the VIP.
         Refused = "Refused",
+        /// The VIP waits for an owner that may be merely paused.
+        AwaitsOwner = "AwaitsOwner",
         /// The VIP is served without a view, so that there may be two owners.
         ServedAlone = "ServedAlone",
         /// A node gets no answer for the VIP, or a wrong one.

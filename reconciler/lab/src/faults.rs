@@ -35,6 +35,8 @@ pub enum Frames {
     All,
     /// UDP over IPv4 to this port.
     Udp(u16),
+    /// IPv4 multicast.
+    Multicast,
     /// Frames that this host sent.
     From(Mac),
 }
@@ -86,6 +88,7 @@ fn rule(e: &mut Expressions<'_>, fault: &Fault) {
             e.meta(1).equals(&[0x08, 0x00]);
             e.load(NETWORK, 9, 1, 0).equals(&[17]).load(TRANSPORT, 2, 2, 0).equals(&port.to_be_bytes());
         }
+        Frames::Multicast => _ = e.load(LINK, 0, 3, 0).equals(&[0x01, 0x00, 0x5e]),
         Frames::From(mac) => _ = e.load(LINK, 6, 6, 0).equals(&mac),
     }
     if fault.percent < 100 {

@@ -8,6 +8,7 @@ use std::fs;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ipnet::IpNet;
 
@@ -96,7 +97,8 @@ impl Node {
         Path::new(ROOT).join("disks").join(&self.name)
     }
 
-    fn port(&self) -> String {
+    /// Its port on the switch.
+    pub fn port(&self) -> String {
         format!("lan-{}", self.seat.0)
     }
 
@@ -248,6 +250,35 @@ impl Segment {
             }
         }
         Ok(())
+    }
+
+    /// Pauses a host as a hypervisor does: its processes stop, and its port forwards nothing. This ends all other loss, too.
+    pub fn pause(&mut self, name: &str, span: Duration) -> io::Result<()> {
+        self.silence([self.node(name).port()])?;
+        self.node(name).host.stop_all()?;
+        std::thread::sleep(span);
+        self.heal()?;
+        self.node(name).host.continue_all()
+    }
+
+    /// The switch forwards nothing from or to any node for a while, and all links stay up. This ends all other loss, too.
+    pub fn hiccup(&mut self, span: Duration) -> io::Result<()> {
+        self.silence(self.nodes.iter().map(Node::port).collect::<Vec<_>>())?;
+        std::thread::sleep(span);
+        self.heal()
+    }
+
+    fn silence(&mut self, ports: impl IntoIterator<Item = String>) -> io::Result<()> {
+        let both = |port: String| {
+            [Direction::In, Direction::Out].map(|direction| Fault {
+                port: port.clone(),
+                direction,
+                frames: Frames::All,
+                percent: 100,
+            })
+        };
+        self.faults.extend(ports.into_iter().flat_map(both));
+        self.apply()
     }
 
     /// Ends all loss. Unplugged cables stay unplugged.

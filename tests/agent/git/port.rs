@@ -236,6 +236,7 @@ pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
         refused_vips: Default::default(),
         cordoned: false,
         connections: None,
+        failover: None,
     };
     let vip = |address: &str| VipStatus {
         vip: address.parse().unwrap(),

@@ -166,6 +166,8 @@ impl Walk<'_> {
             ("Incarnation", "lapses") | ("Loaded", "declared" | "forming") | ("Bodies", "empty_eligibility") => false,
             // No node serves alone in this model.
             ("Protocol", "alone" | "gossip") => false,
+            // Its heartbeat is declared and it has no patience, so these decide nothing.
+            ("Protocol", "ladder" | "pauses") | ("Peer", "echoed_at" | "round_trips" | "leased_at") => false,
             // Its digest stands beside it; and the next counter is above all others.
             ("OwnEligibility", "body") | ("Pace", "counter") => false,
             ("Peer", "record") | ("Heartbeat", "record_version") => false,

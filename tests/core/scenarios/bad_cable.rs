@@ -118,3 +118,32 @@ fn resume_ends_the_wait_for_a_sound_cable() {
     lan.run(seconds(15));
     assert_eq!(lan.held[0], had);
 }
+
+/// Storm control drops multicast beyond a rate, and nothing else.
+#[test]
+fn lost_multicast_blames_no_cable() {
+    let mut lan = Lan::serving(&generation(1));
+    lan.passes_multicast = true;
+    lan.run(Duration::from_secs(40));
+    let before = lan.starts;
+    lan.storm_control.insert(0, 30);
+    lan.run(Duration::from_secs(150));
+    assert_eq!((lan.starts, lan.report(0).cable_loss), (before, None));
+}
+
+#[test]
+fn full_port_moves_no_vip() {
+    let mut lan = Lan::serving(&generation(1));
+    let before = lan.starts;
+    lan.step(0, Event::Load(12_000_000));
+    lan.wear_out(0, 0, 15);
+    lan.run(Duration::from_secs(60));
+    assert_eq!((lan.starts, lan.report(0).cable_loss), (before, None));
+    let report = lan.report(1);
+    let note = report.note_of(&NAMES[0].parse().unwrap(), &Reason::BadLink);
+    assert!(note.as_ref().is_some_and(|note| note.contains("its port is probably full")), "{note:?}");
+    // The loss outlasts the load.
+    lan.step(0, Event::Load(0));
+    lan.run(Duration::from_secs(30));
+    assert!(lan.held[0].is_empty());
+}

@@ -14,8 +14,8 @@ use rendezvip_core::engine::host::{HostState, Shared};
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::engine::{Engine, Step};
 use rendezvip_core::manifest::{SourceFile, load};
-use rendezvip_core::membership::heartbeat::Heartbeat;
-use rendezvip_core::membership::protocol::{Birth, Forming, Multicast, OnDisk, Outgoing, next_epoch};
+use rendezvip_core::membership::heartbeat::{Flags, Heartbeat};
+use rendezvip_core::membership::protocol::{Birth, Forming, Multicast, OnDisk, Outgoing, Strain, next_epoch};
 use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::membership::view::Configuration;
 use rendezvip_core::name::{CheckName, InterfaceName, NodeName, PoolName};
@@ -95,6 +95,7 @@ struct Disk {
     unwritten: Option<OnDisk>,
     damped: BTreeMap<PoolName, Instant>,
     owners: Owners,
+    strains: Vec<Strain>,
     /// The host's wall clock is ahead by this many milliseconds. It stays wrong with a new disk.
     ahead: i64,
 }
@@ -109,6 +110,12 @@ pub struct Lan {
     down: BTreeSet<usize>,
     /// Nodes that run for the first of these times and then stand still for the second, again and again.
     stutters: BTreeMap<usize, (Duration, Duration)>,
+    /// The end of each node's last pause, and for how long its clock has stood still in all.
+    pauses: BTreeMap<usize, (Instant, Duration)>,
+    /// The time that datagrams to and from a node take.
+    pub distances: BTreeMap<usize, Duration>,
+    /// The part of each node's multicast that the switch drops, in per cent.
+    pub storm_control: BTreeMap<usize, u64>,
     /// Links on which nothing gets from the first node to the second.
     cuts: BTreeSet<(usize, usize)>,
     /// Links that lose this part of the datagrams, in per cent, and the last draw.
@@ -198,6 +205,9 @@ impl Lan {
             names: (0..nodes).collect(),
             down: BTreeSet::new(),
             stutters: BTreeMap::new(),
+            pauses: BTreeMap::new(),
+            distances: BTreeMap::new(),
+            storm_control: BTreeMap::new(),
             cuts: BTreeSet::new(),
             losses: BTreeMap::new(),
             draw: 7,
@@ -285,6 +295,7 @@ impl Lan {
         self.wanted[node] = HostState::default();
         self.step(node, Event::Damped(self.disks[node].damped.clone()));
         self.step(node, Event::Owners(self.disks[node].owners.clone()));
+        self.step(node, Event::Strains(self.disks[node].strains.clone()));
         self.interface(node, true);
         self.step(node, Event::Loaded(generation.clone()));
     }
@@ -318,8 +329,48 @@ impl Lan {
         self.stutters.insert(node, (on, off));
     }
 
+    /// The node's host pauses from now on.
+    pub fn pause(&mut self, node: usize, span: Duration) {
+        self.pauses.entry(node).or_default().0 = self.now + span;
+    }
+
+    /// The same, and its clock stops too.
+    pub fn freeze(&mut self, node: usize, span: Duration) {
+        self.pause(node, span);
+        self.pauses.entry(node).or_default().1 += span;
+    }
+
+    /// The switch carries nothing for a while.
+    pub fn hiccup(&mut self, span: Duration) {
+        (0..self.engines.len()).for_each(|node| self.isolate(node));
+        self.run(span);
+        self.cuts.clear();
+    }
+
+    /// How far the node's clock is behind.
+    fn lag(&self, node: usize) -> Duration {
+        self.pauses.get(&node).map_or(Duration::ZERO, |(_, lag)| *lag)
+    }
+
+    /// Whether the node runs and its kernel has a lease.
+    fn is_answering(&self, node: usize) -> bool {
+        let is_awake = self.pauses.get(&node).is_none_or(|(until, _)| self.now >= *until);
+        is_awake && self.wanted[node].lease.max(self.wanted[node].alone) > Some(self.now.before(self.lag(node)))
+    }
+
+    /// Number of answers to a request for each VIP.
+    pub fn answers(&self) -> usize {
+        (0..self.engines.len()).filter(|node| self.is_answering(*node)).map(|node| self.held[node].len()).sum()
+    }
+
+    /// Whether a node serves this VIP or keeps its service running.
+    pub fn runs_service(&self, node: usize, vip: Vip) -> bool {
+        self.held[node].contains(&vip) || self.wanted[node].resting.contains(&vip)
+    }
+
     /// The first instant from `at` on at which the node runs.
     fn awake(&self, node: usize, at: Instant) -> Instant {
+        let at = self.pauses.get(&node).map_or(at, |(until, _)| at.max(*until));
         let Some((on, off)) = self.stutters.get(&node).filter(|_| at != Instant::NEVER) else { return at };
         let period = (*on + *off).as_micros() as u64;
         let into = at.as_micros() % period;
@@ -355,8 +406,11 @@ impl Lan {
         }
     }
 
-    fn is_lost(&mut self, from: usize, to: usize) -> bool {
-        let Some(percent) = self.losses.get(&(from, to)).filter(|percent| **percent > 0) else { return false };
+    fn is_lost(&mut self, from: usize, to: usize, is_multicast: bool) -> bool {
+        let storm = self.storm_control.get(&from).filter(|_| is_multicast);
+        let Some(percent) = storm.or(self.losses.get(&(from, to))).filter(|percent| **percent > 0) else {
+            return false;
+        };
         self.draw = self.draw.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.draw >> 33) % 100 < *percent
     }
@@ -392,7 +446,7 @@ impl Lan {
 
     /// The report of a node.
     pub fn report(&self, node: usize) -> Report {
-        self.engines[node].report(self.now)
+        self.engines[node].report(self.now.before(self.lag(node)))
     }
 
     /// The `Ready` condition of a node: its reason and message.
@@ -456,8 +510,13 @@ impl Lan {
         for vip in &started {
             // A node may attach a VIP in another way that it serves already.
             let mut others = self.held.iter().enumerate().filter(|(other, _)| *other != node);
+            let is_paused = |other: usize| self.pauses.contains_key(&other) && !self.is_answering(other);
             let is_alone = host.alone.is_some() && host.may_be_alone.contains(vip);
-            assert!(is_alone || others.all(|(_, held)| !held.contains(vip)), "two nodes serve {vip} at {:?}", self.now);
+            assert!(
+                is_alone || others.all(|(other, held)| !held.contains(vip) || is_paused(other)),
+                "two nodes serve {vip} at {:?}",
+                self.now
+            );
             self.lingering.remove(&(node, *vip));
         }
         self.starts += started.len();
@@ -492,16 +551,19 @@ impl Lan {
             heartbeat = Heartbeat::from_bytes(&heartbeat.to_bytes_within(MAX_PAYLOAD).unwrap()).unwrap();
         }
         let from = NodeName::new(MORE[self.names[node]]).unwrap();
+        let is_multicast = heartbeat.flags.contains(Flags::MULTICAST);
         let heartbeat = Arc::new(heartbeat);
         self.sent += 1;
         for to in 0..self.engines.len() {
-            if !is_for(MORE[self.names[to]]) || self.cuts.contains(&(node, to)) || self.is_lost(node, to) {
+            if !is_for(MORE[self.names[to]]) || self.cuts.contains(&(node, to)) || self.is_lost(node, to, is_multicast)
+            {
                 continue;
             }
             let (from, heartbeat) = (from.clone(), heartbeat.clone());
             let event = Event::Heartbeat { from, epoch, counter, heartbeat };
             self.order += 1;
-            self.coming.insert((self.now + Duration::from_micros(100), self.order), (to, event));
+            let far: Duration = [node, to].iter().filter_map(|end| self.distances.get(end)).sum();
+            self.coming.insert((self.now + far + Duration::from_micros(100), self.order), (to, event));
         }
     }
 
@@ -528,7 +590,10 @@ impl Lan {
         }
         let left = self.wanted[node].lease.map(|until| until.since(self.now));
         self.slack = left.map_or(self.slack, |left| left.min(self.slack));
-        let Step { host, actions } = self.engines[node].step(self.now, event);
+        let Step { host, actions } = {
+            let local = self.now.before(self.lag(node));
+            self.engines[node].step(local, event)
+        };
         self.follow(node, host);
         for action in actions {
             match action {
@@ -549,6 +614,7 @@ impl Lan {
                 }
                 Action::Transmit(frames) => self.transmit(node, &frames),
                 Action::Damped(damped) => self.disks[node].damped = damped,
+                Action::Strains(strains) => self.disks[node].strains = strains,
                 Action::Owners(owners) => self.disks[node].owners = owners,
                 _ => {}
             }
@@ -568,7 +634,9 @@ impl Lan {
         let end = self.now + span;
         loop {
             let up = self.engines.iter().enumerate().filter(|(node, _)| !self.down.contains(node));
-            let tick = up.map(|(node, it)| (self.awake(node, it.next_deadline().max(self.now)), node)).min();
+            let tick = up
+                .map(|(node, it)| (self.awake(node, (it.next_deadline() + self.lag(node)).max(self.now)), node))
+                .min();
             let tick = tick.unwrap_or((Instant::NEVER, 0));
             let arrived = self.coming.keys().next().copied().filter(|(at, _)| *at <= tick.0);
             if let Some((at, order)) = arrived {

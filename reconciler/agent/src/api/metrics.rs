@@ -116,6 +116,17 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
     let node = vec![("node", snapshot.node.to_string()), ("cluster", cluster)];
     metric(encoder, "rendezvip_node", "This node", &Info::new(node))?;
     metric(encoder, "rendezvip_lapses", "Times that this node lost its lease", &ConstCounter::new(report.lapses))?;
+    let (_, pauses, paused) = report.pauses;
+    let help = "Times that this node stalled or was cut off, and was back within the patience";
+    metric(encoder, "rendezvip_pauses", help, &ConstCounter::new(pauses))?;
+    metric(
+        encoder,
+        "rendezvip_paused_seconds",
+        "Total length of these pauses",
+        &ConstCounter::new(paused.as_secs_f64()),
+    )?;
+    let help = "Time after which the peers take over if this node falls silent";
+    metric(encoder, "rendezvip_failover_seconds", help, &ConstGauge::new(report.failover.0.as_secs_f64()))?;
     let help = "Datagrams dropped as stale or from undeclared nodes";
     metric(encoder, "rendezvip_datagrams_unheard", help, &ConstCounter::new(report.unheard))?;
     gauge(encoder, "rendezvip_lease_held", "1 while this node has a lease and may serve VIPs", report.lease.into())?;

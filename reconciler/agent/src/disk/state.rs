@@ -8,6 +8,7 @@
 //!           desired        the last good state: a revision and its declared state
 //!           phase          the highest incarnation, the newest voters with their configuration number, the max lease
 //!           settings       kernel settings as they were before this program changed them
+//!           strains        recent stalls and losses, which determine the lease
 //!           damped         for each pool, the time until which this node does not take VIPs back
 //!           owners         the last owner of each VIP whose pool sticks to it. Version 0.1.0 ignores the file
 //!           lifelines      addresses that the node needs to reach git, and that are no VIPs
@@ -31,13 +32,16 @@ use std::time::SystemTime;
 use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 
+use crate::system::clock;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::manifest::desired::Desired;
 use rendezvip_core::membership::protocol::OnDisk;
+use rendezvip_core::membership::protocol::Strain;
 use rendezvip_core::name::PoolName;
 use rendezvip_core::placement::Owners;
 use rendezvip_core::revision::Revision;
 use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_core::time::Instant;
 
 /// The version of the format of `desired`.
 const FORMAT: u32 = 1;
@@ -175,6 +179,22 @@ impl State {
     pub fn save_damped(&self, damped: &BTreeMap<PoolName, u64>) -> Result<(), Problem> {
         let bytes = serde_json::to_vec(damped).map_err(|error| unusable(&self.path, "written", &error.into()))?;
         self.write("damped", &bytes)
+    }
+
+    /// The recent stalls and losses. Empty if the file is missing or damaged, because the node finds them again.
+    pub fn strains(&self) -> Vec<Strain> {
+        let bytes = self.read("strains").ok().flatten().unwrap_or_default();
+        let saved: Vec<Strain> = serde_json::from_slice(&bytes).unwrap_or_default();
+        let (now, wall) = (clock::now(), Instant::from_micros(clock::wall().as_millis().saturating_mul(1_000)));
+        saved.into_iter().map(|strain| strain.with_clock(|at| now + at.since(wall))).collect()
+    }
+
+    /// Saves them with times of the wall clock, which survive a boot.
+    pub fn save_strains(&self, strains: &[Strain]) -> Result<(), Problem> {
+        let wall = |at: Instant| Instant::from_micros(clock::realtime_ns(at) / 1_000);
+        let saved: Vec<Strain> = strains.iter().map(|strain| strain.with_clock(wall)).collect();
+        let bytes = serde_json::to_vec(&saved).map_err(|error| unusable(&self.path, "written", &error.into()))?;
+        self.write("strains", &bytes)
     }
 
     /// The last owners of VIPs. Empty if the file is damaged, because the first view with owners replaces it.

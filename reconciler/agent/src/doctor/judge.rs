@@ -140,7 +140,7 @@ pub fn fits(facts: &Facts, declared: Option<Failover>) -> Fits {
             Profile::Default => "default",
             Profile::Fast => "fast",
         },
-        fits: survives(failover.heartbeat, failover.profile) >= worst,
+        fits: facts.tuned.is_some() || survives(failover.heartbeat, failover.profile) >= worst,
         survives_us: survives(failover.heartbeat, failover.profile),
         worst_us: worst,
     }
@@ -439,6 +439,16 @@ fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
             written(Duration::from_millis(pulse.span_ms))
         ),
     };
+    if let Some(tuned) = &facts.tuned {
+        // The node adapts to its stalls, so they need no setting.
+        all.fine("lateness", measured);
+        let message = format!("peers take over from this node after {tuned}");
+        match tuned.is_long() {
+            true => all.note("failover", message, "remove the cause if you can; the time comes down by itself"),
+            false => all.fine("failover", message),
+        }
+        return;
+    }
     if fits.survives_us >= fits.worst_us * MARGIN {
         all.fine("lateness", measured);
     } else {

@@ -48,6 +48,7 @@ use pulse::Pulse;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::agent_file::{AgentFile, Remote, Source, StatusTarget};
 use rendezvip_core::manifest::desired::{Desired, Failover};
+use rendezvip_core::membership::record::FailoverTime;
 use rendezvip_core::name::{InterfaceName, NodeName};
 use rendezvip_core::note::Reason;
 use rendezvip_core::source::problem::Code;
@@ -143,6 +144,8 @@ pub struct Facts {
     pub programs: Vec<Refusal>,
     /// Round trips to the peers.
     pub peers: Peers,
+    /// The failover time that the running daemon has chosen, unless the Cluster sets it.
+    pub tuned: Option<FailoverTime>,
     /// Peers that told the daemon that their host lacks its declared address, each with that note.
     pub displaced: BTreeMap<NodeName, String>,
     /// VIPs that moved away, and whose traffic this host still accepts.
@@ -333,6 +336,7 @@ pub fn look(
         let others = desired.nodes.iter().filter(|(node, _)| Some(*node) != me);
         others.map(|(node, it)| (node.clone(), it.address.ip())).collect()
     });
+    let tuned = timing.as_ref().and_then(|timing| timing.tuned.clone());
     let runs = timing.is_some() || daemon.is_some();
     // Try the fence first. Its process must not run beside the thread that is measured.
     let fence = trial::run();
@@ -376,6 +380,7 @@ pub fn look(
         ports: file.filter(|_| !runs).map(ports),
         programs: file.map(programs).unwrap_or_default(),
         peers,
+        tuned,
         lingering: lingering(),
         rivals: rivals(),
         saved_tables: ruleset::saved(),

@@ -14,6 +14,16 @@ impl EventLoop {
     /// Carries out a step. The node tells the truth in its datagrams, because the kernel allows nothing by then that the new state
     /// forbids. Frames claim VIPs, so they leave once the kernel allows everything that the state allows.
     pub(super) fn carry_out(&mut self, host: &mut Host, Step { host: wanted, actions }: Step) {
+        // Most steps at rest change nothing on the host but the end of the lease.
+        let lease = std::mem::replace(&mut host.state.lease, wanted.lease);
+        if lease <= wanted.lease && host.state == wanted {
+            if lease != wanted.lease {
+                self.change_fence(host, &wanted);
+                self.choose_name();
+            }
+            return self.perform_all(host, actions);
+        }
+        host.state.lease = lease;
         let (frames, others) = actions.into_iter().partition(|action| matches!(action, Action::Transmit(_)));
         let changed = wanted.vips.changed_since(&host.state.vips);
         timed("forbid", || self.forbid(host, &wanted, &changed));
@@ -53,10 +63,12 @@ impl EventLoop {
             new.for_each(|vip| host.takeovers.took(now, vip, alone));
             host.report_pending = true;
         }
+        host.report_pending |= before.resting != state.resting;
         let shares = before.connections != state.connections;
         if changed.is_empty()
             && !shares
-            && (&before.on_loopback, &before.senders) == (&state.on_loopback, &state.senders)
+            && (&before.on_loopback, &before.senders, &before.resting)
+                == (&state.on_loopback, &state.senders, &state.resting)
         {
             return;
         }

@@ -57,7 +57,6 @@ use rendezvip_core::name::{InterfaceName, NodeName};
 use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::extension::Kind;
 
 /// Minimum time between two reports of the engine's state.
 const REPORT_EVERY: Duration = Duration::from_millis(100);
@@ -74,6 +73,8 @@ const ANSWER_PATIENCE: Duration = Duration::from_millis(10);
 const FRAMES_WAIT: Duration = Duration::from_millis(100);
 /// Maximum number of datagrams or frames read from one socket before the others have their turn.
 const BATCH: usize = 128;
+/// A round that begins within this time after its deadline was not held up.
+const ON_TIME: Duration = Duration::from_millis(1);
 /// Maximum number of batches of frames read before a due deadline. A socket's buffer holds fewer.
 const BATCHES_BEFORE_TICK: usize = 16;
 /// Maximum time spent on events from other threads in one round, so that heartbeats do not wait for all of them.
@@ -241,13 +242,7 @@ impl EventLoop {
             self.close_fence(host, &error);
         }
         self.repair_fence(host);
-        for _ in 0..BATCH {
-            match self.gossip.receive() {
-                Received::Heartbeat(event) => self.step(host, event),
-                Received::Refused => {}
-                Received::Nothing => break,
-            }
-        }
+        self.receive_datagrams(host, ready);
         self.tick(host);
         if ready.has(&self.inlet) {
             self.inlet.clear_wake();
@@ -361,6 +356,25 @@ impl EventLoop {
         self.report(host);
     }
 
+    /// Passes waiting datagrams to the engine. With three nodes there is one or none, and the next wait tells whether there are more. All are
+    /// read before a deadline counts as passed, because the silence of a peer must not be this node's own delay.
+    fn receive_datagrams(&mut self, host: &mut Host, ready: &Ready) {
+        let is_ready = self.gossip.sockets().any(|socket| ready.has(&socket));
+        let (is_crowded, margin) =
+            (self.engine.protocol().peers().nth(2).is_some(), if is_ready { Duration::ZERO } else { ON_TIME });
+        for read in 0..BATCH {
+            let is_late = host.owes_tick || clock::now() >= self.engine.next_deadline() + margin;
+            if !is_late && !(is_ready && (read == 0 || is_crowded)) {
+                return;
+            }
+            match self.gossip.receive() {
+                Received::Heartbeat(event) => self.step(host, event),
+                Received::Refused => {}
+                Received::Nothing => return,
+            }
+        }
+    }
+
     /// Reports a passed deadline to the engine, after reading the frames that arrived before it. A reply that waits in a
     /// socket must not count as missing, however long this thread was blocked.
     fn tick(&mut self, host: &mut Host) {
@@ -386,11 +400,8 @@ impl EventLoop {
             }
         }
         let changes_status = match &event {
-            Event::Heartbeat { heartbeat, .. } => {
-                heartbeat.record.is_some()
-                    || heartbeat.gossip.iter().any(|message| Kind::Record.content(message).is_some())
-            }
-            Event::Tick | Event::Frame { .. } => false,
+            Event::Heartbeat { heartbeat, .. } => heartbeat.has_record(),
+            Event::Tick | Event::Frame { .. } | Event::Load(_) => false,
             _ => true,
         };
         let step = match &mut self.recorder {
@@ -437,6 +448,7 @@ impl EventLoop {
                 self.shared
                     .send(Message::Damped(damped.into_iter().map(|(pool, until)| (pool, wall(until))).collect()));
             }
+            Action::Strains(strains) => self.shared.send(Message::Strains(strains)),
             Action::Owners(owners) => self.shared.send(Message::Owners(owners)),
             Action::Fetch(digest) => self.shared.send(Message::PeerHas(digest)),
             Action::Left => host.left = true,
@@ -578,6 +590,7 @@ const fn name_of(action: &Action) -> &'static str {
         Action::Fetch(_) => "fetch",
         Action::Damped(_) => "damped",
         Action::Owners(_) => "owners",
+        Action::Strains(_) => "strains",
         Action::Left => "left",
         Action::Note(_) => "note",
     }

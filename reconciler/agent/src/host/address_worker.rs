@@ -262,8 +262,11 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
             }
         }
         log_refused(self.netlink.apply(&edits));
+        left.iter().for_each(|vip| self.leave(*vip));
+        // The service of a VIP that rests keeps running.
+        left.extend(before.resting.iter().filter(|vip| state.vips.attachment(**vip).is_none()));
+        left.retain(|vip| !state.resting.contains(vip));
         if !left.is_empty() {
-            left.iter().for_each(|vip| self.leave(*vip));
             self.hooks.released(left);
         }
         let attachment = |vip: Vip| state.vips.attachment(vip).map(|(interface, attach)| (interface.clone(), attach));

@@ -27,3 +27,4 @@ pub mod solicited;
 pub mod source_routes;
 pub mod subnet;
 pub mod tlv;
+pub(crate) mod traffic;

@@ -414,8 +414,10 @@ impl Fence {
             self.elements(message, GUARDED, &added(new.guarded.as_ref(), old.guarded.as_ref()))?;
             self.elements(message, MAY_BE_ALONE, &added(Some(&new.may_be_alone), Some(&old.may_be_alone)))?;
         }
-        if (now.lease, now.alone) != (before.lease, before.alone) {
-            self.leases();
+        for (lease, until, before) in [(LEASE, now.lease, before.lease), (ALONE, now.alone, before.alone)] {
+            if until != before {
+                self.lease(lease, until);
+            }
         }
         self.commit()
     }
@@ -436,11 +438,14 @@ impl Fence {
 
     /// Adds the ends of both leases to the transaction. Each lease always has exactly one end.
     fn leases(&mut self) {
-        for (lease, until) in [(LEASE, self.state.lease), (ALONE, self.state.alone)] {
-            self.table.batch.empty_lease(lease);
-            if let Some(end) = until.and_then(self.clock) {
-                self.table.batch.fill_lease(lease, end, end.remaining + self.slack);
-            }
+        self.lease(LEASE, self.state.lease);
+        self.lease(ALONE, self.state.alone);
+    }
+
+    fn lease(&mut self, lease: &str, until: Option<Instant>) {
+        self.table.batch.empty_lease(lease);
+        if let Some(end) = until.and_then(self.clock) {
+            self.table.batch.fill_lease(lease, end, end.remaining + self.slack);
         }
     }
 

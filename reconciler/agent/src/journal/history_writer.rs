@@ -220,7 +220,8 @@ impl HistoryWriter {
     }
 
     /// How the running revision fares.
-    pub fn soak(&mut self, now: Instant, snapshot: &Snapshot) -> Option<Soak> {
+    pub fn soak(&mut self, now: Instant, snapshot: &Snapshot, patience: Duration) -> Option<Soak> {
+        self.soak.patience = patience;
         let wall = self.common(clock::wall());
         self.soak.observe(now, wall, snapshot, &self.shared.journal())
     }

@@ -7,4 +7,5 @@ pub mod incident_hook;
 pub mod last_status;
 mod move_cause;
 pub mod observer;
+mod pauses;
 pub mod status_history;

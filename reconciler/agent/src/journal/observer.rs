@@ -13,6 +13,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 
 use super::move_cause::MoveCause;
+use super::pauses::PauseWatch;
 use crate::segment::takeover_clock::{Handover, MARGIN, Takeover};
 use rendezvip_core::digest::Digest;
 use rendezvip_core::engine::report::Report;
@@ -41,6 +42,8 @@ const NO_MAJORITY_AFTER: Duration = Duration::from_secs(1);
 const NO_MAJORITY_AT_START: Duration = Duration::from_secs(60);
 /// A node that is back is in a view within this time.
 const RETURN_TIME: Duration = Duration::from_secs(10);
+/// A node that is back has told its peers within this time if it had only paused.
+const OWN_WORD: Duration = Duration::from_secs(3);
 /// A foreign host with the address of a VIP may announce itself only now and then. The alert for it has the same window.
 const CLAIM_PAUSE: Duration = Duration::from_secs(600);
 /// Two nodes notice a new revision within this time, by their clocks.
@@ -99,11 +102,17 @@ pub struct Observer {
     silent: BTreeMap<NodeName, (Instant, Option<Instant>)>,
     /// Since when too few nodes are heard, and whether that is recorded.
     too_few: Option<(Instant, bool)>,
+    pauses: PauseWatch,
 }
 
 /// The common cause of all records about the end of an incarnation.
 fn incarnation(name: &NodeName, epoch: u64) -> String {
     format!("{name}@{epoch}")
+}
+
+/// Whether the record tells of the end of a peer's incarnation.
+const fn is_end(record: &Record) -> bool {
+    matches!(record.kind, Kind::Died | Kind::Left)
 }
 
 /// The key of the record that a node joined.
@@ -173,6 +182,7 @@ impl Observer {
             has_bad_link: false,
             silent: BTreeMap::new(),
             too_few: None,
+            pauses: PauseWatch::default(),
         }
     }
 
@@ -231,7 +241,8 @@ impl Observer {
         let mut records = Vec::new();
         self.correct_times(&moment);
         self.listen(&moment);
-        records.extend(self.lapse(&moment));
+        let lapse = self.lapse(&moment);
+        records.extend(self.pauses.observe(now, report, lapse, |at| moment.wall(at)));
         records.extend(self.majority(&moment, journal));
         records.extend(self.claimed(&moment));
         records.extend(self.interfaces(&moment));
@@ -259,9 +270,16 @@ impl Observer {
         self.view = established.or(self.view.take());
         // The revision may run for weeks, and other nodes recorded that.
         let is_known = |record: &Record| moment.has_history || record.kind != Kind::Activated;
-        let due = self.proposals.extract_if(.., |proposal| proposal.due <= now && is_known(&proposal.record));
+        let is_back =
+            |name: &NodeName| self.silent.get(name).and_then(|(_, back)| *back).is_some_and(|at| now < at + OWN_WORD);
+        let may_be_pause = |record: &Record| {
+            is_end(record) && !report.patience().is_zero() && record.node.as_ref().is_some_and(is_back)
+        };
+        let due =
+            self.proposals.extract_if(.., |it| it.due <= now && is_known(&it.record) && !may_be_pause(&it.record));
+        let was_pause = |record: &Record| is_end(record) && journal.has(&Kind::Paused, &record.key);
         let due = due.map(|proposal| proposal.record);
-        records.extend(due.filter(|record| !journal.has(&record.kind, &record.key)));
+        records.extend(due.filter(|record| !journal.has(&record.kind, &record.key) && !was_pause(record)));
         records
     }
 
@@ -313,7 +331,7 @@ impl Observer {
         let record = |kind| Record::new(moment.wall(moment.now), kind, Some(&self.me));
         let incarnation = self.incarnation_in_view();
         let (too_few, patience) = match &moment.report.view {
-            Some(_) => (moment.report.too_few, NO_MAJORITY_AFTER),
+            Some(_) => (moment.report.too_few, NO_MAJORITY_AFTER.max(moment.report.patience())),
             None => (moment.too_few_at_start(), NO_MAJORITY_AT_START),
         };
         match (too_few, &mut self.too_few) {
@@ -439,7 +457,12 @@ impl Observer {
             .filter(|(name, member)| **name != self.me && !view.has(name, member.epoch));
         let silent = |name: &NodeName| self.silent.get(name).map(|(since, _)| *since);
         let ended: Vec<Record> = ended.map(|(name, member)| moment.end_of(name, member.epoch, silent(name))).collect();
-        ended.into_iter().for_each(|record| self.propose(now, view, record));
+        for record in ended {
+            // Without a goodbye, the node may only have paused.
+            let known = record.node.as_ref().and_then(|name| report.nodes.get(name));
+            let has_left = known.is_some_and(|known| known.state == MemberState::Left);
+            self.propose(if has_left { now } else { now + report.patience() }, view, record);
+        }
         for (name, member) in view.members() {
             // After its own start a node knows of no other that is new.
             let is_new = match &before {

@@ -18,12 +18,10 @@ use rendezvip_core::announce::conflict::Claim;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::history::record::MARGIN_MS;
 use rendezvip_core::membership::heartbeat::{Flags, Heartbeat};
-use rendezvip_core::membership::record::NodeRecord;
 use rendezvip_core::membership::view::{View, ViewId};
 use rendezvip_core::name::{InterfaceName, NodeName};
 use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
-use rendezvip_core::wire::extension::Kind;
 use rendezvip_core::wire::frame::Frame;
 
 /// Added to each bound.
@@ -144,14 +142,6 @@ pub struct TakeoverClock {
     announced: Vec<(Vip, Start, Option<Instant>)>,
 }
 
-/// The view in which the sender has started its VIPs, if the heartbeat has its record: as an extension, or at level 1 as a field.
-fn started(heartbeat: &Heartbeat) -> Option<ViewId> {
-    match heartbeat.gossip.iter().find_map(|message| Kind::Record.content(message)) {
-        Some(content) => NodeRecord::from_bytes(content)?.started,
-        None => heartbeat.record.as_ref()?.started,
-    }
-}
-
 impl TakeoverClock {
     /// The event loop works. `lapse_delay`: the longest time from the end of a lease to its lapse, by the timing in force.
     pub const fn step(&mut self, now: Instant, lapse_delay: Duration) {
@@ -215,7 +205,7 @@ impl TakeoverClock {
             }
         }
         if let Some(known) = latest.as_mut().filter(|known| known.epoch == epoch)
-            && let Some(view) = started(heartbeat)
+            && let Some(view) = heartbeat.sender_record().and_then(|record| record.started)
             && known.started.back() != Some(&view)
         {
             known.started.push_back(view);

@@ -15,6 +15,7 @@ use crate::segment::takeover_clock::Takeover;
 use crate::source::git::Outcome;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::engine::report::Report;
+use rendezvip_core::membership::protocol::Strain;
 use rendezvip_core::name::{CheckName, NodeName, PoolName};
 use rendezvip_core::note::Note;
 use rendezvip_core::placement::Owners;
@@ -39,6 +40,8 @@ pub enum Message {
     Settings(Vec<Setting>),
     /// For each pool, the time until which this node does not take VIPs back, in milliseconds of the wall clock.
     Damped(BTreeMap<PoolName, u64>),
+    /// The recent stalls and losses that determine the lease.
+    Strains(Vec<Strain>),
     /// The last owners of the VIPs whose pools stick to them.
     Owners(Owners),
     /// A peer has loaded a generation that this node does not have.

@@ -25,6 +25,8 @@ use rendezvip_core::engine::report::{Rank, Report};
 use rendezvip_core::history::{Filter, Journal, Kind, Timeline};
 use rendezvip_core::manifest::about::About;
 use rendezvip_core::manifest::desired::Desired;
+use rendezvip_core::membership::protocol::Cause;
+use rendezvip_core::membership::record::FailoverTime;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::placement::senders::destinations;
 use rendezvip_core::placement::spread::{Client, Served, Service, Shares};
@@ -158,6 +160,9 @@ pub struct LoopTiming {
     /// The nodes that do not answer. Version 0.1.0 does not tell.
     #[serde(default)]
     pub silent: BTreeMap<NodeName, Silence>,
+    /// The failover time that the node has chosen, unless the Cluster sets it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tuned: Option<FailoverTime>,
 }
 
 /// A handle to the shared state. Clones refer to the same state.
@@ -249,7 +254,9 @@ impl SharedState {
     pub fn loop_timing(&self) -> LoopTiming {
         let generation = self.published().and_then(|published| published.report.generation.clone());
         let heartbeat = generation.map(|generation| generation.desired.cluster.failover.heartbeat);
+        let failover = self.published().map(|published| published.report.failover);
         LoopTiming {
+            tuned: failover.filter(|it| it.1 != Cause::Declared).map(|(time, cause)| FailoverTime::new(time, cause)),
             heartbeat_ms: heartbeat.map(|heartbeat| micros(heartbeat) / 1000),
             late: self.counters.late.load(Ordering::Relaxed),
             latest_us: self.counters.latest.load(Ordering::Relaxed),

@@ -112,6 +112,7 @@ fn fit() -> Facts {
             probed: vec![trip("edge-d", 290, 0)],
         },
         lingering: Default::default(),
+        tuned: None,
         rivals: Vec::new(),
         saved_tables: Vec::new(),
     }
@@ -192,6 +193,7 @@ fn unfit() -> Facts {
             probed: Vec::new(),
         },
         lingering: ["10.99.0.100", "fd99::100"].map(|vip| vip.parse().unwrap()).into(),
+        tuned: None,
         rivals: vec!["keepalived".to_owned()],
         saved_tables: vec![SavedTables {
             path: "/etc/nftables.conf".to_owned(),
@@ -318,8 +320,14 @@ fn chrony_without_slew_limit_is_a_note() {
 
 #[test]
 fn running_heartbeat_comes_first() {
-    let timing =
-        LoopTiming { heartbeat_ms: Some(1000), late: 0, latest_us: 0, peers: Vec::new(), silent: Default::default() };
+    let timing = LoopTiming {
+        tuned: None,
+        heartbeat_ms: Some(1000),
+        late: 0,
+        latest_us: 0,
+        peers: Vec::new(),
+        silent: Default::default(),
+    };
     assert_eq!(host::declared(Some(&timing), None), Some(Failover { heartbeat: Duration::from_secs(1), ..DECLARED }));
     assert_eq!(host::declared(None, Some(DECLARED)), Some(DECLARED));
 }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::thread;
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -49,6 +50,11 @@ fn candidates<'a>(desired: &'a Desired, pool: &Pool) -> impl Iterator<Item = &'a
 }
 
 impl Results {
+    /// The failover time that a node reports.
+    pub fn failover_time(&self, node: &NodeName) -> Option<Duration> {
+        Some(Duration::from_millis(self.hosts.get(node)?.failover.as_ref()?.millis.into()))
+    }
+
     /// The results of the checks that run in a cluster.
     pub fn of_running(runs: &Desired, snapshot: &Snapshot) -> Self {
         let hosts = snapshot.members.iter().map(|member| (member.node.clone(), member.clone()));

@@ -20,7 +20,7 @@ use super::risks::{self, Risk};
 use super::settings::{self, Setting};
 use super::waits;
 use rendezvip_core::engine::stay::is_frozen;
-use rendezvip_core::manifest::desired::{About, Desired, IfAllFail, Partition, Pool, Profile, Spread};
+use rendezvip_core::manifest::desired::{About, Desired, Failover, IfAllFail, Partition, Pool, Profile, Spread};
 use rendezvip_core::name::{ClusterName, HostName, NodeName, PoolName};
 use rendezvip_core::phrase::{self, some};
 use rendezvip_core::placement::node_eligibility::NodeEligibility;
@@ -383,7 +383,11 @@ impl Plan {
             (None, _) => Interruption::Begins,
             (Some(_), None) if self.after.ranking.index_of(one.vip).is_some() => Interruption::Unserved,
             (Some(_), None) => Interruption::Ends,
-            _ if !one.is_planned() => Interruption::takeover(&self.after.desired),
+            (Some(from), _) if !one.is_planned() => {
+                let desired = &self.after.desired;
+                let wait = desired.pools.get(&one.pool).map_or(Duration::ZERO, |pool| desired.wait(pool));
+                Interruption::takeover(desired, self.after.results.failover_time(from), wait)
+            }
             _ if self.replaces_all_owners(one) => Interruption::Replaced,
             _ if self.ends_connections(one) => Interruption::Connections,
             _ => Interruption::None,
@@ -538,14 +542,16 @@ pub enum Interruption {
 }
 
 impl Interruption {
-    /// The measured median and 99th percentile of the manual, scaled to this heartbeat.
-    fn takeover(desired: &Desired) -> Self {
-        let heartbeat = desired.cluster.failover.heartbeat;
-        let (typical, most) = match desired.cluster.failover.profile {
-            Profile::Default => (14, 22),
-            Profile::Fast => (10, 17),
+    /// The measured median and 99th percentile of the manual, scaled to this heartbeat. `tuned`: the failover time that the dead node
+    /// reported. `wait`: for how long the pool stays with a silent owner.
+    fn takeover(desired: &Desired, tuned: Option<Duration>, wait: Duration) -> Self {
+        let Failover { heartbeat, profile, adapts, .. } = desired.cluster.failover;
+        let (typical, most) = match (profile, tuned.filter(|_| adapts)) {
+            (Profile::Default, Some(time)) => (time.saturating_sub(heartbeat / 4), time + heartbeat / 2),
+            (Profile::Default, None) => (heartbeat * 14 / 10, heartbeat * 22 / 10),
+            (Profile::Fast, _) => (heartbeat, heartbeat * 17 / 10),
         };
-        Self::Takeover(heartbeat * typical / 10, heartbeat * most / 10)
+        Self::Takeover(typical.max(wait), most.max(wait + heartbeat / 2))
     }
 }
 

@@ -62,12 +62,13 @@ pub fn changed(before: &Desired, after: &Desired) -> Vec<Setting> {
 
 fn of_cluster(cluster: &Cluster) -> Fields {
     let Cluster { name, placement, failover, allow_empty, rollout: Rollout { after, soak, hold } } = cluster;
-    let Failover { heartbeat, profile, adapts } = failover;
+    let Failover { heartbeat, profile, adapts, patience } = failover;
     vec![
         ("name", name.to_string()),
         ("placement", placement.word().to_owned()),
         ("failover.heartbeat", if *adapts { default(*heartbeat) } else { written(*heartbeat) }),
         ("failover.profile", profile.word().to_owned()),
+        ("failover.patience", written(*patience)),
         ("allowEmpty", allow_empty.to_string()),
         ("rollout.after", list(after)),
         ("rollout.soak", written(*soak)),
@@ -99,6 +100,7 @@ fn of_pool(pool: &Pool) -> Fields {
         failback,
         linger,
         finish,
+        patience,
         gateway,
         sends_to,
         partition,
@@ -120,6 +122,7 @@ fn of_pool(pool: &Pool) -> Fields {
         ("spread", spread.word().to_owned()),
         ("together", together.to_string()),
         ("failback", failback),
+        ("failover.patience", patience.map_or_else(|| "as in the Cluster".to_owned(), written)),
         ("handover.linger", linger.map_or_else(|| default(LINGER), written)),
         ("handover.finish", written(*finish)),
         ("gateway", gateway.to_string()),

@@ -69,6 +69,8 @@ struct StoredPool {
     #[serde(default, skip_serializing_if = "is_default")]
     finish: Duration,
     #[serde(default, skip_serializing_if = "is_default")]
+    patience: Option<Duration>,
+    #[serde(default, skip_serializing_if = "is_default")]
     gateway: bool,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     sends_to: BTreeSet<IpNet>,
@@ -153,6 +155,7 @@ impl Serialize for Pool {
             failback,
             linger,
             finish,
+            patience,
             gateway,
             sends_to,
             partition,
@@ -179,15 +182,16 @@ impl Serialize for Pool {
             health,
             suspend,
         };
-        StoredPool { first, checks, if_all_fail, finish, gateway, sends_to, about, names }.serialize(serializer)
+        StoredPool { first, checks, if_all_fail, finish, patience, gateway, sends_to, about, names }
+            .serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Pool {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let StoredPool { first, checks, if_all_fail, finish, gateway, sends_to, about, names } =
+        let StoredPool { first, checks, if_all_fail, finish, patience, gateway, sends_to, about, names } =
             Deserialize::deserialize(deserializer)?;
-        Ok(Self { checks, if_all_fail, finish, gateway, sends_to, about, names, ..first.into() })
+        Ok(Self { checks, if_all_fail, finish, patience, gateway, sends_to, about, names, ..first.into() })
     }
 }
 

@@ -79,6 +79,7 @@ impl<'de> Deserialize<'de> for NodeRecord {
             exceptions: first.exceptions,
             contradicted: first.contradicted,
             defined_checks: None,
+            failover: None,
         })
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::digest::Digest;
-use crate::membership::protocol::{Multicast, OnDisk, Outgoing};
+use crate::membership::protocol::{Multicast, OnDisk, Outgoing, Strain};
 use crate::name::{InterfaceName, NodeName, PoolName};
 use crate::placement::Owners;
 use crate::time::Instant;
@@ -34,6 +34,8 @@ pub enum Action {
     Damped(BTreeMap<PoolName, Instant>),
     /// The last owners of the VIPs whose pools stick to them. Save them for the next run of the daemon; there is no hurry.
     Owners(Owners),
+    /// The recent stalls and losses that determine the lease. Save them for the next run of the daemon; there is no hurry.
+    Strains(Vec<Strain>),
 }
 
 /// Something for the log.

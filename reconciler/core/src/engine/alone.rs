@@ -38,6 +38,8 @@ pub(super) struct Alone {
     pub by_others: bool,
     /// The peers that this node heard after the last step, and whether each was alone.
     heard: BTreeMap<NodeName, bool>,
+    /// A peer that was alone serves its VIPs until it is clean in a view.
+    awaits_clean_peer: bool,
 }
 
 /// Owners among nodes that are alone and hear each other, with the inputs of this result.
@@ -137,7 +139,7 @@ impl Engine {
         let mut any = false;
         for (vip, attachment) in new {
             let had_owner = self.protocol.accepted().is_some_and(|view| self.owner_in(view, vip).is_some());
-            if !self.may_claim(now, vip, &attachment.interface, had_owner) {
+            if self.waits_alone_for(now, vip) || !self.may_claim(now, vip, &attachment.interface, had_owner) {
                 continue;
             }
             self.vips.start_alone(vip, attachment);
@@ -153,20 +155,31 @@ impl Engine {
     /// A peer that was out of reach or alone may have announced this node's VIPs. Once it has stopped, this node announces them
     /// again. Otherwise clients would send to the peer until their caches expire.
     fn outspeak_peers(&mut self, now: Instant) {
-        let heard = || self.protocol.peers_heard(now);
-        let known = &self.alone.heard;
-        if self.alone.may_be_alone.is_empty() || heard().eq(known.iter().map(|(name, is_alone)| (name, *is_alone))) {
+        if self.alone.may_be_alone.is_empty() {
             return;
         }
-        let heard: BTreeMap<NodeName, bool> = heard().map(|(name, is_alone)| (name.clone(), is_alone)).collect();
-        let has_returned = heard.iter().any(|(name, is_alone)| !is_alone && !known.contains_key(name));
-        let has_stopped = known.iter().any(|(name, was_alone)| *was_alone && heard.get(name) != Some(&true));
-        if has_returned || has_stopped {
+        let (protocol, known) = (&self.protocol, &self.alone.heard);
+        let is_member = |(name, _): (&NodeName, bool)| {
+            protocol.accepted().zip(protocol.epoch_of(name)).is_some_and(|(view, epoch)| view.has(name, epoch))
+        };
+        let mut repeats = self.alone.awaits_clean_peer
+            && protocol.is_settled()
+            && protocol.peers_heard(now).all(|peer| !peer.1 && is_member(peer) && protocol.is_leased(peer.0));
+        self.alone.awaits_clean_peer &= !repeats;
+        if !protocol.peers_heard(now).eq(known.iter().map(|(name, is_alone)| (name, *is_alone))) {
+            let heard: BTreeMap<NodeName, bool> =
+                protocol.peers_heard(now).map(|(name, is_alone)| (name.clone(), is_alone)).collect();
+            let has_returned = heard.iter().any(|(name, is_alone)| !is_alone && !known.contains_key(name));
+            let has_stopped = known.iter().any(|(name, was_alone)| *was_alone && heard.get(name) != Some(&true));
+            repeats |= has_returned || has_stopped;
+            self.alone.awaits_clean_peer |= has_stopped;
+            self.alone.heard = heard;
+        }
+        if repeats {
             let own: Vec<Vip> =
                 self.alone.may_be_alone.iter().copied().filter(|vip| self.has_announced(*vip)).collect();
             self.announcer.again(now, &own);
         }
-        self.alone.heard = heard;
     }
 
     /// Computes the owners among the nodes that are alone, if one of the inputs changed.

@@ -77,7 +77,13 @@ impl Engine {
         let view = self.protocol.accepted()?.clone();
         let generation = self.generations.get(&view.body().generation)?.clone();
         let placement = self.placements.get(&view.id())?.clone();
-        Some((view, move |vip| Some(placement.owner(generation.ranking.index_of(vip)?).cloned())))
+        // No other node starts a VIP that waits for this one.
+        let (awaited, me) = (self.absences.awaited.clone(), self.protocol.me().clone());
+        let owner = move |vip: Vip| {
+            let placed = placement.owner(generation.ranking.index_of(vip)?);
+            Some(awaited.get(&vip).filter(|name| **name == me).or(placed).cloned())
+        };
+        Some((view, owner))
     }
 
     /// Determines the owners in a view that was just accepted, and the VIPs that this node must start.
@@ -94,6 +100,7 @@ impl Engine {
                 self.members.exclude(now, name, member.epoch);
             }
         }
+        self.note_left_out(now, &view);
         // Two views may be accepted in one step, so the previous one may have no placement yet.
         let placed = before.as_ref().and_then(|before| {
             let placement = self.place(before)?;
@@ -156,6 +163,11 @@ impl Engine {
                 self.assignment.handed_over.extend(until.map(|until| (ranked.vip, until)));
                 continue;
             };
+            if self.absences.was_just_served(now, ranked.vip)
+                || (self.alone.by_others && self.alone.may_serve(ranked.vip))
+            {
+                self.assignment.handed_over.insert(ranked.vip, now + FIRST_ELIGIBILITIES + BETWEEN_OWNERS);
+            }
             // At a start eligibilities arrive one after the other, so a VIP may pass through several owners. None of them may take it
             // for served before it was.
             if before.is_some() && former.is_none() && !self.assignment.is_handed_over(now, ranked.vip) {

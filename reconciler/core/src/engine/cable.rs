@@ -12,6 +12,7 @@ use std::time::Duration;
 use super::Engine;
 use super::timer::Timer;
 use crate::loss::blame::{Fault, LossReport, fault_of};
+use crate::loss::load::Load;
 use crate::loss::{self, Loss, LossCounts};
 use crate::membership::heartbeat::{Flags, Heartbeat};
 use crate::name::{InterfaceName, NodeName};
@@ -26,6 +27,9 @@ const DOUBT: Duration = Duration::from_secs(10);
 const DOUBT_OVER: Duration = Duration::from_secs(60);
 /// A reported figure changes only if it grows by this many per cent of the datagrams. Each change travels to all nodes and into git.
 const STEP: u32 = 5;
+
+/// How long two nodes go on as a pair after multicast between them got lost.
+const UNICAST: Duration = Duration::from_secs(120);
 
 /// A bad link of which neither end is known to be at fault.
 #[derive(Debug)]
@@ -47,6 +51,9 @@ pub(super) struct Cable {
     sound_since: Option<Instant>,
     /// By the sender.
     doubts: BTreeMap<NodeName, Doubt>,
+    load: Load,
+    /// The losses of this node's port while it is full.
+    overflow: Option<Fault>,
 }
 
 fn grown(known: u32, now: u32) -> u32 {
@@ -63,6 +70,11 @@ impl Cable {
     pub fn receive(&mut self, now: Instant, beat: Duration, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) {
         let is_multicast = heartbeat.flags.contains(Flags::MULTICAST);
         self.counts.receive(now, loss::span(beat), (from, epoch), is_multicast, &heartbeat.gossip);
+    }
+
+    /// The interface of the heartbeats carries so many bytes a second.
+    pub const fn set_load(&mut self, bytes: u64) {
+        self.load.now = bytes;
     }
 
     /// Whether VIPs stay away from this node if they can.
@@ -126,6 +138,12 @@ impl Cable {
                 ),
             })];
         }
+        if let Some(Fault { sent, received }) = self.overflow {
+            let percent = sent.max(received);
+            return vec![note(format!(
+                "loses {percent} % of its packets since its traffic grew: its port is probably full; no VIP moves, as the load would follow"
+            ))];
+        }
         let doubts = self.doubts.iter().filter(|(_, doubt)| doubt.last >= doubt.since + DOUBT);
         let say = |(name, doubt): (&NodeName, &Doubt)| {
             let percent = doubt.percent;
@@ -145,6 +163,9 @@ impl Engine {
             return;
         }
         self.cable.judged_at = now;
+        for name in self.cable.counts.losing_multicast(now, span) {
+            self.protocol.prefer_unicast(name, now + UNICAST);
+        }
         let me = self.protocol.me();
         let peers: BTreeSet<&NodeName> = self.protocol.peers().collect();
         self.cable.counts.retain(|name| peers.contains(name));
@@ -158,7 +179,14 @@ impl Engine {
         };
         let is_sound =
             others.iter().any(|other| Loss::of_all([loss(me, other), loss(other, me)].into_iter()).lost <= 1);
-        let changed = self.cable.judge(now, fault_of(me, &others, loss), is_sound);
+        let found = fault_of(me, &others, loss);
+        if losses.keys().any(is_at_fault) {
+            self.cable.load.peer_at_fault = Some(now);
+        }
+        let is_full = self.cable.load.explains(now, !is_sound, found.is_some() && !self.cable.is_bad());
+        let overflow = self.cable.overflow.or(found).filter(|_| is_full);
+        let changed = self.cable.judge(now, found.filter(|_| !is_full), is_sound);
+        let changed = changed || std::mem::replace(&mut self.cable.overflow, overflow) != overflow;
         let is_bad = self.cable.is_bad();
         self.cable.doubt(now, &losses, |name| is_bad || is_at_fault(name));
 

@@ -134,14 +134,17 @@ impl Situation<'_> {
             && interface_for(pool, self.report, vip).is_some_and(|it| self.bad_cables.contains(it))
     }
 
-    /// The owner in the accepted view, unless that is provisional.
+    /// The node that the VIP waits for, or else the owner in the accepted view, unless that is provisional.
     fn owner(&self, vip: Vip) -> Option<&NodeName> {
-        self.engine.owner(vip).filter(|_| !self.is_forming)
+        self.engine.absences.owner(vip).or_else(|| self.engine.owner(vip).filter(|_| !self.is_forming))
     }
 
-    /// Whether this node owns the VIP, or owned it last.
+    /// Whether this node owns the VIP, or served it last, with a view or without one.
     fn is_own(&self, vip: Vip) -> bool {
-        self.owner(vip).or_else(|| self.engine.former_owners.of(vip)) == Some(self.engine.protocol.me())
+        let (engine, me) = (self.engine, self.engine.protocol.me());
+        let was_own =
+            || engine.former_owners.of(vip) == Some(me) && !(engine.alone.by_others && engine.alone.may_serve(vip));
+        self.owner(vip).map_or_else(|| engine.vips.alone().contains(&vip) || was_own(), |owner| owner == me)
     }
 
     /// Whether another node owns the VIP, or is about to get it back.
@@ -150,8 +153,9 @@ impl Situation<'_> {
         let is_back = |former: &NodeName| {
             former != protocol.me() && protocol.accepted().is_some_and(|view| view.members().contains_key(former))
         };
-        (!self.is_forming && engine.is_theirs(vip))
-            || (is_frozen(pool) && self.owner(vip).is_none() && engine.former_owners.of(vip).is_some_and(is_back))
+        let is_free = self.owner(vip).is_none() && !engine.vips.alone().contains(&vip);
+        ((!self.is_forming || engine.absences.owner(vip).is_some()) && engine.is_theirs(vip))
+            || (is_frozen(pool) && is_free && engine.former_owners.of(vip).is_some_and(is_back))
     }
 
     /// Whether another member can serve the VIP, at least as a spare, or can once it has its lease.
@@ -262,9 +266,9 @@ impl Engine {
         self.protocol.timing().settle.saturating_mul(u32::try_from(turn.count() + 1).unwrap_or(u32::MAX))
     }
 
-    /// Whether another node owns the VIP in the accepted view, or may serve it without a view.
+    /// Whether the VIP waits for another node, or another node owns it in the accepted view or may serve it without a view.
     pub(super) fn is_theirs(&self, vip: Vip) -> bool {
-        match self.owner(vip) {
+        match self.absences.owner(vip).or_else(|| self.owner(vip)) {
             Some(owner) => owner != self.protocol.me(),
             None => self.alone.by_others && self.alone.may_serve(vip),
         }

@@ -12,7 +12,7 @@
 //!
 //! A node may also lose its VIPs without a plan, because its daemon or the whole machine stood still for longer than a lease. Its
 //! connections could go on, but its successor hears nothing from it. So the successor asks the silent node's host by ARP, and expects no
-//! reset from it if that does not answer. It also asks the hosts of nodes that left, because these may be switched off later.
+//! reset from it if that does not answer within the pool's patience. It also asks the hosts of nodes that left, because these may be switched off later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -98,6 +98,8 @@ struct Holder {
     alive_until: Instant,
     /// Questions in a row that its host has not answered. None before the first answer.
     missed: Option<u8>,
+    /// Its host does not answer, and the patience of pools with at most this one is over.
+    given_up: Option<Duration>,
 }
 
 /// The question whether the host of a silent node is alive.
@@ -208,7 +210,7 @@ impl Engine {
             && self.eligibility.links.is_usable(&attachment.interface)
     }
 
-    fn has_failing_check(&self, vip: Vip) -> bool {
+    pub(super) fn has_failing_check(&self, vip: Vip) -> bool {
         let pool = self.in_force().and_then(|generation| generation.pool_of(vip));
         pool.is_some_and(|pool| pool.health.iter().any(|check| self.eligibility.failing.contains(check)))
     }
@@ -264,7 +266,7 @@ impl Engine {
         // A daemon that died reports nothing, and its VIPs are gone from its host.
         let taken_until = if left { now } else { now + UNREPORTED };
         holder.taken_until = holder.taken_until.min(taken_until);
-        (holder.reported, holder.alive_until, holder.missed) = (reported, Instant::NEVER, None);
+        (holder.reported, holder.alive_until, holder.missed, holder.given_up) = (reported, Instant::NEVER, None, None);
         connections.asked.retain(|_, question| question.name != *from);
     }
 
@@ -298,25 +300,30 @@ impl Engine {
         let due: Vec<(NodeName, Instant)> = due.map(|(name, holder)| (name.clone(), holder.alive_until)).collect();
         for (name, until) in due {
             let question = self.connections.asked.values().find(|question| question.name == name);
-            let is_dead = question.is_some_and(|question| question.answers.is_empty() || question.is_forged);
+            let is_forged = question.is_some_and(|question| question.is_forged);
+            let is_dead = is_forged || question.is_some_and(|question| question.answers.is_empty());
             if self.protocol.has_left(&name) {
                 self.ask_host_that_left(now, &name, is_dead);
                 continue;
             }
             let heard_at = self.protocol.heard_at(&name).unwrap_or_default();
-            let alive_until = if is_dead {
-                None
-            } else if self.ask_host(now, &name, until == Instant::NEVER) {
-                Some(now + ANSWER)
-            } else {
-                Some(heard_at + SILENCE).filter(|end| until == Instant::NEVER && now < *end)
+            let is_alive = !is_dead && (self.ask_host(now, &name, until == Instant::NEVER) || now < heard_at + SILENCE);
+            // The host may be paused. Asking on shows when it runs again, even if its daemon does not.
+            let patiences = || {
+                let desired = self.in_force().map(|generation| &generation.desired);
+                desired.into_iter().flat_map(|desired| desired.pools.values().map(|pool| desired.patience(pool)))
             };
-            match (alive_until, self.connections.holders.get_mut(&name)) {
-                (Some(alive_until), Some(holder)) => {
-                    self.connections.changed |= until == Instant::NEVER;
-                    holder.alive_until = alive_until;
-                }
-                _ => self.connections.forget_holder(&name),
+            let given_up = patiences().filter(|patience| !is_alive && now >= heard_at + *patience).max();
+            if !is_alive && patiences().max() <= given_up {
+                self.connections.forget_holder(&name);
+                continue;
+            }
+            if is_dead && !is_forged {
+                self.ask_host(now, &name, false);
+            }
+            if let Some(holder) = self.connections.holders.get_mut(&name) {
+                self.connections.changed |= until == Instant::NEVER || given_up > holder.given_up;
+                (holder.alive_until, holder.given_up) = (now + ANSWER, given_up.max(holder.given_up));
             }
         }
     }
@@ -435,6 +442,11 @@ impl Engine {
         for (name, holder) in &self.connections.holders {
             let mut its = self.connections.former_vips.among(name, &vips, self.protocol.has_left(name));
             its.extend(holder.taken.intersection(&vips));
+            if holder.given_up.is_some() {
+                its.retain(|vip| {
+                    generation.pool_of(*vip).map(|pool| generation.desired.patience(pool)) > holder.given_up
+                });
+            }
             holders.insert(name.clone(), its);
         }
         let spread = self.spreading(&holders);

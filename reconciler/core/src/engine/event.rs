@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::announce::frames::LocalInterface;
 use crate::earlier::notes::one_text;
 use crate::membership::heartbeat::Heartbeat;
-use crate::membership::protocol::{Forming, OnDisk, Recorded};
+use crate::membership::protocol::{Forming, OnDisk, Recorded, Strain};
 use crate::name::{CheckName, InterfaceName, NodeName, PoolName};
 use crate::note::Note;
 use crate::placement::Owners;
@@ -97,6 +97,10 @@ pub enum Event {
     Owners(Owners),
     /// The checks that the node's configuration defines, for its record.
     DefinedChecks(BTreeSet<CheckName>),
+    /// The recent stalls and losses that determine the lease, as saved by an earlier run of the daemon.
+    Strains(Vec<Strain>),
+    /// The bytes a second that the interface of the heartbeats carries in its busier direction.
+    Load(u64),
 }
 
 /// The part of this node's record that comes from the agent.

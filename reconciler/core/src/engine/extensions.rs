@@ -18,13 +18,17 @@ pub fn is_for_agent(message: &[u8]) -> bool {
 
 /// Whether a message is short and on every heartbeat, so that it leaves room for one of the agent.
 pub fn is_routine(message: &[u8]) -> bool {
-    matches!(Message::of(message), Message::Known(Kind::Number | Kind::Level | Kind::FormerVips, _) | Message::Unknown)
+    matches!(
+        Message::of(message),
+        Message::Known(Kind::Number | Kind::Level | Kind::FormerVips | Kind::Awaiting, _) | Message::Unknown
+    )
 }
 
 impl Engine {
     /// Reads the messages of a heartbeat that the protocol has accepted.
     pub(super) fn read_extensions(&mut self, now: Instant, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) {
         self.connections.former_vips.hear(from, epoch, heartbeat);
+        self.hear_of_absence(now, from, heartbeat.gossip.iter().find_map(|message| Kind::Awaiting.content(message)));
         for message in &heartbeat.gossip {
             match Message::of(message) {
                 Message::Gossip(bytes) => self.members.hear(now, bytes),
@@ -43,7 +47,7 @@ impl Engine {
                     }
                 }
                 // `cable` has counted the datagram already, because one that the protocol drops as stale is not lost.
-                Message::Known(Kind::Number, _) => {}
+                Message::Known(Kind::Number | Kind::Awaiting, _) => {}
                 Message::Known(Kind::History | Kind::Connections | Kind::Services, _) | Message::Unknown => {}
             }
         }
@@ -57,13 +61,14 @@ impl Engine {
         levels: &[u8],
         heartbeat: &mut Heartbeat,
     ) {
-        heartbeat.gossip.splice(..0, [self.cable.number(to), levels.to_vec(), RESERVED.to_vec()]);
+        let first = [self.cable.number(to), levels.to_vec(), RESERVED.to_vec()];
+        heartbeat.gossip.splice(..0, first.into_iter().chain(self.absences.message(self.protocol.me(), to)));
         self.connections.former_vips.add_to(to, heartbeat);
         if (heartbeat.record.is_some() || !heartbeat.eligibilities.is_empty()) && self.level(now) >= Level::SECOND {
             heartbeat.gossip.extend(heartbeat.record.take().map(|record| Kind::Record.message(&record.to_bytes())));
             self.report_parts.split(to, heartbeat);
         }
         // The level has just dropped, and the next record will fit the fixed fields.
-        heartbeat.record.take_if(|record| record.defined_checks.is_some());
+        heartbeat.record.take_if(|record| record.defined_checks.is_some() || record.failover.is_some());
     }
 }

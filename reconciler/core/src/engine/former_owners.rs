@@ -69,6 +69,11 @@ impl FormerOwners {
         *self = Self { owners, ..Self::default() };
     }
 
+    /// Something else than the view has changed.
+    pub const fn look_again(&mut self) {
+        self.seen = None;
+    }
+
     /// The owners, if they changed since the last call.
     pub fn take_unsaved(&mut self) -> Option<Owners> {
         std::mem::take(&mut self.is_unsaved).then(|| self.owners.clone())
@@ -92,6 +97,7 @@ impl Engine {
         let last_owner = |vip: Vip| {
             let former = self.former_owners.of(vip);
             match self.owner_in(view, vip).filter(|_| progress > Progress::Forming) {
+                _ if self.absences.owner(vip).is_some() => former,
                 Some(owner) if owner == me && progress < Progress::Clean => former,
                 // One node must always remember itself, so this one waits until its successor does.
                 Some(_) if former == Some(me) && takes_part && progress < Progress::Settled => former,
@@ -123,7 +129,7 @@ impl Engine {
         }
     }
 
-    fn is_eligible_in(&self, view: &View, name: &NodeName) -> bool {
+    pub(super) fn is_eligible_in(&self, view: &View, name: &NodeName) -> bool {
         self.eligibility_in(view, name).is_some_and(|eligibility| !eligibility.is_empty())
     }
 

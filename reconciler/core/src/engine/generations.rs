@@ -15,7 +15,7 @@ use super::action::Action;
 use crate::digest::Digest;
 use crate::manifest::desired::Profile;
 use crate::membership::list::MemberList;
-use crate::membership::protocol::Closeness;
+use crate::membership::protocol::Tuning;
 use crate::membership::timing::Timing;
 use crate::placement::generation::Generation;
 use crate::time::Instant;
@@ -64,11 +64,14 @@ impl Engine {
             self.members = MemberList::new(self.protocol.me(), self.protocol.epoch(), timing.heartbeat);
         }
         self.protocol.set_timing(now, timing);
-        self.protocol.set_closeness(match failover.profile {
-            _ if !failover.adapts => Closeness::Never,
-            Profile::Default => Closeness::WhileCalm,
-            Profile::Fast => Closeness::Always,
-        });
+        let tuning = match failover.profile {
+            _ if !failover.adapts => Tuning::Declared,
+            // Peers wait 2 % longer than the lease.
+            Profile::Default => Tuning::UpTo(failover.patience * 50 / 51),
+            Profile::Fast => Tuning::Fast,
+        };
+        self.protocol.set_tuning(now, tuning);
+        self.protocol.set_patience(generation.desired.longest_patience());
         self.set_declared(now, generation.desired.nodes.contains_key(self.protocol.me()));
         // A revision that was skipped is not loaded later.
         self.generations.fetching.clear();

@@ -63,6 +63,10 @@ impl Engine {
         };
         let mut probed = 0;
         for vip in ready {
+            if self.is_awaited_elsewhere(vip) {
+                probed += 1;
+                continue;
+            }
             let Some(attachment) = self.attachment_in(&view, vip) else { continue };
             if self.goes_over(now, vip, &attachment) {
                 continue;
@@ -74,7 +78,8 @@ impl Engine {
                 continue;
             }
             self.vips.start(vip, attachment);
-            let from = self.protocol.before().and_then(|before| self.owner_in(before, vip)).cloned();
+            let former = self.protocol.before().and_then(|before| self.owner_in(before, vip));
+            let from = self.absences.owner(vip).or(former).cloned();
             if let Some(from) = from.as_ref().filter(|from| *from != self.protocol.me()) {
                 self.take_connections(now, from, &[vip]);
             }
@@ -84,6 +89,11 @@ impl Engine {
             let interval = PROBED_AGAIN_EACH.saturating_mul(u32::try_from(probed).unwrap_or(u32::MAX));
             self.assignment.probed_in = Some((view.id(), now + interval.max(PROBED_AGAIN)));
         }
+    }
+
+    /// Whether this VIP waits for another node.
+    pub(super) fn is_awaited_elsewhere(&self, vip: Vip) -> bool {
+        self.absences.owner(vip).is_some_and(|owner| owner != self.protocol.me())
     }
 
     /// A VIP without a previous owner is probed on the wire before it is claimed, and so is one that its owner does not serve.
@@ -168,6 +178,7 @@ impl Engine {
     /// An incarnation that has ended holds nothing.
     pub(super) fn end_incarnation(&mut self, now: Instant, epoch: &mut u64) {
         if std::mem::replace(epoch, self.protocol.epoch()) != *epoch {
+            self.begin_rest(now);
             self.stop_all(now);
         }
     }
@@ -183,11 +194,13 @@ impl Engine {
                 if attachment.attach == Attach::Interface {
                     engine.vips.linger(vip, now + attachment.linger);
                 }
+            } else if let Some(until) = engine.rests_until(vip, attachment.attach) {
+                engine.vips.linger(vip, until);
             }
         });
         self.lose_clients(now);
         self.connections.close(now);
-        self.vips.end_linger(Instant::NEVER, |vip| self.connections.keeps(vip));
+        self.vips.end_linger(Instant::NEVER, |vip| self.connections.keeps(vip) || self.resting.vips.contains(&vip));
         self.vips.unassign_all();
         self.claims.start_over();
         self.announcer.forget_answers();

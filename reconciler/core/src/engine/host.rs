@@ -35,6 +35,8 @@ pub struct HostState {
     pub on_loopback: Arc<BTreeSet<Vip>>,
     /// VIPs that this node serves or has just given away.
     pub vips: Standings,
+    /// VIPs that this node has stopped and expects back. Their services keep running.
+    pub resting: Arc<BTreeSet<Vip>>,
     /// Connections that go on at another node than the owner of their VIP.
     pub connections: Arc<Shared>,
     /// VIPs from which the host's own new connections leave.
@@ -156,6 +158,9 @@ impl Standings {
 
     /// VIPs that stand otherwise than in `before`, in order.
     pub fn changed_since(&self, before: &Self) -> Vec<Vip> {
+        if Arc::ptr_eq(&self.0, &before.0) {
+            return Vec::new();
+        }
         let pages = self.0.iter().zip(before.0.iter()).filter(|(new, old)| !Arc::ptr_eq(new, old));
         let changed = pages.flat_map(|(new, old)| {
             let gone = old.keys().filter(|vip| !new.contains_key(vip));
@@ -189,6 +194,7 @@ impl Engine {
             may_be_alone: self.alone.may_be_alone.clone(),
             on_loopback: self.fence.on_loopback.clone(),
             vips: self.vips.on_host().clone(),
+            resting: self.resting.vips.clone(),
             connections: self.connections.shared.clone(),
             senders: self.senders.in_use.clone(),
         }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Engine;
+use crate::membership::view::{Member, View};
 use crate::name::NodeName;
 use crate::time::Instant;
 use crate::wire::extension::Kind;
@@ -60,6 +61,15 @@ impl Engine {
     /// The level of the cluster: the lowest one of this node and its running peers.
     pub(super) fn level(&self, now: Instant) -> Level {
         self.peer_levels(now).map(|(_, level)| level).fold(Level::OWN, Level::min)
+    }
+
+    /// The lowest level among the members of a view, whether this node hears them or not.
+    pub(super) fn level_of(&self, view: &View) -> Level {
+        let peers = view.members().iter().filter(|(name, _)| *name != self.protocol.me());
+        let level = |(name, member): (&NodeName, &Member)| {
+            self.levels.0.get(name).filter(|(epoch, _)| *epoch >= member.epoch).map_or(Level::FIRST, |(_, it)| it.own)
+        };
+        peers.map(level).fold(Level::OWN, Level::min)
     }
 
     /// The level for a feature on which all members must agree. It also counts the nodes that only a peer hears, and those that

@@ -11,6 +11,7 @@
 //! | `generations` | which desired states stay loaded? |
 //! | `assignment` | what does the accepted view assign to this node? |
 //! | `handover` | when does a VIP start, and when does it stop? |
+//! | `absences`, `resting` | which VIPs wait for an owner that may be merely paused? |
 //! | `connections`, `former_vips` | which connections go on at another node than the owner of their VIP? |
 //! | `spread` | which nodes serve the clients of a VIP with `spread`? |
 //! | `senders` | from which VIPs do new connections of this host leave? |
@@ -28,6 +29,7 @@
 //!
 //! `vips` has the state of each VIP on this node. `timer` has all deadlines that wake the node.
 
+mod absences;
 pub mod action;
 pub mod alone;
 mod announcer;
@@ -58,6 +60,7 @@ pub mod replay;
 pub mod report;
 mod report_limits;
 mod report_parts;
+mod resting;
 mod senders;
 mod servers;
 mod spread;
@@ -69,6 +72,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use absences::Absences;
 use action::{Action, Note};
 use alone::Alone;
 use announcer::Announcer;
@@ -87,6 +91,7 @@ use host::HostState;
 use levels::Levels;
 use record::RecordParts;
 use report_parts::ReportParts;
+use resting::Resting;
 use senders::OwnSenders;
 use spread::Spreads;
 use timer::{Timer, Timers};
@@ -129,6 +134,8 @@ pub struct Engine {
     placements: BTreeMap<ViewId, Arc<Placement>>,
     assignment: Assignment,
     vips: Vips,
+    absences: Absences,
+    resting: Resting,
     connections: Connections,
     spreads: Spreads,
     senders: OwnSenders,
@@ -164,6 +171,8 @@ impl Engine {
             placements: BTreeMap::new(),
             assignment: Assignment::default(),
             vips: Vips::default(),
+            absences: Absences::default(),
+            resting: Resting::default(),
             connections: Connections::default(),
             spreads: Spreads::default(),
             senders: OwnSenders::default(),
@@ -263,12 +272,16 @@ impl Engine {
         // A lapse is final, so check for it before anything can renew the lease.
         if self.protocol.begin(now) {
             self.go_on_alone(now);
+            self.begin_rest(now);
             self.stop_all(now);
             actions.push(Action::Note(Note::Lapsed { epoch: self.protocol.epoch() }));
         }
         let mut epoch = self.protocol.epoch();
         let is_frame = matches!(event, Event::Frame { .. });
-        if !matches!(event, Event::Tick | Event::Heartbeat { .. } | Event::Frame { .. } | Event::Check { .. }) {
+        if !matches!(
+            event,
+            Event::Tick | Event::Heartbeat { .. } | Event::Frame { .. } | Event::Check { .. } | Event::Load(_)
+        ) {
             self.timers.set(Timer::Eligibility, Instant::ZERO);
             self.record.not_before = Instant::ZERO;
         }
@@ -281,6 +294,7 @@ impl Engine {
         self.retry_refused(now);
         loop {
             self.end_incarnation(now, &mut epoch);
+            self.follow_absences(now);
             self.update_eligibility(now);
             self.leave_if_done(now, &mut actions);
             let changed = self.protocol.advance(now);
@@ -300,6 +314,8 @@ impl Engine {
             actions.push(Action::Damped(damped));
         }
         actions.extend(self.former_owners.take_unsaved().map(Action::Owners));
+        actions.extend(self.protocol.take_strains().map(Action::Strains));
+        self.end_rests(now);
         self.end_linger(now);
         if self.timers.is_due(Timer::FenceRelease, now) {
             self.guard(now);
@@ -379,6 +395,8 @@ impl Engine {
             Event::Check { check, passes } => self.note_check(check, passes),
             Event::Damped(damped) => self.claims.set_damped(now, damped),
             Event::Owners(owners) => self.former_owners.restore(owners),
+            Event::Strains(strains) => self.protocol.restore_strains(now, &strains),
+            Event::Load(bytes) => self.cable.set_load(bytes),
             Event::Kept(vips) => self.keep_earlier(now, vips),
             Event::Connected(vips) => self.note_connected(now, vips),
             Event::Drain => {
@@ -403,6 +421,7 @@ impl Engine {
             Event::Form(names) => {
                 self.stop_all(now);
                 self.stop_alone();
+                self.absences = Absences::default();
                 self.protocol.form_anew(now, names);
             }
         }
@@ -423,6 +442,7 @@ impl Engine {
             return;
         }
         self.members.meet(now, from, epoch);
+        self.repeat_lost_announcements(now);
         self.read_extensions(now, from, epoch, heartbeat);
         self.note_holder(now, from, heartbeat.flags.contains(Flags::GOODBYE));
         self.fetch_missing(heartbeat.loaded.first(), actions);
@@ -456,6 +476,7 @@ impl Engine {
         }
         for (interface, vips) in by_interface {
             self.announcer.taken(now, &interface, &vips);
+            self.resting.announced_at = now;
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Engine;
 use super::event::AgentReport;
-use crate::membership::record::NodeRecord;
+use crate::membership::record::{FailoverTime, NodeRecord};
 use crate::membership::view::ViewId;
 use crate::name::{CheckName, NodeName};
 use crate::note::{Note, Reason};
@@ -115,6 +115,9 @@ impl Engine {
             return;
         }
         self.record.not_before = now + self.protocol.timing().heartbeat / 2;
+        let has_second_level = self.level(now) >= Level::SECOND;
+        self.protocol.allow_lowest_rung(has_second_level);
+        let (time, cause) = self.protocol.failover_time(now);
         self.note_unserved();
         self.record.removed.retain(|_, until| now < *until);
         let view = self.protocol.accepted().filter(|_| self.protocol.is_clean() && self.protocol.is_member());
@@ -124,7 +127,9 @@ impl Engine {
             self.vips.all_attached()
                 || self.vips.served().all(|(vip, serving)| serving.attached || exceptions.contains_key(&vip))
         };
-        let all = self.vips.starting().iter().all(|vip| exceptions.contains_key(vip)) && served();
+        let all =
+            self.vips.starting().iter().all(|vip| exceptions.contains_key(vip) || self.is_awaited_elsewhere(*vip));
+        let all = all && served();
         let last = self.protocol.record();
         let (agent, newest) = (&self.record.agent, self.generations.newest());
         let record = NodeRecord {
@@ -143,7 +148,8 @@ impl Engine {
             contradicted: self.contradicted(),
             notes: self.notes(),
             // The record must change with the level, so that peers get these checks once they can.
-            defined_checks: self.record.defined_checks.clone().filter(|_| self.level(now) >= Level::SECOND),
+            defined_checks: self.record.defined_checks.clone().filter(|_| has_second_level),
+            failover: has_second_level.then(|| FailoverTime::new(time, cause)),
         };
         if record != **last {
             self.protocol.set_record(NodeRecord { version: last.version + 1, ..record });

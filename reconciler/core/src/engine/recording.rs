@@ -20,7 +20,7 @@
 //!
 //! Format 1 differs in [`Event::Loaded`], see [`entry_of_format_1`]. Formats 1 and 2 describe the host by edits, whose order and number
 //! depended on the build, so a replay compares only the other decisions. Format 4 adds [`Event::Owners`], format 5
-//! [`Event::DefinedChecks`].
+//! [`Event::DefinedChecks`], [`Event::Strains`] and [`Event::Load`].
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -149,6 +149,7 @@ fn content(action: &Action) -> Option<Vec<u8>> {
         Action::Damped(damped) => bytes_of(&(12_u8, damped)),
         Action::Multicast(datagram) => bytes_of(&(15_u8, datagram)),
         Action::Owners(owners) => bytes_of(&(16_u8, owners)),
+        Action::Strains(strains) => bytes_of(&(17_u8, strains)),
         Action::Note(_) => return None,
     })
 }
@@ -197,6 +198,7 @@ fn describe_action(action: &Action) -> String {
         Action::Transmit(frames) => format!("transmit {} frames", frames.len()),
         Action::Fetch(digest) => format!("fetch {}", digest.short()),
         Action::Owners(owners) => format!("keep the last owners of {} VIPs", owners.len()),
+        Action::Strains(_) => "keep the recent stalls".to_owned(),
         Action::Damped(damped) => format!("keep the damping of {} pools", damped.len()),
         Action::Left => "left".to_owned(),
         Action::Note(note) => describe_note(note),
@@ -495,6 +497,8 @@ pub fn describe_event(event: &Event) -> String {
         Event::Persisted(on_disk) => format!("{} are on disk", describe_disk(on_disk)),
         Event::Owners(owners) => format!("last owners of {} VIPs", owners.len()),
         Event::DefinedChecks(checks) => format!("the node configuration defines {} checks", checks.len()),
+        Event::Strains(_) => "the recent stalls of an earlier run".to_owned(),
+        Event::Load(bytes) => format!("the interface carries {bytes} bytes a second"),
         Event::Damped(damped) => format!("failback damped for {} pools", damped.len()),
         Event::Kept(vips) => format!("connections left by an earlier run: {}", some(vips.keys(), 3)),
         Event::Connected(vips) => format!("open connections of {} VIPs", vips.len()),

@@ -15,8 +15,8 @@ use super::former_owners::is_frozen;
 use crate::announce::conflict::ForeignClaim;
 use crate::digest::Digest;
 use crate::manifest::desired::{About, Spread};
-use crate::membership::protocol::NoVote;
-use crate::membership::record::NodeRecord;
+use crate::membership::protocol::{Cause, NoVote, Pause};
+use crate::membership::record::{FailoverTime, NodeRecord};
 use crate::membership::view::View;
 use crate::name::{NodeName, PoolName};
 use crate::note::{Note, Reason};
@@ -94,6 +94,10 @@ pub struct Report {
     pub before: Option<(Arc<Generation>, Arc<Placement>)>,
     /// The last owners of the VIPs whose pools stick to them.
     pub last_owners: Owners,
+    /// The absent node that each VIP waits for.
+    pub awaited: Owners,
+    /// VIPs that this node has stopped and expects back.
+    pub resting: Arc<BTreeSet<Vip>>,
     /// VIPs that this node serves and whose addresses the kernel has.
     pub attached: Arc<BTreeSet<Vip>>,
     /// The owners among nodes without a view, while this node is one.
@@ -126,6 +130,10 @@ pub struct Report {
     pub unheard: u64,
     /// How often this node lost its lease.
     pub lapses: u64,
+    /// Its last pause, and the number and total length of all.
+    pub pauses: (Option<Pause>, u64, Duration),
+    /// Its failover time, and the reason.
+    pub failover: (Duration, Cause),
 }
 
 impl Engine {
@@ -216,6 +224,8 @@ impl Engine {
             before,
             view,
             last_owners: self.former_owners.all(),
+            awaited: self.absences.awaited.clone(),
+            resting: self.resting.vips.clone(),
             attached: self.vips.attached().clone(),
             alone: self.alone.report(),
             held_alone: self.vips.alone().clone(),
@@ -247,6 +257,8 @@ impl Engine {
             bad_links: self.bad_links(now),
             unheard: self.unheard,
             lapses: protocol.lapses(),
+            pauses: protocol.pauses(),
+            failover: protocol.failover_time(now),
         }
     }
 }
@@ -265,6 +277,12 @@ pub struct Rank {
 impl Report {
     /// The node that really serves the VIP, as the owner's record or this node's kernel confirms.
     pub fn actual(&self, index: usize, vip: Vip) -> Option<NodeName> {
+        if self.resting.contains(&vip) {
+            return Some(self.node.clone());
+        }
+        if let Some(absent) = self.awaited_peer(vip) {
+            return Some(absent.clone());
+        }
         if self.held_alone.contains(&vip) {
             return self.attached.contains(&vip).then(|| self.node.clone());
         }
@@ -282,6 +300,16 @@ impl Report {
         let record = known.record.as_ref()?;
         let serves = known.leased && record.started == Some(view) && !record.exceptions.contains_key(&vip);
         (serves && matches!(known.state, MemberState::Alive | MemberState::Suspect)).then(|| owner.clone())
+    }
+
+    /// The peer that may be merely paused, and that this VIP waits for.
+    pub fn awaited_peer(&self, vip: Vip) -> Option<&NodeName> {
+        self.awaited.get(&vip).filter(|name| **name != self.node && !self.attached.contains(&vip))
+    }
+
+    /// How long a silent node may be merely paused.
+    pub fn patience(&self) -> Duration {
+        self.generation.as_ref().map_or(Duration::ZERO, |generation| generation.desired.longest_patience())
     }
 
     /// The nodes that serve the VIP without a view, if any.
@@ -510,6 +538,8 @@ impl Report {
             && is_same(&self.view, &earlier.view)
             && is_same(&self.placement, &earlier.placement)
             && Arc::ptr_eq(&self.attached, &earlier.attached)
+            && Arc::ptr_eq(&self.awaited, &earlier.awaited)
+            && Arc::ptr_eq(&self.resting, &earlier.resting)
             && Arc::ptr_eq(&self.held_alone, &earlier.held_alone)
             && self.too_few == earlier.too_few
             && self.foreign == earlier.foreign
@@ -562,6 +592,10 @@ impl Report {
                     refused_vips: latest.map(|it| it.refused.clone()).unwrap_or_default(),
                     cordoned: declared.is_some_and(|node| node.cordon),
                     connections: None,
+                    failover: match name == &self.node {
+                        true => Some(FailoverTime::new(self.failover.0, self.failover.1)),
+                        false => record.and_then(|record| record.failover.clone()),
+                    },
                 };
                 member.add_notes(record.into_iter().flat_map(|record| record.notes.iter().cloned()));
                 let lacked = undefined.iter().find(|it| it.lacking.contains(&name));
@@ -631,6 +665,9 @@ impl Report {
             (VipState::Conflict, Some(Note::new(Reason::ForeignClaim, text)))
         } else if let Some(refused) = refused {
             (VipState::Refused, Some(Note::new(Reason::Refused, refused)))
+        } else if let Some(absent) = self.awaited_peer(vip).filter(|absent| desired.as_ref() != Some(absent)) {
+            let message = format!("waits for {absent}, which may be merely paused (`failover.patience`)");
+            (VipState::Moving, Some(Note::new(Reason::AwaitsOwner, message)))
         } else if desired.is_none() {
             (VipState::Unowned, None)
         } else if desired == actual {

@@ -26,6 +26,10 @@ pub(super) enum Timer {
     FenceRelease,
     /// The members of a first view had enough time to report their eligibility. VIPs start without the missing reports.
     FirstEligibilities,
+    /// VIPs stop waiting for an absent owner.
+    Patience,
+    /// This node gives up a VIP that rests.
+    RestEnd,
     /// A VIP that moved away stops accepting the traffic that was still on its way.
     LingerEnd,
 }

@@ -97,6 +97,8 @@ impl<'j> State<'j> {
             Kind::Drained => (Self::Drained, true),
             Kind::Resumed => (Self::Drained, false),
             Kind::Died | Kind::Left | Kind::Lapsed => (Self::Gone, true),
+            // Only a pause that cost the lease has a key.
+            Kind::Paused if !record.key.is_empty() => (Self::Gone, true),
             Kind::Joined => (Self::Gone, false),
             _ => return None,
         })
@@ -106,8 +108,9 @@ impl<'j> State<'j> {
 impl<'j> Line<'j> {
     fn new(record: &'j Record) -> Self {
         // The time of a failed check is part of the moves that it causes.
-        let unanswered_ms = record.unanswered_ms.filter(|_| record.kind != Kind::CheckFailed);
-        Self { record, more: Vec::new(), unanswered_ms, lasted_ms: None }
+        let unanswered_ms = record.unanswered_ms.filter(|_| !matches!(record.kind, Kind::CheckFailed | Kind::Paused));
+        let lasted_ms = record.unanswered_ms.filter(|_| record.kind == Kind::Paused).map(u64::from);
+        Self { record, more: Vec::new(), unanswered_ms, lasted_ms }
     }
 
     /// The VIPs, each list in order.
@@ -184,7 +187,10 @@ fn entries(journal: &Journal) -> Vec<Entry<'_>> {
     // The same holds for a daemon that crashed: its cleanup helper said goodbye.
     let crashed = journal.records().filter(|(.., record)| record.kind == Kind::Died && record.end() == End::Crashed);
     let crashed: BTreeSet<&str> = crashed.map(|(.., record)| record.key.as_str()).collect();
+    let paused = journal.records().filter(|(.., record)| record.kind == Kind::Paused && !record.key.is_empty());
+    let paused: BTreeSet<&str> = paused.map(|(.., record)| record.key.as_str()).collect();
     let is_shown = |record: &Record| match record.kind {
+        Kind::Died | Kind::Left if paused.contains(record.key.as_str()) => false,
         Kind::Left if crashed.contains(record.key.as_str()) => false,
         Kind::Died | Kind::Left => record.end() == End::Silent || !lapsed.contains(record.key.as_str()),
         _ => record.kind != Kind::Told,
@@ -214,7 +220,7 @@ pub(super) fn incidents(journal: &Journal) -> Vec<Incident<'_>> {
             consequences.push(entry);
             continue;
         }
-        if let (Kind::Died | Kind::Left | Kind::Lapsed, Some(name)) = (&record.kind, &record.node) {
+        if let (Kind::Died | Kind::Left | Kind::Lapsed | Kind::Paused, Some(name)) = (&record.kind, &record.node) {
             ends.push((at.as_millis(), name));
         }
         let mut incident = incidents.len();

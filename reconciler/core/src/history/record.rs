@@ -65,6 +65,8 @@ words! {
         ClaimOver = "claim_over",
         /// A node lost its lease.
         Lapsed = "lapsed",
+        /// A node stalled or was cut off, and was back within the patience.
+        Paused = "paused",
         /// A node has no quorum.
         NoMajority = "no_majority",
         /// It hears one again.
@@ -124,7 +126,8 @@ pub struct Record {
     /// Why, as a part of a sentence.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// For at most so long nobody answered for the VIPs, in milliseconds. For a check, the time since it last passed.
+    /// For at most so long nobody answered for the VIPs, in milliseconds. For a check, the time since it last passed. For a pause,
+    /// its length.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unanswered_ms: Option<u32>,
     /// The former owner still accepted traffic all that time, unless its interface was down.

@@ -29,6 +29,8 @@ pub struct SoakWatch {
     /// The current run by the journal, with the state of the journal and the content from which it follows.
     known: Option<(u64, Digest, Option<Run>)>,
     count: Option<Count>,
+    /// A pause of a node may keep the cluster from being ready for so much longer than a move.
+    pub patience: Duration,
 }
 
 /// The time for which the cluster was ready with one content.
@@ -92,7 +94,7 @@ impl SoakWatch {
         let is_unbroken = |count: &Count| {
             count.digest == digest
                 && now.since(count.seen_at) < MAX_GAP
-                && count.paused_at.is_none_or(|at| now.since(at) < MOVE)
+                && count.paused_at.is_none_or(|at| now.since(at) < MOVE + self.patience)
         };
         let new = Count { digest, since: wall, ready_for: Duration::ZERO, seen_at: now, paused_at: None };
         self.count = self.count.filter(is_unbroken).or(not_ready.is_none().then_some(new));

@@ -139,7 +139,7 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
         Kind::CheckPassed => format!("the check {reason} passes on {name} again{}", after()),
         Kind::InterfaceDown => format!("the interface {reason} of {name} is down"),
         Kind::InterfaceUp => format!("the interface {reason} of {name} is up again{}", after()),
-        Kind::LinkBad => format!("{name} {reason}"),
+        Kind::LinkBad | Kind::Paused => format!("{name} {reason}"),
         Kind::LinkSound => format!("{name} no longer loses packets{}", after()),
         Kind::Claimed => format!("a foreign host claims {}{}", vips(), why()),
         Kind::ClaimOver => format!("no foreign host claims {} any more{}", vips(), after()),

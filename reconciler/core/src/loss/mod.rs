@@ -5,9 +5,10 @@
 //!
 //! The counter of the seal grows with each datagram, whoever gets it, so no receiver can tell which ones it missed. So each heartbeat
 //! carries a second number, which grows with the datagrams to its receiver. Multicast ones have a series of their own, because a switch
-//! may drop them all. The number is an extension of the heartbeat.
+//! may drop them alone: their loss counts only beside a loss of unicast. The number is an extension of the heartbeat.
 
 pub mod blame;
+pub mod load;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -77,8 +78,9 @@ impl Loss {
 #[derive(Debug)]
 struct Span {
     began: Instant,
-    lost: u32,
-    arrived: u32,
+    /// Of datagrams to this node alone, and of multicast ones.
+    lost: [u32; 2],
+    arrived: [u32; 2],
 }
 
 /// A series of numbered datagrams.
@@ -98,6 +100,26 @@ struct Link {
     /// Those to this node alone, and multicast ones.
     series: [Option<Series>; 2],
     spans: VecDeque<Span>,
+}
+
+const UNICAST: usize = 0;
+const MULTICAST: usize = 1;
+
+impl Link {
+    /// The loss of these kinds of datagrams.
+    fn loss(&self, now: Instant, span: Duration, kinds: &[usize]) -> Loss {
+        let sum = |counts: &[u32; 2]| kinds.iter().map(|kind| u64::from(counts[*kind])).sum::<u64>();
+        let within = |spans: u32| self.spans.iter().rev().take_while(move |it| now.since(it.began) < span * spans);
+        let count = |spans: u32| {
+            within(spans)
+                .fold((0, 0), |(lost, sent), it| (lost + sum(&it.lost), sent + sum(&it.lost) + sum(&it.arrived)))
+        };
+        let ((lost, sent), (usually_lost, usually_sent)) = (count(SPANS), count(USUAL_SPANS));
+        let spans = within(SPANS).filter(|it| sum(&it.lost) > 0).count() as u64;
+        let [lost, sent, spans, usual] = [lost, sent, spans, usually_lost * 1_000 / usually_sent.max(1)]
+            .map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+        Loss { lost, sent, spans, usual }
+    }
 }
 
 impl Series {
@@ -176,32 +198,37 @@ impl LossCounts {
         };
         let Some((missing, was_missing)) = taken else { return };
         if link.spans.back().is_none_or(|last| now.since(last.began) >= span) {
-            link.spans.push_back(Span { began: now, lost: 0, arrived: 0 });
+            link.spans.push_back(Span { began: now, lost: [0; 2], arrived: [0; 2] });
             link.spans.retain(|it| now.since(it.began) < span * USUAL_SPANS);
         }
         if let Some(current) = link.spans.back_mut() {
             let missing = u32::try_from(missing).unwrap_or(u32::MAX);
-            current.lost = current.lost.saturating_add(missing).saturating_sub(was_missing.into());
-            current.arrived += 1;
+            let kind = usize::from(is_multicast);
+            current.lost[kind] = current.lost[kind].saturating_add(missing).saturating_sub(was_missing.into());
+            current.arrived[kind] += 1;
         }
     }
 
     /// The losses on each link to this node on which something arrived lately.
     pub fn losses(&self, now: Instant, span: Duration) -> BTreeMap<NodeName, Loss> {
         let of_link = |(name, link): (&NodeName, &Link)| {
-            let within = |spans: u32| link.spans.iter().filter(move |it| now.since(it.began) < span * spans);
-            let count = |spans: u32| {
-                within(spans).fold((0_u32, 0_u32), |(lost, sent), it| {
-                    (lost.saturating_add(it.lost), sent.saturating_add(it.lost).saturating_add(it.arrived))
-                })
-            };
-            let ((lost, sent), (usually_lost, usually_sent)) = (count(SPANS), count(USUAL_SPANS));
-            let usual = u64::from(usually_lost) * 1_000 / u64::from(usually_sent.max(1));
-            let spans = within(SPANS).filter(|it| it.lost > 0).count();
-            let [usual, spans] = [usual, spans as u64].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
-            (sent > 0).then(|| (name.clone(), Loss { lost, sent, spans, usual }))
+            let unicast = link.loss(now, span, &[UNICAST]);
+            // Two lost datagrams and half the rate of a bad link are no chance.
+            let is_confirmed = unicast.lost >= 2 && unicast.lost >= unicast.sent / 40;
+            let all = link.loss(now, span, &[UNICAST, MULTICAST]);
+            (all.sent > 0)
+                .then(|| (name.clone(), if is_confirmed { all } else { Loss { usual: all.usual, ..unicast } }))
         };
         self.links.iter().filter_map(of_link).collect()
+    }
+
+    /// Peers whose multicast gets lost again and again.
+    pub fn losing_multicast(&self, now: Instant, span: Duration) -> impl Iterator<Item = &NodeName> {
+        let loses = move |link: &Link| {
+            let loss = link.loss(now, span, &[MULTICAST]);
+            loss.spans >= 2 && loss.lost >= 3
+        };
+        self.links.iter().filter(move |(_, link)| loses(link)).map(|(name, _)| name)
     }
 
     /// Forgets nodes that are no longer peers.

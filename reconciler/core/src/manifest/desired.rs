@@ -4,6 +4,7 @@
 //! Not here: reading YAML, diagnostics (`manifest`), who owns what (`placement`).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 pub use super::about::About;
 use super::check::Check;
@@ -42,6 +43,21 @@ impl Desired {
         let of_nodes = node::FIELDS.iter().filter(|row| self.nodes.values().any(row.is_later)).map(|row| &row.field);
         let of_pools = vip_pool::FIELDS.iter().filter(|row| self.pools.values().any(row.is_later));
         of_cluster.chain(of_nodes).chain(of_pools.map(|row| &row.field)).collect()
+    }
+
+    /// How long a silent owner of this pool may be merely paused.
+    pub fn patience(&self, pool: &Pool) -> Duration {
+        pool.patience.unwrap_or(self.cluster.failover.patience)
+    }
+
+    /// The longest patience of the cluster and its pools.
+    pub fn longest_patience(&self) -> Duration {
+        self.pools.values().filter_map(|pool| pool.patience).fold(self.cluster.failover.patience, Duration::max)
+    }
+
+    /// How long this pool stays with a silent owner.
+    pub fn wait(&self, pool: &Pool) -> Duration {
+        if pool.is_single_instance() { self.patience(pool) } else { Duration::ZERO }
     }
 
     /// The number of VIPs in all pools.

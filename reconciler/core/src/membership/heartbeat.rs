@@ -13,6 +13,7 @@ use super::view::{Configuration, View, ViewId};
 use crate::digest::Digest;
 use crate::name::NodeName;
 use crate::placement::node_eligibility::NodeEligibility;
+use crate::wire::extension::Kind;
 
 /// The content of a heartbeat. Sender, epoch and counter are in the envelope, where the seal covers them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -122,6 +123,21 @@ bitflags! {
 }
 
 impl Heartbeat {
+    /// Whether it carries the sender's record: as an extension, or at level 1 as a field.
+    pub fn has_record(&self) -> bool {
+        self.record.is_some() || self.record_extension().is_some()
+    }
+
+    /// That record.
+    pub fn sender_record(&self) -> Option<Arc<NodeRecord>> {
+        self.record_extension()
+            .map_or_else(|| self.record.clone(), |content| NodeRecord::from_bytes(content).map(Arc::new))
+    }
+
+    fn record_extension(&self) -> Option<&[u8]> {
+        self.gossip.iter().find_map(|message| Kind::Record.content(message))
+    }
+
     /// The bytes to be sealed.
     ///
     /// # Panics

@@ -8,6 +8,7 @@ pub mod list;
 mod peer;
 pub mod protocol;
 pub mod record;
+mod round_trips;
 pub mod rule;
 pub mod timing;
 pub mod view;

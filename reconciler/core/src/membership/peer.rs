@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::heartbeat::{Flags, Heartbeat, PeerReport, Says};
 use super::record::NodeRecord;
+use super::round_trips::RoundTrips;
 use super::view::{Configuration, View, ViewId};
 use crate::digest::Digest;
 use crate::name::NodeName;
@@ -43,6 +44,16 @@ pub(super) struct Peer {
     pub record: Option<Arc<NodeRecord>>,
     /// When this node last asked it out of turn.
     pub asked_at: Option<Instant>,
+    /// When this node sent the newest datagram that the peer echoed.
+    pub echoed_at: Instant,
+    /// The time that its answers take.
+    pub round_trips: RoundTrips,
+    /// When its last datagram with a lease arrived.
+    pub leased_at: Instant,
+    /// Its incarnations after this epoch count as steady until then, because it has only paused.
+    pub trusted: Option<(u64, Instant)>,
+    /// Until then its multicast does not count.
+    pub unicast_until: Instant,
     /// Reasons to send it a datagram at the end of this step.
     pub owed: Owed,
 }
@@ -105,6 +116,11 @@ impl Peer {
                 record: self.record.take(),
                 owed: std::mem::take(&mut self.owed),
                 asked_at: self.asked_at,
+                echoed_at: self.echoed_at,
+                round_trips: self.round_trips,
+                leased_at: self.leased_at,
+                trusted: self.trusted,
+                unicast_until: self.unicast_until,
                 ..Self::default()
             };
         }

@@ -4,14 +4,17 @@
 //! at level 1 (`earlier`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::time::Duration;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::name::CheckName;
 use crate::note::Note;
 use crate::vip::Vip;
 
+use super::timing::Timing;
 use super::view::ViewId;
 
 /// The record of one node. Within an epoch, the larger `version` is the newer one.
@@ -45,6 +48,35 @@ pub struct NodeRecord {
     pub contradicted: BTreeMap<Vip, String>,
     /// The checks that the node's configuration defines. `None` at level 1, and if they do not fit in a datagram.
     pub defined_checks: Option<BTreeSet<CheckName>>,
+    /// Its failover time. `None` at level 1.
+    pub failover: Option<FailoverTime>,
+}
+
+/// The time after which the peers take over from a silent node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailoverTime {
+    /// The time in milliseconds.
+    pub millis: u32,
+    /// Why it is not shorter.
+    pub reason: String,
+}
+
+impl FailoverTime {
+    /// A time with its reason.
+    pub fn new(time: Duration, reason: impl Display) -> Self {
+        Self { millis: u32::try_from(time.as_millis()).unwrap_or(u32::MAX), reason: reason.to_string() }
+    }
+
+    /// Whether it is longer than that of a calm node without multicast. Shorter ones change too often for a commit each time.
+    pub fn is_long(&self) -> bool {
+        Duration::from_millis(self.millis.into()) > Timing::default().silence
+    }
+}
+
+impl Display for FailoverTime {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} ms ({})", self.millis, self.reason)
+    }
 }
 
 /// Gives each field a number. A number never changes, and is never used again.
@@ -86,6 +118,7 @@ numbered! {
     11 = exceptions,
     12 = contradicted,
     13 = defined_checks,
+    20 = failover,
 }
 
 fn bytes_of(value: &impl Serialize) -> Vec<u8> {

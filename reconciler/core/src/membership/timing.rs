@@ -72,7 +72,7 @@ impl Timing {
         }
     }
 
-    /// The times of the close watch, for any profile: nodes hear each other twice in a heartbeat.
+    /// The times while multicast connects all nodes, for any profile: they hear each other twice in a heartbeat.
     #[must_use]
     pub fn close(&self) -> Self {
         let percent = |n: u32| self.heartbeat * n / 100;

@@ -126,7 +126,8 @@ impl Commit {
         if self.changes_pace && random.below(2) == 0 {
             let heartbeat = Duration::from_millis([50, 100, 200][random.pick(3)]);
             let adapts = heartbeat == Failover::default().heartbeat && random.below(4) > 0;
-            next.failover = Failover { heartbeat, profile: [Profile::Default, Profile::Fast][random.pick(2)], adapts };
+            let (profile, patience) = ([Profile::Default, Profile::Fast][random.pick(2)], pools::patience(random));
+            next.failover = Failover { heartbeat, profile, adapts, patience };
             return next;
         }
         if self.changes_pools && random.below(3) > 0 {

@@ -11,6 +11,7 @@ use crate::engine::action::Action;
 use crate::engine::event::Event;
 use crate::engine::host::HostState;
 use crate::manifest::desired::Desired;
+use crate::membership::protocol::Strain;
 use crate::name::PoolName;
 use crate::placement::Owners;
 use crate::placement::generation::Generation;
@@ -70,6 +71,7 @@ pub(super) struct Machine {
     pub disk: Disk,
     pub damped: BTreeMap<PoolName, Instant>,
     pub owners: Owners,
+    pub strains: Vec<Strain>,
     /// The wall clock is ahead by this many milliseconds.
     pub ahead: i64,
     pub last_good: Option<Arc<Generation>>,

@@ -29,6 +29,11 @@ pub(super) fn few() -> BTreeMap<String, String> {
     BTreeMap::from([("one-of".to_owned(), "few".to_owned())])
 }
 
+/// A value of `failover.patience`.
+pub(super) fn patience(random: &mut Random) -> Duration {
+    Duration::from_secs([0, 1, 3, 4][random.pick(4)])
+}
+
 /// Changes one pool, or the addresses of two.
 pub(super) fn change(pools: &mut Pools, random: &mut Random, nodes: usize) {
     let (one, other) = (pick(pools, random), pick(pools, random));
@@ -75,7 +80,8 @@ fn free_name(pools: &Pools) -> Option<PoolName> {
 
 /// Changes a rule that only tells the owner what to do.
 fn change_host_rule(pool: &mut Pool, random: &mut Random) {
-    match random.below(5) {
+    match random.below(6) {
+        5 => pool.patience = Some(patience(random)),
         0 => pool.linger = [None, Some(0), Some(1), Some(30)][random.pick(4)].map(Duration::from_secs),
         1 => pool.finish = Duration::from_secs(random.below(2)),
         2 => pool.gateway = !pool.gateway,

@@ -31,6 +31,8 @@ pub enum Breach {
     Unhealthy,
     /// The VIP moved without a fault, a failback or a commit that asks for it.
     Unexplained,
+    /// The VIP moved although a hiccup or its owner's pause ended within the patience.
+    Impatient,
     /// The node runs a commit that a hold, a soak or a rewritten history forbids.
     Premature,
 }

@@ -222,6 +222,8 @@ pub(super) struct World {
     were_available: BTreeSet<Vip>,
     /// Only a failback is a reason for a VIP to move now.
     must_stay: bool,
+    /// A pause or a hiccup is no reason for these VIPs to move.
+    must_wait: BTreeSet<Vip>,
     /// The last time at which a node ended a wait for failback.
     failback_at: Instant,
     healing: bool,
@@ -324,6 +326,7 @@ impl World {
             has_other_builds,
             were_available: commit.available().collect(),
             must_stay: false,
+            must_wait: BTreeSet::new(),
             failback_at: Instant::ZERO,
             first_commit: commit.clone(),
             commit,
@@ -500,6 +503,8 @@ impl World {
         self.step(node, Event::Damped(self.machines[node].damped.clone()));
         if !self.machines[node].has_first_level {
             self.step(node, Event::Owners(self.machines[node].owners.clone()));
+            self.step(node, Event::Strains(self.machines[node].strains.clone()));
+            self.step(node, Event::Load(0));
             self.step(node, Event::DefinedChecks((0..TWO).map(check).collect()));
         }
         if !kept.is_empty() && self.flows.is_none() {
@@ -640,7 +645,7 @@ impl World {
         }
         let local = machine.clock.local(self.now);
         let explained = explains.then(|| (describe_event(&event), engine.host()));
-        if engine.protocol().watches_closely() {
+        if engine.protocol().asked_lease() < engine.protocol().timing().lease {
             machine.watched_closely_at = self.now;
         }
         // The lease of a node that has said goodbye ends as planned.
@@ -825,6 +830,9 @@ impl World {
                 }
             }
             Action::Damped(damped) => self.machines[node].damped = damped,
+            // Most runs forget, or their frequent faults would leave the lower rungs of the ladder untested.
+            Action::Strains(strains) if self.options.seed.is_multiple_of(4) => self.machines[node].strains = strains,
+            Action::Strains(_) => {}
             Action::Owners(owners) => self.machines[node].owners = owners,
             Action::Send(datagram) => {
                 self.report.datagrams += 1;

@@ -20,6 +20,7 @@ use super::wall_time::WallTime;
 use super::{page, rollout, voters};
 use crate::digest::Digest;
 use crate::manifest::about::About;
+use crate::membership::record::FailoverTime;
 use crate::name::{CheckName, HostName, InterfaceName, NodeName, PoolName};
 use crate::note::{Note, Reason};
 use crate::phrase::and_more;
@@ -97,6 +98,8 @@ struct NodeBody {
     last_owner_of: BTreeSet<Vip>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
     refused_vips: BTreeSet<Vip>,
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    failover: Option<FailoverTime>,
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     cordoned: bool,
 }
@@ -249,6 +252,7 @@ pub fn render_with_links(snapshot: &Snapshot, previous: &Files, web: Option<&str
             kept_pools: member.kept_pools.clone(),
             last_owner_of: member.last_owner_of.clone(),
             refused_vips: member.refused_vips.clone(),
+            failover: member.failover.clone().filter(FailoverTime::is_long),
             cordoned: member.cordoned,
         };
         files.insert(format!("nodes/{}.yaml", member.node), document("NodeStatus", member.node.as_str(), body));
@@ -320,6 +324,7 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
             refused_vips: body.refused_vips,
             cordoned: body.cordoned,
             connections: None,
+            failover: body.failover,
         });
     }
     // Each condition of the cluster is the worst one of its pools.

@@ -55,6 +55,7 @@ pub fn snapshot() -> Snapshot {
         refused_vips: Default::default(),
         cordoned: false,
         connections: None,
+        failover: None,
     };
     let runs = format!("{} runs", revision(1));
     Snapshot {

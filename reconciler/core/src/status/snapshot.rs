@@ -16,6 +16,7 @@ use super::wall_time::WallTime;
 use crate::digest::Digest;
 use crate::manifest::about::About;
 use crate::manifest::desired::Desired;
+use crate::membership::record::FailoverTime;
 use crate::name::{CheckName, ClusterName, HostName, InterfaceName, NodeName, PoolName};
 use crate::note::{Note, Reason};
 use crate::placement::spread::Shares;
@@ -173,6 +174,9 @@ pub struct MemberStatus {
     /// Open TCP connections to VIPs on its host, if it reported them lately.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connections: Option<usize>,
+    /// The time after which its peers take over if it falls silent. The status branch has only long ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failover: Option<FailoverTime>,
 }
 
 impl MemberStatus {

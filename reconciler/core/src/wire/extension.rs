@@ -63,6 +63,8 @@ kinds! {
     ReportPart = [0xfe, 2], since SECOND,
     /// The sender's record (`membership::record`).
     Record = [0xfe, 3], since SECOND,
+    /// Absent nodes whose VIPs wait for them (`engine::absences`).
+    Awaiting = [0xfe, 8], since SECOND,
 }
 
 impl Kind {

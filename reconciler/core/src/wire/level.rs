@@ -25,6 +25,8 @@ impl Level {
     /// - A node reports the failing checks of a pool that it keeps, too.
     /// - A record is an extension with numbered fields.
     /// - The digest of a desired state is complete.
+    /// - VIPs wait for an owner that may be merely paused, and a node may ask for a lease below 107 ms.
+    /// - Manifests may have `failover.patience`.
     /// - Manifests may have `https://` in a check.
     pub const SECOND: Self = Self(2);
 

@@ -8,5 +8,6 @@ mod from_the_field;
 mod many_vips;
 mod multicast;
 mod nine_nodes;
+mod pauses;
 mod recovery;
 mod witness;

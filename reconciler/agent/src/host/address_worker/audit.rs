@@ -19,9 +19,19 @@ use rendezvip_core::vip::Vip;
 impl<Deliver: Fn(Event)> Work<'_, Deliver> {
     /// Audits the parts that are due.
     pub(super) fn audit(&mut self, state: &HostState, audit: &Audit) {
-        // A new field needs a comparison. Those without a name belong to the fence, and `senders` to `source_routes`.
-        let HostState { lease: _, alone: _, may_be_alone: _, senders: _, guarded, on_loopback, vips, connections } =
-            state;
+        // A new field needs a comparison. Those without a name belong to the fence, `senders` to `source_routes`, and `resting`
+        // to the hooks.
+        let HostState {
+            lease: _,
+            alone: _,
+            may_be_alone: _,
+            senders: _,
+            resting: _,
+            guarded,
+            on_loopback,
+            vips,
+            connections,
+        } = state;
         // Until a desired state is loaded, the engine may not know which VIPs an earlier daemon left for their connections.
         let is_known = guarded.is_some();
         audit.check(Part::Addresses, || if is_known { self.audit_addresses(vips, on_loopback) } else { Ok(()) });

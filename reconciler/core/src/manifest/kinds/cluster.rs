@@ -15,9 +15,16 @@ use super::super::table::{Row, digested, keep, row};
 use super::super::tree::Node;
 use super::place;
 use crate::name::ClusterName;
+use crate::wire::level::Level;
 
 /// The shortest and the longest heartbeat.
 pub const HEARTBEAT: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(10));
+
+/// `failover.patience` of a Cluster that does not set it. keepalived's defaults wait as long.
+pub const PATIENCE: Duration = Duration::from_secs(3);
+
+/// The longest patience.
+pub const LONGEST_PATIENCE: Duration = Duration::from_secs(30);
 
 /// `kind: Cluster`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,18 +89,29 @@ pub struct Failover {
     /// No heartbeat is declared: nodes that hear each other more often may find a dead one sooner.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adapts: bool,
+    /// How long a silent host may be merely paused.
+    #[serde(default = "default_patience", skip_serializing_if = "is_default_patience")]
+    pub patience: Duration,
+}
+
+const fn default_patience() -> Duration {
+    PATIENCE
+}
+
+fn is_default_patience(patience: &Duration) -> bool {
+    *patience == PATIENCE
 }
 
 impl Failover {
     /// The repository declares this heartbeat.
     pub const fn declared(heartbeat: Duration, profile: Profile) -> Self {
-        Self { heartbeat, profile, adapts: false }
+        Self { heartbeat, profile, adapts: false, patience: PATIENCE }
     }
 }
 
 impl Default for Failover {
     fn default() -> Self {
-        Self { heartbeat: Duration::from_millis(100), profile: Profile::Default, adapts: true }
+        Self { heartbeat: Duration::from_millis(100), profile: Profile::Default, adapts: true, patience: PATIENCE }
     }
 }
 
@@ -188,9 +206,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
     digested(
         "spec.failover.heartbeat",
         Form::Text(&pattern::DURATION),
-        Absent::Means("100ms, or 50ms [by multicast](internals/protocol.md#close-watch)"),
+        Absent::Means("100ms, or 50ms by multicast"),
         "Interval between the heartbeats of each two nodes, 20ms to 10s. All failover times scale with it. Without \
-         it, the nodes find a dead one sooner where the network passes multicast.",
+         it, each node [tunes its own failover time](faults.md#times).",
         "200ms",
         |r, _, node, draft| {
             keep(&mut draft.failover.heartbeat, r.duration_within(node, "heartbeat", HEARTBEAT.0, HEARTBEAT.1));
@@ -209,13 +227,29 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
         "spec.failover.profile",
         Form::Words(words::<Profile>),
         Absent::Value("default"),
-        "`fast` detects a dead node sooner, but tolerates a stall of only 25 ms on a busy host. `default` tolerates \
-         60 ms, and is as fast while [no node is late](internals/protocol.md#close-watch). See \
-         [times](faults.md#times).",
+        "`fast` keeps a short failover time on a host that stalls, and tolerates only 25 ms there. `default` is as \
+         fast on calm hosts. See [times](faults.md#times).",
         "fast",
         |r, _, node, draft| keep(&mut draft.failover.profile, r.word(node, "profile")),
         |cluster, lines| lines.word("profile", cluster.failover.profile),
     ),
+    digested(
+        "spec.failover.patience",
+        Form::Text(&pattern::DURATION),
+        Absent::Value("3s"),
+        "How long a silent host may be merely [paused](faults.md#pauses), up to 30s. Its connections are not reset and \
+         its single-instance pools do not move before then. Also the longest failover time that a node chooses.",
+        "10s",
+        |r, _, node, draft: &mut Draft| {
+            keep(&mut draft.failover.patience, r.duration_within(node, "patience", Duration::ZERO, LONGEST_PATIENCE));
+        },
+        |cluster: &Cluster, lines| {
+            if cluster.failover.patience != PATIENCE {
+                lines.add("patience", cluster.failover.patience.as_millis());
+            }
+        },
+    )
+    .since(Level::SECOND, None, |cluster| cluster.failover.patience != PATIENCE),
     row(
         "spec.allowEmpty",
         Form::Boolean,

@@ -20,6 +20,7 @@ use super::super::reader::{self, Reader};
 use super::super::sender;
 use super::super::table::{Row, digested, keep, row};
 use super::super::tree::{self, Value};
+use super::cluster::LONGEST_PATIENCE;
 use super::node::Node;
 use super::{labels, place, text_of};
 use crate::name::{CheckName, HostName, InterfaceName, NodeName, PoolName};
@@ -56,6 +57,8 @@ pub struct Pool {
     pub linger: Option<Duration>,
     /// `handover.finish`: how long services on the old owner may take to stop before they start on the new one.
     pub finish: Duration,
+    /// `failover.patience`, if the pool sets it.
+    pub patience: Option<Duration>,
     /// Hosts use the VIPs as their gateway: connections that the owner routes go on at it, too.
     pub gateway: bool,
     /// `source.to`: networks to which the owner sends from the VIP.
@@ -90,6 +93,7 @@ impl Default for Pool {
             failback: Failback::After(Duration::from_secs(10)),
             linger: None,
             finish: Duration::ZERO,
+            patience: None,
             gateway: false,
             sends_to: BTreeSet::new(),
             partition: Partition::Strict,
@@ -119,6 +123,11 @@ impl Pool {
     /// How long connections stay open on the old owner after a planned move.
     pub fn linger(&self) -> Duration {
         self.linger.unwrap_or(LINGER)
+    }
+
+    /// Whether the service behind the pool must not run twice, so that a move cannot be undone.
+    pub fn is_single_instance(&self) -> bool {
+        self.linger().is_zero() || !self.finish.is_zero()
     }
 
     /// How long the old owner accepts traffic after a move, with or without a connection. Any other time counts in full.
@@ -446,6 +455,27 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "5m",
         |r, _, node, draft| keep(&mut draft.fields.failback, r.duration(node, "after").map(Failback::After)),
     ),
+    row(
+        "spec.failover",
+        Form::Mapping,
+        Absent::Means("as in the Cluster"),
+        "Handling of a silent owner.",
+        "{patience: 10s}",
+        |_, _, _, _| {},
+    ),
+    digested(
+        "spec.failover.patience",
+        Form::Text(&pattern::DURATION),
+        Absent::Means("as in the Cluster"),
+        "How long a silent owner may be merely [paused](faults.md#pauses), up to 30s. Its connections are not reset \
+         before then. A pool with `linger: 0s` or `finish` does not move before then.",
+        "10s",
+        |r, _, node, draft: &mut Draft| {
+            draft.fields.patience = r.duration_within(node, "patience", Duration::ZERO, LONGEST_PATIENCE);
+        },
+        |pool: &Pool, lines| pool.patience.into_iter().for_each(|patience| lines.add("patience", patience.as_millis())),
+    )
+    .since(Level::SECOND, None, |pool| pool.patience.is_some()),
     row(
         "spec.handover",
         Form::Mapping,

@@ -96,6 +96,9 @@ impl Protocol {
             let kept = earlier.get(name).filter(|(epoch, _)| *epoch == member.epoch);
             self.current.acked_from.insert(name.clone(), kept.copied().unwrap_or((member.epoch, new)));
         }
+        if self.accepted().is_none_or(|before| before.configuration() != view.configuration()) {
+            self.forget_confirmation();
+        }
         self.note_owned(now);
         self.loaded.in_force = Some(view.body().generation);
         self.led_by = self.led_by.take().filter(|configuration| configuration.number > view.configuration().number);
@@ -141,7 +144,7 @@ impl Protocol {
             return;
         };
         // A single voter needs no acknowledgement. It renews its lease with its own heartbeat.
-        let until = self.majority_ack(view.configuration()).min(now + self.timing.lease);
+        let until = self.majority_ack(view.configuration()).min(now + self.timing.lease.max(self.asked_lease()));
         let until = if self.keeps(Rule::LeaseFollowsVoters) { until } else { until.max(self.lease.unwrap_or(until)) };
         // Renewing an expired lease restarts all VIPs, so it needs the same proof as a start.
         let may_resume = || until > now && self.is_settled() && self.is_established(now);
@@ -155,7 +158,7 @@ impl Protocol {
             self.tell_all();
         }
         // A short lease stops the answers early, but lapses only when the long one would.
-        let lapses_at = until + (self.timing.lease - self.times().lease);
+        let lapses_at = until + self.timing.lease.saturating_sub(self.asked_lease()).min(self.lapse_delay());
         let is_shorter = self.lease.replace(until) > Some(until);
         self.lapses_at = if is_shorter { lapses_at } else { lapses_at.max(self.lapses_at) };
         self.wake(until);
@@ -163,15 +166,28 @@ impl Protocol {
 
     /// Until when does a majority of each set acknowledge this node?
     pub(super) fn majority_ack(&self, configuration: &Configuration) -> Instant {
-        let ack_of = |name: &NodeName| {
-            let of_peer = || self.peers.get(name).and_then(|peer| peer.ack_until).unwrap_or(Instant::ZERO);
-            if *name == self.me { Instant::NEVER } else { of_peer() }
+        self.majority_until(configuration, |peer| peer.ack_until.unwrap_or(Instant::ZERO))
+    }
+
+    /// The latest instant that `until` reaches for a majority of each set. This node always counts.
+    pub(super) fn majority_until(&self, configuration: &Configuration, until: impl Fn(&Peer) -> Instant) -> Instant {
+        /// Sets of up to this size need no allocation. Each datagram leads here several times.
+        const FEW: usize = 8;
+        let of_voter = |name: &NodeName| match self.peers.get(name) {
+            Some(peer) => until(peer),
+            None if *name == self.me => Instant::NEVER,
+            None => Instant::ZERO,
         };
-        let of = |set: &BTreeSet<NodeName>| {
-            let mut until: Vec<Instant> = set.iter().map(ack_of).collect();
-            *until.select_nth_unstable((set.len() - 1) / 2).1
+        let of_set = |set: &BTreeSet<NodeName>| {
+            let (mut few, mut many) = ([Instant::ZERO; FEW], Vec::new());
+            let all = few.get_mut(..set.len()).unwrap_or_else(|| {
+                many.resize(set.len(), Instant::ZERO);
+                &mut many
+            });
+            all.iter_mut().zip(set).for_each(|(slot, name)| *slot = of_voter(name));
+            *all.select_nth_unstable((set.len() - 1) / 2).1
         };
-        self.sets_of(configuration).map(of).fold(Instant::NEVER, Instant::min)
+        self.sets_of(configuration).map(of_set).fold(Instant::NEVER, Instant::min)
     }
 
     /// Do more than half of each set satisfy `holds`?

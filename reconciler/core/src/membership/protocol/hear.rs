@@ -39,6 +39,10 @@ impl Protocol {
         if (epoch, counter) <= (peer.epoch, peer.counter) {
             return Err(Unheard::Stale);
         }
+        if epoch > peer.epoch || peer.contact.silent_since.is_some() {
+            self.welcome(now, from);
+        }
+        let Some(peer) = self.peers.get_mut(from) else { return Err(Unheard::Stranger) };
         let is_first = heartbeat.flags.contains(Flags::MULTICAST)
             && peer.contact.multicast_at.is_none_or(|at| now >= at + self.timing.heartbeat * 3);
         let went_on = peer.reported.accepted != heartbeat.accepted;
@@ -50,6 +54,7 @@ impl Protocol {
         peer.hear(now, epoch, counter, heartbeat);
         peer.count_on(now + silence, lease);
         if peer.is_leased() {
+            peer.leased_at = now;
             self.alone.company_at = now;
             self.alone.had_company = true;
         }
@@ -65,6 +70,9 @@ impl Protocol {
 
         if heartbeat.configuration.as_ref().is_some_and(|it| it.next.is_some()) {
             self.track_peers();
+        }
+        if heartbeat.flags.contains(Flags::GOODBYE) && self.has_stopped(from) {
+            self.forget_confirmation();
         }
         self.hear_of_me(from, now);
         self.bodies.receive(heartbeat);
@@ -110,19 +118,27 @@ impl Protocol {
         let Some(peer) = self.peers.get_mut(from) else { return };
         let Some(report) = peer.report_of(&self.me) else { return };
         let (epoch, counter, acked) = (report.epoch, report.counter, report.says.contains(Says::ACK));
+        let is_gone = report.says.contains(Says::GONE);
         if epoch > self.incarnation.epoch {
-            let is_gone = report.says.contains(Says::GONE);
             return self.hear_of_later_epoch(now, epoch, is_gone);
         }
         if epoch != self.incarnation.epoch {
             return;
         }
-        let Some((at, lease)) = self.pace.sent_at(counter) else { return };
+        if is_gone && peer.ack_until > Some(now) && !self.own.goodbye {
+            return self.wake_from_freeze(now);
+        }
+        let sent = self.pace.sent_at(counter);
+        peer.round_trips.echoed(now, counter, sent.map(|(at, _)| at));
+        let Some((at, lease)) = sent else { return };
         let until =
             at + if are_on_disk { lease.min(Duration::from_micros(peer.reported.longest.into())) } else { lease };
         peer.echo_until = peer.echo_until.max(Some(until));
         if acked && until > now {
             peer.ack_until = peer.ack_until.max(Some(until));
+        }
+        if std::mem::replace(&mut peer.echoed_at, at) < at {
+            self.note_confirmation(now);
         }
     }
 

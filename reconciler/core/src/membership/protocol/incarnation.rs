@@ -26,7 +26,9 @@ impl Protocol {
         }
         self.incarnation.epoch = self.epoch_after_this(now);
         self.disk.changed = true;
-        self.lease = None;
+        if let Some(until) = self.lease.take() {
+            self.pauses.leased_at = until.before(self.asked_lease()).min(now);
+        }
         self.current.clean = None;
         self.own.goodbye = false;
         for peer in self.peers.values_mut() {
@@ -139,6 +141,7 @@ impl Protocol {
     /// Forgets all views and peers. That is as safe as a restart of the host, and costs the same wait.
     pub(super) fn start_over(&mut self, now: Instant) {
         self.peers.clear();
+        self.forget_confirmation();
         self.led_by = None;
         self.current = Current { accepted_at: now, ..Current::default() };
         self.waits = Waits::default();

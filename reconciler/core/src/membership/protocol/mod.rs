@@ -14,7 +14,8 @@
 //! | `recorded` | whether later voters run out of reach |
 //! | `incarnation`, `leave` | when this node begins anew, and how it leaves |
 //! | `pace`, `multicast` | when to send, and what |
-//! | `watch` | how long the next leases are |
+//! | `pauses` | what follows a time without a quorum |
+//! | `ladder` | how long the next leases are |
 //! | `alone` | what a node may do while it is alone |
 //!
 //! Call order in one step: first [`Protocol::begin`], which finds stalls and lapses before anything can revive a
@@ -26,9 +27,11 @@ mod alone;
 mod crossed;
 mod hear;
 mod incarnation;
+mod ladder;
 mod leave;
 mod multicast;
 mod pace;
+mod pauses;
 mod propose;
 mod recorded;
 mod start;
@@ -37,7 +40,6 @@ mod successors;
 #[cfg(test)]
 pub(super) mod tests;
 mod voters;
-mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -58,13 +60,16 @@ use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
 
 use crossed::differs;
+use ladder::Ladder;
+pub use ladder::{Cause, Strain, Tuning};
 pub use multicast::{MULTICAST_FROM, Multicast};
+pub use pauses::Pause;
+use pauses::Pauses;
 pub use recorded::Recorded;
 use recorded::RecordedVoters;
 pub use start::Start;
 use state::{Alone, Bodies, Current, Disk, Incarnation, Loaded, OwnEligibility, Pace, Waits};
 pub use voters::NoVote;
-pub use watch::Closeness;
 
 /// A new incarnation of a node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -145,8 +150,8 @@ pub struct Protocol {
     me: NodeName,
     without: Vec<Rule>,
     timing: Timing,
-    /// When this node may ask for the shorter lease.
-    closeness: Closeness,
+    ladder: Ladder,
+    pauses: Pauses,
     incarnation: Incarnation,
     peers: BTreeMap<NodeName, Peer>,
     disk: Disk,
@@ -176,7 +181,8 @@ impl Protocol {
             me: birth.me,
             without: birth.without,
             timing,
-            closeness: Closeness::Never,
+            ladder: Ladder::default(),
+            pauses: Pauses::default(),
             incarnation: Incarnation { epoch: birth.epoch, boot: birth.at, ..Incarnation::default() },
             peers: BTreeMap::new(),
             disk: Disk::new(birth.on_disk),
@@ -418,9 +424,8 @@ impl Protocol {
         if late > self.timing.stall {
             self.make_up_for(now, late);
         }
-        if self.lease.is_some() && late > self.timing.stall * 3 / 2 {
-            self.strain(now);
-        }
+        self.pauses.stall = self.pauses.stall.max(late);
+        self.notice_overdue_quorum(now);
         // The lease that this node granted itself is over, too. Peers that came meanwhile must be heard first.
         if now.since(self.pace.due) > self.timing.lease {
             self.alone.company_at = now;
@@ -430,7 +435,6 @@ impl Protocol {
         if over && self.keeps(Rule::LapseIsFinal) {
             self.begin_incarnation(now);
             self.incarnation.lapses += 1;
-            self.strain(now);
             return true;
         }
         if over {
@@ -460,15 +464,9 @@ impl Protocol {
         if !self.keeps(Rule::SilenceOutlastsLease) {
             timing.silence = timing.lease * 4 / 5;
         }
-        // Peers learn of the shorter lease now, and may then forget the longer one. So earlier acknowledgements count
-        // for the shorter one.
-        if timing.lease < self.timing.lease && self.keeps(Rule::ShorterFromNowOn) {
-            let most = now + timing.lease;
-            for peer in self.peers.values_mut() {
-                peer.ack_until = peer.ack_until.map(|until| until.min(most));
-                peer.echo_until = peer.echo_until.map(|until| until.min(most));
-            }
-            self.pace.shorten(timing.lease);
+        if timing != self.timing {
+            self.forget_confirmation();
+            self.shorten_to(now, timing.lease);
         }
         self.timing = timing;
     }

@@ -1,7 +1,7 @@
 //! One heartbeat for all: a multicast datagram takes the place of the pairs.
 //!
 //! In: the peers whose multicast arrives, time. Out: [`Multicast`] datagrams, and the pairs that need no heartbeat of
-//! their own. Not here: the content of a heartbeat (`pace`), the leases that it allows (`watch`), groups and sockets
+//! their own. Not here: the content of a heartbeat (`pace`), the leases that it allows (`ladder`), groups and sockets
 //! (`agent`).
 //!
 //! Each node sends one datagram to all others every half heartbeat, and nobody answers it: a peer's next one acknowledges
@@ -17,7 +17,7 @@ use serde::Serialize;
 
 use super::pace::drawn;
 use super::state::GroupPace;
-use super::{Closeness, Protocol};
+use super::{Protocol, Tuning};
 use crate::membership::heartbeat::{Flags, Heartbeat, Says};
 use crate::membership::peer::Peer;
 use crate::name::NodeName;
@@ -51,10 +51,10 @@ impl Protocol {
     /// Comes before [`Protocol::flush`]: the datagram for all peers that is due now. Peers that it reaches get no
     /// other one for the same news.
     pub fn multicast(&mut self, now: Instant) -> Option<Multicast> {
-        let from = if self.closeness == Closeness::Never { DECLARED_FROM } else { MULTICAST_FROM };
+        let from = if self.ladder.tuning == Tuning::Declared { DECLARED_FROM } else { MULTICAST_FROM };
         if self.peers.len() + 1 < from {
             (self.pace.group.due, self.pace.group.is_used) = (Instant::NEVER, false);
-            self.watch(now);
+            self.climb(now);
             return None;
         }
         if self.pace.group.due == Instant::NEVER {
@@ -63,7 +63,7 @@ impl Protocol {
         if now >= self.pace.group.due || !self.pace.group.is_used {
             let connected = self.peers.values().filter(|peer| self.is_connected(now, peer)).take(PAYS_FROM).count();
             self.use_group(now, connected == PAYS_FROM);
-            self.watch(now);
+            self.climb(now);
         }
         let beats = now >= self.pace.group.due;
         if beats {
@@ -136,7 +136,12 @@ impl Protocol {
 
     /// Does the peer's multicast arrive?
     pub(super) fn hears_multicast(&self, now: Instant, peer: &Peer) -> bool {
-        peer.contact.multicast_at.is_some_and(|at| now < at + self.timing.heartbeat * 3)
+        now >= peer.unicast_until && peer.contact.multicast_at.is_some_and(|at| now < at + self.timing.heartbeat * 3)
+    }
+
+    /// The peer's multicast arrives only in part, so both nodes go on as a pair until then.
+    pub fn prefer_unicast(&mut self, name: &NodeName, until: Instant) {
+        self.peers.get_mut(name).into_iter().for_each(|peer| peer.unicast_until = until);
     }
 
     /// Does multicast connect both nodes in both directions?

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{Outgoing, Protocol};
+use super::{Outgoing, Protocol, Tuning};
 use crate::digest::Digest;
 use crate::membership::heartbeat::{Flags, Heartbeat, PeerReport, Says};
 use crate::membership::peer::{Owed, Peer};
@@ -75,7 +75,10 @@ impl Protocol {
     /// Has this node heard the peer without a gap for `join`, or at least for 2 D?
     pub(super) fn steadiness(&self, now: Instant, peer: &Peer) -> Says {
         let since = peer.contact.steady_since.filter(|_| self.is_heard(now, peer) && !peer.goodbye);
-        let lasted = since.map_or(Duration::ZERO, |since| now.since(since));
+        // A daemon that has just started knows no owners yet.
+        let trusted = peer.trusted.filter(|_| peer.reported.accepted.is_some());
+        let is_trusted = trusted.is_some_and(|(epoch, until)| peer.epoch > epoch && now < until);
+        let lasted = since.map_or(Duration::ZERO, |since| if is_trusted { self.timing.join } else { now.since(since) });
         let mut says = Says::empty();
         says.set(Says::STEADY, lasted >= self.timing.join);
         says.set(Says::THERE, lasted >= self.timing.silence * 2);
@@ -97,6 +100,7 @@ impl Protocol {
             self.wake(self.pace.beat_at);
         }
         self.ask_out_of_turn(now);
+        self.tell_first_acks(now);
 
         let owed = self.peers.iter_mut().filter(|(_, peer)| peer.owed.anything());
         let owed: Vec<_> = owed.map(|(name, peer)| (name.clone(), std::mem::take(&mut peer.owed))).collect();
@@ -125,12 +129,30 @@ impl Protocol {
         let is_reached = self.is_reached(now, peer);
         // Nodes that know different peers may disagree on who begins. To a silent peer both send.
         let beats = !is_reached && (self.starts(&self.me, name) || self.is_silent(now, peer));
+        let is_tuned = matches!(self.ladder.tuning, Tuning::UpTo(_)) && self.is_heard(now, peer);
         let peer = self.peers.get_mut(name).expect("a peer");
         peer.owed.beat |= beats;
+        peer.owed.ask |= is_tuned && peer.round_trips.wants_sample(now, is_reached);
         peer.owed.tell |= is_reached && (peer.lacks_record() || peer.reported.disk != self.disk.tag);
         if is_reached && !self.bodies.eligibilities.contains_key(&peer.reported.eligibility) {
             (peer.owed.ask, peer.asked_at) = (true, Some(now));
         }
+    }
+
+    /// Tells a member that returns at once when this node begins to acknowledge it.
+    fn tell_first_acks(&mut self, now: Instant) {
+        if self.pauses.patience.is_zero() {
+            return;
+        }
+        let mut next = Instant::NEVER;
+        for (name, (_, from)) in &mut self.current.acked_from {
+            if *from >= now {
+                next = next.min(*from + Duration::from_micros(1));
+            } else if std::mem::replace(from, Instant::ZERO) > Instant::ZERO {
+                self.peers.get_mut(name).into_iter().for_each(|peer| peer.owed.ask = true);
+            }
+        }
+        self.wake(next);
     }
 
     /// Asks peers from which something is late, every `retry`.
@@ -138,22 +160,18 @@ impl Protocol {
         let timing = self.times();
         let asked_recently = |at: Instant, span: Duration| now < at + span;
         let few_beats = timing.heartbeat * 3;
-        let majority_ack = self.accepted().filter(|_| self.lease.is_some()).map(|view| {
+        let ages_at = |peer: &Peer| peer.ack_until.map_or(Instant::ZERO, |it| it.before(self.slack_of(&timing, peer)));
+        let risk_at = self.accepted().filter(|_| self.lease.is_some()).map(|view| {
             // The next voters count, too. With three nodes one acknowledgement is enough, with four it takes two, and
             // the fourth need not be up.
             let held_back = self.waits.held_back.as_ref().map(|view| view.configuration());
             let held_back =
                 held_back.filter(|_| self.waits.held_back_since.is_some_and(|at| asked_recently(at, few_beats)));
             let written = self.disk().filter(|disk| disk.number != view.configuration().number);
-            let next = held_back.or(written).map_or(Instant::NEVER, |configuration| self.majority_ack(configuration));
-            next.min(self.majority_ack(view.configuration()))
+            let next = held_back.or(written).map_or(Instant::NEVER, |voters| self.majority_until(voters, ages_at));
+            next.min(self.majority_until(view.configuration(), ages_at))
         });
-        let slack = timing.slack();
-        let risk_at = majority_ack.filter(|until| *until != Instant::NEVER).map(|until| until.before(slack));
         let lease_at_risk = risk_at.is_some_and(|at| now >= at);
-        if self.is_strained(now) {
-            self.strain(now);
-        }
         let accepted = self.accepted_id();
         let spreading = accepted.is_some() && asked_recently(self.current.accepted_at, few_beats);
         let members = self.current.view.iter().flat_map(|view| view.members());
@@ -166,25 +184,24 @@ impl Protocol {
 
         let mut wake = risk_at.filter(|at| *at > now).unwrap_or(Instant::NEVER);
         let heard_first = self.incarnation.boot + self.timing.silence;
-        let late_after: Vec<Duration> = self.peers.values().map(|peer| self.late_of(peer)).collect();
-        for ((name, peer), late_after) in self.peers.iter_mut().zip(late_after) {
+        let mut asked = Vec::new();
+        for (name, peer) in &self.peers {
             // A node that left still votes while it is a member.
             let left = peer.goodbye && !self.current.view.as_ref().is_some_and(|view| view.has(name, peer.epoch));
-            if now >= peer.contact.counts_until.max(heard_first) || left {
+            if (now >= peer.contact.counts_until.max(heard_first) && !self.searches(now, peer)) || left {
                 continue;
             }
-            let late_at =
-                peer.contact.heard_at.map_or(self.incarnation.boot, |at| at.max(self.incarnation.boot)) + late_after;
+            let heard_at = peer.contact.heard_at.map_or(self.incarnation.boot, |at| at.max(self.incarnation.boot));
+            let late_at = heard_at + self.late_of(peer);
             let late = now >= late_at;
             if !late {
                 wake = wake.min(late_at);
             }
             // If the next voters lack a majority, the lease is at risk all the time, and each acknowledgement is
             // renewed as it ages.
-            let ages_at = peer.ack_until.map_or(now, |until| until.before(slack));
-            let at_risk = lease_at_risk && now >= ages_at;
+            let at_risk = lease_at_risk && now >= ages_at(peer);
             if lease_at_risk && !at_risk {
-                wake = wake.min(ages_at);
+                wake = wake.min(ages_at(peer));
             }
             let lacks_view = spreading && peer.reported.accepted < accepted;
             let lacks_verdict = newly_silent.iter().any(|(gone, epoch)| *gone != name && !peer.says_gone(gone, *epoch));
@@ -192,14 +209,15 @@ impl Protocol {
             if !(late || at_risk || lacks_view || lacks_verdict || has_body) {
                 continue;
             }
-            let next = peer.asked_at.map_or(now, |at| at + timing.retry);
-            if now >= next {
-                peer.owed.ask = true;
-                peer.asked_at = Some(now);
-                wake = wake.min(now + timing.retry);
-            } else {
-                wake = wake.min(next);
-            }
+            // The socket of a paused peer holds only a few hundred questions.
+            let retry = (now.since(heard_at + self.timing.silence) / 4).min(timing.heartbeat / 4).max(timing.retry);
+            let next = peer.asked_at.map_or(now, |at| at + retry);
+            asked.extend((now >= next).then(|| name.clone()));
+            wake = wake.min(if now >= next { now + retry } else { next });
+        }
+        for name in asked {
+            let peer = self.peers.get_mut(&name).expect("a peer");
+            (peer.owed.ask, peer.asked_at) = (true, Some(now));
         }
         self.wake(wake);
     }
@@ -231,7 +249,7 @@ impl Protocol {
         };
         Heartbeat {
             flags: self.standing_flags(),
-            lease: in_micros(self.times().lease),
+            lease: in_micros(self.asked_lease()),
             loaded: self.loaded.order.clone(),
             longest: in_micros(self.disk.stored.longest.min(self.disk.longest)),
             disk: self.reported_disk(now),
@@ -301,12 +319,16 @@ impl Protocol {
         heartbeat.views.extend(views.iter().filter_map(|id| self.bodies.views.get(id).cloned()));
         heartbeat.views.extend(self.waits.held_back.clone().filter(|view| !peer.has_reached(view)));
         heartbeat.eligibilities.extend(eligibilities.iter().filter_map(|it| self.eligibility_body(it).cloned()));
-        Outgoing { to, epoch: self.incarnation.epoch, counter: self.count(now), heartbeat }
+        let counter = self.count(now);
+        if let Some(peer) = self.peers.get_mut(&to).filter(|_| owed.beat || owed.ask) {
+            peer.round_trips.asked(now, counter);
+        }
+        Outgoing { to, epoch: self.incarnation.epoch, counter, heartbeat }
     }
 
     /// The counter of a datagram that is sent now.
     pub(super) fn count(&mut self, now: Instant) -> u64 {
-        self.pace.count(now, self.times().lease)
+        self.pace.count(now, self.asked_lease())
     }
 }
 

@@ -10,7 +10,6 @@ use serde::Serialize;
 
 use super::crossed::Tag;
 use super::pace::named;
-use super::watch::Strain;
 use super::{Forming, OnDisk};
 use crate::digest::Digest;
 use crate::membership::heartbeat::Heartbeat;
@@ -235,9 +234,6 @@ pub(super) struct Pace {
     sent: VecDeque<(u64, Instant, Duration)>,
     pub beat_at: Instant,
     pub group: GroupPace,
-    /// The next datagrams ask for the shorter lease.
-    pub is_close: bool,
-    pub strain: Strain,
     pub due: Instant,
 }
 

@@ -194,7 +194,11 @@ impl World {
             });
             engine.is_some() && machine.troubles.is_empty() && self.runs_newest(node)
         };
-        let is_wanted = |index: usize| index < self.commit.vips && self.commit.carriers(index).any(is_able);
+        let is_wanted = |index: usize| {
+            index < self.commit.vips
+                && self.commit.carriers(index).any(is_able)
+                && self.generation.desired.wait(self.commit.pool(index)).is_zero()
+        };
         let available = self.commit.available().filter(|_| self.neighbours.stranger.is_none());
         let wanted: Vec<Vip> = available.filter(|vip| is_wanted(index_of(*vip))).collect();
         let unanswered = self.checker.unanswered(self.now, &wanted, &self.kernels);

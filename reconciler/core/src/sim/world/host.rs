@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Occurrence, World};
+use crate::engine::Engine;
 use crate::engine::event::{Event, Limits};
 use crate::sim::addresses::{check, interface, vip};
 use crate::sim::node::Trouble;
@@ -78,7 +79,8 @@ impl World {
         let (clock, kernel) = (machine.clock, &mut self.kernels[node]);
         let end = |until: Option<Instant>| until.map_or(Instant::ZERO, |until| clock.world(until));
         (kernel.until, kernel.alone_until) = (end(kernel.wanted.lease), end(kernel.wanted.alone));
-        let lease = machine.engine.as_ref().map_or(Duration::ZERO, |engine| engine.protocol().timing().lease);
+        let protocol = machine.engine.as_ref().map(Engine::protocol);
+        let lease = protocol.map_or(Duration::ZERO, |protocol| protocol.timing().lease.max(protocol.asked_lease()));
         let overlaps_until = end(Some(clock.local(self.now) + lease));
         kernel.overlaps_until = overlaps_until;
         self.at(overlaps_until, Occurrence::JudgeKernel(node));

@@ -61,8 +61,8 @@ impl World {
         if calm {
             lost.into_iter().for_each(|vip| self.checker.lost(self.now, vip));
             let engines = self.machines.iter().filter_map(|machine| machine.engine.as_ref());
-            let slowest = engines.map(|engine| engine.protocol().timing().heartbeat).max();
-            if down > ALONE_WITHIN && slowest <= Some(ALONE_WITHIN / 10) {
+            let slowest = engines.map(|engine| engine.protocol().asked_lease()).max();
+            if down > ALONE_WITHIN && slowest <= Some(Timing::default().lease) {
                 self.after(ALONE_WITHIN, Occurrence::JudgeAlone { node, since: self.now });
             }
         }

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use super::{Occurrence, World};
-use crate::manifest::desired::{IfAllFail, Partition};
+use crate::manifest::desired::{IfAllFail, Partition, Pool};
 use crate::sim::addresses::{TWO, check, mac, segment_of, vip};
 use crate::sim::faults::Fault;
 use crate::sim::node::Trouble;
@@ -34,6 +34,9 @@ impl World {
     pub(super) fn judge_move(&mut self, node: usize, vip: Vip) {
         if self.must_stay && self.now > self.failback_at + FAILBACK {
             self.breach(Breach::Unexplained, vip, node);
+        }
+        if self.must_wait.contains(&vip) && self.now > self.failback_at + FAILBACK {
+            self.breach(Breach::Impatient, vip, node);
         }
     }
 
@@ -84,13 +87,16 @@ impl World {
         !is_unknown && !self.kernels[node].answers(self.now, vip(index))
     }
 
-    /// Makes the small change: a commit that is no reason to move, or checks that fail on some nodes or on all.
+    /// Makes the small change: a pause, a commit that is no reason to move, or checks that fail on some nodes or on all.
     pub(super) fn begin_trial(&mut self) {
         if self.report.judged.len() < KEPT {
             self.report.judged.push(self.generation.clone());
         }
         let served = (0..self.commit.vips).filter(|index| self.owner(*index).is_some()).collect();
-        if self.draws.below(2) == 0 {
+        let drawn = self.draws.below(3);
+        if drawn == 2 && self.machines.iter().all(|machine| !machine.has_first_level) {
+            self.begin_pause();
+        } else if drawn == 0 {
             let mut commit = self.commit.next();
             pools::change_harmlessly(&mut commit.pools, &mut self.draws);
             self.must_stay = true;
@@ -109,12 +115,30 @@ impl World {
         self.after(SETTLING, Occurrence::JudgeTrial { served });
     }
 
+    /// A host pauses, and its single-instance pools must wait for it. Or the switch does, and all strict pools must.
+    fn begin_pause(&mut self) {
+        let span = Duration::from_millis([30, 70, 100, 150, 400, 2_000][self.draws.pick(6)] + self.draws.below(80));
+        let (node, kind) = (self.draws.pick(self.machines.len()), self.draws.below(3));
+        let desired = &self.generation.desired;
+        let waits = |pool: &&Pool| match kind {
+            0 => pool.partition == Partition::Strict && !desired.longest_patience().is_zero(),
+            _ => pool.partition == Partition::Strict && desired.wait(pool) > span + Duration::from_millis(400),
+        };
+        self.must_wait = desired.pools.values().filter(waits).flat_map(|pool| pool.addresses.iter().copied()).collect();
+        self.strike(match kind {
+            0 => Fault::Hiccup(span),
+            1 => Fault::Pause { node, span, in_step: false },
+            _ => Fault::Freeze { node, span },
+        });
+    }
+
     /// Judges that change. `served` had owners before it.
     pub(super) fn judge_trial(&mut self, served: Vec<usize>) {
         if self.explains() {
             self.show_all();
         }
         self.must_stay = false;
+        self.must_wait.clear();
         for index in served.iter().copied().filter(|index| self.owner(*index).is_none()).collect::<Vec<_>>() {
             let is_released = self.commit.pool(index).if_all_fail == IfAllFail::Release
                 && !self.commit.carriers(index).any(|node| self.passes(node, index));
