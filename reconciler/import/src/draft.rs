@@ -105,6 +105,8 @@ pub struct PoolDraft {
     pub health: BTreeSet<CheckName>,
     /// `ifAllFail: takeOver`
     pub takes_over: bool,
+    /// `handover: {linger: 0s}`.
+    pub is_single_instance: bool,
 }
 
 /// `failback`.
@@ -360,6 +362,9 @@ impl PoolDraft {
         }
         if self.takes_over {
             text += "  ifAllFail: takeOver\n";
+        }
+        if self.is_single_instance {
+            text += "  handover: {linger: 0s}\n";
         }
         text
     }

@@ -281,10 +281,20 @@ fn pool<'a>(
         failback: election::failback(&name, &members, hosts, &prefer, draft),
         health: health::unite(&members, hosts, &prefer, draft),
         takes_over: members.iter().any(|(_, instance)| instance.is_lowered),
+        is_single_instance: members
+            .iter()
+            .any(|(host, it)| hosts[*host].host.calls.iter().any(|call| call.promotes(it))),
         available: draft.nodes.len() == 2,
         prefer: prefer.clone(),
         ..PoolDraft::default()
     };
+    if pool.is_single_instance {
+        let message = format!(
+            "{name}: its hook seems to promote a database, so the pool has `linger: 0s`: it waits 3 s for a silent owner, and \
+             a move ends its connections; remove `handover` if several instances may run"
+        );
+        draft.note(Fate::Differs, first.place.at(), message);
+    }
     if pool.prefer.len() < draft.nodes.len() {
         let label = (format!("keepalived/{pool_name}"), "member".to_owned());
         for node in &pool.prefer {

@@ -297,7 +297,24 @@ fn imported_hook_promotes_a_replica() {
         };
         assert!(within(PATIENCE, || copied().is_ok_and(|count| count.trim() == writer.confirmed.len().to_string())));
 
+        let is_replica = |stage: &Stage| {
+            let sql = "psql -U postgres -Atc 'SELECT pg_is_in_recovery()'";
+            run(stage.cluster.segment.node("edge-b").host(), "root", sql).is_ok_and(|answer| answer.trim() == "t")
+        };
+        for is_hiccup in [false, true] {
+            // A node may return at once only if it was steady before.
+            std::thread::sleep(Duration::from_millis(2_500));
+            let (segment, span) = (&mut stage.cluster.segment, Duration::from_millis(1_500));
+            if is_hiccup { segment.hiccup(span) } else { segment.pause("edge-a", span) }.unwrap();
+            assert_eq!(writer.until(&stage, |_| true), "edge-a", "{}", logs(&stage));
+        }
+        std::thread::sleep(Duration::from_secs(3));
+        assert!(is_replica(&stage), "{}", logs(&stage));
+
+        let death = rendezvip_lab::now();
         stage.cluster.segment.power_off("edge-a").unwrap();
+        assert!(within(START, || !is_replica(&stage)), "{}", logs(&stage));
+        println!("the replica was promoted after {:?}", rendezvip_lab::now().since(death));
         writer.until(&stage, |name| name == "edge-b");
         writer.check(&stage);
     });

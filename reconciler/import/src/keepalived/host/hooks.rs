@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Host;
+use super::instance::Instance;
 use crate::draft::{Action, Draft};
 use crate::keepalived::command;
 use crate::keepalived::directives::INSTANCE;
@@ -16,7 +17,7 @@ use crate::keepalived::interfaces::Interfaces;
 use crate::keepalived::notes::{differs, lost, note_hidden};
 use crate::keepalived::syntax::Statement;
 use crate::shell::quoted;
-use rendezvip_core::name::{NodeName, PoolName};
+use rendezvip_core::name::{CheckName, NodeName, PoolName};
 use rendezvip_core::vip::Vip;
 
 /// A command, and the instances that it belongs to.
@@ -31,6 +32,24 @@ pub struct Call {
     /// Its place in the file, and how it differs here.
     statement: Statement,
     how: String,
+}
+
+/// Parts of words that point to a database or a replicated disk.
+const OF_DATABASES: [&str; 14] = [
+    "promot", "primary", "replica", "slaveof", "postgres", "pg_", "pgsql", "psql", "repmgr", "mysql", "maria", "redis",
+    "valkey", "drbd",
+];
+
+impl Call {
+    /// Whether this command probably makes a database of the instance the primary, by its own text or the names of the checks.
+    pub fn promotes(&self, instance: &Instance) -> bool {
+        let texts = instance.checks.iter().map(CheckName::as_str).chain([self.command.as_str()]);
+        let is_database = texts.map(str::to_lowercase).any(|text| OF_DATABASES.iter().any(|word| text.contains(word)));
+        self.is_start
+            && self.statement.keyword().starts_with("notify")
+            && self.instances.contains(&instance.name)
+            && is_database
+    }
 }
 
 /// The block that a `notify*` belongs to.
