@@ -20,6 +20,7 @@ use rendezvip_lab::link::Mac;
 use rendezvip_lab::{LabError, now};
 
 use crate::lab::step;
+use crate::processes::{family, ran};
 
 /// The nodes.
 pub const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
@@ -35,6 +36,8 @@ pub enum Contender {
     RendezvipShort,
     /// keepalived as a careful operator tunes it: an instance per node, priorities 50 apart, adverts each 50 ms.
     KeepalivedTuned,
+    /// The same with its shortest interval, 10 ms: as many packets as rendezvip with 20 ms.
+    KeepalivedShort,
     /// keepalived with its defaults: adverts each second.
     Keepalived,
     /// ucarp with its defaults: a process for each VIP, adverts each second.
@@ -54,11 +57,12 @@ pub fn keepalived(config: &Path) -> Command {
 
 impl Contender {
     /// All of them, in the order of the tables.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Rendezvip,
         Self::RendezvipFast,
         Self::RendezvipShort,
         Self::KeepalivedTuned,
+        Self::KeepalivedShort,
         Self::Keepalived,
         Self::Ucarp,
     ];
@@ -70,6 +74,7 @@ impl Contender {
             Self::RendezvipFast => "rendezvip, fast",
             Self::RendezvipShort => "rendezvip, 20 ms",
             Self::KeepalivedTuned => "keepalived, tuned",
+            Self::KeepalivedShort => "keepalived, 10 ms",
             Self::Keepalived => "keepalived",
             Self::Ucarp => "ucarp",
         }
@@ -89,7 +94,7 @@ impl Contender {
     pub fn version(self) -> Option<String> {
         let (program, argument) = match self {
             _ if self.is_ours() => return Some(format!("rendezvip {}", env!("CARGO_PKG_VERSION"))),
-            Self::KeepalivedTuned | Self::Keepalived => ("keepalived", "--version"),
+            Self::KeepalivedTuned | Self::KeepalivedShort | Self::Keepalived => ("keepalived", "--version"),
             _ => ("ucarp", "--help"),
         };
         let output = Command::new(program).arg(argument).output().ok()?;
@@ -190,7 +195,7 @@ impl Fault {
         match self {
             Self::HostDeath => true,
             // The faults that a shorter heartbeat affects.
-            _ if matches!(contender, Contender::RendezvipShort) => false,
+            _ if matches!(contender, Contender::RendezvipShort | Contender::KeepalivedShort) => false,
             Self::Drain | Self::Move => contender.is_ours(),
             _ => true,
         }
@@ -209,7 +214,8 @@ pub struct Runner {
     pub client: Client,
     /// The bystander.
     pub bystander: Bystander,
-    cluster: Cluster,
+    /// The segment, and the daemons of rendezvip.
+    pub cluster: Cluster,
     /// The processes of keepalived and ucarp; rendezvip's are the cluster's.
     peers: BTreeMap<&'static str, Vec<Child>>,
     moves: usize,
@@ -275,7 +281,9 @@ impl Runner {
             Contender::Rendezvip | Contender::RendezvipFast | Contender::RendezvipShort => {
                 return self.cluster.start(name);
             }
-            Contender::KeepalivedTuned | Contender::Keepalived => vec![self.keepalived(name)?],
+            Contender::KeepalivedTuned | Contender::KeepalivedShort | Contender::Keepalived => {
+                vec![self.keepalived(name)?]
+            }
             Contender::Ucarp => self.ucarp(name)?,
         };
         let log = step("open a log", File::options().create(true).append(true).open(self.cluster.log(name)))?;
@@ -311,6 +319,7 @@ impl Runner {
         let config = self.cluster.segment.node(name).disk().join("keepalived.conf");
         let (version, advert, more) = match self.contender {
             Contender::KeepalivedTuned => (3, "0.05", TUNED),
+            Contender::KeepalivedShort => (3, "0.01", TUNED),
             // VRRP of IPv6 is version 3.
             _ if self.family == Family::V6 => (3, "1", ""),
             _ => (2, "1", ""),
@@ -465,6 +474,14 @@ impl Runner {
         self.client.pause(false);
         self.bystander.pause(false);
         Ok(before.iter().zip(after).map(|(before, after)| after - before).max().unwrap_or_default())
+    }
+
+    /// The CPU time that each node's programs have taken, in nanoseconds.
+    pub fn cpu_times(&self) -> [u64; 3] {
+        NODES.map(|name| {
+            let peers = self.peers.get(name).into_iter().flatten().map(Child::id);
+            peers.chain(self.cluster.process(name)).map(|process| ran(&family(process))).sum()
+        })
     }
 
     /// Strikes the victim.

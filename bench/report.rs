@@ -25,8 +25,15 @@ pub const REFERENCE: &str = "most VIPs, reference";
 pub const CHECKS: &str = "most checks";
 pub const MANY_NODES: &str = "many nodes";
 
-const CONTENDERS: [&str; 6] =
-    ["rendezvip", "rendezvip, fast", "rendezvip, 20 ms", "keepalived, tuned", "keepalived", "ucarp"];
+const CONTENDERS: [&str; 7] = [
+    "rendezvip",
+    "rendezvip, fast",
+    "rendezvip, 20 ms",
+    "keepalived, tuned",
+    "keepalived, 10 ms",
+    "keepalived",
+    "ucarp",
+];
 const OURS: &str = "rendezvip";
 const PEER: &str = "keepalived, tuned";
 
@@ -41,6 +48,20 @@ const FAULTS: [(&str, &str); 8] = [
     ("drain", "`rendezvip drain`"),
     ("planned move", "a commit changes `prefer`"),
 ];
+
+/// The cases of `pauses`.
+pub const DISTURBANCES: [&str; 8] = [
+    "the owner's host pauses for 0.1 s",
+    "the owner's host pauses for 0.3 s",
+    "the owner's host pauses for 1 s",
+    "the owner's host pauses for 2.5 s",
+    "the switch forwards nothing for 0.15 s",
+    "the switch forwards nothing for 1 s",
+    "an upload fills a queue of 120 ms for 15 s",
+    "the switch drops 30 % of the owner's multicast for 15 s",
+];
+/// The case of `cpu`.
+pub const CPU: &str = "CPU at rest";
 
 /// Death of a gateway's host, and who takes part.
 pub const GATEWAY: &str = "death of a gateway";
@@ -369,7 +390,9 @@ fn page(rounds: &Book, scale: &Book) -> String {
     }
     page.push('\n');
     dark(&mut page, rounds);
+    disturbances(&mut page, rounds);
     at_rest(&mut page, rounds);
+    cpu(&mut page, rounds);
     five_hundred(&mut page, rounds);
     gateways(&mut page, rounds);
     spread(&mut page, scale);
@@ -377,6 +400,38 @@ fn page(rounds: &Book, scale: &Book) -> String {
     page.push_str("\n## Hardware and versions\n\n");
     facts(&mut page, rounds, scale);
     page
+}
+
+fn disturbances(page: &mut String, book: &Book) {
+    page.push_str("\n## Pauses\n\nNothing is broken here, so nothing should change. Moves are the sum for all VIPs and rounds.\n\n");
+    page.push_str("| disturbance | | rounds | broken connections | moves | outage, ms | incidents |\n");
+    page.push_str("| --- | --- | --- | --- | --- | --- | --- |\n");
+    for case in DISTURBANCES {
+        let measured = CONTENDERS.iter().map(|who| (who, of(book, who, case))).filter(|(_, rows)| !rows.is_empty());
+        for (number, (who, rows)) in measured.enumerate() {
+            let title = if number == 0 { format!("**{case}** ") } else { String::new() };
+            let [broken, open, moves] = ["broken", "open", "moves"].map(|figure| sum(&rows, figure));
+            let incidents = if *who == OURS { sum(&rows, "incidents").to_string() } else { "–".to_owned() };
+            let (rounds, outage) = (rows.len(), Sample::of(rows, "outage_us").text());
+            let _ =
+                writeln!(page, "| {title}| {who} | {rounds} | {broken} of {open} | {moves} | {outage} | {incidents} |");
+        }
+    }
+}
+
+fn cpu(page: &mut String, book: &Book) {
+    page.push_str("\nCPU time of an idle node at the same packet rate, in per cent of a core.\n\n");
+    let _ = writeln!(page, "| VIPs | {OURS} | {PEER} | ratio |\n| --- | --- | --- | --- |");
+    for vips in book.rows.iter().filter(|row| row.case == CPU).map(|row| row.vips).collect::<BTreeSet<_>>() {
+        let [ours, peer] = [OURS, PEER].map(|who| {
+            let rows: Vec<&Row> =
+                book.rows.iter().filter(|it| it.case == CPU && it.vips == vips && it.who == who).collect();
+            Some(sum(&rows, "cpu_us") as f64 / sum(&rows, "seconds") as f64 / 10_000.0).filter(|it| it.is_finite())
+        });
+        let [ours, peer, ratio] = [ours, peer, ours.zip(peer).map(|(ours, peer)| ours / peer)]
+            .map(|figure| figure.map_or_else(|| "–".to_owned(), |figure| format!("{figure:.2}")));
+        let _ = writeln!(page, "| {vips} | {ours} | {peer} | {ratio} |");
+    }
 }
 
 fn at_scale(page: &mut String, book: &Book) {

@@ -25,7 +25,7 @@ pub const PATIENCE: Duration = Duration::from_secs(15);
 const MANY: usize = 100;
 
 /// Time from the last change of the members until rendezvip watches them closely.
-const CLOSE_AFTER: Duration = Duration::from_secs(10);
+pub const CLOSE_AFTER: Duration = Duration::from_secs(10);
 
 /// Duration of the switch's outage.
 const DARK: Duration = Duration::from_secs(2);

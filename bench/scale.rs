@@ -9,6 +9,7 @@ mod limits;
 mod month;
 mod plans;
 mod plot;
+mod processes;
 mod report;
 mod results;
 
@@ -36,6 +37,7 @@ use rendezvip_lab::{LabError, now};
 
 use lab::step;
 use limits::Sizes;
+use processes::{family, ran};
 use results::{Book, Row};
 
 const USAGE: &str = "\
@@ -291,35 +293,6 @@ fn many(book: &mut Book, round: usize, program: &Path) -> Result<(), LabError> {
     let first = firsts(&bystander, struck, Some(mac));
     let first = hit.iter().filter_map(|vip| first.get(vip)).map(|(at, _)| *at).min().unwrap_or(last);
     add(book, row.with("first_us", micros(first.since(struck))).with("last_us", micros(last.since(struck))))
-}
-
-/// A process and its descendants, itself first.
-fn family(process: u32) -> Vec<u32> {
-    let mut found = vec![process];
-    let parent = |process: u32| -> Option<u32> {
-        let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-        // The name may hold anything, and ends at the last parenthesis (proc_pid_stat(5)).
-        stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()
-    };
-    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let mut all: Vec<u32> = all.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
-    all.sort_unstable();
-    for one in all {
-        if parent(one).is_some_and(|parent| found.contains(&parent)) {
-            found.push(one);
-        }
-    }
-    found
-}
-
-/// Processor time of these processes in nanoseconds (proc(5), schedstat).
-fn ran(processes: &[u32]) -> u64 {
-    let threads =
-        processes.iter().flat_map(|process| fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten());
-    let spent = threads.flatten().filter_map(|thread| {
-        fs::read_to_string(thread.path().join("schedstat")).ok()?.split_whitespace().next()?.parse::<u64>().ok()
-    });
-    spent.sum()
 }
 
 /// A field of a process's status, in KiB.

@@ -8,7 +8,9 @@
 mod contender;
 mod gateway;
 mod lab;
+mod pauses;
 mod plot;
+mod processes;
 mod report;
 mod results;
 mod round;
@@ -20,15 +22,16 @@ use std::time::Duration;
 use rendezvip_lab::LabError;
 
 use contender::{Contender, Family, Fault, Runner};
+use pauses::Disturbance;
 use results::{Book, Row};
 use round::PATIENCE;
 
 const USAGE: &str = "\
 usage: side-by-side [--rounds N] [--others N] [--many N] [--parts LIST] [--only NAMES] [--out FOLDER] [--keep]
   --rounds N    rounds of host death for each contender (100; at most 20 for those that take seconds each time)
-  --others N    rounds of every other fault (10; half of them for those)
+  --others N    rounds of every other fault (10; half of them for those, and for pauses)
   --many N      rounds of host death with 500 VIPs (20; a quarter of them for other programs)
-  --parts LIST  of death,others,rest,many,gateway,report; default: all (report alone measures nothing)
+  --parts LIST  of death,others,pauses,rest,cpu,many,gateway,report; default: all (report alone measures nothing)
   --only NAMES  contenders whose name begins so; several with `+`, and `=` before a whole name: `=rendezvip+keepalived, tuned`
   --out FOLDER  writes the page and the rounds there (`docs`, seen from the workspace); else the page goes to stdout
   --keep        adds to the rounds of these parts; else they are measured anew";
@@ -44,6 +47,9 @@ const SLOW: usize = 20;
 
 /// VIPs of the rounds.
 const FEW: usize = 6;
+
+/// VIPs of the larger row of `cpu`.
+const MOST: usize = 10_000;
 
 /// VIPs of `many`.
 const MANY: usize = 500;
@@ -82,6 +88,8 @@ impl Options {
             }
             report::STARTED | report::REST => "rest",
             report::GATEWAY => "gateway",
+            report::CPU => "cpu",
+            case if report::DISTURBANCES.contains(&case) => "pauses",
             _ => "others",
         };
         self.has(part) && self.admits(&row.who)
@@ -93,7 +101,7 @@ fn main() -> ExitCode {
 }
 
 fn options(words: &[String]) -> Result<Options, String> {
-    let parts = "death,others,rest,many,gateway".to_owned();
+    let parts = "death,others,pauses,rest,cpu,many,gateway".to_owned();
     let mut options = Options { rounds: 100, others: 10, many: 20, parts, only: String::new(), out: None, keep: false };
     let mut words = words.iter();
     while let Some(word) = words.next() {
@@ -164,6 +172,12 @@ impl Bench {
         if self.options.has("rest") {
             self.rest()?;
         }
+        if self.options.has("cpu") {
+            self.cpu()?;
+        }
+        if self.options.has("pauses") {
+            self.pauses(others.div_ceil(2))?;
+        }
         if self.options.has("many") {
             for family in [Family::V4, Family::V6] {
                 // One on each segment: the nodes that take over keep their VIPs, and the next to die would have more than a third.
@@ -201,7 +215,7 @@ impl Bench {
         let mut contenders = self.contenders.clone();
         if vips > FEW {
             // The number of VIPs does not change the outages of the slow defaults.
-            contenders.retain(|one| !one.is_slow());
+            contenders.retain(|one| !one.is_slow() && *one != Contender::KeepalivedShort);
         }
         if contenders.is_empty() {
             return Ok(());
@@ -247,7 +261,7 @@ impl Bench {
                     Contender::Rendezvip | Contender::KeepalivedTuned => vips != FEW,
                     // It needs a process for each VIP on each node.
                     Contender::Ucarp => vips != FEW && vips <= 100,
-                    Contender::RendezvipFast | Contender::RendezvipShort | Contender::Keepalived => vips == FEW,
+                    _ => vips == FEW,
                 };
                 if !counts {
                     continue;
@@ -261,6 +275,51 @@ impl Bench {
                         std::thread::sleep(ANNOUNCED);
                     }
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Each disturbance, on a new segment each time.
+    fn pauses(&mut self, rounds: usize) -> Result<(), LabError> {
+        let mut contenders = self.contenders.clone();
+        contenders
+            .retain(|one| matches!(one, Contender::Rendezvip | Contender::KeepalivedTuned | Contender::Keepalived));
+        for number in 1..=rounds {
+            for (disturbance, case) in Disturbance::ALL.into_iter().zip(report::DISTURBANCES) {
+                for contender in &contenders {
+                    let Some(mut runner) = self.settled(*contender, FEW, Family::V4)? else { continue };
+                    self.add(pauses::round(&mut runner, disturbance, case, number)?)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// CPU time of idle nodes at the same packet rate.
+    fn cpu(&mut self) -> Result<(), LabError> {
+        const OVER: Duration = Duration::from_secs(15);
+        for vips in [FEW, MOST] {
+            for contender in self.contenders.clone() {
+                if !matches!(contender, Contender::Rendezvip | Contender::KeepalivedTuned) {
+                    continue;
+                }
+                let runner = Runner::new(contender, vips, Family::V4)?;
+                let some = runner.vips.iter().copied().step_by(vips.div_ceil(FEW)).collect();
+                runner.focus(&some);
+                let row = Row::new(contender.name(), report::CPU, vips, Family::V4.name(), 1);
+                if !runner.client.answered(&some, PATIENCE * 4) {
+                    self.add(row.with("never", 1))?;
+                    continue;
+                }
+                runner.client.pause(true);
+                runner.bystander.pause(true);
+                std::thread::sleep(OVER);
+                let before = runner.cpu_times();
+                std::thread::sleep(OVER);
+                let spent: u64 =
+                    runner.cpu_times().iter().zip(before).map(|(after, before)| after.saturating_sub(before)).sum();
+                self.add(row.with("cpu_us", spent / 3_000).with("seconds", OVER.as_secs()))?;
             }
         }
         Ok(())
