@@ -89,10 +89,24 @@ fn paused_owner_needs_no_failback() {
         let first = lan.held.iter().position(|held| !held.is_empty()).unwrap();
         restart(&mut lan, first, ms(12_000));
         let owner = lan.held.iter().position(|held| !held.is_empty()).unwrap();
-        assert_ne!(owner, first);
+        assert_ne!(owner, first, "{partition}");
         lan.pause(owner, ms(1_500));
         stays(&mut lan, owner, ms(15_000), partition);
         assert_eq!(lan.answers(), VIPS);
+    }
+}
+
+/// The second fault comes while the pair recovers from the first, at any stage of that.
+#[test]
+fn pair_sits_out_two_faults() {
+    for gap in (50..3_000).step_by(150) {
+        let fields = "together: true, partition: available, handover: {linger: 0s}";
+        let mut lan = cluster(&NAMES[..2], &pool(fields), "", 1);
+        let owner = lan.held.iter().position(|held| !held.is_empty()).unwrap();
+        for (pause, then) in [(1_500, gap), (2_000, 5_000)] {
+            lan.pause(owner, ms(pause));
+            stays(&mut lan, owner, ms(pause + then), &format!("{gap} ms apart"));
+        }
     }
 }
 

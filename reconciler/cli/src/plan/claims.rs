@@ -253,7 +253,7 @@ impl Situation<'_> {
             here => Health::Fails {
                 is_last_owner: self.has_orphans || self.former.contains(node),
                 is_outdone: self.fewest_failing.is_some_and(|fewest| is_healthier(self.declared, fewest, here)),
-                patience: Duration::ZERO,
+                yield_delay: Duration::ZERO,
                 is_needed: false,
             },
         };

@@ -151,7 +151,7 @@ impl Engine {
             }
             // Others may have heard it for longer than this node.
             let silent_since = protocol.lease().map_or(Instant::ZERO, |_| now.before(protocol.silence_for(name)));
-            let since = protocol.heard_leased_at(name).max(silent_since);
+            let since = protocol.heard_serving_at(name).max(silent_since);
             // A view may bring the news of a lapse sooner than the node's own datagram.
             let is_unsure = protocol.is_unsure(now) || protocol.lease().is_none();
             let awaited_until = now + if is_unsure { protocol.timing().heartbeat / 2 } else { Duration::ZERO };
@@ -181,7 +181,9 @@ impl Engine {
         let mut in_order: Vec<(&NodeName, &Absence)> = self.absences.by_node.iter().collect();
         in_order.sort_by_key(|(_, absence)| std::cmp::Reverse(absence.view.id()));
         let waiting = in_order.into_iter().flat_map(|(name, it)| it.waiting(name).map(|(vip, _)| (vip, name.clone())));
-        let awaited: BTreeMap<Vip, NodeName> = waiting.collect();
+        // Without a view, this node may have taken over from a daemon that said goodbye and is back.
+        let is_taken = |vip: &Vip, name: &NodeName| name != self.protocol.me() && self.vips.alone().contains(vip);
+        let awaited: BTreeMap<Vip, NodeName> = waiting.filter(|(vip, name)| !is_taken(vip, name)).collect();
         if awaited != *self.absences.awaited {
             self.absences.awaited = Arc::new(awaited);
             self.former_owners.look_again();
@@ -223,14 +225,18 @@ impl Engine {
         absence.ends
     }
 
-    /// Whether a node without a view has to leave this VIP to its last owner for now.
+    /// Whether a node without a view has to leave this VIP to its last owner for now. If the view names none, any peer may serve it.
     pub(super) fn waits_alone_for(&self, now: Instant, vip: Vip) -> bool {
-        let protocol = &self.protocol;
-        let Some((owner, by)) = self.owner(vip).zip(self.in_force()) else { return false };
+        let (protocol, owner) = (&self.protocol, self.owner(vip));
+        let Some(by) = self.in_force() else { return false };
         let wait = by.pool_of(vip).map_or(Duration::ZERO, |pool| by.desired.wait(pool));
-        now < protocol.heard_leased_at(owner) + wait
-            && owner != protocol.me()
-            && !protocol.has_stopped(owner)
-            && !protocol.peers_heard(now).any(|(name, is_alone)| is_alone && name == owner)
+        let may_be_paused = |peer: &NodeName| {
+            let heard_at = protocol.heard_serving_at(peer);
+            heard_at > Instant::ZERO
+                && now < heard_at + wait
+                && !protocol.has_stopped(peer)
+                && !protocol.peers_heard(now).any(|(name, is_alone)| is_alone && name == peer)
+        };
+        !wait.is_zero() && protocol.peers().filter(|peer| owner.is_none_or(|owner| owner == *peer)).any(may_be_paused)
     }
 }

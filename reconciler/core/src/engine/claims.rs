@@ -98,7 +98,7 @@ struct Situation<'a> {
     /// The owners in the accepted view are provisional, because the first reports are still arriving.
     is_forming: bool,
     may_hand_over: bool,
-    patience: Duration,
+    yield_delay: Duration,
 }
 
 impl Situation<'_> {
@@ -121,7 +121,7 @@ impl Situation<'_> {
                     let count = |report| failing_count(&self.by.desired, report, rival, name);
                     reports.iter().all(|report| count(report).is_some_and(|theirs| is_healthier(pool, theirs, failing)))
                 }),
-                patience: self.patience,
+                yield_delay: self.yield_delay,
                 is_needed: !self.may_hand_over && any(&|vip| engine.vips.serves(vip)),
             },
         };
@@ -199,7 +199,7 @@ impl Engine {
             bad_cables: &bad_cables,
             is_forming: self.awaits_first_eligibilities(now),
             may_hand_over: self.protocol.may_hand_over(),
-            patience: self.patience(now),
+            yield_delay: self.yield_delay(now),
         };
         let fails = |pool: &Pool| self.eligibility.failing_checks(pool).next().is_some();
         let mut standings = self.claims.standings_in(in_force);
@@ -228,7 +228,7 @@ impl Engine {
         if let Some(pending) = pending {
             // A peer that has not loaded the commit does not run its checks yet.
             situation.rivals.retain(|(name, _)| self.protocol.newest_of(name) == self.protocol.loaded().first());
-            let situation = Situation { by: pending, may_hand_over: true, patience: Duration::ZERO, ..situation };
+            let situation = Situation { by: pending, may_hand_over: true, yield_delay: Duration::ZERO, ..situation };
             for ((name, pool), mut standing) in
                 pending.desired.pools.iter().zip(claims.standings_in(pending).into_values())
             {
@@ -258,7 +258,7 @@ impl Engine {
 
     /// A node of the first level hides the failing checks of a pool that it keeps, and yields to any node that claims the pool. If
     /// this node yielded at the same time, both would claim the pool again. So it waits, longer for each node before it by name.
-    fn patience(&self, now: Instant) -> Duration {
+    fn yield_delay(&self, now: Instant) -> Duration {
         if self.eligibility.failing.is_empty() || self.level(now) >= Level::SECOND {
             return Duration::ZERO;
         }

@@ -76,7 +76,7 @@ pub enum Health {
         /// Another node passes all checks, or with `ifAllFail: takeOver` fails fewer of them.
         is_outdone: bool,
         /// How long another node must seem healthier before this one stops keeping the pool.
-        patience: Duration,
+        yield_delay: Duration,
         /// This node serves VIPs of the pool, and no other could start them yet.
         is_needed: bool,
     },
@@ -132,7 +132,9 @@ impl Standing {
             | (Health::Fails { is_outdone: false, .. }, Phase::Keeping { .. }) => {
                 (lasting(Phase::Keeping { outdone: None }, Phase::Out), full)
             }
-            (Health::Fails { patience, .. }, Phase::Keeping { outdone }) if now < outdone.unwrap_or(now) + patience => {
+            (Health::Fails { yield_delay, .. }, Phase::Keeping { outdone })
+                if now < outdone.unwrap_or(now) + yield_delay =>
+            {
                 (Phase::Keeping { outdone: outdone.or(Some(now)) }, full)
             }
             (Health::Fails { is_needed: true, .. }, phase) if phase != Phase::Out => {
@@ -250,10 +252,10 @@ mod tests {
 
     #[test]
     fn only_a_healthier_node_ends_a_claim() {
-        let fails = |is_last_owner, is_outdone, patience| Health::Fails {
+        let fails = |is_last_owner, is_outdone, yield_delay| Health::Fails {
             is_last_owner,
             is_outdone,
-            patience: Duration::from_secs(patience),
+            yield_delay: Duration::from_secs(yield_delay),
             is_needed: false,
         };
         let mut standing = Standing::default();

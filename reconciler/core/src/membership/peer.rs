@@ -48,8 +48,8 @@ pub(super) struct Peer {
     pub echoed_at: Instant,
     /// The time that its answers take.
     pub round_trips: RoundTrips,
-    /// When its last datagram with a lease arrived.
-    pub leased_at: Instant,
+    /// When its last datagram arrived with a lease, or from a node that is alone.
+    pub serving_at: Instant,
     /// Its incarnations after this epoch count as steady until then, because it has only paused.
     pub trusted: Option<(u64, Instant)>,
     /// Until then its multicast does not count.
@@ -118,7 +118,7 @@ impl Peer {
                 asked_at: self.asked_at,
                 echoed_at: self.echoed_at,
                 round_trips: self.round_trips,
-                leased_at: self.leased_at,
+                serving_at: self.serving_at,
                 trusted: self.trusted,
                 unicast_until: self.unicast_until,
                 ..Self::default()

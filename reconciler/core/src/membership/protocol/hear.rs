@@ -53,8 +53,10 @@ impl Protocol {
         }
         peer.hear(now, epoch, counter, heartbeat);
         peer.count_on(now + silence, lease);
+        if peer.is_leased() || heartbeat.flags.contains(Flags::ALONE) {
+            peer.serving_at = now;
+        }
         if peer.is_leased() {
-            peer.leased_at = now;
             self.alone.company_at = now;
             self.alone.had_company = true;
         }

@@ -66,9 +66,9 @@ impl Protocol {
         self.pauses.leased_at
     }
 
-    /// When this node last heard a peer that had a lease.
-    pub fn heard_leased_at(&self, name: &NodeName) -> Instant {
-        self.peers.get(name).map_or(Instant::ZERO, |peer| peer.leased_at)
+    /// When this node last heard a peer that had a lease or was alone.
+    pub fn heard_serving_at(&self, name: &NodeName) -> Instant {
+        self.peers.get(name).map_or(Instant::ZERO, |peer| peer.serving_at)
     }
 
     /// The time after which a peer is silent.
@@ -132,7 +132,7 @@ impl Protocol {
 
     /// Should this node ask a silent peer out of turn?
     pub(super) fn searches(&self, now: Instant, peer: &Peer) -> bool {
-        self.is_unsure(now) && self.peers.len() <= SEARCHED && !peer.goodbye && now < peer.leased_at + SEARCH
+        self.is_unsure(now) && self.peers.len() <= SEARCHED && !peer.goodbye && now < peer.serving_at + SEARCH
     }
 
     /// A peer is heard again. If it was steady before and has only paused, its next incarnation need not prove that again.
