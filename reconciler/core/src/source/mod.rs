@@ -518,11 +518,11 @@ impl Source {
         best.map_or(name, |known| known.desired.digest)
     }
 
-    /// The known digest of this revision, if it differs.
+    /// The known digest of this revision, if it differs. The loaded one decides: an earlier build may have saved the running one.
     fn other_digest(&self, revision: &Revision, digest: Digest) -> Option<Digest> {
         let loaded = self.loaded.as_ref().map(|(known, digest)| (known, *digest));
         let mut known = loaded.into_iter().chain(self.running().zip(self.running_digest()));
-        known.find(|(known, known_digest)| *known == revision && *known_digest != digest).map(|(_, digest)| digest)
+        known.find(|(known, _)| *known == revision).map(|(_, known)| known).filter(|known| *known != digest)
     }
 
     fn activate(&mut self, load: Load) {

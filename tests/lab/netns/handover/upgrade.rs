@@ -52,6 +52,7 @@ fn upgrade_from(earlier: &Path, layout: Layout) -> [Option<Digest>; 2] {
         settle(stage);
         go_on(stage, name, &[&connections]);
         no_loss(stage);
+        assert!(!stage.logs().contains("RV0403"), "{}", stage.logs());
     }
     let after = stage.cluster.status(NODES[0]).unwrap().digest;
     restart(stage, NODES[0], earlier);
