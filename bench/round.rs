@@ -24,7 +24,7 @@ pub const PATIENCE: Duration = Duration::from_secs(15);
 /// From this number of VIPs on, client and bystander watch only those of the victim, or they would cause the load.
 const MANY: usize = 100;
 
-/// Time from the last change of the members until rendezvip watches them closely.
+/// Time from the last change of the members until rendezvip uses its short lease.
 pub const CLOSE_AFTER: Duration = Duration::from_secs(10);
 
 /// Duration of the switch's outage.

@@ -287,7 +287,7 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         report.takeovers, outage.p50, outage.p99, outage.max
     );
     let (lost, short) = (report.false_takeovers, report.short_leases);
-    let _ = writeln!(text, "leases lost for no reason          {lost}, of these {short} during the close watch");
+    let _ = writeln!(text, "leases lost for no reason          {lost}, of these {short} short ones");
     let _ = writeln!(text, "datagrams a node sends, a second   {}", found.packets_per_node_s);
     let _ = writeln!(text, "trace                              {}", found.trace);
     let names = |broken: &Violation| broken.nodes.map(|node| char::from(b'a' + node as u8));

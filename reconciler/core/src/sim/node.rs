@@ -93,7 +93,7 @@ pub(super) struct Machine {
     pub excused_until: Instant,
     pub lapses_seen: u64,
     /// The last time at which it asked for the shorter lease.
-    pub watched_closely_at: Instant,
+    pub short_lease_at: Instant,
     /// The time of the last boot.
     pub up_since: Instant,
     /// The current troubles of its host.

@@ -72,7 +72,7 @@ pub struct Report {
     pub takeovers: u64,
     /// Leases that expired without a fault, or after a stall that they survive if the nodes exchange heartbeats in pairs.
     pub false_takeovers: u64,
-    /// Those of them that were the shorter leases of the close watch. The longer ones would have survived some of the causes.
+    /// Those of them that were below 165 ms. Leases of that length would have survived some of the causes.
     pub short_leases: u64,
     /// Times from a crash to the first answer of the successor.
     pub outages: Vec<Duration>,

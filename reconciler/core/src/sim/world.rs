@@ -646,7 +646,7 @@ impl World {
         let local = machine.clock.local(self.now);
         let explained = explains.then(|| (describe_event(&event), engine.host()));
         if engine.protocol().asked_lease() < engine.protocol().timing().lease {
-            machine.watched_closely_at = self.now;
+            machine.short_lease_at = self.now;
         }
         // The lease of a node that has said goodbye ends as planned.
         let has_left = engine.protocol().said_goodbye();
@@ -667,11 +667,11 @@ impl World {
         if lapses > machine.lapses_seen {
             machine.lapses_seen = lapses;
             if self.now > machine.excused_until && !has_left {
-                let is_short = self.now.since(machine.watched_closely_at) < Timing::default().lease;
+                let is_short = self.now.since(machine.short_lease_at) < Timing::default().lease;
                 self.report.false_takeovers += 1;
                 self.report.short_leases += u64::from(is_short);
                 if explains {
-                    println!("{:?} {} lost its lease for no reason; close watch: {is_short}", self.now, name(node));
+                    println!("{:?} {} lost its lease for no reason; short: {is_short}", self.now, name(node));
                 }
             }
         }

@@ -161,7 +161,7 @@ impl World {
             }
             Fault::Pace { heartbeat, by, within } => {
                 let mut commit = self.first_commit.clone();
-                commit.failover.heartbeat = heartbeat;
+                (commit.failover.heartbeat, commit.failover.adapts) = (heartbeat, false);
                 self.push_to(commit, &by, within);
             }
             Fault::Form { node, names } => {
