@@ -251,6 +251,22 @@ tests:
               summary: "lab: a lost its lease or restarted 3 times within 30 minutes"
               description: Its host freezes, its network loses packets, or the daemon crashes. Run `rendezvip doctor` there, and read the daemon's log.
 
+  - name: A backup pauses two guests again and again. One is back within the patience each time.
+    interval: 1m
+    input_series:
+      - {series: 'rendezvip_lapses_total{job="lab",instance="a"}', values: 0x5 1x5 2x5 3x5 4x20}
+      - {series: 'rendezvip_pauses_total{job="lab",instance="a"}', values: 0x5 1x5 2x5 3x5 4x20}
+      - {series: 'rendezvip_datagrams_sent_total{job="lab",instance="a"}', values: 0+9x45}
+      - {series: 'rendezvip_lapses_total{job="lab",instance="b"}', values: 0x5 1x5 2x5 3x5 4x20}
+      - {series: 'rendezvip_pauses_total{job="lab",instance="b"}', values: 0x45}
+      - {series: 'rendezvip_datagrams_sent_total{job="lab",instance="b"}', values: 0+9x45}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 29m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipNodeFlaps",alertstate="firing",instance="b",job="lab",severity="warning"}
+            value: 1
+
   - name: A busy host misses its heartbeats, and loses its lease again and again.
     interval: 15s
     input_series:

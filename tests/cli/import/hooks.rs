@@ -25,6 +25,22 @@ fn hooks_get_the_arguments_of_keepalived() {
     assert_has(&notify(r#""/opt/tell ${_ENV SITE}""#), &["only the host knows the value of this definition"]);
 }
 
+/// A promotion cannot be undone, so its pool waits for a paused owner. A proxy with the same weighted check fails over at once.
+#[test]
+fn promoting_hook_makes_single_instance_pool() {
+    let with = |check: &str, hook: &str| {
+        let script = format!("vrrp_script {check} {{\n script \"/opt/{check}\"\n weight -60\n}}\n");
+        let body =
+            format!(" track_script {{\n  {check}\n }}\n notify_master {hook}\n virtual_ipaddress {{\n  10.5.0.9\n }}");
+        imported(&(script + &instance("main", 3, &body)))
+    };
+    for report in [with("alive", "/opt/promote.sh"), with("chk_mysql", "/opt/up.sh")] {
+        assert_has(&report, &["handover: {linger: 0s}", "its hook seems to promote a database"]);
+    }
+    let proxy = with("chk_haproxy", "/opt/tell.sh");
+    assert!(!proxy.contains("linger"), "{proxy}");
+}
+
 /// A pool can move without the other pools of its instance. The new owner then had the VIP without the route and the firewall rules.
 #[test]
 fn hooks_run_for_each_pool_of_an_instance() {

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_core::engine::event::Event;
+use rendezvip_core::manifest::kinds::cluster::PATIENCE;
 use rendezvip_core::name::{InterfaceName, NodeName};
 use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::arp::{Operation, Repr};
 use rendezvip_core::wire::frame::{Body, Frame};
 
-use crate::lan::{Lan, NAMES, VIPS, generation, generation_where, generation_with, mac};
+use crate::lan::{Lan, NAMES, VIPS, WEB, generation, generation_where, generation_with, mac};
 
 const STEP: Duration = Duration::from_millis(5);
 
@@ -25,9 +26,14 @@ fn answer() -> Event {
     Event::Frame { interface: InterfaceName::new("eth0").unwrap(), bytes: frame.to_bytes() }
 }
 
+/// A silent host that does not answer is dead at once. `pauses` tests the wait.
+fn impatient() -> Arc<Generation> {
+    generation_with(1, &NAMES, &WEB.replace("]}", "], failover: {patience: 0s}}"))
+}
+
 #[test]
 fn lapsed_owner_keeps_connections() {
-    let mut lan = Lan::serving(&generation(1));
+    let mut lan = Lan::serving(&impatient());
     let lost: BTreeSet<Vip> = lan.held[1].clone();
     let name = NodeName::new(NAMES[1]).unwrap();
     let passes_on = |lan: &Lan| [0, 2].map(|node| lan.shared[node].holders.contains_key(&name));
@@ -54,7 +60,7 @@ fn lapsed_owner_keeps_connections() {
 /// The host is dead, and the network answers ARP for it, whichever MAC address the question goes to.
 #[test]
 fn forged_answers_keep_no_dead_holder() {
-    let mut lan = Lan::serving(&generation(1));
+    let mut lan = Lan::serving(&impatient());
     let name = NodeName::new(NAMES[1]).unwrap();
     let passes_on = |lan: &Lan| lan.shared[0].holders.contains_key(&name);
     lan.kill(1);
@@ -99,9 +105,9 @@ fn old_connections_silence_no_other_vip() {
     while lan.served() < VIPS {
         lan.run(STEP);
     }
-    lan.run(Duration::from_millis(300));
+    lan.run(PATIENCE);
     let quiet: BTreeSet<Vip> = lan.shared[2].known_elsewhere.intersection(&lan.held[2]).copied().collect();
-    assert_eq!(quiet, old, "clients of all other VIPs are reset at once");
+    assert_eq!(quiet, old, "clients of all other VIPs are reset after the patience");
     let [drained, owner] = [1, 2].map(|node| NodeName::new(NAMES[node]).unwrap());
     assert_eq!(lan.shared[2].holders, [(drained, old.clone())].into());
     assert!(lan.shared[1].owners[&owner].is_superset(&old), "the drained node refuses what it does not know");

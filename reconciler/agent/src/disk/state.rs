@@ -335,6 +335,19 @@ mod tests {
     }
 
     #[test]
+    fn strains_keep_their_remaining_time() {
+        let dir = tempfile::tempdir().unwrap();
+        let (state, hour) = (State::open(dir.path()).unwrap(), Duration::from_secs(3_600));
+        let saved = Strain { count: 3, span: hour, ends: clock::now() + hour, held_until: clock::now() + hour * 4 };
+        state.save_strains(&[saved]).unwrap();
+        let [read] = state.strains()[..] else { panic!("{:?}", state.strains()) };
+        let error = read.held_until.since(saved.held_until).max(saved.held_until.since(read.held_until));
+        assert!((read.count, read.span) == (3, hour) && error < hour / 60, "{read:?} instead of {saved:?}");
+        fs::write(dir.path().join("strains"), "damaged").unwrap();
+        assert_eq!(state.strains(), []);
+    }
+
+    #[test]
     fn first_original_setting_is_kept() {
         let dir = tempfile::tempdir().unwrap();
         let state = State::open(dir.path()).unwrap();

@@ -6,7 +6,7 @@ use rendezvip_core::digest::Digest;
 use rendezvip_core::engine::recording::EngineConfig;
 use rendezvip_core::history::LogId;
 use rendezvip_core::manifest::{SourceFile, load};
-use rendezvip_core::membership::protocol::{Birth, OnDisk};
+use rendezvip_core::membership::protocol::{Birth, OnDisk, Pause};
 use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::membership::view::{Configuration, Member, ViewBody};
 use rendezvip_core::placement::generation::Generation;
@@ -104,6 +104,24 @@ fn lonely_start_is_recorded() {
         }
         let seen = (0..200).flat_map(|second| observe(&mut observer, second, &lonely, true, &mut journal));
         assert_eq!(seen.collect::<Vec<_>>(), recorded);
+    }
+}
+
+/// The node loses its lease at second 10. It has it back after a pause of this many seconds, or never.
+#[test]
+fn only_long_absence_is_a_lapse() {
+    for (length, recorded) in [(Some(2), Kind::Paused), (Some(4), Kind::Lapsed), (None, Kind::Lapsed)] {
+        let (mut observer, mut journal) = (Observer::new(node("edge-a")), journal("edge-a"));
+        let mut seen = Vec::new();
+        for second in 0..30 {
+            let back = length.filter(|length| second >= 10 + length);
+            let pause = back.map(|it| Pause { ended: at(10 + it), length: Duration::from_secs(it), is_own: true });
+            let (lease, lapses) = (second < 10 || back.is_some(), u64::from(second >= 10));
+            let report = Report { lease, lapses, pauses: (pause, 0, Duration::ZERO), ..report("10.99.0.100") };
+            seen.extend(observe(&mut observer, second, &in_view(1, report), true, &mut journal));
+        }
+        seen.retain(|kind| matches!(kind, Kind::Paused | Kind::Lapsed));
+        assert_eq!(seen, [recorded], "{length:?}");
     }
 }
 

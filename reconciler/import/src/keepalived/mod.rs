@@ -283,7 +283,7 @@ fn pool<'a>(
         takes_over: members.iter().any(|(_, instance)| instance.is_lowered),
         is_single_instance: members
             .iter()
-            .any(|(host, it)| hosts[*host].host.calls.iter().any(|call| call.promotes(it))),
+            .any(|(host, it)| hosts[*host].host.calls.iter().any(|call| call.promotes(&it.name, &it.checks))),
         available: draft.nodes.len() == 2,
         prefer: prefer.clone(),
         ..PoolDraft::default()

@@ -189,6 +189,8 @@ fn lose_the_lease(attach: &str) {
     go_on(stage, "stands still", &[&first]);
     assert_eq!(connect(stage), [false; 2], "the lease is over");
     let second = open(stage);
+    // After a shorter pause, it would have its VIPs back at once.
+    std::thread::sleep(rendezvip_core::manifest::kinds::cluster::PATIENCE);
     processes(stage, true);
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!(connect(stage), [false; 2], "it knows that the lease is over");

@@ -82,7 +82,8 @@ fn switch_restarts(stage: &mut Stage) {
     stage.client.mark();
     stage.cluster.segment.partition(&["edge-a"], &["edge-b", "edge-c"]).unwrap();
     stage.cluster.segment.partition(&["edge-b"], &["edge-c"]).unwrap();
-    std::thread::sleep(Duration::from_secs(3));
+    // Within the patience of 3 s, it would be a pause.
+    std::thread::sleep(Duration::from_millis(4_500));
     stage.cluster.segment.heal().unwrap();
     resume_and_settle(stage);
     let missed = stage.client.report();

@@ -9,7 +9,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Host;
-use super::instance::Instance;
 use crate::draft::{Action, Draft};
 use crate::keepalived::command;
 use crate::keepalived::directives::INSTANCE;
@@ -42,12 +41,12 @@ const OF_DATABASES: [&str; 14] = [
 
 impl Call {
     /// Whether this command probably makes a database of the instance the primary, by its own text or the names of the checks.
-    pub fn promotes(&self, instance: &Instance) -> bool {
-        let texts = instance.checks.iter().map(CheckName::as_str).chain([self.command.as_str()]);
+    pub fn promotes<'a>(&'a self, instance: &str, checks: impl IntoIterator<Item = &'a CheckName>) -> bool {
+        let texts = checks.into_iter().map(CheckName::as_str).chain([self.command.as_str()]);
         let is_database = texts.map(str::to_lowercase).any(|text| OF_DATABASES.iter().any(|word| text.contains(word)));
         self.is_start
             && self.statement.keyword().starts_with("notify")
-            && self.instances.contains(&instance.name)
+            && self.instances.contains(instance)
             && is_database
     }
 }
