@@ -49,7 +49,7 @@ words! {
         AwaitsOwner = "AwaitsOwner",
         /// The VIP is served without a view, so that there may be two owners.
         ServedAlone = "ServedAlone",
-        /// A node gets no answer for the VIP, or a wrong one.
+        /// A node gets no answer for the VIP or a wrong one, or a router sends its packets elsewhere.
         Unresolved = "Unresolved",
         /// Operators stopped the nodes that the VIP needs.
         Stopped = "Stopped",

@@ -10,16 +10,16 @@ use rendezvip_core::sim::{Options, run};
 
 /// Number of nodes, seed, trace.
 const RECORDED: [(usize, u64, &str); 10] = [
-    (2, 1, "sha256:531be67ea10fb1cfee222ab6ebcce48910a2c05332e00a6ee80d4b053000139a"),
-    (2, 2, "sha256:8e0af3ed6c4c8dcdce22caed69a6504666694c4e0e8afb42f5dc4a425032412f"),
-    (3, 3, "sha256:807ed55ca9d068724bc44c6f42ac03f1625284a13822a98ad386617ea12889be"),
-    (3, 4, "sha256:17ab605391c41d0dc7b489a1d3862754d80a9c98e06eecf034703abb437d94a4"),
-    (4, 5, "sha256:af4d1fdb7129da7f6f878669cd65566f67a5a56d8a36a599ff193e1d70a34768"),
-    (4, 6, "sha256:53a14b7705b4209d629f1b8984d7e10ecd9a797332c6b2dd1a20890d6ae93ed9"),
-    (5, 7, "sha256:409a853022da5c15167b8b27a4e89d574ad2adc76880dd1f51d8fc42ac9ef598"),
-    (5, 8, "sha256:f734ce9513cb9fe82a0c4865c0e60c37f1b1379c3fa8545ab74481b0f6b8af03"),
-    (6, 9, "sha256:5dc9f768d1cf41d151a558c8adac231f1e2142213464ed887591c48f2d72724d"),
-    (7, 10, "sha256:d1d1a36cf95e9fb44f19e94948bda30a8d1a2f1c31159f662ff64763d5e11d7e"),
+    (2, 1, "sha256:7f9bb693a0c120833d2d9185fcd99afb954502c7c00cbe3effa202b2a9c00e70"),
+    (2, 2, "sha256:e863ac45b2d3a0ae7a0ae1bd07202148a7ba690e4e59676cdaf1ea75d116b018"),
+    (3, 3, "sha256:6ef1ded535372f0aaf40455628b6a1e9fdbd050e80a562c1a48eebc62e534a1f"),
+    (3, 4, "sha256:fff1b9937a6df689a9b3ed8983935003c08cde9c124baf8983603d38bc36699a"),
+    (4, 5, "sha256:ecf65a1cd8384bc3c248c65d056701b9919a7e343b46c2fb0ee1916abde29d6c"),
+    (4, 6, "sha256:edf0343a9b5d6dd08c2bc4e2312f6399d48ac0aef942b69964fe91f4c412ca07"),
+    (5, 7, "sha256:ff0d5ce8f977d516d45787f533bce3d5ae1ca3ff497cd4dcf3e6279fa4927c23"),
+    (5, 8, "sha256:8af1e7179402399910dff5e49ed30b71931bec24fc8faac16a57907c67f47e06"),
+    (6, 9, "sha256:51d4aaac9d232803e916ed2858ac8f6f39996aa7aa7dd40871325136c8a9dfc8"),
+    (7, 10, "sha256:3c506dcd38812e04ff3709b6e96d7648d77b12d0d9e9a595c1fd7c3f3fc20610"),
 ];
 
 /// A refactoring must leave these as they are. A change that means to alter the protocol's behaviour records new ones.

@@ -218,8 +218,13 @@ impl EventLoop {
             let of_subnets = interface.subnets.iter().flat_map(crate::host::subnet::reserved);
             reserved.extend(of_subnets.map(|(address, what)| (address, format!("{what} on {name}"))));
         }
-        for gateway in self.monitor.gateways() {
-            reserved.insert(gateway, "the default gateway of this node".to_owned());
+        let routers = self.monitor.gateways();
+        for gateway in routers.values().flatten() {
+            reserved.insert(*gateway, "the default gateway of this node".to_owned());
+        }
+        if routers != host.routers {
+            host.routers.clone_from(&routers);
+            self.step(host, Event::Routers(routers));
         }
         let limits = Limits { prefixes: self.allow.prefixes.clone(), reserved };
         if limits != host.limits {

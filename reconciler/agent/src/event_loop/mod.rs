@@ -142,6 +142,8 @@ struct Host {
     lost_links_at: Instant,
     watch: Option<FenceWatch>,
     limits: Limits,
+    /// The default gateways, by interface.
+    routers: BTreeMap<InterfaceName, BTreeSet<std::net::IpAddr>>,
     lifelines: Lifelines,
     /// The last report about this host's settings.
     notes: Vec<rendezvip_core::note::Note>,

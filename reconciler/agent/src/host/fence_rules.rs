@@ -391,7 +391,7 @@ impl Batch {
         for interface in interfaces {
             let Some(mark) = mark_of(interface.index) else { continue };
             // Nothing else may leave `lo`.
-            for kind in [Kind::Arp, Kind::Nd] {
+            for kind in [Kind::Arp, Kind::Nd, Kind::Icmp] {
                 self.rule(DAEMON_FRAMES, |e| {
                     e.meta(META_MARK)
                         .equals(&mark.to_ne_bytes())
@@ -564,7 +564,8 @@ const META_OIFNAME: u32 = 7;
 const PACKET: u32 = 14;
 /// Sender protocol address of ARP for Ethernet and IPv4 (RFC 826).
 const ARP_SENDER: u32 = PACKET + 14;
-/// Source address (RFC 791).
+/// Protocol and source address (RFC 791).
+const IPV4_PROTOCOL: u32 = PACKET + 9;
 const IPV4_SOURCE: u32 = PACKET + 12;
 /// Next header and addresses (RFC 8200).
 const NEXT_HEADER: u32 = PACKET + 6;
@@ -587,11 +588,12 @@ const IPV6: u16 = 0x86dd;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 
-/// Kinds of frames that claim addresses.
+/// Kinds of frames that the daemon sends. The first two claim addresses.
 #[derive(Debug, Clone, Copy)]
 enum Kind {
     Arp,
     Nd,
+    Icmp,
 }
 
 impl Expressions<'_> {
@@ -628,6 +630,7 @@ impl Expressions<'_> {
         match kind {
             Kind::Arp => self.arp(),
             Kind::Nd => self.icmpv6(),
+            Kind::Icmp => self.ether_type(IPV4).frame(IPV4_PROTOCOL, 1).equals(&[1]),
         }
     }
 

@@ -3,7 +3,8 @@
 //! In: notices of the kernel. Out: the present state, and what changed. Not here: requests to the kernel (`netlink`), the
 //! consequences of a change (`event_loop`).
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::sync::mpsc::{Receiver, channel};
 
@@ -13,6 +14,7 @@ use super::netlink::{Change, DELADDR, GROUPS, Netlink, Snapshot};
 use super::tlv::{Channel, messages};
 use crate::system::error::{HostError, errno};
 use crate::system::thread;
+use rendezvip_core::name::InterfaceName;
 
 /// Follows the interfaces and addresses of this host.
 #[derive(Debug)]
@@ -47,11 +49,15 @@ impl Monitor {
         Self { own_port: Some(port), ..self }
     }
 
-    /// The default gateways. These are the gateways to documentation addresses, which no host has (RFC 5737, RFC 3849).
-    pub fn gateways(&mut self) -> Vec<IpAddr> {
-        let unused: [IpAddr; 2] =
-            [Ipv4Addr::new(192, 0, 2, 1).into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()];
-        unused.into_iter().filter_map(|address| self.netlink.gateway_to(address)).collect()
+    /// The default gateways, by interface.
+    pub fn gateways(&mut self) -> BTreeMap<InterfaceName, BTreeSet<IpAddr>> {
+        let mut gateways: BTreeMap<InterfaceName, BTreeSet<IpAddr>> = BTreeMap::new();
+        for (index, gateway) in self.netlink.default_gateways() {
+            if let Some(interface) = self.snapshot.interfaces.get(&index) {
+                gateways.entry(interface.name.clone()).or_default().insert(gateway);
+            }
+        }
+        gateways
     }
 
     /// The interfaces and addresses as of the last `read`.

@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use netlink_sys::protocols::NETLINK_ROUTE;
@@ -520,11 +520,26 @@ impl Netlink {
 
     /// The gateway that the kernel would use to reach an address, if any.
     pub fn gateway_to(&mut self, destination: IpAddr) -> Option<IpAddr> {
-        let mut gateway = None;
+        self.way_out(destination)?.1
+    }
+
+    /// The index of the interface by which the kernel would reach an address, and the gateway there, if any.
+    pub fn way_out(&mut self, destination: IpAddr) -> Option<(u32, Option<IpAddr>)> {
+        let mut way = None;
         let _ = self.route_to(destination, |route| {
-            gateway = route.get(12..).and_then(|rest| attribute(rest, libc::RTA_GATEWAY)).and_then(address);
+            let value = |kind| attribute(route.get(12..)?, kind);
+            way = value(libc::RTA_OIF).and_then(ne32).map(|index| (index, value(libc::RTA_GATEWAY).and_then(address)));
         });
-        gateway
+        way
+    }
+
+    /// The default gateways, IPv4 first, each with the index of its interface. These are the gateways to documentation addresses, which no
+    /// host has (RFC 5737, RFC 3849).
+    pub fn default_gateways(&mut self) -> Vec<(u32, IpAddr)> {
+        let unused: [IpAddr; 2] =
+            [Ipv4Addr::new(192, 0, 2, 1).into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()];
+        let ways = unused.into_iter().filter_map(|address| self.way_out(address));
+        ways.filter_map(|(index, gateway)| Some((index, gateway?))).collect()
     }
 
     /// Passes the route that the kernel would use to `each`.

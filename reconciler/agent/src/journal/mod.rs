@@ -8,4 +8,5 @@ pub mod last_status;
 mod move_cause;
 pub mod observer;
 mod pauses;
+mod router_lags;
 pub mod status_history;

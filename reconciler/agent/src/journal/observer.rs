@@ -14,6 +14,7 @@ use ipnet::IpNet;
 
 use super::move_cause::MoveCause;
 use super::pauses::PauseWatch;
+use super::router_lags::RouterLags;
 use crate::segment::takeover_clock::{Handover, MARGIN, Takeover};
 use rendezvip_core::digest::Digest;
 use rendezvip_core::engine::report::Report;
@@ -98,6 +99,7 @@ pub struct Observer {
     /// Interfaces of this node that can carry VIPs, and whether each is up.
     interfaces: BTreeMap<InterfaceName, bool>,
     has_bad_link: bool,
+    router_lags: RouterLags,
     /// Nodes that are not heard, or were not a moment ago: when they were last heard, and when they were heard again.
     silent: BTreeMap<NodeName, (Instant, Option<Instant>)>,
     /// Since when too few nodes are heard, and whether that is recorded.
@@ -180,6 +182,7 @@ impl Observer {
             drained: false,
             interfaces: BTreeMap::new(),
             has_bad_link: false,
+            router_lags: RouterLags::default(),
             silent: BTreeMap::new(),
             too_few: None,
             pauses: PauseWatch::default(),
@@ -255,6 +258,7 @@ impl Observer {
         }
         // A move belongs to the view in which it happened, and the cause of that view is known by now.
         records.extend(self.moves(&moment));
+        records.extend(self.router_lags.observe(&moment));
         let is_new = !Arc::ptr_eq(&self.vips, &snapshot.vips);
         for vip in snapshot.vips.iter().filter(|_| is_new) {
             if let Some(owner) = &vip.actual
@@ -643,7 +647,7 @@ impl Observer {
 }
 
 /// In milliseconds.
-fn rounded_up(duration: Duration) -> u32 {
+pub(super) fn rounded_up(duration: Duration) -> u32 {
     u32::try_from(duration.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX)
 }
 
@@ -671,7 +675,7 @@ pub struct Moment<'r> {
 }
 
 impl Moment<'_> {
-    fn wall(&self, at: Instant) -> WallTime {
+    pub(super) fn wall(&self, at: Instant) -> WallTime {
         let ago = u64::try_from(self.now.since(at).as_millis()).unwrap_or(u64::MAX);
         WallTime::from_millis(self.wall_ms.saturating_sub(ago))
     }
@@ -738,7 +742,7 @@ impl Moment<'_> {
     }
 
     /// The common cause of moves that no other record explains, such as a failback.
-    fn change_of_view(&self) -> String {
+    pub(super) fn change_of_view(&self) -> String {
         self.report.view.as_ref().map(|view| format!("taken in {}", view.id())).unwrap_or_default()
     }
 

@@ -6,8 +6,8 @@
 //!
 //! On a kernel without egress hooks, frames leave by way of `lo`, whose ingress hook drops or forwards them.
 //!
-//! A filter in the kernel accepts only ARP, solicitations and advertisements of this segment, so that the host's other
-//! traffic causes no wake-ups.
+//! A filter in the kernel accepts only ARP, solicitations, advertisements and the daemon's echoes of this segment, so that the
+//! host's other traffic causes no wake-ups.
 #![expect(
     unsafe_code,
     reason = "no crate wraps bind to an interface, options of packet sockets, sendmmsg of borrowed frames"
@@ -26,6 +26,7 @@ use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 use crate::host::fence_rules::{Coverage, mark_of};
 use crate::system::error::{HostError, errno};
 use rendezvip_core::name::InterfaceName;
+use rendezvip_core::wire::echo::IDENTIFIER;
 
 /// Size of the receive buffer. The relevant part of every frame that passes the filter fits.
 const FRAME: usize = 2_048;
@@ -49,19 +50,29 @@ const RETURN: u32 = libc::BPF_RET | libc::BPF_K;
 /// SKF_AD_OFF + SKF_AD_VLAN_TAG: the tag that the kernel has removed from the frame.
 const VLAN_TAG: u32 = (-0x1000_i32 + 44).cast_unsigned();
 
-/// Accepts ARP, and ICMPv6 of type 135 and 136 directly after the IPv6 header, of this segment alone. Each step has an
-/// operation, the number of steps to skip if it is true and if it is false, and a value.
-const FILTER: [(u32, u8, u8, u32); 12] = [
+/// Accepts ARP, ICMPv6 of type 135 and 136, and replies to the daemon's echoes, of this segment alone. ICMP must directly follow a plain
+/// IP header. Each step has an operation, the number of steps to skip if it is true and if it is false, and a value.
+const FILTER: [(u32, u8, u8, u32); 22] = [
     (LOAD_WORD, 0, 0, VLAN_TAG),
-    (ANY_BIT, 9, 0, 0x0fff), // another VLAN is another segment; id 0 is only a priority tag
+    (ANY_BIT, 19, 0, 0x0fff), // another VLAN is another segment; id 0 is only a priority tag
     (LOAD_HALF, 0, 0, 12),
-    (EQUALS, 6, 0, 0x0806),
-    (EQUALS, 0, 6, 0x86dd),
+    (EQUALS, 16, 0, 0x0806),
+    (EQUALS, 0, 6, 0x0800),
+    (LOAD_BYTE, 0, 0, 23),
+    (EQUALS, 0, 14, 1),
+    (LOAD_BYTE, 0, 0, 34),
+    (EQUALS, 0, 12, 0),
+    (LOAD_HALF, 0, 0, 38),
+    (EQUALS, 9, 10, IDENTIFIER as u32),
+    (EQUALS, 0, 9, 0x86dd),
     (LOAD_BYTE, 0, 0, 20),
-    (EQUALS, 0, 4, 58),
+    (EQUALS, 0, 7, 58),
     (LOAD_BYTE, 0, 0, 54),
-    (EQUALS, 1, 0, 135),
-    (EQUALS, 0, 1, 136),
+    (EQUALS, 4, 0, 135),
+    (EQUALS, 3, 0, 136),
+    (EQUALS, 0, 3, 129),
+    (LOAD_HALF, 0, 0, 58),
+    (EQUALS, 0, 1, IDENTIFIER as u32),
     (RETURN, 0, 0, FRAME as u32),
     (RETURN, 0, 0, 0),
 ];

@@ -72,6 +72,7 @@ impl Claim {
                 let kind = if it.solicited { ClaimKind::Answered } else { ClaimKind::Announced };
                 (IpAddr::V6(it.target), it.target_mac.unwrap_or(frame.source), kind)
             }
+            Body::Echo(_) => return None,
         };
         Some(Self { iface: iface.clone(), vip: Vip::new(address).ok()?, mac, kind })
     }
@@ -173,6 +174,11 @@ impl Conflicts {
         let new = peers.difference(&self.peers).copied().collect();
         self.peers = peers;
         self.drop_claims(&new, &BTreeSet::new())
+    }
+
+    /// Whether this node or a peer has the MAC address.
+    pub fn is_node(&self, mac: MacAddr) -> bool {
+        self.ours.contains(&mac) || self.peers.contains(&mac)
     }
 
     /// Drops the claims of peers, except on these VIPs, which this node is about to acquire.

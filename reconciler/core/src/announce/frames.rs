@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::schedule::{Announcement, Form};
 use crate::vip::Vip;
 use crate::wire::arp::{self, Operation};
+use crate::wire::echo;
 use crate::wire::ethernet::MacAddr;
 use crate::wire::frame::{Body, Frame};
 use crate::wire::ndp::{self, ALL_NODES, Advertisement, Solicitation, multicast_mac, solicited_node};
@@ -55,6 +56,20 @@ impl LocalInterface {
         v6().find(|own| !own.is_unicast_link_local()).or_else(|| v6().next())
     }
 
+    /// Whether an address is on the segment, as far as the interface's own addresses show.
+    pub fn reaches(&self, address: IpAddr) -> bool {
+        is_link_local(address) || self.subnets.iter().any(|subnet| subnet.contains(&address))
+    }
+
+    /// An own address in the subnet of this one. Routers treat the two alike.
+    pub fn own_beside(&self, address: IpAddr) -> Option<IpAddr> {
+        let is_beside = |own: &IpAddr| {
+            let shares = |subnet: &IpNet| subnet.contains(own) && subnet.contains(&address);
+            (is_link_local(*own) && is_link_local(address)) || self.subnets.iter().any(shares)
+        };
+        self.own.iter().copied().find(is_beside)
+    }
+
     pub(super) fn arp(&self, destination: MacAddr, repr: arp::Repr) -> Frame {
         Frame { destination, source: self.mac, body: Body::Arp(repr) }
     }
@@ -96,6 +111,10 @@ impl LocalInterface {
     }
 }
 
+const fn is_link_local(address: IpAddr) -> bool {
+    matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local())
+}
+
 /// The frame of an announcement: a gratuitous ARP (RFC 5227, section 2.3; RFC 5944, section 4.6), or an unsolicited
 /// advertisement with override (RFC 4861, section 7.2.6).
 pub fn announcement(announcement: &Announcement, port: &LocalInterface) -> Frame {
@@ -118,6 +137,61 @@ pub fn question(vip: Vip, port: &LocalInterface) -> Option<Frame> {
         IpAddr::V4(target) => ask_v4(port, port.v4()?, target),
         IpAddr::V6(target) => ask_v6(port, port.v6()?, target),
     })
+}
+
+/// An ordinary request from `source` for a neighbour, which learns the sender's MAC address from it (RFC 826; RFC 4861, section
+/// 7.2.3). It goes to `mac` alone if that is known. `None` if the addresses are of different families.
+pub fn request(source: IpAddr, neighbour: IpAddr, mac: Option<MacAddr>, port: &LocalInterface) -> Option<Frame> {
+    let mut frame = match (source, neighbour) {
+        (IpAddr::V4(source), IpAddr::V4(target)) => ask_v4(port, source, target),
+        (IpAddr::V6(source), IpAddr::V6(target)) => ask_v6(port, source, target),
+        _ => return None,
+    };
+    if let Some(mac) = mac {
+        frame.destination = mac;
+        if let Body::Ndp(ndp::Repr::Solicitation(solicitation)) = &mut frame.body {
+            solicitation.destination = solicitation.target;
+        }
+    }
+    Some(frame)
+}
+
+/// An echo request to a neighbour with this MAC address. `None` if the addresses are of different families.
+pub fn echo(source: IpAddr, neighbour: IpAddr, mac: MacAddr, port: &LocalInterface) -> Option<Frame> {
+    Some(Frame { destination: mac, source: port.mac, body: Body::Echo(echo::Repr::request(source, neighbour)?) })
+}
+
+/// An ordinary request or reply of ARP or neighbour discovery: neither a probe nor an announcement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Exchange {
+    /// The host that asks or answers.
+    pub sender: IpAddr,
+    /// Its MAC address.
+    pub mac: MacAddr,
+    /// The address that it asks for, or the one that it answers.
+    pub target: IpAddr,
+    /// Whether it asks.
+    pub is_request: bool,
+}
+
+impl Exchange {
+    /// The exchange in a frame, if it has one.
+    pub fn of(frame: &Frame) -> Option<Self> {
+        let (sender, mac, target, is_request): (IpAddr, _, IpAddr, _) = match frame.body {
+            Body::Arp(it) => {
+                (it.sender_ip.into(), it.sender_mac, it.target_ip.into(), it.operation == Operation::Request)
+            }
+            Body::Ndp(ndp::Repr::Solicitation(it)) => {
+                (it.source.into(), it.source_mac.unwrap_or(frame.source), it.target.into(), true)
+            }
+            Body::Ndp(ndp::Repr::Advertisement(it)) if it.solicited => {
+                (it.target.into(), it.target_mac.unwrap_or(frame.source), it.destination.into(), false)
+            }
+            Body::Ndp(ndp::Repr::Advertisement(_)) | Body::Echo(_) => return None,
+        };
+        let is_host = !sender.is_unspecified() && !sender.is_multicast() && mac.is_unicast();
+        (is_host && sender != target).then_some(Self { sender, mac, target, is_request })
+    }
 }
 
 /// Announces the node's own addresses after a change of its MAC address, so that peers do not send heartbeats to the old one until

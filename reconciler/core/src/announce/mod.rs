@@ -6,6 +6,9 @@
 pub mod conflict;
 pub mod frames;
 pub mod probe;
+pub mod requests;
 pub mod resolve;
 pub mod responder;
+pub mod router_check;
 pub mod schedule;
+pub mod users;

@@ -23,7 +23,7 @@ pub fn answer(received: &Frame, port: &LocalInterface, holds: impl Fn(Vip) -> bo
     match &received.body {
         Body::Arp(repr) => answer_arp(repr, port, holds),
         Body::Ndp(ndp::Repr::Solicitation(it)) => answer_solicitation(received, it, port, holds),
-        Body::Ndp(ndp::Repr::Advertisement(_)) => None,
+        Body::Ndp(ndp::Repr::Advertisement(_)) | Body::Echo(_) => None,
     }
 }
 

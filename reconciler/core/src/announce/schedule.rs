@@ -88,6 +88,8 @@ pub struct Schedule {
     rate: usize,
     spacing: Duration,
     lanes: BTreeMap<InterfaceName, Lane>,
+    /// VIPs whose first round the last poll began.
+    begun: Vec<Vip>,
 }
 
 /// One interface.
@@ -118,7 +120,7 @@ impl Schedule {
         let refresh = refresh.min(rate / 2);
         // 5% above even spacing, so that frames that leave some milliseconds late do not exceed the rate.
         let spacing = Duration::from_micros(1_050_000 / u64::from(refresh.saturating_sub(1).max(1)));
-        Self { rate: rate.max(1) as usize, spacing, lanes: BTreeMap::new() }
+        Self { rate: rate.max(1) as usize, spacing, lanes: BTreeMap::new(), begun: Vec::new() }
     }
 
     /// The node acquired these VIPs on this interface.
@@ -183,6 +185,21 @@ impl Schedule {
         self.lanes.values_mut().map(|lane| lane.room(now, self.rate)).min().unwrap_or(self.rate)
     }
 
+    /// Number of frames that may leave now on each interface and delay no first announcement. Half of the limit stays free, or
+    /// more if that is too little for those of the `served` VIPs that are not acquired yet.
+    pub fn spare_room(&mut self, now: Instant, served: usize) -> usize {
+        if self.lanes.values().any(|lane| !lane.urgent.is_empty()) {
+            return 0;
+        }
+        let coming = served.saturating_sub(self.lanes.values().map(|lane| lane.held.len()).sum());
+        self.room(now).saturating_sub((self.rate / 2).max(2 * coming))
+    }
+
+    /// The VIPs whose first round the last [`Schedule::poll`] began.
+    pub fn begun(&self) -> &[Vip] {
+        &self.begun
+    }
+
     /// The earliest time with room on each interface. A past instant means now.
     pub fn has_room_at(&self) -> Instant {
         self.lanes.values().map(|lane| lane.has_room_at(self.rate)).max().unwrap_or(Instant::ZERO)
@@ -190,10 +207,11 @@ impl Schedule {
 
     /// Announcements that are due, first rounds first. One call returns all of them up to the rate.
     pub fn poll(&mut self, now: Instant) -> Vec<Announcement> {
-        let mut due = Vec::new();
+        let mut due: Vec<Announcement> = Vec::new();
         for (iface, lane) in &mut self.lanes {
             due.extend(lane.first_round(now, self.rate).into_iter().map(|(form, vip)| announcement(iface, vip, form)));
         }
+        self.begun = due.iter().filter(|it| it.form == Form::Request).map(|it| it.vip).collect();
         for (iface, lane) in &mut self.lanes {
             let frame = lane.refresh(now, self.rate, self.spacing);
             due.extend(frame.map(|(form, vip)| announcement(iface, vip, form)));

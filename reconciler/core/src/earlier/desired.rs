@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -78,6 +79,10 @@ struct StoredPool {
     about: About,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     names: BTreeMap<Vip, Vec<HostName>>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    neighbours: BTreeSet<IpAddr>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    unverified: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -158,6 +163,8 @@ impl Serialize for Pool {
             patience,
             gateway,
             sends_to,
+            neighbours,
+            verifies,
             partition,
             health,
             checks,
@@ -182,16 +189,53 @@ impl Serialize for Pool {
             health,
             suspend,
         };
-        StoredPool { first, checks, if_all_fail, finish, patience, gateway, sends_to, about, names }
-            .serialize(serializer)
+        let unverified = !verifies;
+        StoredPool {
+            first,
+            checks,
+            if_all_fail,
+            finish,
+            patience,
+            gateway,
+            sends_to,
+            about,
+            names,
+            neighbours,
+            unverified,
+        }
+        .serialize(serializer)
     }
 }
 
 impl<'de> Deserialize<'de> for Pool {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let StoredPool { first, checks, if_all_fail, finish, patience, gateway, sends_to, about, names } =
-            Deserialize::deserialize(deserializer)?;
-        Ok(Self { checks, if_all_fail, finish, patience, gateway, sends_to, about, names, ..first.into() })
+        let StoredPool {
+            first,
+            checks,
+            if_all_fail,
+            finish,
+            patience,
+            gateway,
+            sends_to,
+            about,
+            names,
+            neighbours,
+            unverified,
+        } = Deserialize::deserialize(deserializer)?;
+        let verifies = !unverified;
+        Ok(Self {
+            checks,
+            if_all_fail,
+            finish,
+            patience,
+            gateway,
+            sends_to,
+            about,
+            names,
+            neighbours,
+            verifies,
+            ..first.into()
+        })
     }
 }
 

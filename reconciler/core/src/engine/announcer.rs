@@ -192,13 +192,12 @@ impl Announcer {
         &mut self,
         now: Instant,
         interface: &InterfaceName,
-        bytes: &[u8],
+        frame: &Frame,
         declared: impl Fn(Vip) -> bool,
         served: impl Fn(Vip) -> bool,
         answered: impl Fn(Vip) -> bool,
     ) {
-        let Ok(frame) = Frame::parse(bytes) else { return };
-        if let Some(claim) = Claim::of(interface, &frame)
+        if let Some(claim) = Claim::of(interface, frame)
             && declared(claim.vip)
         {
             self.resolver.received(&claim);
@@ -207,7 +206,7 @@ impl Announcer {
             self.follow(now, verdicts);
         }
         if let Some(port) = self.interfaces.get(interface)
-            && let Some(reply) = answer(&frame, port, answered)
+            && let Some(reply) = answer(frame, port, answered)
         {
             self.out.push((interface.clone(), reply));
         }
@@ -268,6 +267,26 @@ impl Announcer {
             }
         }
         std::mem::take(&mut self.out)
+    }
+
+    /// The VIPs whose announcements the last poll began.
+    pub fn begun(&self) -> &[Vip] {
+        self.schedule.begun()
+    }
+
+    /// Number of other frames that may leave now and delay no start. The node serves this many VIPs.
+    pub fn spare_room(&mut self, now: Instant, served: usize) -> usize {
+        if self.prober.delays_a_start() { 0 } else { self.schedule.spare_room(now, served) }
+    }
+
+    /// Counts such frames towards the limit.
+    pub fn count(&mut self, now: Instant, frames: &Frames) {
+        frames.iter().for_each(|(interface, _)| self.schedule.sent(now, interface));
+    }
+
+    /// Whether this node or a peer has the MAC address.
+    pub fn is_node(&self, mac: MacAddr) -> bool {
+        self.conflicts.is_node(mac)
     }
 
     /// When to poll next.

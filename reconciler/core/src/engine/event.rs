@@ -48,7 +48,7 @@ pub enum Event {
     Foreign(BTreeSet<Vip>),
     /// Addresses that cannot be VIPs on this node, whatever the repository declares.
     Limits(Limits),
-    /// An ARP or neighbour discovery frame arrived.
+    /// A frame of ARP or neighbour discovery arrived, or a reply to an echo request of the engine.
     Frame {
         /// The interface that received it.
         interface: InterfaceName,
@@ -101,6 +101,8 @@ pub enum Event {
     Strains(Vec<Strain>),
     /// The bytes a second that the interface of the heartbeats carries in its busier direction.
     Load(u64),
+    /// The host's default gateways, by interface.
+    Routers(BTreeMap<InterfaceName, BTreeSet<IpAddr>>),
 }
 
 /// The part of this node's record that comes from the agent.

@@ -16,11 +16,12 @@ pub fn is_for_agent(message: &[u8]) -> bool {
     matches!(Message::of(message), Message::Known(Kind::History | Kind::Connections | Kind::Services, _))
 }
 
-/// Whether a message is short and on every heartbeat, so that it leaves room for one of the agent.
+/// Whether a message is short and on many heartbeats, so that it leaves room for one of the agent.
 pub fn is_routine(message: &[u8]) -> bool {
     matches!(
         Message::of(message),
-        Message::Known(Kind::Number | Kind::Level | Kind::FormerVips | Kind::Awaiting, _) | Message::Unknown
+        Message::Known(Kind::Number | Kind::Level | Kind::FormerVips | Kind::Awaiting | Kind::Users, _)
+            | Message::Unknown
     )
 }
 
@@ -34,6 +35,7 @@ impl Engine {
                 Message::Gossip(bytes) => self.members.hear(now, bytes),
                 Message::Known(Kind::FormerVips, content) => self.connections.former_vips.receive(from, content),
                 Message::Known(Kind::Level, content) => self.levels.receive(from, epoch, content),
+                Message::Known(Kind::Users, content) => self.learn_users(now, content),
                 Message::Known(Kind::ReportPart, content) => {
                     let has = |digest: &_| self.protocol.eligibility_body(digest).is_some();
                     if let Some(report) = self.report_parts.receive(from, content, has) {
@@ -68,6 +70,7 @@ impl Engine {
             heartbeat.gossip.extend(heartbeat.record.take().map(|record| Kind::Record.message(&record.to_bytes())));
             self.report_parts.split(to, heartbeat);
         }
+        heartbeat.gossip.extend(self.users_message(now));
         // The level has just dropped, and the next record will fit the fixed fields.
         heartbeat.record.take_if(|record| record.defined_checks.is_some() || record.failover.is_some());
     }

@@ -219,6 +219,7 @@ impl Engine {
         for vip in vips.iter().copied() {
             let Some(mut attachment) = self.vips.stop(vip) else { continue };
             self.announcer.gave_up(vip);
+            self.neighbours.gave_up(vip);
             // A commit may have changed these since the VIP started.
             if let Some(pool) = self.in_force().and_then(|generation| generation.pool_of(vip)) {
                 (attachment.linger, attachment.accepts) = (pool.linger(), pool.accepts());

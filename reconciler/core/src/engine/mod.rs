@@ -23,6 +23,7 @@
 //! | `cable` | does its own cable lose datagrams? |
 //! | `departure`, `lag` | when does it leave, and when does it come back? |
 //! | `fence` | which VIPs does the kernel's fence cover? |
+//! | `neighbours` | whom does a new owner ask, and did the routers follow? |
 //! | `owner_probes` | do other owners really answer? |
 //! | `record` | what does this node report to its peers? |
 //! | `extensions`, `levels` | who reads each message of a heartbeat, and which features may this node use? |
@@ -53,6 +54,7 @@ mod lag;
 mod levels;
 mod links;
 pub mod may_stop;
+mod neighbours;
 mod owner_probes;
 mod record;
 pub mod recording;
@@ -89,6 +91,7 @@ use former_owners::FormerOwners;
 use generations::Generations;
 use host::HostState;
 use levels::Levels;
+use neighbours::Neighbours;
 use record::RecordParts;
 use report_parts::ReportParts;
 use resting::Resting;
@@ -109,6 +112,7 @@ use crate::placement::generation::Generation;
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
+use crate::wire::frame::Frame;
 
 /// Delay before an overdue deadline is checked again, so that the event loop cannot spin.
 const OVERDUE: Duration = Duration::from_millis(1);
@@ -129,6 +133,7 @@ pub struct Engine {
     members: MemberList,
     levels: Levels,
     announcer: Announcer,
+    neighbours: Neighbours,
 
     generations: Generations,
     placements: BTreeMap<ViewId, Arc<Placement>>,
@@ -167,6 +172,7 @@ impl Engine {
             levels: Levels::default(),
             protocol: Protocol::new(birth, timing),
             announcer: Announcer::new(),
+            neighbours: Neighbours::default(),
             generations: Generations::default(),
             placements: BTreeMap::new(),
             assignment: Assignment::default(),
@@ -337,7 +343,8 @@ impl Engine {
     }
 
     fn transmit(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        let frames = self.announcer.poll(now);
+        let mut frames = self.announcer.poll(now);
+        frames.extend(self.ask_neighbours(now));
         if !frames.is_empty() {
             actions.push(Action::Transmit(frames.into_iter().map(|(name, frame)| (name, frame.to_bytes())).collect()));
         }
@@ -372,6 +379,7 @@ impl Engine {
             Event::Frame { interface, bytes } => self.receive_frame(now, &interface, &bytes),
             Event::AgentReport(report) => self.record.agent = *report,
             Event::DefinedChecks(checks) => self.record.define_checks(checks),
+            Event::Routers(routers) => self.neighbours.routers = routers,
             Event::Accepts(vips) => self.announce(now, vips),
             Event::Recorded(recorded) => self.protocol.set_recorded(recorded),
             Event::Persisted(on_disk) => self.protocol.persisted(on_disk),
@@ -383,6 +391,7 @@ impl Engine {
                 for (vip, _) in &refused {
                     self.vips.set_attached(*vip, false);
                     self.announcer.gave_up(*vip);
+                    self.neighbours.gave_up(*vip);
                 }
                 self.vips.refuse(now, refused);
             }
@@ -482,6 +491,8 @@ impl Engine {
 
     fn receive_frame(&mut self, now: Instant, interface: &InterfaceName, bytes: &[u8]) {
         self.note_host(now, interface, bytes);
+        let Ok(frame) = Frame::parse(bytes) else { return };
+        self.hear_neighbour(now, interface, &frame);
         let (vips, guarded) = (&self.vips, &self.fence.guarded);
         let served = |vip: Vip| vips.get(vip).filter(|serving| serving.attachment.interface == *interface);
         // The kernel answers for its own addresses. A VIP has a local route before its address. With the route alone,
@@ -493,7 +504,7 @@ impl Engine {
         self.announcer.heard(
             now,
             interface,
-            bytes,
+            &frame,
             |vip| guarded.contains(&vip),
             |vip| served(vip).is_some(),
             |vip| served(vip).is_some_and(answered),

@@ -66,7 +66,7 @@ impl Engine {
     }
 
     /// VIPs of other owners for which another host or no host answers, and those that another program added to this
-    /// host. An address on `lo` is normal: real servers behind a load balancer have it there.
+    /// host. An address on `lo` is normal: real servers behind a load balancer have it there. Also own VIPs whose router lags.
     pub(super) fn contradicted(&self) -> BTreeMap<Vip, String> {
         let is_of_others = |vip: &Vip| self.owner(*vip).is_some_and(|owner| owner != self.protocol.me());
         let interfaces = self.eligibility.links.interfaces();
@@ -75,7 +75,7 @@ impl Engine {
         let here = here.map(|vip| (vip, "has the address as well, and not by rendezvip".to_owned()));
         let found = self.announcer.contradictions();
         let found = found.map(|(vip, what)| (vip, format!("asked for it on the wire: {}", self.describe(what))));
-        here.chain(found).take(MAX_CONTRADICTED).collect()
+        here.chain(self.lagging_routers()).chain(found).take(MAX_CONTRADICTED).collect()
     }
 
     fn describe(&self, contradiction: Contradiction) -> String {

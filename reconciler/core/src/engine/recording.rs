@@ -20,7 +20,7 @@
 //!
 //! Format 1 differs in [`Event::Loaded`], see [`entry_of_format_1`]. Formats 1 and 2 describe the host by edits, whose order and number
 //! depended on the build, so a replay compares only the other decisions. Format 4 adds [`Event::Owners`], format 5
-//! [`Event::DefinedChecks`], [`Event::Strains`] and [`Event::Load`].
+//! [`Event::DefinedChecks`], [`Event::Strains`], [`Event::Load`] and [`Event::Routers`].
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -499,6 +499,7 @@ pub fn describe_event(event: &Event) -> String {
         Event::DefinedChecks(checks) => format!("the node configuration defines {} checks", checks.len()),
         Event::Strains(_) => "the recent stalls of an earlier run".to_owned(),
         Event::Load(bytes) => format!("the interface carries {bytes} bytes a second"),
+        Event::Routers(routers) => format!("default gateways: [{}]", some(routers.values().flatten(), 3)),
         Event::Damped(damped) => format!("failback damped for {} pools", damped.len()),
         Event::Kept(vips) => format!("connections left by an earlier run: {}", some(vips.keys(), 3)),
         Event::Connected(vips) => format!("open connections of {} VIPs", vips.len()),

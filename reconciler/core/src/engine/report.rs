@@ -13,6 +13,8 @@ use super::Engine;
 use super::alone::ServedAlone;
 use super::former_owners::is_frozen;
 use crate::announce::conflict::ForeignClaim;
+use crate::announce::router_check::Lag;
+use crate::announce::users::Pair;
 use crate::digest::Digest;
 use crate::manifest::desired::{About, Spread};
 use crate::membership::protocol::{Cause, NoVote, Pause};
@@ -120,6 +122,8 @@ pub struct Report {
     pub without_vote: BTreeMap<NodeName, NoVote>,
     /// Foreign hosts that claim VIPs.
     pub foreign: BTreeMap<Vip, ForeignClaim>,
+    /// Routers that send the packets of this node's VIPs elsewhere, or did a moment ago.
+    pub lags: BTreeMap<Pair, Lag>,
     /// VIPs that this node cannot serve, with the reasons.
     pub refused: BTreeMap<Vip, String>,
     /// The loss of this node's own cable in per cent, if it is bad: the larger one of both directions.
@@ -246,6 +250,7 @@ impl Engine {
                 .collect(),
             nodes,
             foreign: self.announcer.foreigners().collect(),
+            lags: self.neighbours.checks.lags().clone(),
             refused: self
                 .eligibility
                 .forbidden

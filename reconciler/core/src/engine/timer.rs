@@ -14,6 +14,8 @@ pub(super) enum Timer {
     Members,
     /// An announcement is due, or the wait for the answer to a probe is over.
     Announcer,
+    /// A request to a neighbour or a check of a router is due.
+    Neighbours,
     /// This node has lagged behind a majority for long enough to leave, or may return.
     Lag,
     /// The node's eligibility changes by itself: a failback delay is over, or a refused VIP may be tried again.

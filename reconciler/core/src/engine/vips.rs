@@ -397,6 +397,11 @@ impl Vips {
         self.answered_here == 0
     }
 
+    /// Number of served VIPs.
+    pub const fn count(&self) -> usize {
+        self.serving
+    }
+
     /// Whether this node answers for nothing.
     pub const fn serves_nothing(&self) -> bool {
         self.serving == 0

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::journal::{Journal, LogId};
+use super::lags::Lags;
 use super::record::{End, Kind, MARGIN_MS, Record};
 use super::vip_list::VipList;
 use crate::name::NodeName;
@@ -34,6 +35,8 @@ pub(super) struct Line<'j> {
     pub unanswered_ms: Option<u32>,
     /// Duration of the state that this event ends.
     pub lasted_ms: Option<u64>,
+    /// For a move: the router that followed last, or not at all. It decides `unanswered_ms`.
+    pub router: Option<&'j str>,
 }
 
 /// Lines with one cause, the cause first.
@@ -47,7 +50,7 @@ pub(super) struct Incident<'j> {
 
 /// Whether the event is a consequence, and never the cause of others.
 const fn is_consequence(kind: &Kind) -> bool {
-    matches!(kind, Kind::Moved | Kind::Unserved | Kind::Undeclared)
+    matches!(kind, Kind::Moved | Kind::Unserved | Kind::Undeclared | Kind::NotFollowed | Kind::Followed)
 }
 
 /// The id of an incident.
@@ -110,7 +113,7 @@ impl<'j> Line<'j> {
         // The time of a failed check is part of the moves that it causes.
         let unanswered_ms = record.unanswered_ms.filter(|_| !matches!(record.kind, Kind::CheckFailed | Kind::Paused));
         let lasted_ms = record.unanswered_ms.filter(|_| record.kind == Kind::Paused).map(u64::from);
-        Self { record, more: Vec::new(), unanswered_ms, lasted_ms }
+        Self { record, more: Vec::new(), unanswered_ms, lasted_ms, router: None }
     }
 
     /// The VIPs, each list in order.
@@ -279,7 +282,13 @@ pub(super) fn incidents(journal: &Journal) -> Vec<Incident<'_>> {
         incident.add(entries.iter().map(|entry| entry.3));
         incidents.push(incident);
     }
+    let is_lag = |(.., record): &mut Entry<'_>| matches!(record.kind, Kind::NotFollowed | Kind::Followed);
+    let lags = Lags::new(consequences.extract_if(.., is_lag).map(|(.., record)| record));
     for line in incidents.iter_mut().flat_map(|incident| &mut incident.lines) {
+        if let Some((router, lag_ms)) = lags.after(line.record, line.lists()) {
+            line.router = Some(router);
+            line.unanswered_ms = line.unanswered_ms.zip(lag_ms).map(|(before, lag)| before.saturating_add(lag));
+        }
         if line.record.kind == Kind::Moved && line.record.from.is_none() {
             line.lasted_ms = without_owner(line.record, &consequences, &ends);
         }

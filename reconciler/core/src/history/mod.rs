@@ -12,6 +12,7 @@ pub mod files;
 pub mod filter;
 mod incident;
 pub mod journal;
+mod lags;
 pub mod record;
 pub mod soak;
 pub mod timeline;

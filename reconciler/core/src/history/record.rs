@@ -63,6 +63,10 @@ words! {
         Claimed = "claimed",
         /// It no longer does.
         ClaimOver = "claim_over",
+        /// The router in `reason` sends the packets of VIPs to another host than their owner.
+        NotFollowed = "not_followed",
+        /// It sends them to the owner, but later than that announced them.
+        Followed = "followed",
         /// A node lost its lease.
         Lapsed = "lapsed",
         /// A node stalled or was cut off, and was back within the patience.
@@ -87,6 +91,7 @@ impl Kind {
             | Self::InterfaceDown
             | Self::LinkBad
             | Self::Claimed
+            | Self::NotFollowed
             | Self::Lapsed
             | Self::NoMajority => Level::Incident,
             _ => Level::Notice,

@@ -98,6 +98,15 @@ fn at_most(millis: u32) -> String {
     if millis < 10_000 { format!("{millis} ms") } else { roughly(millis.into()) }
 }
 
+/// The outage of a move, as clients saw it.
+fn outage(line: &Line<'_>) -> Option<String> {
+    match (line.router, line.unanswered_ms.map(at_most)) {
+        (None, time) => Some(format!("nobody answered for at most {}", time?)),
+        (Some(router), Some(time)) => Some(format!("clients behind {router} had no answer for at most {time}")),
+        (Some(router), None) => Some(format!("the router {router} did not follow")),
+    }
+}
+
 /// The event as a sentence without a full stop. `says_why` is set if no other event of the incident names the cause.
 fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
     let Record { kind, node, from, revision, reason, .. } = line.record;
@@ -119,8 +128,7 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
             // The sentence already names the former owner.
             let reason = reason.strip_prefix(&format!("{from}: ")).unwrap_or(reason);
             let why = Some(reason.to_owned()).filter(|reason| says_why && !reason.is_empty());
-            let gap = line.unanswered_ms.map(|millis| format!("nobody answered for at most {}", at_most(millis)));
-            let more: Vec<String> = why.into_iter().chain(gap).collect();
+            let more: Vec<String> = why.into_iter().chain(outage(line)).collect();
             let more = if more.is_empty() { String::new() } else { format!(": {}", more.join("; ")) };
             if node.as_ref() == Some(from) {
                 return format!("{name} serves {} again{more}", vips());
@@ -143,6 +151,12 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
         Kind::LinkSound => format!("{name} no longer loses packets{}", after()),
         Kind::Claimed => format!("a foreign host claims {}{}", vips(), why()),
         Kind::ClaimOver => format!("no foreign host claims {} any more{}", vips(), after()),
+        Kind::NotFollowed => format!("the router {reason} does not send to {name} for {}", vips()),
+        Kind::Followed => {
+            let late =
+                line.unanswered_ms.map_or_else(String::new, |millis| format!(", at most {} late", at_most(millis)));
+            format!("the router {reason} sends to {name} for {}{late}", vips())
+        }
         Kind::Lapsed => format!("{name} lost its lease{}", why()),
         Kind::NoMajority => format!("{name} has no quorum{}", why()),
         Kind::Majority => format!("{name} has a quorum again{}", after()),
@@ -265,8 +279,9 @@ impl Summary {
         if moved > 0 {
             text += &format!("; {} moved", crate::vip::count(moved));
         }
-        if let Some(longest) = moves().filter_map(|line| line.unanswered_ms).max() {
-            text += &format!(", nobody answered for at most {}", at_most(longest));
+        let length = |line: &&Line<'_>| line.unanswered_ms.or(line.router.map(|_| u32::MAX));
+        if let Some(longest) = moves().max_by_key(length).and_then(outage) {
+            text += &format!(", {longest}");
         }
         Some(Self { id: incident.id.to_string(), at: incident.at(), noticed: incident.noticed(journal), text })
     }

@@ -269,3 +269,25 @@ proptest! {
         prop_assert_eq!(show(&reader, &[]), show(&whole, &[]));
     }
 }
+
+#[test]
+fn outage_includes_a_late_router() {
+    let about_router = |millis: u64, kind: Kind, lag: Option<u32>, lingered: bool| {
+        let record = moved(millis, "edge-b", "", &["10.99.0.100"], 0).because("10.99.0.1");
+        Record { kind, unanswered_ms: lag, lingered, cause: "a move".to_owned(), ..record }
+    };
+    let line = |lingered: bool, more: &[Record]| {
+        let took = Record { lingered, ..moved(1_000, "edge-b", "edge-a", &["10.99.0.100"], 200) };
+        let event = show(&journal("edge-b", [&[took], more].concat()), &[("kind", "moved")]).remove(0);
+        (event.unanswered_ms, event.message.split_once(": ").unwrap().1.to_owned())
+    };
+    let lags = about_router(1_001, Kind::NotFollowed, None, false);
+    assert_eq!(line(false, std::slice::from_ref(&lags)), (None, "the router 10.99.0.1 did not follow".to_owned()));
+    let late = [lags, about_router(6_001, Kind::Followed, Some(5_000), true)];
+    assert_eq!(
+        line(false, &late),
+        (Some(5_200), "clients behind 10.99.0.1 had no answer for at most 5200 ms".to_owned())
+    );
+    assert_eq!(line(true, &late).0, Some(200), "the former owner accepted the router's packets");
+    assert_eq!(line(false, &[about_router(60_000, Kind::NotFollowed, None, false)]).0, Some(200));
+}

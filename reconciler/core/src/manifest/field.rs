@@ -111,6 +111,7 @@ patterns! {
     INTERFACE = "interface", "interfaces", r"^[^\s/:%]{1,15}$";
     LABEL = "label", "labels", r"^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$";
     ADDRESSES = "address, range or CIDR", "addresses, ranges and CIDRs", r"^[0-9A-Fa-f:.]+(/[0-9]{1,3}| *- *[0-9A-Fa-f:.]+)?$";
+    ADDRESS = "address", "addresses", r"^[0-9A-Fa-f:.]+$";
     PEER = "IP or IP:port", "addresses", r"^([0-9.]+(:[0-9]{1,5})?|[0-9A-Fa-f:.]*::?[0-9A-Fa-f:.]*|\[[0-9A-Fa-f:.]+\](:[0-9]{1,5})?)$";
     LISTEN = "IP:port", "addresses", r"^([0-9.]+|\[[0-9A-Fa-f:.]+\]):[0-9]{1,5}$";
     PATH = "absolute path", "absolute paths", r"^/";

@@ -22,6 +22,7 @@ pub mod include;
 pub mod kinds;
 pub mod links;
 pub mod listing;
+mod neighbours;
 pub mod reader;
 pub mod reference;
 pub mod schema;

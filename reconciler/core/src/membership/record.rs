@@ -43,7 +43,7 @@ pub struct NodeRecord {
     pub started: Option<ViewId>,
     /// VIPs that it owns in that view but does not serve, each with the reason.
     pub exceptions: BTreeMap<Vip, String>,
-    /// Faults that it found with VIPs of other nodes, such as an answer from the wrong host. Each text continues a
+    /// Faults that it found with VIPs on the segment, such as an answer from the wrong host. Each text continues a
     /// sentence that begins with this node's name.
     pub contradicted: BTreeMap<Vip, String>,
     /// The checks that the node's configuration defines. `None` at level 1, and if they do not fit in a datagram.

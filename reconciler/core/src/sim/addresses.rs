@@ -84,3 +84,31 @@ pub(super) fn interface(host: usize, segment: usize) -> LocalInterface {
         router: false,
     }
 }
+
+/// A host on each segment that ignores announcements.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Deaf {
+    /// The default gateway of all nodes.
+    Router,
+    /// A client that only the owner of a VIP hears.
+    Client,
+    /// A host that pools may name.
+    Named,
+}
+
+impl Deaf {
+    pub const ALL: [Self; 3] = [Self::Router, Self::Client, Self::Named];
+
+    /// Its interface on a segment.
+    pub fn interface(self, segment: usize) -> &'static LocalInterface {
+        static ALL: LazyLock<[[LocalInterface; TWO]; 3]> = LazyLock::new(|| {
+            Deaf::ALL.map(|host| std::array::from_fn(|segment| interface(200 + host as usize, segment)))
+        });
+        &ALL[self as usize][segment]
+    }
+
+    /// Its addresses on all segments.
+    pub fn addresses(self) -> impl Iterator<Item = IpAddr> {
+        (0..TWO).flat_map(move |segment| self.interface(segment).own.iter().copied())
+    }
+}

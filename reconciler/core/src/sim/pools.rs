@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use super::addresses::{TWO, check, interface_name, name};
+use super::addresses::{Deaf, TWO, check, interface_name, name};
 use super::random::Random;
 use crate::manifest::check::{Check, Probe};
 use crate::manifest::desired::{Attach, Failback, IfAllFail, Partition, Pool, Spread};
@@ -80,8 +80,10 @@ fn free_name(pools: &Pools) -> Option<PoolName> {
 
 /// Changes a rule that only tells the owner what to do.
 fn change_host_rule(pool: &mut Pool, random: &mut Random) {
-    match random.below(6) {
-        5 => pool.patience = Some(patience(random)),
+    match random.below(8) {
+        5 => pool.neighbours = Deaf::Named.addresses().filter(|_| pool.neighbours.is_empty()).collect(),
+        6 => pool.verifies = !pool.verifies,
+        7 => pool.patience = Some(patience(random)),
         0 => pool.linger = [None, Some(0), Some(1), Some(30)][random.pick(4)].map(Duration::from_secs),
         1 => pool.finish = Duration::from_secs(random.below(2)),
         2 => pool.gateway = !pool.gateway,

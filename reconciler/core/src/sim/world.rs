@@ -4,6 +4,7 @@
 //! when two nodes may not answer (`checker`).
 
 mod branch;
+mod deaf;
 mod episodes;
 mod frames;
 mod host;
@@ -512,6 +513,7 @@ impl World {
             self.end_connections(node);
         }
         self.step(node, self.interfaces(node));
+        self.step(node, Self::routers());
         self.begin_to_follow(node);
         if let Some(generation) = self.machines[node].last_good.clone() {
             self.step(node, Event::Loaded(generation));
@@ -709,7 +711,7 @@ impl World {
     /// Prints the state of every node, for `--explain`.
     fn show_all(&self) {
         println!("{:?} newest commit {:?}, digest {:?}", self.now, self.commit, self.generation.digest());
-        println!("  the client sends to {:?}", self.neighbours.cache);
+        println!("  the client sends to {:?}, deaf hosts to {:?}", self.neighbours.cache, self.neighbours.deaf);
         for (node, machine) in self.machines.iter().enumerate() {
             let Some(engine) = &machine.engine else {
                 println!("  {} is down; disk: {:?}", name(node), machine.disk.holds);

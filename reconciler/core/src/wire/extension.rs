@@ -65,6 +65,8 @@ kinds! {
     Record = [0xfe, 3], since SECOND,
     /// Absent nodes whose VIPs wait for them (`engine::absences`).
     Awaiting = [0xfe, 8], since SECOND,
+    /// Neighbours that use the sender's VIPs (`announce::users`).
+    Users = [0xfe, 9], since SECOND,
 }
 
 impl Kind {

@@ -1,12 +1,12 @@
-//! An Ethernet frame that carries ARP or neighbour discovery.
+//! An Ethernet frame that carries ARP, neighbour discovery, or an echo of the daemon.
 //!
 //! In: bytes from a packet socket. Out: [`Frame`], or the reason why it is dropped; and back.
-//! Not here: the payloads ([`arp`], [`ndp`]), the response to them (`announce`).
+//! Not here: the payloads ([`arp`], [`ndp`], [`echo`]), the response to them (`announce`).
 
 use std::fmt;
 
 use super::ethernet::{self, EtherType, EtherTypes, Header, MacAddr};
-use super::{arp, ndp};
+use super::{arp, echo, ndp};
 
 /// Payload of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -15,9 +15,11 @@ pub enum Body {
     Arp(arp::Repr),
     /// Neighbour discovery, for IPv6.
     Ndp(ndp::Repr),
+    /// An echo between the daemon and a router.
+    Echo(echo::Repr),
 }
 
-/// An Ethernet frame that carries ARP or neighbour discovery.
+/// An Ethernet frame that carries ARP, neighbour discovery, or an echo of the daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Frame {
     /// Destination address.
@@ -33,7 +35,7 @@ pub struct Frame {
 pub enum DropReason {
     /// It ends within the Ethernet header.
     TooShort,
-    /// Neither ARP nor IPv6.
+    /// Neither ARP, IPv6 nor an echo of the daemon.
     EtherType(u16),
     /// Invalid ARP, or ARP for other protocols than IPv4 on Ethernet.
     Arp(arp::DropReason),
@@ -47,7 +49,13 @@ impl Frame {
         let (header, rest) = Header::parse(bytes).map_err(|ethernet::TooShort| DropReason::TooShort)?;
         let body = match header.ethertype {
             EtherTypes::Arp => Body::Arp(arp::Repr::parse(rest).map_err(DropReason::Arp)?),
-            EtherTypes::Ipv6 => Body::Ndp(ndp::Repr::parse(rest).map_err(DropReason::Ndp)?),
+            EtherTypes::Ipv6 => match ndp::Repr::parse(rest) {
+                Ok(repr) => Body::Ndp(repr),
+                Err(reason) => Body::Echo(echo::Repr::parse_v6(rest).ok_or(DropReason::Ndp(reason))?),
+            },
+            EtherTypes::Ipv4 => {
+                Body::Echo(echo::Repr::parse_v4(rest).ok_or(DropReason::EtherType(header.ethertype.0))?)
+            }
             EtherType(other) => return Err(DropReason::EtherType(other)),
         };
         Ok(Self { destination: header.destination, source: header.source, body })
@@ -59,6 +67,7 @@ impl Frame {
             + match &self.body {
                 Body::Arp(_) => arp::LEN,
                 Body::Ndp(repr) => repr.size(),
+                Body::Echo(repr) => repr.size(),
             }
     }
 
@@ -69,13 +78,15 @@ impl Frame {
     pub fn emit(&self, buffer: &mut [u8]) {
         let ethertype = match &self.body {
             Body::Arp(_) => EtherTypes::Arp,
-            Body::Ndp(_) => EtherTypes::Ipv6,
+            Body::Echo(repr) if repr.is_ipv4() => EtherTypes::Ipv4,
+            Body::Ndp(_) | Body::Echo(_) => EtherTypes::Ipv6,
         };
         Header { destination: self.destination, source: self.source, ethertype }.emit(buffer);
         let rest = &mut buffer[ethernet::LEN..];
         match &self.body {
             Body::Arp(repr) => repr.emit(rest),
             Body::Ndp(repr) => repr.emit(rest),
+            Body::Echo(repr) => repr.emit(rest),
         }
     }
 
@@ -93,6 +104,7 @@ impl fmt::Display for Frame {
         match &self.body {
             Body::Arp(repr) => fmt::Display::fmt(repr, f),
             Body::Ndp(repr) => fmt::Display::fmt(repr, f),
+            Body::Echo(repr) => fmt::Display::fmt(repr, f),
         }
     }
 }

@@ -28,6 +28,7 @@ impl Level {
     /// - VIPs wait for an owner that may be merely paused, and a node may ask for a lease below 107 ms.
     /// - Manifests may have `failover.patience`.
     /// - Manifests may have `https://` in a check.
+    /// - An owner names the neighbours that use its VIPs, and pools may have `neighbours`.
     pub const SECOND: Self = Self(2);
 
     /// The level of this build. Add a level with each release that changes what peers must understand, and list it in

@@ -334,7 +334,7 @@ fn filters_packet_sockets(coverage: Coverage) {
         senders.push(match frame.body {
             Body::Arp(arp) => arp.sender_ip.to_string(),
             Body::Ndp(ndp::Repr::Advertisement(said)) => said.target.to_string(),
-            Body::Ndp(_) => continue,
+            Body::Ndp(_) | Body::Echo(_) => continue,
         });
     }
     assert_eq!(

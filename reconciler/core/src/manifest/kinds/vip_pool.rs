@@ -6,6 +6,7 @@
 //! A new field is a member of [`Pool`], its default, and a row of the table.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -16,6 +17,7 @@ use super::super::addresses::{self, Range, runs};
 use super::super::check::{self, Check};
 use super::super::diagnostic::{Code, Location, Span, quoted};
 use super::super::field::{Absent, Form, Word, pattern, words};
+use super::super::neighbours;
 use super::super::reader::{self, Reader};
 use super::super::sender;
 use super::super::table::{Row, digested, keep, row};
@@ -63,6 +65,10 @@ pub struct Pool {
     pub gateway: bool,
     /// `source.to`: networks to which the owner sends from the VIP.
     pub sends_to: BTreeSet<IpNet>,
+    /// `neighbours.ask`: hosts that a new owner treats like routers.
+    pub neighbours: BTreeSet<IpAddr>,
+    /// `neighbours.verify`: a new owner checks whether the routers followed.
+    pub verifies: bool,
     /// Behaviour without a majority.
     pub partition: Partition,
     /// Checks that have to pass on the owner.
@@ -96,6 +102,8 @@ impl Default for Pool {
             patience: None,
             gateway: false,
             sends_to: BTreeSet::new(),
+            neighbours: BTreeSet::new(),
+            verifies: true,
             partition: Partition::Strict,
             health: Vec::new(),
             checks: BTreeMap::new(),
@@ -546,6 +554,33 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
             draft.fields.sends_to = draft.sends_to.iter().map(|(net, _)| *net).collect();
         },
         |pool, lines| pool.sends_to.iter().for_each(|net| lines.add("source", net)),
+    ),
+    row(
+        "spec.neighbours",
+        Form::Mapping,
+        Absent::Value("{verify: true}"),
+        "Routers and hosts that ignore announcements. See [neighbours](neighbours.md).",
+        "{ask: [10.99.0.1]}",
+        |_, _, _, _: &mut Draft| {},
+    )
+    .since(Level::SECOND, None, |pool| !pool.neighbours.is_empty() || !pool.verifies),
+    digested(
+        "spec.neighbours.ask",
+        Form::Set(&pattern::ADDRESS),
+        Absent::Means("none"),
+        "Up to 64 hosts on the segment that a new owner asks and verifies, beside its default gateways.",
+        "[10.99.0.1, \"fe80::1\"]",
+        |r, _, node, draft| draft.fields.neighbours = neighbours::hosts(r, node, "ask"),
+        |pool, lines| pool.neighbours.iter().for_each(|host| lines.add("ask", host)),
+    ),
+    digested(
+        "spec.neighbours.verify",
+        Form::Boolean,
+        Absent::Value("true"),
+        "Whether a new owner pings these hosts and its default gateways from the VIP, to see that they followed.",
+        "false",
+        |r, _, node, draft| keep(&mut draft.fields.verifies, r.boolean(node, "verify")),
+        |pool, lines| lines.flag("unverified", !pool.verifies),
     ),
     digested(
         "spec.partition",

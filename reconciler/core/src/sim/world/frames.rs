@@ -17,7 +17,7 @@ use crate::announce::schedule::{Announcement, Form};
 use crate::engine::event::{Event, LocalInterface};
 use crate::manifest::desired::Attach;
 use crate::name::InterfaceName;
-use crate::sim::addresses::{TWO, interface, interface_name, segment_of, vip};
+use crate::sim::addresses::{Deaf, TWO, interface, interface_name, segment_of, vip};
 use crate::sim::node::Trouble;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
@@ -29,6 +29,8 @@ pub(super) struct Neighbours {
     interfaces: Vec<[LocalInterface; TWO]>,
     /// The client's cache.
     pub cache: BTreeMap<Vip, MacAddr>,
+    /// The caches of the hosts that ignore announcements.
+    pub deaf: BTreeMap<(Deaf, Vip), MacAddr>,
     /// The index of the VIP that the foreign host has.
     pub stranger: Option<usize>,
 }
@@ -36,7 +38,7 @@ pub(super) struct Neighbours {
 impl Neighbours {
     pub fn new(nodes: usize) -> Self {
         let interfaces = (0..=nodes).map(|host| std::array::from_fn(|segment| interface(host, segment))).collect();
-        Self { interfaces, cache: BTreeMap::new(), stranger: None }
+        Self { interfaces, cache: BTreeMap::new(), deaf: BTreeMap::new(), stranger: None }
     }
 }
 
@@ -94,6 +96,9 @@ impl World {
         let to_all = frame.destination.is_multicast();
         if let Some(claim) = Claim::of(interface_name(segment), &frame).filter(|_| to_all) {
             self.neighbours.cache.insert(claim.vip, claim.mac);
+        }
+        for reply in if from < self.machines.len() { self.deaf_replies(segment, &frame) } else { Vec::new() } {
+            self.switch(self.machines.len(), segment, reply);
         }
         let frame = Arc::new(frame);
         let hosts = self.machines.len() + usize::from(self.neighbours.stranger.is_some());

@@ -9,15 +9,19 @@ use std::time::Duration;
 
 use super::{Occurrence, World};
 use crate::manifest::desired::{IfAllFail, Partition, Pool};
-use crate::sim::addresses::{TWO, check, mac, segment_of, vip};
+use crate::sim::addresses::{Deaf, TWO, check, mac, segment_of, vip};
 use crate::sim::faults::Fault;
 use crate::sim::node::Trouble;
 use crate::sim::pools;
 use crate::sim::report::{Breach, Violation};
 use crate::vip::Vip;
+use crate::wire::ethernet::MacAddr;
 
 /// Time for the small change to take effect: a commit may take three seconds to reach a node.
 const SETTLING: Duration = Duration::from_secs(6);
+
+/// Time in which owners tell their peers of a new client.
+const TELLING: Duration = Duration::from_secs(1);
 
 /// Maximum time from the end of a wait for failback to the moves that follow from it.
 const FAILBACK: Duration = Duration::from_secs(2);
@@ -67,16 +71,17 @@ impl World {
             if must_pass && !self.passes(owner, index) && self.runs_newest(owner) {
                 self.breach(Breach::Unhealthy, vip(index), owner);
             }
-            if self.misleads_client(index) {
+            let deaf = Deaf::ALL.iter().filter_map(|host| self.neighbours.deaf.get(&(*host, vip(index))));
+            if deaf.chain(self.neighbours.cache.get(&vip(index))).any(|cached| self.misleads(index, *cached)) {
                 self.breach(Breach::Unreached, vip(index), owner);
             }
         }
     }
 
-    /// Whether the client sends to a host that does not answer for the VIP. Without an entry it asks, and only the owner answers.
-    fn misleads_client(&self, index: usize) -> bool {
-        let Some(cached) = self.neighbours.cache.get(&vip(index)) else { return false };
-        let Some(node) = (0..self.machines.len()).find(|node| mac(*node, segment_of(index)) == *cached) else {
+    /// Whether a client with this entry sends to a host that does not answer for the VIP. Without an entry it asks, and only the owner
+    /// answers.
+    fn misleads(&self, index: usize, cached: MacAddr) -> bool {
+        let Some(node) = (0..self.machines.len()).find(|node| mac(*node, segment_of(index)) == cached) else {
             return true;
         };
         // No owner learns what a node served alone that is removed or stays out of reach, or that went by an earlier commit.
@@ -102,10 +107,13 @@ impl World {
             self.must_stay = true;
             self.push_to_all(commit);
         } else {
+            for index in 0..self.commit.vips {
+                self.owner(index).into_iter().for_each(|owner| self.use_vip(index, owner));
+            }
             let (trouble, everywhere) = (Trouble::Check(self.draws.pick(TWO)), self.draws.below(2) == 0);
             for node in 0..self.machines.len() {
                 let on = everywhere || self.draws.below(2) == 0;
-                let after = Duration::from_millis([0, 0, 300][self.draws.pick(3)]);
+                let after = TELLING + Duration::from_millis([0, 0, 300][self.draws.pick(3)]);
                 self.after(after, Occurrence::Quiet(Fault::Trouble { node, trouble, on }));
             }
         }
@@ -147,6 +155,7 @@ impl World {
             }
         }
         self.judge_owners(served);
+        self.neighbours.deaf.retain(|(host, _), _| *host == Deaf::Router);
         for node in 0..self.machines.len() {
             (0..TWO).for_each(|at| self.set_trouble(node, Trouble::Check(at), false));
         }

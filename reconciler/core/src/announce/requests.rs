@@ -1,0 +1,170 @@
+//! The schedule of ordinary requests from VIPs, for neighbours that ignore announcements.
+//!
+//! In: neighbours to ask, their replies. Out: requests that are due, neighbours that never reply. Not here: the choice of neighbours
+//! (the engine), the frames (`frames`), the limit of an interface (`schedule`).
+//!
+//! Each request adds the VIP to the neighbour's table and costs a router's processor time. So one neighbour gets a burst, and the rest
+//! at a slow pace.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::users::{Pair, pairs_of};
+use crate::time::Instant;
+use crate::vip::Vip;
+use crate::wire::ethernet::MacAddr;
+
+/// The wait for a reply after each request. The last request follows the last announcement.
+const WAITS: [Duration; 4] =
+    [Duration::from_millis(250), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(1)];
+
+/// Number of requests that go to the known MAC address. The others go to all hosts, as the neighbour may have another by now.
+const UNICAST: usize = 2;
+
+/// Number of requests that one neighbour gets at once, and the time between further ones. Linux keeps a new entry for 5 s and has
+/// room for 1,024.
+const BURST: u32 = 128;
+const GAP: Duration = Duration::from_millis(10);
+
+/// Work that is due.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Due {
+    /// Send a request, to this MAC address or to all hosts.
+    Request(Pair, Option<MacAddr>),
+    /// The neighbour replied to no request.
+    Unanswered(Pair),
+}
+
+#[derive(Debug)]
+struct Pending {
+    mac: Option<MacAddr>,
+    due: Instant,
+    sent: usize,
+}
+
+/// The requests without a reply.
+#[derive(Debug, Default)]
+pub struct Requests {
+    pending: BTreeMap<Pair, Pending>,
+    queue: BTreeSet<(Instant, Pair)>,
+    /// When each neighbour would have had all its requests at the slow pace.
+    busy_until: BTreeMap<IpAddr, Instant>,
+}
+
+impl Requests {
+    /// Asks a neighbour from the VIP until it replies.
+    pub fn ask(&mut self, now: Instant, pair: Pair, mac: Option<MacAddr>) {
+        if self.pending.is_empty() {
+            self.busy_until.retain(|_, until| now < *until);
+        }
+        if self.pending.get(&pair).is_none_or(|pending| pending.sent > 0) {
+            self.end(pair);
+            let due = self.turn(now, pair.1);
+            self.wait(pair, Pending { mac, due, sent: 0 });
+        }
+    }
+
+    /// Books the next request to a neighbour.
+    fn turn(&mut self, now: Instant, neighbour: IpAddr) -> Instant {
+        let until = self.busy_until.entry(neighbour).or_default();
+        *until = now.max(*until) + GAP;
+        now + until.since(now).saturating_sub(GAP * BURST)
+    }
+
+    fn wait(&mut self, pair: Pair, pending: Pending) {
+        self.queue.insert((pending.due, pair));
+        self.pending.insert(pair, pending);
+    }
+
+    /// The neighbour replied. An earlier reply is no reason to omit the first request.
+    pub fn answered(&mut self, pair: Pair) {
+        if self.pending.get(&pair).is_some_and(|pending| pending.sent > 0) {
+            self.end(pair);
+        }
+    }
+
+    fn end(&mut self, pair: Pair) {
+        if let Some(pending) = self.pending.remove(&pair) {
+            self.queue.remove(&(pending.due, pair));
+        }
+    }
+
+    /// The node released the VIP.
+    pub fn released(&mut self, vip: Vip) {
+        let pairs: Vec<Pair> = self.pending.range(pairs_of(vip)).map(|(pair, _)| *pair).collect();
+        pairs.into_iter().for_each(|pair| self.end(pair));
+    }
+
+    /// The next work that is due.
+    pub fn poll(&mut self, now: Instant) -> Option<Due> {
+        let (_, pair) = *self.queue.first().filter(|(due, _)| *due <= now)?;
+        self.queue.pop_first();
+        let Pending { mac, sent, .. } = self.pending.remove(&pair)?;
+        let Some(wait) = WAITS.get(sent) else { return Some(Due::Unanswered(pair)) };
+        // Most first requests get a reply, so only later ones book another turn.
+        let from = if sent > 0 { self.turn(now, pair.1) } else { now };
+        self.wait(pair, Pending { mac, due: from + *wait, sent: sent + 1 });
+        Some(Due::Request(pair, mac.filter(|_| sent < UNICAST)))
+    }
+
+    /// When to poll next.
+    pub fn next_deadline(&self) -> Instant {
+        self.queue.first().map_or(Instant::NEVER, |(due, _)| *due)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    fn pair(vip: u32, neighbour: u32) -> Pair {
+        let address = |bits: u32| IpAddr::from(Ipv4Addr::from_bits(0x0a00_0000 + bits));
+        (Vip::new(address(0x1_0000 + vip)).unwrap(), address(neighbour))
+    }
+
+    /// All work with its time in milliseconds.
+    fn run(requests: &mut Requests, answers: bool) -> Vec<(u128, Due)> {
+        let mut done = Vec::new();
+        while requests.next_deadline() < Instant::NEVER {
+            let now = requests.next_deadline();
+            let due = requests.poll(now).unwrap();
+            if let (Due::Request(pair, _), true) = (due, answers) {
+                requests.answered(pair);
+            }
+            done.push((now.since(Instant::ZERO).as_millis(), due));
+        }
+        done
+    }
+
+    #[test]
+    fn silent_neighbour_is_asked_four_times() {
+        let (mut requests, pair, mac) = (Requests::default(), pair(1, 1), Some(MacAddr([2; 6])));
+        requests.ask(Instant::ZERO, pair, mac);
+        let sent = [(0, mac), (250, mac), (1_250, None), (3_250, None)].map(|(at, mac)| (at, Due::Request(pair, mac)));
+        assert_eq!(run(&mut requests, false), [&sent[..], &[(4_250, Due::Unanswered(pair))]].concat());
+    }
+
+    #[test]
+    fn busy_neighbour_delays_no_other() {
+        let mut requests = Requests::default();
+        (0..1_000).for_each(|vip| requests.ask(Instant::ZERO, pair(vip, 1), None));
+        requests.ask(Instant::ZERO, pair(999, 2), None);
+        let done = run(&mut requests, true);
+        assert!(done.contains(&(0, Due::Request(pair(999, 2), None))));
+        assert_eq!(done.iter().filter(|(at, _)| *at <= 5_000).count(), 1 + 128 + 500);
+        assert_eq!(done.len(), 1_001);
+    }
+
+    #[test]
+    fn released_vip_asks_nobody() {
+        let mut requests = Requests::default();
+        for pair in [pair(1, 1), pair(1, 2), pair(2, 1)] {
+            requests.ask(Instant::ZERO, pair, None);
+        }
+        requests.released(pair(1, 1).0);
+        assert_eq!(run(&mut requests, true), [(0, Due::Request(pair(2, 1), None))]);
+    }
+}

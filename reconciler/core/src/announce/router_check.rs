@@ -1,0 +1,276 @@
+//! Checks whether routers send the packets of a VIP to its new owner.
+//!
+//! In: routers to check for each VIP, their echo replies. Out: echo requests to send, routers that lag behind. Not here: which
+//! hosts are routers (the engine), the frames (`frames`).
+//!
+//! A router sends an ARP reply to whoever asks, but an echo reply by its table. So each try has two echo requests: one from the VIP,
+//! and one from an own address in the same subnet.
+//!
+//! | reply to the VIP | reply to the own address | result |
+//! | --- | --- | --- |
+//! | arrives | | The router followed. |
+//! | is missing | arrives | A miss. After three the router lags. |
+//! | is missing | is missing | After three such tries the answer cannot be known. |
+//!
+//! One try runs at a time, so that a router which limits its replies is not taken for one that lags.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::users::{Pair, pairs_of};
+use crate::time::Instant;
+use crate::vip::Vip;
+use crate::wire::ethernet::MacAddr;
+
+/// Delay of the first try. Hardware routers need a moment to change their forwarding tables.
+const SETTLE: Duration = Duration::from_millis(200);
+/// Minimum time between two tries of any check.
+const PAUSE: Duration = Duration::from_millis(100);
+/// How long a try waits for replies. Frames may wait 100 ms in the socket.
+const PATIENCE: Duration = Duration::from_millis(300);
+/// Bounds of the time until the next try of a check. Between them it is a quarter of the lag so far.
+const AGAIN: (Duration, Duration) = (Duration::from_millis(700), Duration::from_secs(30));
+/// Number of equal results that count.
+const TRIES: u8 = 3;
+/// Maximum number of lags. A node's record has no room for more.
+const MAX_LAGS: usize = 32;
+/// How long a lag that ended stays for reports.
+const REPORTED: Duration = Duration::from_secs(10);
+
+/// A time in which a router sent the packets of a VIP elsewhere.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Lag {
+    /// When this node announced the VIP.
+    pub since: Instant,
+    /// When the router was first seen to follow.
+    pub until: Option<Instant>,
+}
+
+/// One try of a check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Try {
+    /// The VIP and the router.
+    pub pair: Pair,
+    /// The source of the second echo request.
+    pub own: IpAddr,
+    /// The router's MAC address. Without it, ask for the router from the own address instead.
+    pub mac: Option<MacAddr>,
+    /// The last try was a miss, so announce the VIP and ask the router again first.
+    pub corrects: bool,
+}
+
+#[derive(Debug)]
+struct Check {
+    since: Instant,
+    own: IpAddr,
+    /// The place in the queue.
+    due: Instant,
+    misses: u8,
+    silences: u8,
+}
+
+#[derive(Debug)]
+struct Running {
+    pair: Pair,
+    until: Instant,
+    is_miss: bool,
+}
+
+/// The checks that have no result yet, or whose router lags.
+#[derive(Debug, Default)]
+pub struct RouterChecks {
+    checks: BTreeMap<Pair, Check>,
+    /// The first has checks that await a result. They go before the thousands that may not have begun.
+    queues: [BTreeSet<(Instant, Pair)>; 2],
+    running: Option<Running>,
+    free_at: Instant,
+    /// The MAC address of each router, by the own address beside it.
+    macs: BTreeMap<(IpAddr, IpAddr), MacAddr>,
+    lags: BTreeMap<Pair, Lag>,
+}
+
+impl RouterChecks {
+    /// The node announced the VIP. A check that is under way continues.
+    pub fn begin(&mut self, now: Instant, pair: Pair, own: IpAddr) {
+        if !self.checks.contains_key(&pair) {
+            self.checks.insert(pair, Check { since: now, own, due: now + SETTLE, misses: 0, silences: 0 });
+            self.queues[1].insert((now + SETTLE, pair));
+        }
+    }
+
+    /// Ends a check without a result.
+    pub fn end(&mut self, pair: Pair) {
+        if let Some(check) = self.checks.remove(&pair) {
+            self.queues.iter_mut().for_each(|queue| _ = queue.remove(&(check.due, pair)));
+            self.running.take_if(|running| running.pair == pair);
+            if self.lags.get(&pair).is_some_and(|lag| lag.until.is_none()) {
+                self.lags.remove(&pair);
+            }
+        }
+    }
+
+    /// The node released the VIP.
+    pub fn released(&mut self, vip: Vip) {
+        let pairs: Vec<Pair> = self.checks.range(pairs_of(vip)).map(|(pair, _)| *pair).collect();
+        pairs.into_iter().for_each(|pair| self.end(pair));
+    }
+
+    /// A neighbour answered a request from this address: a VIP, or an own one.
+    pub fn resolved(&mut self, neighbour: IpAddr, mac: MacAddr, asker: IpAddr) {
+        let of_vip = Vip::new(asker).ok().and_then(|vip| self.checks.get(&(vip, neighbour)));
+        if let Some(own) = of_vip.or_else(|| self.running_for(neighbour, asker)).map(|check| check.own) {
+            self.macs.insert((neighbour, own), mac);
+        }
+    }
+
+    fn running_for(&self, router: IpAddr, own: IpAddr) -> Option<&Check> {
+        let running = self.running.as_ref().filter(|running| running.pair.1 == router)?;
+        self.checks.get(&running.pair).filter(|check| check.own == own)
+    }
+
+    /// An echo reply of a router arrived at this host's MAC address.
+    pub fn replied(&mut self, now: Instant, router: IpAddr, destination: IpAddr) {
+        if self.running_for(router, destination).is_some() {
+            self.running.iter_mut().for_each(|running| running.is_miss = true);
+        }
+        let Some(pair) = Vip::new(destination).ok().map(|vip| (vip, router)) else { return };
+        let Some(&Check { since, misses, .. }) = self.checks.get(&pair) else { return };
+        self.end(pair);
+        if misses > 0 && self.lags.len() < MAX_LAGS {
+            self.lags.insert(pair, Lag { since, until: Some(now) });
+        }
+    }
+
+    /// The try to make now.
+    pub fn poll(&mut self, now: Instant) -> Option<Try> {
+        if let Some(running) = self.running.take_if(|running| now >= running.until) {
+            self.judge(now, &running);
+        }
+        if self.running.is_some() || now < self.free_at {
+            return None;
+        }
+        let queue = self.queues.iter_mut().find(|queue| queue.first().is_some_and(|(due, _)| *due <= now))?;
+        let (_, pair) = queue.pop_first()?;
+        let check = self.checks.get(&pair)?;
+        (self.running, self.free_at) = (Some(Running { pair, until: now + PATIENCE, is_miss: false }), now + PAUSE);
+        Some(Try {
+            pair,
+            own: check.own,
+            mac: self.macs.get(&(pair.1, check.own)).copied(),
+            corrects: check.misses > 0,
+        })
+    }
+
+    fn judge(&mut self, now: Instant, &Running { pair, is_miss, .. }: &Running) {
+        let Some(check) = self.checks.get_mut(&pair) else { return };
+        let (own, since) = (check.own, check.since);
+        if is_miss {
+            (check.misses, check.silences) = (check.misses.saturating_add(1), 0);
+        } else {
+            check.silences += 1;
+        }
+        let (has_lag, silences) = (check.misses >= TRIES, check.silences);
+        let wait = if has_lag { (now.since(since) / 4).clamp(AGAIN.0, AGAIN.1) } else { AGAIN.0 };
+        check.due = if is_miss { now + wait } else { now };
+        self.queues[usize::from(has_lag)].insert((check.due, pair));
+        if silences == 2 {
+            // The router may have another MAC address by now.
+            self.macs.remove(&(pair.1, own));
+        } else if silences > TRIES {
+            let is_alike = |(other, check): &(&Pair, &Check)| other.1 == pair.1 && check.own == own;
+            let alike: Vec<Pair> = self.checks.iter().filter(is_alike).map(|(pair, _)| *pair).collect();
+            alike.into_iter().for_each(|pair| self.end(pair));
+        } else if has_lag && (self.lags.len() < MAX_LAGS || self.lags.contains_key(&pair)) {
+            self.lags.insert(pair, Lag { since, until: None });
+        } else if has_lag {
+            self.end(pair);
+        }
+    }
+
+    /// Drops the lags that ended a while ago.
+    pub fn forget_ended(&mut self, now: Instant) {
+        self.lags.retain(|_, lag| lag.until.is_none_or(|until| now < until + REPORTED));
+    }
+
+    /// Routers that lag now, or did a moment ago.
+    pub const fn lags(&self) -> &BTreeMap<Pair, Lag> {
+        &self.lags
+    }
+
+    /// When to poll next.
+    pub fn next_deadline(&self) -> Instant {
+        let due = self.queues.iter().filter_map(|queue| Some(queue.first()?.0)).min();
+        let next = due.map_or(Instant::NEVER, |due| due.max(self.free_at));
+        self.running.as_ref().map_or(next, |running| running.until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    const ROUTER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+    const OWN: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2));
+
+    fn checks(vips: u32) -> RouterChecks {
+        let mut checks = RouterChecks::default();
+        for number in 0..vips {
+            let vip = Vip::new(Ipv4Addr::from_bits(0x0a00_0100 + number).into()).unwrap();
+            checks.begin(Instant::ZERO, (vip, ROUTER), OWN);
+        }
+        checks
+    }
+
+    /// Runs until this second, with a router that answers echoes from the VIP and from the own address, or not. Returns the tries.
+    fn run(checks: &mut RouterChecks, seconds: u64, [follows, answers]: [bool; 2]) -> Vec<Try> {
+        let mut tries = Vec::new();
+        while checks.next_deadline() < Instant::ZERO + Duration::from_secs(seconds) {
+            let now = checks.next_deadline();
+            let Some(one) = checks.poll(now) else { continue };
+            tries.push(one);
+            if one.mac.is_none() {
+                checks.resolved(ROUTER, MacAddr([2; 6]), OWN);
+                continue;
+            }
+            for (_, to) in [(follows, one.pair.0.address()), (answers, OWN)].into_iter().filter(|(sends, _)| *sends) {
+                checks.replied(now, ROUTER, to);
+            }
+        }
+        tries
+    }
+
+    #[test]
+    fn router_that_follows_gets_one_try() {
+        let mut checks = checks(20);
+        assert_eq!(run(&mut checks, 600, [true, true]).len(), 1 + 20);
+        assert!(checks.lags().is_empty() && checks.next_deadline() == Instant::NEVER);
+    }
+
+    #[test]
+    fn lag_is_reported_until_it_ends() {
+        let mut checks = checks(1);
+        let tries = run(&mut checks, 4, [false, true]);
+        assert!(tries.last().is_some_and(|last| last.corrects));
+        assert_eq!(checks.lags().values().collect::<Vec<_>>(), [&Lag { since: Instant::ZERO, until: None }]);
+        run(&mut checks, 6, [true, true]);
+        assert!(checks.lags().values().all(|lag| lag.until.is_some()) && checks.lags().len() == 1);
+        assert_eq!(checks.next_deadline(), Instant::NEVER);
+    }
+
+    #[test]
+    fn silent_router_is_not_blamed() {
+        let mut checks = checks(3_000);
+        assert_eq!(run(&mut checks, 600, [false, false]).len(), 4);
+        assert!(checks.lags().is_empty() && checks.next_deadline() == Instant::NEVER);
+    }
+
+    #[test]
+    fn many_vips_delay_no_report() {
+        let mut checks = checks(3_000);
+        run(&mut checks, 5, [false, true]);
+        assert!(!checks.lags().is_empty());
+    }
+}

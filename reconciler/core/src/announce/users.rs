@@ -1,0 +1,144 @@
+//! The neighbours that use each VIP, as their requests show.
+//!
+//! In: requests for VIPs, messages of peers. Out: the users of a VIP, and messages for peers. Not here: requests to the users
+//! (`requests`), when a message leaves (the engine).
+//!
+//! Only the owner sees unicast requests, and on most segments IPv6 solicitations. So it tells its peers, one of which is the next
+//! owner. An entry does not expire: a client with an open connection may never ask again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use crate::time::Instant;
+use crate::vip::Vip;
+use crate::wire::ethernet::MacAddr;
+
+/// Maximum number of entries. The one with the oldest request makes room.
+const MAX_ENTRIES: usize = 8_192;
+
+/// Maximum size of a message, so that it leaves room for others in a heartbeat.
+const MAX_MESSAGE: usize = 200;
+
+/// Requests of a known user count once in this time.
+const QUIET: Duration = Duration::from_secs(10);
+
+/// A VIP and a neighbour.
+pub type Pair = (Vip, IpAddr);
+
+/// All pairs with this VIP.
+pub(super) fn pairs_of(vip: Vip) -> RangeInclusive<Pair> {
+    (vip, Ipv4Addr::UNSPECIFIED.into())..=(vip, Ipv6Addr::from_bits(u128::MAX).into())
+}
+
+/// The users of all VIPs of the cluster.
+#[derive(Debug, Default)]
+pub struct Users {
+    /// The MAC address of each user, and the time of its last request.
+    entries: BTreeMap<Pair, (MacAddr, Instant)>,
+    by_age: BTreeSet<(Instant, Pair)>,
+    /// Entries that peers may lack.
+    untold: BTreeSet<Pair>,
+}
+
+impl Users {
+    /// A neighbour asked for a VIP. `is_owner`: this node serves it.
+    pub fn saw(&mut self, now: Instant, pair: Pair, mac: MacAddr, is_owner: bool) {
+        if self.entries.get(&pair).is_some_and(|(known, at)| *known == mac && now < *at + QUIET) {
+            return;
+        }
+        self.insert(now, pair, mac);
+        self.untold.extend(is_owner.then_some(pair));
+    }
+
+    fn insert(&mut self, now: Instant, pair: Pair, mac: MacAddr) {
+        self.forget(pair);
+        if let Some((_, oldest)) = self.by_age.first().filter(|_| self.entries.len() >= MAX_ENTRIES) {
+            self.forget(*oldest);
+        }
+        self.entries.insert(pair, (mac, now));
+        self.by_age.insert((now, pair));
+    }
+
+    /// The neighbour is gone.
+    pub fn forget(&mut self, pair: Pair) {
+        if let Some((_, at)) = self.entries.remove(&pair) {
+            self.by_age.remove(&(at, pair));
+            self.untold.remove(&pair);
+        }
+    }
+
+    /// The users of a VIP.
+    pub fn of(&self, vip: Vip) -> impl Iterator<Item = (IpAddr, MacAddr)> + '_ {
+        self.entries.range(pairs_of(vip)).map(|((_, user), (mac, _))| (*user, *mac))
+    }
+
+    /// The next messages name all users of these VIPs.
+    pub fn tell_all(&mut self, serves: impl Fn(Vip) -> bool) {
+        self.untold = self.entries.keys().copied().filter(|(vip, _)| serves(*vip)).collect();
+    }
+
+    /// The next message for peers, if they may lack an entry.
+    pub fn next_message(&mut self) -> Option<Vec<u8>> {
+        let mut message = Vec::new();
+        while let Some(pair) = self.untold.first() {
+            let entry = postcard::to_allocvec(&(pair, self.entries.get(pair)?.0)).ok()?;
+            if message.len() + entry.len() > MAX_MESSAGE {
+                break;
+            }
+            message.extend(entry);
+            self.untold.pop_first();
+        }
+        (!message.is_empty()).then_some(message)
+    }
+
+    /// Reads a peer's message. Returns the entries that are new to this node.
+    pub fn receive(&mut self, now: Instant, message: &[u8], declares: impl Fn(Vip) -> bool) -> Vec<(Pair, MacAddr)> {
+        let (mut rest, mut new) = (message, Vec::new());
+        while let Ok(((pair, mac), after)) = postcard::take_from_bytes::<(Pair, MacAddr)>(rest) {
+            if declares(pair.0) && mac.is_unicast() && self.entries.get(&pair).is_none_or(|(known, _)| *known != mac) {
+                self.insert(now, pair, mac);
+                new.push((pair, mac));
+            }
+            rest = after;
+        }
+        new
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MAC: MacAddr = MacAddr([2, 0, 0, 0, 0, 1]);
+
+    fn pair(number: usize) -> Pair {
+        ("10.0.0.7".parse().unwrap(), Ipv4Addr::from_bits(0x0a01_0000 + number as u32).into())
+    }
+
+    #[test]
+    fn peers_learn_users_in_short_messages() {
+        let (mut owner, mut peer) = (Users::default(), Users::default());
+        (0..100).for_each(|number| owner.saw(Instant::ZERO, pair(number), MAC, true));
+        while let Some(message) = owner.next_message() {
+            assert!(message.len() <= MAX_MESSAGE);
+            assert!(!peer.receive(Instant::ZERO, &message, |_| true).is_empty());
+            assert_eq!(peer.receive(Instant::ZERO, &message, |_| true), []);
+        }
+        assert_eq!(peer.of(pair(0).0).count(), 100);
+        assert_eq!(peer.next_message(), None);
+        owner.saw(Instant::ZERO + QUIET / 2, pair(0), MAC, true);
+        assert_eq!(owner.next_message(), None, "a busy client does not fill heartbeats");
+    }
+
+    #[test]
+    fn oldest_user_makes_room() {
+        let mut users = Users::default();
+        for number in 0..MAX_ENTRIES + 5 {
+            users.saw(Instant::from_micros(number as u64), pair(number), MAC, true);
+        }
+        assert_eq!(users.of(pair(0).0).next(), Some((pair(5).1, MAC)));
+        assert_eq!([users.entries.len(), users.by_age.len(), users.untold.len()], [MAX_ENTRIES; 3]);
+    }
+}

@@ -1,0 +1,219 @@
+//! Makes the neighbours of a VIP follow it: ordinary requests after each announcement, and checks of the routers.
+//!
+//! In: announcements, received frames, the host's routers, the users that peers name. Out: frames, messages for peers, routers that
+//! lag. Not here: the schedules (`announce::requests`, `announce::router_check`), announcements (`announcer`).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::Engine;
+use super::announcer::Frames;
+use super::event::LocalInterface;
+use super::timer::Timer;
+use crate::announce::frames::{Exchange, announcement, echo, request};
+use crate::announce::requests::{Due, Requests};
+use crate::announce::router_check::{RouterChecks, Try};
+use crate::announce::schedule::{Announcement, Form};
+use crate::announce::users::Users;
+use crate::manifest::desired::Pool;
+use crate::membership::view::ViewId;
+use crate::name::InterfaceName;
+use crate::time::Instant;
+use crate::vip::Vip;
+use crate::wire::extension::Kind;
+use crate::wire::frame::{Body, Frame};
+use crate::wire::level::Level;
+
+/// Maximum numbers of VIPs to look up and of requests in one step, so that the next announcements do not wait for them.
+const VIPS_AT_ONCE: usize = 256;
+const REQUESTS_AT_ONCE: usize = 64;
+/// Delay of the next step if more work is due, and if the interface has no room.
+const MORE: Duration = Duration::from_millis(2);
+const NO_ROOM: Duration = Duration::from_millis(20);
+
+/// Delay after a new view until the node names all users of its VIPs, and the interval from then on.
+const TELL_ALL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
+
+/// This node's dealings with the neighbours of its VIPs.
+#[derive(Debug, Default)]
+pub(super) struct Neighbours {
+    /// The default gateways on each interface.
+    pub routers: BTreeMap<InterfaceName, BTreeSet<IpAddr>>,
+    pub checks: RouterChecks,
+    users: Users,
+    requests: Requests,
+    /// VIPs that were announced and whose neighbours are not looked up yet.
+    announced: VecDeque<Vip>,
+    /// The message that heartbeats carry, and until when.
+    message: Option<(Vec<u8>, Instant)>,
+    /// The last view, and when to name all users again.
+    tell_all: (Option<ViewId>, Instant),
+}
+
+impl Neighbours {
+    /// This node answers for the VIP no longer.
+    pub fn gave_up(&mut self, vip: Vip) {
+        self.requests.released(vip);
+        self.checks.released(vip);
+    }
+
+    /// A past instant means now.
+    fn next_deadline(&self) -> Instant {
+        let due = self.requests.next_deadline().min(self.checks.next_deadline());
+        if self.announced.is_empty() { due } else { Instant::ZERO }
+    }
+}
+
+impl Engine {
+    /// The interface of a VIP that this node has announced.
+    fn port_of(&self, vip: Vip) -> Option<(&InterfaceName, &LocalInterface)> {
+        let serving = self.vips.get(vip).filter(|serving| serving.announced)?;
+        self.eligibility.links.interfaces().get_key_value(&serving.attachment.interface)
+    }
+
+    /// A node without a view goes by its newest generation.
+    fn pool_of(&self, vip: Vip) -> Option<&Pool> {
+        self.in_force().into_iter().chain(self.newest()).find_map(|generation| generation.pool_of(vip))
+    }
+
+    /// The routers on the VIP's segment, and the neighbours there that its pool names.
+    fn routers_of(&self, vip: Vip) -> BTreeSet<IpAddr> {
+        let Some((name, port)) = self.port_of(vip) else { return BTreeSet::new() };
+        let named = self.pool_of(vip).into_iter().flat_map(|pool| &pool.neighbours).filter(|it| port.reaches(**it));
+        let all = self.neighbours.routers.get(name).into_iter().flatten().chain(named).copied();
+        all.filter(|router| router.is_ipv4() == vip.is_ipv4() && *router != vip.address()).collect()
+    }
+
+    /// The own address against which routers are checked for a VIP. `None` if they are not checked.
+    fn check_source(&self, vip: Vip) -> Option<IpAddr> {
+        self.pool_of(vip).filter(|pool| pool.verifies)?;
+        self.port_of(vip)?.1.own_beside(vip.address())
+    }
+
+    /// The requests and echoes to send after the announcements of this step.
+    pub(super) fn ask_neighbours(&mut self, now: Instant) -> Frames {
+        self.neighbours.announced.extend(self.announcer.begun());
+        for _ in 0..VIPS_AT_ONCE {
+            let Some(vip) = self.neighbours.announced.pop_front() else { break };
+            self.find_neighbours(now, vip);
+        }
+        let is_due = now >= self.neighbours.next_deadline();
+        let (mut frames, mut room) =
+            (Vec::new(), if is_due { self.announcer.spare_room(now, self.vips.count()) } else { 0 });
+        let pause = if room == 0 { NO_ROOM } else { MORE };
+        if let Some(one) = (room > 0).then(|| self.neighbours.checks.poll(now)).flatten() {
+            frames.extend(self.try_router(one));
+            room = room.saturating_sub(frames.len());
+        }
+        for _ in 0..room.min(REQUESTS_AT_ONCE) {
+            match self.neighbours.requests.poll(now) {
+                Some(Due::Request((vip, neighbour), mac)) => frames.extend(
+                    self.port_of(vip)
+                        .and_then(|(name, port)| Some((name.clone(), request(vip.address(), neighbour, mac, port)?))),
+                ),
+                Some(Due::Unanswered(pair)) => self.neighbours.users.forget(pair),
+                None => break,
+            }
+        }
+        self.announcer.count(now, &frames);
+        self.neighbours.checks.forget_ended(now);
+        let due = self.neighbours.next_deadline();
+        self.timers.set(Timer::Neighbours, if due > now { due } else { now + pause });
+        frames
+    }
+
+    fn find_neighbours(&mut self, now: Instant, vip: Vip) {
+        if self.port_of(vip).is_none() {
+            return;
+        }
+        let routers = self.routers_of(vip);
+        let own = (!routers.is_empty()).then(|| self.check_source(vip)).flatten();
+        let Neighbours { users, requests, checks, .. } = &mut self.neighbours;
+        for router in routers {
+            // Other hosts with an entry for the VIP learn from a broadcast, too.
+            requests.ask(now, (vip, router), None);
+            own.into_iter().for_each(|own| checks.begin(now, (vip, router), own));
+        }
+        users.of(vip).for_each(|(user, mac)| requests.ask(now, (vip, user), Some(mac)));
+    }
+
+    fn try_router(&mut self, Try { pair: (vip, router), own, mac, corrects }: Try) -> Frames {
+        // A commit, a route or an address may have changed since the check began.
+        let is_wanted = self.check_source(vip) == Some(own) && self.routers_of(vip).contains(&router);
+        let Some((name, port)) = self.port_of(vip).filter(|_| is_wanted) else {
+            self.neighbours.checks.end((vip, router));
+            return Vec::new();
+        };
+        let mut frames = Vec::new();
+        if corrects {
+            frames.push(announcement(&Announcement { iface: name.clone(), vip, form: Form::Request }, port));
+            frames.extend(request(vip.address(), router, None, port));
+        }
+        match mac {
+            Some(mac) => {
+                frames.extend([vip.address(), own].into_iter().filter_map(|from| echo(from, router, mac, port)))
+            }
+            None => frames.extend(request(own, router, None, port)),
+        }
+        frames.into_iter().map(|frame| (name.clone(), frame)).collect()
+    }
+
+    /// Learns from a frame who uses a VIP, and where routers send its packets.
+    pub(super) fn hear_neighbour(&mut self, now: Instant, interface: &InterfaceName, frame: &Frame) {
+        // Nodes probe each other's VIPs without using them, and a former gateway forwards what still reaches it.
+        let is_node = self.announcer.is_node(frame.source);
+        if let Body::Echo(echo) = frame.body {
+            let port = self.eligibility.links.interfaces().get(interface);
+            // A switch floods frames for a dead host's MAC address.
+            if echo.is_reply() && !is_node && port.is_some_and(|port| port.mac == frame.destination) {
+                let (router, destination) = echo.ends();
+                self.neighbours.checks.replied(now, router, destination);
+            }
+        }
+        let Some(Exchange { sender, mac, target, is_request }) = Exchange::of(frame) else { return };
+        if !is_request {
+            self.neighbours.checks.resolved(sender, mac, target);
+        }
+        let Some(vip) = Vip::new(target).ok().filter(|vip| self.fence.guarded.contains(vip)) else { return };
+        if !is_request {
+            self.neighbours.requests.answered((vip, sender));
+        } else if !is_node {
+            self.neighbours.users.saw(now, (vip, sender), mac, self.vips.serves(vip));
+        }
+    }
+
+    /// Reads a peer's message. A user of this node's VIP that comes late gets its request now.
+    pub(super) fn learn_users(&mut self, now: Instant, content: &[u8]) {
+        for (pair, mac) in self.neighbours.users.receive(now, content, |vip| self.fence.guarded.contains(&vip)) {
+            if self.has_announced(pair.0) {
+                self.neighbours.requests.ask(now, pair, Some(mac));
+            }
+        }
+    }
+
+    /// The message about users for a heartbeat. Each one travels for two heartbeats, so that it survives a lost datagram.
+    pub(super) fn users_message(&mut self, now: Instant) -> Option<Vec<u8>> {
+        let view = self.protocol.accepted().map(|view| view.id());
+        let Neighbours { users, message, tell_all, .. } = &mut self.neighbours;
+        if tell_all.0 != view {
+            *tell_all = (view, now + TELL_ALL.0);
+        } else if now >= tell_all.1 {
+            tell_all.1 = now + TELL_ALL.1;
+            users.tell_all(|vip| self.vips.serves(vip));
+        }
+        if message.as_ref().is_none_or(|(_, until)| now >= *until) {
+            let until = now + self.protocol.timing().heartbeat * 2;
+            *message = users.next_message().map(|content| (Kind::Users.message(&content), until));
+        }
+        let (message, _) = self.neighbours.message.as_ref()?;
+        (self.level(now) >= Level::SECOND).then(|| message.clone())
+    }
+
+    /// VIPs of this node whose packets a router sends elsewhere. Each text continues a sentence that begins with this node's name.
+    pub(super) fn lagging_routers(&self) -> impl Iterator<Item = (Vip, String)> + '_ {
+        let lagging = self.neighbours.checks.lags().iter().filter(|(_, lag)| lag.until.is_none());
+        lagging
+            .map(|((vip, router), _)| (*vip, format!("serves it, but the router {router} sends its packets elsewhere")))
+    }
+}
