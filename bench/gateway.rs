@@ -79,7 +79,7 @@ fn round(who: &str, number: usize) -> Result<Row, LabError> {
     serve(server, b's')?;
     for name in NODES {
         let redirects = "net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.eth0.send_redirects=0";
-        let routes = format!("sysctl -qw net.ipv4.ip_forward=1 {redirects}; ip route add {SERVER} via {beyond}");
+        let routes = format!("sysctl -qw net.ipv4.ip_forward=1 {redirects}; ip route add default via {beyond}");
         shell(cluster.segment.node(name).host(), &routes)?;
     }
     shell(cluster.segment.client(), &format!("ip route add {SERVER} via 10.99.0.106"))?;

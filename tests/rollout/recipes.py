@@ -35,6 +35,8 @@ def check(rollout, top):
                "runuser -u rendezvip /etc/rendezvip/is-primary && runuser -u rendezvip /etc/rendezvip/promote")
     for title in ("PostgreSQL with Patroni", "Redis with Sentinel", "HAProxy and nginx", "DNS resolver", "Mail relay"):
         follow(title)
+    for name in GATEWAYS:
+        rollout.hosts[name].run(f"ip route replace default via {client.address}")
     follow("Pair of gateways", GATEWAYS)
     assert not commands, f"this test does not know these recipes: {list(commands)}"
     rollout.push(f"cp {copy}/pools/* pools")

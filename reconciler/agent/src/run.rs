@@ -37,6 +37,7 @@ use crate::programs::checks::Checks;
 use crate::programs::hooks::Hooks;
 use crate::reconcile_loop::{LoopState, ReconcileLoop};
 use crate::segment::gossip::Gossip;
+use crate::segment::next_hop;
 use crate::shared::inlet::{Inlet, inlet};
 use crate::shared::message::Message;
 use crate::shared::state::SharedState;
@@ -230,7 +231,8 @@ fn start(
             deliver(event);
         }
     };
-    let checks = Checks::start(file.checks.clone(), &file.allow, checked).map_err(|error| no_thread(&error))?;
+    let checks =
+        Checks::start(file.checks.clone(), &file.allow, next_hop::ask, checked).map_err(|error| no_thread(&error))?;
     let reconcile_loop = ReconcileLoop {
         me: me.clone(),
         source: Source::new(config, seed, last_loaded, now),

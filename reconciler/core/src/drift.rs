@@ -59,6 +59,8 @@ parts! {
     Connections = "connections",
     /// Routes and rules of pools with `source`.
     SourceRoutes = "source-routes",
+    /// Routes of pools with `uplink`.
+    UplinkRoutes = "uplink-routes",
     /// The systemd targets that follow pools.
     Targets = "targets",
     /// Membership of the cluster's multicast group.

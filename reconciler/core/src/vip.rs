@@ -29,8 +29,8 @@ pub enum NotAVip {
     /// 224.0.0.0/4 or ff00::/8.
     #[error("a multicast address")]
     Multicast,
-    /// 169.254.0.0/16 or fe80::/10.
-    #[error("a link-local address (169.254.0.0/16 or fe80::/10)")]
+    /// 169.254.0.0/16.
+    #[error("an IPv4 link-local address (169.254.0.0/16)")]
     LinkLocal,
     /// 240.0.0.0/4, the limited broadcast address among it.
     #[error("a broadcast or reserved address (240.0.0.0/4)")]
@@ -48,7 +48,6 @@ impl Vip {
             IpAddr::V4(v4) if v4.octets()[0] >= 240 => Err(NotAVip::Reserved),
             IpAddr::V4(v4) if v4.is_link_local() => Err(NotAVip::LinkLocal),
             IpAddr::V6(v6) if v6.is_unspecified() => Err(NotAVip::Unspecified),
-            IpAddr::V6(v6) if v6.is_unicast_link_local() => Err(NotAVip::LinkLocal),
             IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => Err(NotAVip::Mapped),
             _ if address.is_loopback() => Err(NotAVip::Loopback),
             _ if address.is_multicast() => Err(NotAVip::Multicast),
@@ -59,6 +58,11 @@ impl Vip {
     /// The address itself.
     pub const fn address(self) -> IpAddr {
         self.0
+    }
+
+    /// Whether it is in fe80::/10. Other segments may have the same address.
+    pub const fn is_link_local(self) -> bool {
+        matches!(self.0, IpAddr::V6(v6) if v6.is_unicast_link_local())
     }
 
     /// Whether it is an IPv4 address.
@@ -124,7 +128,6 @@ mod tests {
             "::",
             "::1",
             "ff02::1",
-            "fe80::1",
             "::ffff:10.0.0.1",
             "10.0.0.01",
             "x",

@@ -14,6 +14,7 @@ pub mod link;
 pub mod namespace;
 mod pace;
 pub mod repository;
+pub mod routers;
 pub mod screen;
 pub mod segment;
 pub mod stage;

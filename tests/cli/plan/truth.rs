@@ -229,7 +229,7 @@ fn later_field_asks_for_an_upgrade() {
     change.commit("rendezvip/status");
     fs::remove_dir_all(change.dir().join("status")).expect("the status");
     for (scheme, wanted) in [
-        ("https", ["exit: 1", "risk: upgrade edge-c first: https:// in spec.health needs version 0.2.0"]),
+        ("https", ["exit: 1", "risk: upgrade edge-c first: https:// or nextHop in spec.health needs version 0.2.0"]),
         ("http", ["exit: 0", "no VIP moves"]),
     ] {
         let health = format!("health: [{{http: \"{scheme}://node/\"}}]");

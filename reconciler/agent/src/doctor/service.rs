@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::{Refusal, Rights, Seen, Whose, rights};
 use crate::host_name::node_name;
 use crate::programs::checks;
+use crate::segment::next_hop;
 use crate::source::git;
 use crate::system::child::Run;
 use rendezvip_core::manifest::agent_file::{AgentFile, Source, StatusTarget, parse_agent};
@@ -96,8 +97,9 @@ pub fn run(text: &[u8], file: &AgentFile) -> Seen<Attempts> {
         Err(why) => Seen::Not(why),
         Ok(mut attempts) => {
             let failed = attempts.checks.iter().filter(|(_, result)| is_service && result.is_err());
-            let outside =
-                failed.filter(|(name, _)| file.checks.get(*name).is_some_and(|it| checks::run_once(it).is_ok()));
+            let outside = failed.filter(|(name, _)| {
+                file.checks.get(*name).is_some_and(|it| checks::run_once(it, next_hop::ask).is_ok())
+            });
             attempts.pass_outside = outside.map(|(name, _)| name.clone()).collect();
             Seen::So(attempts)
         }
@@ -179,7 +181,11 @@ fn attempt(file: &AgentFile) -> Attempts {
     Attempts {
         user: user.map_or_else(|| geteuid().to_string(), |user| user.name),
         closed: closed(file),
-        checks: file.checks.iter().map(|(name, check)| (name.clone(), checks::run_once(check))).collect(),
+        checks: file
+            .checks
+            .iter()
+            .map(|(name, check)| (name.clone(), checks::run_once(check, next_hop::ask)))
+            .collect(),
         pass_outside: BTreeSet::new(),
         hooks: hooks.collect(),
         servers: servers(file),

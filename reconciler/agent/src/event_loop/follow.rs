@@ -67,6 +67,7 @@ impl EventLoop {
         let shares = before.connections != state.connections;
         if changed.is_empty()
             && !shares
+            && before.uplinks == state.uplinks
             && (&before.on_loopback, &before.senders, &before.resting)
                 == (&state.on_loopback, &state.senders, &state.resting)
         {

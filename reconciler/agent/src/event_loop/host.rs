@@ -45,11 +45,12 @@ impl Host {
 }
 
 impl EventLoop {
-    /// Counts connections as ended if they need a link that this host has lost. The owner of their VIP then stops passing
-    /// packets here.
+    /// Counts connections as ended if they need a link or a next hop that this host has lost. The owner of their VIP then
+    /// stops passing packets here.
     pub(super) fn end_cut_connections(&mut self, host: &mut Host) {
         let now = clock::now();
-        if now < host.lost_links_at || !host.may_have_cut_connections(now) {
+        let may_lack_next_hop = !host.state.connections.kept.is_empty() && self.engine.has_failing_checks();
+        if now < host.lost_links_at || !(may_lack_next_hop || host.may_have_cut_connections(now)) {
             return;
         }
         host.lost_links_at = now + LOST_LINKS_EVERY;
@@ -57,14 +58,36 @@ impl EventLoop {
         let is_gateway = |vip: Vip| generation.pool_of(vip).is_some_and(|pool| pool.gateway);
         let needed = |vip: &Vip| host.lost_links.needed_by(now, *vip, is_gateway(*vip));
         let kept = &host.state.connections.kept;
-        let Some(iface) = kept.iter().find_map(needed).cloned() else { return };
+        let is_cut = |vip: &Vip| needed(vip).is_some() || self.engine.lacks_next_hop(*vip);
+        let Some(iface) = kept.iter().find(|vip| is_cut(vip)).map(|vip| needed(vip).cloned()) else { return };
         let before = kept.len();
-        let intact = kept.iter().filter(|vip| needed(vip).is_none()).copied().chain(self.engine.held()).collect();
+        let intact = kept.iter().filter(|vip| !is_cut(vip)).copied().chain(self.engine.held()).collect();
         self.step(host, Event::Connected(intact));
         let vips = before.saturating_sub(host.state.connections.kept.len());
-        if vips > 0 {
-            tracing::warn!(%iface, vips, "an interface lost its link: open connections of VIPs that moved away end here");
+        match iface {
+            _ if vips == 0 => {}
+            Some(iface) => {
+                tracing::warn!(%iface, vips, "an interface lost its link: open connections of VIPs that moved away end here")
+            }
+            None => {
+                tracing::warn!(vips, "the next hop does not answer: open connections of VIPs that moved away end here")
+            }
         }
+    }
+
+    /// Prepares for a generation that the engine is about to load.
+    pub(super) fn expect(&mut self, host: &mut Host, generation: &Arc<Generation>) {
+        let mut is_new = false;
+        for pool in generation.desired.pools.values() {
+            is_new |= pool.uplink.as_ref().is_some_and(|uplink| host.uplinks.insert(uplink.interface.clone()));
+            for vip in pool.addresses.iter().filter(|vip| vip.is_link_local()) {
+                is_new |= host.link_local.insert(*vip, pool.interfaces.clone()).is_none();
+            }
+        }
+        if is_new {
+            self.refresh_host(host);
+        }
+        self.set_limits(host, Some(generation));
     }
 
     pub(super) fn host_changed(&mut self, host: &mut Host, changes: &[Change]) {
@@ -152,9 +175,10 @@ impl EventLoop {
             // The kernel takes some 16 ms for each socket. Without a thread they are closed here.
             let _ = thread::start("close_sockets", move || drop(closed));
         }
-        // An interface without a subnet can carry no VIP, so it needs no socket. Containers come and go, so a host may
+        // Without a subnet only an uplink can carry a VIP, so others need no socket. Containers come and go, so a host may
         // have hundreds of such interfaces, and closing one socket takes the kernel some 16 ms.
-        for name in interfaces.iter().filter(|(_, it)| !it.subnets.is_empty()).map(|(name, _)| name) {
+        let carriers = interfaces.iter().filter(|(name, it)| !it.subnets.is_empty() || host.uplinks.contains(*name));
+        for name in carriers.map(|(name, _)| name) {
             let Some(Device { index, .. }) = devices.get(name) else { continue };
             if !host.links.contains_key(name) {
                 self.prepare(name, !host.state.on_loopback.is_empty());
@@ -183,6 +207,8 @@ impl EventLoop {
         let foreign: BTreeSet<Vip> = foreign_addresses
             .filter(|address| !address.is_ours())
             .filter_map(|address| Vip::new(address.address).ok())
+            // Each container brings a link-local address.
+            .filter(|vip| !vip.is_link_local() || host.link_local.contains_key(vip))
             .collect();
         if foreign != host.foreign {
             host.foreign = foreign.clone();
@@ -222,6 +248,13 @@ impl EventLoop {
         for gateway in routers.values().flatten() {
             reserved.insert(*gateway, "the default gateway of this node".to_owned());
         }
+        // A router on another segment may have the same link-local address as a VIP.
+        reserved.retain(|address, _| {
+            let Some(vip) = Vip::new(*address).ok().filter(|vip| vip.is_link_local()) else { return true };
+            let carrier =
+                host.link_local.get(&vip).and_then(|names| names.iter().find(|it| host.interfaces.contains_key(*it)));
+            carrier.and_then(|name| routers.get(name)).is_some_and(|routers| routers.contains(address))
+        });
         if routers != host.routers {
             host.routers.clone_from(&routers);
             self.step(host, Event::Routers(routers));

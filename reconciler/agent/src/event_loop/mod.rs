@@ -122,6 +122,10 @@ struct Host {
     links: BTreeMap<InterfaceName, Link>,
     interfaces: BTreeMap<InterfaceName, LocalInterface>,
     foreign: BTreeSet<Vip>,
+    /// Interfaces that a loaded generation named as uplinks.
+    uplinks: BTreeSet<InterfaceName>,
+    /// Link-local VIPs of loaded generations, with the interfaces that may carry them.
+    link_local: BTreeMap<Vip, Vec<InterfaceName>>,
     /// The host as the engine wants it.
     state: HostState,
     /// When the kernel refused a change of the fence. The node answers for no VIP until it is repaired.
@@ -266,7 +270,7 @@ impl EventLoop {
                 Handed::Lifelines(lifelines) => {
                     host.lifelines = lifelines;
                     self.set_limits(host, None);
-                    if !host.state.senders.networks.is_empty() {
+                    if !host.state.senders.networks.is_empty() || !host.state.uplinks.is_empty() {
                         self.change_addresses(host, Vec::new(), false);
                     }
                     continue;
@@ -279,7 +283,7 @@ impl EventLoop {
                 }
             };
             if let Event::Loaded(generation) = &event {
-                self.set_limits(host, Some(generation));
+                self.expect(host, generation);
                 self.gossip.learn(&generation.desired);
                 // A peer's address may have changed, so the cleanup helper needs new goodbyes.
                 host.goodbye_for = (0, 0);
@@ -482,7 +486,9 @@ impl EventLoop {
     /// connections go on at other nodes, or these nodes are reached in another way.
     fn change_addresses(&self, host: &Host, gone: Vec<Vip>, shares: bool) {
         let sharing = shares.then(|| Box::new(self.sharing(host)));
-        let state = HostState { senders: host.lifelines.exempt(&host.state.senders), ..host.state.clone() };
+        let (senders, uplinks) =
+            (host.lifelines.exempt(&host.state.senders), host.lifelines.spare(&host.state.uplinks));
+        let state = HostState { senders, uplinks, ..host.state.clone() };
         self.address_worker.give(Task::Follow { state, gone, sharing });
     }
 
@@ -500,14 +506,18 @@ impl EventLoop {
         let interfaces = &self.monitor.snapshot().interfaces;
         let subnets = interfaces.values().filter_map(|it| Some((it.index, &host.interfaces.get(&it.name)?.subnets)));
         let pools = || self.engine.in_force().into_iter().flat_map(|generation| generation.desired.pools.values());
-        let named: BTreeSet<&InterfaceName> = pools().flat_map(|pool| &pool.interfaces).collect();
+        let named: BTreeSet<&InterfaceName> = pools().flat_map(|pool| pool.named_interfaces()).collect();
         Sharing {
             me: protocol.me().clone(),
             macs,
             gateways: pools().filter(|pool| pool.gateway).flat_map(|pool| pool.addresses.iter().copied()).collect(),
             interfaces: host.links.values().map(|link| link.index).collect(),
             seen: host.seen.iter().filter(|(_, mac)| peers.contains(mac)).copied().collect(),
-            own: interfaces.values().filter(|it| it.has_own_address()).filter_map(|it| it.mac).collect(),
+            own: interfaces
+                .values()
+                .filter(|it| it.has_own_address() || host.uplinks.contains(&it.name))
+                .filter_map(|it| it.mac)
+                .collect(),
             subnets: subnets.flat_map(|(index, nets)| nets.iter().map(move |net| (index, *net))).collect(),
             named: interfaces.values().filter(|it| named.contains(&it.name)).map(|it| it.index).collect(),
         }

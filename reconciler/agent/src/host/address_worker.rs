@@ -20,6 +20,7 @@ use super::device::Device;
 use super::netlink::{Edit, Netlink};
 use super::solicited::Groups;
 use super::source_routes::SourceRoutes;
+use super::uplink_routes::UplinkRoutes;
 use crate::programs::hooks::Hooks;
 use crate::system::audit::Audit;
 use crate::system::clock;
@@ -112,6 +113,7 @@ impl AddressWorker {
             let mut work = Work {
                 netlink,
                 source_routes,
+                uplink_routes: UplinkRoutes::default(),
                 state: HostState::default(),
                 connections: connections.as_mut(),
                 groups: Groups::default(),
@@ -126,6 +128,7 @@ impl AddressWorker {
                 delayed: Vec::new(),
             };
             work.run(&inbox);
+            work.uplink_routes.follow(&BTreeSet::new(), &work.interfaces);
         })?;
         Ok(Self { tasks, _thread: thread })
     }
@@ -148,6 +151,7 @@ impl AddressWorker {
 struct Work<'a, Deliver> {
     netlink: Netlink,
     source_routes: SourceRoutes,
+    uplink_routes: UplinkRoutes,
     /// The last state that was wanted.
     state: HostState,
     connections: Option<&'a mut Connections>,
@@ -243,6 +247,9 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
             stay.networks.retain(|net, vip| before.senders.networks.get(net) == Some(vip));
             self.send_from(&Arc::new(stay));
         }
+        if state.uplinks != before.uplinks {
+            self.uplink_routes.follow(&state.uplinks, &self.interfaces);
+        }
         for vip in gone {
             self.placed.remove(vip);
             self.on_loopback.remove(vip);
@@ -318,6 +325,7 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
         };
         let moved: Vec<(Vip, InterfaceName, u32)> = self.joined.iter().filter_map(moved).collect();
         moved.into_iter().for_each(|(vip, name, index)| self.join(vip, name, index));
+        self.uplink_routes.follow(&self.state.uplinks, &self.interfaces);
         self.send_from(&self.state.senders.clone());
     }
 
@@ -369,12 +377,13 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
     /// tenth of the time of an address, above all on a host with many. The addresses then replace the routes, and show
     /// people and programs which host has a VIP.
     ///
-    /// VIPs that need no change in the kernel wait for none of this.
+    /// VIPs that need no change in the kernel wait for none of this. Nor do those on an uplink: without their address, the host's first
+    /// ARP request for the gateway would have a sender that the gateway ignores.
     fn attach(&mut self, started: Vec<Started>) {
         let is_there = |one: &Started| match one.attach {
             Attach::None => true,
             Attach::Loopback => self.on_loopback.contains(&one.vip),
-            Attach::Interface => false,
+            Attach::Interface => self.state.uplinks.iter().any(|route| route.interface == one.interface),
         };
         let (ready, started): (Vec<Started>, Vec<Started>) =
             started.into_iter().partition(|one| one.vip.is_ipv4() && is_there(one));

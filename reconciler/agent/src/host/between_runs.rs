@@ -10,6 +10,7 @@ use super::address_worker::{AddressWorker, Task};
 use super::connection_count;
 use super::fence_worker::FenceWorker;
 use super::netlink::{Edit, Netlink};
+use super::uplink_routes::UplinkRoutes;
 use crate::system::clock;
 use crate::system::error::HostError;
 use rendezvip_core::engine::Engine;
@@ -27,6 +28,9 @@ type Kept = BTreeMap<Vip, Duration>;
 /// Takes the host over from an earlier daemon, whether it stopped or crashed. VIPs that it kept get a local route instead of the
 /// address, as any VIP that moved away.
 pub fn take_over(netlink: &mut Netlink) -> Result<Kept, HostError> {
+    if let Err(error) = UplinkRoutes::remove_leftovers() {
+        tracing::warn!(%error, "cannot remove the routes that an earlier daemon left on an uplink");
+    }
     let kept = netlink.kept()?;
     let edits = netlink.edits_to(&kept.keys().map(|vip| Edit::Linger(*vip)).collect::<Vec<_>>())?;
     let count = edits.iter().filter(|edit| !kept.contains_key(&edit.vip())).count();

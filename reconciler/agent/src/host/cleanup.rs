@@ -36,6 +36,7 @@ use super::connection_table::{ConnectionTable, Content};
 use super::netlink::Netlink;
 use super::nft::Closer;
 use super::source_routes::SourceRoutes;
+use super::uplink_routes::UplinkRoutes;
 use crate::system::error::{HostCode, HostError, errno};
 
 /// The first argument that starts the binary as a cleanup helper. `--help` does not show it.
@@ -266,6 +267,9 @@ impl Cleaner {
                     self.send_goodbyes();
                 }
             }
+        }
+        if let Err(error) = UplinkRoutes::remove_leftovers() {
+            print_error(&format!("cannot remove the routes of an uplink: {error}"));
         }
         if let Some(Err(error)) = self.connections.as_mut().map(|tables| tables.set(&Content::default())) {
             print_error(&error.to_string());

@@ -47,8 +47,9 @@ impl Device {
         }
     }
 
-    /// Whether the host can answer clients of a VIP that has a local route, but no address yet.
+    /// Whether the host can answer clients of a VIP that has a local route, but no address yet. A route on `lo` accepts nothing for a
+    /// link-local address.
     pub(super) const fn answers_by_route(&self, vip: Vip) -> bool {
-        vip.is_ipv4() || self.asks_for_neighbours
+        vip.is_ipv4() || (self.asks_for_neighbours && !vip.is_link_local())
     }
 }

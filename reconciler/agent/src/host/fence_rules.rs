@@ -510,9 +510,12 @@ impl Batch {
         self.advertisement_rules(|e| _ = e.advertisement_of(HELD6).within(LEASE));
         self.advertisement_rules(|e| _ = e.advertisement_of(HELD6).in_set(MAY_BE_ALONE6).within(ALONE));
         self.rule(ND, |e| e.advertisement_of(GUARDED6).verdict(DROP, None));
-        self.rule(ND, |e| e.solicitation_from(HELD6).within(LEASE).verdict(RETURN, None));
-        self.rule(ND, |e| e.solicitation_from(HELD6).in_set(MAY_BE_ALONE6).within(ALONE).verdict(RETURN, None));
-        self.rule(ND, |e| e.solicitation_from(GUARDED6).verdict(DROP, None));
+        // Hosts learn the sender's MAC address from a router advertisement, too.
+        for kind in [SOLICITATION, ROUTER_ADVERTISEMENT] {
+            self.rule(ND, |e| e.sent_from(kind, HELD6).within(LEASE).verdict(RETURN, None));
+            self.rule(ND, |e| e.sent_from(kind, HELD6).in_set(MAY_BE_ALONE6).within(ALONE).verdict(RETURN, None));
+            self.rule(ND, |e| e.sent_from(kind, GUARDED6).verdict(DROP, None));
+        }
     }
 
     /// Lets advertisements pass that match. A rewrite that the kernel refuses for a frame ends its rule, so a second rule passes
@@ -585,6 +588,7 @@ const IPV4: u16 = 0x0800;
 const IPV6: u16 = 0x86dd;
 
 /// Types of ICMPv6 (RFC 4861).
+const ROUTER_ADVERTISEMENT: u8 = 134;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 
@@ -658,7 +662,11 @@ impl Expressions<'_> {
     }
 
     fn solicitation_from(&mut self, set: &str) -> &mut Self {
-        self.icmpv6().frame(ICMPV6_TYPE, 1).equals(&[SOLICITATION]).frame(IPV6_SOURCE, 16).in_set(set)
+        self.sent_from(SOLICITATION, set)
+    }
+
+    fn sent_from(&mut self, kind: u8, set: &str) -> &mut Self {
+        self.icmpv6().frame(ICMPV6_TYPE, 1).equals(&[kind]).frame(IPV6_SOURCE, 16).in_set(set)
     }
 
     fn address_in(&mut self, ether_type: u16, [ipv4, ipv6]: [u32; 2], set: &str) -> &mut Self {

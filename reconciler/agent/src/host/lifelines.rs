@@ -6,13 +6,14 @@
 //! A cluster may serve its own name server, or the proxy in front of its git server. Such an address is no lifeline: it was a VIP before
 //! git used it, or a peer serves it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use rendezvip_core::engine::host::UplinkRoute;
 use rendezvip_core::placement::senders::Senders;
 
 /// The reason why git needs an address.
@@ -83,6 +84,15 @@ impl Lifelines {
             !allowed.contains(&IpNet::from(**address)) && (**role != Role::NameServer || !is_probed(**address))
         };
         self.0.iter().filter(is_reserved).map(|(address, role)| (*address, role.in_words().to_owned())).collect()
+    }
+
+    /// The routes without subnets of an uplink that contain a lifeline other than a router. The host's own routes to it stay in force.
+    pub fn spare(&self, routes: &BTreeSet<UplinkRoute>) -> Arc<BTreeSet<UplinkRoute>> {
+        let diverts = |route: &UplinkRoute| {
+            route.gateway.is_none()
+                && self.0.iter().any(|(address, role)| *role != Role::Router && route.to.contains(address))
+        };
+        Arc::new(routes.iter().filter(|route| !diverts(route)).cloned().collect())
     }
 
     /// Keeps git's connections on the host's own address: a firewall may not know the VIP, or no route may lead back to it. A name server

@@ -28,3 +28,4 @@ pub mod source_routes;
 pub mod subnet;
 pub mod tlv;
 pub(crate) mod traffic;
+mod uplink_routes;

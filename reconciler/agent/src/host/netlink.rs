@@ -338,10 +338,15 @@ fn write_address(writer: &mut Writer, sequence: u32, kind: u16, flags: u16, vip:
             lifetimes[4..8].copy_from_slice(&valid.to_ne_bytes());
             writer.put(libc::IFA_CACHEINFO, &lifetimes);
         }
-        writer.put(IFA_PROTO, &[PROTOCOL]);
-        writer.put_ne32(IFA_RT_PRIORITY, METRIC);
+        mark_address(writer);
     }
     writer.end();
+}
+
+/// Adds the attributes by which the agent recognises an address as its own.
+pub(super) fn mark_address(writer: &mut Writer) {
+    writer.put(IFA_PROTO, &[PROTOCOL]);
+    writer.put_ne32(IFA_RT_PRIORITY, METRIC);
 }
 
 /// IFA_PROTO (Linux 5.18).

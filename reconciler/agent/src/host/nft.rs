@@ -6,7 +6,7 @@
 //! A frame claims a VIP if it makes a neighbour map the VIP to our MAC address:
 //! - ARP with the VIP as the sender, in replies and requests alike;
 //! - a neighbour advertisement with the VIP as the target;
-//! - a neighbour solicitation with the VIP as the source (RFC 4861, 7.2.3).
+//! - a neighbour solicitation or a router advertisement with the VIP as the source (RFC 4861, 7.2.3 and 6.3.4).
 //!
 //! The egress hook sees the kernel's own frames and those of packet sockets. The ingress hook drops packets that open a
 //! connection to a held VIP once the lease is over.

@@ -33,13 +33,16 @@ use crate::system::clock;
 use crate::system::thread::Joined;
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::manifest::agent_file::Allow;
-use rendezvip_core::manifest::check::{Check, MAX_DECLARED, Probe};
+use rendezvip_core::manifest::check::{Check, MAX_DECLARED, NextHop, Probe};
 use rendezvip_core::manifest::desired::{Desired, Pool};
-use rendezvip_core::name::{CheckName, NodeName};
+use rendezvip_core::name::{CheckName, InterfaceName, NodeName};
 use rendezvip_core::time::Instant;
 
 /// Extra time for a program to end after SIGKILL. It takes longer only if it is blocked in the kernel.
 const KILL_TIME: Duration = Duration::from_millis(100);
+
+/// Extra time to find a next hop, and to open and close a packet socket. These wait for locks of the kernel.
+const SOCKET_TIME: Duration = Duration::from_secs(1);
 
 /// Maximum time that the first desired state waits for the results of its checks. The node has no VIP to lose yet, and its peers
 /// may need its vote.
@@ -53,6 +56,9 @@ const STAGGER: Duration = Duration::from_micros(500);
 
 /// File descriptors of the daemon for each check that runs at one time. A check needs two at most; git and the state need the rest.
 const DESCRIPTORS: u64 = 4;
+
+/// Asks a next hop within a time limit, on one of these interfaces if there is a list. It needs a packet socket, which a higher layer has.
+pub type AskNextHop = fn(&NextHop, Duration, Option<&[InterfaceName]>) -> Result<(), String>;
 
 /// A handle to the thread. Dropping it ends all running programs.
 #[derive(Debug)]
@@ -76,6 +82,7 @@ impl Checks {
     pub fn start(
         checks: impl IntoIterator<Item = (CheckName, Check)>,
         allow: &Allow,
+        ask: AskNextHop,
         deliver: impl Fn(Event, Option<Instant>) + Clone + Send + 'static,
     ) -> io::Result<Self> {
         let checks: Vec<_> = checks.into_iter().collect();
@@ -86,14 +93,15 @@ impl Checks {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (orders, inbox) = unbounded_channel();
         let cancel = CancelOnDrop::default();
-        let cancelled = Arc::clone(&cancel.0);
+        let means = Means { cancelled: Arc::clone(&cancel.0), ask, interfaces: None };
+        let interfaces = allow.interfaces.as_deref().map(Arc::from);
         let confinement = Confinement { ports: allow.check_ports.clone(), turns: Semaphore::new(turns()) };
         let run = move || {
             runtime.block_on(async move {
                 for (name, check) in checks {
-                    tokio::spawn(Repeated::new(name, check, &cancelled).run(deliver.clone()));
+                    tokio::spawn(Repeated::new(name, check, &means).run(deliver.clone()));
                 }
-                run_declared(inbox, Arc::new(confinement), &cancelled, deliver).await;
+                run_declared(inbox, Arc::new(confinement), &Means { interfaces, ..means }, deliver).await;
             });
             // An ordinary shutdown would wait for operations that are blocked in the kernel.
             runtime.shutdown_background();
@@ -189,7 +197,7 @@ impl Drop for Running {
 async fn run_declared(
     mut orders: UnboundedReceiver<Order>,
     confinement: Arc<Confinement>,
-    cancelled: &Arc<AtomicBool>,
+    means: &Means,
     deliver: impl Fn(Event, Option<Instant>) + Clone + Send + 'static,
 ) {
     let mut running: BTreeMap<CheckName, Running> = BTreeMap::new();
@@ -208,13 +216,22 @@ async fn run_declared(
                     delay,
                     passes: Arc::new(is_healthy.into()),
                     first_result: (!is_healthy).then(|| pending.clone()),
-                    ..Repeated::new(name, check.clone(), cancelled)
+                    ..Repeated::new(name, check.clone(), means)
                 };
                 delay += STAGGER;
                 Running { check, passes: repeated.passes.clone(), task: tokio::spawn(repeated.run(deliver.clone())) }
             });
         }
     }
+}
+
+/// The parts that probes need beside their check.
+#[derive(Clone)]
+struct Means {
+    cancelled: Arc<AtomicBool>,
+    ask: AskNextHop,
+    /// `allow.interfaces`, for checks of the repository.
+    interfaces: Option<Arc<[InterfaceName]>>,
 }
 
 /// Ends the running programs when it is dropped.
@@ -256,7 +273,7 @@ impl CheckState {
 struct Repeated {
     name: CheckName,
     check: Check,
-    cancelled: Arc<AtomicBool>,
+    means: Means,
     confinement: Option<Arc<Confinement>>,
     /// The time until the first run.
     delay: Duration,
@@ -268,9 +285,9 @@ struct Repeated {
 
 impl Repeated {
     /// A check without limits that starts at once.
-    fn new(name: CheckName, check: Check, cancelled: &Arc<AtomicBool>) -> Self {
-        let (cancelled, passes) = (cancelled.clone(), Arc::default());
-        Self { name, check, cancelled, confinement: None, delay: Duration::ZERO, passes, first_result: None }
+    fn new(name: CheckName, check: Check, means: &Means) -> Self {
+        let (means, passes) = (means.clone(), Arc::default());
+        Self { name, check, means, confinement: None, delay: Duration::ZERO, passes, first_result: None }
     }
 
     async fn run(mut self, deliver: impl Fn(Event, Option<Instant>)) {
@@ -300,22 +317,23 @@ impl Repeated {
     }
 
     async fn probe(&self, pending: &mut Pending) -> Result<(), String> {
-        let _turn = match self.confinement.as_ref().zip(self.check.address()) {
-            Some((confinement, address)) => {
+        let _turn = match &self.confinement {
+            Some(confinement) => {
                 let turn = confinement.turns.acquire().await;
-                confinement.admit(address)?;
+                self.check.address().map_or(Ok(()), |address| confinement.admit(address))?;
                 turn.ok()
             }
             None => None,
         };
-        probe(&self.check, &self.cancelled, pending).await
+        probe(&self.check, &self.means, pending).await
     }
 }
 
 /// Runs a check once, for `rendezvip doctor`. Returns the reason if it fails.
-pub fn run_once(check: &Check) -> Result<(), String> {
+pub fn run_once(check: &Check, ask: AskNextHop) -> Result<(), String> {
+    let means = Means { cancelled: Arc::default(), ask, interfaces: None };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|it| it.to_string())?;
-    let result = runtime.block_on(async { probe(check, &Arc::default(), &mut None).await });
+    let result = runtime.block_on(async { probe(check, &means, &mut None).await });
     runtime.shutdown_background();
     result
 }
@@ -324,7 +342,7 @@ pub fn run_once(check: &Check) -> Result<(), String> {
 type Pending = Option<JoinHandle<Result<(), String>>>;
 
 /// Runs a check once. Returns the reason if it fails.
-async fn probe(check: &Check, cancelled: &Arc<AtomicBool>, pending: &mut Pending) -> Result<(), String> {
+async fn probe(check: &Check, means: &Means, pending: &mut Pending) -> Result<(), String> {
     let limit = check.timeout;
     match &check.probe {
         Probe::Tcp(address) | Probe::Http { address, .. } => {
@@ -332,7 +350,7 @@ async fn probe(check: &Check, cancelled: &Arc<AtomicBool>, pending: &mut Pending
             result.map_err(|error| error.to_string())
         }
         Probe::Exec(words) => {
-            let (words, cancelled) = (words.clone(), Arc::clone(cancelled));
+            let (words, cancelled) = (words.clone(), Arc::clone(&means.cancelled));
             blocking(pending, limit + KILL_TIME, move || exec(&words, limit, &cancelled)).await
         }
         Probe::File(path) => {
@@ -342,6 +360,10 @@ async fn probe(check: &Check, cancelled: &Arc<AtomicBool>, pending: &mut Pending
                 Err(error) => Err(error.to_string()),
             })
             .await
+        }
+        Probe::NextHop(hop) => {
+            let (hop, Means { ask, interfaces, .. }) = (hop.clone(), means.clone());
+            blocking(pending, limit + SOCKET_TIME, move || ask(&hop, limit, interfaces.as_deref())).await
         }
         Probe::Process(name) => {
             let name = name.clone();
@@ -398,6 +420,7 @@ fn is_running(proc: &Path, name: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::segment::next_hop;
     use std::io::{Read as _, Write as _};
     use std::net::{TcpListener, TcpStream};
     use std::sync::mpsc::channel;
@@ -405,14 +428,10 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(20);
 
     fn run_once(it: &Probe, limit: Duration) -> Result<(), String> {
-        super::run_once(&Check {
-            probe: it.clone(),
-            interval: LIMIT,
-            timeout: limit,
-            fall: 1,
-            rise: 1,
-            is_localhost: false,
-        })
+        super::run_once(
+            &Check { probe: it.clone(), interval: LIMIT, timeout: limit, fall: 1, rise: 1, is_localhost: false },
+            next_hop::ask,
+        )
     }
 
     fn exec_of(words: &[&str]) -> Probe {
@@ -558,10 +577,15 @@ mod tests {
             is_localhost: false,
         };
         let (results, inbox) = channel();
-        let checks = Checks::start([("ready".parse().unwrap(), check)], &Allow::default(), move |event, last_pass| {
-            let Event::Check { passes, .. } = event else { return };
-            let _ = results.send((passes, last_pass));
-        })
+        let checks = Checks::start(
+            [("ready".parse().unwrap(), check)],
+            &Allow::default(),
+            next_hop::ask,
+            move |event, last_pass| {
+                let Event::Check { passes, .. } = event else { return };
+                let _ = results.send((passes, last_pass));
+            },
+        )
         .unwrap();
         let next_with_time = || inbox.recv_timeout(LIMIT).unwrap();
         let next = || next_with_time().0;

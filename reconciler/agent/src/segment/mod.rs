@@ -7,6 +7,7 @@ pub mod gossip;
 pub mod group;
 pub mod mailbox;
 pub mod multicast_log;
+pub mod next_hop;
 pub mod outbox;
 pub mod packet;
 pub mod peer_reports;

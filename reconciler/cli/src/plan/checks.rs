@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use rendezvip_agent::host::subnet;
 use rendezvip_agent::programs::checks::run_once;
+use rendezvip_agent::segment::next_hop;
 use rendezvip_core::manifest::check::Check;
 use rendezvip_core::manifest::desired::{Desired, Pool};
 use rendezvip_core::name::{CheckName, NodeName, PoolName};
@@ -131,7 +132,8 @@ impl Results {
         const AT_ONCE: usize = 64;
         for tries in tries.chunks(AT_ONCE) {
             let passed: Vec<bool> = thread::scope(|scope| {
-                let running: Vec<_> = tries.iter().map(|(.., check)| scope.spawn(|| run_once(check).is_ok())).collect();
+                let running: Vec<_> =
+                    tries.iter().map(|(.., check)| scope.spawn(|| run_once(check, next_hop::ask).is_ok())).collect();
                 running.into_iter().map(|one| one.join().unwrap_or(false)).collect()
             });
             tries.iter().zip(passed).for_each(|((name, node, _), passes)| self.add(name, node, passes));

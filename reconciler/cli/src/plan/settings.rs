@@ -92,6 +92,7 @@ fn of_pool(pool: &Pool) -> Fields {
         about: _,
         names: _,
         interfaces,
+        uplink,
         selector,
         prefer,
         attach,
@@ -118,6 +119,9 @@ fn of_pool(pool: &Pool) -> Fields {
     let health = health.iter().map(|name| checks.get(name).map_or_else(|| name.to_string(), |check| check.text()));
     vec![
         ("interfaces", list(interfaces)),
+        ("uplink.interface", list(uplink.iter().map(|it| &it.interface))),
+        ("uplink.subnets", list(uplink.iter().flat_map(|it| &it.subnets))),
+        ("uplink.gateways", list(uplink.iter().flat_map(|it| &it.gateways))),
         ("nodeSelector", pairs(selector)),
         ("prefer", list(prefer)),
         ("attach", attach.word().to_owned()),

@@ -16,6 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::digest::Digest;
 use crate::manifest::check::Check;
 use crate::manifest::desired::{About, Attach, Cluster, Desired, Failback, IfAllFail, Node, Partition, Pool, Spread};
+use crate::manifest::uplink::Uplink;
 use crate::name::{CheckName, HostName, InterfaceName, NodeName, PoolName};
 use crate::vip::Vip;
 
@@ -83,6 +84,8 @@ struct StoredPool {
     neighbours: BTreeSet<IpAddr>,
     #[serde(default, skip_serializing_if = "is_default")]
     unverified: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    uplink: Option<Uplink>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -165,6 +168,7 @@ impl Serialize for Pool {
             sends_to,
             neighbours,
             verifies,
+            uplink,
             partition,
             health,
             checks,
@@ -202,6 +206,7 @@ impl Serialize for Pool {
             names,
             neighbours,
             unverified,
+            uplink,
         }
         .serialize(serializer)
     }
@@ -221,6 +226,7 @@ impl<'de> Deserialize<'de> for Pool {
             names,
             neighbours,
             unverified,
+            uplink,
         } = Deserialize::deserialize(deserializer)?;
         let verifies = !unverified;
         Ok(Self {
@@ -234,6 +240,7 @@ impl<'de> Deserialize<'de> for Pool {
             names,
             neighbours,
             verifies,
+            uplink,
             ..first.into()
         })
     }

@@ -76,7 +76,10 @@ impl Eligibility {
         vips: &Vips,
         next: &mut Instant,
     ) -> NodeEligibility {
-        let interfaces = self.links.usable_subnets(now, next);
+        let pools = generations.iter().flat_map(|by| by.desired.pools.values());
+        let uplinks: BTreeSet<&InterfaceName> =
+            pools.filter_map(|pool| Some(&pool.uplink.as_ref()?.interface)).collect();
+        let interfaces = self.links.usable_subnets(now, |name| uplinks.contains(name), next);
         let is_named = |name: &InterfaceName| {
             generations.iter().flat_map(|by| by.desired.pools.values()).any(|pool| pool.interfaces.contains(name))
         };

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use serde::Serialize;
 
 use super::Engine;
@@ -41,6 +42,21 @@ pub struct HostState {
     pub connections: Arc<Shared>,
     /// VIPs from which the host's own new connections leave.
     pub senders: Arc<Senders>,
+    /// Routes of the uplinks that have VIPs here.
+    pub uplinks: Arc<BTreeSet<UplinkRoute>>,
+}
+
+/// A route through an interface on which the host has no address of its own.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct UplinkRoute {
+    /// The interface.
+    pub interface: InterfaceName,
+    /// A subnet of the uplink, or all addresses of a family.
+    pub to: IpNet,
+    /// The gateway of a default route.
+    pub gateway: Option<IpAddr>,
+    /// The host serves a VIP of the subnet. Otherwise it has only older connections, and any other route goes first.
+    pub is_owner: bool,
 }
 
 /// How a VIP stands on the host.
@@ -197,6 +213,7 @@ impl Engine {
             resting: self.resting.vips.clone(),
             connections: self.connections.shared.clone(),
             senders: self.senders.in_use.clone(),
+            uplinks: self.uplinks.routes.clone(),
         }
     }
 }

@@ -87,15 +87,21 @@ impl Links {
         macs.into_iter().collect()
     }
 
-    /// The subnets of each interface that may carry VIPs as of `now`. Lowers `next` to when that changes by itself.
-    pub fn usable_subnets(&mut self, now: Instant, next: &mut Instant) -> BTreeMap<InterfaceName, BTreeSet<IpNet>> {
+    /// The subnets of each interface that may carry VIPs as of `now`. Lowers `next` to when that changes by itself. Only an
+    /// uplink needs no subnet.
+    pub fn usable_subnets(
+        &mut self,
+        now: Instant,
+        is_uplink: impl Fn(&InterfaceName) -> bool,
+        next: &mut Instant,
+    ) -> BTreeMap<InterfaceName, BTreeSet<IpNet>> {
         self.flapping.retain(|_, (until, _)| now < *until);
         let flapping = self.flapping.iter().map(|(name, (until, interface))| {
             *next = (*next).min(*until);
             (name, interface)
         });
         let usable = self.interfaces.iter().filter(|(_, interface)| interface.usable).chain(flapping);
-        let usable = usable.filter(|(_, interface)| !interface.subnets.is_empty());
+        let usable = usable.filter(|(name, interface)| !interface.subnets.is_empty() || is_uplink(name));
         usable.map(|(name, interface)| (name.clone(), interface.subnets.clone())).collect()
     }
 

@@ -15,6 +15,7 @@
 //! | `connections`, `former_vips` | which connections go on at another node than the owner of their VIP? |
 //! | `spread` | which nodes serve the clients of a VIP with `spread`? |
 //! | `senders` | from which VIPs do new connections of this host leave? |
+//! | `uplinks` | which routes come with a VIP? |
 //! | `alone` | what does a node without a view serve? |
 //! | `eligibility`, `links` | which VIPs can this node carry? |
 //! | `claims`, `stay`, `failback`, `former_owners` | which pools does it keep, and which does it wait for? |
@@ -68,6 +69,7 @@ mod servers;
 mod spread;
 pub mod stay;
 mod timer;
+mod uplinks;
 mod vips;
 
 use std::collections::BTreeMap;
@@ -98,8 +100,10 @@ use resting::Resting;
 use senders::OwnSenders;
 use spread::Spreads;
 use timer::{Timer, Timers};
+use uplinks::Uplinks;
 use vips::{Serving, Vips};
 
+use crate::announce::conflict::Claim;
 use crate::manifest::desired::Attach;
 use crate::membership::heartbeat::{Flags, Heartbeat};
 use crate::membership::list::MemberList;
@@ -144,6 +148,7 @@ pub struct Engine {
     connections: Connections,
     spreads: Spreads,
     senders: OwnSenders,
+    uplinks: Uplinks,
     alone: Alone,
 
     limits: Limits,
@@ -182,6 +187,7 @@ impl Engine {
             connections: Connections::default(),
             spreads: Spreads::default(),
             senders: OwnSenders::default(),
+            uplinks: Uplinks::default(),
             alone: Alone::default(),
             limits: Limits::default(),
             eligibility: Eligibility::default(),
@@ -334,6 +340,7 @@ impl Engine {
         self.set_own_lease(now);
         self.share_connections(now);
         self.choose_senders();
+        self.choose_routes();
         self.choose_probes(now);
         self.update_record(now);
         self.send(now, &mut actions);
@@ -493,7 +500,8 @@ impl Engine {
         self.note_host(now, interface, bytes);
         let Ok(frame) = Frame::parse(bytes) else { return };
         self.hear_neighbour(now, interface, &frame);
-        let (vips, guarded) = (&self.vips, &self.fence.guarded);
+        let claimed = Claim::of(interface, &frame).map(|claim| claim.vip).filter(|vip| self.is_vip_on(interface, *vip));
+        let vips = &self.vips;
         let served = |vip: Vip| vips.get(vip).filter(|serving| serving.attachment.interface == *interface);
         // The kernel answers for its own addresses. A VIP has a local route before its address. With the route alone,
         // the kernel answers only for IPv4, and only without arp_ignore. Two equal answers do no harm.
@@ -505,7 +513,7 @@ impl Engine {
             now,
             interface,
             &frame,
-            |vip| guarded.contains(&vip),
+            |vip| claimed == Some(vip),
             |vip| served(vip).is_some(),
             |vip| served(vip).is_some_and(answered),
         );

@@ -19,6 +19,7 @@ use crate::announce::users::Users;
 use crate::manifest::desired::Pool;
 use crate::membership::view::ViewId;
 use crate::name::InterfaceName;
+use crate::placement::interface_for;
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::extension::Kind;
@@ -77,11 +78,24 @@ impl Engine {
         self.in_force().into_iter().chain(self.newest()).find_map(|generation| generation.pool_of(vip))
     }
 
+    /// Whether an address on this segment is a VIP of the cluster. On other segments, other hosts may have a link-local one.
+    pub(super) fn is_vip_on(&self, interface: &InterfaceName, vip: Vip) -> bool {
+        let carrier = || {
+            let served = self.vips.get(vip).map(|serving| &serving.attachment.interface);
+            served.or_else(|| interface_for(self.pool_of(vip)?, self.protocol.own_eligibility(), vip))
+        };
+        self.fence.guarded.contains(&vip) && (!vip.is_link_local() || carrier() == Some(interface))
+    }
+
     /// The routers on the VIP's segment, and the neighbours there that its pool names.
     fn routers_of(&self, vip: Vip) -> BTreeSet<IpAddr> {
         let Some((name, port)) = self.port_of(vip) else { return BTreeSet::new() };
-        let named = self.pool_of(vip).into_iter().flat_map(|pool| &pool.neighbours).filter(|it| port.reaches(**it));
-        let all = self.neighbours.routers.get(name).into_iter().flatten().chain(named).copied();
+        let pool = self.pool_of(vip);
+        let uplink = pool.and_then(|pool| pool.uplink_of(vip));
+        let is_near = |host: &&IpAddr| port.reaches(**host) || uplink.is_some_and(|uplink| uplink.holds(**host));
+        let named = pool.into_iter().flat_map(|pool| &pool.neighbours).filter(is_near);
+        let gateways = self.neighbours.routers.get(name).into_iter().chain(uplink.map(|uplink| &uplink.gateways));
+        let all = gateways.flatten().chain(named).copied();
         all.filter(|router| router.is_ipv4() == vip.is_ipv4() && *router != vip.address()).collect()
     }
 
@@ -175,7 +189,7 @@ impl Engine {
         if !is_request {
             self.neighbours.checks.resolved(sender, mac, target);
         }
-        let Some(vip) = Vip::new(target).ok().filter(|vip| self.fence.guarded.contains(vip)) else { return };
+        let Some(vip) = Vip::new(target).ok().filter(|vip| self.is_vip_on(interface, *vip)) else { return };
         if !is_request {
             self.neighbours.requests.answered((vip, sender));
         } else if !is_node {

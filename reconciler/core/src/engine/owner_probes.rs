@@ -50,8 +50,12 @@ impl Engine {
             let Some(record) = self.protocol.record_of(owner) else { continue };
             let Some(attachment) = self.attachment_in(view, ranked.vip) else { continue };
             let Some(interface) = self.eligibility.links.interfaces().get(&attachment.interface) else { continue };
-            // Hosts that share a MAC address cannot be told apart, and a host without an address of the family cannot ask.
-            let can_ask = interface.own.iter().any(|own| own.is_ipv4() == ranked.vip.is_ipv4());
+            // Hosts that share a MAC address cannot be told apart, and a host without an address of the family cannot ask. On an
+            // uplink none has one, so an ARP probe has to do.
+            let is_on_uplink =
+                || generation.pool_of(ranked.vip).is_some_and(|pool| pool.uplink_of(ranked.vip).is_some());
+            let can_ask = interface.own.iter().any(|own| own.is_ipv4() == ranked.vip.is_ipv4())
+                || (ranked.vip.is_ipv4() && is_on_uplink());
             if record.macs.contains(&interface.mac.0) || !can_ask {
                 continue;
             }

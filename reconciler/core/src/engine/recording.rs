@@ -187,6 +187,9 @@ fn host_changes(now: Instant, before: &HostState, host: &HostState) -> Vec<Decid
         let words = if vips.is_empty() { "send from no VIP".to_owned() } else { format!("send from {vips}") };
         changes.push(Decided::new(words, &bytes_of(&host.senders)));
     }
+    if before.uplinks != host.uplinks {
+        changes.push(Decided::new(format!("{} routes through uplinks", host.uplinks.len()), &bytes_of(&host.uplinks)));
+    }
     changes
 }
 

@@ -218,8 +218,7 @@ fn cidr(text: &str, base: &str, length: &str) -> Result<Range, Fault> {
 /// The blocks that [`Vip::new`] refuses, so that a range can be checked without looking at each address.
 const REFUSED_V4: [(u32, u32); 4] =
     [(0, 0x00ff_ffff), (0x7f00_0000, 0x7fff_ffff), (0xa9fe_0000, 0xa9fe_ffff), (0xe000_0000, 0xffff_ffff)];
-const REFUSED_V6: [(u128, u128); 4] =
-    [(0, 1), (0xffff_0000_0000, 0xffff_ffff_ffff), (0xfe80 << 112, (0xfec0 << 112) - 1), (0xff00 << 112, u128::MAX)];
+const REFUSED_V6: [(u128, u128); 3] = [(0, 1), (0xffff_0000_0000, 0xffff_ffff_ffff), (0xff00 << 112, u128::MAX)];
 
 fn unicast(text: &str, range: Range) -> Result<(), Fault> {
     let (first, last) = (number(range.first), number(range.last));
@@ -292,7 +291,6 @@ mod tests {
             ("126.255.255.250-127.0.0.5", Code::NotUnicast),
             ("223.255.255.0-224.0.0.1", Code::NotUnicast),
             ("255.255.255.255", Code::NotUnicast),
-            ("fe80::1", Code::NotUnicast),
             ("ff02::1", Code::NotUnicast),
             ("::", Code::NotUnicast),
             ("::1", Code::NotUnicast),

@@ -3,9 +3,10 @@
 //! In: a mapping of the node configuration, or an entry of `health` in a pool. Out: a [`Check`]. Not here: running it (`agent`), the effect
 //! of a failing one (`engine`).
 //!
-//! A check of the repository connects only to the node itself, and names no program: whoever can push must not reach further than that.
+//! A check of the repository connects only to the node itself or asks its next hop, and names no program. Whoever can push must not
+//! reach further than that.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::Not;
 use std::path::PathBuf;
@@ -19,7 +20,8 @@ use super::kinds::text_of;
 use super::reader::Reader;
 use super::tree::Node;
 use crate::digest::Digest;
-use crate::name::CheckName;
+use crate::name::{CheckName, InterfaceName};
+use crate::vip::{NotAVip, Vip};
 
 /// Maximum number of different checks that the pools of a cluster declare. A node may have to run all of them.
 pub const MAX_DECLARED: usize = 2_000;
@@ -67,10 +69,45 @@ pub enum Probe {
     File(PathBuf),
     /// Passes while a process of this name (`/proc/PID/comm`) runs.
     Process(String),
+    /// Passes if a neighbour answers ARP or neighbour discovery.
+    NextHop(NextHop),
+}
+
+/// The neighbour that a check asks.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NextHop {
+    /// The default gateway of IPv4, or else of IPv6.
+    Default,
+    /// The next hop of the host's route to this address, which may be the address itself.
+    Towards(IpAddr),
+    /// This address on this interface, whatever routes the host has.
+    On(IpAddr, InterfaceName),
+}
+
+impl NextHop {
+    fn parse(text: &str) -> Option<Self> {
+        let host = |text: &str| text.parse().ok().filter(|it| matches!(Vip::new(*it), Ok(_) | Err(NotAVip::LinkLocal)));
+        match text.split_once('%') {
+            Some((address, interface)) => Some(Self::On(host(address)?, interface.parse().ok()?)),
+            None if text == "default" => Some(Self::Default),
+            None => host(text).filter(|it| !Vip::new(*it).is_ok_and(Vip::is_link_local)).map(Self::Towards),
+        }
+    }
+}
+
+impl fmt::Display for NextHop {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Default => f.write_str("default"),
+            Self::Towards(address) => address.fmt(f),
+            Self::On(address, interface) => write!(f, "{address}%{interface}"),
+        }
+    }
 }
 
 /// A check has exactly one of these keys.
-pub const PROBES: [&str; 5] = ["tcp", "http", "exec", "file", "process"];
+pub const PROBES: [&str; 6] = ["tcp", "http", "exec", "file", "process", "nextHop"];
 
 /// Hosts that have a name in a check. No other name is looked up.
 type Hosts = &'static [(&'static str, Ipv4Addr)];
@@ -110,7 +147,7 @@ pub(super) fn read(r: &mut Reader<'_>, node: &Node, known: &[&str], hosts: Hosts
     let is_localhost = match &probe {
         Probe::Tcp(_) => given.iter().any(|(_, node)| text_of(node).starts_with("localhost")),
         Probe::Http { host, .. } => host.starts_with("localhost"),
-        Probe::Exec(_) | Probe::File(_) | Probe::Process(_) => false,
+        Probe::Exec(_) | Probe::File(_) | Probe::Process(_) | Probe::NextHop(_) => false,
     };
     Some(Check { probe, interval: interval?, timeout: timeout?, fall: fall?, rise: rise?, is_localhost })
 }
@@ -144,6 +181,16 @@ fn probe(r: &mut Reader<'_>, key: &str, node: &Node, hosts: Hosts) -> Option<Pro
                 return None;
             }
             Some(Probe::Exec(words))
+        }
+        "nextHop" => {
+            let text = r.text(node, "nextHop")?;
+            let hop = NextHop::parse(text);
+            if hop.is_none() {
+                let help =
+                    "write `default`, an address, or ADDRESS%INTERFACE; a link-local address needs the interface";
+                r.error(Code::BadCheck, node.span, format!("nextHop cannot be {}", quoted(text)), help);
+            }
+            hop.map(Probe::NextHop)
         }
         "file" => absolute_path(r, node, "file").map(Probe::File),
         _ => {
@@ -199,7 +246,7 @@ fn http(url: &str, hosts: Hosts) -> Option<Probe> {
 }
 
 /// Keys of a check in the repository.
-pub const OF_REPOSITORY: [&str; 6] = ["tcp", "http", "interval", "timeout", "fall", "rise"];
+pub const OF_REPOSITORY: [&str; 7] = ["tcp", "http", "nextHop", "interval", "timeout", "fall", "rise"];
 
 /// The defaults of all but the probe.
 const DEFAULT: (Duration, Duration, u32, u32) = (Duration::from_secs(1), Duration::from_millis(500), 2, 3);
@@ -207,7 +254,7 @@ const DEFAULT: (Duration, Duration, u32, u32) = (Duration::from_secs(1), Duratio
 /// An entry of `health` that is a check itself: its name, which follows from its content, and the check.
 pub(super) fn read_declared(r: &mut Reader<'_>, node: &Node) -> Option<(CheckName, Check)> {
     let mut check = read(r, node, &OF_REPOSITORY, IN_REPOSITORY)?;
-    let is_here = check.address().is_some_and(|address| address.ip().is_loopback() || address.ip().is_unspecified());
+    let is_here = check.address().is_none_or(|address| address.ip().is_loopback() || address.ip().is_unspecified());
     if !is_here {
         let message = "a check of the repository connects to another host";
         r.error(
@@ -233,7 +280,7 @@ impl Check {
     pub const fn address(&self) -> Option<SocketAddr> {
         match self.probe {
             Probe::Tcp(address) | Probe::Http { address, .. } => Some(address),
-            Probe::Exec(_) | Probe::File(_) | Probe::Process(_) => None,
+            Probe::Exec(_) | Probe::File(_) | Probe::Process(_) | Probe::NextHop(_) => None,
         }
     }
 
@@ -250,6 +297,11 @@ impl Check {
     /// Whether its URL begins with `https://`.
     pub const fn has_tls(&self) -> bool {
         matches!(self.probe, Probe::Http { tls: true, .. })
+    }
+
+    /// Whether it asks a next hop.
+    pub const fn is_for_next_hop(&self) -> bool {
+        matches!(self.probe, Probe::NextHop(_))
     }
 
     /// Whether it connects to the node's own address, which works from other hosts, too.
@@ -277,6 +329,7 @@ impl Check {
             Probe::Tcp(address) if address.ip().is_unspecified() => format!("tcp://node:{}", address.port()),
             Probe::Tcp(address) => format!("tcp://{address}"),
             Probe::Http { host, path, tls, .. } => format!("{}://{host}{path}", if *tls { "https" } else { "http" }),
+            Probe::NextHop(hop) => format!("nexthop://{hop}"),
             Probe::Exec(_) | Probe::File(_) | Probe::Process(_) => String::new(),
         };
         let (interval, timeout, fall, rise) = DEFAULT;

@@ -17,7 +17,7 @@ use super::desired::{Attach, Cluster, Desired, IfAllFail, Partition, Pool};
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::kinds::vip_pool::{Draft as PoolDraft, Entry};
 use super::kinds::{Draft, NodeDraft, node};
-use super::sender;
+use super::{attachments, sender};
 use crate::duration::written;
 use crate::name::{HostName, InterfaceName, NodeName};
 use crate::vip::Vip;
@@ -57,6 +57,12 @@ pub(super) fn check(draft: Draft, allowed: Option<&[IpNet]>, out: &mut Vec<Diagn
     vips.iter().for_each(|claim| sizes[claim.pool][usize::from(!claim.vip.is_ipv4())] += 1);
     let has: Vec<[bool; 2]> = sizes.iter().map(|size| size.map(|count| count > 0)).collect();
     sender::check(&draft.pools, &has, &nodes, out);
+    let mut addresses = vec![Vec::new(); draft.pools.len()];
+    vips.iter().for_each(|claim| addresses[claim.pool].push(claim.vip));
+    // An earlier error may have left a field or an address out.
+    if !out.iter().any(Diagnostic::is_error) {
+        draft.pools.iter().zip(&addresses).for_each(|(pool, vips)| attachments::check(pool, vips, &draft.nodes, out));
+    }
     if out.iter().any(Diagnostic::is_error) {
         return None;
     }
@@ -67,13 +73,8 @@ pub(super) fn check(draft: Draft, allowed: Option<&[IpNet]>, out: &mut Vec<Diagn
         warn_of_disallowed_vips(&draft, allowed, &vips, out);
     }
     let nodes = nodes.values().map(|node| (node.name.clone(), node.fields.clone())).collect();
-    let mut addresses: BTreeMap<usize, Vec<Vip>> = BTreeMap::new();
-    for claim in &vips {
-        addresses.entry(claim.pool).or_default().push(claim.vip);
-    }
     let mut pools = BTreeMap::new();
-    for (index, pool) in draft.pools.into_iter().enumerate() {
-        let addresses = addresses.remove(&index).unwrap_or_default();
+    for (pool, addresses) in draft.pools.into_iter().zip(addresses) {
         pools.insert(pool.name?, Pool { addresses, ..pool.fields });
     }
     let cluster = cluster?;

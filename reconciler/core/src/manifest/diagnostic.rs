@@ -299,6 +299,7 @@ codes! {
     PreferUndeclared = "RV0221" Error "a preferred node that is not declared",
     NamesOther = "RV0222" Error "a name for an address of another pool",
     BadSender = "RV0223" Error "a pool that cannot send as declared",
+    BadAttachment = "RV0224" Error "VIPs that cannot be attached as declared",
     ShortHeartbeat = "RV0289" Warning "a heartbeat that is too short for the VIPs",
     NameShared = "RV0290" Warning "one name for addresses of two pools",
     NoWitness = "RV0291" Warning "two nodes and no witness",

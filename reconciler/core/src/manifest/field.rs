@@ -125,6 +125,7 @@ patterns! {
     PREFIX = "text", "texts", r"^[^\r\n]*\S[^\r\n]*$";
     TCP = "IP:port", "addresses", r"^(localhost|[0-9.]+|\[[0-9A-Fa-f:.]+\]):[0-9]{1,5}$";
     HTTP = "URL", "URLs", r"^https?://(localhost|[0-9.]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?([/?]|$)";
+    NEXT_HOP = "`default`, IP or IP%interface", "next hops", r"^(default|[0-9A-Fa-f:.]+(%[^\s/:%]{1,15})?)$";
     PROCESS = "process name", "process names", r"^[\s\S]{1,15}$";
 }
 

@@ -10,6 +10,7 @@
 pub mod about;
 pub mod addresses;
 pub mod agent_file;
+mod attachments;
 mod canonical;
 pub mod change;
 pub mod check;
@@ -30,6 +31,7 @@ pub mod sender;
 pub mod sites;
 mod table;
 pub mod tree;
+pub mod uplink;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -209,7 +209,7 @@ fn scalar(form: Form) -> Value {
         Form::Checks => {
             let declared = json!({
                 "type": "object", "additionalProperties": false, "properties": declared_check(),
-                "oneOf": [{ "required": ["tcp"] }, { "required": ["http"] }],
+                "oneOf": [{ "required": ["tcp"] }, { "required": ["http"] }, { "required": ["nextHop"] }],
             });
             json!({ "type": "array", "uniqueItems": true, "items": { "anyOf": [text(&pattern::NAME), declared] } })
         }

@@ -236,6 +236,12 @@ pub(super) fn carries(pool: &Pool, member: &NodeEligibility, vip: Vip) -> Result
     if interface_for(pool, member, vip).is_some() {
         return Ok(());
     }
+    if let Some(uplink) = pool.uplink_of(vip) {
+        return Err(Reason::NoInterface(vec![uplink.interface.clone()]));
+    }
+    if vip.is_link_local() {
+        return Err(Reason::NoInterface(pool.interfaces.iter().take(1).cloned().collect()));
+    }
     if belongs_elsewhere(pool, member, vip) {
         return Err(Reason::NoSubnet(vip));
     }
@@ -259,8 +265,17 @@ fn belongs_elsewhere(pool: &Pool, member: &NodeEligibility, vip: Vip) -> bool {
 /// goes to no other interface.
 ///
 /// If the pool names none: the interface with the longest prefix that holds the VIP, and of equals the first by name.
+///
+/// A VIP of the pool's uplink is there. A link-local one is on the first named interface that the node has, and never on a later one.
 pub fn interface_for<'a>(pool: &Pool, member: &'a NodeEligibility, vip: Vip) -> Option<&'a InterfaceName> {
     let holds = |net: &IpNet| net.contains(&vip.address());
+    let usable = |name: &InterfaceName| member.interfaces.get_key_value(name).map(|(name, _)| name);
+    if let Some(uplink) = pool.uplink_of(vip) {
+        return usable(&uplink.interface);
+    }
+    if vip.is_link_local() {
+        return usable(pool.interfaces.iter().find(|name| usable(name).is_some() || member.down.contains_key(*name))?);
+    }
     if pool.interfaces.is_empty() {
         let mut best: Option<(u8, &InterfaceName)> = None;
         for (name, nets) in &member.interfaces {

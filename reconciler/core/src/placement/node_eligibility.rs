@@ -47,7 +47,7 @@ impl NodeEligibility {
     /// without a cluster.
     pub fn ideal(desired: &Desired) -> Self {
         let nets: BTreeSet<IpNet> = [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())].into();
-        let named = desired.pools.values().flat_map(|pool| pool.interfaces.iter().cloned());
+        let named = desired.pools.values().flat_map(|pool| pool.named_interfaces().cloned());
         let any = InterfaceName::new("any").ok();
         let interfaces = named.chain(any).map(|name| (name, nets.clone())).collect();
         Self { interfaces, ..Self::default() }

@@ -55,7 +55,9 @@ pub fn in_words(networks: &[IpNet]) -> String {
 
 /// The VIPs that a host with these VIPs sends from, if the pool has a `source`: the lowest address of each family.
 pub fn sending(pool: &Pool, has: impl Fn(Vip) -> bool) -> Vec<Vip> {
-    let lowest = |ipv4: bool| pool.addresses.iter().copied().find(|vip| vip.is_ipv4() == ipv4 && has(*vip));
+    let lowest = |ipv4: bool| {
+        pool.addresses.iter().copied().find(|vip| vip.is_ipv4() == ipv4 && !vip.is_link_local() && has(*vip))
+    };
     let families = pool.sends_to.iter().map(|net| net.addr().is_ipv4()).collect::<BTreeSet<bool>>();
     families.into_iter().rev().filter_map(lowest).collect()
 }

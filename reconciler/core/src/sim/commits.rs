@@ -213,6 +213,7 @@ impl Commit {
         pools.retain(|_, pool| {
             pool.addresses.retain(|vip| index_of(*vip) < self.vips);
             pool.prefer.retain(|name| nodes.contains_key(name));
+            pool.uplink.take_if(|_| pool.attach != Attach::Interface);
             !pool.addresses.is_empty()
         });
         let cluster = Cluster {

@@ -11,6 +11,7 @@ use super::addresses::{Deaf, TWO, check, interface_name, name};
 use super::random::Random;
 use crate::manifest::check::{Check, Probe};
 use crate::manifest::desired::{Attach, Failback, IfAllFail, Partition, Pool, Spread};
+use crate::manifest::uplink::Uplink;
 use crate::name::PoolName;
 
 /// Pools by name.
@@ -115,6 +116,13 @@ fn change_health(pool: &mut Pool, random: &mut Random) {
     }
 }
 
+/// The second segment as an uplink.
+fn uplink() -> Uplink {
+    let router = Deaf::Router.interface(1);
+    let gateways = router.own.iter().copied().collect();
+    Uplink { interface: interface_name(1).clone(), subnets: router.subnets.clone(), gateways }
+}
+
 fn declared_check() -> Check {
     let (probe, second) = (Probe::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 5432))), Duration::from_secs(1));
     Check { probe, interval: second, timeout: second, fall: 2, rise: 3, is_localhost: true }
@@ -122,7 +130,8 @@ fn declared_check() -> Check {
 
 fn change_placement(pool: &mut Pool, random: &mut Random, nodes: usize) {
     let is_on = random.below(2) == 0;
-    match random.below(8) {
+    match random.below(9) {
+        8 => pool.uplink = is_on.then(uplink),
         0 => pool.prefer = is_on.then(|| name(random.pick(nodes))).into_iter().collect(),
         1 => pool.together = is_on,
         2 => pool.failback = if is_on { Failback::Manual } else { Failback::After(Duration::from_secs(2)) },

@@ -190,8 +190,7 @@ pub fn nodes_of(hosts: &[Named], nodes: &[(NodeName, IpAddr)], draft: &mut Draft
 
 /// Puts a node into the draft, with the first of its addresses at which the others can reach it. Without one, it gets a placeholder.
 fn add_node(name: &NodeName, addresses: &[IpAddr], hosts: &[Named], book: &Book, at: (&str, u32), draft: &mut Draft) {
-    // An address that cannot be a VIP is no node's address either.
-    let own = addresses.iter().find(|address| Vip::new(**address).is_ok());
+    let own = addresses.iter().find(|address| Vip::new(**address).is_ok_and(|it| !it.is_link_local()));
     let instances = || hosts.iter().flat_map(|host| &host.host.instances);
     let taken = |address| {
         draft.nodes.values().any(|node| node.address == address)

@@ -43,7 +43,7 @@ pub fn connect(segment: &Segment) -> [Host; 2] {
         ] {
             run(place, &format!("sysctl -qw net.{setting}"));
         }
-        run(place, "ip route add 10.72.0.0/24 via 10.99.0.60");
+        run(place, "ip route add default via 10.99.0.60");
         run(place, "ip route add fd72::/64 via fd99::60");
     }
     [router, server]

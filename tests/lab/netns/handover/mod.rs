@@ -7,4 +7,5 @@ mod linger;
 mod may_stop;
 mod planned;
 mod released;
+mod routers;
 pub mod upgrade;

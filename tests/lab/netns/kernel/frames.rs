@@ -309,8 +309,11 @@ fn filters_packet_sockets(coverage: Coverage) {
         Coverage::AllFrames => Sent { sent, dropped: dropped.to_vec(), left: 0 },
         Coverage::OwnFrames => Sent { sent: sent + dropped.len(), ..Sent::default() },
     };
-    let (open, closed) = (answer(4, &[]), answer(2, &[1, 2]));
+    let (open, closed) = (answer(5, &[]), answer(2, &[1, 2, 4]));
     let [request, advertisement] = announcements(segment.node_mac);
+    // The fence reads only the type and the source of a router advertisement.
+    let mut of_router = advertisement.clone();
+    of_router[54] = 134;
     let own = arp(
         MacAddr::BROADCAST,
         segment.node_mac,
@@ -322,7 +325,7 @@ fn filters_packet_sockets(coverage: Coverage) {
             target_ip: CLIENT4,
         },
     );
-    let batch = [&own, &request, &advertisement, &own];
+    let batch = [&own, &request, &advertisement, &own, &of_router];
     assert_eq!(segment.node.send(&batch).unwrap(), closed);
     segment.lease(Duration::from_secs(60));
     assert_eq!(segment.node.send(&batch).unwrap(), open);

@@ -19,14 +19,14 @@ use rendezvip_core::vip::Vip;
 impl<Deliver: Fn(Event)> Work<'_, Deliver> {
     /// Audits the parts that are due.
     pub(super) fn audit(&mut self, state: &HostState, audit: &Audit) {
-        // A new field needs a comparison. Those without a name belong to the fence, `senders` to `source_routes`, and `resting`
-        // to the hooks.
+        // A new field needs a comparison. Those without a name belong to the fence, the routes or the hooks.
         let HostState {
             lease: _,
             alone: _,
             may_be_alone: _,
             senders: _,
             resting: _,
+            uplinks: _,
             guarded,
             on_loopback,
             vips,
@@ -41,6 +41,7 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
             None => Err(format!("the daemon could not open nfnetlink at its start; {CONSEQUENCE}")),
         });
         audit.check(Part::SourceRoutes, || self.source_routes.audit());
+        audit.check(Part::UplinkRoutes, || self.uplink_routes.audit());
     }
 
     fn audit_addresses(&mut self, vips: &Standings, on_loopback: &BTreeSet<Vip>) -> Comparison {

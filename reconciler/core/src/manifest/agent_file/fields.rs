@@ -476,7 +476,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "checks.*",
         Form::OneOf(&PROBES),
         Means("none"),
-        "A check with exactly one test: `tcp`, `http`, `exec`, `file` or `process`.",
+        "A check with exactly one test: `tcp`, `http`, `exec`, `file`, `process` or `nextHop`.",
         "{tcp: \"127.0.0.1:443\"}",
         NOTHING,
     ),
@@ -524,6 +524,16 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "nginx",
         NOTHING,
     ),
+    row(
+        "checks.*.nextHop",
+        Form::Text(&pattern::NEXT_HOP),
+        Means("none"),
+        "Passes if a neighbour answers ARP or neighbour discovery: the `default` gateway, the next hop to an address, or \
+         `ADDRESS%INTERFACE`. See [routers](routers.md#a-dead-uplink).",
+        "default",
+        NOTHING,
+    )
+    .since(Level::SECOND, None, |_| false),
     row(
         "checks.*.interval",
         Form::Text(&pattern::DURATION),

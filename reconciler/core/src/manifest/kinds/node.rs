@@ -162,6 +162,7 @@ fn address(r: &mut Reader<'_>, node: &tree::Node) -> Option<SocketAddr> {
         _ if address.port() == 0 => "port 0 is no port".to_owned(),
         Err(NotAVip::Mapped) => "write the IPv4 address itself".to_owned(),
         Err(why) => format!("it is {why}"),
+        Ok(it) if it.is_link_local() => "it is a link-local address (fe80::/10)".to_owned(),
         Ok(_) => return Some(address),
     };
     let help = "a Node's address is the unicast address that its peers reach it by";

@@ -22,6 +22,7 @@ use super::super::reader::{self, Reader};
 use super::super::sender;
 use super::super::table::{Row, digested, keep, row};
 use super::super::tree::{self, Value};
+use super::super::uplink::{self, Uplink};
 use super::cluster::LONGEST_PATIENCE;
 use super::node::Node;
 use super::{labels, place, text_of};
@@ -43,6 +44,8 @@ pub struct Pool {
     pub addresses: Vec<Vip>,
     /// Interfaces that may carry the VIPs, in order of preference. Empty: the interface whose subnet holds the address.
     pub interfaces: Vec<InterfaceName>,
+    /// An interface without addresses of the nodes, for the VIPs in its subnets.
+    pub uplink: Option<Uplink>,
     /// `nodeSelector.matchLabels`; empty selects every node.
     pub selector: BTreeMap<String, String>,
     /// Nodes that go before the order of the hash and before the cap, in order of preference.
@@ -91,6 +94,7 @@ impl Default for Pool {
         Self {
             addresses: Vec::new(),
             interfaces: Vec::new(),
+            uplink: None,
             selector: BTreeMap::new(),
             prefer: Vec::new(),
             attach: Attach::Interface,
@@ -119,6 +123,16 @@ impl Pool {
     /// Whether the pool selects this node by its labels.
     pub fn selects(&self, node: &Node) -> bool {
         self.selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
+    }
+
+    /// The uplink, if it carries this VIP.
+    pub fn uplink_of(&self, vip: Vip) -> Option<&Uplink> {
+        self.uplink.as_ref().filter(|uplink| uplink.holds(vip.address()))
+    }
+
+    /// The interfaces of `interfaces` and of `uplink`.
+    pub fn named_interfaces(&self) -> impl Iterator<Item = &InterfaceName> {
+        self.interfaces.iter().chain(self.uplink.as_ref().map(|uplink| &uplink.interface))
     }
 
     /// Nodes that serve a VIP at the same time all have its address, so it stands on `lo`.
@@ -256,6 +270,7 @@ pub(in super::super) struct Draft {
     pub entries_complete: bool,
     pub avoid_buggy: bool,
     pub selector_place: Option<Location>,
+    pub uplink_place: Option<Location>,
     /// The place of each node in `prefer`.
     pub prefer_places: Vec<Location>,
     /// The networks of `source.to`.
@@ -283,6 +298,7 @@ impl Draft {
             entries_complete: false,
             avoid_buggy: false,
             selector_place: None,
+            uplink_place: None,
             prefer_places: Vec::new(),
             sends_to: Vec::new(),
             names: Vec::new(),
@@ -330,19 +346,20 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         Absent::Required,
         "The VIPs: addresses, ranges and CIDRs, IPv4 and IPv6.",
         "[10.99.0.100-10.99.0.105, 10.99.1.0/28, \"fd99::100\"]",
-        |r, _, node, draft| {
+        |r, _, node, draft: &mut Draft| {
             draft.addresses_place = place(r, node.span);
             if let Some(items) = r.list(node, "addresses") {
                 draft.entries = items.iter().filter_map(|item| entry(r, item)).collect();
                 draft.entries_complete = draft.entries.len() == items.len();
             }
         },
-        |pool, lines| {
+        |pool: &Pool, lines| {
             for (first, last) in runs(&pool.addresses) {
                 lines.add("vips", format_args!("{first}\t{last}"));
             }
         },
-    ),
+    )
+    .since(Level::SECOND, Some("`fe80::/10`"), |pool| pool.addresses.iter().any(|vip| vip.is_link_local())),
     row(
         "spec.names",
         Form::MapToSeveral(&pattern::HOST),
@@ -370,10 +387,55 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         Form::Set(&pattern::INTERFACE),
         Absent::Means("the interface whose subnet holds the address"),
         "Interfaces that may carry the VIPs, in order of preference. If the interface with the VIP's subnet has no \
-         link, another node takes over instead of another interface.",
+         link, another node takes over instead of another interface. The first one carries link-local VIPs.",
         "[eth0]",
         |r, _, node, draft| draft.fields.interfaces = plain(r.names(node, "interfaces", "an interface")),
         |pool, lines| pool.interfaces.iter().for_each(|interface| lines.add("interface", interface)),
+    ),
+    row(
+        "spec.uplink",
+        Form::Mapping,
+        Absent::Means("none"),
+        "An interface on which the nodes have no address. The owner adds its routes. See [routers](routers.md#uplink).",
+        "{interface: wan0, subnets: [10.99.0.96/28], gateways: [10.99.0.97]}",
+        |r, key, _, draft: &mut Draft| draft.uplink_place = Some(place(r, key.span)),
+    )
+    .since(Level::SECOND, None, |pool: &Pool| pool.uplink.is_some()),
+    digested(
+        "spec.uplink.interface",
+        Form::Text(&pattern::INTERFACE),
+        Absent::Required,
+        "Its name, the same on all nodes.",
+        "wan0",
+        |r, _, node, draft| {
+            let new = |interface| Uplink { interface, subnets: BTreeSet::new(), gateways: BTreeSet::new() };
+            draft.fields.uplink = r.name(node, "an interface").map(new);
+        },
+        |pool, lines| pool.uplink.iter().for_each(|uplink| lines.add("uplink", &uplink.interface)),
+    ),
+    digested(
+        "spec.uplink.subnets",
+        Form::Some(&pattern::NETWORK),
+        Absent::Required,
+        "Its subnets. It carries the pool's VIPs in these.",
+        "[10.99.0.96/28]",
+        |r, _, node, draft| {
+            let subnets = uplink::subnets(r, node);
+            draft.fields.uplink.iter_mut().for_each(|uplink| uplink.subnets.clone_from(&subnets));
+        },
+        |pool, lines| pool.uplink.iter().flat_map(|it| &it.subnets).for_each(|net| lines.add("subnet", net)),
+    ),
+    digested(
+        "spec.uplink.gateways",
+        Form::Set(&pattern::ADDRESS),
+        Absent::Means("no default route"),
+        "The owner's default gateway for IPv4, for IPv6, or both.",
+        "[10.99.0.97]",
+        |r, _, node, draft| {
+            let gateways = neighbours::hosts(r, node, "gateways");
+            draft.fields.uplink.iter_mut().for_each(|uplink| uplink.gateways.clone_from(&gateways));
+        },
+        |pool, lines| pool.uplink.iter().flat_map(|it| &it.gateways).for_each(|hop| lines.add("via", hop)),
     ),
     row(
         "spec.nodeSelector",
@@ -610,7 +672,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
             }
         },
     )
-    .since(Level::SECOND, Some("`https://`"), |pool| pool.checks.values().any(Check::has_tls)),
+    .since(Level::SECOND, Some("`https://` or `nextHop`"), |pool| {
+        pool.checks.values().any(|check| check.has_tls() || check.is_for_next_hop())
+    }),
     digested(
         "spec.ifAllFail",
         Form::Words(words::<IfAllFail>),

@@ -71,11 +71,21 @@ impl World {
             if must_pass && !self.passes(owner, index) && self.runs_newest(owner) {
                 self.breach(Breach::Unhealthy, vip(index), owner);
             }
+            if self.runs_newest(owner) && self.lacks_route(owner, index) {
+                self.breach(Breach::Unreached, vip(index), owner);
+            }
             let deaf = Deaf::ALL.iter().filter_map(|host| self.neighbours.deaf.get(&(*host, vip(index))));
             if deaf.chain(self.neighbours.cache.get(&vip(index))).any(|cached| self.misleads(index, *cached)) {
                 self.breach(Breach::Unreached, vip(index), owner);
             }
         }
+    }
+
+    /// Whether the VIP is on an uplink, and its owner has no default route there.
+    fn lacks_route(&self, owner: usize, index: usize) -> bool {
+        let is_on_uplink = self.generation.pool_of(vip(index)).is_some_and(|pool| pool.uplink_of(vip(index)).is_some());
+        is_on_uplink
+            && !self.kernels[owner].wanted.uplinks.iter().any(|route| route.is_owner && route.gateway.is_some())
     }
 
     /// Whether a client with this entry sends to a host that does not answer for the VIP. Without an entry it asks, and only the owner

@@ -262,10 +262,16 @@ fn addresses(
             None => (text, None),
         };
         let vip = match address.parse::<Vip>() {
-            Ok(vip) => vip,
-            Err(why) => {
-                let keep = "if other hosts use it, keep its `vrrp_instance` with this address alone";
-                draft.leave_out(address, statement.place.at(), format!("not a possible VIP, as it is {why}; {keep}"));
+            Ok(vip) if !vip.is_link_local() => vip,
+            other => {
+                let keep = "keep its `vrrp_instance` with this address alone";
+                let why = match other {
+                    Ok(_) => {
+                        format!("link-local, as VRRP demands; if other hosts use it, add it to the pool, or {keep}")
+                    }
+                    Err(why) => format!("not a possible VIP, as it is {why}; if other hosts use it, {keep}"),
+                };
+                draft.leave_out(address, statement.place.at(), why);
                 instance.impossible.push(address.to_owned());
                 continue;
             }

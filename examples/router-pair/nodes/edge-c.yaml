@@ -1,0 +1,7 @@
+# yaml-language-server: $schema=https://raw.githubusercontent.com/rendezvip/rendezvip/main/schemas/node.json
+apiVersion: rendezvip/v1
+kind: Node
+metadata: {name: edge-c}
+spec:
+  address: 10.99.0.12
+  weight: 0                      # votes, and never owns an address

@@ -1,0 +1,33 @@
+//! Finds pools whose VIPs cannot be attached as declared.
+//!
+//! In: the drafts of all pools and nodes, the addresses of each pool. Out: problems. Not here: a single field (`kinds`).
+
+use super::diagnostic::{Code, Diagnostic, Location, quoted};
+use super::kinds::NodeDraft;
+use super::kinds::vip_pool::{Attach, Draft, Spread};
+use crate::vip::Vip;
+
+/// Checks a pool with these VIPs.
+pub(super) fn check(pool: &Draft, vips: &[Vip], nodes: &[NodeDraft], out: &mut Vec<Diagnostic>) {
+    let (name, fields) = (quoted(&pool.written_name), &pool.fields);
+    let mut report = |place: &Location, message: String, help: &str| {
+        out.push(Diagnostic::new(Code::BadAttachment, &place.file, place.span, message).help(help));
+    };
+    let is_on_interface = (fields.attach, fields.spread) == (Attach::Interface, Spread::None);
+    let help = "remove `attach` and `spread`, or give these VIPs a pool of their own";
+    if let Some(vip) = vips.iter().find(|vip| vip.is_link_local()) {
+        if fields.interfaces.is_empty() {
+            let message = format!("`{vip}` is link-local, and pool {name} names no interface");
+            report(&pool.addresses_place, message, "add `interfaces`: the first one carries link-local VIPs");
+        } else if !is_on_interface {
+            report(&pool.addresses_place, format!("`{vip}` is link-local, so it must be on an interface"), help);
+        }
+    }
+    let Some((uplink, place)) = fields.uplink.as_ref().zip(pool.uplink_place.as_ref()) else { return };
+    let nodes = nodes.iter().filter(|node| node.address_place.is_some()).map(|node| node.fields.address.ip());
+    if !is_on_interface {
+        report(place, format!("pool {name} has an uplink, so its VIPs must be on an interface"), help);
+    } else if let Some((message, help)) = uplink.mistake(vips, nodes) {
+        report(place, message, help);
+    }
+}
