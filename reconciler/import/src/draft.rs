@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::shell::{hidden_files, is_program};
 use rendezvip_core::manifest::desired::PlacementMode;
+use rendezvip_core::manifest::virtual_mac::Macs;
 use rendezvip_core::name::{CheckName, ClusterName, InterfaceName, NodeName, PoolName};
 use rendezvip_core::vip::Vip;
 pub(crate) use rendezvip_core::yaml::scalar;
@@ -95,6 +96,8 @@ pub struct PoolDraft {
     pub selector: BTreeMap<String, String>,
     /// `prefer`.
     pub prefer: Vec<NodeName>,
+    /// `virtualMac` or `virtualMacs`.
+    pub macs: Macs,
     /// `together`.
     pub together: bool,
     /// `failback`, where it is not the default.
@@ -338,7 +341,22 @@ impl PoolDraft {
             text += "  avoidBuggyIPs: true\n";
         }
         if !self.interfaces.is_empty() {
-            text += &format!("  interfaces: {}\n", list(self.interfaces.iter().map(InterfaceName::as_str)));
+            // The first interface carries link-local VIPs.
+            let link_local = self.carriers.iter().find(|(vip, _)| vip.is_link_local());
+            let mut interfaces: Vec<&InterfaceName> = self.interfaces.iter().collect();
+            interfaces
+                .sort_by_key(|name| !link_local.is_some_and(|(_, carriers)| carriers.values().any(|it| it == *name)));
+            text += &format!("  interfaces: {}\n", list(interfaces.into_iter().map(InterfaceName::as_str)));
+        }
+        match self.macs.values().next() {
+            Some(first) if self.macs.values().filter(|mac| *mac == first).count() == self.addresses.len() => {
+                text += &format!("  virtualMac: \"{first}\"\n");
+            }
+            Some(_) => {
+                text += "  virtualMacs:\n";
+                self.macs.iter().for_each(|(vip, mac)| text += &format!("    \"{vip}\": \"{mac}\"\n"));
+            }
+            None => {}
         }
         if !self.selector.is_empty() {
             text += &format!("  nodeSelector:\n    matchLabels:\n{}", mapping("      ", &self.selector));

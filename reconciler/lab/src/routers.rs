@@ -37,7 +37,8 @@ pub fn shell(host: &Host, commands: &str) -> io::Result<String> {
 }
 
 /// Sets up all hosts, and returns the provider's. Its bridge `wan` has a port with the name of each router.
-pub fn connect(cluster: &Cluster, radvd: &Path) -> io::Result<Host> {
+/// `adapt` may change the recipe's files for hosts.
+pub fn connect(cluster: &Cluster, radvd: &Path, adapt: impl Fn(String) -> String) -> io::Result<Host> {
     let provider = Host::new("provider").map_err(io::Error::other)?;
     provider.run(|| Links::open()?.bridge("wan"))?;
     let [v4, v6] = SERVER;
@@ -55,8 +56,8 @@ pub fn connect(cluster: &Cluster, radvd: &Path) -> io::Result<Host> {
         provider.run(move || Links::open()?.veth(name, "wan0", [2, 0, 0, 0, 0x73, number], &inner))?;
         shell(&provider, &format!("ip link set {name} up master wan"))?;
         let [filter, config, log] = ["router.nft", "radvd.conf", "radvd.log"].map(|file| node.disk().join(file));
-        fs::write(&filter, read("hosts/router.nft")?.replace("10000-39999", ports))?;
-        fs::write(&config, read("hosts/radvd.conf")?)?;
+        fs::write(&filter, adapt(read("hosts/router.nft")?).replace("10000-39999", ports))?;
+        fs::write(&config, adapt(read("hosts/radvd.conf")?))?;
         let settings = "net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv6.conf.wan0.accept_dad=0";
         shell(node.host(), &format!("sysctl -qw {settings}; ip link set wan0 up; nft -f {}", filter.display()))?;
         let mut command = Command::new(radvd);

@@ -48,6 +48,23 @@ fn interfaces_of_keepalived_stand_for_those_below() {
     assert_has(file(&imported(&both), "pools/dmz.yaml"), &["health: [link-eth0]"]);
 }
 
+#[test]
+fn virtual_mac_address_is_kept() {
+    for (line, addresses, mac) in [
+        ("use_vmac", "10.5.0.9", "00:00:5e:00:01:07"),
+        ("use_vmac", "fe80::1/64\n  fd05::9", "00:00:5e:00:02:07"),
+        ("use_vmac mac.7 02:00:00:00:00:99", "10.5.0.9", "02:00:00:00:00:99"),
+        ("use_vmac 02:00:00:00:01:", "10.5.0.9", "02:00:00:00:01:07"),
+    ] {
+        let report = imported(&with_vip(&format!(" {line}"), addresses));
+        assert_has(file(&report, "pools/gw.yaml"), &[&format!("virtualMac: \"{mac}\"")]);
+    }
+    // Another network may have a router with the same number.
+    let other = instance("dmz", 7, " use_vmac dmz.7\n virtual_ipaddress {\n  10.6.0.9\n }");
+    let report = imported(&(with_vip(" use_vmac", "10.5.0.9") + &other.replace("interface eth0", "interface eth1")));
+    assert_has(&report, &["exit: 0", "10.6.0.9 loses 00:00:5e:00:01:07: another pool has it"]);
+}
+
 /// keepalived adds such a VIP to the default interface. The pool had none, so only an interface with the VIP's subnet could carry it.
 #[test]
 fn missing_interface_is_the_default_one() {

@@ -10,16 +10,16 @@ use rendezvip_core::sim::{Options, run};
 
 /// Number of nodes, seed, trace.
 const RECORDED: [(usize, u64, &str); 10] = [
-    (2, 1, "sha256:7f9bb693a0c120833d2d9185fcd99afb954502c7c00cbe3effa202b2a9c00e70"),
-    (2, 2, "sha256:e863ac45b2d3a0ae7a0ae1bd07202148a7ba690e4e59676cdaf1ea75d116b018"),
-    (3, 3, "sha256:6ef1ded535372f0aaf40455628b6a1e9fdbd050e80a562c1a48eebc62e534a1f"),
-    (3, 4, "sha256:fff1b9937a6df689a9b3ed8983935003c08cde9c124baf8983603d38bc36699a"),
-    (4, 5, "sha256:ecf65a1cd8384bc3c248c65d056701b9919a7e343b46c2fb0ee1916abde29d6c"),
-    (4, 6, "sha256:edf0343a9b5d6dd08c2bc4e2312f6399d48ac0aef942b69964fe91f4c412ca07"),
-    (5, 7, "sha256:ff0d5ce8f977d516d45787f533bce3d5ae1ca3ff497cd4dcf3e6279fa4927c23"),
-    (5, 8, "sha256:8af1e7179402399910dff5e49ed30b71931bec24fc8faac16a57907c67f47e06"),
-    (6, 9, "sha256:51d4aaac9d232803e916ed2858ac8f6f39996aa7aa7dd40871325136c8a9dfc8"),
-    (7, 10, "sha256:3c506dcd38812e04ff3709b6e96d7648d77b12d0d9e9a595c1fd7c3f3fc20610"),
+    (2, 1, "sha256:a84f101b3f418f594b4825e4844af4423a87969411f6c4174b3474569ddebf56"),
+    (2, 2, "sha256:ee25fcfa53bc346cdfdf3e7384614ff7d0fa7e0a8b55fe68322d914af28267c1"),
+    (3, 3, "sha256:59deb121e4a8cb470ba6e014554514ad5a88b04cd747589bfd16b2b2673a1dfd"),
+    (3, 4, "sha256:d9e683ce4f41f8e13a25ee160fef0fd2dd8b474bf10a2ce907fe1b3f767fb5f8"),
+    (4, 5, "sha256:08554ed7340a9e5da315a79a7da0ca7598e4eae4eabae93f57e7ff276b1f7354"),
+    (4, 6, "sha256:013c4e4e8a2effb393bd002cb1dfbb04b5be2be502949a0dd4743471df765476"),
+    (5, 7, "sha256:4a2f1e08db5b126b9cc285e56cf68355c03dc25f0c6808fa9cde28e336ddc187"),
+    (5, 8, "sha256:854888a2a9c965104d423a1af5186af792433f745ba5e2f4faa313f9e0a2b152"),
+    (6, 9, "sha256:261104c3d4530725755d5663f3ed873fc21d71816d4cc3b8b24724154c956b03"),
+    (7, 10, "sha256:9ba20e09ed543e85644224b9167b7cfa237bfd07587dc72ae4af994f8d0d5873"),
 ];
 
 /// A refactoring must leave these as they are. A change that means to alter the protocol's behaviour records new ones.

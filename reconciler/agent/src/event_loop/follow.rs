@@ -64,7 +64,7 @@ impl EventLoop {
             host.report_pending = true;
         }
         host.report_pending |= before.resting != state.resting;
-        let shares = before.connections != state.connections;
+        let shares = (&before.connections, &before.macs) != (&state.connections, &state.macs);
         if changed.is_empty()
             && !shares
             && before.uplinks == state.uplinks

@@ -31,7 +31,8 @@ impl EventLoop {
                     && let Some(interface) = host.interfaces.get(name)
                 {
                     let is_here = |vip| host.state.vips.attachment(vip).is_some_and(|(on, _)| on == name);
-                    let serves = |vip| is_here(vip) && self.engine.has_announced(vip);
+                    let serves =
+                        |vip| is_here(vip) && self.engine.has_announced(vip) && !host.state.macs.vips.contains(&vip);
                     replies.extend(
                         host_watch::reply_for_kernel(bytes, interface, serves).map(|reply| (name.clone(), reply)),
                     );

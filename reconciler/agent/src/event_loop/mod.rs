@@ -517,6 +517,7 @@ impl EventLoop {
                 .values()
                 .filter(|it| it.has_own_address() || host.uplinks.contains(&it.name))
                 .filter_map(|it| it.mac)
+                .chain(host.state.macs.accepted.iter().map(|(_, mac)| *mac))
                 .collect(),
             subnets: subnets.flat_map(|(index, nets)| nets.iter().map(move |net| (index, *net))).collect(),
             named: interfaces.values().filter(|it| named.contains(&it.name)).map(|it| it.index).collect(),

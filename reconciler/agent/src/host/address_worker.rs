@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use super::connections::{Connections, Sharing};
 use super::device::Device;
+use super::mac_filter::MacFilter;
 use super::netlink::{Edit, Netlink};
 use super::solicited::Groups;
 use super::source_routes::SourceRoutes;
@@ -25,6 +26,7 @@ use crate::programs::hooks::Hooks;
 use crate::system::audit::Audit;
 use crate::system::clock;
 use crate::system::thread::Joined;
+use rendezvip_core::drift::Comparison;
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::engine::host::HostState;
 use rendezvip_core::manifest::desired::Attach;
@@ -117,6 +119,7 @@ impl AddressWorker {
                 state: HostState::default(),
                 connections: connections.as_mut(),
                 groups: Groups::default(),
+                mac_filter: MacFilter::default(),
                 joined: BTreeMap::new(),
                 placed: BTreeMap::new(),
                 refused: BTreeSet::new(),
@@ -156,6 +159,7 @@ struct Work<'a, Deliver> {
     state: HostState,
     connections: Option<&'a mut Connections>,
     groups: Groups,
+    mac_filter: MacFilter,
     /// VIPs whose solicited-node group was joined, with the interface.
     joined: BTreeMap<Vip, (InterfaceName, u32)>,
     /// Index of the interface that each VIP was added to. The interface may have another name by now.
@@ -247,6 +251,8 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
             stay.networks.retain(|net, vip| before.senders.networks.get(net) == Some(vip));
             self.send_from(&Arc::new(stay));
         }
+        // The audit reports a refusal.
+        let _ = self.filter_macs();
         if state.uplinks != before.uplinks {
             self.uplink_routes.follow(&state.uplinks, &self.interfaces);
         }
@@ -288,6 +294,12 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
             self.add_delayed_if(|one| senders.contains(&one.vip));
         }
         self.send_from(&state.senders);
+    }
+
+    fn filter_macs(&mut self) -> Comparison {
+        let places = self.state.macs.accepted.iter();
+        self.mac_filter
+            .follow(&places.filter_map(|(name, mac)| Some((self.interfaces.get(name)?.index, *mac))).collect())
     }
 
     fn send_from(&mut self, senders: &Arc<Senders>) {

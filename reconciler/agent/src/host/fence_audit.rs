@@ -11,7 +11,8 @@ use std::io;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::device::Device;
-use super::fence_rules::{Batch, Coverage, GUARDED, HELD, MAY_BE_ALONE, has_sets_of};
+use super::fence_rules::virtual_macs::{WITH_MAC, mac_sets};
+use super::fence_rules::{Batch, Coverage, FAMILY_NETDEV, GUARDED, HELD, MAY_BE_ALONE, has_sets_of};
 use super::nft::TABLE;
 use super::nft_reader::{Reader, Rules, rules_of};
 use super::tlv::Channel;
@@ -55,6 +56,7 @@ impl WantedFence {
         let (rules, held) = (self.least_rules(), self.state.vips.served().collect::<BTreeSet<Vip>>());
         let sets = [
             (HELD, Some(&held)),
+            (WITH_MAC, Some(&self.state.macs.vips)),
             (GUARDED, self.state.guarded.as_deref()),
             (MAY_BE_ALONE, Some(&*self.state.may_be_alone)),
         ];
@@ -71,6 +73,12 @@ impl WantedFence {
                         return Ok(Some(format!("the set {name} of the nftables table {TABLE} has the wrong VIPs")));
                     }
                 }
+            }
+        }
+        let mut reader = Reader { channel: &mut channel, family: FAMILY_NETDEV, table: TABLE };
+        for (name, wanted) in mac_sets(&self.state.macs) {
+            if reader.macs(name)? != wanted {
+                return Ok(Some(format!("the set {name} of the nftables table {TABLE} has the wrong MAC addresses")));
             }
         }
         Ok(None)

@@ -1,7 +1,7 @@
 //! The rules of the fence, as messages of one transaction.
 //!
 //! In: interfaces, VIPs, the ends of both leases. Out: messages for nfnetlink. Not here: sending them, and which VIPs the
-//! node holds (`nft`).
+//! node holds (`nft`), virtual MAC addresses (`virtual_macs`).
 //!
 //! ```text
 //!  egress-IF    a frame that claims a VIP: accepted while the node holds the VIP and the lease lasts, else dropped
@@ -18,6 +18,8 @@
 //!  netdev       ingress of `lo`: claims of the daemon, which sends all its frames there. What the rules accept, they forward
 //!               to the interface that the frame's mark names
 //! ```
+
+pub mod virtual_macs;
 
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
@@ -269,6 +271,7 @@ impl Batch {
             for lease in [LEASE, ALONE] {
                 batch.set(lease, INTERVAL_TIMEOUT, (TYPE_TIME, 8), LEASE_UDATA);
             }
+            batch.mac_skeleton();
             match family {
                 FAMILY_ARP => batch.kernel_arp(),
                 FAMILY_INET => batch.kernel_nd(),
@@ -366,6 +369,7 @@ impl Batch {
                 self.to(Step::Chain(index)).base_chain(&chain_name(prefix, &interface.name), hook, 0, device);
             }
         }
+        self.accept_macs(&chain_name(INGRESS, &interface.name));
         self.rule(&chain_name(INGRESS, &interface.name), |e| {
             e.tcp_flags(SYN | ACK, SYN, true).verdict(GOTO, Some(OPENINGS))
         });
@@ -385,6 +389,7 @@ impl Batch {
             return;
         }
         self.delete_rules(DAEMON_FRAMES);
+        self.guard_macs(DAEMON_FRAMES);
         for (kind, chain) in [(Kind::Arp, ARP), (Kind::Nd, ND)] {
             self.rule(DAEMON_FRAMES, |e| e.is(kind).verdict(JUMP, Some(chain)));
         }
@@ -433,6 +438,7 @@ impl Batch {
 
     fn egress_rules(&mut self, interface: &Device) {
         let chain = chain_name(EGRESS, &interface.name);
+        self.guard_macs(&chain);
         self.rule(&chain, |e| e.arp().verdict(GOTO, Some(ARP)));
         self.solicitation_rules(&chain, interface);
         self.rule(&chain, |e| e.icmpv6().verdict(GOTO, Some(ND)));
@@ -501,12 +507,14 @@ impl Batch {
     }
 
     fn arp_rules(&mut self) {
+        self.drop_kernel_arp_replies();
         self.rule(ARP, |e| e.arp_sender_in(HELD4).within(LEASE).verdict(RETURN, None));
         self.rule(ARP, |e| e.arp_sender_in(HELD4).in_set(MAY_BE_ALONE4).within(ALONE).verdict(RETURN, None));
         self.rule(ARP, |e| e.arp_sender_in(GUARDED4).verdict(DROP, None));
     }
 
     fn nd_rules(&mut self) {
+        self.drop_kernel_advertisements();
         self.advertisement_rules(|e| _ = e.advertisement_of(HELD6).within(LEASE));
         self.advertisement_rules(|e| _ = e.advertisement_of(HELD6).in_set(MAY_BE_ALONE6).within(ALONE));
         self.rule(ND, |e| e.advertisement_of(GUARDED6).verdict(DROP, None));

@@ -58,7 +58,7 @@ fn may_wait(old: &HostState, new: &HostState) -> bool {
     let serves = |state: &HostState, vip: &Vip| state.vips.attachment(*vip).is_some();
     is_later(old.lease, new.lease)
         && is_later(old.alone, new.alone)
-        && (&old.guarded, &old.may_be_alone) == (&new.guarded, &new.may_be_alone)
+        && (&old.guarded, &old.may_be_alone, &old.macs) == (&new.guarded, &new.may_be_alone, &new.macs)
         && new.vips.changed_since(&old.vips).iter().all(|vip| serves(old, vip) == serves(new, vip))
 }
 

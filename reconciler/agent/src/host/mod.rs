@@ -15,6 +15,7 @@ pub mod fence_worker;
 pub mod host_watch;
 pub mod lifelines;
 pub mod lost_links;
+mod mac_filter;
 pub mod monitor;
 pub mod netlink;
 pub mod next_hops;

@@ -41,6 +41,7 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::device::Device;
 pub use super::fence_rules::Coverage;
+use super::fence_rules::virtual_macs::WITH_MAC;
 use super::fence_rules::{
     ALONE, Batch, FAMILY_ARP, FAMILY_NETDEV, GUARDED, HELD, LEASE, MAX_ELEMENTS, MAY_BE_ALONE, Rewrite, Step, header,
     interface_of_chain,
@@ -51,7 +52,7 @@ use super::nfta;
 use super::tlv::{Channel, NLM_F_ACK, NLM_F_DUMP, Writer, attribute, messages, text, until_complete};
 use crate::system::clock::{self, LeaseEnd};
 use crate::system::error::{HostCode, HostError, errno};
-use rendezvip_core::engine::host::HostState;
+use rendezvip_core::engine::host::{HostState, VirtualMacs};
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
@@ -414,12 +415,26 @@ impl Fence {
             self.elements(message, GUARDED, &added(new.guarded.as_ref(), old.guarded.as_ref()))?;
             self.elements(message, MAY_BE_ALONE, &added(Some(&new.may_be_alone), Some(&old.may_be_alone)))?;
         }
+        self.macs(&before.macs)?;
         for (lease, until, before) in [(LEASE, now.lease, before.lease), (ALONE, now.alone, before.alone)] {
             if until != before {
                 self.lease(lease, until);
             }
         }
         self.commit()
+    }
+
+    /// Adds the changes of virtual MAC addresses to the transaction.
+    fn macs(&mut self, before: &Arc<VirtualMacs>) -> Result<(), Refusal> {
+        let now = self.state.macs.clone();
+        if now == *before {
+            return Ok(());
+        }
+        self.table.batch.change_macs(before, &now);
+        for (message, new, old) in [(DELSETELEM, before, &now), (NEWSETELEM, &now, before)] {
+            self.elements(message, WITH_MAC, &new.vips.difference(&old.vips).copied().collect::<Vec<_>>())?;
+        }
+        Ok(())
     }
 
     /// Adds elements to the transaction. If it outgrows a send, it is committed and a new one begins.
@@ -535,6 +550,7 @@ impl Fence {
         self.elements(NEWSETELEM, GUARDED, &added(guarded.as_ref(), None))?;
         self.elements(NEWSETELEM, HELD, &vips.served().collect::<Vec<_>>())?;
         self.elements(NEWSETELEM, MAY_BE_ALONE, &added(Some(&may_be_alone), None))?;
+        self.macs(&Arc::default())?;
         self.leases();
         self.table.commit()?;
         self.is_refused = false;

@@ -12,6 +12,7 @@ use super::nft_messages::{GETRULE, GETSETELEM, GETTABLE, NEWRULE, Transaction, m
 use super::nfta;
 use super::tlv::{Channel, NLM_F_ACK, NLM_F_DUMP, Writer, address, attribute, attributes, messages, text};
 use rendezvip_core::vip::Vip;
+use rendezvip_core::wire::ethernet::MacAddr;
 
 /// NFT_TABLE_F_DORMANT: no packet passes the table's chains.
 const DORMANT: u8 = 1;
@@ -82,6 +83,15 @@ impl Reader<'_> {
         Ok(vips.into_iter().collect())
     }
 
+    /// The MAC addresses in a set.
+    pub fn macs(&mut self, set: &str) -> io::Result<BTreeSet<MacAddr>> {
+        let mut macs = BTreeSet::new();
+        self.ask(GETSETELEM, NLM_F_DUMP, Some(set), |body| {
+            macs.extend(keys_in(body.get(4..).unwrap_or_default()).filter_map(|key| key.try_into().ok().map(MacAddr)));
+        })?;
+        Ok(macs)
+    }
+
     fn ask(&mut self, kind: u16, flags: u16, set: Option<&str>, mut each: impl FnMut(&[u8])) -> io::Result<()> {
         let place = |writer: &mut Writer| {
             writer.put_str(nfta::TABLE_NAME, self.table);
@@ -96,8 +106,12 @@ impl Reader<'_> {
 }
 
 /// The keys in the attributes of a message about a set's elements.
+fn keys_in(message: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let elements = attributes(attribute(message, nfta::SET_ELEM_LIST_ELEMENTS).unwrap_or_default());
+    elements.filter_map(|(_, element)| attribute(attribute(element, nfta::SET_ELEM_KEY)?, nfta::DATA_VALUE))
+}
+
+/// The same as VIPs.
 pub fn vips_in(message: &[u8]) -> impl Iterator<Item = Vip> {
-    attributes(attribute(message, nfta::SET_ELEM_LIST_ELEMENTS).unwrap_or_default()).filter_map(|(_, element)| {
-        Vip::new(address(attribute(attribute(element, nfta::SET_ELEM_KEY)?, nfta::DATA_VALUE)?)?).ok()
-    })
+    keys_in(message).filter_map(|key| Vip::new(address(key)?).ok())
 }

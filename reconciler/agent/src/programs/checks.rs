@@ -420,17 +420,17 @@ fn is_running(proc: &Path, name: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::segment::next_hop;
     use std::io::{Read as _, Write as _};
     use std::net::{TcpListener, TcpStream};
     use std::sync::mpsc::channel;
 
     const LIMIT: Duration = Duration::from_secs(20);
+    const NO_NEXT_HOP: AskNextHop = |_, _, _| unreachable!("no check of these tests has a next hop");
 
     fn run_once(it: &Probe, limit: Duration) -> Result<(), String> {
         super::run_once(
             &Check { probe: it.clone(), interval: LIMIT, timeout: limit, fall: 1, rise: 1, is_localhost: false },
-            next_hop::ask,
+            NO_NEXT_HOP,
         )
     }
 
@@ -580,7 +580,7 @@ mod tests {
         let checks = Checks::start(
             [("ready".parse().unwrap(), check)],
             &Allow::default(),
-            next_hop::ask,
+            NO_NEXT_HOP,
             move |event, last_pass| {
                 let Event::Check { passes, .. } = event else { return };
                 let _ = results.send((passes, last_pass));

@@ -77,11 +77,13 @@ impl Requests {
         self.pending.insert(pair, pending);
     }
 
-    /// The neighbour replied. An earlier reply is no reason to omit the first request.
-    pub fn answered(&mut self, pair: Pair) {
-        if self.pending.get(&pair).is_some_and(|pending| pending.sent > 0) {
+    /// The neighbour replied. An earlier reply is no reason to omit the first request. Returns whether a request awaited it.
+    pub fn answered(&mut self, pair: Pair) -> bool {
+        let is_awaited = self.pending.get(&pair).is_some_and(|pending| pending.sent > 0);
+        if is_awaited {
             self.end(pair);
         }
+        is_awaited
     }
 
     fn end(&mut self, pair: Pair) {

@@ -1,4 +1,5 @@
-//! Replies to ARP requests and neighbour solicitations where the kernel sends none: with `attach: loopback` and `none`.
+//! Replies to ARP requests and neighbour solicitations where the kernel sends none: with `attach: loopback` and `none`,
+//! and for VIPs with a virtual MAC address.
 //!
 //! In: a frame, the interface that received it, and whether the node holds the VIP. Out: the reply, if there is one.
 //! Not here: whether the lease is valid (the fence drops the reply if not), claims of other hosts (`conflict`).
@@ -13,6 +14,15 @@ use crate::vip::Vip;
 use crate::wire::arp::{self, Operation};
 use crate::wire::frame::{Body, Frame};
 use crate::wire::ndp::{self, ALL_NODES, Solicitation, multicast_mac};
+
+/// The address that a frame is about, if it may be a request.
+pub fn asked_for(frame: &Frame) -> Option<Vip> {
+    match &frame.body {
+        Body::Arp(repr) => Vip::new(repr.target_ip.into()).ok(),
+        Body::Ndp(ndp::Repr::Solicitation(it)) => Vip::new(it.target.into()).ok(),
+        Body::Ndp(ndp::Repr::Advertisement(_)) | Body::Echo(_) => None,
+    }
+}
 
 /// The reply to a frame, if that asks this interface for a VIP that the node holds.
 pub fn answer(received: &Frame, port: &LocalInterface, holds: impl Fn(Vip) -> bool) -> Option<Frame> {

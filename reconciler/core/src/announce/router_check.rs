@@ -14,6 +14,7 @@
 //!
 //! One try runs at a time, so that a router which limits its replies is not taken for one that lags.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -93,8 +94,8 @@ pub struct RouterChecks {
 impl RouterChecks {
     /// The node announced the VIP. A check that is under way continues.
     pub fn begin(&mut self, now: Instant, pair: Pair, own: IpAddr) {
-        if !self.checks.contains_key(&pair) {
-            self.checks.insert(pair, Check { since: now, own, due: now + SETTLE, misses: 0, silences: 0 });
+        if let Entry::Vacant(entry) = self.checks.entry(pair) {
+            entry.insert(Check { since: now, own, due: now + SETTLE, misses: 0, silences: 0 });
             self.queues[1].insert((now + SETTLE, pair));
         }
     }

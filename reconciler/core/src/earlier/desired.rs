@@ -17,6 +17,7 @@ use crate::digest::Digest;
 use crate::manifest::check::Check;
 use crate::manifest::desired::{About, Attach, Cluster, Desired, Failback, IfAllFail, Node, Partition, Pool, Spread};
 use crate::manifest::uplink::Uplink;
+use crate::manifest::virtual_mac::Macs;
 use crate::name::{CheckName, HostName, InterfaceName, NodeName, PoolName};
 use crate::vip::Vip;
 
@@ -86,6 +87,8 @@ struct StoredPool {
     unverified: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     uplink: Option<Uplink>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    macs: Macs,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -169,6 +172,7 @@ impl Serialize for Pool {
             neighbours,
             verifies,
             uplink,
+            macs,
             partition,
             health,
             checks,
@@ -207,6 +211,7 @@ impl Serialize for Pool {
             neighbours,
             unverified,
             uplink,
+            macs,
         }
         .serialize(serializer)
     }
@@ -227,6 +232,7 @@ impl<'de> Deserialize<'de> for Pool {
             neighbours,
             unverified,
             uplink,
+            macs,
         } = Deserialize::deserialize(deserializer)?;
         let verifies = !unverified;
         Ok(Self {
@@ -241,6 +247,7 @@ impl<'de> Deserialize<'de> for Pool {
             neighbours,
             verifies,
             uplink,
+            macs,
             ..first.into()
         })
     }

@@ -212,7 +212,7 @@ impl Engine {
         });
         let place_of = |pool: &Pool, vip| {
             let interface = interface_for(pool, eligibility?, vip)?;
-            Some(Attachment::new(interface, pool))
+            Some(Attachment::new(interface, pool, vip))
         };
         let own: BTreeMap<Vip, Attachment> = own
             .filter_map(|(_, ranked)| {

@@ -3,6 +3,7 @@
 //! In: served VIPs, received frames, changes of interfaces. Out: frames to send, VIPs that a foreign host claims.
 //! Not here: the rules for each kind of frame (`announce`), owners (`assignment`), sockets (`agent`).
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -11,8 +12,8 @@ use crate::announce::conflict::{Claim, Conflicts, ForeignClaim, Verdict};
 use crate::announce::frames::{announcement, own_addresses, probe, question};
 use crate::announce::probe::{PROBE_INTERVAL, PROBES, Prober};
 use crate::announce::resolve::{Contradiction, Expected, Resolver};
-use crate::announce::responder::answer;
-use crate::announce::schedule::Schedule;
+use crate::announce::responder::{answer, asked_for};
+use crate::announce::schedule::{Announcement, Form, Schedule};
 use crate::name::InterfaceName;
 use crate::time::Instant;
 use crate::vip::Vip;
@@ -37,6 +38,9 @@ pub(super) struct Announcer {
     schedule: Schedule,
     conflicts: Conflicts,
     interfaces: BTreeMap<InterfaceName, LocalInterface>,
+    /// The virtual MAC addresses of the cluster, and that of each announced VIP that has one.
+    virtual_macs: BTreeSet<MacAddr>,
+    macs: BTreeMap<Vip, MacAddr>,
     /// Probes VIPs without a previous owner.
     prober: Prober,
     /// VIPs for which no host answered a probe, with the time of the result.
@@ -53,6 +57,8 @@ impl Announcer {
             schedule: Schedule::new(10_000, 15),
             conflicts: Conflicts::new(),
             interfaces: BTreeMap::new(),
+            virtual_macs: BTreeSet::new(),
+            macs: BTreeMap::new(),
             prober: Prober::default(),
             free: BTreeMap::new(),
             found_free: false,
@@ -101,8 +107,39 @@ impl Announcer {
         self.follow(now, verdicts);
     }
 
-    /// The MAC addresses of the declared nodes.
-    pub fn set_peers(&mut self, now: Instant, peers: BTreeSet<MacAddr>) {
+    /// The virtual MAC addresses of the cluster. Returns whether they changed, so that [`Self::set_peers`] has to follow.
+    pub fn set_virtual_macs(&mut self, macs: BTreeSet<MacAddr>) -> bool {
+        std::mem::replace(&mut self.virtual_macs, macs) != self.virtual_macs
+    }
+
+    /// The VIP's frames have this MAC address, or else that of their interface.
+    pub fn use_mac(&mut self, vip: Vip, mac: Option<MacAddr>) {
+        self.macs.remove(&vip);
+        self.macs.extend(mac.map(|mac| (vip, mac)));
+    }
+
+    /// An interface as the frames of a VIP show it.
+    pub fn port(&self, interface: &InterfaceName, vip: Vip) -> Option<Cow<'_, LocalInterface>> {
+        let port = self.interfaces.get(interface)?;
+        Some(
+            self.macs
+                .get(&vip)
+                .map_or(Cow::Borrowed(port), |mac| Cow::Owned(LocalInterface { mac: *mac, ..port.clone() })),
+        )
+    }
+
+    /// Announces a VIP in one frame, if that delays no start. The node serves this many VIPs.
+    pub fn remind(&mut self, now: Instant, interface: &InterfaceName, vip: Vip, served: usize) {
+        let what = Announcement { iface: interface.clone(), vip, form: Form::Request };
+        let frame = self.port(interface, vip).map(|port| (interface.clone(), announcement(&what, &port)));
+        if self.spare_room(now, served) > 0 {
+            self.out.extend(frame);
+        }
+    }
+
+    /// The MAC addresses of the declared nodes. They use the virtual ones, too.
+    pub fn set_peers(&mut self, now: Instant, mut peers: BTreeSet<MacAddr>) {
+        peers.extend(&self.virtual_macs);
         let verdicts = self.conflicts.set_peers(peers);
         self.follow(now, verdicts);
     }
@@ -119,6 +156,7 @@ impl Announcer {
 
     /// This node answers for the VIP no longer.
     pub fn gave_up(&mut self, vip: Vip) {
+        self.macs.remove(&vip);
         self.schedule.released(vip);
         self.conflicts.released(vip);
     }
@@ -205,11 +243,13 @@ impl Announcer {
             let verdicts = self.conflicts.received(now, &claim, served(claim.vip), is_probed);
             self.follow(now, verdicts);
         }
-        if let Some(port) = self.interfaces.get(interface)
-            && let Some(reply) = answer(frame, port, answered)
-        {
-            self.out.push((interface.clone(), reply));
-        }
+        let reply = asked_for(frame).filter(|vip| answered(*vip)).and_then(|vip| {
+            let port = self.port(interface, vip)?;
+            // A neighbour with an older entry asks at the host's own address.
+            let is_for_host = frame.destination == self.interfaces.get(interface)?.mac;
+            answer(&if is_for_host { Frame { destination: port.mac, ..*frame } } else { *frame }, &port, |_| true)
+        });
+        self.out.extend(reply.map(|reply| (interface.clone(), reply)));
     }
 
     fn follow(&mut self, now: Instant, verdicts: Vec<Verdict>) {
@@ -255,16 +295,19 @@ impl Announcer {
         if self.schedule.room(now) > 0 {
             for (interface, vip) in self.resolver.poll(now) {
                 if let Some(port) = self.interfaces.get(&interface) {
-                    let frame = question(vip, port).unwrap_or_else(|| probe(vip, port));
+                    let mut frame = question(vip, port).unwrap_or_else(|| probe(vip, port));
+                    // A hypervisor may pass frames from a virtual address and drop those to it.
+                    let expected = self.resolver.expected(vip).and_then(|it| it.macs.first()).map(|mac| MacAddr(*mac));
+                    frame.destination =
+                        expected.filter(|mac| self.virtual_macs.contains(mac)).unwrap_or(frame.destination);
                     self.schedule.sent(now, &interface);
                     self.out.push((interface, frame));
                 }
             }
         }
         for due in due {
-            if let Some(port) = self.interfaces.get(&due.iface) {
-                self.out.push((due.iface.clone(), announcement(&due, port)));
-            }
+            let frame = self.port(&due.iface, due.vip).map(|port| announcement(&due, &port));
+            self.out.extend(frame.map(|frame| (due.iface, frame)));
         }
         std::mem::take(&mut self.out)
     }

@@ -109,7 +109,7 @@ impl Engine {
         let Some(view) = self.protocol.accepted().cloned() else { return };
         self.attach_otherwise(&view);
         let is_mine = |vip: Vip| self.owner_in(&view, vip) == Some(self.protocol.me());
-        // A VIP that this node still owns, but on another interface, is stopped and started again.
+        // A VIP that this node still owns, but on another interface or at another MAC address, is stopped and started again.
         let moved = self.vips.served().filter(|(vip, serving)| {
             let stays = is_mine(*vip)
                 && self.attachment_in(&view, *vip).is_some_and(|wanted| wanted.is_same(&serving.attachment));
@@ -141,8 +141,9 @@ impl Engine {
         let changed = self.vips.served().filter_map(|(vip, serving)| {
             let stays = self.owner_in(view, vip) == Some(self.protocol.me());
             let attachment = self.attachment_in(view, vip).filter(|_| stays)?;
+            let was = &serving.attachment;
             let is_changed =
-                attachment.interface == serving.attachment.interface && attachment.attach != serving.attachment.attach;
+                (&attachment.interface, attachment.mac) == (&was.interface, was.mac) && attachment.attach != was.attach;
             is_changed.then_some((vip, attachment))
         });
         let changed: Vec<(Vip, Attachment)> = changed.collect();
@@ -163,7 +164,7 @@ impl Engine {
         let pool = generation.pool_of(vip)?;
         let member = view.members().get(self.protocol.me())?;
         let interface = interface_for(pool, self.protocol.eligibility_body(&member.eligibility)?, vip)?;
-        Some(Attachment::new(interface, pool))
+        Some(Attachment::new(interface, pool, vip))
     }
 
     /// Starts VIPs again that the kernel refused a while ago and that no view moved to another node.

@@ -19,6 +19,7 @@ use crate::name::{InterfaceName, NodeName};
 use crate::placement::senders::Senders;
 use crate::time::Instant;
 use crate::vip::Vip;
+use crate::wire::ethernet::MacAddr;
 
 /// The host as the engine wants it. Copies share what is equal, so a copy and a comparison cost little.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,6 +45,23 @@ pub struct HostState {
     pub senders: Arc<Senders>,
     /// Routes of the uplinks that have VIPs here.
     pub uplinks: Arc<BTreeSet<UplinkRoute>>,
+    /// MAC addresses that move with VIPs.
+    pub macs: Arc<VirtualMacs>,
+}
+
+/// Virtual MAC addresses on the host. Without a lease, it neither sends from one nor accepts frames for it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
+pub struct VirtualMacs {
+    /// The fence covers these.
+    pub guarded: BTreeSet<MacAddr>,
+    /// Those from which the host may send.
+    pub held: BTreeSet<MacAddr>,
+    /// Those of them for which the lease without a view counts, too.
+    pub may_be_alone: BTreeSet<MacAddr>,
+    /// Those for which each interface accepts frames.
+    pub accepted: BTreeSet<(InterfaceName, MacAddr)>,
+    /// Served VIPs that have one. The kernel must not answer for these, as it would name the host's own MAC address.
+    pub vips: BTreeSet<Vip>,
 }
 
 /// A route through an interface on which the host has no address of its own.
@@ -214,6 +232,7 @@ impl Engine {
             connections: self.connections.shared.clone(),
             senders: self.senders.in_use.clone(),
             uplinks: self.uplinks.routes.clone(),
+            macs: self.macs.on_host.clone(),
         }
     }
 }

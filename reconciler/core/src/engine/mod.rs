@@ -16,6 +16,7 @@
 //! | `spread` | which nodes serve the clients of a VIP with `spread`? |
 //! | `senders` | from which VIPs do new connections of this host leave? |
 //! | `uplinks` | which routes come with a VIP? |
+//! | `virtual_macs` | which MAC addresses come with a VIP? |
 //! | `alone` | what does a node without a view serve? |
 //! | `eligibility`, `links` | which VIPs can this node carry? |
 //! | `claims`, `stay`, `failback`, `former_owners` | which pools does it keep, and which does it wait for? |
@@ -71,6 +72,7 @@ pub mod stay;
 mod timer;
 mod uplinks;
 mod vips;
+mod virtual_macs;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -102,6 +104,7 @@ use spread::Spreads;
 use timer::{Timer, Timers};
 use uplinks::Uplinks;
 use vips::{Serving, Vips};
+use virtual_macs::OwnMacs;
 
 use crate::announce::conflict::Claim;
 use crate::manifest::desired::Attach;
@@ -149,6 +152,7 @@ pub struct Engine {
     spreads: Spreads,
     senders: OwnSenders,
     uplinks: Uplinks,
+    macs: OwnMacs,
     alone: Alone,
 
     limits: Limits,
@@ -188,6 +192,7 @@ impl Engine {
             spreads: Spreads::default(),
             senders: OwnSenders::default(),
             uplinks: Uplinks::default(),
+            macs: OwnMacs::default(),
             alone: Alone::default(),
             limits: Limits::default(),
             eligibility: Eligibility::default(),
@@ -341,6 +346,7 @@ impl Engine {
         self.share_connections(now);
         self.choose_senders();
         self.choose_routes();
+        self.choose_macs(now);
         self.choose_probes(now);
         self.update_record(now);
         self.send(now, &mut actions);
@@ -488,6 +494,7 @@ impl Engine {
         for vip in vips {
             if let Some(interface) = self.vips.announce(vip) {
                 by_interface.entry(interface.clone()).or_default().push(vip);
+                self.announcer.use_mac(vip, self.vips.get(vip).and_then(|serving| serving.attachment.mac));
             }
         }
         for (interface, vips) in by_interface {
@@ -506,7 +513,7 @@ impl Engine {
         // The kernel answers for its own addresses. A VIP has a local route before its address. With the route alone,
         // the kernel answers only for IPv4, and only without arp_ignore. Two equal answers do no harm.
         let answered = |serving: &Serving| match serving.attachment.attach {
-            Attach::Interface => serving.announced && !serving.attached,
+            Attach::Interface => serving.announced && (!serving.attached || serving.attachment.mac.is_some()),
             Attach::Loopback | Attach::None => serving.attached,
         };
         self.announcer.heard(

@@ -3,6 +3,7 @@
 //! In: announcements, received frames, the host's routers, the users that peers name. Out: frames, messages for peers, routers that
 //! lag. Not here: the schedules (`announce::requests`, `announce::router_check`), announcements (`announcer`).
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -68,9 +69,9 @@ impl Neighbours {
 
 impl Engine {
     /// The interface of a VIP that this node has announced.
-    fn port_of(&self, vip: Vip) -> Option<(&InterfaceName, &LocalInterface)> {
+    fn port_of(&self, vip: Vip) -> Option<(&InterfaceName, Cow<'_, LocalInterface>)> {
         let serving = self.vips.get(vip).filter(|serving| serving.announced)?;
-        self.eligibility.links.interfaces().get_key_value(&serving.attachment.interface)
+        Some((&serving.attachment.interface, self.announcer.port(&serving.attachment.interface, vip)?))
     }
 
     /// A node without a view goes by its newest generation.
@@ -124,7 +125,7 @@ impl Engine {
             match self.neighbours.requests.poll(now) {
                 Some(Due::Request((vip, neighbour), mac)) => frames.extend(
                     self.port_of(vip)
-                        .and_then(|(name, port)| Some((name.clone(), request(vip.address(), neighbour, mac, port)?))),
+                        .and_then(|(name, port)| Some((name.clone(), request(vip.address(), neighbour, mac, &port)?))),
                 ),
                 Some(Due::Unanswered(pair)) => self.neighbours.users.forget(pair),
                 None => break,
@@ -159,16 +160,17 @@ impl Engine {
             self.neighbours.checks.end((vip, router));
             return Vec::new();
         };
+        let Some(own_port) = self.eligibility.links.interfaces().get(name) else { return Vec::new() };
         let mut frames = Vec::new();
         if corrects {
-            frames.push(announcement(&Announcement { iface: name.clone(), vip, form: Form::Request }, port));
-            frames.extend(request(vip.address(), router, None, port));
+            frames.push(announcement(&Announcement { iface: name.clone(), vip, form: Form::Request }, &port));
+            frames.extend(request(vip.address(), router, None, &port));
         }
         match mac {
             Some(mac) => {
-                frames.extend([vip.address(), own].into_iter().filter_map(|from| echo(from, router, mac, port)))
+                frames.extend([vip.address(), own].into_iter().filter_map(|from| echo(from, router, mac, own_port)))
             }
-            None => frames.extend(request(own, router, None, port)),
+            None => frames.extend(request(own, router, None, own_port)),
         }
         frames.into_iter().map(|frame| (name.clone(), frame)).collect()
     }
@@ -177,13 +179,16 @@ impl Engine {
     pub(super) fn hear_neighbour(&mut self, now: Instant, interface: &InterfaceName, frame: &Frame) {
         // Nodes probe each other's VIPs without using them, and a former gateway forwards what still reaches it.
         let is_node = self.announcer.is_node(frame.source);
-        if let Body::Echo(echo) = frame.body {
-            let port = self.eligibility.links.interfaces().get(interface);
-            // A switch floods frames for a dead host's MAC address.
-            if echo.is_reply() && !is_node && port.is_some_and(|port| port.mac == frame.destination) {
-                let (router, destination) = echo.ends();
-                self.neighbours.checks.replied(now, router, destination);
-            }
+        let is_for_host =
+            self.eligibility.links.interfaces().get(interface).is_some_and(|it| it.mac == frame.destination);
+        // A switch floods frames for a dead host's MAC address.
+        if let Body::Echo(echo) = frame.body
+            && echo.is_reply()
+            && !is_node
+            && (is_for_host || self.macs.on_host.held.contains(&frame.destination))
+        {
+            let (router, destination) = echo.ends();
+            self.neighbours.checks.replied(now, router, destination);
         }
         let Some(Exchange { sender, mac, target, is_request }) = Exchange::of(frame) else { return };
         if !is_request {
@@ -191,7 +196,11 @@ impl Engine {
         }
         let Some(vip) = Vip::new(target).ok().filter(|vip| self.is_vip_on(interface, *vip)) else { return };
         if !is_request {
-            self.neighbours.requests.answered((vip, sender));
+            // The kernel asked from the VIP, and so gave the neighbour the host's own MAC address instead of the virtual one.
+            if !self.neighbours.requests.answered((vip, sender)) && is_for_host && self.macs.on_host.vips.contains(&vip)
+            {
+                self.neighbours.requests.ask(now, (vip, sender), Some(mac));
+            }
         } else if !is_node {
             self.neighbours.users.saw(now, (vip, sender), mac, self.vips.serves(vip));
         }

@@ -59,7 +59,8 @@ impl Engine {
             if record.macs.contains(&interface.mac.0) || !can_ask {
                 continue;
             }
-            let expected = Expected { iface: attachment.interface, macs: record.macs.clone() };
+            let macs = attachment.mac.map_or_else(|| record.macs.clone(), |mac| vec![mac.0]);
+            let expected = Expected { iface: attachment.interface, macs };
             // While a view is new, the record of an owner may still be on its way, so the previous probes continue.
             let serves = record.started == Some(view.id()) && !record.exceptions.contains_key(&ranked.vip);
             if serves || self.announcer.probed_owner(ranked.vip) == Some(&expected) {
@@ -78,12 +79,19 @@ impl Engine {
         let here = self.eligibility.foreign.iter().copied().filter(|vip| answers(vip) && is_of_others(vip));
         let here = here.map(|vip| (vip, "has the address as well, and not by rendezvip".to_owned()));
         let found = self.announcer.contradictions();
-        let found = found.map(|(vip, what)| (vip, format!("asked for it on the wire: {}", self.describe(what))));
+        let found = found.map(|(vip, what)| (vip, format!("asked for it on the wire: {}", self.describe(vip, what))));
         here.chain(self.lagging_routers()).chain(found).take(MAX_CONTRADICTED).collect()
     }
 
-    fn describe(&self, contradiction: Contradiction) -> String {
-        let Contradiction::Other(mac) = contradiction else { return "nobody answered".to_owned() };
+    fn describe(&self, vip: Vip, contradiction: Contradiction) -> String {
+        let Contradiction::Other(mac) = contradiction else {
+            return match self.in_force().and_then(|generation| generation.pool_of(vip)?.macs.get(&vip)) {
+                Some(mac) => {
+                    format!("nobody answered at {mac}; a switch or hypervisor may drop this virtual MAC address")
+                }
+                None => "nobody answered".to_owned(),
+            };
+        };
         let has = |name: &&NodeName| self.protocol.record_of(name).is_some_and(|record| record.macs.contains(&mac.0));
         match self.protocol.peers().find(has) {
             Some(name) => format!("{name} answered ({mac})"),

@@ -190,6 +190,11 @@ fn host_changes(now: Instant, before: &HostState, host: &HostState) -> Vec<Decid
     if before.uplinks != host.uplinks {
         changes.push(Decided::new(format!("{} routes through uplinks", host.uplinks.len()), &bytes_of(&host.uplinks)));
     }
+    if before.macs != host.macs {
+        let words =
+            format!("send from {} virtual MAC addresses, accept {}", host.macs.held.len(), host.macs.accepted.len());
+        changes.push(Decided::new(words, &bytes_of(&host.macs)));
+    }
     changes
 }
 

@@ -148,7 +148,7 @@ impl Engine {
     fn keep_spread(&mut self, now: Instant, vip: Vip, pool: Option<&Pool>) {
         let Some(pool) = pool else { return };
         let Some(interface) = interface_for(pool, self.protocol.own_eligibility(), vip) else { return };
-        let mut attachment = Attachment::new(interface, pool);
+        let mut attachment = Attachment::new(interface, pool, vip);
         if self.fence.on_loopback.contains(&vip) {
             // A commit that ends `spread` may attach the VIP in another way.
             attachment.attach = Attach::Loopback;

@@ -16,6 +16,8 @@ pub(super) enum Timer {
     Announcer,
     /// A request to a neighbour or a check of a router is due.
     Neighbours,
+    /// A virtual MAC address is announced again, or its handover ends.
+    VirtualMacs,
     /// This node has lagged behind a majority for long enough to leave, or may return.
     Lag,
     /// The node's eligibility changes by itself: a failback delay is over, or a refused VIP may be tried again.

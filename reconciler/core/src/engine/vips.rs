@@ -22,6 +22,7 @@ use crate::manifest::desired::{Attach, Pool};
 use crate::name::InterfaceName;
 use crate::time::Instant;
 use crate::vip::Vip;
+use crate::wire::ethernet::MacAddr;
 
 /// Delay before the node tries a refused VIP again. It doubles with each further refusal, up to the second value.
 const RETRY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
@@ -88,6 +89,8 @@ pub(super) struct Attachment {
     pub interface: InterfaceName,
     /// How it is attached there.
     pub attach: Attach,
+    /// Its virtual MAC address, if it has one.
+    pub mac: Option<MacAddr>,
     /// How long connections go on after the VIP moved away.
     pub linger: Duration,
     /// How long traffic is accepted after that, even without a connection.
@@ -95,14 +98,15 @@ pub(super) struct Attachment {
 }
 
 impl Attachment {
-    /// On this interface, as the pool says.
-    pub fn new(interface: &InterfaceName, pool: &Pool) -> Self {
-        Self { interface: interface.clone(), attach: pool.attach, linger: pool.linger(), accepts: pool.accepts() }
+    /// A VIP on this interface, as its pool says.
+    pub fn new(interface: &InterfaceName, pool: &Pool, vip: Vip) -> Self {
+        let mac = pool.macs.get(&vip).copied();
+        Self { interface: interface.clone(), attach: pool.attach, mac, linger: pool.linger(), accepts: pool.accepts() }
     }
 
     /// Whether a VIP that changes from one place to the other stays where it is.
     pub fn is_same(&self, other: &Self) -> bool {
-        self.interface == other.interface && self.attach == other.attach
+        self.interface == other.interface && self.attach == other.attach && self.mac == other.mac
     }
 }
 
@@ -165,7 +169,9 @@ impl VipState {
             Phase::Serving(serving) => Keys {
                 starting: serving.authority == Authority::AloneAndAssigned,
                 serving: true,
-                answered_here: !serving.attached || serving.attachment.attach != Attach::Interface,
+                answered_here: !serving.attached
+                    || serving.attachment.attach != Attach::Interface
+                    || serving.attachment.mac.is_some(),
                 attached: serving.attached,
                 alone: serving.authority != Authority::View,
                 ..keys
@@ -546,7 +552,7 @@ mod tests {
     }
 
     fn attachment() -> Attachment {
-        Attachment::new(&InterfaceName::new("eth0").unwrap(), &Pool::default())
+        Attachment::new(&InterfaceName::new("eth0").unwrap(), &Pool::default(), "10.0.0.1".parse().unwrap())
     }
 
     const fn at(seconds: u64) -> Instant {

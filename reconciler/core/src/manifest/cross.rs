@@ -17,7 +17,7 @@ use super::desired::{Attach, Cluster, Desired, IfAllFail, Partition, Pool};
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::kinds::vip_pool::{Draft as PoolDraft, Entry};
 use super::kinds::{Draft, NodeDraft, node};
-use super::{attachments, sender};
+use super::{attachments, mac_assignment, sender};
 use crate::duration::written;
 use crate::name::{HostName, InterfaceName, NodeName};
 use crate::vip::Vip;
@@ -59,9 +59,11 @@ pub(super) fn check(draft: Draft, allowed: Option<&[IpNet]>, out: &mut Vec<Diagn
     sender::check(&draft.pools, &has, &nodes, out);
     let mut addresses = vec![Vec::new(); draft.pools.len()];
     vips.iter().for_each(|claim| addresses[claim.pool].push(claim.vip));
+    let mut macs = Vec::new();
     // An earlier error may have left a field or an address out.
     if !out.iter().any(Diagnostic::is_error) {
         draft.pools.iter().zip(&addresses).for_each(|(pool, vips)| attachments::check(pool, vips, &draft.nodes, out));
+        macs = mac_assignment::assign(&draft.pools, &addresses, out);
     }
     if out.iter().any(Diagnostic::is_error) {
         return None;
@@ -74,8 +76,8 @@ pub(super) fn check(draft: Draft, allowed: Option<&[IpNet]>, out: &mut Vec<Diagn
     }
     let nodes = nodes.values().map(|node| (node.name.clone(), node.fields.clone())).collect();
     let mut pools = BTreeMap::new();
-    for (pool, addresses) in draft.pools.into_iter().zip(addresses) {
-        pools.insert(pool.name?, Pool { addresses, ..pool.fields });
+    for ((pool, addresses), macs) in draft.pools.into_iter().zip(addresses).zip(macs) {
+        pools.insert(pool.name?, Pool { addresses, macs, ..pool.fields });
     }
     let cluster = cluster?;
     Some(Desired::new(cluster, nodes, pools))

@@ -112,6 +112,8 @@ patterns! {
     LABEL = "label", "labels", r"^([A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$";
     ADDRESSES = "address, range or CIDR", "addresses, ranges and CIDRs", r"^[0-9A-Fa-f:.]+(/[0-9]{1,3}| *- *[0-9A-Fa-f:.]+)?$";
     ADDRESS = "address", "addresses", r"^[0-9A-Fa-f:.]+$";
+    MAC = "MAC address", "MAC addresses", r"^[0-9A-Fa-f]{2}(:[0-9A-Fa-f]{2}){5}$";
+    MAC_OR_AUTO = "`auto` or MAC address", "MAC addresses", r"^(auto|[0-9A-Fa-f]{2}(:[0-9A-Fa-f]{2}){5})$";
     PEER = "IP or IP:port", "addresses", r"^([0-9.]+(:[0-9]{1,5})?|[0-9A-Fa-f:.]*::?[0-9A-Fa-f:.]*|\[[0-9A-Fa-f:.]+\](:[0-9]{1,5})?)$";
     LISTEN = "IP:port", "addresses", r"^([0-9.]+|\[[0-9A-Fa-f:.]+\]):[0-9]{1,5}$";
     PATH = "absolute path", "absolute paths", r"^/";

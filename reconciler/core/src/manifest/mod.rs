@@ -23,6 +23,7 @@ pub mod include;
 pub mod kinds;
 pub mod links;
 pub mod listing;
+mod mac_assignment;
 mod neighbours;
 pub mod reader;
 pub mod reference;
@@ -32,6 +33,7 @@ pub mod sites;
 mod table;
 pub mod tree;
 pub mod uplink;
+pub mod virtual_mac;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -213,6 +213,9 @@ impl Commit {
         pools.retain(|_, pool| {
             pool.addresses.retain(|vip| index_of(*vip) < self.vips);
             pool.prefer.retain(|name| nodes.contains_key(name));
+            if !pool.macs.is_empty() {
+                pool.macs = pools::macs(pool);
+            }
             pool.uplink.take_if(|_| pool.attach != Attach::Interface);
             !pool.addresses.is_empty()
         });

@@ -12,7 +12,9 @@ use super::random::Random;
 use crate::manifest::check::{Check, Probe};
 use crate::manifest::desired::{Attach, Failback, IfAllFail, Partition, Pool, Spread};
 use crate::manifest::uplink::Uplink;
+use crate::manifest::virtual_mac::{Macs, derived};
 use crate::name::PoolName;
+use crate::vip::Vip;
 
 /// Pools by name.
 pub(super) type Pools = BTreeMap<PoolName, Pool>;
@@ -81,7 +83,8 @@ fn free_name(pools: &Pools) -> Option<PoolName> {
 
 /// Changes a rule that only tells the owner what to do.
 fn change_host_rule(pool: &mut Pool, random: &mut Random) {
-    match random.below(8) {
+    match random.below(10) {
+        8 | 9 => pool.macs = if pool.macs.is_empty() { macs(pool) } else { Macs::new() },
         5 => pool.neighbours = Deaf::Named.addresses().filter(|_| pool.neighbours.is_empty()).collect(),
         6 => pool.verifies = !pool.verifies,
         7 => pool.patience = Some(patience(random)),
@@ -114,6 +117,12 @@ fn change_health(pool: &mut Pool, random: &mut Random) {
     if pool.health.is_empty() {
         pool.if_all_fail = IfAllFail::default();
     }
+}
+
+/// The MAC addresses of `virtualMac: auto`. A pool with `together` may have VIPs on both segments.
+pub(super) fn macs(pool: &Pool) -> Macs {
+    let of = |vip: &Vip| (*vip, derived(if pool.together { pool.addresses[0] } else { *vip }));
+    pool.addresses.iter().filter(|_| pool.spread == Spread::None).map(of).collect()
 }
 
 /// The second segment as an uplink.

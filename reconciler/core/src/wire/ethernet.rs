@@ -18,6 +18,13 @@ impl MacAddr {
     /// The all-zero address, which stands for an address that is not known yet.
     pub const ZERO: Self = Self([0; 6]);
 
+    /// Reads six pairs of hexadecimal digits with colons between them.
+    pub fn parse(text: &str) -> Option<Self> {
+        let is_pair = |pair: &str| pair.len() == 2 && pair.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let bytes = text.split(':').map(|pair| u8::from_str_radix(pair, 16).ok().filter(|_| is_pair(pair)));
+        bytes.collect::<Option<Vec<u8>>>()?.try_into().ok().map(Self)
+    }
+
     /// The address of a group (IEEE 802, the I/G bit). Broadcast is one.
     pub const fn is_multicast(self) -> bool {
         self.0[0] & 1 == 1

@@ -38,7 +38,7 @@ const PRIORITIES: &str = "no counterpart, as no priority changes while a node ru
 const ROUTES: &str = "`hooks` in the node configuration, which set them while the node has the VIPs";
 const FIFO: &str = "no counterpart; use `hooks` in the node configuration";
 const CHECK: &str = "a check in each node configuration, named under `health` in the pool";
-const MAC: &str = "no virtual MAC address: gratuitous ARP announces the new owner's own; remove reservations and filters for 00:00:5e:00:01:*, and name the interface itself in firewall rules";
+const MAC: &str = "the address gets the owner's own MAC address; set `virtualMac` in its pool, and name the interface itself in firewall rules";
 const INTERFACES: &str =
     "a check of the interface's link in the node configuration, unless all VIPs of the instance are on that interface";
 
@@ -172,7 +172,15 @@ pub const SETTINGS: &[Row] = &[
     ),
     row(INSTANCE, "dont_track_primary", Differs("a node always gives up the VIPs of an interface without a link")),
     row(INSTANCE, "track_src_ip", Differs("a node needs an address of its own on the interface of a VIP")),
-    row(INSTANCE, "use_vmac, use_vmac_addr, vmac_xmit_base, use_ipvlan", Lost(MAC)),
+    row(
+        INSTANCE,
+        "use_vmac",
+        Differs(
+            "`virtualMac` in the pool keeps the MAC address, without an interface of its own; name the interface below it in firewall rules",
+        ),
+    ),
+    row(INSTANCE, "use_vmac_addr, use_ipvlan", Lost(MAC)),
+    row(INSTANCE, "vmac_xmit_base", Idle),
     row(INSTANCE, "vrf", Lost("no counterpart; start the daemon in the VRF, with `ip vrf exec`")),
     row(INSTANCE, "virtual_routes, virtual_rules", Kept(ROUTES)),
     row(

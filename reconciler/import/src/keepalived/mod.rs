@@ -22,6 +22,7 @@ mod probe;
 mod release;
 mod routers;
 mod syntax;
+mod virtual_mac;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -341,7 +342,22 @@ fn pool<'a>(
                 draft.note(Fate::Differs, spot.line, message);
             }
         }
+        let used =
+            group.iter().filter(|(_, spot)| spot.elsewhere.is_none()).filter_map(|(vip, Spot { instance, .. })| {
+                let stays = !instance.impossible.is_empty();
+                Some(virtual_mac::Used { vip: *vip, mac: instance.mac?, at: instance.place.at(), stays })
+            });
+        let mut link_local = group.iter().filter(|(vip, _)| vip.is_link_local());
+        if let Some((_, first)) = link_local.next()
+            && let Some((vip, spot)) = link_local.find(|(_, spot)| spot.interfaces != first.interfaces)
+        {
+            let message = format!(
+                "{vip}: a pool has all link-local VIPs on its first interface; move this one to a pool of its own"
+            );
+            draft.note(Fate::Lost, spot.line, message);
+        }
         let pool = PoolDraft {
+            macs: virtual_mac::keep(used, draft),
             addresses: group.iter().map(|(vip, _)| vip.to_string()).collect(),
             interfaces: group.iter().flat_map(|(_, spot)| spot.interfaces.values().cloned()).collect(),
             carriers: group.iter().map(|(vip, spot)| (*vip, spot.interfaces.clone())).collect(),

@@ -34,7 +34,7 @@ fn lan_stays_online_through_every_fault() {
         let Some(radvd) = needs::program("radvd", "radvd") else { return };
         let Some(_) = needs::program("nftables", "nft") else { return };
         let mut cluster = Cluster::new(&NODES, slow()).unwrap();
-        let provider = routers::connect(&cluster, &radvd).unwrap();
+        let provider = routers::connect(&cluster, &radvd, |text| text).unwrap();
         serve(&provider, b's').unwrap();
         let mut files = cluster.base_manifests();
         files.push((

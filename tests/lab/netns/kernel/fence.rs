@@ -13,8 +13,9 @@ use rendezvip_agent::host::fence_worker::FenceWorker;
 use rendezvip_agent::host::nft::{Coverage, Fence, Keeping};
 use rendezvip_agent::system::clock;
 use rendezvip_agent::system::error::HostCode;
-use rendezvip_core::engine::host::HostState;
+use rendezvip_core::engine::host::{HostState, VirtualMacs};
 use rendezvip_core::name::InterfaceName;
+use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_lab::now;
 
 use crate::support::debian;
@@ -282,7 +283,10 @@ fn ruleset_saved_on_an_owner_passes_checks() {
         let mut fence = Fence::open_as(Keeping::Ordinary, Coverage::AllFrames).unwrap();
         fence.interfaces(&[guarded("va", Some("fe80::1"))]).unwrap();
         let state = host(&both, &both, MINUTE);
-        fence.follow(&HostState { alone: state.lease, ..state }).unwrap();
+        let mac = MacAddr([0, 0, 0x5e, 0, 1, 0x33]);
+        let macs =
+            VirtualMacs { vips: both.into(), guarded: [mac].into(), held: [mac].into(), ..VirtualMacs::default() };
+        fence.follow(&HostState { alone: state.lease, macs: macs.into(), ..state }).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("saved").display().to_string();
         for (saved_by, version) in versions(newer.as_deref()).enumerate() {

@@ -7,3 +7,4 @@ mod neighbours;
 mod owner_probes;
 pub mod routed_clients;
 mod source_address;
+mod virtual_mac;

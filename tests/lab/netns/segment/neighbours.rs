@@ -22,7 +22,7 @@ const ROUTER: [&str; 2] = ["10.99.0.60", "fd99::60"];
 pub fn prepared(more: &str) -> Stage {
     let pool = format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  addresses: {VIPS:?}\n  \
-         prefer: [edge-a, edge-b]\n  failback: {{after: 1s}}\n{more}"
+         prefer: [edge-a, edge-b]\n{more}"
     );
     Stage::new(&NODES, slow(), &[("pools/web.yaml", &pool)]).unwrap()
 }
@@ -64,7 +64,7 @@ pub fn sends_to(host: &Host, mac: &str) -> bool {
 #[test]
 fn deaf_neighbours_follow_a_takeover() {
     in_a_patient_lab(|| {
-        let stage = &mut prepared("");
+        let stage = &mut prepared("  failback: {after: 1s}\n");
         let router = router(stage);
         harden(&router, "eth0");
         harden(stage.cluster.segment.client(), "eth0");
@@ -94,7 +94,7 @@ fn lagging(status: &Snapshot) -> BTreeSet<IpAddr> {
 #[test]
 fn status_names_a_router_that_stays() {
     in_a_patient_lab(|| {
-        let stage = &mut prepared("");
+        let stage = &mut prepared("  failback: {after: 1s}\n");
         let router = router(stage);
         let old = mac_text(stage.mac("edge-a"));
         for vip in VIPS {

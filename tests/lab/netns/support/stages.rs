@@ -266,7 +266,7 @@ pub fn run(place: &Host, line: &str) -> String {
     let mut words = line.split_whitespace();
     let name = words.next().unwrap();
     let package = match name {
-        "ip" => "iproute2",
+        "ip" | "bridge" => "iproute2",
         "nft" => "nftables",
         "sysctl" => "procps",
         _ => name,

@@ -27,6 +27,7 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
             senders: _,
             resting: _,
             uplinks: _,
+            macs: _,
             guarded,
             on_loopback,
             vips,
@@ -34,7 +35,9 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
         } = state;
         // Until a desired state is loaded, the engine may not know which VIPs an earlier daemon left for their connections.
         let is_known = guarded.is_some();
-        audit.check(Part::Addresses, || if is_known { self.audit_addresses(vips, on_loopback) } else { Ok(()) });
+        audit.check(Part::Addresses, || {
+            if is_known { self.audit_addresses(vips, on_loopback).and(self.filter_macs()) } else { Ok(()) }
+        });
         audit.check(Part::Connections, || match &mut self.connections {
             Some(tables) => tables.audit(),
             None if **connections == Shared::default() => Ok(()),

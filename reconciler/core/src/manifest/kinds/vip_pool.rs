@@ -23,6 +23,7 @@ use super::super::sender;
 use super::super::table::{Row, digested, keep, row};
 use super::super::tree::{self, Value};
 use super::super::uplink::{self, Uplink};
+use super::super::virtual_mac::{self, Macs};
 use super::cluster::LONGEST_PATIENCE;
 use super::node::Node;
 use super::{labels, place, text_of};
@@ -52,6 +53,8 @@ pub struct Pool {
     pub prefer: Vec<NodeName>,
     /// Where the address is configured.
     pub attach: Attach,
+    /// The MAC addresses that move with the VIPs. Only VIPs of a pool with `together` share one.
+    pub macs: Macs,
     /// Which nodes serve the clients.
     pub spread: Spread,
     /// All addresses of the pool have one owner.
@@ -98,6 +101,7 @@ impl Default for Pool {
             selector: BTreeMap::new(),
             prefer: Vec::new(),
             attach: Attach::Interface,
+            macs: Macs::new(),
             spread: Spread::None,
             together: false,
             failback: Failback::After(Duration::from_secs(10)),
@@ -277,7 +281,8 @@ pub(in super::super) struct Draft {
     pub sends_to: Vec<(IpNet, Location)>,
     /// The names of addresses, which may be in other pools.
     pub names: Vec<Named>,
-    /// All other fields. The addresses are expanded later.
+    pub virtual_macs: virtual_mac::Written,
+    /// All other fields. The addresses and their MAC addresses are expanded later.
     pub fields: Pool,
 }
 
@@ -302,6 +307,7 @@ impl Draft {
             prefer_places: Vec::new(),
             sends_to: Vec::new(),
             names: Vec::new(),
+            virtual_macs: virtual_mac::Written::default(),
             fields: Pool::default(),
         }
     }
@@ -480,6 +486,27 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         |r, _, node, draft| keep(&mut draft.fields.attach, r.word(node, "attach")),
         |pool, lines| lines.word("attach", pool.attach),
     ),
+    digested(
+        "spec.virtualMac",
+        Form::Text(&pattern::MAC_OR_AUTO),
+        Absent::Means("the owner's own MAC address"),
+        "A MAC address that moves with the VIPs. `auto` derives one for each VIP, or one for a pool with `together`. Does \
+         not work with `spread`. See [virtual MAC address](neighbours.md#a-virtual-mac-address).",
+        "auto",
+        |r, _, node, draft: &mut Draft| draft.virtual_macs.of_pool = virtual_mac::of_pool(r, node),
+        |pool: &Pool, lines| pool.macs.iter().for_each(|(vip, mac)| lines.add("mac", format_args!("{vip}\t{mac}"))),
+    )
+    .since(Level::SECOND, None, |pool| !pool.macs.is_empty()),
+    row(
+        "spec.virtualMacs",
+        Form::Map(&pattern::MAC),
+        Absent::Means("none"),
+        "The virtual MAC addresses of single VIPs. They go before `virtualMac`.",
+        "{10.99.0.100: \"00:00:5e:00:01:33\"}",
+        |r, _, node, draft: &mut Draft| draft.virtual_macs.of_vips = virtual_mac::of_vips(r, node),
+        // They show in the lines of `virtualMac`.
+    )
+    .since(Level::SECOND, None, |_| false),
     digested(
         "spec.spread",
         Form::Words(words::<Spread>),

@@ -31,6 +31,8 @@ pub(super) struct Neighbours {
     pub cache: BTreeMap<Vip, MacAddr>,
     /// The caches of the hosts that ignore announcements.
     pub deaf: BTreeMap<(Deaf, Vip), MacAddr>,
+    /// The switch's table: the host that last sent from each virtual MAC address on a segment.
+    ports: BTreeMap<(usize, MacAddr), usize>,
     /// The index of the VIP that the foreign host has.
     pub stranger: Option<usize>,
 }
@@ -38,7 +40,13 @@ pub(super) struct Neighbours {
 impl Neighbours {
     pub fn new(nodes: usize) -> Self {
         let interfaces = (0..=nodes).map(|host| std::array::from_fn(|segment| interface(host, segment))).collect();
-        Self { interfaces, cache: BTreeMap::new(), deaf: BTreeMap::new(), stranger: None }
+        Self { interfaces, cache: BTreeMap::new(), deaf: BTreeMap::new(), ports: BTreeMap::new(), stranger: None }
+    }
+
+    /// The host that gets frames for a MAC address on a segment.
+    pub fn host_at(&self, segment: usize, mac: MacAddr) -> Option<usize> {
+        let own = self.interfaces.iter().position(|interfaces| interfaces[segment].mac == mac);
+        own.or_else(|| self.ports.get(&(segment, mac)).copied())
     }
 }
 
@@ -68,7 +76,11 @@ impl World {
             let is_fenced = |vip: Vip| {
                 kernel.wanted.guarded.as_ref().is_some_and(|vips| vips.contains(&vip)) && !kernel.answers(self.now, vip)
             };
-            if !Claim::of(&name, &frame).is_some_and(|claim| is_fenced(claim.vip)) {
+            let macs = &kernel.wanted.macs;
+            let has_lease =
+                self.now < kernel.until || (macs.may_be_alone.contains(&frame.source) && self.now < kernel.alone_until);
+            let may_send = !macs.guarded.contains(&frame.source) || (macs.held.contains(&frame.source) && has_lease);
+            if may_send && !Claim::of(&name, &frame).is_some_and(|claim| is_fenced(claim.vip)) {
                 self.switch(node, usize::from(name != *interface_name(0)), frame);
             }
         }
@@ -93,6 +105,9 @@ impl World {
         if !self.has_link(from, segment) || self.now < self.network.silent_until {
             return;
         }
+        if from < self.machines.len() && frame.source != self.neighbours.interfaces[from][segment].mac {
+            self.neighbours.ports.insert((segment, frame.source), from);
+        }
         let to_all = frame.destination.is_multicast();
         if let Some(claim) = Claim::of(interface_name(segment), &frame).filter(|_| to_all) {
             self.neighbours.cache.insert(claim.vip, claim.mac);
@@ -103,7 +118,7 @@ impl World {
         let frame = Arc::new(frame);
         let hosts = self.machines.len() + usize::from(self.neighbours.stranger.is_some());
         for host in (0..hosts).filter(|host| *host != from) {
-            if !to_all && frame.destination != self.neighbours.interfaces[host][segment].mac {
+            if !to_all && self.neighbours.host_at(segment, frame.destination) != Some(host) {
                 continue;
             }
             let is_stranger = from == self.machines.len();
@@ -124,6 +139,7 @@ impl World {
         let holds = |asked: Vip| match self.kernels.get(host) {
             Some(kernel) => {
                 kernel.answers(self.now, asked)
+                    && !kernel.wanted.macs.vips.contains(&asked)
                     && kernel.wanted.vips.attachment(asked) == Some((name, Attach::Interface))
             }
             None => self.neighbours.stranger.is_some_and(|index| vip(index) == asked),

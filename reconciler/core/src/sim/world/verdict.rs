@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::{Occurrence, World};
 use crate::manifest::desired::{IfAllFail, Partition, Pool};
-use crate::sim::addresses::{Deaf, TWO, check, mac, segment_of, vip};
+use crate::sim::addresses::{Deaf, TWO, check, interface_name, mac, segment_of, vip};
 use crate::sim::faults::Fault;
 use crate::sim::node::Trouble;
 use crate::sim::pools;
@@ -75,7 +75,13 @@ impl World {
                 self.breach(Breach::Unreached, vip(index), owner);
             }
             let deaf = Deaf::ALL.iter().filter_map(|host| self.neighbours.deaf.get(&(*host, vip(index))));
-            if deaf.chain(self.neighbours.cache.get(&vip(index))).any(|cached| self.misleads(index, *cached)) {
+            // A host with a static entry.
+            let fixed = self.generation.pool_of(vip(index)).and_then(|pool| pool.macs.get(&vip(index)));
+            if deaf
+                .chain(fixed.filter(|_| self.runs_newest(owner)))
+                .chain(self.neighbours.cache.get(&vip(index)))
+                .any(|cached| self.misleads(index, *cached))
+            {
                 self.breach(Breach::Unreached, vip(index), owner);
             }
         }
@@ -91,15 +97,18 @@ impl World {
     /// Whether a client with this entry sends to a host that does not answer for the VIP. Without an entry it asks, and only the owner
     /// answers.
     fn misleads(&self, index: usize, cached: MacAddr) -> bool {
-        let Some(node) = (0..self.machines.len()).find(|node| mac(*node, segment_of(index)) == cached) else {
+        let segment = segment_of(index);
+        let Some(node) = self.neighbours.host_at(segment, cached).filter(|node| *node < self.machines.len()) else {
             return true;
         };
+        let place = (interface_name(segment).clone(), cached);
+        let accepts = cached == mac(node, segment) || self.kernels[node].wanted.macs.accepted.contains(&place);
         // No owner learns what a node served alone that is removed or stays out of reach, or that went by an earlier commit.
         let is_unknown = self.were_available.contains(&vip(index))
             && (!self.commit.declared.contains(&node)
                 || self.lasting.faulty.iter().any(|(_, fault)| !fault.spares_the_vote())
                 || self.commit.pool(index).partition == Partition::Strict);
-        !is_unknown && !self.kernels[node].answers(self.now, vip(index))
+        !(is_unknown || accepts && self.kernels[node].answers(self.now, vip(index)))
     }
 
     /// Makes the small change: a pause, a commit that is no reason to move, or checks that fail on some nodes or on all.

@@ -11,12 +11,13 @@ use super::checks::{self, Tracked, seconds};
 use super::hooks::{self, Block};
 use crate::draft::{Draft, Fate};
 use crate::keepalived::directives::{ADDRESS, INSTANCE, SETTINGS};
-use crate::keepalived::interfaces::Interfaces;
 use crate::keepalived::notes::{differs, lost, value};
 use crate::keepalived::syntax::{Location, Statement};
+use crate::keepalived::virtual_mac;
 use crate::outcome::{Outcome, find};
 use rendezvip_core::name::{CheckName, InterfaceName};
 use rendezvip_core::vip::Vip;
+use rendezvip_core::wire::ethernet::MacAddr;
 
 /// `state`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +41,8 @@ pub struct Instance {
     pub has_farewell: bool,
     /// `virtual_router_id`.
     pub router: u8,
+    /// The address of `use_vmac`.
+    pub mac: Option<MacAddr>,
     /// `priority`.
     pub priority: u8,
     /// `state`, if it is written.
@@ -125,6 +128,7 @@ pub fn read(block: &Statement, host: &mut Host, draft: &mut Draft) {
         is_range: block.is_range,
         has_farewell: false,
         router: 0,
+        mac: virtual_mac::of_instance(block),
         priority: 0,
         state: None,
         interface: host.interfaces.default.clone(),
@@ -160,7 +164,7 @@ pub fn read(block: &Statement, host: &mut Host, draft: &mut Draft) {
             "virtual_router_id" => found.router = value(statement, "it counts as 0", draft).unwrap_or(0),
             "priority" => found.priority = value(statement, "the default counts", draft).unwrap_or(0),
             "virtual_ipaddress" | "virtual_ipaddress_excluded" => {
-                links.extend(addresses(statement, &mut found, &host.interfaces, draft))
+                links.extend(addresses(statement, &mut found, host, draft))
             }
             "unicast_peer" => peers(statement, &mut found, draft),
             "unicast_src_ip" | "mcast_src_ip" => {
@@ -251,7 +255,7 @@ fn peers(block: &Statement, instance: &mut Instance, draft: &mut Draft) {
 fn addresses(
     block: &Statement,
     instance: &mut Instance,
-    interfaces: &Interfaces,
+    host: &Host,
     draft: &mut Draft,
 ) -> BTreeSet<Option<InterfaceName>> {
     let mut links = BTreeSet::new();
@@ -263,6 +267,10 @@ fn addresses(
         };
         let vip = match address.parse::<Vip>() {
             Ok(vip) if !vip.is_link_local() => vip,
+            // An instance that stayed for this address would keep the virtual MAC address, too.
+            Ok(vip) if instance.mac.is_some() && host.instances.iter().all(|other| !other.vips.contains_key(&vip)) => {
+                vip
+            }
             other => {
                 let keep = "keep its `vrrp_instance` with this address alone";
                 let why = match other {
@@ -298,7 +306,7 @@ fn addresses(
                      services need it on `lo`",
                 ),
                 ("dev", _) => match value.and_then(|name| name.parse().ok()) {
-                    Some(name) => dev = Some(interfaces.lasting(&name)),
+                    Some(name) => dev = Some(host.interfaces.lasting(&name)),
                     None => lost("not the name of an interface, so that of the instance counts"),
                 },
                 (_, Some(Outcome::Lost(why) | Outcome::Differs(why))) => lost(why),

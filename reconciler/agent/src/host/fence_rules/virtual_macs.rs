@@ -1,0 +1,140 @@
+//! The part of the fence for virtual MAC addresses.
+//!
+//! In: the addresses as the engine wants them. Out: sets and rules. Not here: the network card's filter (`mac_filter`), the leases
+//! (`fence_rules`).
+//!
+//! ```text
+//!  egress    a frame from a guarded address: accepted while the node holds it and the lease lasts, else dropped
+//!            a reply of the kernel for a VIP with such an address: dropped, as it names the host's own. The daemon replies instead.
+//!  ingress   a frame to an accepted address: counts as one to this host while a lease lasts
+//! ```
+//!
+//! No rule rewrites a frame, and the host gets no further interface. So firewalls and routes see the traffic where they did before.
+
+use std::collections::BTreeSet;
+
+use super::super::nft_messages::{
+    DELSETELEM, DROP, Expressions, JUMP, META_PKTTYPE, NEWSETELEM, REGISTER, RETURN, Set, TYPE_INTEGER,
+};
+use super::super::nfta;
+use super::{
+    ALONE, ARP, ARP_SENDER, Batch, FAMILY_ARP, FAMILY_NETDEV, LEASE, ND, ND_TARGET, PACKET, Step, TYPE_IPV4,
+    address_udata, has_sets_of,
+};
+use rendezvip_core::engine::host::VirtualMacs;
+use rendezvip_core::wire::ethernet::MacAddr;
+
+/// The sets of VIPs with a virtual MAC address.
+pub const WITH_MAC: [&str; 2] = ["virtual4", "virtual6"];
+const GUARDED: &str = "guarded-macs";
+const HELD: &str = "held-macs";
+const MAY_BE_ALONE: &str = "loose-macs";
+const ACCEPTED: &str = "accepted-macs";
+
+const FROM_MACS: &str = "from-macs";
+const TO_MACS: &str = "to-macs";
+
+/// PACKET_HOST and PACKET_OTHERHOST: a frame is for this host, or for another one.
+const FOR_HOST: u8 = 0;
+const FOR_OTHERS: u8 = 3;
+/// Offsets in a frame.
+const DESTINATION: u32 = 0;
+const SOURCE: u32 = 6;
+const ARP_OPERATION: u32 = PACKET + 6;
+const ARP_REPLY: u16 = 2;
+
+/// Each set of MAC addresses with its elements.
+pub fn mac_sets(macs: &VirtualMacs) -> [(&'static str, BTreeSet<MacAddr>); 4] {
+    [
+        (GUARDED, macs.guarded.clone()),
+        (HELD, macs.held.clone()),
+        (MAY_BE_ALONE, macs.may_be_alone.clone()),
+        (ACCEPTED, macs.accepted.iter().map(|(_, mac)| *mac).collect()),
+    ]
+}
+
+impl Batch {
+    /// Adds the empty sets of the present table, and the chains that all interfaces share.
+    pub(super) fn mac_skeleton(&mut self) {
+        let family = self.transaction.family;
+        let v4 = if family == FAMILY_ARP {
+            (TYPE_IPV4, Vec::new())
+        } else {
+            (TYPE_INTEGER, address_udata(family, ARP_SENDER, 4))
+        };
+        let v6 = (TYPE_INTEGER, address_udata(family, ND_TARGET, 16));
+        for (name, (kind, user_data), length) in [(WITH_MAC[0], v4, 4), (WITH_MAC[1], v6, 16)] {
+            if has_sets_of(family, length == 4) {
+                self.to(Step::Set).set(&Set { name, key: (kind, length), user_data: &user_data, ..Set::default() });
+            }
+        }
+        if family != FAMILY_NETDEV {
+            return;
+        }
+        // nft prints the rules with raw offsets, and loads these only with sets of integers.
+        let user_data = &address_udata(family, SOURCE, 6);
+        for name in [GUARDED, HELD, MAY_BE_ALONE, ACCEPTED] {
+            self.to(Step::Set).set(&Set { name, key: (TYPE_INTEGER, 6), user_data, ..Set::default() });
+        }
+        self.chain(FROM_MACS);
+        self.rule(FROM_MACS, |e| e.frame(SOURCE, 6).in_set(HELD).within(LEASE).verdict(RETURN, None));
+        self.rule(FROM_MACS, |e| e.frame(SOURCE, 6).in_set(MAY_BE_ALONE).within(ALONE).verdict(RETURN, None));
+        self.rule(FROM_MACS, |e| e.verdict(DROP, None));
+        self.chain(TO_MACS);
+        for lease in [LEASE, ALONE] {
+            self.rule(TO_MACS, |e| {
+                e.frame(DESTINATION, 6).in_set(ACCEPTED).within(lease).constant(&[FOR_HOST]);
+                e.numbers("meta", &[(nfta::META_KEY, META_PKTTYPE), (nfta::META_SREG, REGISTER)]);
+            });
+        }
+    }
+
+    /// Adds the rule for frames that leave by this chain.
+    pub(super) fn guard_macs(&mut self, chain: &str) {
+        self.rule(chain, |e| e.frame(SOURCE, 6).in_set(GUARDED).verdict(JUMP, Some(FROM_MACS)));
+    }
+
+    /// Adds the rule for frames that arrive by this chain.
+    pub(super) fn accept_macs(&mut self, chain: &str) {
+        self.rule(chain, |e| e.meta(META_PKTTYPE).equals(&[FOR_OTHERS]).verdict(JUMP, Some(TO_MACS)));
+    }
+
+    pub(super) fn drop_kernel_arp_replies(&mut self) {
+        self.rule(ARP, |e| {
+            e.frame(ARP_OPERATION, 2).equals(&ARP_REPLY.to_be_bytes()).arp_sender_in(WITH_MAC[0]);
+            e.is_from_host().verdict(DROP, None);
+        });
+    }
+
+    pub(super) fn drop_kernel_advertisements(&mut self) {
+        self.rule(ND, |e| e.advertisement_of(WITH_MAC[1]).is_from_host().verdict(DROP, None));
+    }
+
+    /// Takes the sets of MAC addresses from one state to another.
+    pub fn change_macs(&mut self, before: &VirtualMacs, now: &VirtualMacs) {
+        for ((set, old), (_, new)) in mac_sets(before).into_iter().zip(mac_sets(now)) {
+            for (message, macs) in [(DELSETELEM, &old - &new), (NEWSETELEM, &new - &old)] {
+                if macs.is_empty() {
+                    continue;
+                }
+                self.to(Step::Elements).command(message, |w| {
+                    w.put_str(nfta::SET_ELEM_LIST_SET, set);
+                    w.nest(nfta::SET_ELEM_LIST_ELEMENTS, |w| {
+                        for mac in &macs {
+                            w.nest(nfta::LIST_ELEM, |w| {
+                                w.nest(nfta::SET_ELEM_KEY, |w| w.put(nfta::DATA_VALUE, &mac.0))
+                            });
+                        }
+                    });
+                });
+            }
+        }
+    }
+}
+
+impl Expressions<'_> {
+    /// Matches frames without a virtual source address. The output hooks see only those of the kernel.
+    fn is_from_host(&mut self) -> &mut Self {
+        if self.family == FAMILY_NETDEV { self.frame(SOURCE, 6).not_in_set(HELD) } else { self }
+    }
+}

@@ -1,0 +1,63 @@
+//! Virtual MAC addresses in the unicast filters of the network cards.
+//!
+//! In: addresses, each with its interface. Out: memberships of a packet socket, which end with the daemon. Not here: accepting the
+//! frames that then arrive (`fence_rules`).
+//!
+//! The kernel passes each address down to the cards below a VLAN or a bond. A card without a filter, or a bridge, becomes promiscuous.
+//! Each change waits for the kernel's lock over all interfaces, so the event loop must not call this module.
+#![expect(unsafe_code, reason = "no crate wraps the options of packet sockets")]
+
+use std::collections::BTreeSet;
+use std::io;
+use std::os::fd::AsRawFd as _;
+
+use socket2::{Domain, Socket, Type};
+
+use rendezvip_core::drift::Comparison;
+use rendezvip_core::wire::ethernet::MacAddr;
+
+/// include/uapi/linux/if_packet.h
+const PACKET_MR_UNICAST: u16 = 3;
+
+/// The addresses that this daemon has added.
+#[derive(Debug, Default)]
+pub struct MacFilter {
+    /// Receives nothing, as it has no protocol.
+    socket: Option<Socket>,
+    added: BTreeSet<(u32, MacAddr)>,
+}
+
+impl MacFilter {
+    /// Makes the interfaces with these indices receive frames for exactly these addresses. Returns the first refusal.
+    pub fn follow(&mut self, wanted: &BTreeSet<(u32, MacAddr)>) -> Comparison {
+        for place in &self.added - wanted {
+            // The membership may have ended with its interface.
+            let _ = self.change(libc::PACKET_DROP_MEMBERSHIP, place);
+            self.added.remove(&place);
+        }
+        let mut result = Ok(());
+        for place in wanted - &self.added {
+            match self.change(libc::PACKET_ADD_MEMBERSHIP, place) {
+                Ok(()) => _ = self.added.insert(place),
+                Err(error) => result = result.and(Err(format!("cannot receive frames for {}: {error}", place.1))),
+            }
+        }
+        result
+    }
+
+    fn change(&mut self, option: libc::c_int, (index, MacAddr([a, b, c, d, e, f])): (u32, MacAddr)) -> io::Result<()> {
+        let socket = match &mut self.socket {
+            Some(socket) => socket,
+            none => none.insert(Socket::new(Domain::PACKET, Type::RAW.cloexec(), None)?),
+        };
+        let mr_address = [a, b, c, d, e, f, 0, 0];
+        let request =
+            libc::packet_mreq { mr_ifindex: index.cast_signed(), mr_type: PACKET_MR_UNICAST, mr_alen: 6, mr_address };
+        let length = size_of_val(&request) as libc::socklen_t;
+        // SAFETY: the pointer is to a value that lives through the call, and the length is its own.
+        let answer = unsafe {
+            libc::setsockopt(socket.as_raw_fd(), libc::SOL_PACKET, option, (&raw const request).cast(), length)
+        };
+        if answer == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    }
+}

@@ -1,0 +1,120 @@
+//! A MAC address that moves with the VIPs: for neighbours with static entries, behind the fence, and with open connections.
+
+use std::time::Duration;
+
+use rendezvip_agent::host::nft::Coverage;
+use rendezvip_agent::segment::packet::PacketSocket;
+use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_lab::connections::{OpenConnections, serve};
+use rendezvip_lab::stage::Stage;
+
+use crate::in_a_patient_lab;
+use crate::segment::neighbours::{VIPS, prepared, sends_to};
+use crate::support::stages::{NODES, PATIENCE, run, within};
+
+const MAC: &str = "00:00:5e:00:01:33";
+
+fn with_mac() -> Stage {
+    prepared(&format!("  together: true\n  failback: manual\n  virtualMac: \"{MAC}\"\n"))
+}
+
+/// A cluster whose first node has the VIPs.
+fn started() -> Stage {
+    let mut stage = with_mac();
+    stage.start_all().unwrap();
+    arrives(&mut stage, "edge-a");
+    stage
+}
+
+/// Waits until a node has the VIPs, the switch sends their frames there, and the client gets answers.
+#[track_caller]
+fn arrives(stage: &mut Stage, name: &str) {
+    let port = format!("dev lan-{} ", stage.cluster.segment.node(name).seat().v4().octets()[3]);
+    let table = || run(stage.cluster.segment.switch(), "bridge fdb show br lan");
+    let is_there = || {
+        table().lines().any(|line| line.starts_with(MAC) && line.contains(&port))
+            && stage.cluster.on_interface(name, &stage.vips()).unwrap() == stage.vips()
+    };
+    assert!(within(PATIENCE, is_there), "{}\n{}", table(), stage.logs());
+    assert!(stage.client.answered(&stage.vips(), PATIENCE), "{:?}\n{}", stage.client.report(), stage.logs());
+}
+
+/// Adds a rule to the port of a node, for frames that the node sends (`ingress`) or receives (`egress`).
+fn on_port(stage: &Stage, port: &str, hook: &str, rule: &str) {
+    let chain = format!("chain port {{ type filter hook {hook} device {port} priority 0 ; {rule} ; }}");
+    run(stage.cluster.segment.switch(), &format!("nft add table netdev test {{ {chain} ; }}"));
+}
+
+#[test]
+fn static_entries_and_connections_survive_moves() {
+    in_a_patient_lab(|| {
+        let stage = &mut started();
+        assert!(within(PATIENCE, || sends_to(stage.cluster.segment.client(), MAC)), "{}", stage.logs());
+        for vip in VIPS {
+            run(
+                stage.cluster.segment.client(),
+                &format!("ip neighbour replace {vip} lladdr {MAC} dev eth0 nud permanent"),
+            );
+        }
+        NODES.iter().for_each(|name| serve(stage.cluster.segment.node(name).host(), name.as_bytes()[5]).unwrap());
+        let open = OpenConnections::open(stage.cluster.segment.client(), stage.vips(), 4).unwrap();
+        stage.command("edge-a", &["drain"]).unwrap();
+        arrives(stage, "edge-b");
+        // By then the former owner accepts no frame for the virtual address.
+        std::thread::sleep(Duration::from_millis(2_500));
+        assert!(within(PATIENCE, || open.report().unanswered == 0), "{:?}\n{}", open.report(), stage.logs());
+        assert!(open.report().all_go_on(), "{:?}\n{}", open.report(), stage.logs());
+        stage.cluster.segment.power_off("edge-b").unwrap();
+        stage.command("edge-a", &["resume"]).unwrap();
+        arrives(stage, "edge-a");
+        let answers = stage.bystander.claims(rendezvip_core::time::Instant::ZERO);
+        let mut answers = answers.iter().filter(|it| it.claim.form == rendezvip_lab::frame::Form::Answer);
+        assert!(answers.all(|it| MacAddr(it.claim.mac).to_string() == MAC), "the kernel answered with its own address");
+    });
+}
+
+#[test]
+fn hung_owner_never_sends_from_the_address() {
+    in_a_patient_lab(|| {
+        let stage = &mut started();
+        let host = stage.cluster.segment.node("edge-a").host();
+        let open = || {
+            PacketSocket::open(
+                &"eth0".parse().unwrap(),
+                nix::net::if_::if_nametoindex("eth0").unwrap(),
+                Coverage::AllFrames,
+            )
+        };
+        let socket = host.run(open).unwrap();
+        // This frame claims no VIP, so only the rule for its source stops it.
+        let frame = [&[0xff; 6][..], &MacAddr::parse(MAC).unwrap().0, &[0x88, 0xb5]].concat();
+        assert_eq!(socket.send(&[&frame]).unwrap().sent, 1);
+        host.stop_all().unwrap();
+        arrives(stage, "edge-b");
+        on_port(stage, "lan-10", "ingress", &format!("ether saddr {MAC} counter"));
+        assert_eq!(socket.send(&[&frame]).unwrap().sent, 0);
+        // The daemon now reads the requests that have waited in its socket.
+        stage.cluster.segment.node("edge-a").host().continue_all().unwrap();
+        let has_joined = |status: &Snapshot| status.view.as_ref().is_some_and(|view| view.members.len() == 3);
+        assert!(stage.cluster.wait_status("edge-b", PATIENCE, has_joined).is_some(), "{}", stage.logs());
+        let counted = run(stage.cluster.segment.switch(), "nft list table netdev test");
+        assert!(counted.contains("packets 0 "), "{counted}\n{}", stage.logs());
+    });
+}
+
+/// Like a hypervisor that delivers only frames for the address of the virtual machine.
+#[test]
+fn status_names_a_dropped_address() {
+    in_a_patient_lab(|| {
+        let stage = &mut with_mac();
+        on_port(stage, "lan-10", "egress", &format!("ether daddr {MAC} drop"));
+        stage.start_all().unwrap();
+        let names_it = |status: &Snapshot| {
+            let notes = status.vips.iter().filter_map(|vip| vip.note.as_ref());
+            notes.filter(|note| note.message.contains(&format!("nobody answered at {MAC}; a switch"))).count() == 2
+        };
+        let status = stage.cluster.wait_status("edge-c", PATIENCE, names_it);
+        assert!(status.is_some(), "{:?}\n{}", stage.cluster.status("edge-c"), stage.logs());
+    });
+}
