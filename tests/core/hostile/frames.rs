@@ -6,10 +6,12 @@ use proptest::prelude::*;
 use rendezvip_core::announce::conflict::{Claim, Conflicts, Verdict};
 use rendezvip_core::announce::frames::LocalInterface;
 use rendezvip_core::announce::responder::answer;
+use rendezvip_core::announce::users::Users;
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::time::Instant;
+use rendezvip_core::wire::echo;
 use rendezvip_core::wire::ethernet::MacAddr;
-use rendezvip_core::wire::frame::Frame;
+use rendezvip_core::wire::frame::{Body, Frame};
 
 fn port() -> LocalInterface {
     let own: [IpAddr; 2] = ["10.99.0.10".parse().unwrap(), "fe80::a".parse().unwrap()];
@@ -25,11 +27,20 @@ fn vectors() -> Vec<Vec<u8>> {
         .collect()
 }
 
+/// The replies of routers to the check of a new owner.
+fn echoes() -> Vec<Vec<u8>> {
+    let reply = |(vip, router): (&str, &str)| {
+        let echo = echo::Repr::request(vip.parse().unwrap(), router.parse().unwrap()).unwrap().reply();
+        Frame { destination: port().mac, source: MacAddr([2; 6]), body: Body::Echo(echo) }.to_bytes()
+    };
+    [("10.99.0.100", "10.99.0.1"), ("fd99::100", "fe80::1")].map(reply).into()
+}
+
 /// A genuine frame of which some bytes were changed, and the end cut off.
 fn mutants() -> impl Strategy<Value = Vec<u8>> {
     let changes = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4);
-    (prop::sample::select(vectors()), changes, any::<prop::sample::Index>(), any::<bool>()).prop_map(
-        |(mut frame, changes, cut, cuts)| {
+    (prop::sample::select([vectors(), echoes()].concat()), changes, any::<prop::sample::Index>(), any::<bool>())
+        .prop_map(|(mut frame, changes, cut, cuts)| {
             for (at, value) in changes {
                 let at = at.index(frame.len());
                 frame[at] = value;
@@ -38,12 +49,19 @@ fn mutants() -> impl Strategy<Value = Vec<u8>> {
                 frame.truncate(cut.index(frame.len()));
             }
             frame
-        },
-    )
+        })
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
+
+    /// Small bytes are the tags of both address families.
+    #[test]
+    fn lists_of_users_are_safe(bytes in prop::collection::vec(prop_oneof![0..2_u8, any::<u8>()], 0..300)) {
+        for ((vip, _), mac) in Users::default().receive(Instant::ZERO, &bytes, |vip| vip.address().is_ipv4()) {
+            prop_assert!(vip.address().is_ipv4() && mac.is_unicast());
+        }
+    }
 
     /// A mutant that parses can be emitted and answered.
     #[test]
