@@ -63,13 +63,15 @@ impl Engine {
             return;
         }
         let mut ends = std::mem::take(&mut self.resting.ends);
-        let is_over = |vip: &Vip, end: &mut Instant| {
+        let is_over = |(vip, end): &(&Vip, &Instant)| {
+            let vip = **vip;
             let is_expected =
-                self.absences.owner(*vip) == Some(self.protocol.me()) || self.vips.starting().contains(vip);
-            let goes_on = now < *end && is_expected && !self.has_failing_check(*vip);
-            if self.vips.serves(*vip) { self.vips.attached().contains(vip) } else { !goes_on }
+                self.absences.owner(vip) == Some(self.protocol.me()) || self.vips.starting().contains(&vip);
+            let goes_on = now < **end && is_expected && !self.has_failing_check(vip);
+            if self.vips.serves(vip) { self.vips.attached().contains(&vip) } else { !goes_on }
         };
-        let over: Vec<Vip> = ends.extract_if(.., is_over).map(|(vip, _)| vip).collect();
+        let over: Vec<Vip> = ends.iter().filter(is_over).map(|(vip, _)| *vip).collect();
+        over.iter().for_each(|vip| _ = ends.remove(vip));
         for vip in over.iter().filter(|vip| !self.connections.keeps(**vip)) {
             self.vips.end_linger_by(*vip, now);
         }
