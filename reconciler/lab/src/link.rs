@@ -39,6 +39,9 @@ pub fn mac_text(mac: Mac) -> String {
     mac.map(|byte| format!("{byte:02x}")).join(":")
 }
 
+/// The attribute with the bridge of an entry (linux/neighbour.h).
+const NDA_MASTER: u16 = 9;
+
 /// A connection to the kernel's routing socket, in the namespace of the thread that opened it.
 #[derive(Debug)]
 pub struct Links {
@@ -124,6 +127,20 @@ impl Links {
             }
             _ => Err(io::Error::other(format!("no counters of {name}"))),
         }
+    }
+
+    /// The index of the port at which a bridge has learnt a hardware address.
+    pub fn port_of(&mut self, bridge: &str, mac: Mac) -> io::Result<u32> {
+        // struct ndmsg: family, padding, index of the port, state, flags, type.
+        let mut header = [0; 12];
+        header[0] = libc::AF_BRIDGE as u8;
+        let index = if_nametoindex(bridge)?;
+        let entry = self.ask(libc::RTM_GETNEIGH, NLM_F_ACK, &header, |writer| {
+            writer.put(libc::NDA_LLADDR, &mac);
+            writer.put_ne32(NDA_MASTER, index);
+        })?;
+        let port = entry.get(4..).and_then(|rest| rest.first_chunk()).ok_or(io::ErrorKind::NotFound)?;
+        Ok(u32::from_ne_bytes(*port))
     }
 
     /// Adds a link; `info` writes its kind.

@@ -281,8 +281,23 @@ impl<'a> Trial<'a> {
     /// The host that claims each VIP now.
     fn claimed(&self) -> BTreeMap<IpAddr, String> {
         let since = now().before(FRESH);
-        let all = self.guests.iter().flat_map(|guest| guest.bystander.claimants(since));
-        all.filter_map(|(vip, mac)| Some((vip, self.macs.get(&mac)?.clone()))).collect()
+        let of_guest =
+            |(at, guest): (usize, &Guest)| guest.bystander.claimants(since).into_iter().zip(std::iter::repeat(at));
+        let all = self.guests.iter().enumerate().flat_map(of_guest);
+        all.filter_map(|((vip, mac), network)| Some((vip, self.host_at(network, mac)?.clone()))).collect()
+    }
+
+    /// The host with a hardware address. A virtual one belongs to the host at the same port of the bridge.
+    fn host_at(&self, network: usize, mac: Mac) -> Option<&String> {
+        self.macs.get(&mac).or_else(|| {
+            let own: Vec<Mac> = self.macs.keys().copied().collect();
+            let beside = self.switch.run(move || {
+                let mut links = Links::open().ok()?;
+                let port = links.port_of(&bridge(network), mac).ok()?;
+                own.into_iter().find(|own| links.port_of(&bridge(network), *own).is_ok_and(|its| its == port))
+            });
+            self.macs.get(&beside?)
+        })
     }
 
     /// Waits until each VIP is where it should be. While `dead` is dead, any other host will do.

@@ -518,11 +518,12 @@ impl Source {
         best.map_or(name, |known| known.desired.digest)
     }
 
-    /// The known digest of this revision, if it differs. The loaded one decides: an earlier build may have saved the running one.
+    /// A known digest of this revision, if none is the same. An earlier build may have saved the running one with its incomplete digest.
     fn other_digest(&self, revision: &Revision, digest: Digest) -> Option<Digest> {
         let loaded = self.loaded.as_ref().map(|(known, digest)| (known, *digest));
-        let mut known = loaded.into_iter().chain(self.running().zip(self.running_digest()));
-        known.find(|(known, _)| *known == revision).map(|(_, known)| known).filter(|known| *known != digest)
+        let known = loaded.into_iter().chain(self.running().zip(self.running_digest()));
+        let known: Vec<Digest> = known.filter(|(known, _)| *known == revision).map(|(_, known)| known).collect();
+        known.first().copied().filter(|_| !known.contains(&digest))
     }
 
     fn activate(&mut self, load: Load) {
