@@ -24,7 +24,7 @@ use crate::top;
 const ON_HOSTS: [&str; 2] = ["sh host", "sh cluster"];
 
 /// Codes whose examples cannot run here, and the reason. Unit tests compare the manual with most of their messages.
-const NOT_PROVOKED: [(&str, &str); 15] = [
+const NOT_PROVOKED: [(&str, &str); 16] = [
     ("RV0305", "the kernel has to have no nf_tables"),
     ("RV0306", "the kernel has to lack hooks of nftables"),
     ("RV0320", "another process has to block the host at real-time priority, which no user namespace allows"),
@@ -36,6 +36,7 @@ const NOT_PROVOKED: [(&str, &str); 15] = [
     ("RV0350", "the one host has no address of the repository that it could lose"),
     ("RV0351", "the wall clocks of two hosts have to differ, and namespaces share one"),
     ("RV0360", "a process has to own an nftables table, as in `refused_connection_table_is_not_ready`"),
+    ("RV0442", "the cluster has to be a pair, as in `pair_needs_no_server_until_a_tie`"),
     ("RV0601", "a command has to arrive at the moment in which the daemon ends"),
     ("RV0612", "a handover has to take longer than the wait for it"),
     ("RV0706", "a seccomp filter has to refuse random bytes"),

@@ -110,6 +110,16 @@ fn pair_keeps_its_master() {
 }
 
 #[test]
+fn third_machine_breaks_the_tie() {
+    for (url, has_git) in [("git@10.250.0.1:vips.git", true), ("git@lb2:vips.git", false)] {
+        let report = import_with_plan("keepalived", &["pair/lb1.conf", "pair/lb2.conf", "--url", url]);
+        assert_eq!(file(&report, "cluster.yaml").contains("tieBreaker: git"), has_git, "{report}");
+        assert_eq!(report.contains("partition: available"), !has_git, "{report}");
+        assert!(file(&report, "hosts/lb1.yaml").contains(url) && !report.contains("git.example"), "{report}");
+    }
+}
+
+#[test]
 fn crossed_instances_keep_their_masters() {
     let shown = import("keepalived", &["cross/web-1.conf", "cross/web-2.conf", "cross/web-3.conf"]);
     insta::assert_snapshot!("keepalived-cross", shown);

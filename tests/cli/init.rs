@@ -45,6 +45,23 @@ fn printed_commands_push_a_valid_cluster() {
 }
 
 #[test]
+fn two_nodes_can_do_without_each_other() {
+    for (url, has_git) in [
+        ("--url https://10.98.0.1/vips.git", true),
+        ("--url https://10.99.0.100/vips.git", false),
+        ("--url https://edge-b.example/vips.git", false),
+        ("--url /srv/vips.git", false),
+        ("", false),
+    ] {
+        let home = Home::new();
+        home.run(&format!("rendezvip init --nodes edge-a=10.99.0.10,edge-b=10.99.0.11 --vips 10.99.0.100 {url}"));
+        assert_eq!(home.read("vips/cluster.yaml").contains("tieBreaker: git"), has_git, "{url}");
+        assert_eq!(home.read("vips/pools/web.yaml").contains("partition: available"), !has_git, "{url}");
+        assert!(!home.run("rendezvip validate vips 2>&1").contains("warning"), "{url}");
+    }
+}
+
+#[test]
 fn keys_are_private_and_outside_the_repository() {
     let Some(_) = needs::program("openssh-client", "ssh-keygen") else { return };
     let home = Home::new();

@@ -95,6 +95,27 @@ groups:
           summary: "{{ $labels.job }}: up to {{ $value }} % of the packets between two nodes are lost"
           description: No VIP moves, because either node may be at fault, or a switch. `rendezvip status` names both nodes.
 
+      - alert: RendezvipPathDown
+        expr: rendezvip_path_down == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: {{ $labels.instance }} has lost one of its paths to a peer"
+          description: Another path still works. `rendezvip status` names the address.
+
+      - alert: RendezvipNotArmed
+        # A node that is away or drained has an alert of its own.
+        expr: >-
+          min by (job) (rendezvip_tie_armed) == 0
+          unless on (job) (rendezvip_members{state!="alive"} > 0 or rendezvip_draining == 1)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }}: the failure of one node may stop all VIPs"
+          description: A node of the pair could not win a tie. `rendezvip status` has the reason.
+
       - alert: RendezvipHostDrift
         expr: rendezvip_host_drift > 0
         for: 2m

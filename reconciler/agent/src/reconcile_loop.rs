@@ -36,8 +36,10 @@ use rendezvip_core::engine::report::Report;
 use rendezvip_core::manifest::desired::{Desired, Pool};
 use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::membership::protocol::{Forming, Recorded};
-use rendezvip_core::name::{CheckName, NodeName};
+use rendezvip_core::membership::ticket::{News, Request};
+use rendezvip_core::name::{CheckName, ClusterName, NodeName};
 use rendezvip_core::note::{Note, Reason};
+use rendezvip_core::phrase::shorten;
 use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::revision::Revision;
 use rendezvip_core::source::problem::{Code, Problem};
@@ -61,6 +63,8 @@ const MAX_LOADED: usize = 16;
 /// Interval at which a node without a majority reads which voters the status branch names: a person may have formed the cluster
 /// without it.
 const RECORD_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval at which a node of a pair finds the addresses through which it reaches its ticket.
+const WAY_INTERVAL: Duration = Duration::from_secs(600);
 /// The answer to `rollout pass` without a reason for it.
 const NO_COMMIT_WAITS: &str =
     "error[RV0619]: no commit waits here\n  = help: `rendezvip rollout` shows what a cluster waits for";
@@ -109,6 +113,8 @@ pub struct LoopState {
     established: bool,
     /// When to read the recorded voters next, unless the view is established.
     read_voters_at: Instant,
+    /// When to find the way to the ticket next.
+    find_way_at: Instant,
     /// Whether git was told to fetch the history of the status branch.
     has_asked_for_status: bool,
     push_pause_until: Instant,
@@ -222,6 +228,12 @@ impl ReconcileLoop {
                 let consequence = "after a restart, this node may not know which VIPs it owned last";
                 self.state_writer.save(consequence, move |state| state.save_owners(&owners));
             }
+            Message::Ticket(cluster, request) => self.ask_ticket(now, cluster, request),
+            Message::TicketSeen(serial) => {
+                let consequence = "after a restart, this node may not notice that the git server has lost a ticket";
+                self.state_writer.save(consequence, move |state| state.save_ticket_seen(serial));
+            }
+            Message::Git(Outcome::Ticket(news)) => self.inlet.put(Event::Ticket(Box::new(news))),
             Message::PeerHas(_) => self.source.reconcile(now),
             Message::Git(Outcome::Pulled(id, seen)) => {
                 self.learn_lifelines();
@@ -253,6 +265,17 @@ impl ReconcileLoop {
         }
     }
 
+    /// Passes a request on to git, and looks at the way there now and then.
+    fn ask_ticket(&mut self, now: Instant, cluster: ClusterName, request: Box<Request>) {
+        let Some(git) = self.git.as_ref().filter(|git| git.ticket(cluster, request.clone())) else {
+            let why = if self.git.is_some() { "git is busy" } else { "the node configuration names no git repository" };
+            return self.inlet.put(Event::Ticket(Box::new(News::Answer(*request, Err(why.to_owned())))));
+        };
+        if now >= self.state.find_way_at && git.find_way() {
+            self.state.find_way_at = now + WAY_INTERVAL;
+        }
+    }
+
     fn execute(&mut self, command: ControlCommand) -> Answer {
         let now = clock::now();
         match command {
@@ -270,6 +293,8 @@ impl ReconcileLoop {
             }
             ControlCommand::Reconcile { accept_history: None } => {
                 self.source.reconcile(now);
+                self.state.find_way_at = now;
+                self.inlet.put(Event::Ticket(Box::new(News::Try)));
                 if let Some(watch) = &self.watch {
                     watch.read_now();
                 }
@@ -733,15 +758,5 @@ impl ReconcileLoop {
         let Some((revision, newest)) = revision.zip(report.newest.as_ref()) else { return };
         let Some(problem) = undeclared(&self.me, revision, &newest.desired) else { return };
         say_not_ready(conditions, problem.code.reason(), &problem.to_string());
-    }
-}
-
-/// The first line, cut to 300 characters: each datagram with a record contains the notes.
-fn shorten(text: String) -> String {
-    const MAX_CHARACTERS: usize = 300;
-    let line = text.lines().next().unwrap_or_default();
-    match line.char_indices().nth(MAX_CHARACTERS) {
-        Some((at, _)) => format!("{}…", &line[..at]),
-        None => line.to_owned(),
     }
 }

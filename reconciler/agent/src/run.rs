@@ -53,6 +53,7 @@ use rendezvip_core::engine::recording::{BUILD, EngineConfig};
 use rendezvip_core::history::{Journal, LogId};
 use rendezvip_core::manifest::agent_file::{self, AgentFile};
 use rendezvip_core::membership::protocol::{Birth, next_epoch};
+use rendezvip_core::membership::ticket::News;
 use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::source::{Config, Source};
@@ -189,6 +190,7 @@ fn start(
     inlet.put(Event::Damped(damped.collect()));
     inlet.put(Event::Owners(state.owners()?));
     inlet.put(Event::Strains(state.strains()));
+    state.ticket_seen().into_iter().for_each(|serial| inlet.put(Event::Ticket(Box::new(News::Seen(serial)))));
     inlet.put(Event::DefinedChecks(file.checks.keys().cloned().collect()));
     if !kept.is_empty() {
         tracing::info!(vips = kept.len(), "open connections from before the restart stay open on this node");
@@ -351,7 +353,12 @@ impl Daemon {
             tracing::warn!(reason = %obstacle.reason, detail = %obstacle.message, "this stop causes an outage (RV0630)");
         }
         if event_loop_ended.recv_timeout(HANDOVER_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
-            tracing::warn!("other nodes have not taken over all VIPs in time; this node releases them now and stops");
+            // One of a pair may only be waiting for a push.
+            if !shared.published().is_some_and(|it| it.report.tie.is_some() && it.report.attached.is_empty()) {
+                tracing::warn!(
+                    "other nodes have not taken over all VIPs in time; this node releases them now and stops"
+                );
+            }
             inlet.put(Event::Abandon);
         }
         let Ok(mut event_loop) = event_thread.join() else {

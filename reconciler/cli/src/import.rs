@@ -18,6 +18,7 @@ use clap::{Args, Subcommand};
 
 use super::args::Format;
 use super::exit::Exit;
+use super::init::remote::Remote;
 use super::plan::Forecast;
 use super::terminal;
 use rendezvip_agent::source::directory;
@@ -80,6 +81,9 @@ struct Common {
     /// Names and addresses of the nodes
     #[arg(long, value_name = "NAME=ADDRESS,…", value_delimiter = ',', value_parser = node)]
     nodes: Vec<(NodeName, IpAddr)>,
+    /// The git repository that the nodes will follow. If it is on a third machine, it breaks the tie of two hosts
+    #[arg(long, value_name = "URL")]
+    url: Option<String>,
     /// The name of the cluster
     #[arg(long, value_name = "NAME", default_value = "imported")]
     cluster: ClusterName,
@@ -151,6 +155,7 @@ fn attempt(program: &Program, common: &Common, stdout: Stdio) -> (Exit, Vec<u8>)
     for (name, address) in &common.nodes {
         command.arg("--nodes").arg(format!("{name}={address}"));
     }
+    command.args(common.url.iter().map(|url| format!("--url={url}")));
     command.arg("--").args(&common.files).stdout(stdout);
     match command.spawn().and_then(std::process::Child::wait_with_output) {
         Ok(output) if output.status.success() => (Exit::Fine, output.stdout),
@@ -186,7 +191,7 @@ impl keepalived::Files for Disk {
 }
 
 fn draft(from: &Program, common: &Common) -> Result<Draft, Failure> {
-    let draft = match from {
+    let mut draft = match from {
         Program::Keepalived(_) => keepalived::import(&Disk, &common.files, &common.nodes, common.cluster.clone())?,
         Program::Metallb(_) => {
             let read = |path: &PathBuf| {
@@ -202,6 +207,12 @@ fn draft(from: &Program, common: &Common) -> Result<Draft, Failure> {
     };
     if draft.pools.is_empty() {
         return Err(without_pools(&draft, from));
+    }
+    if let Some(url) = &common.url {
+        let remote =
+            Remote::parse(url).map_err(|help| Failure::new("RV0650", "the nodes cannot follow this URL", help))?;
+        let is_third = trial::desired(&draft, "").is_ok_and(|desired| remote.is_third_machine(&desired));
+        draft.follow(remote.url, is_third);
     }
     Ok(draft)
 }

@@ -6,7 +6,7 @@
 mod creation;
 mod files;
 mod keys;
-mod remote;
+pub mod remote;
 mod settings;
 
 use std::fmt::Write as _;

@@ -15,11 +15,13 @@ use super::exit::Exit;
 use super::node_client::{NodeArgs, NodeClient, POLL_INTERVAL, node_file};
 use super::terminal;
 use rendezvip_agent::disk::state;
+use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_agent::system::clock;
 use rendezvip_core::engine::may_stop::{Obstacle, StopReason, obstacles, vips_to_rank};
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::agent_file::AgentFile;
 use rendezvip_core::manifest::diagnostic::printable;
+use rendezvip_core::membership::ticket::TicketTimes;
 use rendezvip_core::name::NodeName;
 
 /// Tell whether this node can stop now without an outage
@@ -34,7 +36,7 @@ pub struct MayStop {
     #[arg(long, value_name = "REASON", value_delimiter = ',', value_parser = reason)]
     #[allow(clippy::doc_markdown, reason = "this is help text")]
     ignore: Vec<StopReason>,
-    /// Wait until the answer is yes
+    /// Wait until the answer is yes. With `tieBreaker: git`, both nodes first try a push
     #[arg(long)]
     wait: bool,
     /// Time limit for --wait
@@ -72,6 +74,9 @@ pub fn run(args: &MayStop) -> Exit {
         Err(error) => return terminal::fail(&error),
     };
     let is_ignored = |obstacle: &Obstacle| args.ignore.contains(&obstacle.reason);
+    if args.wait {
+        try_tickets(&NodeClient::of(&file));
+    }
     let start = clock::now();
     let (node, found) = loop {
         let answer = ask(&file);
@@ -105,6 +110,18 @@ pub fn run(args: &MayStop) -> Exit {
     let reasons = words(obstacles.iter().map(|obstacle| &obstacle.reason), ",");
     let help = format!("`rendezvip status` shows the other nodes; `--ignore {reasons}` accepts the outage");
     terminal::fail(&Failure::new("RV0630", message, help))
+}
+
+/// Lets both nodes of a pair push a trial ticket, and waits until a failure would show. The last trial may be an hour old.
+fn try_tickets(client: &NodeClient) {
+    let ties = client.status().into_iter().flat_map(|(status, _)| status.members).filter_map(|member| member.tie);
+    if let Some(millis) = ties.filter_map(|tie| tie.push_millis).max()
+        && client.send(&ControlCommand::Reconcile { accept_history: None }).is_ok()
+    {
+        /// The time in which the peer's verdict reaches the status.
+        const REPORTED: Duration = Duration::from_millis(500);
+        std::thread::sleep(TicketTimes::overdue(Duration::from_millis(millis.into())) + REPORTED);
+    }
 }
 
 /// The warning for a command that prepares a stop, if the node may not stop. The command itself reports a daemon that does not answer.

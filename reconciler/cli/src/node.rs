@@ -92,7 +92,7 @@ fn add(mut edit: Edit, args: &Add) -> Result<(), Failure> {
     let ports: BTreeSet<u16> = edit.desired.nodes.values().map(|node| node.address.port()).collect();
     let port = ports.first().filter(|_| ports.len() == 1).copied().unwrap_or(DEFAULT_PORT);
     let labels: BTreeMap<String, String> = args.label.iter().cloned().collect();
-    let node = Node { labels, address: SocketAddr::new(address, port), weight: u8::from(!args.witness), cordon: false };
+    let node = Node { labels, weight: u8::from(!args.witness), ..Node::at(SocketAddr::new(address, port)) };
     let text = document(name, &node);
 
     let last = edit.desired.nodes.keys().next_back().map(NodeName::to_string).unwrap_or_default();

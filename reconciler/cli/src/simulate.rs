@@ -13,7 +13,7 @@ use super::exit::Exit;
 use super::{replay, terminal};
 use rendezvip_core::digest::Digest;
 use rendezvip_core::duration::written;
-use rendezvip_core::manifest::desired::{Failover, Profile, Spread};
+use rendezvip_core::manifest::desired::{Failover, Profile, Spread, TieBreaker};
 use rendezvip_core::sim::{Breach, Faults, Options, Outage, Report, Violation, run as simulate};
 use rendezvip_core::time::Instant;
 
@@ -24,9 +24,9 @@ const EXPLAINED: Duration = Duration::from_secs(600);
 ///
 /// Nodes crash, hang, lose their disks and restart with other builds; datagrams and frames are lost, duplicated and
 /// delayed; links fail in one direction or both; commits change pools and nodes, and wait for holds and soaks; clocks
-/// run 1 % apart or stop. A checker outside the nodes verifies that two nodes never answer for one VIP, and that a
-/// client reaches a healthy owner of every VIP once the faults end. The same arguments give the same trace. Exits 1 if
-/// a check fails.
+/// run 1 % apart or stop; the git server of a pair loses and delays pushes. A checker outside the nodes verifies that
+/// two nodes never answer for one VIP, and that a client reaches a healthy owner of every VIP once the faults end. The
+/// same arguments give the same trace. Exits 1 if a check fails.
 #[derive(Debug, Args)]
 pub struct Simulate {
     /// Number of nodes
@@ -53,6 +53,9 @@ pub struct Simulate {
     /// Heartbeat that the repository declares, such as 100ms [default: the nodes choose shorter leases where they can]
     #[arg(long, value_name = "DURATION", value_parser = heartbeat)]
     heartbeat: Option<Duration>,
+    /// Tie-breaker of the cluster [default: random, and commits change it]
+    #[arg(long, value_enum)]
+    tie_breaker: Option<Tie>,
     /// Stop at this simulated second
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     until: Option<Duration>,
@@ -63,7 +66,7 @@ pub struct Simulate {
     ///
     /// Instead of a simulation, the engine of one node takes in the recorded events at the recorded times. Exits 1 at
     /// the first event that leads to other actions, and if the file is incomplete.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "vips", "hours", "seed", "loss", "faults", "profile", "heartbeat", "until"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "vips", "hours", "seed", "loss", "faults", "profile", "heartbeat", "tie_breaker", "until"])]
     replay: Option<PathBuf>,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
@@ -99,6 +102,13 @@ enum Kind {
 enum Speed {
     Default,
     Fast,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Tie {
+    None,
+    Git,
+    Gateway,
 }
 
 /// A decimal with at most six places, in millionths.
@@ -204,6 +214,11 @@ pub fn run(args: &Simulate) -> Exit {
             Kind::None => Faults::None,
         },
         failover: args.heartbeat.map_or(failover, |heartbeat| Failover::declared(heartbeat, profile)),
+        tie_breaker: args.tie_breaker.map(|tie| match tie {
+            Tie::None => TieBreaker::None,
+            Tie::Git => TieBreaker::Git,
+            Tie::Gateway => TieBreaker::Gateway,
+        }),
         spread: Spread::None,
         without: Vec::new(),
         stop_at_violation: true,

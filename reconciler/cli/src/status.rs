@@ -126,6 +126,7 @@ pub fn human(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
     });
     text += &table(["NODE", "STATE", "SINCE", "VIPS", "REVISION", "VERSION", "NOTE"], members);
     text += &failover_times(snapshot);
+    text.extend(snapshot.tie().map(|tie| format!("tie-breaker: {}\n", printable(&tie.sentence))));
     let vips = snapshot.vips.iter().map(|vip| {
         [
             vip.vip.to_string(),

@@ -25,6 +25,10 @@ words! {
         Behind = "Behind",
         /// Datagrams get lost between the node and others.
         BadLink = "BadLink",
+        /// One of several paths between the node and others is down.
+        PathDown = "PathDown",
+        /// The node takes no VIP of a silent peer, because its gateway does not answer.
+        NoGateway = "NoGateway",
         /// The node refuses the newest revision, or does not reach its source.
         Stalled = "Stalled",
         /// Another program changed the host so that it endangers VIPs.

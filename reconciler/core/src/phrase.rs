@@ -21,6 +21,16 @@ pub fn and_more(others: usize) -> String {
     if others == 0 { String::new() } else { format!(" and {others} more") }
 }
 
+/// The first line, cut to 300 characters: each datagram with a record contains the notes.
+pub fn shorten(text: String) -> String {
+    const MAX_CHARACTERS: usize = 300;
+    let line = text.lines().next().unwrap_or_default();
+    match line.char_indices().nth(MAX_CHARACTERS) {
+        Some((at, _)) => format!("{}…", &line[..at]),
+        None => line.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

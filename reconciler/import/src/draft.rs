@@ -17,6 +17,10 @@ pub(crate) use rendezvip_core::yaml::scalar;
 /// The placeholder for the URL of the repository. No server has a name in `.example` (RFC 2606).
 pub const URL: &str = "ssh://git@git.example/vips.git";
 
+/// The start of the note on two nodes, and the command of its decision.
+const NO_MAJORITY: &str = "two nodes have no majority without each other";
+const STRICT_POOLS: &str = "sed -i '/partition: available/d' pools/*.yaml   # only with a third machine";
+
 /// The result of an import.
 #[derive(Debug)]
 pub struct Draft {
@@ -24,6 +28,10 @@ pub struct Draft {
     pub cluster: ClusterName,
     /// Placement of the VIPs.
     pub placement: PlacementMode,
+    /// The repository that the nodes follow, if it is known.
+    pub url: Option<String>,
+    /// `tieBreaker: git`.
+    pub has_tie_breaker: bool,
     /// Nodes by name.
     pub nodes: BTreeMap<NodeName, NodeDraft>,
     /// Pools by name.
@@ -207,6 +215,8 @@ impl Draft {
         Self {
             cluster,
             placement: PlacementMode::Balanced,
+            url: None,
+            has_tie_breaker: false,
             nodes: BTreeMap::new(),
             pools: BTreeMap::new(),
             hosts: BTreeMap::new(),
@@ -240,13 +250,13 @@ impl Draft {
             0 | 1 => return,
             2 => (
                 format!(
-                    "two nodes have no majority without each other, so the pools are `partition: available`: as with {from}, both nodes own the \
+                    "{NO_MAJORITY}, so the pools are `partition: available`: as with {from}, both nodes own the \
                      VIPs while they cannot reach each other"
                 ),
-                "While two nodes cannot reach each other, both serve. To avoid it, add a third machine to nodes/ with `weight: 0`, and remove \
-                 `partition` from the pools."
+                "While two nodes cannot reach each other, both serve. To avoid it, import again with --url of a repository on a third machine, \
+                 or add a third machine to nodes/ with `weight: 0` and remove `partition` from the pools."
                     .to_owned(),
-                "sed -i '/partition: available/d' pools/*.yaml   # only with a third machine",
+                STRICT_POOLS,
             ),
             _ => (
                 format!(
@@ -264,6 +274,21 @@ impl Draft {
         self.decisions.push(Action { node: None, task, commands: vec![command.to_owned()] });
     }
 
+    /// The nodes follow this repository. On a third machine, it breaks the tie of two nodes, whose pools then have one owner at most.
+    pub fn follow(&mut self, url: String, is_third_machine: bool) {
+        self.url = Some(url);
+        let weighed = self.notes.iter().find(|note| note.message.starts_with(NO_MAJORITY)).cloned();
+        let Some(weighed) = weighed.filter(|_| is_third_machine) else { return };
+        self.has_tie_breaker = true;
+        self.pools.values_mut().for_each(|pool| pool.available = false);
+        self.decisions.retain(|decision| decision.commands != [STRICT_POOLS]);
+        self.notes.remove(&weighed);
+        let message = format!(
+            "{NO_MAJORITY}, so the cluster has `tieBreaker: git`: there is no split brain, but a takeover needs a push to the git server"
+        );
+        self.notes.insert(Note { message, ..weighed });
+    }
+
     /// The files, by path below the directory to write to.
     pub fn files(&self, from: &str) -> BTreeMap<String, String> {
         let mut files = BTreeMap::new();
@@ -273,8 +298,9 @@ impl Draft {
         };
         let text = format!(
             "# Imported from {from}.\napiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: {}}}\nspec:\n  \
-             placement: {placement}\n",
-            scalar(self.cluster.as_str())
+             placement: {placement}\n{}",
+            scalar(self.cluster.as_str()),
+            if self.has_tie_breaker { "  tieBreaker: git\n" } else { "" }
         );
         files.insert("cluster.yaml".to_owned(), text);
         for (name, node) in &self.nodes {
@@ -287,7 +313,7 @@ impl Draft {
         let plain = HostDraft::default();
         for name in self.nodes.keys() {
             let host = self.hosts.get(name).unwrap_or(&plain);
-            files.insert(format!("hosts/{name}.yaml"), host.file(name, from));
+            files.insert(format!("hosts/{name}.yaml"), host.file(name, from, self.url.as_deref()));
             files.extend(host.scripts().map(|(hook, text)| (format!("hosts/{name}.{hook}"), text)));
         }
         files
@@ -389,12 +415,15 @@ impl PoolDraft {
 }
 
 impl HostDraft {
-    fn file(&self, name: &NodeName, from: &str) -> String {
+    fn file(&self, name: &NodeName, from: &str, url: Option<&str>) -> String {
+        let placeholder =
+            || format!("{URL}   # placeholder: enter the URL of the repository that holds these manifests");
+        let url = url.map_or_else(placeholder, |url| scalar(url).to_string());
         let mut text = format!(
             "# The configuration of node {name}, from {from}. Install it as /etc/rendezvip/node.yaml on that host.\n\
              # The .rendezvipignore in this directory keeps the file out of the manifests.\n\
              apiVersion: rendezvip/v1\nkind: Agent\nnode: {}\nsource:\n  git:\n    \
-             url: {URL}   # placeholder: enter the URL of the repository that holds these manifests\n",
+             url: {url}\n",
             scalar(name.as_str())
         );
         if !self.checks.is_empty() {

@@ -30,6 +30,10 @@ pub struct Layout {
     pub fast: bool,
     /// `heartbeat`, if it differs from the default.
     pub heartbeat: Option<Duration>,
+    /// Additional lines for the `spec` of the Cluster.
+    pub cluster: String,
+    /// The nodes have their addresses on eth0, and those on eth1 as `otherAddresses`. This needs `gossip_network`.
+    pub second_path: bool,
     /// Additional lines for the agent file of each node.
     pub agent: String,
     /// Every node reads the operator's clone as a directory instead of following git.
@@ -120,12 +124,18 @@ impl Cluster {
         let name = self.layout.site.as_deref().unwrap_or("lab");
         let cluster = format!(
             "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: {name}}}\nspec:\n  \
-             failover: {{profile: {profile}{heartbeat}}}\n"
+             failover: {{profile: {profile}{heartbeat}}}\n{}",
+            self.layout.cluster
         );
         let node = |node: &Node| {
-            let address = if self.layout.gossip_network { node.seat().back() } else { node.seat().v4() };
+            let (front, back) = (node.seat().v4(), node.seat().back());
+            let (address, more) = match (self.layout.gossip_network, self.layout.second_path) {
+                (true, true) => (front, format!(", otherAddresses: [{back}]")),
+                (true, false) => (back, String::new()),
+                (false, _) => (front, String::new()),
+            };
             format!(
-                "apiVersion: rendezvip/v1\nkind: Node\nmetadata: {{name: {}}}\nspec: {{address: \"{address}:7847\"}}\n",
+                "apiVersion: rendezvip/v1\nkind: Node\nmetadata: {{name: {}}}\nspec: {{address: \"{address}:7847\"{more}}}\n",
                 node.name()
             )
         };

@@ -48,6 +48,18 @@ impl Repository {
         &self.clone
     }
 
+    /// From now on the server runs these shell commands before it takes a push of a node, and refuses the push if they fail.
+    pub fn before_each_push(&self, commands: &str) -> io::Result<()> {
+        let (hook, new) = (self.bare.join("hooks/pre-receive"), self.bare.join("pre-receive.new"));
+        fs::create_dir_all(self.bare.join("hooks"))?;
+        fs::write(&new, format!("#!/bin/sh\n{commands}\n"))?;
+        fs::set_permissions(&new, std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+        fs::rename(new, hook)?;
+        // The server of a local path inherits the daemon's configuration, which switches hooks off.
+        let config = git2::Config::open(&self.bare.join("config"));
+        config.and_then(|mut config| config.set_str("core.hooksPath", "hooks")).map_err(io::Error::other)
+    }
+
     /// Writes these files in the clone (an empty text deletes one), commits everything and pushes `main`.
     pub fn push(&self, message: &str, files: &[(&str, &str)]) -> Result<Oid, LabError> {
         for (path, text) in files {

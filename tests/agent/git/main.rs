@@ -14,4 +14,5 @@ mod signed;
 mod source;
 mod ssh;
 mod status;
+mod ticket;
 mod trust;

@@ -237,6 +237,7 @@ pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
         cordoned: false,
         connections: None,
         failover: None,
+        tie: None,
     };
     let vip = |address: &str| VipStatus {
         vip: address.parse().unwrap(),

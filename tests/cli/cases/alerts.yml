@@ -316,6 +316,24 @@ tests:
           - labels: ALERTS{alertname="RendezvipBadLink",alertstate="firing",job="lab",severity="warning"}
             value: 1
 
+  - name: One pair loses its git server and a path. In another one, a node is drained.
+    interval: 15s
+    input_series:
+      - {series: 'rendezvip_view_established{job="lab",instance="a"}', values: 1x40}
+      - {series: 'rendezvip_tie_armed{job="lab",instance="a"}', values: 1x9 0x30}
+      - {series: 'rendezvip_path_down{job="lab",instance="a"}', values: 0x9 1x30}
+      - {series: 'rendezvip_view_established{job="dmz",instance="c"}', values: 1x40}
+      - {series: 'rendezvip_tie_armed{job="dmz",instance="c"}', values: 0x40}
+      - {series: 'rendezvip_draining{job="dmz",instance="c"}', values: 1x40}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 9m
+        exp_samples:
+          - labels: ALERTS{alertname="RendezvipNotArmed",alertstate="firing",job="lab",severity="warning"}
+            value: 1
+          - labels: ALERTS{alertname="RendezvipPathDown",alertstate="firing",instance="a",job="lab",severity="warning"}
+            value: 1
+
   - name: The kernel of one node refuses the tables for `spread`. Another node repairs its addresses within a minute.
     interval: 15s
     input_series:

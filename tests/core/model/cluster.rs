@@ -1,4 +1,4 @@
-//! Three nodes, one VIP and their faults, tick by tick.
+//! Three nodes, or two and a git server, one VIP and their faults, tick by tick.
 //!
 //! In: faults. Out: the next [`Cluster`], and whether two nodes ever answered at once. Not here: the search (`main`), the
 //! comparison of states (`fingerprint`).
@@ -16,8 +16,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_core::digest::Digest;
-use rendezvip_core::membership::protocol::{Birth, Forming, OnDisk, Outgoing, Protocol, Start};
+use rendezvip_core::membership::protocol::{Bid, Birth, Forming, OnDisk, Outgoing, Protocol, Start};
 use rendezvip_core::membership::rule::Rule;
+use rendezvip_core::membership::ticket::{Request, TicketTimes};
 use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::membership::view::View;
 use rendezvip_core::name::{InterfaceName, NodeName};
@@ -25,6 +26,7 @@ use rendezvip_core::placement::node_eligibility::NodeEligibility;
 use rendezvip_core::time::Instant;
 
 use super::fingerprint::{Ages, fingerprint};
+use super::forge::{Forge, Trouble};
 
 /// Number of nodes.
 pub const NODES: usize = 3;
@@ -57,9 +59,28 @@ pub struct Pace {
     pub stall: u32,
     pub join: u32,
     pub settle: u32,
+    /// Only two nodes are declared, with `tieBreaker: git`.
+    pub is_pair: bool,
 }
 
 impl Pace {
+    fn nodes(&self) -> usize {
+        NODES - usize::from(self.is_pair)
+    }
+
+    /// A push does not lengthen the lease, so wins come before and after a lapse.
+    fn ticket_times(&self) -> Option<TicketTimes> {
+        let (look, longest) = (TICK * 2, TICK * self.lease);
+        self.is_pair.then_some(TicketTimes {
+            look,
+            pause: look,
+            trial: Duration::MAX,
+            limit: look,
+            margin: TICK,
+            longest,
+        })
+    }
+
     fn timing(&self) -> Timing {
         Timing {
             heartbeat: TICK * self.heartbeat,
@@ -133,6 +154,8 @@ pub enum Fault {
     Drain(usize),
     /// A planned stop.
     Leave(usize),
+    /// The node's connection to the git server has this trouble.
+    Git(usize, Trouble),
 }
 
 /// One step.
@@ -152,6 +175,8 @@ pub enum Step {
     Resume(usize),
     /// An operator resumes the node, also after its goodbye.
     Rejoin(usize),
+    /// The node's connection to the git server recovers.
+    GitMends(usize),
     /// A tick passes.
     Tick,
 }
@@ -173,6 +198,9 @@ struct Node {
     boots: u32,
     /// It has answered again after its lease had ended, without a lapse.
     resumed: bool,
+    ticket_times: Option<TicketTimes>,
+    /// Its request to the git server in this tick.
+    request: Option<Request>,
 }
 
 /// The cluster at one instant.
@@ -184,6 +212,7 @@ pub struct Cluster {
     links: [Link; NODES * NODES],
     /// Waiting in slow links.
     slow: Vec<Datagram>,
+    forge: Arc<Forge>,
     /// Number of faults so far.
     pub faults: u32,
     /// The last fault of this tick. Faults of one tick happen in one order only.
@@ -254,7 +283,7 @@ impl Node {
         self.until = Instant::ZERO;
         self.paused = false;
         self.drained = false;
-        let names = || (0..NODES).map(name).collect();
+        let names = || (0..pace.nodes()).map(name).collect();
         let on_disk = self.disk.clone();
         let birth = Birth { me: name(me), epoch: self.epoch, on_disk, at: now, without: without.to_vec() };
         let mut protocol = Protocol::new(birth, pace.timing());
@@ -284,6 +313,11 @@ impl Node {
             if protocol.is_leaving() {
                 let clean = !protocol.is_member() || protocol.lease().is_none() || protocol.is_established(now);
                 protocol.say_goodbye_if_leaving(!self.held && !self.unstarted && clean);
+            }
+            let bid = if protocol.is_draining() { Bid::Never } else { [Bid::First, Bid::Second][me % 2] };
+            protocol.set_bid(self.ticket_times, bid);
+            if bid == Bid::Never && !self.held && !self.unstarted {
+                protocol.give_up_win(now);
             }
             let changed = protocol.advance(now);
             if changed && let Some(view) = protocol.accepted() {
@@ -331,6 +365,7 @@ impl Node {
         let has_ended = was_held && now >= self.until;
         self.until = protocol.lease().unwrap_or(Instant::ZERO);
         self.resumed |= has_ended && self.held && now < self.until;
+        self.request = protocol.take_ticket_request(now).or(self.request.take());
         let sent = protocol.flush(now);
         self.protocol = Some(protocol);
         sent
@@ -354,8 +389,12 @@ impl Cluster {
                 drained: false,
                 boots: 0,
                 resumed: false,
+                ticket_times: pace.ticket_times(),
+                request: None,
             };
-            node.boot(me, now, &pace, without);
+            if me < pace.nodes() {
+                node.boot(me, now, &pace, without);
+            }
             node.boots = 0;
             Arc::new(node)
         };
@@ -365,6 +404,7 @@ impl Cluster {
             nodes: [node(0), node(1), node(2)],
             links: [const { Link::Up }; NODES * NODES],
             slow: Vec::new(),
+            forge: Arc::default(),
             faults: 0,
             last: 0,
             broken: false,
@@ -426,7 +466,7 @@ impl Cluster {
             steps.extend(menu.iter().map(|fault| Step::Befalls(*fault)).filter(all));
         }
         let may = |fault: Fault| menu.contains(&fault);
-        for node in 0..NODES {
+        for node in 0..self.pace.nodes() {
             for to in (0..NODES).filter(|to| may(Fault::Cut(node, *to)) || may(Fault::Slow(node, *to))) {
                 steps.extend([Step::Mend(node, to)].into_iter().filter(all));
             }
@@ -436,7 +476,7 @@ impl Cluster {
             if may(Fault::Isolate(node)) || may(Fault::Deafen(node)) {
                 steps.extend([Step::Hears(node)].into_iter().filter(all));
             }
-            let one = [Step::Boot(node), Step::Resume(node), Step::Rejoin(node)];
+            let one = [Step::Boot(node), Step::Resume(node), Step::Rejoin(node), Step::GitMends(node)];
             steps.extend(one.into_iter().filter(all));
         }
         steps.push(Step::Tick);
@@ -452,6 +492,7 @@ impl Cluster {
             Step::Boot(node) => 17 + node,
             Step::Resume(node) => 20 + node,
             Step::Rejoin(node) => 30 + node,
+            Step::GitMends(node) => 34 + node,
             Step::Befalls(fault) => 40 + menu.iter().position(|one| one == fault).unwrap_or(0),
         };
         place as u32 + 1
@@ -473,7 +514,9 @@ impl Cluster {
             Step::Boot(node) => self.nodes[node].protocol.is_none(),
             Step::Resume(node) => self.nodes[node].paused,
             Step::Rejoin(node) => self.runs(node) && self.nodes[node].drained,
+            Step::GitMends(node) => self.forge.troubles.get(node).is_some_and(Option::is_some),
             Step::Befalls(fault) => match fault {
+                Fault::Git(node, _) => self.forge.troubles[node].is_none(),
                 Fault::Cut(from, to) | Fault::Slow(from, to) => *link(from, to) == Link::Up,
                 Fault::Mute(node) => any(&[node], &ALL),
                 Fault::Deafen(node) => any(&ALL, &[node]),
@@ -500,6 +543,7 @@ impl Cluster {
                 Arc::make_mut(&mut next.nodes[node]).boot(node, now, &pace, without);
             }
             Step::Resume(node) => Arc::make_mut(&mut next.nodes[node]).paused = false,
+            Step::GitMends(node) => Arc::make_mut(&mut next.forge).troubles[node] = None,
             Step::Rejoin(node) => {
                 let it = Arc::make_mut(&mut next.nodes[node]);
                 it.drained = false;
@@ -535,6 +579,7 @@ impl Cluster {
                 it.unstarted = false;
                 it.waiting.clear();
             }
+            Fault::Git(node, trouble) => Arc::make_mut(&mut self.forge).troubles[node] = Some(trouble),
             Fault::Pause(node) => Arc::make_mut(&mut self.nodes[node]).paused = true,
             Fault::Drain(node) | Fault::Leave(node) => {
                 let it = Arc::make_mut(&mut self.nodes[node]);
@@ -570,6 +615,9 @@ impl Cluster {
         self.judge();
         let through = queue.len();
         self.carry(queue, through);
+        if self.pace.is_pair {
+            self.serve_tickets();
+        }
         for node in 0..NODES {
             let now = self.now;
             if self.runs(node) && self.nodes[node].protocol.as_ref().is_some_and(|it| it.due() <= now) {
@@ -577,6 +625,24 @@ impl Cluster {
                 self.deliver(node, sent);
             }
         }
+    }
+
+    /// The git server answers the requests of the last tick. That of a crashed daemon still arrives.
+    fn serve_tickets(&mut self) {
+        let now = self.now;
+        Arc::make_mut(&mut self.forge).catch_up();
+        for node in (0..2).filter(|node| !self.nodes[*node].paused).collect::<Vec<_>>() {
+            let it = Arc::make_mut(&mut self.nodes[node]);
+            let Some(request) = it.request.take() else { continue };
+            let found = Arc::make_mut(&mut self.forge).answer(node, &request);
+            let sent = it.step(node, now, |protocol| protocol.ticket_answered(now, request, found));
+            self.deliver(node, sent);
+        }
+    }
+
+    /// Whether a node serves because it has won the tie.
+    pub fn has_won(&self, node: usize) -> bool {
+        self.answers(node) && self.nodes[node].protocol.as_ref().is_some_and(|it| it.won_with().is_some())
     }
 
     /// Delivers what a node has just sent, and everything that follows from it at once.
@@ -639,6 +705,10 @@ impl Cluster {
                 (node.held, node.unstarted, node.epoch, node.paused, node.drained, node.resumed).hash(hasher);
                 age(node.until).min(0).hash(hasher);
                 node.disk.configuration.as_ref().map(|disk| disk.number).hash(hasher);
+            }
+            if self.pace.is_pair {
+                let requests = [0, 1].map(|node| &self.nodes[node].request);
+                (&self.forge, serde_json::to_vec(&requests).expect("tickets serialize")).hash(hasher);
             }
             self.links.hash(hasher);
             (self.faults, self.last, self.broken).hash(hasher);

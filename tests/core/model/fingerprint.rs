@@ -148,7 +148,8 @@ impl Walk<'_> {
             return matches!((name, key), ("Protocol", "peers") | ("Peer", "counter"));
         }
         self.oldest = match key {
-            "ack_until" | "lapses_at" => 0,
+            "ack_until" | "lapses_at" | "next_at" | "trial_at" => 0,
+            "acked_at" => self.ages.heartbeat,
             "beat_at" | "silent_since" | "asked_at" => self.ages.heartbeat,
             "echo_sent" | "sent" => self.ages.lease,
             "heard_at" => self.ages.silence,
@@ -170,6 +171,8 @@ impl Walk<'_> {
             ("Protocol", "ladder" | "pauses") | ("Peer", "echoed_at" | "round_trips" | "leased_at") => false,
             // Its digest stands beside it; and the next counter is above all others.
             ("OwnEligibility", "body") | ("Pace", "counter") => false,
+            // The lease is the same for any time of a push, and no disk keeps the serial number.
+            ("Branch", "push" | "is_unsaved") => false,
             ("Peer", "record") | ("Heartbeat", "record_version") => false,
             _ => true,
         }

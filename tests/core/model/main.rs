@@ -1,4 +1,4 @@
-//! A model checker: do three nodes keep one owner, whichever faults happen in whatever order?
+//! A model checker: do three nodes, or a pair with a git server, keep one owner, whichever faults happen in whatever order?
 //!
 //! The simulator (`scenarios`) draws its faults; this tries all of them. A [`World`] names the possible faults and their
 //! number. Each may happen before any tick, and links and nodes recover at any time or never. Time has no bound: without
@@ -10,8 +10,10 @@
 
 mod cluster;
 mod fingerprint;
+mod forge;
 
 use cluster::{Cluster, Fault, NODES, Pace, Step};
+use forge::Trouble;
 use rendezvip_core::membership::rule::Rule;
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
@@ -22,6 +24,7 @@ const LEFT_OUT: &str = "the others go on without a node";
 const CAME_BACK: &str = "a node that restarted comes back";
 const LAPSED: &str = "a lease lapses";
 const RESUMED: &str = "a lease that has ended is renewed";
+const WON: &str = "the second node serves as the winner of a tie";
 const HANDED_BACK: &str = "the VIP returns to the first node";
 
 /// The faults that a cluster at rest may suffer.
@@ -61,13 +64,15 @@ impl Model for World {
             Property::sometimes(CAME_BACK, |_, state: &Cluster| (0..NODES).any(|node| state.came_back(node))),
             Property::sometimes(LAPSED, |_, state: &Cluster| (0..NODES).any(|node| state.lapsed(node))),
             Property::sometimes(RESUMED, |_, state: &Cluster| state.resumed(0)),
+            Property::sometimes(WON, |_, state: &Cluster| state.has_won(1)),
             Property::sometimes(HANDED_BACK, |_, state: &Cluster| state.lapsed(0) && state.answers(0)),
         ]
     }
 }
 
 /// L is 2 ticks, D is 3.
-const QUICK: Pace = Pace { heartbeat: 1, lease: 2, silence: 3, late: 1, stall: 1, join: 3, settle: 2 };
+const QUICK: Pace = Pace { heartbeat: 1, lease: 2, silence: 3, late: 1, stall: 1, join: 3, settle: 2, is_pair: false };
+const PAIR: Pace = Pace { is_pair: true, ..QUICK };
 
 /// Maximum number of states. One that waits for its turn takes about 8 KiB, so the search stays below 4 GiB.
 const MAX_STATES: usize = 450_000;
@@ -89,7 +94,11 @@ fn of_each_link(kinds: &[fn(usize, usize) -> Fault]) -> Vec<Fault> {
 
 /// Tries everything. No property breaks, and each expected event does happen.
 fn holds(what: &str, menu: Vec<Fault>, max: u32, happens: &[&'static str]) {
-    let world = World { pace: QUICK, menu, max, without: Vec::new() };
+    holds_at(QUICK, what, menu, max, happens);
+}
+
+fn holds_at(pace: Pace, what: &str, menu: Vec<Fault>, max: u32, happens: &[&'static str]) {
+    let world = World { pace, menu, max, without: Vec::new() };
     let checker =
         world.checker().finish_when(HasDiscoveries::AnyFailures).target_state_count(MAX_STATES).spawn_bfs().join();
     let (states, depth) = (checker.unique_state_count(), checker.max_depth());
@@ -183,4 +192,41 @@ fn missing_quarantine_is_found() {
     let pace = Pace { lease: 3, silence: 4, ..QUICK };
     let menu = vec![Fault::Isolate(0), Fault::Crash(1), Fault::Crash(2)];
     is_found(&[Rule::WaitAfterBoot, Rule::NamedWhenSteady], pace, menu, 3);
+}
+
+/// These kinds of faults for each node of a pair, and these troubles with git.
+fn of_pair(kinds: &[fn(usize) -> Fault], troubles: &[Trouble]) -> Vec<Fault> {
+    let of =
+        |node| kinds.iter().map(move |kind| kind(node)).chain(troubles.iter().map(move |it| Fault::Git(node, *it)));
+    (0..2).flat_map(of).collect()
+}
+
+#[test]
+fn pair_keeps_one_owner_despite_its_hosts() {
+    let menu = of_pair(&[Fault::Mute, Fault::Pause, Fault::Crash, Fault::Drain, Fault::Leave], &[]);
+    holds_at(PAIR, "a pair", menu, if is_deep() { 3 } else { 2 }, &[WON, LAPSED, CAME_BACK, HANDED_BACK]);
+}
+
+#[test]
+fn pair_keeps_one_owner_despite_its_server() {
+    let kinds: &[fn(usize) -> Fault] = if is_deep() { &[Fault::Mute, Fault::Crash] } else { &[Fault::Mute] };
+    let menu = of_pair(kinds, &[Trouble::Down, Trouble::Late, Trouble::Mute, Trouble::Lagging]);
+    holds_at(PAIR, "a pair and its server", menu, if is_deep() { 3 } else { 2 }, &[WON, LAPSED]);
+}
+
+#[test]
+fn stolen_ticket_is_found() {
+    is_found(&[Rule::ClaimOnlyFreeOrOwn], PAIR, vec![Fault::Isolate(0)], 1);
+}
+
+#[test]
+fn win_by_an_old_claim_is_found() {
+    for rule in [Rule::WinNeedsThisAttempt, Rule::ReleaseEndsAttempt] {
+        is_found(&[rule], PAIR, vec![Fault::Isolate(0), Fault::Git(0, Trouble::Late)], 3);
+    }
+}
+
+#[test]
+fn early_release_is_found() {
+    is_found(&[Rule::ReleaseAfterWin], PAIR, vec![Fault::Isolate(0), Fault::Git(0, Trouble::Mute)], 3);
 }

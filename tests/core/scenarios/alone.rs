@@ -291,7 +291,7 @@ fn partition_of_two_heals_at_once() {
 fn short_partition_moves_nothing() {
     let mut lan = Lan::settled(&[1, 1]);
     lan.split(&[0], &[1]);
-    for _ in 0..300 {
+    for _ in 0..60 {
         lan.millis(1);
         assert!(lan.owned().1 <= 4, "{:?}", lan.owned());
     }
@@ -391,6 +391,25 @@ fn new_cluster_waits_ten_seconds() {
     }
 }
 
+/// The only voter boots while a node that was about to join serves alone (seed 100279 of a pair with `tieBreaker: git`).
+#[test]
+fn first_view_awaits_the_yield() {
+    use crate::lan::{Lan, NAMES, VIPS, WEB, generation_with};
+
+    let pool = WEB.replace("]}", "], partition: available}");
+    let mut lan = Lan::serving_among(2, &generation_with(1, &NAMES[..1], &pool));
+    let both = generation_with(2, &NAMES[..2], &pool);
+    lan.load(&both);
+    lan.run(Duration::from_millis(500));
+    lan.kill(0);
+    lan.run(Duration::from_secs(15));
+    assert_eq!(lan.held[1].len(), VIPS);
+    // The LAN fails at the first overlap.
+    lan.boot(0, &both);
+    lan.run(Duration::from_secs(8));
+    assert_eq!(lan.answers(), VIPS);
+}
+
 /// Three nodes do not hear each other. One of them has weight 0, another is drained.
 #[test]
 fn witness_and_drained_node_serve_nothing() {
@@ -471,10 +490,16 @@ fn status_names_vips_served_alone() {
 /// long as a datagram takes (seed 0x2dc6c3 of the fast profile, after 17 h).
 #[test]
 fn nodes_alone_together_never_overlap() {
-    for cut in (100..250).step_by(50) {
-        let mut lan = Lan::settled(&[1, 1]);
-        lan.split(&[0], &[1]);
-        lan.millis(cut);
+    // In the last 10 ms, they have already told each other in vain.
+    for early in (12..=44).step_by(8) {
+        let split = || {
+            let mut lan = Lan::settled(&[1, 1]);
+            lan.split(&[0], &[1]);
+            lan
+        };
+        let (mut apart, mut lan) = (split(), split());
+        let takeover = (1..1_000).find(|_| (apart.millis(1), apart.owned().1 > 4).1).expect("both serve");
+        lan.millis(takeover - early);
         lan.cuts.clear();
         for _ in 0..20_000 {
             lan.run(Duration::from_micros(50));

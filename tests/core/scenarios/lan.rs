@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_core::announce::conflict::{Claim, ClaimKind};
+use rendezvip_core::announce::responder::answer;
 use rendezvip_core::engine::action::Action;
 use rendezvip_core::engine::event::{Event, LocalInterface};
 use rendezvip_core::engine::host::{HostState, Shared};
@@ -16,11 +17,14 @@ use rendezvip_core::engine::{Engine, Step};
 use rendezvip_core::manifest::{SourceFile, load};
 use rendezvip_core::membership::heartbeat::{Flags, Heartbeat};
 use rendezvip_core::membership::protocol::{Birth, Forming, Multicast, OnDisk, Outgoing, Strain, next_epoch};
+use rendezvip_core::membership::rule::Rule;
+use rendezvip_core::membership::ticket::{News, Request};
 use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::membership::view::Configuration;
 use rendezvip_core::name::{CheckName, InterfaceName, NodeName, PoolName};
 use rendezvip_core::placement::Owners;
 use rendezvip_core::placement::generation::Generation;
+use rendezvip_core::sim::Tickets;
 use rendezvip_core::status::condition::{Condition, ConditionType, Truth};
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::time::Instant;
@@ -35,6 +39,9 @@ pub const NAMES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 pub const MORE: [&str; 6] = ["edge-a", "edge-b", "edge-c", "edge-d", "edge-e", "edge-f"];
 /// Number of VIPs.
 pub const VIPS: usize = 9;
+
+/// The address of the default gateway.
+const GATEWAY: [u8; 4] = [10, 99, 0, 1];
 
 /// The epoch of the first incarnations.
 const BOOT: u64 = 1_700_000_000_000;
@@ -96,8 +103,27 @@ struct Disk {
     damped: BTreeMap<PoolName, Instant>,
     owners: Owners,
     strains: Vec<Strain>,
+    ticket_seen: u64,
+    /// Rules that the installed build lacks.
+    without: Vec<Rule>,
     /// The host's wall clock is ahead by this many milliseconds. It stays wrong with a new disk.
     ahead: i64,
+}
+
+/// A git server with the ticket of a pair.
+#[derive(Debug, Default)]
+pub struct Forge {
+    pub tickets: Tickets,
+    /// The time until its answer.
+    pub takes: Duration,
+    /// Nodes that do not reach it.
+    pub away: BTreeSet<usize>,
+    /// The second node uses this repository instead.
+    pub other: Option<Tickets>,
+    /// Number of requests so far.
+    pub requests: usize,
+    /// The branch of any cluster that is not called `lab`.
+    pub renamed: Tickets,
 }
 
 /// Engines on one clock, and a LAN on which links can be cut.
@@ -161,6 +187,14 @@ pub struct Lan {
     had: BTreeSet<Vip>,
     /// VIPs that were first served before a probe could have been answered.
     pub unprobed: BTreeSet<Vip>,
+    /// The git server.
+    pub forge: Forge,
+    /// Whether datagrams have a second path, which no cut affects.
+    pub has_second_path: bool,
+    /// The nodes whose requests the default gateway answers, if there is one.
+    pub gateway: Option<BTreeSet<usize>>,
+    /// Two owners are no failure, because the story goes beyond a stated limit.
+    pub may_overlap: bool,
 }
 
 /// The MAC address of a node.
@@ -169,9 +203,10 @@ pub const fn mac(node: usize) -> MacAddr {
 }
 
 /// The one interface of a node.
-fn eth0(node: usize, usable: bool) -> Event {
+fn eth0(node: usize, usable: bool, has_address: bool) -> Event {
     let eth0 = LocalInterface {
         usable,
+        own: has_address.then(|| [10, 99, 0, 10 + node as u8].into()).into_iter().collect(),
         mac: mac(node),
         subnets: ["10.99.0.0/16".parse().unwrap()].into(),
         ..LocalInterface::default()
@@ -184,7 +219,7 @@ fn boot(name: usize, disk: &Disk, at: Instant) -> Engine {
     let me = NodeName::new(MORE[name]).unwrap();
     let wall = (BOOT + at.as_micros() / 1_000 - 1_000).saturating_add_signed(disk.ahead);
     let epoch = next_epoch(disk.holds.epoch, wall, 0);
-    let birth = Birth { me, epoch, on_disk: disk.holds.clone(), at, without: Vec::new() };
+    let birth = Birth { me, epoch, on_disk: disk.holds.clone(), at, without: disk.without.clone() };
     Engine::new(birth, Timing::default())
 }
 
@@ -233,6 +268,10 @@ impl Lan {
             slack: Duration::MAX,
             had: BTreeSet::new(),
             unprobed: BTreeSet::new(),
+            forge: Forge { takes: Duration::from_millis(140), ..Forge::default() },
+            has_second_path: false,
+            gateway: None,
+            may_overlap: false,
         };
         (0..nodes).for_each(|node| lan.interface(node, true));
         lan
@@ -269,13 +308,44 @@ impl Lan {
 
     /// The link of the node's interface goes up or down.
     pub fn interface(&mut self, node: usize, usable: bool) {
-        self.step(node, eth0(node, usable));
+        self.step(node, eth0(node, usable, self.gateway.is_some()));
+        if self.gateway.is_some() {
+            self.step(node, Event::Routers([(InterfaceName::new("eth0").unwrap(), [GATEWAY.into()].into())].into()));
+        }
+    }
+
+    /// The nodes get a default gateway, which answers all of them.
+    pub fn add_gateway(&mut self) {
+        self.gateway = Some((0..self.engines.len()).collect());
+        (0..self.engines.len()).for_each(|node| self.interface(node, true));
+    }
+
+    /// From its next boot on, a node lacks this rule.
+    pub fn remove_rule(&mut self, node: usize, rule: Rule) {
+        self.disks[node].without.push(rule);
+    }
+
+    /// Whether the daemon of a node runs.
+    pub fn is_up(&self, node: usize) -> bool {
+        !self.down.contains(&node)
+    }
+
+    fn ask_forge(&mut self, node: usize, cluster: &str, request: Request) {
+        let forge = &mut self.forge;
+        forge.requests += 1;
+        let own = if cluster == "lab" { &mut forge.tickets } else { &mut forge.renamed };
+        let tickets = forge.other.as_mut().filter(|_| node == 1).unwrap_or(own);
+        let found =
+            if forge.away.contains(&node) { Err("no connection".to_owned()) } else { Ok(tickets.serve(&request)) };
+        self.order += 1;
+        let event = Event::Ticket(Box::new(News::Answer(request, found)));
+        self.coming.insert((self.now + forge.takes, self.order), (node, event));
     }
 
     /// The host loses power.
     pub fn kill(&mut self, node: usize) {
         self.down.insert(node);
-        self.coming.retain(|_, (to, event)| *to != node || !matches!(event, Event::Persisted(_)));
+        self.coming.retain(|_, (to, event)| *to != node || !matches!(event, Event::Persisted(_) | Event::Ticket(_)));
         self.held[node].clear();
         (self.on_loopback[node], self.shared[node]) = Default::default();
     }
@@ -296,6 +366,7 @@ impl Lan {
         self.step(node, Event::Damped(self.disks[node].damped.clone()));
         self.step(node, Event::Owners(self.disks[node].owners.clone()));
         self.step(node, Event::Strains(self.disks[node].strains.clone()));
+        self.step(node, Event::Ticket(Box::new(News::Seen(self.disks[node].ticket_seen))));
         self.interface(node, true);
         self.step(node, Event::Loaded(generation.clone()));
     }
@@ -513,7 +584,7 @@ impl Lan {
             let is_paused = |other: usize| self.pauses.contains_key(&other) && !self.is_answering(other);
             let is_alone = host.alone.is_some() && host.may_be_alone.contains(vip);
             assert!(
-                is_alone || others.all(|(other, held)| !held.contains(vip) || is_paused(other)),
+                is_alone || self.may_overlap || others.all(|(other, held)| !held.contains(vip) || is_paused(other)),
                 "two nodes serve {vip} at {:?}",
                 self.now
             );
@@ -554,6 +625,13 @@ impl Lan {
         let is_multicast = heartbeat.flags.contains(Flags::MULTICAST);
         let heartbeat = Arc::new(heartbeat);
         self.sent += 1;
+        for to in (0..self.engines.len()).filter(|to| self.has_second_path && !is_multicast && is_for(MORE[*to])) {
+            let mut copy = Heartbeat::clone(&heartbeat);
+            copy.came_by(1);
+            self.order += 1;
+            let event = Event::Heartbeat { from: from.clone(), epoch, counter, heartbeat: Arc::new(copy) };
+            self.coming.insert((self.now + Duration::from_micros(70), self.order), (to, event));
+        }
         for to in 0..self.engines.len() {
             if !is_for(MORE[self.names[to]]) || self.cuts.contains(&(node, to)) || self.is_lost(node, to, is_multicast)
             {
@@ -573,6 +651,12 @@ impl Lan {
         let claims = frames.iter().filter_map(|(interface, bytes)| Claim::of(interface, &Frame::parse(bytes).ok()?));
         self.announcers
             .extend(claims.filter(|claim| claim.kind == ClaimKind::Announced).map(|claim| (claim.vip, node)));
+        let gateway = LocalInterface { own: vec![GATEWAY.into()], ..LocalInterface::with_mac(mac(99)) };
+        for (interface, bytes) in frames.iter().filter(|_| self.gateway.as_ref().is_some_and(|it| it.contains(&node))) {
+            let reply = answer(&Frame::parse(bytes).unwrap(), &gateway, |asked| gateway.own.contains(&asked.address()));
+            let reply = reply.map(|reply| Event::Frame { interface: interface.clone(), bytes: reply.to_bytes() });
+            self.unread.entry(node).or_default().extend(reply);
+        }
         let is_reached = |to: &usize| self.passes_frames && *to != node && !self.cuts.contains(&(node, *to));
         for to in (0..self.engines.len()).filter(is_reached) {
             let events = frames.iter().cloned().map(|(interface, bytes)| Event::Frame { interface, bytes });
@@ -616,6 +700,9 @@ impl Lan {
                 Action::Damped(damped) => self.disks[node].damped = damped,
                 Action::Strains(strains) => self.disks[node].strains = strains,
                 Action::Owners(owners) => self.disks[node].owners = owners,
+                Action::Ticket(cluster, request) => self.ask_forge(node, cluster.as_str(), *request),
+                Action::TicketSeen(serial) => self.disks[node].ticket_seen = serial,
+                Action::Left if self.engines[node].report(self.now).tie.is_some() => self.kill(node),
                 _ => {}
             }
         }

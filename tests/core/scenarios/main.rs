@@ -24,6 +24,7 @@
 //! | `lost_vote` | what if changes of the voters crossed, and the deciding disk is lost? |
 //! | `pace` | how often do the nodes send, and which stalls do leases survive? |
 //! | `partial_links` | what if some nodes do not hear each other? |
+//! | `paths` | what if one of two paths fails, or a pair asks its gateway? |
 //! | `pending` | what does a commit move before it is in force, while checks fail? |
 //! | `random_faults` | does anything break under all faults together? |
 //! | `recorded` | what if the status branch names later voters? |
@@ -31,6 +32,7 @@
 //! | `replay` | does a recorded node decide the same again? |
 //! | `rival_voters` | how do nodes with different changes of the voters reunite? |
 //! | `suspended` | do the owners of a suspended pool stay? |
+//! | `ties` | does either of two nodes take over with `tieBreaker: git`? |
 //! | `traces` | does the protocol behave as before? |
 //!
 //! `lan` is the cluster of most of these: it loses nothing but what a test cuts. With `RENDEZVIP_SCENARIOS=deep`, tests that let a
@@ -61,6 +63,7 @@ mod mutants;
 mod notes;
 mod pace;
 mod partial_links;
+mod paths;
 mod pauses;
 mod pending;
 mod random_faults;
@@ -69,4 +72,5 @@ mod replaced;
 mod replay;
 mod rival_voters;
 mod suspended;
+mod ties;
 mod traces;

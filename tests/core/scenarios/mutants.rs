@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use rendezvip_core::manifest::desired::{Failover, Profile};
 use rendezvip_core::membership::rule::Rule;
 use rendezvip_core::sim::{Attack, Faults, Options, run};
 
@@ -135,10 +136,12 @@ fn old_majority_alone_is_noticed() {
     attack_shows(Attack::Outgrown, &[Rule::BothMajorities], 7);
 }
 
-/// A lease goes on by acknowledgements of voters that are no longer in force.
+/// A lease goes on by acknowledgements of voters that are no longer in force. Tuned leases end before the change of voters does.
 #[test]
 fn lease_by_old_voters_is_noticed() {
-    attack_shows(Attack::LeaseOfTheOldSet, &[Rule::LeaseFollowsVoters], 7);
+    let failover = Failover::declared(Duration::from_millis(100), Profile::Default);
+    let options = |seed| options(&[Rule::LeaseFollowsVoters], 7, Faults::Attacks(Some(Attack::LeaseOfTheOldSet)), seed);
+    assert!((1..=3).any(|seed| !run(&Options { failover, ..options(seed) }).violations.is_empty()));
 }
 
 /// A node that has just booted takes part at once. The lease of the attack is longer than the ARP probes before a first start,

@@ -9,20 +9,21 @@ use super::lan::{Lan, MORE, WEB, generation, generation_where};
 
 const DECLARED: Failover = Failover::declared(Duration::from_millis(100), Profile::Default);
 
-/// Datagrams that a node of a calm cluster sends in a second.
+/// Datagrams that a node of a calm cluster sends in a second, once it has formed.
 fn rate(nodes: usize, failover: Failover) -> u64 {
-    let span = Duration::from_secs(60);
-    let report = run(&Options { nodes, failover, span, faults: Faults::None, loss: Some(0), ..Options::default() });
-    assert!(report.is_clean() && report.false_takeovers == 0);
-    report.packets_per_node_centi() / 100
+    let [formed, later] = [30, 60].map(Duration::from_secs).map(|span| {
+        let report = run(&Options { nodes, failover, span, faults: Faults::None, loss: Some(0), ..Options::default() });
+        assert!(report.is_clean() && report.false_takeovers == 0);
+        report.datagrams
+    });
+    (later - formed) / 30 / nodes as u64
 }
 
 #[test]
 fn rate_ignores_the_node_count() {
-    // While the cluster forms, the nodes send more.
     for nodes in [3, 4, 6] {
         let rate = rate(nodes, Failover::default());
-        assert!((19..=24).contains(&rate), "{nodes} nodes: {rate} a second");
+        assert!((19..=22).contains(&rate), "{nodes} nodes: {rate} a second");
     }
 }
 
@@ -30,11 +31,12 @@ fn rate_ignores_the_node_count() {
 #[test]
 fn small_cluster_sends_in_pairs() {
     // With an even number, half of the nodes begin one more pair, so that the acknowledgements of a majority are fresh.
+    // Of four nodes, two pairs begin at both ends. Each saves an answer if its heartbeats cross.
     for (nodes, failover, expected) in
-        [(2, Failover::default(), 15), (3, DECLARED, 20), (4, DECLARED, 35), (5, DECLARED, 40)]
+        [(2, Failover::default(), 14..=17), (3, DECLARED, 19..=22), (4, DECLARED, 34..=40), (5, DECLARED, 39..=42)]
     {
         let rate = rate(nodes, failover);
-        assert!((expected - 1..=expected + 5).contains(&rate), "{nodes} nodes: {rate} a second");
+        assert!(expected.contains(&rate), "{nodes} nodes: {rate} a second");
     }
 }
 

@@ -10,11 +10,11 @@ use rendezvip_core::sim::{Options, run};
 
 /// Number of nodes, seed, trace.
 const RECORDED: [(usize, u64, &str); 10] = [
-    (2, 1, "sha256:a84f101b3f418f594b4825e4844af4423a87969411f6c4174b3474569ddebf56"),
-    (2, 2, "sha256:ee25fcfa53bc346cdfdf3e7384614ff7d0fa7e0a8b55fe68322d914af28267c1"),
-    (3, 3, "sha256:59deb121e4a8cb470ba6e014554514ad5a88b04cd747589bfd16b2b2673a1dfd"),
-    (3, 4, "sha256:d9e683ce4f41f8e13a25ee160fef0fd2dd8b474bf10a2ce907fe1b3f767fb5f8"),
-    (4, 5, "sha256:08554ed7340a9e5da315a79a7da0ca7598e4eae4eabae93f57e7ff276b1f7354"),
+    (2, 1, "sha256:71120753d08a908283136357790fdcba676abeca4f9f8f55de1c89dd0b71fcf5"),
+    (2, 2, "sha256:c4c1cad1aa2d33d056f95dd71fdca198aa838ebe7586a3c374d0d2e934d9c99d"),
+    (3, 3, "sha256:75a296e054baae3971e2bee65bca1fd2c09e67c3cafa5c23c4fcdd9afafb7aab"),
+    (3, 4, "sha256:37ff69ae46b0906e9e6c578921b2f22f6488fbaf707c704f52cb1b304dece882"),
+    (4, 5, "sha256:e182e4dc279930c01b44f85479e8aa9d1f72338b262f8e7d5fffe421b7f467e0"),
     (4, 6, "sha256:013c4e4e8a2effb393bd002cb1dfbb04b5be2be502949a0dd4743471df765476"),
     (5, 7, "sha256:4a2f1e08db5b126b9cc285e56cf68355c03dc25f0c6808fa9cde28e336ddc187"),
     (5, 8, "sha256:854888a2a9c965104d423a1af5186af792433f745ba5e2f4faa313f9e0a2b152"),

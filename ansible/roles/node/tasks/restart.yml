@@ -34,7 +34,7 @@
     - name: Check that the node may stop
       ansible.builtin.include_tasks: may_stop.yml
       vars:
-        # No cluster of one or two nodes could be upgraded otherwise.
+        # One node, or two without a tie-breaker, could not be upgraded otherwise.
         node_stop_unavoidable: [TooFewVoters, OnlyOwner]
 
     - name: Drain the node

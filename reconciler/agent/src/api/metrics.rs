@@ -127,6 +127,17 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
     )?;
     let help = "Time after which the peers take over if this node falls silent";
     metric(encoder, "rendezvip_failover_seconds", help, &ConstGauge::new(report.failover.0.as_secs_f64()))?;
+    let is_down = report.note_of(&report.node, &Reason::PathDown).is_some();
+    gauge(encoder, "rendezvip_path_down", "1 while one of several paths to a peer is down", is_down.into())?;
+    if let Some((tie, summary)) = report.tie.as_ref().zip(snapshot.tie()) {
+        let help = "1 while either node of the pair can take over from the other";
+        gauge(encoder, "rendezvip_tie_armed", help, summary.is_armed.into())?;
+        gauge(encoder, "rendezvip_tie_won", "1 while this node has won the tie", tie.won_with.is_some().into())?;
+        if let Some(millis) = tie.push_millis {
+            let seconds = ConstGauge::new(f64::from(millis) / 1000.0);
+            metric(encoder, "rendezvip_tie_push_seconds", "Time that a push of the ticket takes", &seconds)?;
+        }
+    }
     let help = "Datagrams dropped as stale or from undeclared nodes";
     metric(encoder, "rendezvip_datagrams_unheard", help, &ConstCounter::new(report.unheard))?;
     gauge(encoder, "rendezvip_lease_held", "1 while this node has a lease and may serve VIPs", report.lease.into())?;

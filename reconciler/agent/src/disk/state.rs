@@ -197,6 +197,16 @@ impl State {
         self.write("strains", &bytes)
     }
 
+    /// The highest serial number of a ticket that this node has heard of. `None` if the file is missing or damaged.
+    pub fn ticket_seen(&self) -> Option<u64> {
+        serde_json::from_slice(&self.read("ticket").ok()??).ok()
+    }
+
+    /// Saves that number.
+    pub fn save_ticket_seen(&self, serial: u64) -> Result<(), Problem> {
+        self.write("ticket", serial.to_string().as_bytes())
+    }
+
     /// The last owners of VIPs. Empty if the file is damaged, because the first view with owners replaces it.
     pub fn owners(&self) -> Result<Owners, Problem> {
         match self.read("owners") {

@@ -21,6 +21,7 @@ use crate::system::error::HostCode;
 use rendezvip_core::drift;
 use rendezvip_core::duration::written;
 use rendezvip_core::manifest::desired::{Failover, Profile};
+use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::note::{Note, Reason};
 use rendezvip_core::phrase::and_more;
@@ -84,6 +85,23 @@ pub fn drift(status: &Snapshot) -> Vec<Finding> {
         Finding::refused("drift", Refusal { code: drift::CODE.to_owned(), message, help: Some(help) })
     };
     own.filter(|note| note.reason == Reason::HostDrift).map(finding).collect()
+}
+
+/// Whether this node of a pair could win a tie, by its daemon's status.
+pub fn tie(status: &Snapshot) -> Option<Finding> {
+    let tie = status.members.iter().find(|member| member.node == status.node)?.tie.as_ref()?;
+    let fine = |message| Finding { check: "tie".to_owned(), state: State::Fine, code: None, message, help: None };
+    Some(match (&tie.reason, tie.push_millis) {
+        (Some(reason), _) => {
+            let message = format!("this node cannot take over from its peer: {}", printable(reason));
+            let help = Some("`rendezvip explain RV0442` lists the causes".to_owned());
+            Finding::refused("tie", Refusal { code: "RV0442".to_owned(), message, help })
+        }
+        (None, Some(millis)) if tie.won_with.is_none() => {
+            fine(format!("the git server takes this node's ticket in {millis} ms"))
+        }
+        (None, _) => fine("this node has won the tie".to_owned()),
+    })
 }
 
 /// Common heartbeat intervals in milliseconds, all valid by the schema.

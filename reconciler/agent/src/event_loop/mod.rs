@@ -456,6 +456,8 @@ impl EventLoop {
             }
             Action::Strains(strains) => self.shared.send(Message::Strains(strains)),
             Action::Owners(owners) => self.shared.send(Message::Owners(owners)),
+            Action::Ticket(cluster, request) => self.shared.send(Message::Ticket(cluster, request)),
+            Action::TicketSeen(serial) => self.shared.send(Message::TicketSeen(serial)),
             Action::Fetch(digest) => self.shared.send(Message::PeerHas(digest)),
             Action::Left => host.left = true,
             Action::Note(note) => {
@@ -604,6 +606,7 @@ const fn name_of(action: &Action) -> &'static str {
         Action::Damped(_) => "damped",
         Action::Owners(_) => "owners",
         Action::Strains(_) => "strains",
+        Action::Ticket(..) | Action::TicketSeen(_) => "ticket",
         Action::Left => "left",
         Action::Note(_) => "note",
     }
@@ -624,6 +627,8 @@ fn log(note: &Note) {
                 "no quorum: this node serves the VIPs of `available` pools anyway; split brain is possible"
             );
         }
+        Note::Won(commit) => tracing::info!(%commit, "won the tie: this node has a quorum without its peer"),
+        Note::WinEnded => tracing::info!("this node no longer relies on the ticket"),
         Note::NoLongerAlone => tracing::info!("this node no longer serves VIPs without a majority"),
         Note::Took { vip, from: None } => tracing::info!(%vip, "took a VIP that had no owner"),
     }

@@ -31,8 +31,12 @@ pub fn last_status(report: &Report, had_quorum: bool, mut snapshot: Snapshot) ->
         snapshot.members.iter().filter(|member| member.state == state).map(|member| member.node.clone()).collect()
     };
     let (alive, left) = (in_state(MemberState::Alive), in_state(MemberState::Left));
-    let others_may_run = !had_quorum && voters.majority(|name| !left.contains(name));
-    if others_may_run || voters.majority(|name| alive.contains(name)) {
+    let is_quorum = |holds: &dyn Fn(&NodeName) -> bool| match report.tie {
+        Some(_) => voters.current.iter().any(holds),
+        None => voters.majority(holds),
+    };
+    let others_may_run = !had_quorum && is_quorum(&|name| !left.contains(name));
+    if others_may_run || is_quorum(&|name| alive.contains(name)) {
         return None;
     }
     let (reason, message) = match alive.is_empty() {

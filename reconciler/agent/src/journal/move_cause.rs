@@ -7,7 +7,6 @@ use std::fmt;
 
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::name::NodeName;
-use rendezvip_core::note::Reason as Note;
 use rendezvip_core::placement::{Candidate, Eligibility, Reason};
 use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_core::vip::Vip;
@@ -60,7 +59,7 @@ impl MoveCause {
         if let Some(candidate) = candidates.iter().find(is_spare)
             && !report.missing.contains(from)
         {
-            let reason = report.note_of(from, &Note::BadLink).unwrap_or_else(|| candidate.eligibility.to_string());
+            let reason = report.note_of_cable(from).unwrap_or_else(|| candidate.eligibility.to_string());
             return Self::Ineligible { owner: from.clone(), no_interface: false, reason };
         }
         match state {

@@ -731,7 +731,7 @@ impl Moment<'_> {
         let gives_away =
             eligibility.is_some_and(|it| it.is_empty() || it.failing.iter().any(|check| pool.health.contains(check)));
         let lost_interface = matches!(why, MoveCause::Ineligible { no_interface: true, .. });
-        let has_bad_link = self.report.note_of(from, &Reason::BadLink).is_some();
+        let has_bad_link = self.report.note_of_cable(from).is_some();
         if gives_away || lost_interface || has_bad_link || !self.is_member(from, epoch) {
             incarnation(from, epoch)
         } else if matches!(why, MoveCause::Commit(_)) {

@@ -61,6 +61,8 @@ pub struct Gossip {
     /// Also sends under the other name, because a node that has not loaded that commit may be missing for a majority.
     sends_both: bool,
     addresses: BTreeMap<NodeName, SocketAddr>,
+    /// The `otherAddresses` of the nodes that have some.
+    others: BTreeMap<NodeName, Vec<IpAddr>>,
     /// `None` in a cluster that is too small for multicast.
     group: Option<Group>,
     /// The last attempt to join the group, with its error if it failed.
@@ -98,6 +100,7 @@ impl Gossip {
             other_seal: None,
             sends_both: false,
             addresses: BTreeMap::new(),
+            others: BTreeMap::new(),
             group: None,
             membership: None,
             joining: None,
@@ -111,6 +114,8 @@ impl Gossip {
     /// Learns the cluster's name and the addresses of its nodes. Nodes of earlier desired states keep their address.
     pub fn learn(&mut self, desired: &Desired) {
         self.addresses.extend(desired.nodes.iter().map(|(name, node)| (name.clone(), node.address)));
+        self.others.extend(desired.nodes.iter().map(|(name, node)| (name.clone(), node.others.clone())));
+        self.others.retain(|_, others| !others.is_empty());
         let cluster = &desired.cluster.name;
         let seals = [&self.seal, &self.other_seal];
         if seals.into_iter().flatten().any(|seal| seal.cluster == *cluster) {
@@ -202,6 +207,12 @@ impl Gossip {
         self.addresses.get(peer).copied()
     }
 
+    /// The further addresses of a peer, if this node is on further networks too.
+    fn other_places(&self, peer: &NodeName) -> impl Iterator<Item = SocketAddr> {
+        let others = self.others.get(peer).filter(|_| self.others.contains_key(&self.me)).zip(self.addresses.get(peer));
+        others.into_iter().flat_map(|(others, first)| others.iter().map(|other| SocketAddr::new(*other, first.port())))
+    }
+
     /// Seals with the first of these keys from now on, and accepts only these keys.
     pub fn change_keys(&mut self, ring: KeyRing) {
         for seal in [&mut self.seal, &mut self.other_seal].into_iter().flatten() {
@@ -255,8 +266,10 @@ impl Gossip {
         if !self.versions.received(&opened.sender, opened.version, opened.newest) {
             return None;
         }
-        let heartbeat = Heartbeat::from_bytes(&opened.payload)?;
+        let mut heartbeat = Heartbeat::from_bytes(&opened.payload)?;
         let (now, from_ip) = (clock::now(), from.ip());
+        let mut paths = (1..).zip(self.others.get(&opened.sender).into_iter().flatten());
+        paths.find(|(_, other)| **other == from_ip.to_canonical()).into_iter().for_each(|it| heartbeat.came_by(it.0));
         self.shared_names.received(now, &opened.sender, opened.epoch, opened.counter, from_ip);
         Counters::count(&self.counters.received);
         self.counters.round_trips.peer_seen(
@@ -299,6 +312,9 @@ impl Gossip {
         if let Some(Seal { sealer, .. }) = self.other_seal.as_mut().filter(|_| self.sends_both) {
             let copy = sealer.seal_as(version, datagram.epoch, datagram.counter, &payload);
             let _ = self.socket.send_to(&copy, to);
+        }
+        for to in self.other_places(&datagram.to) {
+            self.counters.sent.fetch_add(self.socket.send_to(&sealed, to).is_ok().into(), Ordering::Relaxed);
         }
         if self.socket.send_to(&sealed, to).is_ok() {
             self.counters.sent.fetch_add(1, Ordering::Relaxed);

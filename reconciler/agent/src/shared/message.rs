@@ -16,7 +16,8 @@ use crate::source::git::Outcome;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::membership::protocol::Strain;
-use rendezvip_core::name::{CheckName, NodeName, PoolName};
+use rendezvip_core::membership::ticket::Request;
+use rendezvip_core::name::{CheckName, ClusterName, NodeName, PoolName};
 use rendezvip_core::note::Note;
 use rendezvip_core::placement::Owners;
 use rendezvip_core::source::Seen;
@@ -44,6 +45,10 @@ pub enum Message {
     Strains(Vec<Strain>),
     /// The last owners of the VIPs whose pools stick to them.
     Owners(Owners),
+    /// A request about the ticket of this cluster.
+    Ticket(ClusterName, Box<Request>),
+    /// The highest serial number of a ticket.
+    TicketSeen(u64),
     /// A peer has loaded a generation that this node does not have.
     PeerHas(Digest),
     /// A git job has ended.

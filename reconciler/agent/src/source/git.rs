@@ -7,6 +7,7 @@
 //!  callers  ──submit──▶ lane `source` ──▶ child per job ──▶ git ──▶ server
 //!      ▲                lane `status` ──▶ child per job ──▶ git ──▶ server
 //!      │                lane `voters` ──▶ child per job ──▶ git ──▶ server
+//!      │                lane `ticket` ──▶ child per job ──▶ git ──▶ server
 //!      │                lane `history` ─▶ child per job
 //!      └────deliver──────┴── one thread each, a few jobs wait, a child without progress is killed
 //! ```
@@ -35,6 +36,7 @@ mod recorded;
 mod rights;
 mod signature;
 mod signers;
+mod ticket;
 pub mod transport;
 pub mod tree;
 mod verify;
@@ -62,13 +64,17 @@ use super::directory::Listing;
 use super::own_cluster::OwnCluster;
 use crate::host::lifelines::Way;
 use crate::system::thread::Joined;
-use protocol::{Answer, Commit, Content, History, Job, Line, Prove, Pull, Renewal, Request, TreeFile, Trust, Voters};
+use protocol::{
+    Answer, Commit, Content, History, Job, Line, Prove, Pull, Renewal, Request, TicketJob, TreeFile, Trust, Voters,
+};
 use rendezvip_core::manifest::agent_file::{self, Author, GitSource, GitStatus, Remote, Source, StatusTarget};
 use rendezvip_core::manifest::desired::Desired;
 use rendezvip_core::manifest::diagnostic;
 use rendezvip_core::manifest::tree::MAX_FILE_BYTES;
 use rendezvip_core::manifest::{Loaded, SourceFile};
+use rendezvip_core::membership::ticket::{Found, News, Request as TicketRequest};
 use rendezvip_core::name::{ClusterName, NodeName};
+use rendezvip_core::phrase::shorten;
 use rendezvip_core::revision::{CommitHash, Revision};
 use rendezvip_core::source::problem::{Code, Problem};
 use rendezvip_core::source::rollout::Proof;
@@ -190,6 +196,8 @@ pub enum Outcome {
     Descends(u64, Result<bool, Problem>),
     /// Result of [`GitPort::read_voters`]: the file that names them, if there is one.
     Voters(Result<Option<String>, Problem>),
+    /// Result of [`GitPort::ticket`] and of [`GitPort::find_way`].
+    Ticket(News),
     /// Result of [`GitPort::history`].
     History(BTreeSet<NodeName>, Result<History, Problem>),
 }
@@ -199,6 +207,8 @@ enum Task {
     Pull(Attempt),
     WriteStatus(Box<Snapshot>, Files),
     ReadVoters(ClusterName),
+    Ticket(ClusterName, Box<TicketRequest>),
+    Way,
     FetchStatus,
     Descends(u64, String, CommitHash),
     History(CommitHash, BTreeSet<NodeName>),
@@ -213,6 +223,8 @@ pub struct GitPort {
     status: Lane,
     /// The first VIP may wait for the voters, which therefore wait for no other job and have a repository of their own.
     voters: Lane,
+    /// The same holds for the ticket of a pair.
+    ticket: Lane,
     /// Whether the status has a branch, which names the latest voters.
     pub has_status_branch: bool,
 }
@@ -220,14 +232,14 @@ pub struct GitPort {
 impl GitPort {
     /// Starts the lanes. Their threads call `deliver`, which should only pass the outcome on.
     pub fn new(config: GitConfig, deliver: impl Fn(Outcome) + Send + Sync + 'static) -> Result<Self, Problem> {
-        for lane in ["source", "status", "voters"] {
+        for lane in ["source", "status", "voters", "ticket", "way"] {
             let home = home(&config, lane);
             std::fs::create_dir_all(&home).map_err(|error| {
                 Problem::new(Code::StateUnusable, format!("{} cannot be made: {error}", home.display()))
             })?;
         }
         // Leftovers of an interrupted renewal.
-        for leftover in ["mirror.new", "mirror.old", "voters.new", "voters.old"] {
+        for leftover in ["mirror.new", "mirror.old", "voters.new", "voters.old", "ticket.new", "ticket.old"] {
             let _ = std::fs::remove_dir_all(config.state_dir.join(leftover));
         }
         let (mirror, shallow) = (Mirror::new("mirror.git"), Mirror::new("voters.git"));
@@ -235,8 +247,8 @@ impl GitPort {
         let (config, deliver): (_, Arc<dyn Fn(Outcome) + Send + Sync>) = (Arc::new(config), Arc::new(deliver));
         let lane = |name, mirror| Lane::start(name, Arc::clone(&config), Arc::clone(mirror), Arc::clone(&deliver));
         let [source, history, status] = ["git-source", "git-history", "git-status"].map(|name| lane(name, &mirror));
-        let voters = lane("git-voters", &shallow)?;
-        Ok(Self { source: source?, history: history?, status: status?, voters, has_status_branch })
+        let (voters, ticket) = (lane("git-voters", &shallow)?, lane("git-ticket", &Mirror::new("ticket.git"))?);
+        Ok(Self { source: source?, history: history?, status: status?, voters, ticket, has_status_branch })
     }
 
     /// Fetches the source. Returns false if too many jobs wait; there is no outcome then.
@@ -262,6 +274,17 @@ impl GitPort {
     /// Reads which voters the status branch names for a cluster. Returns false if the status has no branch, or if too many jobs wait.
     pub fn read_voters(&self, cluster: &ClusterName) -> bool {
         self.has_status_branch && self.voters.submit(Task::ReadVoters(cluster.clone()))
+    }
+
+    /// Asks about the ticket of a cluster, and ends the request before. Returns false if too many jobs wait.
+    pub fn ticket(&self, cluster: ClusterName, request: Box<TicketRequest>) -> bool {
+        self.ticket.at_work.kill();
+        self.ticket.submit(Task::Ticket(cluster, request))
+    }
+
+    /// Finds the addresses through which the node reaches its ticket. Returns false if too many jobs wait.
+    pub fn find_way(&self) -> bool {
+        self.history.submit(Task::Way)
     }
 
     /// Fetches the status branch with its history, so that this node can write it at once when the scribe dies. There is no outcome.
@@ -541,6 +564,14 @@ impl Worker {
                     other => Outcome::Voters(Err(unexpected(other))),
                 }
             }
+            Task::Ticket(cluster, request) => {
+                let found = self.ask_ticket(&cluster, &request).map_err(|problem| shorten(problem.to_string()));
+                Outcome::Ticket(News::Answer(*request, found))
+            }
+            Task::Way => match self.ask("way", &self.config.status_branch()?.remote, Job::Way) {
+                Answer::Way(way) => Outcome::Ticket(News::Way(way.addresses.into_keys().collect())),
+                _ => return None,
+            },
             Task::FetchStatus => {
                 // After a failure, the first write fetches again and reports the problem.
                 let git = self.config.status_branch()?;
@@ -548,6 +579,23 @@ impl Worker {
                 return None;
             }
         })
+    }
+
+    fn ask_ticket(&self, cluster: &ClusterName, request: &TicketRequest) -> Result<Found, Problem> {
+        let missing = || Problem::new(Code::Unsupported, "the node configuration has no `status.git` for the ticket");
+        let git = self.config.status_branch().ok_or_else(missing)?;
+        let job = TicketJob {
+            branch: ticket::branch(&git.branch, cluster),
+            request: request.clone(),
+            gossip_key_file: self.config.gossip_key_file.clone(),
+            message_prefix: git.message_prefix.clone().unwrap_or_default(),
+            author: git.author.clone().unwrap_or_default(),
+            signing_key_file: git.signing_key_file.clone(),
+        };
+        match self.ask("ticket", &git.remote, Job::Ticket(Box::new(job))) {
+            Answer::Ticket(found) => Ok(found),
+            other => Err(unexpected(other)),
+        }
     }
 
     /// Asks what other clusters say about a commit that waits for them.
@@ -612,7 +660,13 @@ impl Worker {
         // A job that only reads the mirror is local from the beginning.
         let mut is_local = !matches!(
             job,
-            Job::Pull(_) | Job::Voters(_) | Job::FetchStatus(_) | Job::Prove(_) | Job::Commit(_) | Job::Write { .. }
+            Job::Pull(_)
+                | Job::Voters(_)
+                | Job::Ticket(_)
+                | Job::FetchStatus(_)
+                | Job::Prove(_)
+                | Job::Commit(_)
+                | Job::Write { .. }
         );
         let is_unchecked = !self.is_checked.get();
         let (mirror, trust) = (self.mirror_path(), self.config.trust());
@@ -653,11 +707,11 @@ impl Worker {
         answer
     }
 
-    /// The lane of the source replaces a damaged mirror. Without a repository as the source, the lane of the status does. The lane of
-    /// the voters replaces its own repository.
+    /// The lane of the source replaces a damaged mirror. Without a repository as the source, the lane of the status does. The lanes of
+    /// the voters and of the ticket replace their own repositories.
     fn renewal(&self, job: &Job) -> Renewal {
         let is_responsible = match job {
-            Job::Pull(_) | Job::Voters(_) => true,
+            Job::Pull(_) | Job::Voters(_) | Job::Ticket(_) => true,
             Job::Commit(_) => self.config.source.is_none(),
             _ => false,
         };

@@ -20,16 +20,19 @@ use rendezvip_agent::doctor::service;
 use rendezvip_agent::doctor::{self as host, Facts, Peers, Refusal, Seen};
 use rendezvip_agent::host_name::node_name;
 use rendezvip_agent::segment::round_trips::RoundTripStats;
+use rendezvip_agent::shared::message::ControlCommand;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::agent_file::DEFAULT_PATH;
+use rendezvip_core::manifest::desired::TieBreaker;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::phrase::count as counted;
 
 /// Check this host for problems, and recommend a heartbeat interval
 ///
 /// Checks the kernel, the packet filter, interfaces, permissions, limits, files, clocks and peers, and measures how late
-/// the host wakes up a thread. Runs the health checks and asks the git server as the service does. Changes nothing. Without
-/// root rights it names the checks that it had to skip. Exits with 1 if there is a problem to fix.
+/// the host wakes up a thread. Runs the health checks and asks the git server as the service does. Changes nothing, but
+/// for a trial ticket with `tieBreaker: git`. Without root rights it names the checks that it had to skip. Exits with 1 if
+/// there is a problem to fix.
 #[derive(Debug, Args)]
 pub struct Doctor {
     /// The node configuration
@@ -61,6 +64,11 @@ pub fn run(args: &Doctor) -> Exit {
     };
     let desired = file.as_ref().and_then(host::desired);
     let declared = host::declared(timing.as_ref(), desired.as_ref().map(|desired| desired.cluster.failover));
+    if let Some((file, _)) = file.as_ref().zip(desired.as_ref().filter(|it| it.cluster.tie_breaker == TieBreaker::Git))
+    {
+        // The daemon pushes a trial ticket during the measurement. Without the right to ask, its last trial counts.
+        let _ = NodeClient::of(file).send(&ControlCommand::Reconcile { accept_history: None });
+    }
     let service = match &file {
         Some(file) => match std::fs::read(&args.config) {
             Ok(text) => service::run(&text, file),
@@ -73,6 +81,7 @@ pub fn run(args: &Doctor) -> Exit {
         let status = NodeClient::of(file).status().map(|(status, _)| status).ok();
         facts.displaced = status.as_ref().map(host::displaced).unwrap_or_default();
         findings.extend(status.iter().flat_map(judge::drift));
+        findings.extend(status.iter().filter_map(judge::tie));
     }
     let fits = judge::fits(&facts, declared);
     let name = name.as_ref().map(NodeName::as_str);

@@ -66,7 +66,8 @@ fn task(task: impl Into<String>, commands: impl IntoIterator<Item = String>) -> 
 
 /// Plans the move. `out` is the directory of the manifests, and `is_repository` whether it is a git repository already.
 pub fn plan(draft: &Draft, forecast: &Forecast, out: &str, is_repository: bool) -> Plan {
-    let mut steps = vec![complete(draft, out), check(draft), publish(is_repository), install(draft), start(draft)];
+    let mut steps =
+        vec![complete(draft, out), check(draft), publish(draft, is_repository), install(draft), start(draft)];
     if !draft.decisions.is_empty() {
         let tasks = draft.decisions.iter().map(Task::from).collect();
         steps.insert(1, Step { title: "Decide for your network".to_owned(), tasks });
@@ -153,7 +154,9 @@ fn complete(draft: &Draft, out: &str) -> Step {
         tasks.push(task(text, moved));
     }
     let url = format!("sed -i 's|{URL} .*|URL|' hosts/*.yaml");
-    tasks.push(task("Create an empty git repository on your server, and enter its URL.", [url]));
+    if draft.url.is_none() {
+        tasks.push(task("Create an empty git repository on your server, and enter its URL.", [url]));
+    }
     Step { title: "Replace the placeholders".to_owned(), tasks }
 }
 
@@ -179,8 +182,9 @@ fn check(draft: &Draft) -> Step {
     Step { title: "Check the files".to_owned(), tasks: vec![task(text, commands)] }
 }
 
-fn publish(is_repository: bool) -> Step {
-    let new = ["git init -b main", "git remote add origin URL"];
+fn publish(draft: &Draft, is_repository: bool) -> Step {
+    let remote = format!("git remote add origin {}", draft.url.as_deref().map_or_else(|| "URL".to_owned(), quoted));
+    let new = ["git init -b main", &remote];
     let new = new.iter().filter(|_| !is_repository);
     let rest = ["git add cluster.yaml nodes", "git commit -m 'Import the cluster'", PUSH];
     let commands = new.chain(&rest).map(|command| (*command).to_owned());

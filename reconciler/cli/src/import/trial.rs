@@ -172,6 +172,10 @@ fn replace(draft: &mut Draft, from: &str) -> Result<Vec<String>, String> {
     if draft.hosts.values().any(|host| !(host.acquired.is_empty() && host.released.is_empty())) {
         replaced.push("Hooks do not run.".to_owned());
     }
+    if std::mem::take(&mut draft.has_tie_breaker) {
+        draft.pools.values_mut().for_each(|pool| pool.available = true);
+        replaced.push("There is no git server, so `partition: available` stands in for `tieBreaker: git`.".to_owned());
+    }
     replaced.push("VIPs return 1 s after their host, whatever `failback` says.".to_owned());
     let whole = desired(draft, from)?;
     let most = MAX_VIPS.0.min(MAX_VIPS.1 / whole.pools.len().max(1)).max(1);
@@ -199,7 +203,7 @@ fn manifests(draft: &Draft, from: &str) -> BTreeMap<String, String> {
     draft.files(from).into_iter().filter(|(path, _)| !path.starts_with("hosts/")).collect()
 }
 
-fn desired(draft: &Draft, from: &str) -> Result<Desired, String> {
+pub fn desired(draft: &Draft, from: &str) -> Result<Desired, String> {
     let files = manifests(draft, from).into_iter().map(|(path, text)| SourceFile { path, text: text.into_bytes() });
     let loaded = load(&files.collect::<Vec<_>>());
     loaded.desired.ok_or_else(|| {

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::keys::{DEPLOY_KEY, GOSSIP_KEY, TOKEN};
 use super::remote::{Forge, Transport};
 use super::settings::{Settings, Software};
+use rendezvip_core::manifest::{SourceFile, load};
 
 pub const PLAYBOOK: &str = "ansible/site.yml";
 pub const KNOWN_HOSTS: &str = "ansible/known_hosts";
@@ -45,7 +46,26 @@ fn portable(path: &Path) -> String {
     literal(&below.map_or_else(|| path.to_owned(), |below| Path::new("~").join(below)).to_string_lossy())
 }
 
+/// Two nodes get the git server as their tie-breaker if it is a third machine, and otherwise an `available` pool.
 pub fn manifests(settings: &Settings) -> Vec<File> {
+    let plain = manifests_with(settings, "", "");
+    let source = |file: &File| SourceFile { path: file.path.clone(), text: file.text.clone().into_bytes() };
+    let pair = load(&plain.iter().map(source).collect::<Vec<_>>()).desired.filter(|desired| desired.nodes.len() == 2);
+    match pair.map(|desired| settings.remote.as_ref().is_some_and(|remote| remote.is_third_machine(&desired))) {
+        None => plain,
+        Some(true) => {
+            manifests_with(settings, "spec:\n  tieBreaker: git # either of the two nodes can go on alone\n", "")
+        }
+        Some(false) => manifests_with(
+            settings,
+            "",
+            "  partition: available # both nodes serve while they cannot reach each other\n",
+        ),
+    }
+}
+
+/// The manifests with further lines for the cluster and for the pool.
+fn manifests_with(settings: &Settings, cluster: &str, pool: &str) -> Vec<File> {
     let head = |kind: &str, name: &str| {
         let schema =
             format!("https://raw.githubusercontent.com/rendezvip/rendezvip/main/schemas/{}.json", kind.to_lowercase());
@@ -54,7 +74,7 @@ pub fn manifests(settings: &Settings) -> Vec<File> {
             "# yaml-language-server: $schema={schema}\napiVersion: rendezvip/v1\nkind: {kind}\nmetadata: {{name: {name}}}\n"
         )
     };
-    let mut files = vec![file("cluster.yaml", head("Cluster", settings.cluster.as_str()))];
+    let mut files = vec![file("cluster.yaml", head("Cluster", settings.cluster.as_str()) + cluster)];
     for node in &settings.nodes {
         let address = if node.address.is_ipv6() { format!("\"[{}]\"", node.address) } else { node.address.to_string() };
         let weight = if node.is_witness { "  weight: 0 # a witness: votes and owns no VIP\n" } else { "" };
@@ -62,7 +82,7 @@ pub fn manifests(settings: &Settings) -> Vec<File> {
         files.push(file(format!("nodes/{}.yaml", node.name), text));
     }
     let addresses: String = settings.vips.iter().map(|vips| format!("    - {}\n", string(vips))).collect();
-    let text = format!("{}spec:\n  addresses:\n{addresses}", head("VipPool", settings.pool.as_str()));
+    let text = format!("{}spec:\n  addresses:\n{addresses}{pool}", head("VipPool", settings.pool.as_str()));
     files.push(file(format!("pools/{}.yaml", settings.pool), text));
     files
 }

@@ -2,10 +2,13 @@
 //!
 //! In: a URL. Out: [`Remote`]. Not here: which URLs a node accepts (`manifest::agent_file`).
 
+use std::net::{IpAddr, ToSocketAddrs as _};
+
 use clap::ValueEnum;
 use serde_json::json;
 
 use rendezvip_core::manifest::agent_file::parse_agent;
+use rendezvip_core::manifest::desired::{Desired, Node};
 
 /// A repository that the nodes can follow.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,6 +61,22 @@ impl Remote {
             _ => ("", Transport::Path),
         };
         Ok(Self { url: url.to_owned(), transport, forge: Forge::of_host(host) })
+    }
+
+    /// Whether the server is a third machine: it has neither the name of one of these nodes nor one of their addresses or VIPs. A
+    /// name that does not resolve here counts as another machine. The nodes check the whole way themselves.
+    pub fn is_third_machine(&self, desired: &Desired) -> bool {
+        let (host, _) = host_and_rest(self.url.split_once("://").map_or(&self.url, |(_, rest)| rest));
+        let first_label = |name: &str| name.split('.').next().map(str::to_lowercase);
+        let is_node = desired.nodes.keys().any(|name| first_label(name.as_str()) == first_label(host));
+        let is_ours = |address: IpAddr| {
+            let mut vips = desired.pools.values().flat_map(|pool| &pool.addresses);
+            address.is_loopback()
+                || desired.nodes.values().flat_map(Node::addresses).any(|own| own == address)
+                || vips.any(|vip| vip.address() == address)
+        };
+        let is_inside = || (host, 0).to_socket_addrs().into_iter().flatten().any(|place| is_ours(place.ip()));
+        self.transport != Transport::Path && !is_node && !is_inside()
     }
 }
 

@@ -72,7 +72,7 @@ impl Forecast {
 
     /// All nodes but the live ones are dead.
     pub fn without_the_others(mut self) -> Self {
-        self.is_minority = self.members.len() * 2 <= self.desired.nodes.len();
+        self.is_minority = self.members.len() < self.desired.quorum();
         self.stop_without_majority();
         self
     }
@@ -541,12 +541,18 @@ pub enum Interruption {
     Unserved,
 }
 
+/// The time of a push that a plan assumes for a pair whose status it lacks.
+const PUSH: Duration = Duration::from_millis(150);
+
 impl Interruption {
     /// The measured median and 99th percentile of the manual, scaled to this heartbeat. `tuned`: the failover time that the dead node
     /// reported. `wait`: for how long the pool stays with a silent owner.
     fn takeover(desired: &Desired, tuned: Option<Duration>, wait: Duration) -> Self {
         let Failover { heartbeat, profile, adapts, .. } = desired.cluster.failover;
-        let (typical, most) = match (profile, tuned.filter(|_| adapts)) {
+        let is_tied = desired.quorum() * 2 == desired.nodes.len();
+        let (typical, most) = match (profile, tuned.filter(|_| adapts || is_tied)) {
+            (_, None) if is_tied => (heartbeat * 6 + PUSH, heartbeat * 7 + PUSH * 2),
+            (Profile::Fast, Some(time)) if is_tied => (time.saturating_sub(heartbeat / 4), time + heartbeat / 2),
             (Profile::Default, Some(time)) => (time.saturating_sub(heartbeat / 4), time + heartbeat / 2),
             (Profile::Default, None) => (heartbeat * 14 / 10, heartbeat * 22 / 10),
             (Profile::Fast, _) => (heartbeat, heartbeat * 17 / 10),

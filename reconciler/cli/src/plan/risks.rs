@@ -120,7 +120,7 @@ fn lack(forecast: &Forecast, vip: usize) -> Option<Kind> {
 /// The declared nodes that are down, and the number of further failures that the others survive. None without a quorum.
 fn margin<'a>(desired: &'a Desired, down: &BTreeSet<NodeName>) -> (Vec<&'a NodeName>, Option<usize>) {
     let down: Vec<&NodeName> = desired.nodes.keys().filter(|node| down.contains(*node)).collect();
-    let margin = (desired.nodes.len() - down.len()).checked_sub(desired.nodes.len() / 2 + 1);
+    let margin = (desired.nodes.len() - down.len()).checked_sub(desired.quorum());
     (down, margin)
 }
 

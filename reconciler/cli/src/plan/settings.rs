@@ -61,7 +61,8 @@ pub fn changed(before: &Desired, after: &Desired) -> Vec<Setting> {
 }
 
 fn of_cluster(cluster: &Cluster) -> Fields {
-    let Cluster { name, placement, failover, allow_empty, rollout: Rollout { after, soak, hold } } = cluster;
+    let Cluster { name, placement, failover, tie_breaker, allow_empty, rollout: Rollout { after, soak, hold } } =
+        cluster;
     let Failover { heartbeat, profile, adapts, patience } = failover;
     vec![
         ("name", name.to_string()),
@@ -69,6 +70,7 @@ fn of_cluster(cluster: &Cluster) -> Fields {
         ("failover.heartbeat", if *adapts { default(*heartbeat) } else { written(*heartbeat) }),
         ("failover.profile", profile.word().to_owned()),
         ("failover.patience", written(*patience)),
+        ("tieBreaker", tie_breaker.word().to_owned()),
         ("allowEmpty", allow_empty.to_string()),
         ("rollout.after", list(after)),
         ("rollout.soak", written(*soak)),
@@ -77,9 +79,10 @@ fn of_cluster(cluster: &Cluster) -> Fields {
 }
 
 fn of_node(node: &Node) -> Fields {
-    let Node { labels, address, weight, cordon } = node;
+    let Node { labels, address, others, weight, cordon } = node;
     vec![
         ("address", address.to_string()),
+        ("otherAddresses", list(others)),
         ("labels", pairs(labels)),
         ("weight", weight.to_string()),
         ("cordon", cordon.to_string()),

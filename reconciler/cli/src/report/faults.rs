@@ -69,7 +69,7 @@ pub fn lost_quorum(desired: &Desired, snapshot: &Snapshot) -> Option<String> {
     let down: BTreeSet<&NodeName> = down.map(|it| &it.node).filter(|node| desired.nodes.contains_key(*node)).collect();
     let (all, live) = (desired.nodes.len(), desired.nodes.len() - down.len());
     let is_needed = desired.pools.values().any(|pool| pool.partition == Partition::Strict);
-    (is_needed && live * 2 <= all).then(|| {
+    (is_needed && live < desired.quorum()).then(|| {
         format!(
             "only {live} of {all} declared nodes are alive (down: {}), too few for a quorum: `strict` pools stop, or \
              depend on nodes that are no longer declared",

@@ -80,6 +80,7 @@ impl<'de> Deserialize<'de> for NodeRecord {
             contradicted: first.contradicted,
             defined_checks: None,
             failover: None,
+            tie: None,
         })
     }
 }

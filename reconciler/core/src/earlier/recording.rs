@@ -3,6 +3,7 @@
 //! In: its bytes, through serde. Out: a [`Generation`]. Not here: the frames of a recording (`engine::recording`).
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use serde::Deserialize;
 
 use super::desired::FirstFields;
 use crate::digest::Digest;
-use crate::manifest::desired::{Cluster, Desired, Failover, Node, PlacementMode, Profile, Rollout};
+use crate::manifest::desired::{Cluster, Desired, Failover, Node, PlacementMode, Profile};
 use crate::name::{ClusterName, NodeName, PoolName};
 use crate::placement::generation::Generation;
 
@@ -21,17 +22,28 @@ pub(crate) struct FirstGeneration {
     placement: PlacementMode,
     heartbeat: Duration,
     profile: Profile,
-    nodes: BTreeMap<NodeName, Node>,
+    nodes: BTreeMap<NodeName, FirstNode>,
     pools: BTreeMap<PoolName, FirstFields>,
     digest: Digest,
     revision: String,
+}
+
+#[derive(Deserialize)]
+struct FirstNode {
+    labels: BTreeMap<String, String>,
+    address: SocketAddr,
+    weight: u8,
+    cordon: bool,
 }
 
 impl From<FirstGeneration> for Generation {
     fn from(first: FirstGeneration) -> Self {
         let FirstGeneration { name, placement, heartbeat, profile, nodes, pools, digest, revision } = first;
         let failover = Failover::declared(heartbeat, profile);
-        let cluster = Cluster { name, placement, failover, allow_empty: false, rollout: Rollout::default() };
+        let (tie_breaker, rollout) = Default::default();
+        let cluster = Cluster { name, placement, failover, tie_breaker, allow_empty: false, rollout };
+        let node = |FirstNode { labels, address, weight, cordon }| Node { labels, weight, cordon, ..Node::at(address) };
+        let nodes = nodes.into_iter().map(|(name, first)| (name, node(first))).collect();
         let pools = pools.into_iter().map(|(name, pool)| (name, pool.into())).collect();
         Self::new(Arc::new(Desired { cluster, nodes, pools, digest, incomplete_digest: None }), revision)
     }

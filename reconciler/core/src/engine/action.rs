@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 
 use crate::digest::Digest;
 use crate::membership::protocol::{Multicast, OnDisk, Outgoing, Strain};
-use crate::name::{InterfaceName, NodeName, PoolName};
+use crate::membership::ticket::Request;
+use crate::name::{ClusterName, InterfaceName, NodeName, PoolName};
 use crate::placement::Owners;
+use crate::revision::CommitHash;
 use crate::time::Instant;
 use crate::vip::Vip;
 
@@ -36,6 +38,11 @@ pub enum Action {
     Owners(Owners),
     /// The recent stalls and losses that determine the lease. Save them for the next run of the daemon; there is no hurry.
     Strains(Vec<Strain>),
+    /// Ask the git server about the ticket of this cluster, instead of any request that still runs. Report the
+    /// [`News::Answer`](crate::membership::ticket::News::Answer).
+    Ticket(ClusterName, Box<Request>),
+    /// The highest serial number of a ticket. Save it for the next run of the daemon; there is no hurry.
+    TicketSeen(u64),
 }
 
 /// Something for the log.
@@ -64,4 +71,8 @@ pub enum Note {
     },
     /// This node has a view again.
     NoLongerAlone,
+    /// This node has won the tie of its pair with this commit.
+    Won(CommitHash),
+    /// Its win has ended.
+    WinEnded,
 }

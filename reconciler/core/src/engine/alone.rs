@@ -116,6 +116,7 @@ impl Engine {
     /// Starts and stops VIPs that this node serves without a view, after all other decisions of the step.
     pub(super) fn serve_alone(&mut self, now: Instant, actions: &mut Vec<Action>) {
         self.outspeak_peers(now);
+        self.gateway.is_awaited = false;
         if !self.protocol.is_alone() {
             self.end_alone(now, actions);
             return;
@@ -138,11 +139,21 @@ impl Engine {
         self.stop_now(&gone);
         let mut any = false;
         for (vip, attachment) in new {
-            let had_owner = self.protocol.accepted().is_some_and(|view| self.owner_in(view, vip).is_some());
-            if self.waits_alone_for(now, vip) || !self.may_claim(now, vip, &attachment.interface, had_owner) {
+            if self.waits_alone_for(now, vip) {
+                continue;
+            }
+            if self.lacks_gateway(now, &attachment.interface) {
+                self.gateway.is_awaited = true;
+                continue;
+            }
+            let owner = self.owner(vip).cloned();
+            if !self.may_claim(now, vip, &attachment.interface, owner.is_some()) {
                 continue;
             }
             self.vips.start_alone(vip, attachment);
+            if let Some(owner) = owner.filter(|owner| owner != self.protocol.me()) {
+                self.take_connections(now, &owner, &[vip]);
+            }
             any = true;
         }
         if any {

@@ -215,15 +215,19 @@ impl Engine {
     /// The interfaces with the bad cable, if it is bad: the one with the node's declared address, which heartbeats use, and VLANs on the
     /// same card. If another program translates that address, all of them.
     pub(super) fn bad_cables(&self, generation: &Generation) -> BTreeSet<InterfaceName> {
-        if !self.cable.is_bad() {
+        if !self.cable.is_bad() && !self.paths.is_cut_off {
             return BTreeSet::new();
         }
         let card = |name: &InterfaceName| name.as_str().split('.').next().unwrap_or_default().to_owned();
-        let address = generation.desired.nodes.get(self.protocol.me()).map(|node| node.address.ip());
-        let interfaces = self.eligibility.links.interfaces();
-        let used = interfaces.iter().find(|(_, it)| address.is_some_and(|address| it.own.contains(&address)));
-        let shares = |name: &&InterfaceName| used.is_none_or(|(used, _)| card(used) == card(name));
-        interfaces.keys().filter(shares).cloned().collect()
+        let used = self.own_interface(generation);
+        let shares = |name: &&InterfaceName| used.is_none_or(|used| card(used) == card(name));
+        self.eligibility.links.interfaces().keys().filter(shares).cloned().collect()
+    }
+
+    /// The interface with the node's declared address.
+    pub(super) fn own_interface(&self, generation: &Generation) -> Option<&InterfaceName> {
+        let address = generation.desired.nodes.get(self.protocol.me())?.address.ip();
+        self.eligibility.links.interfaces().iter().find(|(_, it)| it.own.contains(&address)).map(|(name, _)| name)
     }
 }
 

@@ -47,8 +47,8 @@ impl Engine {
         if !self.protocol.said_goodbye() {
             return;
         }
-        self.departure.said_goodbye_at.get_or_insert(now);
-        if self.departure.stopping && !self.departure.reported {
+        let since = *self.departure.said_goodbye_at.get_or_insert(now);
+        if self.departure.stopping && !self.departure.reported && !self.stays_for_ticket(now, since) {
             self.departure.reported = true;
             actions.push(Action::Left);
         }

@@ -13,6 +13,7 @@ pub use crate::announce::frames::LocalInterface;
 use crate::earlier::notes::one_text;
 use crate::membership::heartbeat::Heartbeat;
 use crate::membership::protocol::{Forming, OnDisk, Recorded, Strain};
+use crate::membership::ticket::News;
 use crate::name::{CheckName, InterfaceName, NodeName, PoolName};
 use crate::note::Note;
 use crate::placement::Owners;
@@ -103,6 +104,8 @@ pub enum Event {
     Load(u64),
     /// The host's default gateways, by interface.
     Routers(BTreeMap<InterfaceName, BTreeSet<IpAddr>>),
+    /// News about the ticket of a pair.
+    Ticket(Box<News>),
 }
 
 /// The part of this node's record that comes from the agent.

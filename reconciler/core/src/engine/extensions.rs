@@ -21,6 +21,7 @@ pub fn is_routine(message: &[u8]) -> bool {
     matches!(
         Message::of(message),
         Message::Known(Kind::Number | Kind::Level | Kind::FormerVips | Kind::Awaiting | Kind::Users, _)
+            | Message::Known(Kind::Tie | Kind::HeardAside, _)
             | Message::Unknown
     )
 }
@@ -30,6 +31,7 @@ impl Engine {
     pub(super) fn read_extensions(&mut self, now: Instant, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) {
         self.connections.former_vips.hear(from, epoch, heartbeat);
         self.hear_of_absence(now, from, heartbeat.gossip.iter().find_map(|message| Kind::Awaiting.content(message)));
+        self.hear_of_tie(from, heartbeat.gossip.iter().find_map(|message| Kind::Tie.content(message)));
         for message in &heartbeat.gossip {
             match Message::of(message) {
                 Message::Gossip(bytes) => self.members.hear(now, bytes),
@@ -48,8 +50,8 @@ impl Engine {
                         self.note_peer_macs(now);
                     }
                 }
-                // `cable` has counted the datagram already, because one that the protocol drops as stale is not lost.
-                Message::Known(Kind::Number | Kind::Awaiting, _) => {}
+                // `cable` and `paths` have counted the datagram already, because one that the protocol drops as stale is not lost.
+                Message::Known(Kind::Number | Kind::Path | Kind::HeardAside | Kind::Awaiting | Kind::Tie, _) => {}
                 Message::Known(Kind::History | Kind::Connections | Kind::Services, _) | Message::Unknown => {}
             }
         }
@@ -64,7 +66,8 @@ impl Engine {
         heartbeat: &mut Heartbeat,
     ) {
         let first = [self.cable.number(to), levels.to_vec(), RESERVED.to_vec()];
-        heartbeat.gossip.splice(..0, first.into_iter().chain(self.absences.message(self.protocol.me(), to)));
+        let then = [self.absences.message(self.protocol.me(), to), self.tie_message(now), self.aside_message(to)];
+        heartbeat.gossip.splice(..0, first.into_iter().chain(then.into_iter().flatten()));
         self.connections.former_vips.add_to(to, heartbeat);
         if (heartbeat.record.is_some() || !heartbeat.eligibilities.is_empty()) && self.level(now) >= Level::SECOND {
             heartbeat.gossip.extend(heartbeat.record.take().map(|record| Kind::Record.message(&record.to_bytes())));

@@ -123,6 +123,11 @@ fn quorum(snapshot: &Snapshot, view: &ViewStatus, desired: Option<&Desired>) -> 
     if left.len() >= needed {
         return None;
     }
+    let tie_of = |node: &NodeName| snapshot.members.iter().find(|member| member.node == *node)?.tie.as_ref();
+    if let ([peer], Some(_)) = (&left[..], tie_of(me)) {
+        let why = tie_of(peer).map_or(Some("it has not loaded `tieBreaker`"), |tie| tie.reason.as_deref())?;
+        return obstacle(StopReason::NoQuorum, format!("{peer} cannot win the tie: {why}"), [(*peer).clone()].into());
+    }
     let down: BTreeSet<NodeName> = down.into_iter().cloned().collect();
     let message = format!(
         "{} of {} would be left, but a quorum needs {needed}{}",

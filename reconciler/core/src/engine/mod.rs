@@ -23,6 +23,8 @@
 //! | `report_limits`, `report_parts` | how does a long report reach its peers? |
 //! | `check_results` | when does the result of a health check count? |
 //! | `cable` | does its own cable lose datagrams? |
+//! | `paths`, `gateway` | which paths to its peers are down, and is that its own fault? |
+//! | `tie` | how soon does one of two nodes claim the ticket? |
 //! | `departure`, `lag` | when does it leave, and when does it come back? |
 //! | `fence` | which VIPs does the kernel's fence cover? |
 //! | `neighbours` | whom does a new owner ask, and did the routers follow? |
@@ -49,6 +51,7 @@ mod failback;
 mod fence;
 mod former_owners;
 mod former_vips;
+mod gateway;
 mod generations;
 mod handover;
 pub mod host;
@@ -58,6 +61,7 @@ mod links;
 pub mod may_stop;
 mod neighbours;
 mod owner_probes;
+mod paths;
 mod record;
 pub mod recording;
 pub mod replay;
@@ -69,6 +73,7 @@ mod senders;
 mod servers;
 mod spread;
 pub mod stay;
+mod tie;
 mod timer;
 mod uplinks;
 mod vips;
@@ -92,15 +97,18 @@ use eligibility::Eligibility;
 use event::{Event, Limits, LocalInterface};
 use fence::Fence;
 use former_owners::FormerOwners;
+use gateway::Gateway;
 use generations::Generations;
 use host::HostState;
 use levels::Levels;
 use neighbours::Neighbours;
+use paths::Paths;
 use record::RecordParts;
 use report_parts::ReportParts;
 use resting::Resting;
 use senders::OwnSenders;
 use spread::Spreads;
+use tie::Tie;
 use timer::{Timer, Timers};
 use uplinks::Uplinks;
 use vips::{Serving, Vips};
@@ -162,6 +170,9 @@ pub struct Engine {
     former_owners: FormerOwners,
     report_parts: ReportParts,
     cable: Cable,
+    paths: Paths,
+    gateway: Gateway,
+    tie: Tie,
     departure: Departure,
     fence: Fence,
     record: RecordParts,
@@ -201,6 +212,9 @@ impl Engine {
             former_owners: FormerOwners::default(),
             report_parts: ReportParts::default(),
             cable: Cable::default(),
+            paths: Paths::default(),
+            gateway: Gateway::default(),
+            tie: Tie::default(),
             departure: Departure::default(),
             fence: Fence::default(),
             record: RecordParts::default(),
@@ -293,7 +307,7 @@ impl Engine {
             self.stop_all(now);
             actions.push(Action::Note(Note::Lapsed { epoch: self.protocol.epoch() }));
         }
-        let mut epoch = self.protocol.epoch();
+        let (mut epoch, expired_at) = (self.protocol.epoch(), self.protocol.lease().filter(|end| *end <= now));
         let is_frame = matches!(event, Event::Frame { .. });
         if !matches!(
             event,
@@ -308,12 +322,14 @@ impl Engine {
         }
         self.name_newest(now);
         self.judge_links(now);
+        self.judge_paths(now);
         self.retry_refused(now);
         loop {
             self.end_incarnation(now, &mut epoch);
             self.follow_absences(now);
             self.update_eligibility(now);
             self.leave_if_done(now, &mut actions);
+            self.bid(now);
             let changed = self.protocol.advance(now);
             self.end_incarnation(now, &mut epoch);
             if changed {
@@ -323,6 +339,11 @@ impl Engine {
             if !changed {
                 break;
             }
+        }
+        // Another node may have announced these VIPs in a view that this one missed.
+        if self.protocol.lease() > Some(now) && expired_at.is_some_and(|end| end < self.protocol.accepted_at()) {
+            let own: Vec<Vip> = self.vips.served().filter(|(_, it)| it.announced).map(|(vip, _)| vip).collect();
+            self.announcer.again(now, &own);
         }
         if let Some(on_disk) = self.protocol.take_to_persist() {
             actions.push(Action::Persist(on_disk));
@@ -348,6 +369,7 @@ impl Engine {
         self.choose_routes();
         self.choose_macs(now);
         self.choose_probes(now);
+        self.tend_ticket(now, &mut actions);
         self.update_record(now);
         self.send(now, &mut actions);
         self.transmit(now, &mut actions);
@@ -358,6 +380,7 @@ impl Engine {
     fn transmit(&mut self, now: Instant, actions: &mut Vec<Action>) {
         let mut frames = self.announcer.poll(now);
         frames.extend(self.ask_neighbours(now));
+        frames.extend(self.ask_gateways(now));
         if !frames.is_empty() {
             actions.push(Action::Transmit(frames.into_iter().map(|(name, frame)| (name, frame.to_bytes())).collect()));
         }
@@ -418,6 +441,7 @@ impl Engine {
             Event::Damped(damped) => self.claims.set_damped(now, damped),
             Event::Owners(owners) => self.former_owners.restore(owners),
             Event::Strains(strains) => self.protocol.restore_strains(now, &strains),
+            Event::Ticket(news) => self.take_ticket_news(now, *news),
             Event::Load(bytes) => self.cable.set_load(bytes),
             Event::Kept(vips) => self.keep_earlier(now, vips),
             Event::Connected(vips) => self.note_connected(now, vips),
@@ -430,6 +454,7 @@ impl Engine {
                 self.vips.retry_refused(now, |_| true);
                 self.claims.end_damping();
                 self.cable.forgive();
+                self.tie.gave_up_with = None;
                 self.resume(now);
             }
             Event::Leave => {
@@ -459,8 +484,9 @@ impl Engine {
         actions: &mut Vec<Action>,
     ) {
         self.cable.receive(now, self.protocol.timing().heartbeat, from, epoch, heartbeat);
+        let has_copies = self.hear_on_path(now, from, heartbeat);
         if self.protocol.hear(now, from, epoch, counter, heartbeat).is_err() {
-            self.unheard += 1;
+            self.unheard += u64::from(!has_copies);
             return;
         }
         self.members.meet(now, from, epoch);

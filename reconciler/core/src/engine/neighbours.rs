@@ -190,7 +190,8 @@ impl Engine {
             let (router, destination) = echo.ends();
             self.neighbours.checks.replied(now, router, destination);
         }
-        let Some(Exchange { sender, mac, target, is_request }) = Exchange::of(frame) else { return };
+        let Some(exchange @ Exchange { sender, mac, target, is_request }) = Exchange::of(frame) else { return };
+        self.hear_gateway(now, interface, &exchange);
         if !is_request {
             self.neighbours.checks.resolved(sender, mac, target);
         }

@@ -146,10 +146,11 @@ impl Engine {
             started: view.filter(|_| all).map(|view| view.id()),
             exceptions,
             contradicted: self.contradicted(),
-            notes: self.notes(),
+            notes: self.notes(now),
             // The record must change with the level, so that peers get these checks once they can.
             defined_checks: self.record.defined_checks.clone().filter(|_| has_second_level),
             failover: has_second_level.then(|| FailoverTime::new(time, cause)),
+            tie: self.tie_record(now).filter(|_| has_second_level),
         };
         if record != **last {
             self.protocol.set_record(NodeRecord { version: last.version + 1, ..record });
@@ -177,12 +178,14 @@ impl Engine {
     }
 
     /// Problems of this node, the most important first.
-    fn notes(&self) -> Vec<Note> {
+    fn notes(&self, now: Instant) -> Vec<Note> {
         let drained = || Note::new(Reason::Drained, "drained by hand: it takes no VIP until `rendezvip resume`");
         let mut notes = self.record.agent.notes.clone();
         notes.extend(self.departure.drained.then(drained));
         notes.extend(self.departure.lag.note());
         notes.extend(self.cable.notes());
+        notes.extend(self.note_of_paths(now));
+        notes.extend(self.note_of_gateway());
         notes.extend(self.note_of_removed());
         notes.extend(self.claims.note_of_kept());
         notes.extend(self.eligibility.note_of_shortened());

@@ -20,7 +20,7 @@
 //!
 //! Format 1 differs in [`Event::Loaded`], see [`entry_of_format_1`]. Formats 1 and 2 describe the host by edits, whose order and number
 //! depended on the build, so a replay compares only the other decisions. Format 4 adds [`Event::Owners`], format 5
-//! [`Event::DefinedChecks`], [`Event::Strains`], [`Event::Load`] and [`Event::Routers`].
+//! [`Event::DefinedChecks`], [`Event::Strains`], [`Event::Load`], [`Event::Routers`] and [`Event::Ticket`].
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -150,6 +150,8 @@ fn content(action: &Action) -> Option<Vec<u8>> {
         Action::Multicast(datagram) => bytes_of(&(15_u8, datagram)),
         Action::Owners(owners) => bytes_of(&(16_u8, owners)),
         Action::Strains(strains) => bytes_of(&(17_u8, strains)),
+        Action::Ticket(cluster, request) => bytes_of(&(18_u8, cluster, request)),
+        Action::TicketSeen(serial) => bytes_of(&(19_u8, serial)),
         Action::Note(_) => return None,
     })
 }
@@ -208,6 +210,8 @@ fn describe_action(action: &Action) -> String {
         Action::Owners(owners) => format!("keep the last owners of {} VIPs", owners.len()),
         Action::Strains(_) => "keep the recent stalls".to_owned(),
         Action::Damped(damped) => format!("keep the damping of {} pools", damped.len()),
+        Action::Ticket(_, request) => request.to_string(),
+        Action::TicketSeen(serial) => format!("keep the number of ticket {serial}"),
         Action::Left => "left".to_owned(),
         Action::Note(note) => describe_note(note),
     }
@@ -223,6 +227,8 @@ fn describe_note(note: &Note) -> String {
             let names: Vec<&str> = with.iter().map(NodeName::as_str).collect();
             format!("serves {vips} VIPs without a view, with [{}]", names.join(", "))
         }
+        Note::Won(commit) => format!("won the tie with {commit}"),
+        Note::WinEnded => "the win has ended".to_owned(),
         Note::NoLongerAlone => "serves nothing without a view any more".to_owned(),
     }
 }
@@ -508,6 +514,7 @@ pub fn describe_event(event: &Event) -> String {
         Event::Strains(_) => "the recent stalls of an earlier run".to_owned(),
         Event::Load(bytes) => format!("the interface carries {bytes} bytes a second"),
         Event::Routers(routers) => format!("default gateways: [{}]", some(routers.values().flatten(), 3)),
+        Event::Ticket(news) => news.to_string(),
         Event::Damped(damped) => format!("failback damped for {} pools", damped.len()),
         Event::Kept(vips) => format!("connections left by an earlier run: {}", some(vips.keys(), 3)),
         Event::Connected(vips) => format!("open connections of {} VIPs", vips.len()),

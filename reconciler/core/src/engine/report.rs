@@ -17,8 +17,8 @@ use crate::announce::router_check::Lag;
 use crate::announce::users::Pair;
 use crate::digest::Digest;
 use crate::manifest::desired::{About, Spread};
-use crate::membership::protocol::{Cause, NoVote, Pause};
-use crate::membership::record::{FailoverTime, NodeRecord};
+use crate::membership::protocol::{Cause, NoVote, Pause, Unarmed};
+use crate::membership::record::{FailoverTime, NodeRecord, TieRecord};
 use crate::membership::view::View;
 use crate::name::{NodeName, PoolName};
 use crate::note::{Note, Reason};
@@ -138,6 +138,10 @@ pub struct Report {
     pub pauses: (Option<Pause>, u64, Duration),
     /// Its failover time, and the reason.
     pub failover: (Duration, Cause),
+    /// Its part in the tie of a pair.
+    pub tie: Option<TieRecord>,
+    /// The peer that holds the ticket.
+    pub ticket_holder: Option<NodeName>,
 }
 
 impl Engine {
@@ -264,6 +268,8 @@ impl Engine {
             lapses: protocol.lapses(),
             pauses: protocol.pauses(),
             failover: protocol.failover_time(now),
+            tie: self.tie_record(now),
+            ticket_holder: if let Err(Unarmed::HeldBy(holder)) = protocol.armed(now) { Some(holder) } else { None },
         }
     }
 }
@@ -361,7 +367,7 @@ impl Report {
                 notes.find(|note| note.reason == Reason::Drained).map(|note| note.message)
             }
             Eligibility::Spare => {
-                self.note_of(&candidate.node, &Reason::BadLink).map(|message| format!("{candidate}; it {message}"))
+                self.note_of_cable(&candidate.node).map(|message| format!("{candidate}; it {message}"))
             }
             _ => None,
         };
@@ -372,6 +378,11 @@ impl Report {
     pub fn note_of(&self, node: &NodeName, reason: &Reason) -> Option<String> {
         let notes = self.nodes.get(node)?.record.as_ref()?.notes.clone();
         notes.into_iter().find(|note| note.reason == *reason).map(|note| note.message)
+    }
+
+    /// The sentence about a node's bad cable, or about a path to it that is down.
+    pub fn note_of_cable(&self, node: &NodeName) -> Option<String> {
+        self.note_of(node, &Reason::BadLink).or_else(|| self.note_of(node, &Reason::PathDown))
     }
 
     /// The nodes that serve the clients of a VIP, by the view.
@@ -439,6 +450,18 @@ impl Report {
             );
             return say_not_ready(conditions, NO_QUORUM, &message);
         }
+        if let Some(tie) = self.tie.as_ref().filter(|_| !self.established && !self.missing.is_empty()) {
+            let message = match (&self.ticket_holder, &tie.reason) {
+                (Some(holder), _) => format!(
+                    "{holder} has won the tie and may still serve, so this node serves nothing: reconnect or start {holder}; if it \
+                     is off and stays off, run `rendezvip form --nodes {}`",
+                    self.node
+                ),
+                (None, Some(reason)) => format!("its peer is silent, and this node cannot win the tie: {reason}"),
+                (None, None) => "its peer is silent, and this node has not won the tie yet".to_owned(),
+            };
+            return say_not_ready(conditions, NO_QUORUM, &message);
+        }
         // After a restart the last good state counts as running, although the node serves nothing yet.
         if self.view.is_none() && conditions.iter().all(|it| it.reason != NOTHING_ACTIVATED) {
             let message = "this node has not joined the cluster since it started, and serves no VIP; `rendezvip doctor` checks \
@@ -493,6 +516,7 @@ impl Report {
 
     /// Adds to `conditions` that the newest commit waits for a node that can serve a pool.
     pub fn note_waiting_commit(&self, conditions: &mut [Condition]) {
+        self.note_waiting_voters(conditions);
         let Some((pool, nodes)) = self.waits_for.first_key_value() else { return };
         let names: Vec<&str> = nodes.iter().map(NodeName::as_str).collect();
         let more = match self.waits_for.len() - 1 {
@@ -504,6 +528,23 @@ impl Report {
             names.join(", ")
         );
         say_not_ready(conditions, WAITS_FOR_SUCCESSOR, &message);
+    }
+
+    /// Adds to `conditions` that a commit declares other nodes, and this one has only won a tie.
+    fn note_waiting_voters(&self, conditions: &mut [Condition]) {
+        let has_won = self.tie.as_ref().is_some_and(|tie| tie.won_with.is_some());
+        let Some((view, newest)) = self.view.as_ref().zip(self.newest.as_ref()).filter(|_| has_won) else { return };
+        let (voters, declared) = (&view.configuration().current, newest.names());
+        let Some(away) = voters.iter().find(|name| !view.members().contains_key(*name)) else { return };
+        if **voters != declared {
+            let names: Vec<&str> = declared.iter().map(NodeName::as_str).collect();
+            let message = format!(
+                "the newest commit declares other nodes, and the voters do not change without {away}: start it; if it is off and \
+                 stays off, run `rendezvip form --nodes {}`",
+                names.join(",")
+            );
+            say_not_ready(conditions, WAITS_FOR_SUCCESSOR, &message);
+        }
     }
 
     /// The status of the cluster. The reconcile loop keeps the conditions and the times in `since`.
@@ -601,6 +642,7 @@ impl Report {
                         true => Some(FailoverTime::new(self.failover.0, self.failover.1)),
                         false => record.and_then(|record| record.failover.clone()),
                     },
+                    tie: if name == &self.node { self.tie.clone() } else { record.and_then(|it| it.tie.clone()) },
                 };
                 member.add_notes(record.into_iter().flat_map(|record| record.notes.iter().cloned()));
                 let lacked = undefined.iter().find(|it| it.lacking.contains(&name));

@@ -16,6 +16,8 @@ pub(super) enum Timer {
     Announcer,
     /// A request to a neighbour or a check of a router is due.
     Neighbours,
+    /// The next request to the gateways is due.
+    Gateway,
     /// A virtual MAC address is announced again, or its handover ends.
     VirtualMacs,
     /// This node has lagged behind a majority for long enough to leave, or may return.

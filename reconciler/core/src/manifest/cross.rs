@@ -13,7 +13,7 @@ use ipnet::IpNet;
 
 use super::addresses::{MAX_VIPS, confuses_buggy_firmware, step};
 use super::check::MAX_DECLARED;
-use super::desired::{Attach, Cluster, Desired, IfAllFail, Partition, Pool};
+use super::desired::{Attach, Cluster, Desired, IfAllFail, Partition, Pool, TieBreaker};
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::kinds::vip_pool::{Draft as PoolDraft, Entry};
 use super::kinds::{Draft, NodeDraft, node};
@@ -68,6 +68,7 @@ pub(super) fn check(draft: Draft, allowed: Option<&[IpNet]>, out: &mut Vec<Diagn
     if out.iter().any(Diagnostic::is_error) {
         return None;
     }
+    cluster.iter().for_each(|cluster| warn_of_pair(&draft, cluster, out));
     warn(&draft, &nodes, &sizes, out);
     warn_of_neighbours(&draft, &sizes, out);
     cluster.iter().for_each(|cluster| warn_of_short_heartbeat(&draft, cluster, &sizes, out));
@@ -245,9 +246,21 @@ fn nodes(draft: &Draft, vips: &[Claim], out: &mut Vec<Diagnostic>) {
         } else {
             names.insert(&node.name, &node.place);
         }
-        let Some(place) = &node.address_place else { continue };
-        let ip = node.fields.address.ip();
-        if let Some((other, first)) = addresses.get(&ip).filter(|(other, _)| other.name != node.name) {
+    }
+    let valid = draft.nodes.iter().filter(|node| node.address_place.is_some());
+    let all = valid.flat_map(|node| {
+        let places = node.address_place.iter().chain(&node.other_places);
+        node.fields.addresses().zip(places).map(move |(ip, place)| (node, ip, place))
+    });
+    for (node, ip, place) in all {
+        if ip.is_ipv4() != node.fields.address.is_ipv4() {
+            let message = format!("`{ip}` is of another family than the address of node `{}`", node.name);
+            out.push(
+                at(Code::BadNodeAddress, place, message).help("a node has one socket: use IPv4 or IPv6 for all paths"),
+            );
+        }
+        let is_twice = |(other, _): &&(&NodeDraft, &Location)| other.name != node.name || std::ptr::eq(*other, node);
+        if let Some((other, first)) = addresses.get(&ip).filter(is_twice) {
             let message = format!("node `{}` has the address of node `{}`", node.name, other.name);
             let twice = at(Code::NodeAddressTwice, place, message);
             out.push(twice.label(format!("`{ip}` is at {first} too")).help("each node has an address of its own"));
@@ -373,16 +386,23 @@ fn is_placeholder(address: IpAddr) -> bool {
     matches!(address, IpAddr::V4(v4) if v4.octets()[..3] == [192, 0, 2])
 }
 
-/// Warns of settings that work, but perhaps not as intended.
-fn warn(draft: &Draft, nodes: &BTreeMap<&NodeName, &NodeDraft>, sizes: &[[usize; 2]], out: &mut Vec<Diagnostic>) {
+/// Warns of two nodes that cannot do without each other.
+fn warn_of_pair(draft: &Draft, cluster: &Cluster, out: &mut Vec<Diagnostic>) {
     let strict = |pool: &PoolDraft| pool.fields.partition == Partition::Strict;
-    if nodes.len() == 2 && (draft.pools.is_empty() || draft.pools.iter().any(strict)) {
-        let later = &draft.nodes[1];
+    let is_needed = draft.pools.is_empty() || draft.pools.iter().any(strict);
+    if let [_, later] = &draft.nodes[..]
+        && is_needed
+        && cluster.tie_breaker != TieBreaker::Git
+    {
         let message = "two nodes have no majority when one is gone, so strict pools stop with either of them";
-        let help = "declare a third machine with `weight: 0` as a witness: it votes and owns nothing; or let the pools be \
-                    `partition: available`, which one node alone serves, and both while the network between them is cut";
+        let help = "set `tieBreaker: git` in the Cluster; or declare a third machine with `weight: 0` as a witness; or let the \
+                    pools be `partition: available`, which both nodes serve while the network between them is cut";
         out.push(at(Code::NoWitness, &later.place, message).help(help));
     }
+}
+
+/// Warns of settings that work, but perhaps not as intended.
+fn warn(draft: &Draft, nodes: &BTreeMap<&NodeName, &NodeDraft>, sizes: &[[usize; 2]], out: &mut Vec<Diagnostic>) {
     for node in &draft.nodes {
         let Some(place) = &node.address_place else { continue };
         let address = node.fields.address.ip();

@@ -9,8 +9,8 @@ use std::time::Duration;
 pub use super::about::About;
 use super::check::Check;
 use super::field::Field;
-pub use super::kinds::cluster::{Cluster, Failover, PlacementMode, Profile, Rollout};
-pub use super::kinds::node::Node;
+pub use super::kinds::cluster::{Cluster, Failover, PlacementMode, Profile, Rollout, TieBreaker};
+pub use super::kinds::node::{MAX_OTHER_ADDRESSES, Node};
 pub use super::kinds::vip_pool::{Attach, Failback, IfAllFail, Partition, Pool, Spread};
 use super::kinds::{cluster, node, vip_pool};
 use crate::digest::Digest;
@@ -58,6 +58,11 @@ impl Desired {
     /// How long this pool stays with a silent owner.
     pub fn wait(&self, pool: &Pool) -> Duration {
         if pool.is_single_instance() { self.patience(pool) } else { Duration::ZERO }
+    }
+
+    /// The number of nodes that `strict` pools need.
+    pub fn quorum(&self) -> usize {
+        if self.nodes.len() == 2 && self.cluster.tie_breaker == TieBreaker::Git { 1 } else { self.nodes.len() / 2 + 1 }
     }
 
     /// The number of VIPs in all pools.

@@ -119,6 +119,8 @@ bitflags! {
         const HOLDS_CONNECTIONS = 32;
         /// The sender has next voters on disk, and is writing no others. It says so to every peer.
         const NEXT_WRITTEN = 64;
+        /// The sender claims the ticket of its pair, or has won the tie.
+        const CONTENDS = 128;
     }
 }
 
@@ -136,6 +138,18 @@ impl Heartbeat {
 
     fn record_extension(&self) -> Option<&[u8]> {
         self.gossip.iter().find_map(|message| Kind::Record.content(message))
+    }
+
+    /// Marks a copy that arrived from one of the sender's `otherAddresses`, counted from 1. It loses its number, because only the losses
+    /// on the first path blame a cable.
+    pub fn came_by(&mut self, path: u8) {
+        self.gossip.retain(|message| Kind::Number.content(message).is_none());
+        self.gossip.push(Kind::Path.message(&[path]));
+    }
+
+    /// The path on which it arrived. The first is 0.
+    pub fn path(&self) -> u8 {
+        self.gossip.last().and_then(|message| Kind::Path.content(message)?.first().copied()).unwrap_or_default()
     }
 
     /// The bytes to be sealed.

@@ -10,5 +10,6 @@ pub mod protocol;
 pub mod record;
 mod round_trips;
 pub mod rule;
+pub mod ticket;
 pub mod timing;
 pub mod view;

@@ -33,6 +33,8 @@ pub(super) struct Peer {
     pub replaced: Option<(u64, Instant)>,
     /// When its acknowledgement of this node expires.
     pub ack_until: Option<Instant>,
+    /// When this node sent the newest datagram that the peer acknowledged.
+    pub acked_at: Instant,
     /// L after this node sent the newest datagram that the peer echoed.
     pub echo_until: Option<Instant>,
     /// It reported an empty disk since this node started.
@@ -111,6 +113,7 @@ impl Peer {
                 contact: Contact { steady_since: Some(now), ..Contact::default() },
                 // A node that restarts accepts no view while this ack counts. Without the ack, its restart could end this node's lease.
                 ack_until: self.ack_until,
+                acked_at: self.acked_at,
                 replaced: self.replaced,
                 was_empty: self.was_empty,
                 record: self.record.take(),

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::digest::Digest;
 use crate::name::CheckName;
 use crate::note::Note;
+use crate::revision::CommitHash;
 use crate::vip::Vip;
 
 use super::timing::Timing;
@@ -50,6 +51,22 @@ pub struct NodeRecord {
     pub defined_checks: Option<BTreeSet<CheckName>>,
     /// Its failover time. `None` at level 1.
     pub failover: Option<FailoverTime>,
+    /// Its part in a tie, if it is one of a pair with `tieBreaker: git`.
+    pub tie: Option<TieRecord>,
+}
+
+/// Whether a node of a pair can take over from the other.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TieRecord {
+    /// It could win a tie now, or has won it.
+    pub armed: bool,
+    /// Why it could not.
+    pub reason: Option<String>,
+    /// The time that its push takes, in milliseconds.
+    pub push_millis: Option<u32>,
+    /// The commit with which it has won.
+    pub won_with: Option<CommitHash>,
 }
 
 /// The time after which the peers take over from a silent node.
@@ -119,6 +136,7 @@ numbered! {
     12 = contradicted,
     13 = defined_checks,
     20 = failover,
+    21 = tie,
 }
 
 fn bytes_of(value: &impl Serialize) -> Vec<u8> {

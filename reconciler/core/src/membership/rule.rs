@@ -50,4 +50,18 @@ pub enum Rule {
     HandedNeverAssumed,
     /// A view names an incarnation only after a majority has heard it steadily.
     NamedWhenSteady,
+    /// A node claims only a ticket that is free or its own.
+    ClaimOnlyFreeOrOwn,
+    /// A node has won only when it finds the ticket of its present attempt.
+    WinNeedsThisAttempt,
+    /// An attempt ends before the node gives its ticket back.
+    ReleaseEndsAttempt,
+    /// A node gives the ticket back only after its win has ended.
+    ReleaseAfterWin,
+    /// A win lasts until a view of both nodes is settled.
+    WinLastsUntilSettled,
+    /// A ticket counts only for the voters that it names.
+    TicketNamesVoters,
+    /// A winner stops when it reads a later ticket.
+    WinnerKeepsReading,
 }

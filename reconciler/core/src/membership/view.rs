@@ -59,6 +59,11 @@ impl Configuration {
         std::iter::once(&*self.current).chain(self.next.as_deref())
     }
 
+    /// Are these two voters, and is no change under way?
+    pub fn is_pair(&self) -> bool {
+        self.next.is_none() && self.current.len() == 2
+    }
+
     /// Is the name in one of the sets?
     pub fn contains(&self, name: &NodeName) -> bool {
         self.sets().any(|set| set.contains(name))

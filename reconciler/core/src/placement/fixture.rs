@@ -16,11 +16,12 @@ pub(super) fn cluster(nodes: &[&str]) -> Desired {
     let node = |(at, text): (usize, &&str)| {
         let (name, weight) = text.split_once('=').unwrap_or((text, "1"));
         let address = format!("10.255.{}.{}:7847", at / 250, at % 250 + 1).parse().unwrap();
-        let node = Node { labels: BTreeMap::new(), address, weight: weight.parse().unwrap(), cordon: false };
+        let node = Node { weight: weight.parse().unwrap(), ..Node::at(address) };
         (name.parse().unwrap(), node)
     };
     Desired {
         cluster: Cluster {
+            tie_breaker: Default::default(),
             name: "lab".parse().unwrap(),
             placement: PlacementMode::Balanced,
             failover: Failover::default(),

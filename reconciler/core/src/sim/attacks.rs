@@ -391,7 +391,7 @@ fn lease_of_the_old_set(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     plan.declare(9000, &roles, 0..plan.nodes, 50);
     // The change is complete before the others find the owner silent, while its lease by the old voters would still be valid.
     let change = 13_000 + random.below(100);
-    let cut = change + random.below(70);
+    let cut = change + random.below(30);
     plan.at(change, Fault::GitAway { node: last, on: false });
     for other in new.iter().chain(&roles[..1]) {
         plan.at(cut, Fault::Cut(vec![(owner, *other)]));

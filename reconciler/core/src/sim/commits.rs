@@ -15,11 +15,16 @@ use super::pools::{self, Pools, pool_name};
 use super::random::Random;
 use crate::manifest::desired::{
     Attach, Cluster, Desired, Failback, Failover, Node, Partition, PlacementMode, Pool, Profile, Rollout, Spread,
+    TieBreaker,
 };
 use crate::name::{ClusterName, NodeName};
 use crate::placement::generation::Generation;
 use crate::revision::{CommitHash, Revision};
 use crate::vip::Vip;
+
+/// The tie-breakers to draw from.
+pub(super) const TIE_BREAKERS: [TieBreaker; 4] =
+    [TieBreaker::Git, TieBreaker::Git, TieBreaker::Gateway, TieBreaker::None];
 
 /// The revision of the commit with this number.
 pub(super) fn revision(edition: u64) -> Revision {
@@ -45,6 +50,11 @@ pub(super) struct Commit {
     pub failover: Failover,
     /// Whether later commits change the failover too.
     pub changes_pace: bool,
+    pub tie_breaker: TieBreaker,
+    /// Whether later commits change it.
+    pub changes_tie_breaker: bool,
+    /// Whether the nodes have `otherAddresses`.
+    pub has_second_path: bool,
     pub rollout: Rollout,
     pub cordoned: BTreeSet<usize>,
     pub weights: BTreeMap<usize, u8>,
@@ -87,6 +97,9 @@ impl Commit {
             changes_pools: false,
             failover: options.failover,
             changes_pace: false,
+            tie_breaker: options.tie_breaker.unwrap_or_default(),
+            changes_tie_breaker: false,
+            has_second_path: false,
             rollout: Rollout::default(),
             cordoned: BTreeSet::new(),
             weights: BTreeMap::new(),
@@ -123,6 +136,10 @@ impl Commit {
     /// The next commit: mostly a small change, sometimes other nodes.
     pub fn changed(&self, random: &mut Random, nodes: usize, vips: usize) -> Self {
         let mut next = self.next();
+        if self.changes_tie_breaker && random.below(6) == 0 {
+            next.tie_breaker = TIE_BREAKERS[random.pick(TIE_BREAKERS.len())];
+            return next;
+        }
         if self.changes_pace && random.below(2) == 0 {
             let heartbeat = Duration::from_millis([50, 100, 200][random.pick(3)]);
             let adapts = heartbeat == Failover::default().heartbeat && random.below(4) > 0;
@@ -203,6 +220,7 @@ impl Commit {
             let node = Node {
                 labels,
                 address: SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, *index as u8 + 1)), 7847),
+                others: self.has_second_path.then(|| IpAddr::from([10, 9, 0, *index as u8 + 1])).into_iter().collect(),
                 weight: self.weights.get(index).copied().unwrap_or(1),
                 cordon: self.cordoned.contains(index),
             };
@@ -223,6 +241,7 @@ impl Commit {
             name: ClusterName::new("sim").expect("a name"),
             placement: PlacementMode::Balanced,
             failover: self.failover,
+            tie_breaker: self.tie_breaker,
             allow_empty: false,
             rollout: self.rollout.clone(),
         };

@@ -18,14 +18,16 @@ mod node;
 mod pools;
 mod random;
 mod report;
+mod tickets;
 mod world;
 
 pub use attacks::Attack;
 pub use report::{Breach, Outage, Report, Violation};
+pub use tickets::Tickets;
 
 use std::time::Duration;
 
-use crate::manifest::desired::{Failover, Spread};
+use crate::manifest::desired::{Failover, Spread, TieBreaker};
 use crate::membership::rule::Rule;
 use crate::time::Instant;
 use world::World;
@@ -49,6 +51,8 @@ pub struct Options {
     pub faults: Faults,
     /// The failover that the first commit declares.
     pub failover: Failover,
+    /// The tie-breaker that the first commit declares. If not set, runs with all faults draw one, and later commits change it.
+    pub tie_breaker: Option<TieBreaker>,
     /// How the pools distribute their clients.
     pub spread: Spread,
     /// Rules of the protocol that no node follows.
@@ -72,6 +76,7 @@ impl Default for Options {
             available: None,
             faults: Faults::All,
             failover: Failover::default(),
+            tie_breaker: None,
             spread: Spread::None,
             without: Vec::new(),
             stop_at_violation: false,

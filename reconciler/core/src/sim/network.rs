@@ -35,6 +35,8 @@ pub(super) struct Network {
     pub multicast_loss: u32,
     /// The switch carries nothing until then.
     pub silent_until: Instant,
+    /// Cuts and worn cables leave the second path alone.
+    pub spares_second_path: bool,
 }
 
 impl Network {
@@ -53,6 +55,7 @@ impl Network {
             latency: Duration::ZERO,
             multicast_loss: 0,
             silent_until: Instant::ZERO,
+            spares_second_path: false,
         }
     }
 
@@ -93,6 +96,7 @@ impl Network {
     pub fn mend(&mut self) {
         self.cuts.clear();
         self.worn.clear();
+        self.spares_second_path = false;
         self.silent_until = Instant::ZERO;
     }
 
@@ -120,6 +124,11 @@ impl Network {
         let first = self.delay();
         let second = self.random.per_mille(self.twice).then(|| self.delay());
         (Some(first), second)
+    }
+
+    /// The delay of the copy on the second path, if that arrives.
+    pub fn carry_aside(&mut self, now: Instant, from: usize, to: usize) -> Option<Duration> {
+        if self.spares_second_path { Some(self.delay()) } else { self.carry(now, from, to).0 }
     }
 
     fn delay(&mut self) -> Duration {

@@ -72,6 +72,7 @@ pub(super) struct Machine {
     pub damped: BTreeMap<PoolName, Instant>,
     pub owners: Owners,
     pub strains: Vec<Strain>,
+    pub ticket_seen: u64,
     /// The wall clock is ahead by this many milliseconds.
     pub ahead: i64,
     pub last_good: Option<Arc<Generation>>,

@@ -68,6 +68,8 @@ pub struct Report {
     pub hung_flows: Vec<Violation>,
     /// How often a person had to form the cluster anew, because the voters had lost a majority of their disks.
     pub formed_by_hand: u64,
+    /// Claims of a ticket that the git server took.
+    pub wins: u64,
     /// VIPs taken over from a crashed owner.
     pub takeovers: u64,
     /// Leases that expired without a fault, or after a stall that they survive if the nodes exchange heartbeats in pairs.

@@ -6,6 +6,7 @@
 mod branch;
 mod deaf;
 mod episodes;
+mod forge;
 mod frames;
 mod host;
 mod injection;
@@ -22,7 +23,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::addresses::{TWO, check, index_of, name};
 use super::checker::{Checker, Kernel};
-use super::commits::Commit;
+use super::commits::{Commit, TIE_BREAKERS};
 use super::faults::{Fault, FaultRates};
 use super::flows::Flows;
 use super::network::Network;
@@ -39,6 +40,7 @@ use crate::engine::recording::{BUILD, Ending, EngineConfig, Tape, Writer, descri
 use crate::membership::heartbeat::Heartbeat;
 use crate::membership::protocol::{Birth, next_epoch};
 use crate::membership::rule::Rule;
+use crate::membership::ticket::{News, Request};
 use crate::membership::timing::Timing;
 use crate::membership::view::Configuration;
 use crate::name::NodeName;
@@ -50,6 +52,7 @@ use crate::wire::extension::Message;
 use crate::wire::frame::Frame;
 use crate::wire::level::Level;
 use branch::Branch;
+use forge::Forge;
 use frames::Neighbours;
 use recorded::Recorded;
 
@@ -109,6 +112,12 @@ enum Occurrence {
     ReadVoters {
         node: usize,
         since: Instant,
+    },
+    /// A request about the ticket reaches the git server.
+    Ticket {
+        node: usize,
+        since: Instant,
+        request: Box<Request>,
     },
     /// The status branch names these voters.
     VotersWritten(Configuration),
@@ -241,6 +250,7 @@ pub(super) struct World {
     kept_off: BTreeSet<usize>,
     history: History,
     recorded: Recorded,
+    forge: Forge,
     /// The current incarnation of the node that is recorded.
     recording: Option<(Tape, Writer<Vec<u8>>)>,
 }
@@ -282,8 +292,14 @@ impl World {
         let (changes_pools, has_few, has_branch, has_other_builds) = (has(700), has(500), has(400), has(400));
         let few = (changes_pools && has_few).then(|| draws.pick(options.nodes)).into_iter().collect();
         let changes_pace = Random::new(options.seed, 4).below(3) == 0 && options.failover.adapts;
-        let commit =
+        let mut commit =
             Commit { changes_pools, changes_pace, ..Commit::first(options, options.available.unwrap_or(drawn), few) };
+        let mut pairs = Random::new(options.seed, 12);
+        if options.faults == Faults::All && (options.nodes == 2 || pairs.below(3) == 0) {
+            commit.tie_breaker = options.tie_breaker.unwrap_or(TIE_BREAKERS[pairs.pick(TIE_BREAKERS.len())]);
+            commit.changes_tie_breaker = options.tie_breaker.is_none() && pairs.below(3) == 0;
+            commit.has_second_path = pairs.below(4) == 0;
+        }
         let generation = commit.generation();
         let disks = Random::new(options.seed, 5);
         let mut hosts = Random::new(options.seed, 8);
@@ -336,6 +352,7 @@ impl World {
             view_at_healing: 0,
             disturbed_at: Instant::ZERO,
             recorded: Recorded::new(options.seed),
+            forge: Forge::new(options.seed),
             report: Report { span: options.span, ..Report::default() },
             trace: Sha256::new(),
             coded: 0,
@@ -393,6 +410,7 @@ impl World {
                     }
                 }
                 Occurrence::ReadVoters { node, since } => self.read_voters(node, since),
+                Occurrence::Ticket { node, since, request } => self.serve_ticket(node, since, *request),
                 Occurrence::VotersWritten(voters) => {
                     self.kept_off.retain(|node| voters.contains(&name(*node)));
                     self.recorded.write(voters);
@@ -506,6 +524,9 @@ impl World {
             self.step(node, Event::Owners(self.machines[node].owners.clone()));
             self.step(node, Event::Strains(self.machines[node].strains.clone()));
             self.step(node, Event::Load(0));
+            if self.machines[node].ticket_seen > 0 {
+                self.step(node, Event::Ticket(Box::new(News::Seen(self.machines[node].ticket_seen))));
+            }
             self.step(node, Event::DefinedChecks((0..TWO).map(check).collect()));
         }
         if !kept.is_empty() && self.flows.is_none() {
@@ -834,13 +855,19 @@ impl World {
             Action::Damped(damped) => self.machines[node].damped = damped,
             // Most runs forget, or their frequent faults would leave the lower rungs of the ladder untested.
             Action::Strains(strains) if self.options.seed.is_multiple_of(4) => self.machines[node].strains = strains,
-            Action::Strains(_) => {}
+            // No safety may rest on the saved number.
+            Action::TicketSeen(serial) if self.options.seed.is_multiple_of(2) => {
+                self.machines[node].ticket_seen = serial
+            }
+            Action::Strains(_) | Action::TicketSeen(_) => {}
+            Action::Ticket(_, request) => self.ask_forge(node, request),
             Action::Owners(owners) => self.machines[node].owners = owners,
             Action::Send(datagram) => {
                 self.report.datagrams += 1;
                 let Some(&to) = self.indices.get(&datagram.to) else { return };
                 let heartbeat = Arc::new(self.coded(datagram.heartbeat));
                 self.carry(node, to, datagram.epoch, datagram.counter, &heartbeat);
+                self.carry_aside(node, to, datagram.epoch, datagram.counter, heartbeat);
             }
             Action::Multicast(datagram) => {
                 self.report.datagrams += 1;
@@ -877,6 +904,18 @@ impl World {
         }
         for after in [second, first].into_iter().flatten() {
             let event = Event::Heartbeat { from: name(from), epoch, counter, heartbeat: heartbeat.clone() };
+            self.after(after, Occurrence::Event { node: to, event });
+        }
+    }
+
+    /// Sends the copy on the second path.
+    fn carry_aside(&mut self, from: usize, to: usize, epoch: u64, counter: u64, mut heartbeat: Arc<Heartbeat>) {
+        if self.commit.has_second_path
+            && [from, to].iter().all(|node| !self.machines[*node].has_first_level)
+            && let Some(after) = self.network.carry_aside(self.now, from, to)
+        {
+            Arc::make_mut(&mut heartbeat).came_by(1);
+            let event = Event::Heartbeat { from: name(from), epoch, counter, heartbeat };
             self.after(after, Occurrence::Event { node: to, event });
         }
     }

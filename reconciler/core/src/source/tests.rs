@@ -20,8 +20,14 @@ fn commit(n: u8) -> Revision {
 fn desired(content: &str) -> Arc<Desired> {
     let failover = Failover::default();
     let name = ClusterName::new("lab").unwrap();
-    let cluster =
-        Cluster { name, placement: PlacementMode::Balanced, failover, allow_empty: false, rollout: Default::default() };
+    let cluster = Cluster {
+        name,
+        placement: PlacementMode::Balanced,
+        failover,
+        tie_breaker: Default::default(),
+        allow_empty: false,
+        rollout: Default::default(),
+    };
     let digest = Digest::of(content.as_bytes());
     Arc::new(Desired { cluster, nodes: BTreeMap::new(), pools: BTreeMap::new(), digest, incomplete_digest: None })
 }
@@ -394,7 +400,7 @@ fn emptied_repository_keeps_last_good_state() {
 fn large_cluster_fetches_less_often() {
     let per_minute = |nodes: usize| {
         let address = "10.99.0.10:7847".parse().unwrap();
-        let node = Node { labels: BTreeMap::new(), address, weight: 1, cordon: false };
+        let node = Node::at(address);
         let node = |number| (NodeName::new(&format!("edge-{number}")).unwrap(), node.clone());
         let mut large = Desired::clone(&desired("one"));
         large.nodes = (0..nodes).map(node).collect();

@@ -20,7 +20,7 @@ use super::wall_time::WallTime;
 use super::{page, rollout, voters};
 use crate::digest::Digest;
 use crate::manifest::about::About;
-use crate::membership::record::FailoverTime;
+use crate::membership::record::{FailoverTime, TieRecord};
 use crate::name::{CheckName, HostName, InterfaceName, NodeName, PoolName};
 use crate::note::{Note, Reason};
 use crate::phrase::and_more;
@@ -100,6 +100,8 @@ struct NodeBody {
     refused_vips: BTreeSet<Vip>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     failover: Option<FailoverTime>,
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    tie: Option<TieRecord>,
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     cordoned: bool,
 }
@@ -253,6 +255,7 @@ pub fn render_with_links(snapshot: &Snapshot, previous: &Files, web: Option<&str
             last_owner_of: member.last_owner_of.clone(),
             refused_vips: member.refused_vips.clone(),
             failover: member.failover.clone().filter(FailoverTime::is_long),
+            tie: member.tie.clone(),
             cordoned: member.cordoned,
         };
         files.insert(format!("nodes/{}.yaml", member.node), document("NodeStatus", member.node.as_str(), body));
@@ -325,6 +328,7 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
             cordoned: body.cordoned,
             connections: None,
             failover: body.failover,
+            tie: body.tie,
         });
     }
     // Each condition of the cluster is the worst one of its pools.

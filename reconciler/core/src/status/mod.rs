@@ -13,6 +13,7 @@ mod page;
 pub mod rollout;
 pub mod scribe;
 pub mod snapshot;
+pub mod tie;
 pub mod undefined_checks;
 pub mod voters;
 pub mod wall_time;

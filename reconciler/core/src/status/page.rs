@@ -105,6 +105,9 @@ fn add_revisions(page: &mut Markdown, snapshot: &Snapshot, web: Option<&str>) {
     if let Some(waits) = snapshot.rollout.as_ref().and_then(|rollout| rollout.sentence(None)) {
         page.add("\nThe desired revision {}.\n", &[&Markdown::sentence(&waits)]);
     }
+    if let Some(tie) = snapshot.tie() {
+        page.add("\nTie-breaker: {}.\n", &[&Markdown::sentence(&tie.sentence)]);
+    }
     for condition in [ConditionType::Stalled, ConditionType::Ready].iter().filter_map(|kind| problem(snapshot, *kind)) {
         page.add("\n**{}**: {}\n", &[&condition.reason, &Markdown::sentence(&condition.message)]);
     }

@@ -56,6 +56,7 @@ pub fn snapshot() -> Snapshot {
         cordoned: false,
         connections: None,
         failover: None,
+        tie: None,
     };
     let runs = format!("{} runs", revision(1));
     Snapshot {

@@ -199,6 +199,7 @@ fn content_digest(snapshot: &Snapshot, vips: Digest) -> Digest {
                 (&m.note, &m.more_notes, &m.failing_checks),
                 (&m.subnets, &m.allowed_prefixes, &m.defined_checks, &m.refused_vips),
                 (&m.spare_for, &m.kept_pools, &m.last_owner_of, m.failover.as_ref().filter(|it| it.is_long())),
+                &m.tie,
             )
         })
         .collect();

@@ -16,7 +16,7 @@ use super::wall_time::WallTime;
 use crate::digest::Digest;
 use crate::manifest::about::About;
 use crate::manifest::desired::Desired;
-use crate::membership::record::FailoverTime;
+use crate::membership::record::{FailoverTime, TieRecord};
 use crate::name::{CheckName, ClusterName, HostName, InterfaceName, NodeName, PoolName};
 use crate::note::{Note, Reason};
 use crate::placement::spread::Shares;
@@ -177,6 +177,9 @@ pub struct MemberStatus {
     /// The time after which its peers take over if it falls silent. The status branch has only long ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover: Option<FailoverTime>,
+    /// Whether it can take over from the other node of a pair with `tieBreaker: git`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tie: Option<TieRecord>,
 }
 
 impl MemberStatus {

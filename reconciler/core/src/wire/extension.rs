@@ -67,6 +67,12 @@ kinds! {
     Awaiting = [0xfe, 8], since SECOND,
     /// Neighbours that use the sender's VIPs (`announce::users`).
     Users = [0xfe, 9], since SECOND,
+    /// The latest ticket that the sender has seen, and whether it would win (`engine::tie`).
+    Tie = [0xfe, 10], since SECOND,
+    /// The path on which a copy arrived. The receiver adds it (`Heartbeat::came_by`).
+    Path = [0xfe, 11], since SECOND,
+    /// The sender hears the receiver only on other paths than the first (`engine::paths`).
+    HeardAside = [0xfe, 12], since SECOND,
 }
 
 impl Kind {

@@ -30,6 +30,7 @@ impl Level {
     /// - Manifests may have `https://` in a check.
     /// - An owner names the neighbours that use its VIPs, and pools may have `neighbours`.
     /// - Pools may have link-local VIPs, an `uplink`, virtual MAC addresses, and `nextHop` in a check.
+    /// - A Cluster may have a `tieBreaker`, and a Node `otherAddresses`.
     pub const SECOND: Self = Self(2);
 
     /// The level of this build. Add a level with each release that changes what peers must understand, and list it in

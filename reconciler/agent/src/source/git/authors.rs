@@ -109,17 +109,23 @@ impl<'r> Authors<'r> {
         if message::scribe_of(&String::from_utf8_lossy(commit.message_bytes())).is_none() {
             return Ok(false);
         }
-        let Ok((signature, content)) = self.repository.extract_signature(&commit.id(), None) else {
-            let odb = self.repository.odb().map_err(problem)?;
-            return Ok(self.is_sealed(odb.read(commit.id()).map_err(problem)?.data()));
-        };
-        if self.is_sealed(&content) {
+        if self.has_seal(commit.id())? {
             return Ok(true);
         }
+        let Ok((signature, content)) = self.repository.extract_signature(&commit.id(), None) else { return Ok(false) };
         let keys =
             self.keys.get_or_init(|| signature::status_keys(trust, &self.folder)).as_ref().map_err(Clone::clone)?;
         let signature = String::from_utf8_lossy(&signature);
         Ok(keys.may_know(&signature) && keys.check(&signature, &content, commit.committer().when().seconds())?.is_ok())
+    }
+
+    /// Whether a node of this cluster wrote a commit.
+    pub fn has_seal(&self, commit: Oid) -> Result<bool, Problem> {
+        if let Ok((_, content)) = self.repository.extract_signature(&commit, None) {
+            return Ok(self.is_sealed(&content));
+        }
+        let odb = self.repository.odb().map_err(problem)?;
+        Ok(self.is_sealed(odb.read(commit).map_err(problem)?.data()))
     }
 
     fn is_sealed(&self, content: &[u8]) -> bool {

@@ -14,10 +14,10 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use super::authors::Authors;
 use super::mirror::{create, descends_from, hash, oid, open, problem, unusable};
 use super::progress::send;
-use super::protocol::{Answer, Content, Job, Line, Pull, Renewal, Request, TreeFile};
+use super::protocol::{Answer, Content, Job, Line, Pull, Renewal, Request, TreeFile, Trust};
 use super::transport::{self, Failed};
 use super::tree::{self, KnownClusters, Manifest, PassedOver};
-use super::{commit, credentials, followers, history, home, recorded, verify, way};
+use super::{commit, credentials, followers, history, home, recorded, ticket, verify, way};
 use rendezvip_core::manifest;
 use rendezvip_core::manifest::agent_file::without_credentials;
 use rendezvip_core::manifest::agent_file::{Remote, VerifyMode};
@@ -43,7 +43,7 @@ pub fn main(operation: Option<&str>) -> ExitCode {
     }
     let Ok(request) = serde_json::from_str::<Request>(&line) else { return ExitCode::FAILURE };
     std::thread::spawn(end_with_parent);
-    let answer = prepare().and_then(|()| run(&request)).unwrap_or_else(Answer::Failed);
+    let answer = prepare(&request.job).and_then(|()| run(&request)).unwrap_or_else(Answer::Failed);
     send(&Line::Done(answer));
     ExitCode::SUCCESS
 }
@@ -59,15 +59,15 @@ fn end_with_parent() {
 }
 
 #[expect(unsafe_code, reason = "libgit2's options are those of the whole process; nix has no call for `nice`")]
-fn prepare() -> Result<(), Problem> {
+fn prepare(job: &Job) -> Result<(), Problem> {
     // SAFETY: this sets a process-wide option of libgit2 before another thread of this process uses it. `nice` takes
     // and returns integers.
     unsafe {
         // A repository on this host may belong to another user. The node configuration names it explicitly, so it is
         // trusted.
         git2::opts::set_verify_owner_validation(false).map_err(problem)?;
-        // Unpacking a large repository must not slow down the daemon.
-        libc::nice(10);
+        // Unpacking a large repository must not slow down the daemon. VIPs wait for a ticket.
+        libc::nice(if matches!(job, Job::Ticket(_)) { 0 } else { 10 });
     }
     // If memory runs out, the kernel must kill this process first.
     let _ = std::fs::write("/proc/self/oom_score_adj", "500");
@@ -92,6 +92,12 @@ fn run(request: &Request) -> Result<Answer, Problem> {
         Job::Voters(job) => in_mirror(request, |repository, _| {
             recorded::voters(repository, &request.remote, &authors(repository, request, "voters"), job)
         }),
+        Job::Ticket(job) => in_mirror(request, |repository, _| {
+            let gossip_key_file = job.gossip_key_file.clone();
+            let trust = Trust { signing_key_file: None, allowed_signers_files: Vec::new(), gossip_key_file };
+            ticket::ask(repository, &request.remote, &Authors::new(repository, Some(&trust), home::folder()), job)
+        }),
+        Job::Way => Ok(Answer::Way(way::find(&create(&request.mirror)?, [&request.remote]))),
         Job::FetchStatus(branch) => in_mirror(request, |repository, _| {
             commit::fetch(repository, &request.remote, branch).map(|_| Answer::Fetched)
         }),

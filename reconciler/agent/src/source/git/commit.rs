@@ -98,11 +98,7 @@ pub fn commit(repository: &Repository, remote: &Remote, authors: &Authors<'_>, j
         let causes = history::files::causes(&files);
         let text = message::message(&job.message_prefix, &previous, &job.snapshot, &news, &causes);
         let content = authors.seal(content(repository, &author, &text, tree, &parents).map_err(problem)?)?;
-        let made = match &job.signing_key_file {
-            None => repository.odb().and_then(|odb| odb.write(ObjectType::Commit, content.as_bytes())),
-            Some(key) => repository.commit_signed(&content, &signature::sign(key, content.as_bytes())?, None),
-        };
-        let made = made.map_err(problem)?;
+        let made = store(repository, &content, job.signing_key_file.as_deref())?;
         let pushed = transport::push(repository, remote, &job.branch, made, &[]);
         match pushed {
             Ok(()) => {
@@ -215,8 +211,17 @@ fn check_cluster(last: &LastWritten, job: &Commit) -> Result<(), Problem> {
     }
 }
 
+/// Writes a commit into the repository, signed if there is a key.
+pub fn store(repository: &Repository, content: &str, key: Option<&Path>) -> Result<Oid, Problem> {
+    let made = match key {
+        None => repository.odb().and_then(|odb| odb.write(ObjectType::Commit, content.as_bytes())),
+        Some(key) => repository.commit_signed(content, &signature::sign(key, content.as_bytes())?, None),
+    };
+    made.map_err(problem)
+}
+
 /// The commit as git stores it, without a signature.
-fn content(
+pub fn content(
     repository: &Repository,
     author: &Signature<'_>,
     message: &str,

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::host::lifelines::Way;
 use rendezvip_core::manifest::agent_file::{Author, Remote, Verify};
 use rendezvip_core::manifest::links::Refusal;
+use rendezvip_core::membership::ticket;
 use rendezvip_core::name::{ClusterName, NodeName};
 use rendezvip_core::revision::CommitHash;
 use rendezvip_core::source::problem::Problem;
@@ -85,6 +86,10 @@ pub enum Job {
     },
     /// Fetch the newest commits of the status branch and read which voters it names.
     Voters(Voters),
+    /// Read or replace the ticket of a pair.
+    Ticket(Box<TicketJob>),
+    /// Find the addresses through which the node reaches the repository.
+    Way,
     /// Fetch this status branch with its history.
     FetchStatus(String),
     /// Fetch the status branch and read what other clusters say about a commit.
@@ -138,6 +143,23 @@ pub struct Voters {
     pub path: String,
     /// The cluster.
     pub cluster: ClusterName,
+}
+
+/// See [`Job::Ticket`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct TicketJob {
+    /// The branch with the ticket.
+    pub branch: String,
+    /// The request.
+    pub request: ticket::Request,
+    /// The keys of the cluster, which seal tickets.
+    pub gossip_key_file: PathBuf,
+    /// The text in front of a ticket's message.
+    pub message_prefix: String,
+    /// Its author.
+    pub author: Author,
+    /// The key that signs it.
+    pub signing_key_file: Option<PathBuf>,
 }
 
 /// See [`Job::Prove`].
@@ -243,6 +265,10 @@ pub enum Answer {
     History(History),
     /// The file of the status branch that names the voters, if there is one.
     Voters(Option<String>),
+    /// The answer to [`Job::Ticket`].
+    Ticket(ticket::Found),
+    /// The answer to [`Job::Way`].
+    Way(Way),
     /// The answer to [`Job::Prove`].
     Proofs(BTreeMap<ClusterName, Proof>),
     /// The status was pushed as this commit.

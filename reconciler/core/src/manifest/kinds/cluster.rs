@@ -35,6 +35,9 @@ pub struct Cluster {
     pub placement: PlacementMode,
     /// How fast a dead node is noticed.
     pub failover: Failover,
+    /// Who decides which of two nodes goes on.
+    #[serde(default, skip_serializing_if = "TieBreaker::is_none")]
+    pub tie_breaker: TieBreaker,
     /// The repository may leave the cluster without a VIP. Only the check of a change reads it (`change`), so it is in no digest and
     /// in nothing that is stored.
     #[serde(skip)]
@@ -76,6 +79,33 @@ impl Word for PlacementMode {
     const WORDS: &'static [(&'static str, Self, &'static str)] = &[
         ("balanced", Self::Balanced, "No node has more than 1.25 times its share of a pool."),
         ("rendezvous", Self::Rendezvous, "By hash alone, in MetalLB's order."),
+    ];
+}
+
+/// `spec.tieBreaker` of a Cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TieBreaker {
+    /// Two nodes need each other for a quorum.
+    #[default]
+    None,
+    /// The node whose push the git server takes has a quorum by itself.
+    Git,
+    /// A node without a quorum takes VIPs of `available` pools only while its gateway answers.
+    Gateway,
+}
+
+impl TieBreaker {
+    fn is_none(&self) -> bool {
+        *self == Self::None
+    }
+}
+
+impl Word for TieBreaker {
+    const WORDS: &'static [(&'static str, Self, &'static str)] = &[
+        ("none", Self::None, "Two nodes need each other for a quorum."),
+        ("git", Self::Git, "The git server lets one of two nodes go on. Never two owners."),
+        ("gateway", Self::Gateway, "For `available` pools: take over only while the default gateway answers."),
     ];
 }
 
@@ -139,6 +169,7 @@ pub(in super::super) struct Draft {
     name: Option<ClusterName>,
     placement: PlacementMode,
     failover: Failover,
+    pub tie_breaker: TieBreaker,
     allow_empty: bool,
     rollout: Rollout,
     /// The places of the clusters in `rollout.after`.
@@ -155,8 +186,9 @@ impl Draft {
 
     /// The Cluster, if its name could be read.
     pub fn cluster(&self) -> Option<Cluster> {
-        let Self { placement, failover, allow_empty, .. } = *self;
-        Some(Cluster { name: self.name.clone()?, placement, failover, allow_empty, rollout: self.rollout.clone() })
+        let Self { placement, failover, tie_breaker, allow_empty, .. } = *self;
+        let (name, rollout) = (self.name.clone()?, self.rollout.clone());
+        Some(Cluster { name, placement, failover, tie_breaker, allow_empty, rollout })
     }
 }
 
@@ -250,6 +282,17 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
         },
     )
     .since(Level::SECOND, None, |cluster| cluster.failover.patience != PATIENCE),
+    digested(
+        "spec.tieBreaker",
+        Form::Words(words::<TieBreaker>),
+        Absent::Value("none"),
+        "Decides which of [two hosts](two-hosts.md) goes on. `git` lets one of them serve all pools. `gateway` keeps a \
+         node that its default gateway does not answer from taking over `available` pools.",
+        "git",
+        |r, _, node, draft: &mut Draft| keep(&mut draft.tie_breaker, r.word(node, "tieBreaker")),
+        |cluster: &Cluster, lines| lines.word("tieBreaker", cluster.tie_breaker),
+    )
+    .since(Level::SECOND, None, |cluster| !cluster.tie_breaker.is_none()),
     row(
         "spec.allowEmpty",
         Form::Boolean,

@@ -49,6 +49,8 @@ pub(super) struct NodeDraft {
     pub name: NodeName,
     /// The place of the address, if it is valid.
     pub address_place: Option<Location>,
+    /// The places of its other addresses.
+    pub other_places: Vec<Location>,
     pub fields: node::Node,
 }
 
@@ -65,7 +67,8 @@ impl Draft {
     fn add_node(&mut self, mut draft: node::Draft) {
         match draft.name.take() {
             Some((name, place)) => {
-                self.nodes.push(NodeDraft { place, name, address_place: draft.address, fields: draft.fields });
+                let node::Draft { address, others, fields, .. } = draft;
+                self.nodes.push(NodeDraft { place, name, address_place: address, other_places: others, fields });
             }
             None => {
                 self.incomplete = true;

@@ -16,9 +16,13 @@ use super::super::tree::{self, Value};
 use super::{labels, place, text_of};
 use crate::name::NodeName;
 use crate::vip::{NotAVip, Vip};
+use crate::wire::level::Level;
 
 /// The UDP port of gossip where a Node names none.
 pub const DEFAULT_PORT: u16 = 7847;
+
+/// Maximum number of `otherAddresses`. Each gets a copy of every heartbeat.
+pub const MAX_OTHER_ADDRESSES: usize = 3;
 
 /// `kind: Node`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,10 +31,25 @@ pub struct Node {
     pub labels: BTreeMap<String, String>,
     /// The address to which the other nodes send datagrams.
     pub address: SocketAddr,
+    /// Its addresses on further networks, with the same port.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<IpAddr>,
     /// Share of VIPs, 0 to 100. A node of weight 0 votes and owns nothing.
     pub weight: u8,
     /// The node gives its VIPs away and takes no new ones.
     pub cordon: bool,
+}
+
+impl Node {
+    /// A node at this address, with the defaults.
+    pub const fn at(address: SocketAddr) -> Self {
+        Self { labels: BTreeMap::new(), address, others: Vec::new(), weight: 1, cordon: false }
+    }
+
+    /// The address of each path to it.
+    pub fn addresses(&self) -> impl Iterator<Item = IpAddr> + '_ {
+        std::iter::once(self.address.ip()).chain(self.others.iter().copied())
+    }
 }
 
 /// A Node as its document has it.
@@ -42,6 +61,8 @@ pub(in super::super) struct Draft {
     pub name: Option<(NodeName, Location)>,
     /// The place of the address, if it is valid.
     pub address: Option<Location>,
+    /// The places of its other addresses.
+    pub others: Vec<Location>,
     /// All other fields. The address is unspecified until one has been read.
     pub fields: Node,
 }
@@ -49,8 +70,7 @@ pub(in super::super) struct Draft {
 impl Default for Draft {
     fn default() -> Self {
         let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, DEFAULT_PORT));
-        let fields = Node { labels: BTreeMap::new(), address, weight: 1, cordon: false };
-        Self { written_name: String::new(), name: None, address: None, fields }
+        Self { written_name: String::new(), name: None, address: None, others: Vec::new(), fields: Node::at(address) }
     }
 }
 
@@ -82,6 +102,17 @@ pub(in super::super) static FIELDS: &[Row<Draft, Node>] = &[
         },
         |node, lines| lines.add("address", node.address),
     ),
+    digested(
+        "spec.otherAddresses",
+        Form::Set(&pattern::ADDRESS),
+        Absent::Means("none"),
+        "Up to 3 addresses of the node on other networks, such as a direct cable, for [a second \
+         path](two-hosts.md#a-second-path). They have the family and the port of `address`.",
+        "[10.98.0.10]",
+        other_addresses,
+        |node: &Node, lines| node.others.iter().for_each(|address| lines.add("otherAddress", address)),
+    )
+    .since(Level::SECOND, None, |node| !node.others.is_empty()),
     digested(
         "metadata.labels",
         Form::Map(&pattern::LABEL),
@@ -121,6 +152,33 @@ pub(in super::super) static FIELDS: &[Row<Draft, Node>] = &[
         |node, lines| lines.flag("cordon", node.cordon),
     ),
 ];
+
+fn other_addresses(r: &mut Reader<'_>, _: &tree::Key, node: &tree::Node, draft: &mut Draft) {
+    let items = r.list(node, "otherAddresses").unwrap_or_default();
+    if items.len() > MAX_OTHER_ADDRESSES {
+        let message = format!("otherAddresses has more than {MAX_OTHER_ADDRESSES} addresses");
+        return r.error(Code::OutOfRange, node.span, message, "name one address for each further network");
+    }
+    let mut found = Vec::new();
+    for item in items {
+        let Some(text) = r.text(item, "an address") else { continue };
+        let is_usable = |address: &IpAddr| Vip::new(*address).is_ok_and(|it| !it.is_link_local());
+        match text.parse::<IpAddr>().ok().filter(is_usable) {
+            Some(address) => found.push((address, place(r, item.span))),
+            None => {
+                let message = format!("otherAddresses cannot have {}", quoted(text));
+                r.error(
+                    Code::BadNodeAddress,
+                    item.span,
+                    message,
+                    "write a unicast address without a port, such as 10.98.0.10",
+                );
+            }
+        }
+    }
+    found.sort_by_key(|(address, _)| *address);
+    (draft.fields.others, draft.others) = found.into_iter().unzip();
+}
 
 fn address(r: &mut Reader<'_>, node: &tree::Node) -> Option<SocketAddr> {
     let form = "write IP:port or IP, an IPv6 address in brackets and quotes: 10.0.0.1:7847, \"[fd00::1]:7847\"";

@@ -29,7 +29,8 @@ impl Protocol {
         let (voters, members) = (view.configuration(), view.members());
         require(Some(view.id()) > self.accepted_id() && self.up_for_silence(now), Refusal::Unfit)?;
         let has_vote = voters.contains(&self.me) && (self.disk().is_some() || self.are_latest(now, voters));
-        require(has_vote && self.majority(voters, |name| members.contains_key(name)), Refusal::Unfit)?;
+        let has_quorum = self.majority(voters, |name| members.contains_key(name)) || self.is_winners(now, view);
+        require(has_vote && has_quorum, Refusal::Unfit)?;
         let is_rival = |disk: &Configuration| disk != voters && self.keeps(Rule::OneConfigurationPerNumber);
         let follows =
             |disk: &Configuration| voters.number > disk.number || (voters.number == disk.number && !is_rival(disk));
@@ -88,9 +89,12 @@ impl Protocol {
     pub(super) fn accept(&mut self, now: Instant, view: Arc<View>) {
         // Before its first view since boot, a node has acknowledged nobody, so it acknowledges the members at once,
         // and continues to do so in later views. Afterwards, an acknowledgement in the last view counts until the
-        // peer's lease is over.
+        // peer's lease is over. In a pair, no third node relies on what this one said before.
         let counts = self.peers.values().map(|peer| peer.contact.counts_until).max().unwrap_or(now);
-        let new = if self.current.view.is_none() { Instant::ZERO } else { counts.max(now + self.timing.silence) };
+        let is_pair =
+            |before: &Arc<View>| before.configuration() == view.configuration() && view.configuration().is_pair();
+        let new =
+            if self.accepted().is_none_or(is_pair) { Instant::ZERO } else { counts.max(now + self.timing.silence) };
         let earlier = std::mem::take(&mut self.current.acked_from);
         for (name, member) in view.members() {
             let kept = earlier.get(name).filter(|(epoch, _)| *epoch == member.epoch);
@@ -173,6 +177,9 @@ impl Protocol {
     pub(super) fn majority_until(&self, configuration: &Configuration, until: impl Fn(&Peer) -> Instant) -> Instant {
         /// Sets of up to this size need no allocation. Each datagram leads here several times.
         const FEW: usize = 8;
+        if self.has_won(configuration) {
+            return Instant::NEVER;
+        }
         let of_voter = |name: &NodeName| match self.peers.get(name) {
             Some(peer) => until(peer),
             None if *name == self.me => Instant::NEVER,
@@ -190,8 +197,11 @@ impl Protocol {
         self.sets_of(configuration).map(of_set).fold(Instant::NEVER, Instant::min)
     }
 
-    /// Do more than half of each set satisfy `holds`?
+    /// Do more than half of each set satisfy `holds`? The winner of a tie is a majority by itself.
     pub(super) fn majority(&self, configuration: &Configuration, mut holds: impl FnMut(&NodeName) -> bool) -> bool {
+        if self.has_won(configuration) {
+            return holds(&self.me);
+        }
         self.sets_of(configuration).all(|set| is_majority(set, &mut holds))
     }
 

@@ -10,6 +10,7 @@ use super::{Forming, Protocol};
 use crate::digest::Digest;
 use crate::membership::heartbeat::Flags;
 use crate::membership::peer::Peer;
+use crate::membership::view::View;
 use crate::name::NodeName;
 use crate::time::Instant;
 
@@ -50,8 +51,13 @@ impl Protocol {
         }
     }
 
-    /// A node that has heard no lease since it booted first waits for as long as a majority takes for its first view.
+    /// A node that has heard no lease since it booted first waits for as long as a majority takes for its first view. One of two
+    /// waits only for the silence of the other, as no third node could have a lease.
     fn alone_at(&self) -> Instant {
+        let is_silent = |peer: &Peer| peer.contact.silent_since.is_some();
+        if self.alone.had_company && self.partner().is_some() && self.peers.values().all(is_silent) {
+            return self.alone.stalled_at + self.timing.silence + self.timing.heartbeat;
+        }
         let first = if self.disk.configuration.is_some() { self.timing.join } else { self.timing.form };
         let earliest = if self.alone.had_company { Instant::ZERO } else { self.incarnation.boot + first };
         self.alone.company_at.max(earliest) + self.timing.silence + self.timing.heartbeat
@@ -97,6 +103,18 @@ impl Protocol {
     /// Did any reachable peer report that it is alone?
     pub fn hears_one_alone(&self, now: Instant) -> bool {
         self.others_alone(now).next().is_some()
+    }
+
+    /// Is a node outside the view about to stop what it serves alone? It does when it hears of this node's new lease.
+    pub(super) fn awaits_yield(&self, now: Instant, view: &View) -> bool {
+        now < self.own.changed_at + self.timing.heartbeat
+            && self.others_alone(now).any(|(name, _)| !view.members().contains_key(name))
+    }
+
+    /// The latest time at which this node heard a peer that is overdue now.
+    pub fn overdue_since(&self, now: Instant) -> Option<Instant> {
+        let heard_at = self.peers.values().map(|peer| peer.contact.heard_at.unwrap_or(self.incarnation.boot));
+        heard_at.filter(|at| now >= *at + self.timing.late + self.timing.retry).max()
     }
 
     /// Does every majority need this node, as with two?

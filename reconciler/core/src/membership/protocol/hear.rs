@@ -34,6 +34,9 @@ impl Protocol {
             return Err(Unheard::Stale);
         }
         self.meet(from, heartbeat);
+        if !self.listens_to(heartbeat) {
+            return Err(Unheard::Stale);
+        }
         let silence = self.silence_of(lease);
         let Some(peer) = self.peers.get_mut(from) else { return Err(Unheard::Stranger) };
         if (epoch, counter) <= (peer.epoch, peer.counter) {
@@ -137,7 +140,7 @@ impl Protocol {
             at + if are_on_disk { lease.min(Duration::from_micros(peer.reported.longest.into())) } else { lease };
         peer.echo_until = peer.echo_until.max(Some(until));
         if acked && until > now {
-            peer.ack_until = peer.ack_until.max(Some(until));
+            (peer.ack_until, peer.acked_at) = (peer.ack_until.max(Some(until)), peer.acked_at.max(at));
         }
         if std::mem::replace(&mut peer.echoed_at, at) < at {
             self.note_confirmation(now);

@@ -32,7 +32,7 @@ impl Protocol {
         self.current.clean = None;
         self.own.goodbye = false;
         for peer in self.peers.values_mut() {
-            peer.ack_until = None;
+            (peer.ack_until, peer.acked_at) = (None, Instant::ZERO);
             peer.echo_until = None;
         }
         self.tell_all();

@@ -107,6 +107,8 @@ pub enum Cause {
     Recent,
     /// That happens again and again.
     Frequent,
+    /// The lease of a pair outlasts a push to the git server.
+    Push,
 }
 
 impl fmt::Display for Cause {
@@ -118,6 +120,7 @@ impl fmt::Display for Cause {
             Self::RoundTrip => "long round trip to a voter",
             Self::Recent => "a recent stall or packet loss",
             Self::Frequent => "frequent stalls or packet loss",
+            Self::Push => "time for a push to git",
         })
     }
 }
@@ -201,6 +204,11 @@ impl Protocol {
     }
 
     fn choose_lease(&self, now: Instant, is_calm: bool) -> (Duration, Cause) {
+        let rung = self.choose_rung(now, is_calm);
+        self.tie_lease(rung.0).filter(|lease| *lease > rung.0).map_or(rung, |lease| (lease, Cause::Push))
+    }
+
+    pub(super) fn choose_rung(&self, now: Instant, is_calm: bool) -> (Duration, Cause) {
         let (ladder, is_connected) = (&self.ladder, self.ladder.connected_since.is_some());
         let most = match ladder.tuning {
             Tuning::Fast if is_connected => return (self.timing.close().lease, Cause::Declared),

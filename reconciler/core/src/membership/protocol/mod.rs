@@ -17,6 +17,7 @@
 //! | `pauses` | what follows a time without a quorum |
 //! | `ladder` | how long the next leases are |
 //! | `alone` | what a node may do while it is alone |
+//! | `tie` | when one of two nodes claims the ticket on the git server, and when its win ends |
 //!
 //! Call order in one step: first [`Protocol::begin`], which finds stalls and lapses before anything can revive a
 //! lease; then the events; then [`Protocol::advance`] until it reports no change; then [`Protocol::multicast`] and
@@ -39,6 +40,7 @@ mod state;
 mod successors;
 #[cfg(test)]
 pub(super) mod tests;
+mod tie;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,6 +71,8 @@ pub use recorded::Recorded;
 use recorded::RecordedVoters;
 pub use start::Start;
 use state::{Alone, Bodies, Current, Disk, Incarnation, Loaded, OwnEligibility, Pace, Waits};
+use tie::Tie;
+pub use tie::{Bid, Unarmed};
 pub use voters::NoVote;
 
 /// A new incarnation of a node.
@@ -172,6 +176,7 @@ pub struct Protocol {
     record: Arc<NodeRecord>,
     gossip: BTreeMap<NodeName, Vec<Vec<u8>>>,
     alone: Alone,
+    tie: Tie,
 }
 
 impl Protocol {
@@ -200,6 +205,7 @@ impl Protocol {
             record: Arc::new(NodeRecord::default()),
             gossip: BTreeMap::new(),
             alone: Alone { company_at: birth.at, ..Alone::default() },
+            tie: Tie::default(),
         }
     }
 
@@ -385,7 +391,7 @@ impl Protocol {
     pub fn hears_too_few(&self, now: Instant, configuration: &Configuration) -> Option<(usize, usize)> {
         let hears = |name: &NodeName| (*name == self.me || self.hears(now, name)) && self.disk_of(name).is_some();
         let names = configuration.names();
-        (!configuration.majority(hears)).then(|| (names.iter().filter(|name| hears(name)).count(), names.len()))
+        (!self.majority(configuration, hears)).then(|| (names.iter().filter(|name| hears(name)).count(), names.len()))
     }
 
     /// The eligibility of this node in views: none without a lease, once it gives its VIPs away, or after a
@@ -428,7 +434,7 @@ impl Protocol {
         self.notice_overdue_quorum(now);
         // The lease that this node granted itself is over, too. Peers that came meanwhile must be heard first.
         if now.since(self.pace.due) > self.timing.lease {
-            self.alone.company_at = now;
+            (self.alone.company_at, self.alone.stalled_at) = (now, now);
         }
         self.pace.due = Instant::NEVER;
         let over = self.is_expired(now) && self.waited_until(now, self.lapses_at);
@@ -549,6 +555,7 @@ impl Protocol {
     /// Everything that follows from the present knowledge: accept a view, or propose one. True if the view changed.
     pub fn advance(&mut self, now: Instant) -> bool {
         let lost = self.notice_silence(now);
+        self.break_tie(now);
         self.learn_voters(now);
         self.give_away_if_taken(now);
         self.give_way(now);

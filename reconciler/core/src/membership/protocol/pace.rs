@@ -139,6 +139,11 @@ impl Protocol {
         }
     }
 
+    /// Asks a peer for an answer in this step.
+    pub fn ask(&mut self, name: &NodeName) {
+        self.peers.get_mut(name).into_iter().for_each(|peer| peer.owed.ask = true);
+    }
+
     /// Tells a member that returns at once when this node begins to acknowledge it.
     fn tell_first_acks(&mut self, now: Instant) {
         if self.pauses.patience.is_zero() {
@@ -245,6 +250,7 @@ impl Protocol {
             says.set(Says::ACK, heard && self.acks(now, name, epoch));
             says.set(Says::MULTICAST, heard && self.hears_multicast(now, peer));
             says.set(Says::NEXT_WRITTEN, self.is_written() && self.disk().is_some_and(|it| it.next.is_some()));
+            says.set(Says::CONTENDS, self.contends());
             PeerReport { name: name.clone(), epoch, counter: if heard { peer.counter } else { 0 }, says }
         };
         Heartbeat {

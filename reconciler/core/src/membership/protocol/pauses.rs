@@ -174,6 +174,13 @@ impl Protocol {
         self.note_age(now, age);
     }
 
+    /// This node has won a tie. It reaches the git server, so the silence of its peer is no fault of the whole network.
+    pub(super) fn trust_silence(&mut self) {
+        self.pauses.unsure_until = Instant::ZERO;
+        self.forget_confirmation();
+        self.tell_all();
+    }
+
     /// The next gap between two confirmations is planned.
     pub(super) const fn forget_confirmation(&mut self) {
         self.pauses.confirmed = None;

@@ -60,6 +60,11 @@ impl Protocol {
         self.recorded.is_awaited && has_patience && is_first && self.keeps(Rule::RecordedVotersGoOn)
     }
 
+    /// Is a node without a lease still reading the recorded voters?
+    pub(super) const fn awaits_record(&self) -> bool {
+        self.recorded.is_awaited && self.lease.is_none()
+    }
+
     /// The end of [`PATIENCE`].
     pub(super) fn recorded_due(&self) -> Instant {
         self.incarnation.boot + PATIENCE

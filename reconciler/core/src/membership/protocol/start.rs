@@ -120,6 +120,9 @@ impl Protocol {
         if self.own.goodbye || self.lease.is_none_or(|until| now >= until) || !self.is_established(now) {
             return Start::Nothing;
         }
+        if self.awaits_yield(now, view) {
+            return Start::Nothing;
+        }
         if self.is_settled() || !self.keeps(Rule::HandedNeverAssumed) {
             return Start::All;
         }

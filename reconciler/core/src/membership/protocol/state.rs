@@ -287,6 +287,8 @@ pub(super) struct Alone {
     pub may_serve: bool,
     /// When this node last had a lease, or heard a node with one.
     pub company_at: Instant,
+    /// When its last stall ended that outlasted a lease.
+    pub stalled_at: Instant,
     /// Was there such a time since boot?
     pub had_company: bool,
     pub is_alone: bool,

@@ -43,6 +43,8 @@ impl World {
                 self.network.late_by = self.rates.late_by;
                 self.network.latency = self.rates.latency;
                 self.network.multicast_loss = self.rates.multicast_loss;
+                self.network.spares_second_path = episode.is_multiple_of(2);
+                self.forge.draw_faults();
                 self.after(self.rates.span, Occurrence::Heal);
                 let next = self.rates.next_in(&mut self.random);
                 self.after(next, Occurrence::NextFault { episode });
@@ -112,6 +114,7 @@ impl World {
         self.view_at_healing = self.highest_view();
         self.disturbed_at = self.now;
         self.network.mend();
+        self.forge.faults = 0;
         self.armed.clear();
         self.kept_off.clear();
         if self.options.faults == Faults::All {
@@ -280,7 +283,7 @@ impl World {
     /// Do the latest voters lack a majority of their disks? Nobody else can tell what was on them.
     fn needs_person(&self) -> bool {
         let full = self.with_disks();
-        self.latest_voters().into_iter().any(|configuration| !configuration.majority(|voter| full.contains(voter)))
+        self.latest_voters().into_iter().any(|configuration| !self.has_enough_disks(configuration, &full))
     }
 
     /// A person makes sure that all nodes run and hear each other, and forms the cluster anew.

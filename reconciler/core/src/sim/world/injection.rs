@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::{ALONE_WITHIN, Occurrence, World};
 use crate::engine::event::Event;
+use crate::manifest::desired::TieBreaker;
 use crate::membership::protocol::{Forming, outlives};
 use crate::membership::timing::Timing;
 use crate::membership::view::Configuration;
@@ -201,7 +202,13 @@ impl World {
         full.remove(&name(node));
         let next = Configuration::first(self.generation.names());
         let mut voters = self.latest_voters().into_iter().chain([&next]);
-        voters.all(|voters| voters.majority(|voter| full.contains(voter)))
+        voters.all(|voters| self.has_enough_disks(voters, &full))
+    }
+
+    /// Whether these disks decide who the voters are. One of a pair teaches the other.
+    pub(super) fn has_enough_disks(&self, voters: &Configuration, full: &BTreeSet<NodeName>) -> bool {
+        let is_pair = voters.is_pair() && self.first_commit.tie_breaker == TieBreaker::Git;
+        voters.majority(|voter| full.contains(voter)) || (is_pair && !voters.current.is_disjoint(full))
     }
 
     /// A machine that is down gets an empty disk.
@@ -210,6 +217,7 @@ impl World {
         (machine.disk, machine.last_good) = (Disk::default(), None);
         self.branch.iter_mut().for_each(|branch| branch.wipe(node));
         machine.damped.clear();
+        machine.ticket_seen = 0;
         machine.owners = crate::placement::Owners::default();
     }
 

@@ -1,0 +1,465 @@
+//! Two nodes with `tieBreaker: git`: either takes over from the other, and ordinary life needs no operator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rendezvip_core::engine::event::Event;
+use rendezvip_core::engine::may_stop::{StopReason, obstacles};
+use rendezvip_core::manifest::desired::TieBreaker;
+use rendezvip_core::membership::rule::Rule;
+use rendezvip_core::membership::ticket::News;
+use rendezvip_core::placement::generation::Generation;
+use rendezvip_core::sim::{Faults, Options, Tickets, run};
+use rendezvip_core::status::Snapshot;
+use rendezvip_core::status::wall_time::WallTime;
+
+use crate::lan::{CHECKED, Lan, NAMES, VIPS, generation_where, generation_with, nginx};
+
+const fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+fn declaring(edition: u32, names: &[&str]) -> Arc<Generation> {
+    generation_where(edition, names, CHECKED, |text| {
+        text.replace("{name: lab}\n", "{name: lab}\nspec: {tieBreaker: git}\n")
+    })
+}
+
+fn both() -> Arc<Generation> {
+    declaring(1, &NAMES[..2])
+}
+
+/// A pair whose pushes take so many milliseconds.
+fn pair_with(push: u64) -> Lan {
+    let mut lan = Lan::serving_among(2, &both());
+    lan.forge.takes = ms(push);
+    for node in 0..2 {
+        lan.step(node, Event::Ticket(Box::new(News::Try)));
+        lan.run(ms(4_000));
+    }
+    assert!(is_armed(&lan), "{}", sentence(&lan, 0));
+    lan
+}
+
+fn pair() -> Lan {
+    pair_with(140)
+}
+
+fn status(lan: &Lan, node: usize) -> Snapshot {
+    lan.report(node).snapshot(WallTime::default(), Vec::new())
+}
+
+fn sentence(lan: &Lan, node: usize) -> String {
+    status(lan, node).tie().map(|tie| tie.sentence).unwrap_or_default()
+}
+
+fn is_armed(lan: &Lan) -> bool {
+    let is_free = lan.forge.tickets.written.last().is_some_and(|(_, ticket)| ticket.holder().is_none());
+    is_free && (0..2).all(|node| status(lan, node).tie().is_some_and(|tie| tie.is_armed))
+}
+
+/// The time until this node serves all VIPs. Its own never stop.
+fn takeover(lan: &mut Lan, node: usize) -> Duration {
+    let own = lan.held[node].clone();
+    let took = (0..5_000).find(|_| {
+        lan.run(ms(1));
+        assert!(lan.held[node].is_superset(&own) && lan.answers() >= own.len(), "its own VIPs stopped");
+        lan.held[node].len() == VIPS
+    });
+    ms(took.unwrap_or_else(|| panic!("{}", lan.ready(node))))
+}
+
+/// Both nodes run again, and either could take over.
+fn recovers(lan: &mut Lan) {
+    lan.run(ms(8_000));
+    assert!(is_armed(lan) && lan.answers() == VIPS, "{} {:?}", sentence(lan, 0), lan.held);
+}
+
+/// Stops the daemon as planned.
+fn stop(lan: &mut Lan, node: usize) {
+    lan.step(node, Event::Leave);
+    assert!((0..600).any(|_| (lan.run(ms(10)), !lan.is_up(node)).1), "it does not stop");
+}
+
+#[test]
+fn either_node_takes_over() {
+    for (push, limit) in [(140, 1_000), (1_000, 2_500)] {
+        for (dead, phase) in (0..2).flat_map(|dead| [0, 33, 67, 99].map(|phase| (dead, phase))) {
+            let mut lan = pair_with(push);
+            assert_eq!(sentence(&lan, 0), format!("either node can take over, a push takes {push} ms"));
+            lan.run(ms(phase));
+            lan.kill(dead);
+            let took = takeover(&mut lan, 1 - dead);
+            assert!(took <= ms(limit), "{took:?} with pushes of {push} ms");
+            let (said, survivor) = (sentence(&lan, 1 - dead), NAMES[1 - dead]);
+            assert!(said.starts_with(&format!("{survivor} has served alone since ")), "{said}");
+            lan.gap = Duration::ZERO;
+            lan.boot(dead, &both());
+            recovers(&mut lan);
+            assert!(lan.gap < ms(2), "{:?}", lan.gap);
+        }
+    }
+}
+
+#[test]
+fn broken_link_leaves_one_owner() {
+    for cuts in [&[(0, 1)][..], &[(1, 0)], &[(0, 1), (1, 0)]] {
+        let mut lan = pair();
+        let larger = usize::from(lan.held[1].len() > lan.held[0].len());
+        cuts.iter().for_each(|(from, to)| lan.cut(*from, *to));
+        let winner = if let [(_, deaf)] = cuts { *deaf } else { larger };
+        assert!(takeover(&mut lan, winner) <= ms(1_000));
+        lan.run(ms(30_000));
+        assert_eq!((lan.held[winner].len(), lan.answers()), (VIPS, VIPS));
+        let loser = lan.ready(1 - winner);
+        assert!(loser.contains(&format!("{} has won the tie", NAMES[winner])) || cuts.len() == 1, "{loser}");
+        lan.join(0);
+        recovers(&mut lan);
+    }
+}
+
+/// The one that hears its peer wins if the other reaches nobody.
+#[test]
+fn deaf_node_is_left_out() {
+    let mut lan = pair();
+    lan.cut(0, 1);
+    lan.forge.away.insert(1);
+    assert!(takeover(&mut lan, 0) <= ms(1_500));
+}
+
+#[test]
+fn node_with_failing_check_asks_late() {
+    let mut lan = pair();
+    let larger = usize::from(lan.held[1].len() > lan.held[0].len());
+    lan.isolate(0);
+    lan.step(larger, nginx(false));
+    takeover(&mut lan, 1 - larger);
+}
+
+#[test]
+fn winner_without_link_gives_up() {
+    let mut lan = pair();
+    lan.cut(1, 0);
+    takeover(&mut lan, 0);
+    lan.isolate(0);
+    lan.interface(0, false);
+    lan.run(ms(5_000));
+    assert_eq!(lan.held[1].len(), VIPS);
+}
+
+#[test]
+fn server_that_is_down_changes_nothing() {
+    let mut lan = pair();
+    let (starts, requests) = (lan.starts, lan.forge.requests);
+    lan.forge.away = [0, 1].into();
+    lan.run(ms(60_000));
+    assert_eq!((lan.starts, lan.gap), (starts, Duration::ZERO));
+    assert!(lan.forge.requests - requests < 30, "{}", lan.forge.requests - requests);
+    assert!(sentence(&lan, 0).starts_with("edge-a cannot take over: no connection"), "{}", sentence(&lan, 0));
+    let reasons = |lan: &Lan| -> Vec<StopReason> {
+        let found = obstacles(&status(lan, 0), Some(&both().desired), &Default::default());
+        found.into_iter().map(|it| it.reason).filter(|reason| *reason != StopReason::NoSuccessor).collect()
+    };
+    assert_eq!(reasons(&lan), [StopReason::NoQuorum]);
+    lan.forge.away.clear();
+    lan.run(ms(11_000));
+    assert_eq!(reasons(&lan), []);
+
+    lan.kill(1);
+    takeover(&mut lan, 0);
+    (lan.forge.away, lan.gap) = ([0, 1].into(), Duration::ZERO);
+    lan.run(ms(60_000));
+    lan.boot(1, &both());
+    lan.run(ms(10_000));
+    assert_eq!((lan.answers(), lan.gap), (VIPS, Duration::ZERO));
+}
+
+#[test]
+fn pause_within_the_lease_moves_nothing() {
+    let mut lan = pair();
+    let starts = lan.starts;
+    for (node, pause) in [(0, 100), (1, 300), (0, 550)] {
+        lan.pause(node, ms(pause));
+        recovers(&mut lan);
+    }
+    assert_eq!(lan.starts, starts);
+}
+
+/// It wakes before its lapse, and at once proposes a view that leaves it the VIPs which the winner has announced (seed 100534).
+#[test]
+fn woken_node_announces_again() {
+    let mut lan = pair();
+    lan.pause(0, ms(1_900));
+    let took = takeover(&mut lan, 1);
+    lan.run(ms(1_890) - took);
+    lan.step(1, nginx(false));
+    lan.run(ms(2_000));
+    assert_eq!(lan.held[0].len(), VIPS);
+    assert!(lan.announcers.values().all(|node| *node == 0), "{:?}", lan.announcers);
+}
+
+#[test]
+fn restarts_in_any_order_need_nobody() {
+    for (push, first, second) in [(140, 0, 1), (140, 1, 0), (1_000, 0, 0), (1_000, 1, 1)] {
+        let mut lan = pair_with(push);
+        for node in [first, 1 - first] {
+            stop(&mut lan, node);
+            lan.run(ms(3_000));
+            lan.boot(node, &both());
+            recovers(&mut lan);
+        }
+        assert!(lan.gap < ms(2), "{:?}", lan.gap);
+        stop(&mut lan, first);
+        stop(&mut lan, 1 - first);
+        lan.boot(second, &both());
+        lan.run(ms(6_000));
+        assert_eq!(lan.held[second].len(), VIPS, "{}", lan.ready(second));
+        lan.boot(1 - second, &both());
+        recovers(&mut lan);
+    }
+}
+
+#[test]
+fn either_node_returns_after_a_power_failure() {
+    for first in 0..2 {
+        let mut lan = pair();
+        (0..2).for_each(|node| lan.kill(node));
+        lan.run(ms(5_000));
+        lan.boot(first, &both());
+        lan.run(ms(4_000));
+        assert_eq!(lan.held[first].len(), VIPS);
+        lan.gap = Duration::ZERO;
+        lan.wipe(1 - first);
+        lan.boot(1 - first, &both());
+        recovers(&mut lan);
+        assert!(lan.gap < ms(2), "the reinstalled host cost {:?}", lan.gap);
+    }
+}
+
+/// The second node has won and crashed, and the first one has booted.
+fn without_the_winner() -> Lan {
+    let mut lan = pair();
+    lan.kill(0);
+    takeover(&mut lan, 1);
+    lan.kill(1);
+    lan.boot(0, &both());
+    lan.run(ms(30_000));
+    assert_eq!(lan.answers(), 0);
+    lan
+}
+
+/// The loser still has the old view when it acknowledges one heartbeat. If that ended the win, it would win next and stop all VIPs.
+#[test]
+fn one_acknowledgement_ends_no_win() {
+    for (without, stays) in [(None, true), (Some(Rule::WinLastsUntilSettled), false)] {
+        let mut lan = pair_with(20);
+        (0..2).for_each(|node| lan.kill(node));
+        without.into_iter().for_each(|rule| lan.remove_rule(0, rule));
+        (0..2).for_each(|node| lan.boot(node, &both()));
+        recovers(&mut lan);
+        lan.forge.away.insert(1);
+        lan.isolate(0);
+        takeover(&mut lan, 0);
+        lan.run(ms(400));
+        lan.join(0);
+        let heartbeat = lan.catch_heartbeat(0);
+        lan.cut(0, 1);
+        lan.step(1, heartbeat);
+        lan.run(ms(30));
+        lan.forge.away.clear();
+        lan.step(1, Event::Ticket(Box::new(News::Try)));
+        assert_eq!((0..2_000).all(|_| (lan.run(ms(1)), lan.held[0].len() == VIPS).1), stays);
+    }
+}
+
+#[test]
+fn crashed_winner_is_awaited() {
+    let mut lan = without_the_winner();
+    assert!(lan.ready(0).ends_with("run `rendezvip form --nodes edge-a`"), "{}", lan.ready(0));
+    lan.isolate(1);
+    lan.boot(1, &both());
+    lan.run(ms(4_000));
+    assert_eq!(lan.held[1].len(), VIPS);
+}
+
+/// The number of answers after an operator formed the cluster, and the former winner booted behind a cut.
+fn answers_after_form(without: Option<Rule>) -> usize {
+    let mut lan = without_the_winner();
+    lan.step(0, Event::Form([NAMES[0].parse().unwrap()].into()));
+    lan.run(ms(3_000));
+    lan.may_overlap = true;
+    without.into_iter().for_each(|rule| lan.remove_rule(1, rule));
+    lan.isolate(1);
+    lan.boot(1, &both());
+    lan.run(ms(6_000));
+    let answers = lan.answers();
+    lan.join(1);
+    lan.run(ms(8_000));
+    without.is_none().then(|| recovers(&mut lan));
+    answers
+}
+
+#[test]
+fn form_takes_the_ticket() {
+    assert_eq!(answers_after_form(None), VIPS);
+    assert_eq!(answers_after_form(Some(Rule::TicketNamesVoters)), VIPS * 2);
+}
+
+/// The commit for the remaining node has no tie-breaker, and the former winner boots with its old one.
+#[test]
+fn form_takes_an_undeclared_ticket() {
+    let mut lan = without_the_winner();
+    lan.kill(0);
+    lan.boot(0, &generation_with(2, &NAMES[..1], CHECKED));
+    lan.step(0, Event::Form([NAMES[0].parse().unwrap()].into()));
+    lan.run(ms(3_000));
+    lan.isolate(1);
+    lan.boot(1, &both());
+    lan.run(ms(6_000));
+    assert_eq!((lan.held[0].len(), lan.answers()), (VIPS, VIPS));
+}
+
+#[test]
+fn removed_peer_costs_no_restart() {
+    let (mut lan, single) = (pair(), generation_with(2, &NAMES[..1], CHECKED));
+    lan.kill(1);
+    takeover(&mut lan, 0);
+    lan.load(&single);
+    lan.run(ms(3_000));
+    assert!(lan.ready(0).ends_with("run `rendezvip form --nodes edge-a`"), "{}", lan.ready(0));
+    stop(&mut lan, 0);
+    lan.boot(0, &single);
+    lan.run(ms(4_000));
+    assert_eq!(lan.answers(), VIPS);
+}
+
+#[test]
+fn renamed_pair_is_armed_at_once() {
+    let mut lan = pair();
+    let rename = |text: &str| text.replace("{name: lab}\n", "{name: prod}\nspec: {tieBreaker: git}\n");
+    lan.load(&generation_where(2, &NAMES[..2], CHECKED, rename));
+    lan.run(ms(1_000));
+    lan.kill(0);
+    takeover(&mut lan, 1);
+}
+
+#[test]
+fn busy_pair_stops_pushing() {
+    let mut lan = pair();
+    let (starts, before) = (lan.starts, lan.forge.tickets.written.len());
+    lan.stutter(1, ms(1_930), ms(330));
+    lan.run(ms(120_000));
+    let pushes = lan.forge.tickets.written.len() - before;
+    assert!(pushes <= 12 && lan.starts == starts, "{pushes} pushes");
+}
+
+#[test]
+fn slow_server_disarms() {
+    let mut lan = pair();
+    lan.forge.takes = ms(9_000);
+    lan.step(0, Event::Ticket(Box::new(News::Try)));
+    lan.run(ms(1_600));
+    assert!(
+        sentence(&lan, 0).ends_with("edge-b cannot take over: the git server is slow to answer"),
+        "{}",
+        sentence(&lan, 0)
+    );
+}
+
+#[test]
+fn pair_grows_and_shrinks() {
+    let mut lan = Lan::formed_among(3, &both());
+    for (edition, names) in [(2, &NAMES[..]), (3, &NAMES[..2])] {
+        lan.load(&declaring(edition, names));
+        lan.run(ms(12_000));
+        assert_eq!(lan.voters(0).current.len(), names.len());
+    }
+    assert!(is_armed(&lan) && lan.gap < ms(2), "{} {:?}", sentence(&lan, 0), lan.gap);
+    lan.kill(0);
+    takeover(&mut lan, 1);
+}
+
+#[test]
+fn restored_server_gets_the_claim_again() {
+    let mut lan = pair();
+    lan.cut(1, 0);
+    takeover(&mut lan, 0);
+    lan.isolate(0);
+    lan.run(ms(2_000));
+    lan.forge.tickets.written.pop();
+    lan.kill(1);
+    lan.boot(1, &both());
+    lan.run(ms(12_000));
+    assert_eq!(lan.forge.tickets.written.last().unwrap().1.holder().unwrap().as_str(), NAMES[0]);
+    lan.join(0);
+    recovers(&mut lan);
+}
+
+/// The server loses a claim that the other node never saw.
+#[test]
+fn replaced_winner_stops() {
+    for (without, answers) in [(None, VIPS), (Some(Rule::WinnerKeepsReading), VIPS * 2)] {
+        let mut lan = pair();
+        (0..2).for_each(|node| lan.kill(node));
+        without.into_iter().for_each(|rule| lan.remove_rule(0, rule));
+        lan.boot(0, &both());
+        lan.run(ms(3_500));
+        lan.forge.tickets.written.pop();
+        lan.may_overlap = true;
+        lan.isolate(1);
+        lan.boot(1, &both());
+        lan.run(ms(4_000));
+        assert_eq!(lan.answers(), VIPS * 2, "the stated limit");
+        lan.run(ms(7_000));
+        assert_eq!(lan.answers(), answers);
+    }
+}
+
+#[test]
+fn two_repositories_arm_one_node() {
+    for copy in [Tickets::default(), pair().forge.tickets] {
+        let mut lan = pair();
+        lan.forge.other = Some(copy);
+        (0..2).for_each(|node| lan.step(node, Event::Ticket(Box::new(News::Try))));
+        lan.run(ms(30_000));
+        assert!(
+            sentence(&lan, 0).starts_with("edge-b cannot take over: its repository lacks"),
+            "{}",
+            sentence(&lan, 0)
+        );
+        lan.isolate(0);
+        lan.kill(1);
+        lan.boot(1, &both());
+        lan.run(ms(20_000));
+        assert_eq!((lan.held[0].len(), lan.answers()), (VIPS, VIPS));
+    }
+}
+
+#[test]
+fn server_behind_own_vip_is_named() {
+    let mut lan = pair();
+    for (address, words) in [([10, 99, 1, 3], "a VIP of this cluster"), ([10, 99, 0, 11], "an address of edge-b")] {
+        lan.step(0, Event::Ticket(Box::new(News::Way([address.into()].into()))));
+        lan.run(ms(300));
+        assert!(sentence(&lan, 1).starts_with("edge-a cannot take over") && sentence(&lan, 1).ends_with(words));
+    }
+}
+
+fn simulated(faults: Faults, seed: u64, without: &[Rule]) -> Options {
+    let (span, tie_breaker, without) = (Duration::from_secs(600), Some(TieBreaker::Git), without.to_vec());
+    Options { nodes: 2, seed, span, faults, tie_breaker, without, stop_at_violation: true, ..Options::default() }
+}
+
+#[test]
+fn pair_keeps_one_owner() {
+    let reports: Vec<_> = (1..=4).map(|seed| run(&simulated(Faults::All, seed, &[]))).collect();
+    assert!(reports.iter().all(|report| report.is_clean()), "{:?}", reports.iter().position(|it| !it.is_clean()));
+    let wins: u64 = reports.iter().map(|report| report.wins).sum();
+    assert!(wins > 20, "{wins} wins");
+}
+
+#[test]
+fn planned_stops_keep_connections() {
+    let report = run(&Options { available: Some(0), ..simulated(Faults::Leaves, 1, &[]) });
+    assert!(report.is_clean() && report.wins == report.episodes, "{report:?}");
+}
