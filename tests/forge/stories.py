@@ -222,4 +222,24 @@ def status_branch(team):
     team.until_settled(pull.merged)
 
 
-STORIES = [soak, settings, good_change, dead_node, fork, status_branch, second_site, wrong_range, wrong_subnet, misspelt_check, wrong_api_version]
+def pair(team):
+    """The forge breaks the tie of two nodes. The ticket starts no job."""
+    nodes = {"lb1": 11, "lb2": 12}
+    files = {name: text for name, text in team.files.items() if name != "nodes/lb3.yaml"}
+    first = team.create_repository({**files, "cluster.yaml": manifest("Cluster", "prod", "tieBreaker: git")})
+    team.start(team.net, nodes)
+    dead, survivor = team.nodes
+
+    def ties(status):
+        return [it.get("tie") or {} for it in status["members"]]
+    team.until_reported("both nodes are armed", lambda status: runs(status, first) and all(it.get("armed") for it in ties(status)))
+    dead.lose_power()
+    team.until_reported("lb2 serves alone", lambda status: list(held(status).values()) == ["lb2"] * 5 and ties(status)[1].get("wonWith"))
+    assert all(answers(vip) for vip in survivor.vips())
+    team.git("fetch", "--quiet", "origin")
+    says(team.git("log", "-1", f"origin/{STATUS_BRANCH}-ticket/prod"), "held by lb2, as lb1 is silent")
+    assert not team.jobs("push")
+
+
+STORIES = [soak, pair, settings, good_change, dead_node, fork, status_branch, second_site,
+           wrong_range, wrong_subnet, misspelt_check, wrong_api_version]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows docs/first-pool.md on empty hosts with systemd and ssh, does the daily work, and then starts a cluster without git.
+"""Follows docs/first-pool.md on empty hosts with systemd and ssh, does the daily work, and then starts a pair and a cluster without git.
 
     tests/rollout/first_pool.py PACKAGE NEWER FOLDER
 
@@ -19,6 +19,7 @@ from pathlib import Path
 
 import debian
 import host
+from connections import Connections
 from tutorial import Tutorial
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "first-pool.md"
@@ -34,9 +35,10 @@ def main():
     root = debian.root(Path(sys.argv[3]).resolve())
     if "FIRST_POOL_INSIDE" in os.environ:
         site = Site(Path(sys.argv[1]), root)
-        hosts = with_git(site)
+        hosts, git = with_git(site)
         dry_runs(site, hosts, Path(sys.argv[2]).resolve())
         daily_work(site, hosts)
+        pair(site, git, Path(sys.argv[2]).resolve())
         without_git(site)
         return
     with tempfile.TemporaryDirectory(prefix="first-pool-") as folder:
@@ -121,7 +123,7 @@ def with_git(site):
     page.type("echo '    - 10.99.0.106' >>vips/pools/web.yaml")
     page.type(" && ".join(["cd vips", *page.commands(3)]))
     site.answers("10.99.0.106")
-    return hosts
+    return hosts, git
 
 
 def dry_runs(site, hosts, newer):
@@ -161,6 +163,32 @@ def add_and_remove(site, directory, name, address, other):
     site.change(directory, f"node remove {name}")
     other.until("rendezvip status | grep 'with 3 nodes, established'")
     assert not (left := new.run("command -v rendezvip; ls -d /etc/rendezvip; ip -o address | grep /32", check=False)), left
+
+
+def pair(site, git, newer):
+    """Two hosts get the git server as their tie-breaker, and an upgrade breaks no connection."""
+    hosts, vips = site.boot({"gw1": "10.99.0.31", "gw2": "10.99.0.32"}), ["10.99.0.130", "10.99.0.131"]
+    git.run("git init -q --bare /pair.git; chown -R git: /pair.git")
+    printed = site.page.type(f"rendezvip init pair --nodes gw1=10.99.0.31,gw2=10.99.0.32 --vips {'-'.join(vips)} "
+                             "--url ssh://git@git.example/pair.git --package rendezvip.deb")
+    git.run(f"echo '{re.search('ssh-ed25519 [^ ]+', printed)[0]}' >>~git/.ssh/authorized_keys")
+    site.page.type(" && ".join(printed.split("Next:\n")[1].splitlines()))
+    site.answers(*vips)
+    upgrade = f"cd pair && ansible-playbook rendezvip.rendezvip.upgrade -e node_package_src={newer}"
+    hosts[0].until("rendezvip status | grep 'either node can take over'")
+    connections = Connections(hosts, vips, 40)
+    upgrade_refuses_without_tie_breaker(site, git, upgrade)
+    output = site.page.type(upgrade)
+    assert output.count("Drain the node") == 2, output[-6000:]
+    print(f"the upgrade of a pair: {connections.stop()}")
+    assert not connections.broken, connections.broken
+
+
+def upgrade_refuses_without_tie_breaker(site, git, upgrade):
+    git.run("mv /pair.git /away.git")
+    output = site.page.type(f"{upgrade} -e node_stop_wait_seconds=1", succeeds=False)
+    assert re.search("^fatal: .*gw2 cannot win the tie", output, re.MULTILINE) and "Drain the node" not in output, output[-6000:]
+    git.run("mv /away.git /pair.git")
 
 
 def without_git(site):

@@ -8,6 +8,7 @@ mod from_the_field;
 mod many_vips;
 mod multicast;
 mod nine_nodes;
+mod pairs;
 mod pauses;
 mod recovery;
 mod witness;

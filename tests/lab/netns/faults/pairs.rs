@@ -1,0 +1,235 @@
+//! Two hosts: the git server breaks their tie, a second path carries their heartbeats, and the gateway tells who is cut off.
+
+use std::fs;
+use std::time::Duration;
+
+use rendezvip_core::note::Reason;
+use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_lab::bystander::WINDOW;
+use rendezvip_lab::cluster::Layout;
+use rendezvip_lab::connections::serve;
+use rendezvip_lab::faults::{Direction, Frames};
+use rendezvip_lab::now;
+use rendezvip_lab::repository::STATUS;
+use rendezvip_lab::stage::Stage;
+
+use crate::handover::connections::{go_on, open};
+use crate::in_a_lab;
+use crate::support::repeats::in_time;
+use crate::support::stages::{
+    PATIENCE, WEB, no_loss, no_moves, one_owner, resume_and_settle, run, settle, start_up, taken_over, within,
+};
+
+const PAIR: [&str; 2] = ["edge-a", "edge-b"];
+const TICKETS: &str = "rendezvip/status-ticket/lab";
+
+fn with_git() -> Stage {
+    let layout = Layout { cluster: "  tieBreaker: git\n".to_owned(), ..Layout::default() };
+    let mut stage = Stage::new(&PAIR, layout, &[("pools/web.yaml", WEB)]).unwrap();
+    start_up(&mut stage);
+    armed(&mut stage);
+    stage
+}
+
+/// Waits until a node's status says this about the tie-breaker.
+#[track_caller]
+fn says(stage: &mut Stage, name: &str, words: &str) {
+    let has = |status: &Snapshot| status.tie().is_some_and(|tie| tie.sentence.contains(words));
+    let found = stage.cluster.wait_status(name, PATIENCE, has);
+    assert!(found.is_some(), "{:?}\n{}", stage.cluster.status(name).map(|it| it.tie()), stage.logs());
+}
+
+#[track_caller]
+fn armed(stage: &mut Stage) {
+    PAIR.iter().for_each(|name| says(stage, name, "either node can take over, a push takes"));
+}
+
+#[test]
+fn either_host_of_a_pair_may_die() {
+    in_a_lab(|| {
+        let (stage, began) = (&mut with_git(), now());
+        for [dead, survivor] in [PAIR, [PAIR[1], PAIR[0]]] {
+            let damage = stage.strike(dead, PATIENCE, |cluster| cluster.segment.power_off(dead)).unwrap();
+            taken_over(stage, &damage);
+            in_time!(damage.at, damage.others_lost == 0, "{damage:?}\n{}", stage.logs());
+            let ticket = stage.cluster.repository.tip(TICKETS).unwrap().to_string();
+            let alone = format!("(commit {}); {dead} is silent", &ticket[..12]);
+            says(stage, survivor, &alone);
+            let page = || stage.cluster.repository.files(STATUS).remove("status/SUMMARY.md").unwrap_or_default();
+            assert!(within(PATIENCE, || String::from_utf8_lossy(&page()).contains("has served alone since")));
+            assert_eq!((stage.total("rendezvip_tie_won"), stage.total("rendezvip_tie_armed")), (1, 0));
+            // It returns with an empty disk.
+            fs::remove_dir_all(stage.cluster.segment.node(dead).disk().join("state")).unwrap();
+            stage.cluster.segment.power_on(dead).unwrap();
+            stage.cluster.start(dead).unwrap();
+            resume_and_settle(stage);
+            armed(stage);
+        }
+        let log = stage.cluster.repository.log(TICKETS).join("\n");
+        assert!(log.contains("held by edge-b, as edge-a is silent") && log.contains("given back by edge-a"), "{log}");
+        one_owner(stage, began);
+    });
+}
+
+#[test]
+fn split_pair_has_one_owner() {
+    in_a_lab(|| {
+        let (stage, began) = (&mut with_git(), now());
+        for deaf in [&PAIR[..1], &PAIR[1..], &PAIR] {
+            for name in deaf {
+                stage.cluster.segment.deafen(name, PAIR[usize::from(*name == PAIR[0])]).unwrap();
+            }
+            let (all, macs) = (stage.vips().len(), PAIR.map(|name| stage.mac(name)));
+            let has_all = |mac: &_| stage.claimed().values().filter(|its| *its == mac).count() == all;
+            assert!(within(PATIENCE, || macs.iter().any(has_all)), "{}", stage.logs());
+            stage.watch();
+            stage.cluster.segment.heal().unwrap();
+            armed(stage);
+            resume_and_settle(stage);
+            // A move there and back within this time would look like two owners.
+            std::thread::sleep(WINDOW);
+        }
+        one_owner(stage, began);
+    });
+}
+
+#[test]
+fn pair_needs_no_server_until_a_tie() {
+    in_a_lab(|| {
+        let (stage, began) = (&mut with_git(), now());
+        stage.client.mark();
+        stage.cluster.repository.before_each_push("echo no space left; false").unwrap();
+        // The playbooks ask in this way.
+        let refusal = stage.command("edge-a", &["may-stop", "--wait", "--timeout", "1s"]).unwrap_err().to_string();
+        assert!(refusal.contains("edge-b cannot win the tie") && refusal.contains("--ignore NoQuorum"), "{refusal}");
+        says(stage, "edge-a", "no space left");
+        let doctor = stage.cluster.ask("edge-b", &["doctor", "--for", "1s"]).unwrap();
+        let doctor = String::from_utf8_lossy(&doctor.stdout);
+        assert!(doctor.contains("RV0442: this node cannot take over from its peer"), "{doctor}");
+        no_moves(stage, began);
+        no_loss(stage);
+
+        stage.cluster.repository.before_each_push("true").unwrap();
+        armed(stage);
+        stage.cluster.segment.power_off("edge-b").unwrap();
+        says(stage, "edge-a", "edge-a has served alone");
+        assert!(stage.client.answered(&stage.vips(), PATIENCE));
+        let (bare, away) =
+            (stage.cluster.repository.bare().to_owned(), stage.cluster.repository.bare().with_extension("away"));
+        fs::rename(&bare, away).unwrap();
+        stage.client.mark();
+        stage.command("edge-a", &["reconcile"]).unwrap();
+        std::thread::sleep(Duration::from_secs(2));
+        no_loss(stage);
+    });
+}
+
+/// Each push takes longer than the lease of other clusters.
+#[test]
+fn pair_restarts_without_a_loss() {
+    in_a_lab(|| {
+        let stage = &mut with_git();
+        stage.cluster.repository.before_each_push("sleep 0.4").unwrap();
+        for (name, initial) in PAIR.into_iter().zip(*b"ab") {
+            serve(stage.cluster.segment.node(name).host(), initial).unwrap();
+        }
+        let (began, connections) = (now(), open(stage));
+        stage.client.mark();
+        for name in PAIR {
+            stage.command(name, &["may-stop", "--wait"]).unwrap();
+            let members = stage.cluster.status(name).unwrap().members;
+            assert!(members.iter().all(|it| it.tie.as_ref().unwrap().push_millis >= Some(400)), "{members:?}");
+            assert!(stage.cluster.stop_daemon(name).unwrap().success(), "{}", stage.logs());
+            stage.watch();
+            stage.cluster.start(name).unwrap();
+            settle(stage);
+            go_on(stage, name, &[&connections]);
+            no_loss(stage);
+        }
+        // The last one to stop gives the ticket back, so the other one can start alone.
+        PAIR.iter().for_each(|name| assert!(stage.cluster.stop_daemon(name).unwrap().success()));
+        stage.cluster.start(PAIR[0]).unwrap();
+        says(stage, PAIR[0], "edge-a has served alone");
+        assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
+        one_owner(stage, began);
+    });
+}
+
+/// A pair whose default gateway is the client.
+fn behind_a_gateway(layout: Layout, pool: &str) -> Stage {
+    let mut stage = Stage::new(&PAIR, layout, &[("pools/web.yaml", pool)]).unwrap();
+    stage.cluster.segment.nodes().iter().for_each(|node| _ = run(node.host(), "ip route add default via 10.99.0.240"));
+    start_up(&mut stage);
+    stage
+}
+
+/// The port of a node keeps its link and passes nothing.
+fn block(stage: &mut Stage, name: &str) {
+    for direction in [Direction::In, Direction::Out] {
+        stage.cluster.segment.lose(name, direction, Frames::All, 100).unwrap();
+    }
+}
+
+#[track_caller]
+fn note(stage: &mut Stage, name: &str, reason: &Reason) -> String {
+    let find = |status: &Snapshot| {
+        let own = status.members.iter().filter(|member| member.node == status.node).flat_map(|member| member.notes());
+        own.filter(|note| note.reason == *reason).map(|note| note.message.clone()).next()
+    };
+    let status = stage.cluster.wait_status(name, PATIENCE, |status| find(status).is_some());
+    status.as_ref().and_then(find).unwrap_or_else(|| panic!("{:?}\n{}", stage.cluster.status(name), stage.logs()))
+}
+
+#[test]
+fn second_path_keeps_the_quorum() {
+    in_a_lab(|| {
+        let layout = Layout { gossip_network: true, second_path: true, ..Layout::default() };
+        let (stage, began) = (&mut behind_a_gateway(layout, WEB), now());
+        stage.client.mark();
+        stage.cluster.segment.partition(&PAIR[..1], &PAIR[1..]).unwrap();
+        assert!(note(stage, "edge-a", &Reason::PathDown).starts_with("does not hear edge-b at 10.99.0.11"));
+        no_moves(stage, began);
+        no_loss(stage);
+
+        block(stage, "edge-b");
+        let mac = stage.mac("edge-a");
+        assert!(within(PATIENCE, || stage.claimed().values().filter(|its| **its == mac).count() == stage.vips().len()));
+        assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
+        assert!(note(stage, "edge-b", &Reason::PathDown).starts_with("reaches its peers only by"));
+        one_owner(stage, began);
+    });
+}
+
+fn available() -> Stage {
+    let layout = Layout { cluster: "  tieBreaker: gateway\n".to_owned(), ..Layout::default() };
+    behind_a_gateway(layout, &WEB.replace("spec:\n", "spec:\n  partition: available\n"))
+}
+
+#[test]
+fn node_without_gateway_takes_no_vip() {
+    in_a_lab(|| {
+        let stage = &mut available();
+        let own = stage.vips_of("edge-b");
+        block(stage, "edge-b");
+        note(stage, "edge-b", &Reason::NoGateway);
+        assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
+        assert_eq!(stage.cluster.on_interface("edge-b", &stage.vips()).unwrap(), own);
+    });
+}
+
+/// The other node takes over at once, and resets nothing.
+#[test]
+fn available_pair_keeps_connections_in_a_pause() {
+    in_a_lab(|| {
+        let stage = &mut available();
+        for (name, initial) in PAIR.into_iter().zip(*b"ab") {
+            serve(stage.cluster.segment.node(name).host(), initial).unwrap();
+        }
+        std::thread::sleep(Duration::from_secs(2));
+        let connections = open(stage);
+        stage.cluster.segment.pause("edge-a", Duration::from_millis(700)).unwrap();
+        resume_and_settle(stage);
+        assert!(within(PATIENCE, || connections.report().unanswered == 0), "{:?}", connections.report());
+        assert_eq!(connections.report().broken, 0, "{}", stage.logs());
+    });
+}
