@@ -1,6 +1,6 @@
 //! Two hosts with a VIP each, beside keepalived: the death of either, and a cut of their link in each direction.
 //!
-//! In: `cargo bench --bench pairs [-- ROUNDS]`. Out: one line for each contender and fault. Not here: a forge over the network
+//! In: `cargo bench --bench pairs [-- ROUNDS [CONTENDER...]]`. Out: one line for each contender and fault. Not here: a forge over the network
 //! (`tests/forge`), three hosts (`side_by_side`).
 
 mod lab;
@@ -18,7 +18,7 @@ use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::stage::Stage;
 use rendezvip_lab::{LabError, now};
 
-const USAGE: &str = "usage: pairs [ROUNDS]   deaths of each host for each contender, 2 by default";
+const USAGE: &str = "usage: pairs [ROUNDS [CONTENDER...]]   deaths of each host for each contender, 2 by default";
 
 const NODES: [&str; 2] = ["edge-a", "edge-b"];
 const LIMIT: Duration = Duration::from_secs(20);
@@ -31,9 +31,14 @@ enum Contender {
     SlowGit,
     /// `partition: available`.
     Available,
+    /// The same with `profile: fast`.
+    Fast,
     /// Adverts each 50 ms, with real-time priority.
     Keepalived,
 }
+
+const ALL: [Contender; 5] =
+    [Contender::Git, Contender::SlowGit, Contender::Available, Contender::Fast, Contender::Keepalived];
 
 /// The VIP of a node.
 fn vip(node: usize) -> IpAddr {
@@ -41,26 +46,35 @@ fn vip(node: usize) -> IpAddr {
 }
 
 fn main() -> ExitCode {
-    let rounds = |words: &[String]| {
-        words.first().map_or(Ok(2), |word| word.parse().map_err(|_| format!("`{word}` is no number")))
+    let options = |words: &[String]| {
+        let rounds = words.first().map_or(Ok(2), |word| word.parse().map_err(|_| format!("`{word}` is no number")))?;
+        let named = |word: &String| {
+            ALL.into_iter().find(|it| format!("{it:?}") == *word).ok_or_else(|| format!("`{word}` is none of {ALL:?}"))
+        };
+        let chosen = words.iter().skip(1).map(named).collect::<Result<Vec<_>, _>>()?;
+        Ok((rounds, if chosen.is_empty() { ALL.to_vec() } else { chosen }))
     };
-    lab::main(USAGE, rounds, bench)
+    lab::main(USAGE, options, bench)
 }
 
-fn bench(rounds: usize) -> Result<(), LabError> {
-    for contender in [Contender::Git, Contender::SlowGit, Contender::Available, Contender::Keepalived] {
+fn bench((rounds, contenders): (usize, Vec<Contender>)) -> Result<(), LabError> {
+    for contender in contenders {
         let deaths = (0..rounds * 2).map(|round| death(contender, round % 2)).collect::<io::Result<Vec<_>>>();
-        let (mut outages, lost): (Vec<u128>, Vec<u64>) = lab::step("a death", deaths)?.into_iter().unzip();
+        let (mut outages, lost): (Vec<u128>, Vec<u64>) = lab::step("measure a death", deaths)?.into_iter().unzip();
         outages.sort_unstable();
         println!("{contender:?} | death: outages {outages:?} ms | lost probes of the survivor's VIP {lost:?}");
-        println!("{contender:?} | owners after a cut a to b, b to a, both: {:?}", lab::step("a cut", cuts(contender))?);
+        println!(
+            "{contender:?} | owners after a cut a to b, b to a, both: {:?}",
+            lab::step("measure a cut", cuts(contender))?
+        );
     }
     Ok(())
 }
 
 fn start(contender: Contender) -> io::Result<Stage> {
     let is_tied = matches!(contender, Contender::Git | Contender::SlowGit);
-    let layout = Layout { cluster: if is_tied { "  tieBreaker: git\n" } else { "" }.to_owned(), ..Layout::default() };
+    let cluster = if is_tied { "  tieBreaker: git\n" } else { "" }.to_owned();
+    let layout = Layout { cluster, fast: contender == Contender::Fast, ..Layout::default() };
     let mut stage = Cluster::new(&NODES, layout).and_then(Stage::with).map_err(io::Error::other)?;
     let vips = BTreeSet::from([vip(0), vip(1)]);
     stage.client.watch(&vips);
