@@ -176,19 +176,21 @@ def pair(site, git, newer):
     site.answers(*vips)
     upgrade = f"cd pair && ansible-playbook rendezvip.rendezvip.upgrade -e node_package_src={newer}"
     hosts[0].until("rendezvip status | grep 'either node can take over'")
-    connections = Connections(hosts, vips, 40)
     upgrade_refuses_without_tie_breaker(site, git, upgrade)
-    output = site.page.type(upgrade)
-    assert output.count("Drain the node") == 2, output[-6000:]
-    print(f"the upgrade of a pair: {connections.stop()}")
-    assert not connections.broken, connections.broken
+    connections = Connections(hosts, vips, 40)
+    try:
+        output = site.page.type(upgrade)
+    finally:
+        print(f"the upgrade of a pair: {connections.stop()}")
+    assert output.count("Drain the node") == 2 and not connections.broken, (connections.broken, output[-6000:])
 
 
 def upgrade_refuses_without_tie_breaker(site, git, upgrade):
-    git.run("mv /pair.git /away.git")
+    """The server takes every push but that of a ticket."""
+    git.run("printf '#!/bin/sh\\ncase $1 in *-ticket/*) exit 1; esac\\n' >/pair.git/hooks/update; chmod 755 /pair.git/hooks/update")
     output = site.page.type(f"{upgrade} -e node_stop_wait_seconds=1", succeeds=False)
     assert re.search("^fatal: .*gw2 cannot win the tie", output, re.MULTILINE) and "Drain the node" not in output, output[-6000:]
-    git.run("mv /away.git /pair.git")
+    git.run("rm /pair.git/hooks/update")
 
 
 def without_git(site):
