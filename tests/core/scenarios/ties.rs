@@ -458,6 +458,13 @@ fn pair_keeps_one_owner() {
     assert!(wins > 20, "{wins} wins");
 }
 
+/// The loser served an `available` pool alone, and asked the router from its VIP after the winner heard it again.
+#[test]
+fn winner_outspeaks_a_returned_peer() {
+    let report = run(&Options { nodes: 2, seed: 21_437, span: Duration::from_secs(514), ..Options::default() });
+    assert!(report.is_clean(), "{:?}", report.breaches);
+}
+
 #[test]
 fn planned_stops_keep_connections() {
     let report = run(&Options { available: Some(0), ..simulated(Faults::Leaves, 1, &[]) });

@@ -38,7 +38,7 @@ pub(super) struct Alone {
     pub by_others: bool,
     /// The peers that this node heard after the last step, and whether each was alone.
     heard: BTreeMap<NodeName, bool>,
-    /// A peer that was alone serves its VIPs until it is clean in a view.
+    /// A peer that was alone serves its VIPs until it is clean in a view. One that was out of reach may have been alone.
     awaits_clean_peer: bool,
 }
 
@@ -183,7 +183,7 @@ impl Engine {
             let has_returned = heard.iter().any(|(name, is_alone)| !is_alone && !known.contains_key(name));
             let has_stopped = known.iter().any(|(name, was_alone)| *was_alone && heard.get(name) != Some(&true));
             repeats |= has_returned || has_stopped;
-            self.alone.awaits_clean_peer |= has_stopped;
+            self.alone.awaits_clean_peer |= has_returned || has_stopped;
             self.alone.heard = heard;
         }
         if repeats {
