@@ -136,7 +136,7 @@ fn old_majority_alone_is_noticed() {
     attack_shows(Attack::Outgrown, &[Rule::BothMajorities], 7);
 }
 
-/// A lease goes on by acknowledgements of voters that are no longer in force. Tuned leases end before the change of voters does.
+/// A lease continues on acknowledgements of voters that are no longer in force. The attack does not hit with tuned leases.
 #[test]
 fn lease_by_old_voters_is_noticed() {
     let failover = Failover::declared(Duration::from_millis(100), Profile::Default);

@@ -54,7 +54,7 @@ pub fn manifests(settings: &Settings) -> Vec<File> {
     match pair.map(|desired| settings.remote.as_ref().is_some_and(|remote| remote.is_third_machine(&desired))) {
         None => plain,
         Some(true) => {
-            manifests_with(settings, "spec:\n  tieBreaker: git # either of the two nodes can go on alone\n", "")
+            manifests_with(settings, "spec:\n  tieBreaker: git # either of the two nodes can continue alone\n", "")
         }
         Some(false) => manifests_with(
             settings,

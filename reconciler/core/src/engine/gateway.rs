@@ -3,7 +3,7 @@
 //! In: the host's gateways, replies. Out: requests, and whether a gateway answers. Not here: what follows (`tie`, `alone`, `paths`),
 //! the health check `nextHop` (`agent`).
 //!
-//! A gateway may answer both sides of a fault, so no safety rests on it. Nothing is sent while all peers are heard.
+//! A gateway may answer both sides of a fault, so no safety rests on it. Nothing is sent while all peers answer on their first path.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -29,7 +29,7 @@ const ALL_PATHS: (u32, u32) = (10, 35);
 /// The paths from one peer.
 #[derive(Debug, Default)]
 struct Peer {
-    /// The last arrival on each path. A peer that was silent on all of them begins anew.
+    /// The last arrival on each path. All are reset after a peer was silent on every path.
     heard_at: [Instant; MAX_OTHER_ADDRESSES + 1],
     /// The peer last said that it misses this node on the first path.
     missed_at: Option<Instant>,

@@ -35,7 +35,7 @@ pub struct Cluster {
     pub placement: PlacementMode,
     /// How fast a dead node is noticed.
     pub failover: Failover,
-    /// Who decides which of two nodes goes on.
+    /// The third party that decides which of two nodes continues.
     #[serde(default, skip_serializing_if = "TieBreaker::is_none")]
     pub tie_breaker: TieBreaker,
     /// The repository may leave the cluster without a VIP. Only the check of a change reads it (`change`), so it is in no digest and
@@ -104,7 +104,7 @@ impl TieBreaker {
 impl Word for TieBreaker {
     const WORDS: &'static [(&'static str, Self, &'static str)] = &[
         ("none", Self::None, "Two nodes need each other for a quorum."),
-        ("git", Self::Git, "The git server lets one of two nodes go on. Never two owners."),
+        ("git", Self::Git, "The git server lets one of two nodes continue. Never two owners."),
         ("gateway", Self::Gateway, "For `available` pools: take over only while the default gateway answers."),
     ];
 }
@@ -286,7 +286,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
         "spec.tieBreaker",
         Form::Words(words::<TieBreaker>),
         Absent::Value("none"),
-        "Decides which of [two hosts](two-hosts.md) goes on. `git` lets one of them serve all pools. `gateway` keeps a \
+        "Decides which of [two hosts](two-hosts.md) continues. `git` lets one of them serve all pools. `gateway` keeps a \
          node that its default gateway does not answer from taking over `available` pools.",
         "git",
         |r, _, node, draft: &mut Draft| keep(&mut draft.tie_breaker, r.word(node, "tieBreaker")),

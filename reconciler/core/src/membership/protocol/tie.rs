@@ -311,7 +311,7 @@ impl Protocol {
         agrees && view.members().keys().next() == Some(&self.me)
     }
 
-    /// The request that follows from the present knowledge. `None` if the ticket is of no concern.
+    /// The request that follows from the present knowledge. `None` if the ticket does not apply to this node.
     fn wanted_request(&self, now: Instant) -> Option<Request> {
         let Tie { is_declared, attempt, win, branch, .. } = &self.tie;
         let write = |purpose, over| self.next_ticket(purpose).map(|ticket| Request::Write(ticket, over));
