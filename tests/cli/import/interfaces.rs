@@ -65,6 +65,22 @@ fn virtual_mac_address_is_kept() {
     assert_has(&report, &["exit: 0", "10.6.0.9 loses 00:00:5e:00:01:07: another pool has it"]);
 }
 
+/// keepalived 2.2.7 gave its interfaces these MAC addresses.
+#[test]
+fn single_vips_keep_virtual_mac_addresses() {
+    let other_family = " virtual_ipaddress_excluded {\n  fd05::9\n }";
+    for (body, addresses, pool, kept) in [
+        ("", "10.5.0.9 use_vmac\n  10.5.0.10", "gw", "\"10.5.0.9\": \"00:00:5e:00:01:07\""),
+        ("", "10.5.0.9\n  10.6.0.9 dev eth1 use_vmac", "gw-eth1", "virtualMac: \"00:00:5e:00:01:07\""),
+        (" use_vmac_addr", "10.5.0.9\n  10.6.0.9 dev eth1", "gw-eth1", "virtualMac: \"00:00:5e:00:01:07\""),
+        (&format!(" use_vmac_addr\n{other_family}"), "10.5.0.9", "gw", "\"fd05::9\": \"00:00:5e:00:02:07\""),
+    ] {
+        let report = imported(&with_vip(body, addresses));
+        assert_has(file(&report, &format!("pools/{pool}.yaml")), &[kept]);
+        assert_eq!(report.matches("\"00:00:5e").count(), 1, "no other VIP gets one: {report}");
+    }
+}
+
 /// keepalived adds such a VIP to the default interface. The pool had none, so only an interface with the VIP's subnet could carry it.
 #[test]
 fn missing_interface_is_the_default_one() {

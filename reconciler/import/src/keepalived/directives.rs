@@ -38,7 +38,7 @@ const PRIORITIES: &str = "no counterpart, as no priority changes while a node ru
 const ROUTES: &str = "`hooks` in the node configuration, which set them while the node has the VIPs";
 const FIFO: &str = "no counterpart; use `hooks` in the node configuration";
 const CHECK: &str = "a check in each node configuration, named under `health` in the pool";
-const MAC: &str = "the address gets the owner's own MAC address; set `virtualMac` in its pool, and name the interface itself in firewall rules";
+const MAC: &str = "`virtualMac` in the pool keeps the MAC address, without an interface of its own; name the interface below it in firewall rules";
 const INTERFACES: &str =
     "a check of the interface's link in the node configuration, unless all VIPs of the instance are on that interface";
 
@@ -172,14 +172,12 @@ pub const SETTINGS: &[Row] = &[
     ),
     row(INSTANCE, "dont_track_primary", Differs("a node always gives up the VIPs of an interface without a link")),
     row(INSTANCE, "track_src_ip", Differs("a node needs an address of its own on the interface of a VIP")),
+    row(INSTANCE, "use_vmac, use_vmac_addr", Differs(MAC)),
     row(
         INSTANCE,
-        "use_vmac",
-        Differs(
-            "`virtualMac` in the pool keeps the MAC address, without an interface of its own; name the interface below it in firewall rules",
-        ),
+        "use_ipvlan",
+        Lost("the address is on the interface below it; name that interface in firewall rules"),
     ),
-    row(INSTANCE, "use_vmac_addr, use_ipvlan", Lost(MAC)),
     row(INSTANCE, "vmac_xmit_base", Idle),
     row(INSTANCE, "vrf", Lost("no counterpart; start the daemon in the VRF, with `ip vrf exec`")),
     row(INSTANCE, "virtual_routes, virtual_rules", Kept(ROUTES)),
@@ -212,7 +210,7 @@ pub const SETTINGS: &[Row] = &[
     row(ADDRESS, "label", Lost("no labels; `ip -d addr` shows VIPs by their protocol 118")),
     row(ADDRESS, "scope, preferred_lft", Lost("a VIP has scope global, and is never a source address")),
     row(ADDRESS, "peer, home, autojoin, metric", Lost("no counterpart")),
-    row(ADDRESS, "use_vmac", Lost(MAC)),
+    row(ADDRESS, "use_vmac", Differs(MAC)),
     row(ADDRESS, "brd, broadcast, no_track, noprefixroute, nodad, -nodad, mngtmpaddr", Idle),
     row(GROUP, "group", Kept("`together: true`")),
     row(GROUP, "track_script, track_process, track_file", Kept(CHECK)),

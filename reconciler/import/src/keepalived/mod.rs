@@ -342,11 +342,10 @@ fn pool<'a>(
                 draft.note(Fate::Differs, spot.line, message);
             }
         }
-        let used =
-            group.iter().filter(|(_, spot)| spot.elsewhere.is_none()).filter_map(|(vip, Spot { instance, .. })| {
-                let stays = !instance.impossible.is_empty();
-                Some(virtual_mac::Used { vip: *vip, mac: instance.mac?, at: instance.place.at(), stays })
-            });
+        let used = group.iter().filter_map(|(vip, Spot { instance, .. })| {
+            let stays = !instance.impossible.is_empty();
+            Some(virtual_mac::Used { vip: *vip, mac: instance.mac_of(*vip)?, at: instance.place.at(), stays })
+        });
         let mut link_local = group.iter().filter(|(vip, _)| vip.is_link_local());
         if let Some((_, first)) = link_local.next()
             && let Some((vip, spot)) = link_local.find(|(_, spot)| spot.interfaces != first.interfaces)

@@ -1,4 +1,4 @@
-//! The virtual MAC address of `use_vmac`.
+//! The virtual MAC addresses of `use_vmac` and `use_vmac_addr`.
 //!
 //! In: a `vrrp_instance`, the VIPs of a pool. Out: the MAC address of each VIP, and notes. Not here: the interface that keepalived makes
 //! for it (`interfaces`).
@@ -11,17 +11,46 @@ use rendezvip_core::manifest::virtual_mac::{MAX_MACS, Macs};
 use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::ethernet::MacAddr;
 
-/// The address of an instance with `use_vmac`: the written one, or that of its family and number (RFC 9568, section 7.3).
-pub fn of_instance(block: &Statement) -> Option<MacAddr> {
-    let last = |keyword: &str| block.block.iter().rfind(|it| it.keyword() == keyword);
-    let words = &last("use_vmac")?.words;
-    let router: u8 = last("virtual_router_id").and_then(|it| it.word(1)?.parse().ok()).unwrap_or_default();
-    // keepalived completes five bytes with the router's number.
-    let completed = |word: &str| MacAddr::parse(&format!("{}:{router:02x}", word.trim_end_matches(':')));
-    let written = words.iter().find_map(|word| MacAddr::parse(word).or_else(|| completed(word)));
-    let is_ipv6 =
-        last("virtual_ipaddress").and_then(|it| it.block.first()).is_some_and(|it| it.keyword().contains(':'));
-    Some(written.filter(|mac| mac.is_unicast()).unwrap_or(MacAddr([0, 0, 0x5e, 0, 1 + u8::from(is_ipv6), router])))
+/// The directives of an instance that give its VIPs virtual MAC addresses.
+#[derive(Debug, Clone, Copy)]
+pub struct Directives {
+    /// `use_vmac`: for VIPs on the instance's interface.
+    pub on_own: bool,
+    /// `use_vmac_addr`: for VIPs on other interfaces, and those of the other family.
+    on_others: bool,
+    written: Option<MacAddr>,
+    router: u8,
+    is_ipv4: bool,
+}
+
+impl Directives {
+    /// Finds them in an instance, in any order.
+    pub fn read(block: &Statement) -> Self {
+        let last = |keyword: &str| block.block.iter().rfind(|it| it.keyword() == keyword);
+        let router: u8 = last("virtual_router_id").and_then(|it| it.word(1)?.parse().ok()).unwrap_or_default();
+        // keepalived completes five bytes with the router's number.
+        let completed = |word: &str| MacAddr::parse(&format!("{}:{router:02x}", word.trim_end_matches(':')));
+        let mut words = last("use_vmac").into_iter().flat_map(|it| &it.words);
+        let written = words.find_map(|word| MacAddr::parse(word).or_else(|| completed(word)));
+        let first = last("virtual_ipaddress").and_then(|it| it.block.first());
+        Self {
+            on_own: last("use_vmac").is_some(),
+            on_others: last("use_vmac_addr").is_some(),
+            written: written.filter(|mac| mac.is_unicast()),
+            router,
+            is_ipv4: first.is_none_or(|it| !it.keyword().contains(':')),
+        }
+    }
+
+    /// The address of a VIP: the written one, or that of a family and the router's number (RFC 9568, section 7.3). `has_option`: the VIP's
+    /// own line has `use_vmac`.
+    pub fn mac_of(self, vip: Vip, is_elsewhere: bool, has_option: bool) -> Option<MacAddr> {
+        let of = |is_ipv4: bool| self.written.unwrap_or(MacAddr([0, 0, 0x5e, 0, 2 - u8::from(is_ipv4), self.router]));
+        if has_option || (self.on_others && (is_elsewhere || vip.is_ipv4() != self.is_ipv4)) {
+            return Some(of(vip.is_ipv4()));
+        }
+        (self.on_own && !is_elsewhere).then(|| of(self.is_ipv4))
+    }
 }
 
 /// A VIP with the address that keepalived gives it.

@@ -41,8 +41,10 @@ pub struct Instance {
     pub has_farewell: bool,
     /// `virtual_router_id`.
     pub router: u8,
-    /// The address of `use_vmac`.
-    pub mac: Option<MacAddr>,
+    /// Its directives for virtual MAC addresses.
+    virtual_macs: virtual_mac::Directives,
+    /// VIPs with `use_vmac` on their own line.
+    with_mac: BTreeSet<Vip>,
     /// `priority`.
     pub priority: u8,
     /// `state`, if it is written.
@@ -89,6 +91,12 @@ pub struct Weighted {
 }
 
 impl Instance {
+    /// The virtual MAC address that keepalived gives one of its VIPs.
+    pub fn mac_of(&self, vip: Vip) -> Option<MacAddr> {
+        let is_elsewhere = self.vips.get(&vip)?.0.as_ref().is_some_and(|dev| *dev != self.interface);
+        self.virtual_macs.mac_of(vip, is_elsewhere, self.with_mac.contains(&vip))
+    }
+
     /// The priority while all checks pass.
     pub fn best_priority(&self) -> u8 {
         let bonus: u16 = self.weighted.iter().filter(|it| it.is_bonus).map(|it| it.amount).sum();
@@ -128,7 +136,8 @@ pub fn read(block: &Statement, host: &mut Host, draft: &mut Draft) {
         is_range: block.is_range,
         has_farewell: false,
         router: 0,
-        mac: virtual_mac::of_instance(block),
+        virtual_macs: virtual_mac::Directives::read(block),
+        with_mac: BTreeSet::new(),
         priority: 0,
         state: None,
         interface: host.interfaces.default.clone(),
@@ -268,7 +277,10 @@ fn addresses(
         let vip = match address.parse::<Vip>() {
             Ok(vip) if !vip.is_link_local() => vip,
             // An instance that stayed for this address would keep the virtual MAC address, too.
-            Ok(vip) if instance.mac.is_some() && host.instances.iter().all(|other| !other.vips.contains_key(&vip)) => {
+            Ok(vip)
+                if instance.virtual_macs.on_own
+                    && host.instances.iter().all(|other| !other.vips.contains_key(&vip)) =>
+            {
                 vip
             }
             other => {
@@ -309,6 +321,10 @@ fn addresses(
                     Some(name) => dev = Some(host.interfaces.lasting(&name)),
                     None => lost("not the name of an interface, so that of the instance counts"),
                 },
+                ("use_vmac", Some(Outcome::Differs(how))) => {
+                    instance.with_mac.insert(vip);
+                    draft.note(Fate::Differs, statement.place.at(), format!("use_vmac of {vip}: {how}"));
+                }
                 (_, Some(Outcome::Lost(why) | Outcome::Differs(why))) => lost(why),
                 (_, Some(Outcome::Idle | Outcome::Kept(_))) => {}
                 (other, None) if other.parse::<IpAddr>().is_ok() || other.contains('/') => {
