@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_core::announce::conflict::{Claim, ClaimKind};
+use rendezvip_core::announce::frames::Exchange;
 use rendezvip_core::announce::responder::answer;
 use rendezvip_core::engine::action::Action;
 use rendezvip_core::engine::event::{Event, LocalInterface};
@@ -167,6 +168,8 @@ pub struct Lan {
     spoke_at: BTreeMap<usize, Instant>,
     /// The node that announced each VIP last.
     pub announcers: BTreeMap<Vip, usize>,
+    /// The hosts that each node has sent a request to.
+    pub asked: BTreeSet<(usize, std::net::IpAddr)>,
     /// How often a node started to serve a VIP.
     pub starts: usize,
     /// Whether the switch passes multicast.
@@ -258,6 +261,7 @@ impl Lan {
             lacking_since: None,
             spoke_at: BTreeMap::new(),
             announcers: BTreeMap::new(),
+            asked: BTreeSet::new(),
             starts: 0,
             passes_multicast: false,
             passes_frames: false,
@@ -651,6 +655,8 @@ impl Lan {
         let claims = frames.iter().filter_map(|(interface, bytes)| Claim::of(interface, &Frame::parse(bytes).ok()?));
         self.announcers
             .extend(claims.filter(|claim| claim.kind == ClaimKind::Announced).map(|claim| (claim.vip, node)));
+        let exchanges = frames.iter().filter_map(|(_, bytes)| Exchange::of(&Frame::parse(bytes).ok()?));
+        self.asked.extend(exchanges.filter(|it| it.is_request).map(|it| (node, it.target)));
         let gateway = LocalInterface { own: vec![GATEWAY.into()], ..LocalInterface::with_mac(mac(99)) };
         for (interface, bytes) in frames.iter().filter(|_| self.gateway.as_ref().is_some_and(|it| it.contains(&node))) {
             let reply = answer(&Frame::parse(bytes).unwrap(), &gateway, |asked| gateway.own.contains(&asked.address()));

@@ -60,6 +60,7 @@ mod long_reports;
 mod loopback;
 mod lost_vote;
 mod mutants;
+mod neighbours;
 mod notes;
 mod pace;
 mod partial_links;

@@ -74,9 +74,14 @@ impl Users {
         self.entries.range(pairs_of(vip)).map(|((_, user), (mac, _))| (*user, *mac))
     }
 
+    /// The VIPs with users, once for each user.
+    pub fn vips(&self) -> impl Iterator<Item = Vip> + '_ {
+        self.entries.keys().map(|(vip, _)| *vip)
+    }
+
     /// The next messages name all users of these VIPs.
-    pub fn tell_all(&mut self, serves: impl Fn(Vip) -> bool) {
-        self.untold = self.entries.keys().copied().filter(|(vip, _)| serves(*vip)).collect();
+    pub fn tell_all(&mut self, vips: &BTreeSet<Vip>) {
+        self.untold.extend(self.entries.keys().filter(|(vip, _)| vips.contains(vip)));
     }
 
     /// The next message for peers, if they may lack an entry.

@@ -19,7 +19,7 @@ use crate::announce::schedule::{Announcement, Form};
 use crate::announce::users::Users;
 use crate::manifest::desired::Pool;
 use crate::membership::view::ViewId;
-use crate::name::InterfaceName;
+use crate::name::{InterfaceName, NodeName};
 use crate::placement::interface_for;
 use crate::time::Instant;
 use crate::vip::Vip;
@@ -49,8 +49,17 @@ pub(super) struct Neighbours {
     announced: VecDeque<Vip>,
     /// The message that heartbeats carry, and until when.
     message: Option<(Vec<u8>, Instant)>,
-    /// The last view, and when to name all users again.
-    tell_all: (Option<ViewId>, Instant),
+    telling: Telling,
+}
+
+/// The schedule on which this node names all users to its peers.
+#[derive(Debug, Default)]
+struct Telling {
+    view: Option<ViewId>,
+    /// The next time, unless the view changes.
+    at: Instant,
+    /// The incarnations in the last view that lasted long enough.
+    told: BTreeMap<NodeName, u64>,
 }
 
 impl Neighbours {
@@ -216,16 +225,37 @@ impl Engine {
         }
     }
 
+    /// An owner names all users of its VIPs now and then. A node that has just joined knows none, and may get a VIP before its owner has
+    /// done so. So a view with such a node starts that at once, and every node names the users of VIPs that it gets, or that nobody has.
+    fn tell_all_users(&mut self, now: Instant) {
+        let Some(view) = self.protocol.accepted() else { return };
+        let Telling { view: last, at, told } = &self.neighbours.telling;
+        let is_new_view = *last != Some(view.id());
+        if !is_new_view && now < *at {
+            return;
+        }
+        let epochs: BTreeMap<NodeName, u64> =
+            view.members().iter().map(|(name, it)| (name.clone(), it.epoch)).collect();
+        let is_untold = |name: &NodeName| name != self.protocol.me() && epochs.get(name) != told.get(name);
+        let has_untold = epochs.keys().any(is_untold);
+        let is_needed = |vip: &Vip| match self.owner(*vip) {
+            _ if self.vips.serves(*vip) => has_untold || !is_new_view,
+            Some(owner) => is_untold(owner),
+            None => has_untold,
+        };
+        let needed = self.neighbours.users.vips().filter(is_needed).collect();
+        let Neighbours { users, telling, .. } = &mut self.neighbours;
+        users.tell_all(&needed);
+        (telling.view, telling.at) = (Some(view.id()), now + if is_new_view { TELL_ALL.0 } else { TELL_ALL.1 });
+        if !is_new_view {
+            telling.told = epochs;
+        }
+    }
+
     /// The message about users for a heartbeat. Each one travels for two heartbeats, so that it survives a lost datagram.
     pub(super) fn users_message(&mut self, now: Instant) -> Option<Vec<u8>> {
-        let view = self.protocol.accepted().map(|view| view.id());
-        let Neighbours { users, message, tell_all, .. } = &mut self.neighbours;
-        if tell_all.0 != view {
-            *tell_all = (view, now + TELL_ALL.0);
-        } else if now >= tell_all.1 {
-            tell_all.1 = now + TELL_ALL.1;
-            users.tell_all(|vip| self.vips.serves(vip));
-        }
+        self.tell_all_users(now);
+        let Neighbours { users, message, .. } = &mut self.neighbours;
         if message.as_ref().is_none_or(|(_, until)| now >= *until) {
             let until = now + self.protocol.timing().heartbeat * 2;
             *message = users.next_message().map(|content| (Kind::Users.message(&content), until));
