@@ -17,9 +17,9 @@ const RECORDED: [(usize, u64, &str); 10] = [
     (4, 5, "sha256:e80dc1b1636e3720fc8ff1ffded6aa90ec808b22182828ebcb3d82e3f6098f74"),
     (4, 6, "sha256:a99e1b849ca3a0af3fab1e19e1557afd49c7918746077933ef15f79da7839028"),
     (5, 7, "sha256:4a2f1e08db5b126b9cc285e56cf68355c03dc25f0c6808fa9cde28e336ddc187"),
-    (5, 8, "sha256:9986c3de835565205487f80ad17d403a1664ba196405bceaf39878c58d64fd70"),
-    (6, 9, "sha256:261104c3d4530725755d5663f3ed873fc21d71816d4cc3b8b24724154c956b03"),
-    (7, 10, "sha256:9ba20e09ed543e85644224b9167b7cfa237bfd07587dc72ae4af994f8d0d5873"),
+    (5, 8, "sha256:0330fee2385efc6baa5a31979328c1796d9bf21d1761735ee67396d76dc4377a"),
+    (6, 9, "sha256:89d56b71c6f4ad0805279f0134773b98eee8384ff22e20f638a6c9863f880898"),
+    (7, 10, "sha256:209164ccf4a1d22287728e6b694a4689fad5faf10ce03b15228ea0ef50dc15c3"),
 ];
 
 /// A refactoring must leave these as they are. A change that means to alter the protocol's behaviour records new ones.

@@ -50,10 +50,18 @@ pub(super) const fn segment_of(index: usize) -> usize {
     (index % 6 == 4) as usize
 }
 
+/// The index of the link-local VIP.
+pub(super) const LINK_LOCAL: usize = 6;
+
 /// The VIP at an index.
 pub(super) fn vip(index: usize) -> Vip {
     let host = index as u16 + 1;
-    Vip::new(if index % 6 == 2 { v6(host) } else { v4(segment_of(index), host) }).expect("a unicast address")
+    let address = match index {
+        LINK_LOCAL => Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, host).into(),
+        _ if index % 6 == 2 => v6(host),
+        _ => v4(segment_of(index), host),
+    };
+    Vip::new(address).expect("a unicast address")
 }
 
 /// The index of a VIP.

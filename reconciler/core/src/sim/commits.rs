@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Options;
-use super::addresses::{check, index_of, name, vip};
+use super::addresses::{LINK_LOCAL, check, index_of, name, vip};
 use super::flows::LINGER;
 use super::pools::{self, Pools, pool_name};
 use super::random::Random;
@@ -71,6 +71,7 @@ impl Commit {
         let mut pools = Pools::new();
         for index in 0..options.vips {
             let (name, partition, selector) = match index {
+                LINK_LOCAL => ("dns", Partition::Strict, BTreeMap::new()),
                 _ if available > 0 && (index + 1).is_multiple_of(available) => {
                     ("relay", Partition::Available, BTreeMap::new())
                 }
@@ -90,6 +91,7 @@ impl Commit {
             pool.addresses.push(vip(index));
         }
         pools.values_mut().for_each(|pool| pool.addresses.sort_unstable());
+        pools::fit_link_local(&mut pools);
         Self {
             declared: (0..options.nodes).collect(),
             vips: options.vips,

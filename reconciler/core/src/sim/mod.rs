@@ -37,7 +37,7 @@ use world::World;
 pub struct Options {
     /// Number of nodes, 1 to 16.
     pub nodes: usize,
-    /// Number of VIPs.
+    /// Number of VIPs. The seventh is link-local, and some runs with all faults add it to six.
     pub vips: usize,
     /// Simulated time.
     pub span: Duration,

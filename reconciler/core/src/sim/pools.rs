@@ -59,6 +59,15 @@ pub(super) fn change(pools: &mut Pools, random: &mut Random, nodes: usize) {
     }
     pool.addresses.sort_unstable();
     pools.insert(one, pool);
+    fit_link_local(pools);
+}
+
+/// Gives the pool of the link-local VIP what `validate` demands of it.
+pub(super) fn fit_link_local(pools: &mut Pools) {
+    for pool in pools.values_mut().filter(|pool| pool.addresses.iter().any(|vip| vip.is_link_local())) {
+        pool.interfaces = (0..TWO).map(|segment| interface_name(segment).clone()).collect();
+        (pool.attach, pool.spread) = (Attach::Interface, Spread::None);
+    }
 }
 
 /// Makes a change that is no reason for any VIP to move.
@@ -71,6 +80,7 @@ pub(super) fn change_harmlessly(pools: &mut Pools, random: &mut Random) {
         change_host_rule(&mut pool, random);
     }
     pools.insert(renamed.unwrap_or(one), pool);
+    fit_link_local(pools);
 }
 
 fn pick(pools: &Pools, random: &mut Random) -> PoolName {

@@ -25,7 +25,7 @@ pub struct Violation {
 /// A promise about the owner of a VIP, or about a commit, that was broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Breach {
-    /// The client sends to another host than the owner.
+    /// The client sends to another host than the owner, or a link-local VIP is on the wrong segment.
     Unreached,
     /// A check fails on the owner, although another node is healthy or the pool has `ifAllFail: release`.
     Unhealthy,

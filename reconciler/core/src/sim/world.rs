@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 
-use super::addresses::{TWO, check, index_of, name};
+use super::addresses::{LINK_LOCAL, TWO, check, index_of, name};
 use super::checker::{Checker, Kernel};
 use super::commits::{Commit, TIE_BREAKERS};
 use super::faults::{Fault, FaultRates};
@@ -283,6 +283,9 @@ struct History {
 
 impl World {
     pub fn new(options: &Options) -> Self {
+        let has_link_local = options.faults == Faults::All && Random::new(options.seed, 21).below(4) == 0;
+        let vips = if has_link_local && options.vips == LINK_LOCAL { LINK_LOCAL + 1 } else { options.vips };
+        let options = &Options { vips, ..options.clone() };
         let mut random = Random::new(options.seed, 1);
         // A separate stream, so that the other draws are the same with and without such pools.
         let drawn = [0, 0, 2, 1][Random::new(options.seed, 3).pick(4)];

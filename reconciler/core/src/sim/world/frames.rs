@@ -19,6 +19,7 @@ use crate::manifest::desired::Attach;
 use crate::name::InterfaceName;
 use crate::sim::addresses::{Deaf, TWO, interface, interface_name, segment_of, vip};
 use crate::sim::node::Trouble;
+use crate::sim::report::Breach;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 use crate::wire::frame::Frame;
@@ -80,7 +81,11 @@ impl World {
             let has_lease =
                 self.now < kernel.until || (macs.may_be_alone.contains(&frame.source) && self.now < kernel.alone_until);
             let may_send = !macs.guarded.contains(&frame.source) || (macs.held.contains(&frame.source) && has_lease);
-            if may_send && !Claim::of(&name, &frame).is_some_and(|claim| is_fenced(claim.vip)) {
+            let claimed = Claim::of(&name, &frame).map(|claim| claim.vip);
+            if may_send && !claimed.is_some_and(is_fenced) {
+                if let Some(vip) = claimed.filter(|vip| vip.is_link_local() && name != *interface_name(0)) {
+                    self.breach(Breach::Unreached, vip, node);
+                }
                 self.switch(node, usize::from(name != *interface_name(0)), frame);
             }
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::{Occurrence, World};
 use crate::manifest::desired::{IfAllFail, Partition, Pool};
-use crate::sim::addresses::{Deaf, TWO, check, interface_name, mac, segment_of, vip};
+use crate::sim::addresses::{Deaf, LINK_LOCAL, TWO, check, interface_name, mac, segment_of, vip};
 use crate::sim::faults::Fault;
 use crate::sim::node::Trouble;
 use crate::sim::pools;
@@ -111,14 +111,19 @@ impl World {
         !(is_unknown || accepts && self.kernels[node].answers(self.now, vip(index)))
     }
 
-    /// Makes the small change: a pause, a commit that is no reason to move, or checks that fail on some nodes or on all.
+    /// Makes the small change: a short loss of the link that has the link-local VIP, a pause, a commit that is no reason to move, or checks
+    /// that fail on some nodes or on all.
     pub(super) fn begin_trial(&mut self) {
         if self.report.judged.len() < KEPT {
             self.report.judged.push(self.generation.clone());
         }
         let served = (0..self.commit.vips).filter(|index| self.owner(*index).is_some()).collect();
         let drawn = self.draws.below(3);
-        if drawn == 2 && self.machines.iter().all(|machine| !machine.has_first_level) {
+        if let Some(node) = self.owner(LINK_LOCAL).filter(|_| self.draws.below(3) == 0) {
+            for (on, after) in [(true, Duration::ZERO), (false, Duration::from_millis(500))] {
+                self.after(after, Occurrence::Quiet(Fault::Trouble { node, trouble: Trouble::NoLink(0), on }));
+            }
+        } else if drawn == 2 && self.machines.iter().all(|machine| !machine.has_first_level) {
             self.begin_pause();
         } else if drawn == 0 {
             let mut commit = self.commit.next();
