@@ -186,6 +186,16 @@ impl Running {
         Ok(())
     }
 
+    /// Ends a drain or a stop of rendezvip, and waits until the view has all nodes.
+    pub fn bring_back(&mut self, fault: Fault, name: &str) -> io::Result<()> {
+        match fault {
+            Fault::Drain => self.cluster.tell(name, &["resume"]).map(drop)?,
+            _ => self.cluster.start(name).map_err(io::Error::other)?,
+        }
+        let members = || self.cluster.status(name).ok().and_then(|status| Some(status.view?.members.len()));
+        self.wait(|| Ok(members() == Some(NODES.len())))
+    }
+
     pub fn strike(&mut self, fault: Fault, name: &str) -> io::Result<()> {
         match (fault, self.keepalived.get(name)) {
             (Fault::Drain, _) => self.cluster.tell(name, &["drain"]).map(drop),

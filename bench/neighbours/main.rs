@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_lab::bystander::Bystander;
-use rendezvip_lab::client::Client;
+use rendezvip_lab::client::{Client, INTERVAL};
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::link::Links;
 use rendezvip_lab::namespace::Host;
@@ -29,14 +29,16 @@ use contender::{Contender, Fault, MACS, NODES, Running};
 const USAGE: &str = "\
 usage: neighbours [PART...]
   moves    outage for an ordinary client, a hardened client, and a router with static entries
+  rolling  lost probes of a hardened client while the owner is drained or restarted, again and again
   hang     frames that a hung owner sends from the virtual MAC address
   routers  outage of a LAN behind a pair of routers; needs radvd
   rest     frames at rest, by the number of VIPs";
 
 type Part = fn(Contender) -> io::Result<()>;
 
-const PARTS: [(&str, &str, Part); 4] = [
+const PARTS: [(&str, &str, Part); 5] = [
     ("moves", "neighbour | fault | IPv4 outage, lost probes | IPv6 | status names the router after", moves),
+    ("rolling", "fault | IPv4 outage, lost probes | IPv6", rolling),
     ("hang", "frames from the virtual MAC address at the old port, in 2 s", hang),
     ("routers", "fault | IPv4 outage, lost probes | IPv6", router_pair),
     ("rest", "VIPs | frames a second, of all nodes", rest),
@@ -44,6 +46,9 @@ const PARTS: [(&str, &str, Part); 4] = [
 
 /// Time limit of an outage.
 const LIMIT: Duration = Duration::from_secs(10);
+
+/// Makes a host ignore announcements.
+const HARDEN: &str = "sysctl -qw net.ipv4.conf.eth0.drop_gratuitous_arp=1 net.ipv6.conf.eth0.drop_unsolicited_na=1";
 
 /// A host that uses the VIPs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,10 +136,7 @@ fn moves(contender: Contender) -> io::Result<()> {
             let mut running = Running::serving(contender, cluster, &vips)?;
             let host = if neighbour == Neighbour::StaticRouter { &router } else { running.cluster.segment.client() };
             if neighbour == Neighbour::Hardened {
-                shell(
-                    host,
-                    "sysctl -qw net.ipv4.conf.eth0.drop_gratuitous_arp=1 net.ipv6.conf.eth0.drop_unsolicited_na=1",
-                )?;
+                shell(host, HARDEN)?;
             }
             let client = client(host, &vips)?;
             for vip in vips.iter().filter(|_| neighbour == Neighbour::StaticRouter) {
@@ -158,6 +160,27 @@ fn moves(contender: Contender) -> io::Result<()> {
             }
             println!("{contender} | {neighbour:?} | {fault:?} | {} | {named}", outage(&client, &vips));
         }
+    }
+    Ok(())
+}
+
+/// Each move follows at once when the last node is back. The client probes ten times as often as elsewhere, so that short gaps show.
+fn rolling(contender: Contender) -> io::Result<()> {
+    if !contender.has(Fault::Drain) {
+        return Ok(());
+    }
+    let (vips, cluster) = (vips(1), cluster()?);
+    let _router = gateway(&cluster)?;
+    let mut running = Running::serving(contender, cluster, &vips)?;
+    shell(running.cluster.segment.client(), HARDEN)?;
+    let client = client(running.cluster.segment.client(), &vips)?;
+    client.pace(INTERVAL / 10);
+    for fault in [Fault::Stop, Fault::Stop, Fault::Drain].repeat(4) {
+        let owner = NODES.into_iter().find(|name| running.has_vips(name).unwrap_or(false)).unwrap_or(NODES[0]);
+        client.mark();
+        running.strike(fault, owner)?;
+        println!("{contender} | {fault:?} | {}", outage(&client, &vips));
+        running.bring_back(fault, owner)?;
     }
     Ok(())
 }
