@@ -215,7 +215,8 @@ impl Bench {
         let mut contenders = self.contenders.clone();
         if vips > FEW {
             // The number of VIPs does not change the outages of the slow defaults.
-            contenders.retain(|one| !one.is_slow() && *one != Contender::KeepalivedShort);
+            contenders
+                .retain(|one| !one.is_slow() && !matches!(one, Contender::KeepalivedShort | Contender::RendezvipLater));
         }
         if contenders.is_empty() {
             return Ok(());
@@ -259,6 +260,7 @@ impl Bench {
             for contender in self.contenders.clone() {
                 let counts = match contender {
                     Contender::Rendezvip | Contender::KeepalivedTuned => vips != FEW,
+                    Contender::RendezvipLater => false,
                     // It needs a process for each VIP on each node.
                     Contender::Ucarp => vips != FEW && vips <= 100,
                     _ => vips == FEW,

@@ -85,6 +85,9 @@ fn calm_host_gets_faster() {
     lan.kill(1);
     lan.run(ms(1_000));
     assert!(lan.gap < ms(97), "{:?}", lan.gap);
+    lan.boot(1, &generation(1));
+    lan.run(ms(15_000));
+    assert_eq!(failover(&lan, 1), (95, Cause::Calm), "a restart needs no further hour");
 }
 
 /// After the death of the near node, the survivor's lease depends on the far one alone.

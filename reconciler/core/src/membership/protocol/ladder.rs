@@ -29,10 +29,10 @@ const AT_ONCE: usize = 4;
 
 /// How long the view must stay the same before a node goes below [`PAIRS`]. Faults rarely come alone.
 const CALM: Duration = Duration::from_secs(10);
-/// How long a daemon must run without any strain before it takes the lowest rung.
+/// How long a daemon must have watched its host before it takes the lowest rung.
 const PROVEN: Duration = Duration::from_secs(3_600);
 
-/// A series of events that the next lower rung would not have survived.
+/// A series of events that the next lower rung would not have survived. The lowest rung has only [`Strain::WATCHED`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Strain {
     /// Number of events.
@@ -46,6 +46,9 @@ pub struct Strain {
 }
 
 impl Strain {
+    /// The entry of the lowest rung once a daemon has watched this host for long enough.
+    pub const WATCHED: Self = Self { count: 0, span: PROVEN, ends: Instant::ZERO, held_until: Instant::ZERO };
+
     /// Events that are further apart are not frequent.
     const GAP: Duration = Duration::from_secs(2 * 3_600);
     /// Events that are closer together are one.
@@ -215,7 +218,7 @@ impl Protocol {
             Tuning::Declared | Tuning::Fast => return (self.timing.lease, Cause::Declared),
             Tuning::UpTo(most) => most,
         };
-        let is_proven = ladder.knows_lowest && !most.is_zero() && now >= self.incarnation.boot + PROVEN;
+        let is_proven = ladder.knows_lowest && !most.is_zero() && ladder.strains[0].span >= PROVEN;
         let floor = match (is_connected && is_calm, is_proven) {
             (false, _) => (PAIRS, Cause::NoMulticast),
             (true, false) => (CLOSE, Cause::Calm),
@@ -237,6 +240,9 @@ impl Protocol {
         let is_connected = self.pace.group.is_used && self.peers.values().all(connected);
         self.ladder.connected_since = is_connected.then(|| self.ladder.connected_since.unwrap_or(now));
         self.ladder.round_trip = self.needed_round_trip(now);
+        if self.ladder.strains[0].span < PROVEN && now >= self.incarnation.boot + PROVEN {
+            (self.ladder.strains[0], self.ladder.is_unsaved) = (Strain::WATCHED, true);
+        }
         let before = self.asked_lease();
         let (mut lease, _) = self.choose_lease(now, now >= self.current.accepted_at + CALM);
         if now < self.ladder.rises_at {
