@@ -14,7 +14,8 @@ use rendezvip_core::sim::{Attack, Faults, Options, run};
 fn options(without: &[Rule], nodes: usize, faults: Faults, seed: u64) -> Options {
     Options {
         nodes,
-        vips: 12,
+        // This attack seldom hits if there is a link-local VIP, which is the seventh.
+        vips: if faults == Faults::Attacks(Some(Attack::SkippedView)) { 6 } else { 12 },
         seed,
         span: Duration::from_secs(600),
         faults,
