@@ -137,7 +137,7 @@ impl Running {
                 self.keepalived.insert(name, child);
             }
         }
-        self.wait(|| Ok(self.has_vips(NODES[0])? && !self.has_vips(NODES[1])?))?;
+        self.wait(|| Ok(self.has_vips(NODES[0])? && !self.has_vips(NODES[1])? && !self.has_vips(NODES[2])?))?;
         Ok(self)
     }
 
