@@ -34,7 +34,7 @@ const REQUESTS_AT_ONCE: usize = 64;
 const MORE: Duration = Duration::from_millis(2);
 const NO_ROOM: Duration = Duration::from_millis(20);
 
-/// Delay after a new view until the node names all users of its VIPs, and the interval from then on.
+/// Delay after a new view until the node names all users of its VIPs again, and the interval from then on.
 const TELL_ALL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
 
 /// This node's dealings with the neighbours of its VIPs.
@@ -225,8 +225,8 @@ impl Engine {
         }
     }
 
-    /// An owner names all users of its VIPs now and then. A node that has just joined knows none, and may get a VIP before its owner has
-    /// done so. So a view with such a node starts that at once, and every node names the users of VIPs that it gets, or that nobody has.
+    /// An owner names all users of its VIPs now and then, and at once when a node joins. That node knows no users, and may get a VIP right
+    /// away. So the other nodes also name the users of its VIPs, and of VIPs without an owner.
     fn tell_all_users(&mut self, now: Instant) {
         let Some(view) = self.protocol.accepted() else { return };
         let Telling { view: last, at, told } = &self.neighbours.telling;

@@ -37,7 +37,7 @@ use world::World;
 pub struct Options {
     /// Number of nodes, 1 to 16.
     pub nodes: usize,
-    /// Number of VIPs. The seventh is link-local, and some runs with all faults add it to six.
+    /// Number of VIPs. The seventh is link-local. If there are six, some runs with all faults add it.
     pub vips: usize,
     /// Simulated time.
     pub span: Duration,
