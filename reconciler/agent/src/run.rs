@@ -47,6 +47,7 @@ use crate::source::watch::Watch;
 use crate::system::cannot_run::CannotRun;
 use crate::system::clock::{self, WallClock};
 use crate::system::error::{HostCode, HostError};
+use crate::system::poller::Poller;
 use crate::system::{priority, thread};
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::engine::recording::{BUILD, EngineConfig};
@@ -175,6 +176,7 @@ fn start(
 
     let server = serve(shared.clone())?;
     let cleanup = CleanupHelper::spawn()?;
+    let poller = Poller::new()?;
     let monitor = Monitor::open()?.ignoring(netlink.port());
     let wall_clock = WallClock::watch()?;
     let (inlet, outlet) = inlet()?;
@@ -286,6 +288,7 @@ fn start(
         inlet: inlet.clone(),
         outlet,
         clock: wall_clock,
+        poller,
         recorder,
     };
     tracing::info!(node = %me, incarnation = epoch, "started");

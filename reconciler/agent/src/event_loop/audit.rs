@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::{EventLoop, Host};
 use crate::host::address_worker::Task;
 use crate::host::fence_audit::WantedFence;
+use crate::segment::gossip::Gossip;
 use crate::shared::inlet::Repair;
 use crate::shared::message::{Message, Wanted};
 use crate::system::clock;
@@ -35,7 +36,7 @@ impl EventLoop {
     pub(super) fn repair(&mut self, repair: Repair) {
         match repair {
             Repair::Fence => self.fence.rebuild(),
-            Repair::Multicast => self.gossip.rejoin_group(),
+            Repair::Multicast => self.with_new_sockets(Gossip::rejoin_group),
         }
     }
 }

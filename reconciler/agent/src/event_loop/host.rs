@@ -13,6 +13,7 @@ use crate::host::address_worker::Task;
 use crate::host::device::Device;
 use crate::host::host_watch::{self, MissingAddress, is_link_local};
 use crate::host::netlink::{Address, Change, Interface, Snapshot, prepare_interface};
+use crate::segment::gossip::Gossip;
 use crate::segment::outbox::Outbox;
 use crate::segment::packet::PacketSocket;
 use crate::shared::message::Message;
@@ -172,6 +173,7 @@ impl EventLoop {
         let gone: Vec<InterfaceName> = host.links.iter().filter(is_gone).map(|(name, _)| name.clone()).collect();
         let closed: Vec<Link> = gone.iter().filter_map(|name| host.links.remove(name)).collect();
         if !closed.is_empty() {
+            closed.iter().for_each(|link| self.poller.forget(&link.socket));
             // The kernel takes some 16 ms for each socket. Without a thread they are closed here.
             let _ = thread::start("close_sockets", move || drop(closed));
         }
@@ -343,8 +345,14 @@ impl EventLoop {
     /// Joins the cluster's multicast group on the interface that has the node's own address.
     pub(super) fn join_group(&mut self) {
         if let Some(index) = self.multicast_interface() {
-            self.gossip.join_group(index);
+            self.with_new_sockets(|gossip| gossip.join_group(index));
         }
+    }
+
+    /// Makes a change that may close sockets of the gossip port. The next wait watches those that are there then.
+    pub(super) fn with_new_sockets(&mut self, change: impl FnOnce(&mut Gossip)) {
+        self.gossip.sockets().for_each(|socket| self.poller.forget(&socket));
+        change(&mut self.gossip);
     }
 
     pub(super) fn multicast_interface(&self) -> Option<u32> {

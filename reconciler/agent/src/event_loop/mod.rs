@@ -12,13 +12,11 @@ mod host;
 pub mod recorder;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::fd::{AsFd, AsRawFd, RawFd};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::Duration;
 
-use nix::poll::{PollFd, PollFlags, ppoll};
-use nix::sys::time::TimeSpec;
+use nix::sys::epoll::EpollFlags;
 
 use crate::disk::durable_writer::DurableWriter;
 use crate::host::address_worker::{AddressWorker, Task};
@@ -42,6 +40,7 @@ use crate::shared::message::Message;
 use crate::shared::state::SharedState;
 use crate::system::clock::{self, WallClock};
 use crate::system::error::HostError;
+use crate::system::poller::{Poller, Ready};
 use crate::system::processor_watch::ProcessorWatch;
 use recorder::Recorder;
 use rendezvip_core::digest::Digest;
@@ -104,6 +103,7 @@ pub struct EventLoop {
     /// Told once the host is prepared for the first generation: the VIPs of `attach: loopback` are there.
     pub(super) prepared: Option<Sender<()>>,
     pub(super) clock: WallClock,
+    pub(super) poller: Poller,
     pub(super) recorder: Option<Recorder>,
 }
 
@@ -172,15 +172,6 @@ struct Host {
     processor_watch: ProcessorWatch,
 }
 
-/// Descriptors that `ppoll` reported. Reading the others would cost a system call each.
-struct Ready(Vec<RawFd>);
-
-impl Ready {
-    fn has(&self, descriptor: &impl AsFd) -> bool {
-        self.0.contains(&descriptor.as_fd().as_raw_fd())
-    }
-}
-
 impl EventLoop {
     /// Runs until the engine has left the cluster. Afterwards the node holds no VIP.
     pub fn run(mut self) -> Self {
@@ -194,13 +185,13 @@ impl EventLoop {
         }
         self.refresh_host(&mut host);
         while !host.left {
-            let ready = self.wait(&host);
+            let ready = self.wait(&mut host);
             self.round(&mut host, &ready);
         }
         self
     }
 
-    fn wait(&self, host: &Host) -> Ready {
+    fn wait(&mut self, host: &mut Host) -> Ready {
         let now = clock::now();
         let mut until = if host.owes_tick { now } else { self.engine.next_deadline() };
         if host.report_pending {
@@ -210,31 +201,29 @@ impl EventLoop {
             until = until.min(host.lost_links_at);
         }
         until = host.links.values().filter_map(|link| link.outbox.next_deadline()).fold(until, Instant::min);
-        let patience = until.since(now).min(REPORT_AT_LEAST_EVERY);
-        let mut fds = vec![
-            PollFd::new(self.inlet.as_fd(), PollFlags::POLLIN),
-            PollFd::new(self.clock.as_fd(), PollFlags::POLLIN),
-        ];
-        fds.extend(self.monitor.socket().map(|socket| PollFd::new(socket, PollFlags::POLLIN)));
+        until = until.min(now + REPORT_AT_LEAST_EVERY);
+        let poller = &mut self.poller;
+        poller.watch_if(true, &self.inlet);
+        poller.watch_if(true, &self.clock);
+        poller.watch_if(!self.monitor.reads_again(), &self.monitor);
         // The descriptor of a dead helper stays readable. Polling it before the next attempt would make this loop spin.
-        fds.extend((now >= host.cleanup_at).then(|| PollFd::new(self.cleanup.as_fd(), PollFlags::POLLIN)));
-        fds.extend(self.gossip.sockets().map(|socket| PollFd::new(socket, PollFlags::POLLIN)));
-        fds.extend(host.watch.iter().map(|watch| PollFd::new(watch.as_fd(), PollFlags::POLLIN)));
-        let may_wait = self.engine.frames_may_wait() && !host.has_more_frames && patience <= FRAMES_WAIT;
-        fds.extend(host.links.values().map(|link| {
-            let mut wanted = PollFlags::empty();
-            wanted.set(PollFlags::POLLIN, !may_wait || link.is_silent);
-            wanted.set(PollFlags::POLLOUT, link.outbox.wants_room());
-            PollFd::new(link.socket.as_fd(), wanted)
-        }));
-        let _ =
-            host.processor_watch.during(patience, || ppoll(&mut fds, Some(TimeSpec::from_duration(patience)), None));
+        poller.watch_if(now >= host.cleanup_at, &self.cleanup);
+        self.gossip.sockets().for_each(|socket| poller.watch_if(true, &socket));
+        host.watch.iter().for_each(|watch| poller.watch_if(true, watch));
+        let may_wait = self.engine.frames_may_wait() && !host.has_more_frames && until <= now + FRAMES_WAIT;
+        for link in host.links.values() {
+            let mut wanted = EpollFlags::empty();
+            wanted.set(EpollFlags::EPOLLIN, !may_wait || link.is_silent);
+            wanted.set(EpollFlags::EPOLLOUT, link.outbox.wants_room());
+            poller.watch(&link.socket, wanted);
+        }
+        let ready = host.processor_watch.during(until.max(now), || poller.wait(now, until));
         let late = clock::now().since(until);
         if until > now && late > Duration::from_millis(5) {
             Counters::count(&self.shared.counters.late);
             self.shared.counters.latest.fetch_max(rendezvip_core::time::micros(late), Ordering::Relaxed);
         }
-        Ready(fds.iter().filter(|it| it.any() != Some(false)).map(|it| it.as_fd().as_raw_fd()).collect())
+        ready
     }
 
     fn round(&mut self, host: &mut Host, ready: &Ready) {
@@ -309,7 +298,7 @@ impl EventLoop {
             }
         }
         let mut changes = Vec::new();
-        if self.monitor.socket().is_none_or(|socket| ready.has(&socket))
+        if (self.monitor.reads_again() || ready.has(&self.monitor))
             && let Err(error) = self.monitor.read(&mut changes)
         {
             tracing::error!(%error, "cannot read the kernel's notices about addresses and interfaces; retrying");
@@ -330,6 +319,7 @@ impl EventLoop {
             match CleanupHelper::spawn() {
                 Ok(cleanup) => {
                     tracing::warn!("the cleanup helper died; started another");
+                    self.poller.forget(&self.cleanup);
                     self.cleanup = cleanup;
                     host.goodbye_for = (0, 0);
                 }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::mpsc::{Receiver, channel};
 
 use netlink_sys::protocols::NETLINK_ROUTE;
@@ -105,8 +105,14 @@ impl Monitor {
         Ok(())
     }
 
-    /// The socket to poll. None while notices have to wait.
-    pub fn socket(&self) -> Option<BorrowedFd<'_>> {
-        self.reading_again.is_none().then(|| self.events.socket().as_fd())
+    /// Whether notices have to wait, because another thread reads the whole state.
+    pub const fn reads_again(&self) -> bool {
+        self.reading_again.is_some()
+    }
+}
+
+impl AsFd for Monitor {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.events.socket().as_fd()
     }
 }

@@ -21,6 +21,7 @@ use nix::unistd::Pid;
 
 use super::priority;
 use super::thread;
+use rendezvip_core::time::Instant;
 
 /// Delay from the event loop's deadline to the first check, and between checks while it is overdue.
 const PAUSE: Duration = Duration::from_millis(4);
@@ -33,7 +34,10 @@ const WAKES_UP: Duration = Duration::from_millis(1);
 
 /// The event loop's side of the watch. It is inactive before its start, and on a host with one processor.
 #[derive(Debug, Default)]
-pub struct ProcessorWatch(Option<Arc<Waiting>>);
+pub struct ProcessorWatch {
+    waiting: Option<Arc<Waiting>>,
+    deadline: Instant,
+}
 
 #[derive(Debug)]
 struct Waiting {
@@ -69,8 +73,8 @@ impl ProcessorWatch {
         if all.len() < 2 {
             return Ok(());
         }
-        let overdue = TimerFd::new(ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_CLOEXEC)?;
-        let waiting = self.0.insert(Arc::new(Waiting { waits: AtomicBool::new(false), overdue }));
+        let overdue = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC)?;
+        let waiting = self.waiting.insert(Arc::new(Waiting { waits: AtomicBool::new(false), overdue }));
         for half in [0, 1] {
             let own = set_of(all.iter().copied().skip(half).step_by(2));
             let (all, waiting) = (all.clone(), waiting.clone());
@@ -83,11 +87,14 @@ impl ProcessorWatch {
         Ok(())
     }
 
-    /// Runs a wait of the event loop, which should return within `patience`.
-    pub fn during<T>(&self, patience: Duration, wait: impl FnOnce() -> T) -> T {
-        let Some(waiting) = &self.0 else { return wait() };
-        let looks = Expiration::IntervalDelayed((patience + PAUSE).into(), PAUSE.into());
-        let _ = waiting.overdue.set(looks, TimerSetTimeFlags::empty());
+    /// Runs a wait of the event loop, which should return by this deadline.
+    pub fn during<T>(&mut self, deadline: Instant, wait: impl FnOnce() -> T) -> T {
+        let Some(waiting) = &self.waiting else { return wait() };
+        if std::mem::replace(&mut self.deadline, deadline) != deadline {
+            let first = Duration::from_micros(deadline.as_micros()) + PAUSE;
+            let looks = Expiration::IntervalDelayed(first.into(), PAUSE.into());
+            let _ = waiting.overdue.set(looks, TimerSetTimeFlags::TFD_TIMER_ABSTIME);
+        }
         waiting.waits.store(true, Ordering::Relaxed);
         let result = wait();
         waiting.waits.store(false, Ordering::Relaxed);

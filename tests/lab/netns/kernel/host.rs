@@ -261,8 +261,8 @@ fn overrun_monitor_reads_everything_again() {
         assert_eq!(netlink.apply(&add[..50]), []);
         let mut changes = Vec::new();
         monitor.read(&mut changes).unwrap();
-        assert!(monitor.socket().is_none(), "the kernel dropped no notice");
-        while monitor.socket().is_none() {
+        assert!(monitor.reads_again(), "the kernel dropped no notice");
+        while monitor.reads_again() {
             std::thread::sleep(Duration::from_millis(1));
             monitor.read(&mut changes).unwrap();
         }
