@@ -19,7 +19,7 @@ const RECORDED: [(usize, u64, &str); 10] = [
     (5, 7, "sha256:4a2f1e08db5b126b9cc285e56cf68355c03dc25f0c6808fa9cde28e336ddc187"),
     (5, 8, "sha256:0330fee2385efc6baa5a31979328c1796d9bf21d1761735ee67396d76dc4377a"),
     (6, 9, "sha256:89d56b71c6f4ad0805279f0134773b98eee8384ff22e20f638a6c9863f880898"),
-    (7, 10, "sha256:209164ccf4a1d22287728e6b694a4689fad5faf10ce03b15228ea0ef50dc15c3"),
+    (7, 10, "sha256:bbfcfa0af16b29a13681676e51afab21939e85785eb93ee055f8c129ab0641b7"),
 ];
 
 /// A refactoring must leave these as they are. A change that means to alter the protocol's behaviour records new ones.

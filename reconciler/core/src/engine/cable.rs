@@ -156,12 +156,17 @@ impl Cable {
 }
 
 impl Engine {
+    /// When the losses on the links are due to be judged.
+    pub(super) fn next_link_judgement(&self) -> Instant {
+        self.cable.judged_at + loss::span(self.protocol.timing().heartbeat)
+    }
+
     /// Looks at the links of this node, once in each span of the counts.
     pub(super) fn judge_links(&mut self, now: Instant) {
-        let span = loss::span(self.protocol.timing().heartbeat);
-        if now < self.cable.judged_at + span {
+        if now < self.next_link_judgement() {
             return;
         }
+        let span = loss::span(self.protocol.timing().heartbeat);
         self.cable.judged_at = now;
         for name in self.cable.counts.losing_multicast(now, span) {
             self.protocol.prefer_unicast(name, now + UNICAST);

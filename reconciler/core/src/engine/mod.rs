@@ -29,6 +29,7 @@
 //! | `fence` | which VIPs does the kernel's fence cover? |
 //! | `neighbours` | whom does a new owner ask, and did the routers follow? |
 //! | `owner_probes` | do other owners really answer? |
+//! | `routine` | which steps need no decision at all? |
 //! | `record` | what does this node report to its peers? |
 //! | `extensions`, `levels` | who reads each message of a heartbeat, and which features may this node use? |
 //!
@@ -69,6 +70,7 @@ pub mod report;
 mod report_limits;
 mod report_parts;
 mod resting;
+mod routine;
 mod senders;
 mod servers;
 mod spread;
@@ -106,6 +108,7 @@ use paths::Paths;
 use record::RecordParts;
 use report_parts::ReportParts;
 use resting::Resting;
+use routine::Routine;
 use senders::OwnSenders;
 use spread::Spreads;
 use tie::Tie;
@@ -177,6 +180,7 @@ pub struct Engine {
     fence: Fence,
     record: RecordParts,
 
+    routine: Routine,
     timers: Timers,
     due: Instant,
     unheard: u64,
@@ -218,6 +222,7 @@ impl Engine {
             departure: Departure::default(),
             fence: Fence::default(),
             record: RecordParts::default(),
+            routine: Routine::default(),
             timers: Timers::new(),
             due,
             unheard: 0,
@@ -300,6 +305,8 @@ impl Engine {
             self.set_due(now);
             return actions;
         }
+        // Ask first, because a heartbeat that ends a delay would hide it.
+        let is_routine = self.is_routine(now);
         // A lapse is final, so check for it before anything can renew the lease.
         if self.protocol.begin(now) {
             self.go_on_alone(now);
@@ -316,7 +323,14 @@ impl Engine {
             self.timers.set(Timer::Eligibility, Instant::ZERO);
             self.record.not_before = Instant::ZERO;
         }
+        if !routine::may_be_routine(&event) {
+            self.routine.interrupt(now);
+        }
         self.take_in(now, event, &mut actions);
+        if is_routine && !is_frame && self.is_routine(now) {
+            self.keep_up(now, &mut actions);
+            return actions;
+        }
         if self.timers.is_due(Timer::CheckResults, now) {
             self.apply_checks(now);
         }
@@ -374,6 +388,7 @@ impl Engine {
         self.send(now, &mut actions);
         self.transmit(now, &mut actions);
         self.arm_timers(now);
+        self.end_review(now, &actions);
         actions
     }
 
@@ -485,6 +500,9 @@ impl Engine {
     ) {
         self.cable.receive(now, self.protocol.timing().heartbeat, from, epoch, heartbeat);
         let has_copies = self.hear_on_path(now, from, heartbeat);
+        if has_copies || !self.protocol.is_repeat(from, epoch, heartbeat) || routine::has_urgent_message(heartbeat) {
+            self.routine.interrupt(now);
+        }
         if self.protocol.hear(now, from, epoch, counter, heartbeat).is_err() {
             self.unheard += u64::from(!has_copies);
             return;

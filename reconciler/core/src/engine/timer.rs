@@ -68,7 +68,14 @@ impl Timers {
 
     /// The earliest deadline.
     pub fn next(&self) -> Instant {
-        self.0.iter().copied().min().unwrap_or(Instant::NEVER)
+        self.next_except(&[])
+    }
+
+    /// The earliest deadline of the other timers.
+    pub fn next_except(&self, timers: &[Timer]) -> Instant {
+        let mut deadlines = self.0;
+        timers.iter().for_each(|timer| deadlines[*timer as usize] = Instant::NEVER);
+        deadlines.into_iter().fold(Instant::NEVER, Instant::min)
     }
 }
 

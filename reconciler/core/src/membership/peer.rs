@@ -104,7 +104,26 @@ impl Owed {
     }
 }
 
+/// The flags that describe a datagram, and not its sender.
+const OF_DATAGRAM: Flags = Flags::ANSWER_ME.union(Flags::BEAT).union(Flags::WANT_RECORD).union(Flags::MULTICAST);
+
 impl Peer {
+    /// Does the heartbeat have no bodies, and differ from the last report only in its counters?
+    pub fn is_repeated_by(&self, heartbeat: &Heartbeat) -> bool {
+        let facts = |it: &Heartbeat| {
+            let flags = it.flags - OF_DATAGRAM;
+            (flags, it.longest, it.disk, it.accepted, it.before, it.clean, it.eligibility, it.record_version)
+        };
+        let is_same = |(a, b): (&PeerReport, &PeerReport)| {
+            (&a.name, a.epoch, a.counter > 0, a.says) == (&b.name, b.epoch, b.counter > 0, b.says)
+        };
+        let Heartbeat { loaded, peers, views, eligibilities, configuration, record, .. } = heartbeat;
+        let last = &self.reported;
+        (views.is_empty() && eligibilities.is_empty() && configuration.is_none() && record.is_none())
+            && (last.views.is_empty() && facts(last) == facts(heartbeat) && last.loaded == *loaded)
+            && (last.peers.len() == peers.len() && last.peers.iter().zip(peers).all(is_same))
+    }
+
     /// Applies a datagram that the caller has found to be new.
     pub fn hear(&mut self, now: Instant, epoch: u64, counter: u64, heartbeat: &Heartbeat) {
         if epoch > self.epoch {
@@ -142,6 +161,14 @@ impl Peer {
         self.owed.record |= heartbeat.flags.contains(Flags::WANT_RECORD);
         // The last words of a dead daemon say nothing about its disk.
         self.was_empty |= heartbeat.disk.is_none() && !heartbeat.flags.contains(Flags::GOODBYE);
+        if self.is_repeated_by(heartbeat) {
+            return self
+                .reported
+                .peers
+                .iter_mut()
+                .zip(&heartbeat.peers)
+                .for_each(|(old, new)| old.counter = new.counter);
+        }
         let voters = heartbeat.configuration.clone().filter(Configuration::is_sound);
         let next_view = heartbeat.views.iter().find(|view| Some(view.id()) > heartbeat.accepted);
         let mut peers = heartbeat.peers.clone();
@@ -152,7 +179,7 @@ impl Peer {
             peers,
             views: next_view.cloned().into_iter().collect(),
             configuration: voters.or_else(|| self.reported.configuration.take()),
-            flags: flags - (Flags::ANSWER_ME | Flags::BEAT | Flags::WANT_RECORD | Flags::MULTICAST),
+            flags: flags - OF_DATAGRAM,
             longest,
             disk,
             accepted,

@@ -15,6 +15,7 @@
 //! | `incarnation`, `leave` | when this node begins anew, and how it leaves |
 //! | `pace`, `multicast` | when to send, and what |
 //! | `pauses` | what follows a time without a quorum |
+//! | `calm` | whether a step has nothing to decide |
 //! | `ladder` | how long the next leases are |
 //! | `alone` | what a node may do while it is alone |
 //! | `tie` | when one of two nodes claims the ticket on the git server, and when its win ends |
@@ -25,6 +26,7 @@
 
 mod accept;
 mod alone;
+mod calm;
 mod crossed;
 mod hear;
 mod incarnation;

@@ -189,7 +189,7 @@ impl Protocol {
 
         let mut wake = risk_at.filter(|at| *at > now).unwrap_or(Instant::NEVER);
         let heard_first = self.incarnation.boot + self.timing.silence;
-        let mut asked = Vec::new();
+        let (mut asked, mut is_calm) = (Vec::new(), !lease_at_risk);
         for (name, peer) in &self.peers {
             // A node that left still votes while it is a member.
             let left = peer.goodbye && !self.current.view.as_ref().is_some_and(|view| view.has(name, peer.epoch));
@@ -214,6 +214,7 @@ impl Protocol {
             if !(late || at_risk || lacks_view || lacks_verdict || has_body) {
                 continue;
             }
+            is_calm = false;
             // The socket of a paused peer holds only a few hundred questions.
             let retry = (now.since(heard_at + self.timing.silence) / 4).min(timing.heartbeat / 4).max(timing.retry);
             let next = peer.asked_at.map_or(now, |at| at + retry);
@@ -224,6 +225,7 @@ impl Protocol {
             let peer = self.peers.get_mut(&name).expect("a peer");
             (peer.owed.ask, peer.asked_at) = (true, Some(now));
         }
+        self.pace.calm_until = if is_calm { wake } else { Instant::ZERO };
         self.wake(wake);
     }
 

@@ -235,6 +235,9 @@ pub(super) struct Pace {
     pub beat_at: Instant,
     pub group: GroupPace,
     pub due: Instant,
+    /// Until then no peer is late, and the lease is not at risk. It follows from the other state.
+    #[serde(skip)]
+    pub calm_until: Instant,
 }
 
 /// When to send to all nodes at once.

@@ -67,6 +67,13 @@ pub(super) struct Tie {
     branch: Branch,
 }
 
+impl Tie {
+    /// The cluster has a ticket, or this node has won with one.
+    pub const fn is_in_use(&self) -> bool {
+        self.is_declared || self.win.is_some()
+    }
+}
+
 impl Protocol {
     /// Sets whether the git server breaks ties, and how soon this node claims the ticket.
     pub fn set_bid(&mut self, times: Option<TicketTimes>, bid: Bid) {
