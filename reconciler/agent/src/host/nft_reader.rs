@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::nft_messages::{GETRULE, GETSETELEM, GETTABLE, NEWRULE, Transaction, message_type};
+use super::nft_messages::{GETRULE, GETSET, GETSETELEM, GETTABLE, NEWRULE, Transaction, message_type};
 use super::nfta;
 use super::tlv::{Channel, NLM_F_ACK, NLM_F_DUMP, Writer, address, attribute, attributes, messages, text};
 use rendezvip_core::vip::Vip;
@@ -78,8 +78,16 @@ impl Reader<'_> {
 
     /// The addresses in a set.
     pub fn vips(&mut self, set: &str) -> io::Result<BTreeSet<Vip>> {
-        let mut vips = Vec::new();
-        self.ask(GETSETELEM, NLM_F_DUMP, Some(set), |body| vips.extend(vips_in(body.get(4..).unwrap_or_default())))?;
+        let (mut vips, mut is_empty) = (Vec::new(), false);
+        // A dump visits each bucket of a set, also of an empty one. Recent kernels tell the number of elements.
+        self.ask(GETSET, NLM_F_ACK, Some(set), |body| {
+            is_empty = body.get(4..).and_then(|rest| attribute(rest, nfta::SET_COUNT)) == Some(&[0; 4]);
+        })?;
+        if !is_empty {
+            self.ask(GETSETELEM, NLM_F_DUMP, Some(set), |body| {
+                vips.extend(vips_in(body.get(4..).unwrap_or_default()))
+            })?;
+        }
         Ok(vips.into_iter().collect())
     }
 
