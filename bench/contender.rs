@@ -12,8 +12,6 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use rendezvip_agent::disk::state::State;
-use rendezvip_core::membership::protocol::Strain;
 use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_lab::bystander::{self, Bystander};
 use rendezvip_lab::client::{self, Client};
@@ -32,8 +30,6 @@ pub const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 pub enum Contender {
     /// rendezvip with its defaults.
     Rendezvip,
-    /// The same on hosts whose state directory says that a daemon has run there for an hour.
-    RendezvipLater,
     /// rendezvip with `profile: fast`.
     RendezvipFast,
     /// rendezvip with the shortest heartbeat, 20 ms.
@@ -61,9 +57,8 @@ pub fn keepalived(config: &Path) -> Command {
 
 impl Contender {
     /// All of them, in the order of the tables.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 7] = [
         Self::Rendezvip,
-        Self::RendezvipLater,
         Self::RendezvipFast,
         Self::RendezvipShort,
         Self::KeepalivedTuned,
@@ -76,7 +71,6 @@ impl Contender {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Rendezvip => "rendezvip",
-            Self::RendezvipLater => "rendezvip, after an hour",
             Self::RendezvipFast => "rendezvip, fast",
             Self::RendezvipShort => "rendezvip, 20 ms",
             Self::KeepalivedTuned => "keepalived, tuned",
@@ -88,7 +82,7 @@ impl Contender {
 
     /// Whether it is rendezvip.
     pub const fn is_ours(self) -> bool {
-        matches!(self, Self::Rendezvip | Self::RendezvipLater | Self::RendezvipFast | Self::RendezvipShort)
+        matches!(self, Self::Rendezvip | Self::RendezvipFast | Self::RendezvipShort)
     }
 
     /// Whether it takes seconds to detect a fault.
@@ -200,8 +194,7 @@ impl Fault {
     pub const fn strikes(self, contender: Contender) -> bool {
         match self {
             Self::HostDeath => true,
-            // Shorter times change little else.
-            _ if matches!(contender, Contender::RendezvipLater) => false,
+            // The faults that a shorter heartbeat affects.
             _ if matches!(contender, Contender::RendezvipShort | Contender::KeepalivedShort) => false,
             Self::Drain | Self::Move => contender.is_ours(),
             _ => true,
@@ -251,11 +244,6 @@ impl Runner {
             runner.cluster.repository.push("The VIPs", &files)?;
         }
         for name in NODES {
-            if contender == Contender::RendezvipLater {
-                let state = State::open(&runner.cluster.segment.node(name).disk().join("state"));
-                let saved = state.and_then(|state| state.save_strains(&[Strain::WATCHED]));
-                step("prepare the state directory", saved.map_err(|problem| io::Error::other(problem.to_string())))?;
-            }
             runner.start(name)?;
         }
         Ok(runner)
@@ -290,7 +278,7 @@ impl Runner {
 
     fn start(&mut self, name: &'static str) -> Result<(), LabError> {
         let commands = match self.contender {
-            Contender::Rendezvip | Contender::RendezvipLater | Contender::RendezvipFast | Contender::RendezvipShort => {
+            Contender::Rendezvip | Contender::RendezvipFast | Contender::RendezvipShort => {
                 return self.cluster.start(name);
             }
             Contender::KeepalivedTuned | Contender::KeepalivedShort | Contender::Keepalived => {

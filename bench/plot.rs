@@ -32,7 +32,7 @@ pub struct Section {
 /// The colour of a contender in every plot: blue for rendezvip, warm for others.
 fn colour(who: &str) -> &'static str {
     match who {
-        "rendezvip" | "rendezvip, after an hour" => "#1f6fb2",
+        "rendezvip" => "#1f6fb2",
         "rendezvip, fast" => "#17a2a2",
         "rendezvip, 20 ms" => "#5b8def",
         "keepalived, tuned" => "#d9822b",

@@ -25,9 +25,8 @@ pub const REFERENCE: &str = "most VIPs, reference";
 pub const CHECKS: &str = "most checks";
 pub const MANY_NODES: &str = "many nodes";
 
-const CONTENDERS: [&str; 8] = [
+const CONTENDERS: [&str; 7] = [
     "rendezvip",
-    LATER,
     "rendezvip, fast",
     "rendezvip, 20 ms",
     "keepalived, tuned",
@@ -36,7 +35,6 @@ const CONTENDERS: [&str; 8] = [
     "ucarp",
 ];
 const OURS: &str = "rendezvip";
-const LATER: &str = "rendezvip, after an hour";
 const PEER: &str = "keepalived, tuned";
 
 /// Each case with its description.
@@ -372,14 +370,9 @@ fn page(rounds: &Book, scale: &Book) -> String {
     page.push_str("| --- | --- | --- | --- | --- | --- |\n");
     page.extend(fault_rows(rounds, death).iter().map(|row| format!("{row}\n")));
     let outage = |who: &str| Sample::of(of(rounds, who, death), "outage_us").median();
-    for (who, when) in [(OURS, "In a host's first hour"), (LATER, "Afterwards")] {
-        if let Some((ours, peer)) = outage(who).zip(outage(PEER)) {
-            let ratio = ours as f64 / peer as f64;
-            let _ = writeln!(
-                page,
-                "\n{when}, the median outage of rendezvip is {ratio:.2} times that of tuned keepalived."
-            );
-        }
+    if let Some((ours, peer)) = outage(OURS).zip(outage(PEER)) {
+        let ratio = ours as f64 / peer as f64;
+        let _ = writeln!(page, "\nThe median outage of rendezvip is {ratio:.2} times that of tuned keepalived.");
     }
     unrecovered(&mut page, rounds, death);
 

@@ -49,7 +49,7 @@ pub fn micros(duration: Duration) -> u64 {
 pub fn round(runner: &mut Runner, fault: Fault, number: usize) -> Result<(Row, bool), LabError> {
     let row = Row::new(runner.contender.name(), fault.name(), runner.vips.len(), runner.family.name(), number);
     let victim = runner.busiest();
-    if matches!(runner.contender, Contender::Rendezvip | Contender::RendezvipLater) && fault == Fault::HostDeath {
+    if runner.contender == Contender::Rendezvip && fault == Fault::HostDeath {
         thread::sleep(CLOSE_AFTER);
     }
     thread::sleep(out_of_step(number));

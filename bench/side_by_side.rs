@@ -215,8 +215,7 @@ impl Bench {
         let mut contenders = self.contenders.clone();
         if vips > FEW {
             // The number of VIPs does not change the outages of the slow defaults.
-            contenders
-                .retain(|one| !one.is_slow() && !matches!(one, Contender::KeepalivedShort | Contender::RendezvipLater));
+            contenders.retain(|one| !one.is_slow() && *one != Contender::KeepalivedShort);
         }
         if contenders.is_empty() {
             return Ok(());
@@ -260,7 +259,6 @@ impl Bench {
             for contender in self.contenders.clone() {
                 let counts = match contender {
                     Contender::Rendezvip | Contender::KeepalivedTuned => vips != FEW,
-                    Contender::RendezvipLater => false,
                     // It needs a process for each VIP on each node.
                     Contender::Ucarp => vips != FEW && vips <= 100,
                     _ => vips == FEW,
@@ -301,7 +299,8 @@ impl Bench {
     /// CPU time of idle nodes at the same packet rate.
     fn cpu(&mut self) -> Result<(), LabError> {
         const OVER: Duration = Duration::from_secs(15);
-        for vips in [FEW, MOST] {
+        // Two rounds with the same build differ by up to a third.
+        for (vips, number) in [(FEW, 1), (FEW, 2), (FEW, 3), (FEW, 4), (MOST, 1)] {
             for contender in self.contenders.clone() {
                 if !matches!(contender, Contender::Rendezvip | Contender::KeepalivedTuned) {
                     continue;
@@ -309,7 +308,7 @@ impl Bench {
                 let runner = Runner::new(contender, vips, Family::V4)?;
                 let some = runner.vips.iter().copied().step_by(vips.div_ceil(FEW)).collect();
                 runner.focus(&some);
-                let row = Row::new(contender.name(), report::CPU, vips, Family::V4.name(), 1);
+                let row = Row::new(contender.name(), report::CPU, vips, Family::V4.name(), number);
                 if !runner.client.answered(&some, PATIENCE * 4) {
                     self.add(row.with("never", 1))?;
                     continue;

@@ -79,15 +79,12 @@ fn calm_host_gets_faster() {
     lan.pause(0, ms(150));
     lan.run(minutes(14));
     assert_eq!(failover(&lan, 0).1, Cause::Recent);
-    lan.run(minutes(47));
-    assert_eq!([0, 1, 2].map(|node| failover(&lan, node)), [(95, Cause::Calm); 3]);
+    lan.run(minutes(2));
+    assert_eq!([0, 1, 2].map(|node| failover(&lan, node)), [(110, Cause::Calm); 3]);
     lan.gap = Duration::ZERO;
     lan.kill(1);
     lan.run(ms(1_000));
-    assert!(lan.gap < ms(97), "{:?}", lan.gap);
-    lan.boot(1, &generation(1));
-    lan.run(ms(15_000));
-    assert_eq!(failover(&lan, 1), (95, Cause::Calm), "a restart needs no further hour");
+    assert!(lan.gap < ms(112), "{:?}", lan.gap);
 }
 
 /// After the death of the near node, the survivor's lease depends on the far one alone.

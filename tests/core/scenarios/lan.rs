@@ -186,6 +186,8 @@ pub struct Lan {
     pub sent: usize,
     /// The shortest time that was left of a lease.
     pub slack: Duration,
+    /// When the nodes were stepped, if it is recorded.
+    pub steps: Option<Vec<(usize, Instant)>>,
     /// VIPs that some node has served.
     had: BTreeSet<Vip>,
     /// VIPs that were first served before a probe could have been answered.
@@ -270,6 +272,7 @@ impl Lan {
             first_level: None,
             sent: 0,
             slack: Duration::MAX,
+            steps: None,
             had: BTreeSet::new(),
             unprobed: BTreeSet::new(),
             forge: Forge { takes: Duration::from_millis(140), ..Forge::default() },
@@ -534,6 +537,11 @@ impl Lan {
         format!("{} {}", conditions[0].reason, conditions[0].message)
     }
 
+    /// Number of a node's steps that were not routine.
+    pub fn reviews(&self, node: usize) -> u64 {
+        self.engines[node].reviews()
+    }
+
     /// The number of the view that a node accepted.
     pub fn view(&self, node: usize) -> u64 {
         self.engines[node].protocol().accepted().map_or(0, |view| view.id().number)
@@ -585,10 +593,13 @@ impl Lan {
         for vip in &started {
             // A node may attach a VIP in another way that it serves already.
             let mut others = self.held.iter().enumerate().filter(|(other, _)| *other != node);
-            let is_paused = |other: usize| self.pauses.contains_key(&other) && !self.is_answering(other);
+            // A lease ends in the kernel before it lapses in the engine.
+            let is_silent = |other: usize| {
+                (self.pauses.contains_key(&other) || self.wanted[other].lease.is_some()) && !self.is_answering(other)
+            };
             let is_alone = host.alone.is_some() && host.may_be_alone.contains(vip);
             assert!(
-                is_alone || self.may_overlap || others.all(|(other, held)| !held.contains(vip) || is_paused(other)),
+                is_alone || self.may_overlap || others.all(|(other, held)| !held.contains(vip) || is_silent(other)),
                 "two nodes serve {vip} at {:?}",
                 self.now
             );
@@ -678,6 +689,7 @@ impl Lan {
         if matches!(event, Event::Tick) {
             self.unread.remove(&node).into_iter().flatten().for_each(|frame| self.step(node, frame));
         }
+        self.steps.iter_mut().for_each(|steps| steps.push((node, self.now)));
         let left = self.wanted[node].lease.map(|until| until.since(self.now));
         self.slack = left.map_or(self.slack, |left| left.min(self.slack));
         let Step { host, actions } = {
@@ -715,6 +727,10 @@ impl Lan {
         let guarded = self.wanted[node].guarded.as_deref();
         let is_guarded = |vip: &Vip| guarded.is_some_and(|guarded| guarded.contains(vip));
         assert!(self.held[node].iter().all(is_guarded), "the fence is open at {:?}", self.now);
+        self.note_gap();
+    }
+
+    fn note_gap(&mut self) {
         if self.served() < VIPS {
             self.lacking_since.get_or_insert(self.now);
         } else if let Some(since) = self.lacking_since.take() {
@@ -725,6 +741,8 @@ impl Lan {
     /// Lets time pass.
     pub fn run(&mut self, span: Duration) {
         let end = self.now + span;
+        // After a death, no node may have a step for most of a heartbeat.
+        self.note_gap();
         loop {
             let up = self.engines.iter().enumerate().filter(|(node, _)| !self.down.contains(node));
             let tick = up

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use rendezvip_core::engine::event::Event;
 use rendezvip_core::manifest::desired::{Failover, Profile};
+use rendezvip_core::membership::protocol::Forming;
 use rendezvip_core::sim::{Faults, Options, run};
+use rendezvip_core::wire::extension::Kind;
 
-use super::lan::{Lan, MORE, WEB, generation, generation_where};
+use super::lan::{Lan, MORE, VIPS, WEB, generation, generation_where};
 
 const DECLARED: Failover = Failover::declared(Duration::from_millis(100), Profile::Default);
 
@@ -51,7 +54,7 @@ fn dropped_multicast_costs_no_lease() {
         (lan.sent, lan.slack) = (0, Duration::MAX);
         lan.run(Duration::from_secs(10));
         assert_eq!((lan.starts, lan.gap), (starts, Duration::ZERO));
-        (lan.sent / 30, lan.slack.as_millis())
+        ((lan.sent + 15) / 30, lan.slack.as_millis())
     };
     // The leases survive these stalls at any time (docs/internals/protocol.md).
     assert_eq!(rest(false), (20, 64));
@@ -62,9 +65,7 @@ fn dropped_multicast_costs_no_lease() {
 /// A host that stalls again and again soon asks for longer leases.
 #[test]
 fn stalling_host_keeps_its_lease() {
-    let mut lan = Lan::serving(&generation(1));
-    lan.passes_multicast = true;
-    lan.run(Duration::from_secs(30));
+    let mut lan = resting();
     lan.stutter(0, Duration::from_secs(7), Duration::from_millis(50));
     lan.run(Duration::from_secs(60));
     let starts = lan.starts;
@@ -72,17 +73,104 @@ fn stalling_host_keeps_its_lease() {
     assert_eq!(lan.starts, starts);
 }
 
-/// Peers miss no heartbeat of a node that stands still for less than D minus half a heartbeat. Its lease may have ended by then.
+/// Three nodes that multicast has connected for long enough to have the short lease.
+fn resting() -> Lan {
+    let mut lan = Lan::serving(&generation(1));
+    lan.passes_multicast = true;
+    lan.run(Duration::from_secs(30));
+    lan
+}
+
+/// How often each node wakes in a second after it has slept for more than a millisecond.
+fn wakes(lan: &mut Lan) -> [usize; 3] {
+    lan.steps = Some(Vec::new());
+    lan.run(Duration::from_secs(10));
+    [0, 1, 2].map(|node| {
+        let steps: Vec<_> = lan.steps.iter().flatten().filter(|(of, _)| *of == node).map(|(_, at)| *at).collect();
+        steps.windows(2).filter(|pair| pair[1] - pair[0] > Duration::from_millis(1)).count() / 10
+    })
+}
+
+/// Waking up and deciding are what costs CPU time at rest.
+#[test]
+fn resting_node_seldom_wakes_or_decides() {
+    let mut lan = resting();
+    let before = lan.reviews(0);
+    let (wakes, reviews) = (wakes(&mut lan), (lan.reviews(0) - before) / 10);
+    assert!(wakes.iter().all(|wakes| (14..20).contains(wakes)), "{wakes:?} wakes a second");
+    assert!((1..=5).contains(&reviews), "{reviews} steps a second decide");
+}
+
+#[test]
+fn bursts_wait_for_the_last_upgrade() {
+    let (mut lan, generation) = (Lan::new(), generation(1));
+    lan.passes_multicast = true;
+    lan.edit = |heartbeat| heartbeat.gossip.retain(|message| Kind::Level.content(message).is_none());
+    (0..3).for_each(|node| lan.step(node, Event::MayForm(generation.names(), Forming::All)));
+    lan.load(&generation);
+    lan.run(Duration::from_secs(30));
+    assert!(wakes(&mut lan).iter().all(|wakes| *wakes >= 59));
+    lan.edit = |_| ();
+    lan.run(Duration::from_secs(2));
+    assert!(wakes(&mut lan).iter().all(|wakes| *wakes < 20));
+}
+
+/// The peers wait for D, less the age of the last heartbeat.
+#[test]
+fn death_in_bursts_costs_77_ms_on_average() {
+    let phases = (0..200).step_by(8);
+    let gaps = phases.clone().map(|phase| {
+        let mut lan = resting();
+        lan.run(Duration::from_millis(phase));
+        lan.kill(1);
+        lan.run(Duration::from_secs(1));
+        assert!(lan.answers() == VIPS && [0, 2].map(|node| lan.report(node).lapses) == [0, 0], "{phase} ms");
+        lan.gap
+    });
+    let mean = gaps.sum::<Duration>() / u32::try_from(phases.count()).unwrap();
+    assert!((74..=79).contains(&mean.as_millis()), "{mean:?}");
+}
+
+/// Bursts give way to turns as the round trip grows, and come back. Meanwhile each node asks a distant peer once a second.
+#[test]
+fn near_node_keeps_the_short_lease() {
+    for one_way in (500..=4_500).step_by(500).map(Duration::from_micros) {
+        let mut lan = resting();
+        lan.distances.insert(2, one_way);
+        lan.run(Duration::from_secs(10));
+        (lan.sent, lan.slack) = (0, Duration::MAX);
+        lan.run(Duration::from_secs(10));
+        let times = [0, 1, 2].map(|node| lan.report(node).failover.0.as_millis());
+        let (rate, slack) = (lan.sent / 30, lan.slack.as_millis());
+        assert!(times == [110; 3] && rate <= 23 && slack >= 30, "{one_way:?}: {times:?}, {rate} a second, {slack} ms");
+        lan.distances.clear();
+        lan.run(Duration::from_secs(5));
+        assert!(wakes(&mut lan).iter().all(|wakes| *wakes < 20), "{one_way:?}");
+    }
+}
+
+/// Peers miss no heartbeat of a node that stands still for less than D minus a round. Its lease may have ended by then.
 #[test]
 fn first_stall_moves_no_vip() {
-    for phase in (0..50).step_by(5) {
-        let mut lan = Lan::serving(&generation(1));
-        lan.passes_multicast = true;
-        lan.run(Duration::from_secs(30));
+    for phase in (0..200).step_by(11) {
+        let mut lan = resting();
         let starts = lan.starts;
-        lan.stutter(0, Duration::from_millis(31_945 + phase), Duration::from_millis(58));
+        lan.stutter(0, Duration::from_millis(31_945 + phase), Duration::from_millis(42));
         lan.run(Duration::from_secs(33));
-        assert_eq!(lan.starts, starts, "{phase} ms into the round");
+        assert_eq!(lan.starts, starts, "{phase} ms into three rounds");
+    }
+}
+
+/// A hypervisor stops all guests for about D. None of them has slept long enough to be sure that it stalled.
+#[test]
+fn short_pause_of_all_nodes_moves_no_vip() {
+    for (phase, length) in (0..70).step_by(10).flat_map(|phase| (30..130).step_by(12).map(move |it| (phase, it))) {
+        let mut lan = resting();
+        let (starts, view) = (lan.starts, lan.view(0));
+        lan.run(Duration::from_millis(phase));
+        (0..3).for_each(|node| lan.pause(node, Duration::from_millis(length + 3 * node as u64)));
+        lan.run(Duration::from_secs(1));
+        assert_eq!((lan.starts, lan.view(0)), (starts, view), "{length} ms, {phase} ms into the round");
     }
 }
 

@@ -10,16 +10,16 @@ use rendezvip_core::sim::{Options, run};
 
 /// Number of nodes, seed, trace.
 const RECORDED: [(usize, u64, &str); 10] = [
-    (2, 1, "sha256:71120753d08a908283136357790fdcba676abeca4f9f8f55de1c89dd0b71fcf5"),
-    (2, 2, "sha256:c4c1cad1aa2d33d056f95dd71fdca198aa838ebe7586a3c374d0d2e934d9c99d"),
-    (3, 3, "sha256:f8fb2465705f9d64d9effecde4fc9d1221702a2d136af9dce310e6e81962a474"),
-    (3, 4, "sha256:37ff69ae46b0906e9e6c578921b2f22f6488fbaf707c704f52cb1b304dece882"),
-    (4, 5, "sha256:e80dc1b1636e3720fc8ff1ffded6aa90ec808b22182828ebcb3d82e3f6098f74"),
-    (4, 6, "sha256:2f8118812555fd717098ed6be984fbc82d5e5d9b70357e1309b0b95650ef3a18"),
-    (5, 7, "sha256:4a2f1e08db5b126b9cc285e56cf68355c03dc25f0c6808fa9cde28e336ddc187"),
-    (5, 8, "sha256:0330fee2385efc6baa5a31979328c1796d9bf21d1761735ee67396d76dc4377a"),
-    (6, 9, "sha256:89d56b71c6f4ad0805279f0134773b98eee8384ff22e20f638a6c9863f880898"),
-    (7, 10, "sha256:bbfcfa0af16b29a13681676e51afab21939e85785eb93ee055f8c129ab0641b7"),
+    (2, 1, "sha256:db5f1cd422bc8705f69d28234ea05167b8e92295d351a9039821faea2bffb410"),
+    (2, 2, "sha256:319747279c1da0c2fb6370faf426249279df17918d656ce1daeb888c0a24c8b0"),
+    (3, 3, "sha256:3807fae2aad485a7dc710154515397e5abcdbcd519e1f0e12b1ab283ab51bbe1"),
+    (3, 4, "sha256:9248095a7e922d4935e9876f303262ea87516f28feb04a701456560aaab50e5c"),
+    (4, 5, "sha256:7551f949dd3b0b3f8fa66a8c031db2659215fea3f55b9498d311992662a0a66f"),
+    (4, 6, "sha256:d98247621ff5a0639a397bf561a979eb9ded5edcd1563d8865fe3b4d865fc682"),
+    (5, 7, "sha256:8dbe5abe2eb39d1a0e5f4fa2cdc834675a7a4baa3f35eb90b12a986d73a1cc4b"),
+    (5, 8, "sha256:af35e623ee06d5f423609e002fa1e0ace572ba965b96f26a5034c4b936489ad4"),
+    (6, 9, "sha256:882958ab75d2bb6b38aa8a11cdf525f42828a63e0c02df515e06edc9847332d1"),
+    (7, 10, "sha256:2e2a3db40bd0bc46525317c0e5b9e50ea155dbe953c8e3f2f0629de6ce7698d4"),
 ];
 
 /// A refactoring must leave these as they are. A change that means to alter the protocol's behaviour records new ones.

@@ -63,7 +63,7 @@ const REPORT_EVERY: Duration = Duration::from_millis(100);
 const REPORT_EVERY_VIP: Duration = Duration::from_micros(10);
 /// Maximum time between two reports, for values that change with time alone.
 const REPORT_AT_LEAST_EVERY: Duration = Duration::from_secs(1);
-/// Threshold for logging work that blocks the event loop. A lease survives a stall of 60 ms, or 25 ms with profile `fast`.
+/// Threshold for logging work that blocks the event loop. The shortest leases survive a stall of 25 to 40 ms.
 const BLOCKED: Duration = Duration::from_millis(20);
 /// Minimum time between two attempts to resolve a peer. A neighbour on the segment answers sooner.
 const ANSWER_PATIENCE: Duration = Duration::from_millis(10);
@@ -580,7 +580,7 @@ fn timed<T>(action: &str, work: impl FnOnce() -> T) -> T {
         tracing::warn!(
             action,
             millis = spent.as_millis(),
-            "an action blocked the event loop; a lease survives 25 to 60 ms"
+            "an action blocked the event loop; a short lease survives 25 to 40 ms"
         );
     }
     result

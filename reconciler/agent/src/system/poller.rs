@@ -3,7 +3,7 @@
 //! In: descriptors, a deadline. Out: those that are [`Ready`]. Not here: reading them (`event_loop`).
 //!
 //! The kernel keeps the descriptors and the deadline from one wait to the next, so most waits are one system call. `ppoll` would visit
-//! each descriptor three times and start a timer, 60 times a second.
+//! each descriptor three times in each wait, and start a timer.
 
 use std::os::fd::{AsFd, AsRawFd as _, RawFd};
 use std::time::Duration;

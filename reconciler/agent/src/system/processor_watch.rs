@@ -3,7 +3,7 @@
 //! In: the waits of the event loop. Out: the processors that it may use. Not here: its priority (`priority`).
 //!
 //! With `preempt=none` or `preempt=voluntary`, a system call keeps its processor until it ends, also from real-time threads. Loading a
-//! ruleset with 300,000 networks takes most of a second, and a lease survives 60 ms. The kernel wakes a thread on the processor where it
+//! ruleset with 300,000 networks takes most of a second, and a lease may survive only 40 ms. The kernel wakes a thread on the processor where it
 //! ran last, and leaves it there.
 //!
 //! The watchers sleep until a wait of the event loop outlasts its deadline, so they do not wake at rest. Timers still expire on a blocked

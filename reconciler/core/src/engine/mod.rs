@@ -595,7 +595,6 @@ impl Engine {
     /// Sets the timers that depend on the state after a step.
     fn arm_timers(&mut self, now: Instant) {
         self.timers.set(Timer::Protocol, self.protocol.due());
-        self.timers.set(Timer::Members, self.members.due());
         self.timers.set(Timer::Announcer, self.announcer.next_deadline());
         self.timers.set(Timer::Lag, self.departure.lag.next_deadline(now));
         let shared_until = self.connections.next_end().min(self.spreads.next_end());

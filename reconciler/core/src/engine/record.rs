@@ -116,7 +116,7 @@ impl Engine {
         }
         self.record.not_before = now + self.protocol.timing().heartbeat / 2;
         let has_second_level = self.level(now) >= Level::SECOND;
-        self.protocol.allow_lowest_rung(has_second_level);
+        self.protocol.allow_bursts(has_second_level);
         let (time, cause) = self.protocol.failover_time(now);
         self.note_unserved();
         self.record.removed.retain(|_, until| now < *until);

@@ -3,7 +3,7 @@
 //! In: events, timers, whether the protocol is calm. Out: whether a step is routine. Not here: the decisions (`engine`), what a peer
 //! repeats (`peer`).
 //!
-//! A node wakes 60 times a second with cold caches, so each line of code that a step passes costs CPU time. Safety does not depend on
+//! A node wakes with cold caches, so each line of code that a step passes costs CPU time. Safety does not depend on
 //! this file: a routine step only delays decisions, and no lease outlasts it.
 
 use std::time::Duration;
@@ -59,9 +59,7 @@ impl Engine {
 
     /// Can the rest of this step be left out, after its event?
     pub(super) fn is_routine(&self, now: Instant) -> bool {
-        now < self.routine.until
-            && self.protocol.is_calm(now)
-            && now < self.timers.next_except(&[Timer::Protocol, Timer::Members])
+        now < self.routine.until && self.protocol.is_calm(now) && now < self.timers.next_except(Timer::Protocol)
     }
 
     /// The rest of a routine step.
@@ -69,7 +67,6 @@ impl Engine {
         self.protocol.keep_up(now);
         self.send(now, actions);
         self.timers.set(Timer::Protocol, self.protocol.due());
-        self.timers.set(Timer::Members, self.members.due());
         self.set_due(now);
     }
 

@@ -10,8 +10,6 @@ use crate::time::Instant;
 pub(super) enum Timer {
     /// The view protocol sends a heartbeat, or considers a peer silent.
     Protocol,
-    /// The member list probes a peer.
-    Members,
     /// An announcement is due, or the wait for the answer to a probe is over.
     Announcer,
     /// A request to a neighbour or a check of a router is due.
@@ -68,14 +66,14 @@ impl Timers {
 
     /// The earliest deadline.
     pub fn next(&self) -> Instant {
-        self.next_except(&[])
+        self.0.iter().copied().min().unwrap_or(Instant::NEVER)
     }
 
     /// The earliest deadline of the other timers.
-    pub fn next_except(&self, timers: &[Timer]) -> Instant {
-        let mut deadlines = self.0;
-        timers.iter().for_each(|timer| deadlines[*timer as usize] = Instant::NEVER);
-        deadlines.into_iter().fold(Instant::NEVER, Instant::min)
+    pub fn next_except(&self, timer: Timer) -> Instant {
+        let mut others = Self(self.0);
+        others.set(timer, Instant::NEVER);
+        others.next()
     }
 }
 

@@ -34,7 +34,7 @@ pub struct Heartbeat {
     pub before: Option<ViewId>,
     /// The view in which the sender is clean.
     pub clean: Option<ViewId>,
-    /// Members known to be clean in the accepted view.
+    /// Members known to be clean in the accepted view, until it is settled.
     pub known_clean: Vec<NodeName>,
     /// Recent views known to be settled.
     pub settled: Vec<ViewId>,
@@ -71,7 +71,7 @@ bitflags! {
         const ANSWER_ME = 1;
         /// The sender holds nothing, and never will again in this incarnation.
         const GOODBYE = 2;
-        /// The regular heartbeat of a pair. The receiver may align its own heartbeats with it.
+        /// The regular heartbeat of a pair. The receiver may align its own heartbeats with it. With `MULTICAST`, it opens a burst.
         const BEAT = 4;
         /// The sender lacks the receiver's record.
         const WANT_RECORD = 8;

@@ -212,7 +212,7 @@ impl MemberList {
         }
     }
 
-    /// Handles the timers that are due.
+    /// Handles the timers that are due. They wake nobody, because foca's messages wait for the next heartbeat in any case.
     pub fn tick(&mut self, now: Instant) {
         while let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now) {
             let timer = entry.remove();
@@ -223,11 +223,6 @@ impl MemberList {
             self.spread_at = now + self.heartbeat;
             self.call(now, |foca, runtime| foca.broadcast(runtime));
         }
-    }
-
-    /// When to tick next.
-    pub fn due(&self) -> Instant {
-        self.timers.first_key_value().map_or(Instant::NEVER, |((at, _), _)| *at)
     }
 
     /// Messages for the next heartbeats, each with its recipient.

@@ -12,8 +12,6 @@ use crate::time::Instant;
 
 /// A shorter round trip fits every lease.
 pub(super) const NEAR: Duration = Duration::from_millis(10);
-/// A peer that is near echoes a datagram within this time, even by multicast.
-const PROMPT: Duration = Duration::from_millis(60);
 /// Interval between two samples of a peer that is far away. It is also the longest wait for an answer.
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -52,11 +50,13 @@ impl RoundTrips {
         }
     }
 
-    /// Whether the peer may be far away, and no other question will tell.
-    pub fn wants_sample(&self, now: Instant, has_multicast: bool) -> bool {
-        let is_late = self.echo.0 > 0 && self.echo.1.is_none_or(|took| has_multicast && took > PROMPT);
-        let is_due = now >= self.asked_at + INTERVAL || (self.typical() <= NEAR && self.question.is_none());
-        (is_late || self.samples[0] > NEAR) && is_due
+    /// Whether the peer may be further away than `near`, and no other question will tell. `multicast`: the interval of its multicast, if
+    /// that arrives.
+    pub fn wants_sample(&self, now: Instant, multicast: Option<Duration>, near: Duration) -> bool {
+        let is_late =
+            self.echo.0 > 0 && self.echo.1.is_none_or(|took| multicast.is_some_and(|interval| took > interval + NEAR));
+        let is_due = now >= self.asked_at + INTERVAL || (self.typical() <= near && self.question.is_none());
+        (is_late || self.samples[0] > near) && is_due
     }
 }
 

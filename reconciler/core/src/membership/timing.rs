@@ -72,11 +72,11 @@ impl Timing {
         }
     }
 
-    /// The times while multicast connects all nodes, for any profile: they hear each other twice in a heartbeat.
+    /// The times while multicast connects all nodes, for any profile. `late` then follows the interval of the multicast.
     #[must_use]
     pub fn close(&self) -> Self {
         let percent = |n: u32| self.heartbeat * n / 100;
-        Self { lease: percent(107), silence: percent(110), late: percent(62), risk: percent(80), ..*self }
+        Self { lease: percent(107), silence: percent(110), risk: percent(80), ..*self }
     }
 
     /// Remaining validity of an acknowledgement when this node asks for a new one. It expires L after the send, and the
@@ -101,9 +101,10 @@ mod tests {
         for profile in [Profile::Default, Profile::Fast] {
             for millis in [20, 50, 100, 1000, 10_000] {
                 let timing = Timing::new(Failover::declared(Duration::from_millis(millis), profile));
+                assert!(timing.late < timing.lease, "{timing:?}");
                 for timing in [timing, timing.close()] {
                     assert!(timing.silence.as_micros() * 10_000 > timing.lease.as_micros() * 10_101, "{timing:?}");
-                    assert!(timing.late < timing.lease && timing.risk < timing.lease, "{timing:?}");
+                    assert!(timing.risk < timing.lease, "{timing:?}");
                 }
             }
         }

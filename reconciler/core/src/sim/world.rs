@@ -38,7 +38,7 @@ use crate::engine::event::Event;
 use crate::engine::host::{HostState, Standing};
 use crate::engine::recording::{BUILD, Ending, EngineConfig, Tape, Writer, describe_event, describe_step};
 use crate::membership::heartbeat::Heartbeat;
-use crate::membership::protocol::{Birth, Strain, next_epoch};
+use crate::membership::protocol::{Birth, next_epoch};
 use crate::membership::rule::Rule;
 use crate::membership::ticket::{News, Request};
 use crate::membership::timing::Timing;
@@ -307,14 +307,11 @@ impl World {
         let disks = Random::new(options.seed, 5);
         let mut hosts = Random::new(options.seed, 8);
         let off_by = if options.faults == Faults::All && hosts.below(3) == 0 { DAY } else { 0 };
-        // Hardly any daemon runs for the hour that the shortest lease needs.
-        let is_watched = options.faults == Faults::All && Random::new(options.seed, 22).below(3) == 0;
         let machines: Vec<Machine> = (0..options.nodes)
             .map(|_| Machine {
                 clock: Clock { offset: random.below(1 << 40), gain: random.below(10_000) as i64 - 5_000 },
                 ahead: hosts.below(off_by * 2) as i64 - off_by as i64,
                 last_good: Some(generation.clone()),
-                strains: is_watched.then_some(Strain::WATCHED).into_iter().collect(),
                 ..Machine::default()
             })
             .collect();

@@ -91,11 +91,11 @@ impl Protocol {
         }
         self.note_longest(now);
         self.renew_lease(now);
-        if heartbeat.flags.contains(Flags::BEAT) {
-            self.follow_beat(now, from);
-        }
         if heartbeat.flags.contains(Flags::MULTICAST) {
+            self.hear_in_burst(now, from, heartbeat.flags.contains(Flags::BEAT));
             self.keep_distance(now, from);
+        } else if heartbeat.flags.contains(Flags::BEAT) {
+            self.follow_beat(now, from);
         }
         if is_back || is_first {
             self.try_group(now, !is_back);

@@ -19,20 +19,18 @@ use crate::membership::timing::Timing;
 use crate::time::Instant;
 
 /// The leases, in per cent of a heartbeat. The patience cuts off the upper ones.
-const RUNGS: [u32; 13] = [92, 107, 165, 270, 400, 650, 1_000, 1_600, 2_500, 4_000, 7_000, 15_000, 30_000];
+const RUNGS: [u32; 12] = [107, 165, 270, 400, 650, 1_000, 1_600, 2_500, 4_000, 7_000, 15_000, 30_000];
 /// The rung of a node that multicast connects with all others.
-const CLOSE: usize = 1;
+const CLOSE: usize = 0;
 /// The lowest rung without multicast.
-const PAIRS: usize = 2;
+const PAIRS: usize = 1;
 /// The highest rung to which a single event leads. Short stalls come from a busy host and recur; long ones are snapshots and migrations.
-const AT_ONCE: usize = 4;
+const AT_ONCE: usize = 3;
 
 /// How long the view must stay the same before a node goes below [`PAIRS`]. Faults rarely come alone.
 const CALM: Duration = Duration::from_secs(10);
-/// How long a daemon must have watched its host before it takes the lowest rung.
-const PROVEN: Duration = Duration::from_secs(3_600);
 
-/// A series of events that the next lower rung would not have survived. The lowest rung has only [`Strain::WATCHED`].
+/// A series of events that the next lower rung would not have survived.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Strain {
     /// Number of events.
@@ -46,9 +44,6 @@ pub struct Strain {
 }
 
 impl Strain {
-    /// The entry of the lowest rung once a daemon has watched this host for long enough.
-    pub const WATCHED: Self = Self { count: 0, span: PROVEN, ends: Instant::ZERO, held_until: Instant::ZERO };
-
     /// Events that are further apart are not frequent.
     const GAP: Duration = Duration::from_secs(2 * 3_600);
     /// Events that are closer together are one.
@@ -132,8 +127,6 @@ impl fmt::Display for Cause {
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Ladder {
     pub tuning: Tuning,
-    /// All peers know the lowest rung. Others would wait for longer than for the next one.
-    knows_lowest: bool,
     /// The lease in the next datagrams, if it is not that of the timing.
     asked: Option<Duration>,
     /// The round trip that this lease allows for.
@@ -158,11 +151,6 @@ impl Protocol {
         if std::mem::replace(&mut self.ladder.tuning, tuning) != tuning {
             self.climb(now);
         }
-    }
-
-    /// Whether all peers know the lowest rung.
-    pub const fn allow_lowest_rung(&mut self, is_known: bool) {
-        self.ladder.knows_lowest = is_known;
     }
 
     /// The strain of each rung, if it changed.
@@ -218,12 +206,7 @@ impl Protocol {
             Tuning::Declared | Tuning::Fast => return (self.timing.lease, Cause::Declared),
             Tuning::UpTo(most) => most,
         };
-        let is_proven = ladder.knows_lowest && !most.is_zero() && ladder.strains[0].span >= PROVEN;
-        let floor = match (is_connected && is_calm, is_proven) {
-            (false, _) => (PAIRS, Cause::NoMulticast),
-            (true, false) => (CLOSE, Cause::Calm),
-            (true, true) => (0, Cause::Calm),
-        };
+        let floor = if is_connected && is_calm { (CLOSE, Cause::Calm) } else { (PAIRS, Cause::NoMulticast) };
         let needed = self.timing.risk + ladder.round_trip + self.timing.stall * 2;
         let far = (!ladder.round_trip.is_zero()).then(|| (self.rung_for(needed), Cause::RoundTrip));
         let held = ladder.strains.iter().enumerate().rfind(|(_, strain)| now < strain.held_until);
@@ -240,9 +223,6 @@ impl Protocol {
         let is_connected = self.pace.group.is_used && self.peers.values().all(connected);
         self.ladder.connected_since = is_connected.then(|| self.ladder.connected_since.unwrap_or(now));
         self.ladder.round_trip = self.needed_round_trip(now);
-        if self.ladder.strains[0].span < PROVEN && now >= self.incarnation.boot + PROVEN {
-            (self.ladder.strains[0], self.ladder.is_unsaved) = (Strain::WATCHED, true);
-        }
         let before = self.asked_lease();
         let (mut lease, _) = self.choose_lease(now, now >= self.current.accepted_at + CALM);
         if now < self.ladder.rises_at {
@@ -285,7 +265,7 @@ impl Protocol {
         let Timing { heartbeat, retry, risk, settle, .. } = self.timing;
         let is_connected = self.ladder.connected_since.is_some_and(|since| now >= since + settle);
         let (usual, interval) = if is_connected {
-            (self.timing.close().risk + retry / 2, heartbeat / 2)
+            (self.timing.close().risk + retry / 2, self.multicast_interval())
         } else {
             (risk + retry * 2, heartbeat)
         };
@@ -303,7 +283,7 @@ impl Protocol {
             self.ladder.rises_at = now + settle;
         }
         let before = self.ladder.strains;
-        self.ladder.strains[1..=rung.max(1)].iter_mut().for_each(|strain| strain.note(now, rung <= AT_ONCE));
+        self.ladder.strains[..=rung].iter_mut().for_each(|strain| strain.note(now, rung <= AT_ONCE));
         // A lossy network has an event every second, and the disk needs only the trend.
         let minute = |at: Instant| at.as_micros() / 60_000_000;
         let trend = |strain: &Strain| (strain.count.min(Strain::FREQUENT), minute(strain.ends));
@@ -324,7 +304,8 @@ impl Protocol {
 
     /// Time without a datagram after which this node asks the peer.
     pub(super) fn late_of(&self, peer: &Peer) -> Duration {
-        if self.is_close_lease(peer.contact.lease) { self.timing.close().late } else { self.timing.late }
+        let is_close = self.is_close_lease(peer.contact.lease);
+        if is_close { self.multicast_interval() + self.timing.heartbeat * 12 / 100 } else { self.timing.late }
     }
 }
 

@@ -13,7 +13,7 @@
 //! | `voters`, `crossed` | who the next voters are |
 //! | `recorded` | whether later voters run out of reach |
 //! | `incarnation`, `leave` | when this node begins anew, and how it leaves |
-//! | `pace`, `multicast` | when to send, and what |
+//! | `pace`, `multicast`, `bursts` | when to send, and what |
 //! | `pauses` | what follows a time without a quorum |
 //! | `calm` | whether a step has nothing to decide |
 //! | `ladder` | how long the next leases are |
@@ -26,6 +26,7 @@
 
 mod accept;
 mod alone;
+mod bursts;
 mod calm;
 mod crossed;
 mod hear;

@@ -7,7 +7,8 @@
 //! Each node sends one datagram to all others every half heartbeat, and nobody answers it: a peer's next one acknowledges
 //! it. That replaces the pairs of a node once it reaches two peers, and costs no more datagrams. The nodes take turns at
 //! even distances. So half of the peers have sent a quarter of a heartbeat after this node, and the acknowledgements of a
-//! majority are never older than three quarters of a heartbeat. In a pair they get one heartbeat old.
+//! majority are never older than three quarters of a heartbeat. In a pair they get one heartbeat old. Three nodes that are near each
+//! other send in `bursts` instead.
 //!
 //! Switches may drop multicast, some only after minutes (IGMP snooping without a querier, RFC 4541), and earlier builds
 //! listen for it only from nine nodes on. So each node reports whose multicast it receives, and two nodes that it does not
@@ -66,7 +67,10 @@ impl Protocol {
             self.climb(now);
         }
         let beats = now >= self.pace.group.due;
-        if beats {
+        let in_burst = beats.then(|| self.send_in_burst(now)).flatten();
+        if let Some((due, _)) = in_burst {
+            self.pace.group.due = due.max(now + self.timing.retry);
+        } else if beats {
             let group = &mut self.pace.group;
             let interval =
                 if group.is_used { self.timing.heartbeat / 2 } else { self.timing.heartbeat * (1 << group.tries) };
@@ -81,7 +85,11 @@ impl Protocol {
         if !beats && !self.peers.values().any(|peer| peer.owed.tell && self.is_reached(now, peer)) {
             return None;
         }
-        Some(self.compose_for_all(now))
+        let mut datagram = self.compose_for_all(now);
+        if in_burst.is_some_and(|(_, opens)| opens) {
+            self.open_burst(now, &mut datagram);
+        }
+        Some(datagram)
     }
 
     fn compose_for_all(&mut self, now: Instant) -> Multicast {
@@ -120,7 +128,7 @@ impl Protocol {
     fn use_group(&mut self, now: Instant, pays: bool) {
         if pays != self.pace.group.is_used {
             // The others learn at once that this node takes part.
-            self.pace.group = GroupPace { is_used: pays, due: now, tried_since: now, tries: 0 };
+            self.pace.group = GroupPace { is_used: pays, due: now, tried_since: now, ..GroupPace::default() };
         }
     }
 
@@ -168,6 +176,9 @@ impl Protocol {
 
     /// Moves this node's multicast towards its place in the round, which the first node by name begins.
     pub(super) fn keep_distance(&mut self, now: Instant, from: &NodeName) {
+        if self.follows_bursts(now) {
+            return;
+        }
         let lower: Vec<&NodeName> = self.peers.range(..self.me.clone()).map(|(name, _)| name).collect();
         let first = lower.iter().position(|name| self.hears_multicast(now, &self.peers[*name]));
         let Some(first) = first.filter(|first| lower[*first] == from && self.pace.group.is_used) else {

@@ -10,10 +10,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::bursts::LOCAL;
 use super::{Outgoing, Protocol, Tuning};
 use crate::digest::Digest;
 use crate::membership::heartbeat::{Flags, Heartbeat, PeerReport, Says};
 use crate::membership::peer::{Owed, Peer};
+use crate::membership::round_trips::NEAR;
 use crate::membership::rule::Rule;
 use crate::membership::view::{Configuration, ViewId};
 use crate::name::NodeName;
@@ -46,14 +48,18 @@ pub(super) fn drawn(next: Instant, now: Instant, distance: Duration, period: Dur
 }
 
 impl Protocol {
+    /// Number of nodes whose name comes before this one.
+    pub(super) fn place_of(&self, name: &NodeName) -> usize {
+        self.peers.keys().take_while(|peer| *peer < name).count() + usize::from(self.me < *name)
+    }
+
     /// Does the first of these two nodes send the heartbeats of their pair?
     ///
     /// It does if its name is lower and their distance odd, or if its name is higher and their distance even. So each
     /// node begins half of its pairs, and has the acknowledgements of a majority right after its heartbeat. With an
     /// even number of nodes, every second one would be one short, so it also begins the pair with the node before it.
     fn starts(&self, one: &NodeName, other: &NodeName) -> bool {
-        let place = |name: &NodeName| self.peers.range(..name.clone()).count() + usize::from(self.me < *name);
-        let (one, other) = (place(one), place(other));
+        let (one, other) = (self.place_of(one), self.place_of(other));
         let short = !self.peers.len().is_multiple_of(2) && one % 2 == 1;
         (one < other) == (one.abs_diff(other) % 2 == 1) || (short && one == other + 1)
     }
@@ -130,9 +136,11 @@ impl Protocol {
         // Nodes that know different peers may disagree on who begins. To a silent peer both send.
         let beats = !is_reached && (self.starts(&self.me, name) || self.is_silent(now, peer));
         let is_tuned = matches!(self.ladder.tuning, Tuning::UpTo(_)) && self.is_heard(now, peer);
+        let interval = is_reached.then(|| self.multicast_interval());
+        let near = if is_reached && self.has_bursts() { LOCAL } else { NEAR };
         let peer = self.peers.get_mut(name).expect("a peer");
         peer.owed.beat |= beats;
-        peer.owed.ask |= is_tuned && peer.round_trips.wants_sample(now, is_reached);
+        peer.owed.ask |= is_tuned && peer.round_trips.wants_sample(now, interval, near);
         peer.owed.tell |= is_reached && (peer.lacks_record() || peer.reported.disk != self.disk.tag);
         if is_reached && !self.bodies.eligibilities.contains_key(&peer.reported.eligibility) {
             (peer.owed.ask, peer.asked_at) = (true, Some(now));
@@ -264,7 +272,12 @@ impl Protocol {
             accepted: self.accepted_id(),
             before: self.current.before.as_ref().map(|view| view.id()),
             clean: self.current.clean,
-            known_clean: self.current.known_clean.iter().cloned().collect(),
+            // In a settled view all members are.
+            known_clean: if self.is_settled() {
+                Vec::new()
+            } else {
+                self.current.known_clean.iter().cloned().collect()
+            },
             settled: self.current.settled.iter().copied().collect(),
             eligibility: self.reported_eligibility(),
             peers: self.peers.iter().map(report).collect(),

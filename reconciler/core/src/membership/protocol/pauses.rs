@@ -168,7 +168,7 @@ impl Protocol {
         let is_new = self.pauses.last.is_none_or(|last| sent >= last.ended);
         if is_new && age >= self.asked_lease().min(self.timing.lease) + self.needed_round_trip(now) {
             // A stall began before the deadline that it missed, and after the last echo.
-            let is_own = stall > gap / 3;
+            let is_own = stall > (gap / 3).min(gap.saturating_sub(self.multicast_interval()) / 2);
             self.add_pause(Pause { ended: now, length: if is_own { (gap + stall) / 2 } else { gap }, is_own });
         }
         self.note_age(now, age);
@@ -211,7 +211,7 @@ impl Protocol {
     pub fn was_missed_for(&mut self, now: Instant, length: Duration) {
         if let Some(last) = self.pauses.last.filter(|last| last.length.is_zero() && !length.is_zero()) {
             self.add_pause(Pause { length, ..last });
-            self.note_age(now, length + self.timing.heartbeat / 2);
+            self.note_age(now, length + self.multicast_interval());
         }
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use super::bursts::Burst;
 use super::crossed::Tag;
 use super::pace::named;
 use super::{Forming, OnDisk};
@@ -234,6 +235,8 @@ pub(super) struct Pace {
     sent: VecDeque<(u64, Instant, Duration)>,
     pub beat_at: Instant,
     pub group: GroupPace,
+    /// All peers reply in bursts.
+    pub knows_bursts: bool,
     pub due: Instant,
     /// Until then no peer is late, and the lease is not at risk. It follows from the other state.
     #[serde(skip)]
@@ -250,6 +253,7 @@ pub(super) struct GroupPace {
     /// When this node last had a reason to expect that they arrive, and how many it has sent in vain since.
     pub tried_since: Instant,
     pub tries: u32,
+    pub burst: Burst,
 }
 
 impl Pace {
