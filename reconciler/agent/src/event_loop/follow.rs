@@ -3,12 +3,17 @@
 //! In: a step of the engine. Out: changes of the fence, tasks for the address worker, the step's actions. Not here: the state itself
 //! (`engine::host`), changes that other programs make (`host`).
 
+use std::time::Duration;
+
 use super::{EventLoop, Host, timed};
 use crate::system::clock;
 use rendezvip_core::engine::Step;
 use rendezvip_core::engine::action::Action;
 use rendezvip_core::engine::host::HostState;
 use rendezvip_core::vip::Vip;
+
+/// An extension of the lease by less is not worth a transaction in the kernel. Each burst of heartbeats brings one.
+const SLIGHT: Duration = Duration::from_millis(2);
 
 impl EventLoop {
     /// Carries out a step. The node tells the truth in its datagrams, because the kernel allows nothing by then that the new state
@@ -17,7 +22,9 @@ impl EventLoop {
         // Most steps at rest change nothing on the host but the end of the lease.
         let lease = std::mem::replace(&mut host.state.lease, wanted.lease);
         if lease <= wanted.lease && host.state == wanted {
-            if lease != wanted.lease {
+            if lease.zip(wanted.lease).is_some_and(|(old, new)| new < old + SLIGHT) {
+                host.state.lease = lease;
+            } else if lease != wanted.lease {
                 self.change_fence(host, &wanted);
                 self.choose_name();
             }
