@@ -47,6 +47,13 @@ pub enum Contender {
 /// Real-time priority and locked memory, which rendezvip uses by default.
 pub const TUNED: &str = "  vrrp_rt_priority 50\n  vrrp_rlimit_rttime 1000000\n  vrrp_no_swap\n";
 
+/// No limit for a start that takes seconds, and one announcement of each VIP.
+const RESTS_SOON: &str = "  vrrp_rt_priority 50\n  vrrp_rlimit_rttime 100000000\n  vrrp_no_swap\n  vrrp_garp_master_repeat 1\n  \
+    vrrp_garp_master_delay 0\n  vrrp_garp_lower_prio_repeat 0\n  vrrp_garp_lower_prio_delay 0\n";
+
+/// Maximum number of addresses in a VRRP advertisement. The others follow these.
+const ADVERTISED: usize = 20;
+
 /// keepalived with this configuration.
 pub fn keepalived(config: &Path) -> Command {
     let mut command = Command::new("keepalived");
@@ -219,15 +226,29 @@ pub struct Runner {
     /// The processes of keepalived and ucarp; rendezvip's are the cluster's.
     peers: BTreeMap<&'static str, Vec<Child>>,
     moves: usize,
+    /// See [`Runner::resting`].
+    rests_soon: bool,
 }
 
 impl Runner {
     /// Creates the segment and starts the contender on all nodes.
     pub fn new(contender: Contender, count: usize, family: Family) -> Result<Self, LabError> {
+        Self::start_all(contender, count, family, false)
+    }
+
+    /// The same for a cluster that no fault will strike, with settings that bring thousands of VIPs to rest within seconds. rendezvip
+    /// would repeat its announcements for 20 minutes. The nodes of keepalived would miss advertisements while they add addresses, and
+    /// take the VIPs from each other without end.
+    pub fn resting(contender: Contender, count: usize) -> Result<Self, LabError> {
+        Self::start_all(contender, count, Family::V4, count > ADVERTISED * NODES.len())
+    }
+
+    fn start_all(contender: Contender, count: usize, family: Family, rests_soon: bool) -> Result<Self, LabError> {
         let short = contender == Contender::RendezvipShort;
         let layout = Layout {
             fast: contender == Contender::RendezvipFast,
             heartbeat: short.then_some(Duration::from_millis(20)),
+            agent: if rests_soon { "announce: {refresh: 3000/s}\n".to_owned() } else { String::new() },
             ..Layout::default()
         };
         let cluster = Cluster::new(&NODES, layout)?;
@@ -235,8 +256,10 @@ impl Runner {
         let bystander = Bystander::start(cluster.segment.bystander(), "eth0", cluster.segment.bystander_addresses())?;
         let vips: BTreeSet<IpAddr> = (0..count).map(|number| family.vip(number)).collect();
         let peers = BTreeMap::new();
-        let mut runner = Self { contender, family, vips, client, bystander, cluster, peers, moves: 0 };
-        runner.focus(&runner.vips);
+        let mut runner = Self { contender, family, vips, client, bystander, cluster, peers, moves: 0, rests_soon };
+        if !rests_soon {
+            runner.focus(&runner.vips);
+        }
         if contender.is_ours() {
             let mut files = runner.cluster.base_manifests();
             files.push(("pools/web.yaml".to_owned(), runner.pool(None)));
@@ -318,6 +341,7 @@ impl Runner {
     fn keepalived(&self, name: &str) -> Result<Command, LabError> {
         let config = self.cluster.segment.node(name).disk().join("keepalived.conf");
         let (version, advert, more) = match self.contender {
+            Contender::KeepalivedTuned if self.rests_soon => (3, "0.05", RESTS_SOON),
             Contender::KeepalivedTuned => (3, "0.05", TUNED),
             Contender::KeepalivedShort => (3, "0.01", TUNED),
             // VRRP of IPv6 is version 3.
@@ -335,14 +359,14 @@ impl Runner {
                 // RFC 5798, section 5.2.9: the first is link-local.
                 addresses.insert(0, format!("fe80::{id}/64"));
             }
-            // Maximum number in a VRRP advert; the others follow these.
-            let excluded = addresses.split_off(addresses.len().min(20)).join("\n    ");
+            let excluded = addresses.split_off(addresses.len().min(ADVERTISED)).join("\n    ");
             let addresses = addresses.join("\n    ");
             text.push_str(&format!(
                 "vrrp_instance v{share} {{\n  state {state}\n  interface eth0\n  virtual_router_id {id}\n  \
                  priority {priority}\n  advert_int {advert}\n  virtual_ipaddress {{\n    {addresses}\n  }}\n"
             ));
-            if !excluded.is_empty() {
+            // A backup at rest does nothing with them.
+            if !excluded.is_empty() && (rank == 0 || !self.rests_soon) {
                 text.push_str(&format!("  virtual_ipaddress_excluded {{\n    {excluded}\n  }}\n"));
             }
             text.push_str("}\n");
@@ -476,12 +500,23 @@ impl Runner {
         Ok(before.iter().zip(after).map(|(before, after)| after - before).max().unwrap_or_default())
     }
 
-    /// The CPU time that each node's programs have taken, in nanoseconds.
-    pub fn cpu_times(&self) -> [u64; 3] {
-        NODES.map(|name| {
-            let peers = self.peers.get(name).into_iter().flatten().map(Child::id);
-            peers.chain(self.cluster.process(name)).map(|process| ran(&family(process))).sum()
-        })
+    /// The CPU time that the programs of all nodes take from now on, in nanoseconds. `None` if one of them ends or does nothing: the
+    /// kernel answers for the VIPs of a dead keepalived, too.
+    pub fn cpu_time_in(&self, span: Duration) -> Option<u64> {
+        let look = || {
+            NODES.map(|name| {
+                let peers = self.peers.get(name).into_iter().flatten().map(Child::id);
+                let processes = peers.chain(self.cluster.process(name)).flat_map(family);
+                processes.map(|process| (process, ran(&[process]))).collect::<BTreeMap<_, _>>()
+            })
+        };
+        let before = look();
+        std::thread::sleep(span);
+        let spent = |(before, after): (&BTreeMap<u32, u64>, BTreeMap<u32, u64>)| {
+            let spent = after.values().sum::<u64>().saturating_sub(before.values().sum());
+            (before.keys().eq(after.keys()) && spent > 0).then_some(spent)
+        };
+        before.iter().zip(look()).map(spent).sum()
     }
 
     /// Strikes the victim.

@@ -299,13 +299,14 @@ impl Bench {
     /// CPU time of idle nodes at the same packet rate.
     fn cpu(&mut self) -> Result<(), LabError> {
         const OVER: Duration = Duration::from_secs(15);
+        const TRIES: usize = 6;
         // Two rounds with the same build differ by up to a third.
-        for (vips, number) in [(FEW, 1), (FEW, 2), (FEW, 3), (FEW, 4), (MOST, 1)] {
+        for (vips, number) in [(MOST, 1), (FEW, 1), (FEW, 2), (FEW, 3), (FEW, 4)] {
             for contender in self.contenders.clone() {
                 if !matches!(contender, Contender::Rendezvip | Contender::KeepalivedTuned) {
                     continue;
                 }
-                let runner = Runner::new(contender, vips, Family::V4)?;
+                let runner = Runner::resting(contender, vips)?;
                 let some = runner.vips.iter().copied().step_by(vips.div_ceil(FEW)).collect();
                 runner.focus(&some);
                 let row = Row::new(contender.name(), report::CPU, vips, Family::V4.name(), number);
@@ -316,11 +317,10 @@ impl Bench {
                 runner.client.pause(true);
                 runner.bystander.pause(true);
                 std::thread::sleep(OVER);
-                let before = runner.cpu_times();
-                std::thread::sleep(OVER);
-                let spent: u64 =
-                    runner.cpu_times().iter().zip(before).map(|(after, before)| after.saturating_sub(before)).sum();
-                self.add(row.with("cpu_us", spent / 3_000).with("seconds", OVER.as_secs()))?;
+                self.add(match (0..TRIES).find_map(|_| runner.cpu_time_in(OVER)) {
+                    Some(spent) => row.with("cpu_us", spent / 3_000).with("seconds", OVER.as_secs()),
+                    None => row.with("never", 1),
+                })?;
             }
         }
         Ok(())
