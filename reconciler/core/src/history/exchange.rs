@@ -295,7 +295,7 @@ mod tests {
         let mails = Exchange::default().poll(Instant::ZERO, WallTime::default(), &journal);
         assert!(mails.len() > 2 && mails.iter().all(|mail| mail.bytes.len() < 700));
         mails.iter().for_each(|mail| list.hear(Instant::ZERO, &mail.bytes));
-        assert_eq!(list.due(), Instant::NEVER, "foca took something for a message");
+        assert!(!list.has_timers(), "foca took something for a message");
     }
 
     proptest! {

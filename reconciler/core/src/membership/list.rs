@@ -225,6 +225,12 @@ impl MemberList {
         }
     }
 
+    /// Whether foca has armed a timer, as it does once it knows another member.
+    #[cfg(test)]
+    pub fn has_timers(&self) -> bool {
+        !self.timers.is_empty()
+    }
+
     /// Messages for the next heartbeats, each with its recipient.
     pub fn take_messages(&mut self) -> Vec<(NodeName, Vec<u8>)> {
         std::mem::take(&mut self.outbox)
