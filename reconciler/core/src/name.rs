@@ -51,15 +51,11 @@ fn subdomain(text: &str) -> Result<(), NameError> {
     if text.len() > 253 {
         return Err(NameError::Long);
     }
-    let label = |label: &str| {
-        let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
-        !label.is_empty()
-            && label.len() <= 63
-            && label.bytes().all(inner)
-            && !label.starts_with('-')
-            && !label.ends_with('-')
+    let label = |label: &[u8]| {
+        let inner = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
+        label.len() <= 63 && label.iter().all(inner) && !matches!(label, [] | [b'-', ..] | [.., b'-'])
     };
-    if text.split('.').all(label) { Ok(()) } else { Err(NameError::NotSubdomain) }
+    if text.as_bytes().split(|b| *b == b'.').all(label) { Ok(()) } else { Err(NameError::NotSubdomain) }
 }
 
 fn host(text: &str) -> Result<(), NameError> {
@@ -83,6 +79,21 @@ fn start_of(text: &str) -> u64 {
     let mut start = [0; 8];
     start.iter_mut().zip(text.bytes()).for_each(|(to, from)| *to = from);
     u64::from_be_bytes(start)
+}
+
+/// Reads a name without a copy of its text. Each heartbeat names all nodes.
+struct Checked<Name>(fn(&str) -> Result<Name, NameError>);
+
+impl<Name> serde::de::Visitor<'_> for Checked<Name> {
+    type Value = Name;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Name, E> {
+        self.0(text).map_err(E::custom)
+    }
 }
 
 macro_rules! names {
@@ -165,7 +176,7 @@ macro_rules! names {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                Self::new(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+                deserializer.deserialize_str(Checked(Self::new))
             }
         }
     )*};

@@ -157,7 +157,9 @@ impl Heartbeat {
     /// # Panics
     /// Never: a heartbeat always serializes.
     pub fn to_bytes(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("a heartbeat serializes")
+        /// Enough for a heartbeat of a few nodes at rest.
+        const USUAL: usize = 512;
+        postcard::to_extend(self, Vec::with_capacity(USUAL)).expect("a heartbeat serializes")
     }
 
     /// The same in at most `limit` bytes. If not all bodies fit, the last ones are left out, and a receiver that lacks
