@@ -27,12 +27,14 @@ use rendezvip_core::vip::Vip;
 /// Interval between two counts while VIPs are watched.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-// include/uapi/linux/sock_diag.h, inet_diag.h
-const SOCK_DIAG_BY_FAMILY: u16 = 20;
+// include/uapi/linux/inet_diag.h
+/// Lists the sockets of both families in one pass. Each pass visits all buckets of the kernel's table, also without any connection.
+const TCPDIAG_GETSOCK: u16 = 18;
 /// Established, SYN received, FIN wait 1 and 2, close wait, last ACK and closing (include/net/tcp_states.h).
 const OPEN: u32 = 1 << 1 | 1 << 3 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
-/// Bytes of `struct inet_diag_req_v2`, of which all but the first eight are zero.
-const REQUEST: usize = 56;
+/// Bytes of `struct inet_diag_req`, and the place of its states. All others are zero.
+const REQUEST: usize = 60;
+const STATES: std::ops::Range<usize> = 52..56;
 
 // include/uapi/linux/netfilter/nfnetlink.h, nfnetlink_conntrack.h
 const CONNTRACK_GET: u16 = 1 << 8 | 1;
@@ -87,18 +89,15 @@ fn found(counts: &mut BTreeMap<Vip, usize>, address: IpAddr) {
 pub fn count(generation: Option<&Generation>) -> io::Result<Counts> {
     let mut counts = Counts::default();
     let mut sockets = Channel::open(NETLINK_SOCK_DIAG)?;
-    for family in [libc::AF_INET as u8, libc::AF_INET6 as u8] {
-        let mut request = [0; REQUEST];
-        (request[0], request[1]) = (family, libc::IPPROTO_TCP as u8);
-        request[4..8].copy_from_slice(&OPEN.to_ne_bytes());
-        // struct inet_diag_msg: the local address follows four bytes and both ports.
-        dump(&mut sockets, SOCK_DIAG_BY_FAMILY, &request, |body| {
-            let length = if body.first() == Some(&(libc::AF_INET as u8)) { 4 } else { 16 };
-            if let Some(local) = body.get(8..8 + length).and_then(address) {
-                found(&mut counts.vips, local.to_canonical());
-            }
-        })?;
-    }
+    let mut request = [0; REQUEST];
+    request[STATES].copy_from_slice(&OPEN.to_ne_bytes());
+    // struct inet_diag_msg: the local address follows four bytes and both ports.
+    dump(&mut sockets, TCPDIAG_GETSOCK, &request, |body| {
+        let length = if body.first() == Some(&(libc::AF_INET as u8)) { 4 } else { 16 };
+        if let Some(local) = body.get(8..8 + length).and_then(address) {
+            found(&mut counts.vips, local.to_canonical());
+        }
+    })?;
     let mut others = BTreeMap::new();
     // Where nothing tracks connections, nothing translates addresses.
     let is_empty = std::fs::read(TRACKED_COUNT).is_ok_and(|count| count == b"0\n");
