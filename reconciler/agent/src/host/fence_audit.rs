@@ -69,7 +69,8 @@ impl WantedFence {
             }
             for (names, wanted) in sets.iter().filter_map(|(names, wanted)| Some((names, (*wanted)?))) {
                 for (name, ipv4) in names.iter().zip([true, false]).filter(|(_, ipv4)| has_sets_of(family, *ipv4)) {
-                    if !reader.vips(name)?.iter().eq(wanted.iter().filter(|vip| vip.is_ipv4() == ipv4)) {
+                    let wanted: Vec<Vip> = wanted.iter().copied().filter(|vip| vip.is_ipv4() == ipv4).collect();
+                    if !reader.vips_like(name, &wanted)?.iter().eq(&wanted) {
                         return Ok(Some(format!("the set {name} of the nftables table {TABLE} has the wrong VIPs")));
                     }
                 }

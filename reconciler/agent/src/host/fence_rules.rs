@@ -21,7 +21,7 @@
 
 pub mod virtual_macs;
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::Ipv6Addr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ use super::device::Device;
 use super::nft::TABLE;
 use super::nft_messages::{
     ACCEPT, ACK, DELCHAIN, DELRULE, DELSETELEM, DELTABLE, DROP, Expressions, GOTO, JUMP, LINK, META_MARK, NETWORK,
-    NEWSETELEM, REGISTER, RETURN, SET_TIMEOUT, SYN, Set, TRANSPORT, TYPE_INTEGER, Transaction,
+    NEWSETELEM, REGISTER, RETURN, SET_TIMEOUT, SYN, Set, TRANSPORT, TYPE_INTEGER, Transaction, put_key,
 };
 use super::nfta;
 use crate::system::clock::LeaseEnd;
@@ -302,10 +302,7 @@ impl Batch {
                     w.nest(nfta::SET_ELEM_LIST_ELEMENTS, |w| {
                         for vip in rest.by_ref().take(MAX_ELEMENTS) {
                             w.nest(nfta::LIST_ELEM, |w| {
-                                w.nest(nfta::SET_ELEM_KEY, |w| match vip.address() {
-                                    IpAddr::V4(v4) => w.put(nfta::DATA_VALUE, &v4.octets()),
-                                    IpAddr::V6(v6) => w.put(nfta::DATA_VALUE, &v6.octets()),
-                                });
+                                put_key(w, vip.address());
                                 if message == NEWSETELEM {
                                     // NFTNL_UDATA_SET_ELEM_COMMENT: `nft list` prints the key itself as a number.
                                     let comment = vip.to_string();

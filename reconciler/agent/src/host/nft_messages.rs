@@ -9,6 +9,7 @@
 //! Numbers: include/uapi/linux/netfilter/nfnetlink.h, nf_tables.h and include/uapi/linux/netfilter.h.
 #![expect(missing_docs, reason = "constants have the kernel's own names")]
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use super::nfta;
@@ -240,6 +241,14 @@ impl Transaction {
             }
         }
     }
+}
+
+/// Writes an address as the key of a set's element.
+pub fn put_key(writer: &mut Writer, address: IpAddr) {
+    writer.nest(nfta::SET_ELEM_KEY, |w| match address {
+        IpAddr::V4(v4) => w.put(nfta::DATA_VALUE, &v4.octets()),
+        IpAddr::V6(v6) => w.put(nfta::DATA_VALUE, &v6.octets()),
+    });
 }
 
 /// The expressions of a rule, in the order of evaluation. A rule ends at the first that does not match.

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::nft_messages::{GETRULE, GETSET, GETSETELEM, GETTABLE, NEWRULE, Transaction, message_type};
+use super::nft_messages::{GETRULE, GETSET, GETSETELEM, GETTABLE, NEWRULE, Transaction, message_type, put_key};
 use super::nfta;
 use super::tlv::{Channel, NLM_F_ACK, NLM_F_DUMP, Writer, address, attribute, attributes, messages, text};
 use rendezvip_core::vip::Vip;
@@ -16,6 +16,9 @@ use rendezvip_core::wire::ethernet::MacAddr;
 
 /// NFT_TABLE_F_DORMANT: no packet passes the table's chains.
 const DORMANT: u8 = 1;
+
+/// Maximum number of elements that are looked up one by one. Each has a reply of its own, and all must fit the socket's buffer.
+const MAX_LOOKUPS: usize = 16;
 
 /// The number of rules by family and chain.
 pub type Rules = BTreeMap<(u8, String), usize>;
@@ -78,32 +81,62 @@ impl Reader<'_> {
 
     /// The addresses in a set.
     pub fn vips(&mut self, set: &str) -> io::Result<BTreeSet<Vip>> {
-        let (mut vips, mut is_empty) = (Vec::new(), false);
-        // A dump visits each bucket of a set, also of an empty one. Recent kernels tell the number of elements.
-        self.ask(GETSET, NLM_F_ACK, Some(set), |body| {
-            is_empty = body.get(4..).and_then(|rest| attribute(rest, nfta::SET_COUNT)) == Some(&[0; 4]);
-        })?;
-        if !is_empty {
-            self.ask(GETSETELEM, NLM_F_DUMP, Some(set), |body| {
-                vips.extend(vips_in(body.get(4..).unwrap_or_default()))
-            })?;
+        self.vips_like(set, &[])
+    }
+
+    /// The same, and faster if it has exactly these few. A dump visits each bucket of a set, also of an empty one.
+    pub fn vips_like(&mut self, set: &str, expected: &[Vip]) -> io::Result<BTreeSet<Vip>> {
+        let mut vips = Vec::new();
+        if expected.len() <= MAX_LOOKUPS && self.count(set)? == Some(expected.len()) {
+            if !expected.is_empty() {
+                let keys = |writer: &mut Writer| put_keys(writer, expected);
+                self.ask_with(GETSETELEM, NLM_F_ACK, Some(set), keys, |body| {
+                    vips.extend(vips_in(attributes_of(body)))
+                })?;
+            }
+            if vips == expected {
+                return Ok(vips.into_iter().collect());
+            }
         }
+        self.ask(GETSETELEM, NLM_F_DUMP, Some(set), |body| vips.extend(vips_in(attributes_of(body))))?;
         Ok(vips.into_iter().collect())
+    }
+
+    /// The number of elements in a set. Only recent kernels tell it.
+    fn count(&mut self, set: &str) -> io::Result<Option<usize>> {
+        let mut count = None;
+        self.ask(GETSET, NLM_F_ACK, Some(set), |body| {
+            let bytes = attribute(attributes_of(body), nfta::SET_COUNT).and_then(|it| it.try_into().ok());
+            count = bytes.map(|bytes| u32::from_be_bytes(bytes) as usize);
+        })?;
+        Ok(count)
     }
 
     /// The MAC addresses in a set.
     pub fn macs(&mut self, set: &str) -> io::Result<BTreeSet<MacAddr>> {
         let mut macs = BTreeSet::new();
         self.ask(GETSETELEM, NLM_F_DUMP, Some(set), |body| {
-            macs.extend(keys_in(body.get(4..).unwrap_or_default()).filter_map(|key| key.try_into().ok().map(MacAddr)));
+            macs.extend(keys_in(attributes_of(body)).filter_map(|key| key.try_into().ok().map(MacAddr)));
         })?;
         Ok(macs)
     }
 
-    fn ask(&mut self, kind: u16, flags: u16, set: Option<&str>, mut each: impl FnMut(&[u8])) -> io::Result<()> {
+    fn ask(&mut self, kind: u16, flags: u16, set: Option<&str>, each: impl FnMut(&[u8])) -> io::Result<()> {
+        self.ask_with(kind, flags, set, |_| {}, each)
+    }
+
+    fn ask_with(
+        &mut self,
+        kind: u16,
+        flags: u16,
+        set: Option<&str>,
+        more: impl FnOnce(&mut Writer),
+        mut each: impl FnMut(&[u8]),
+    ) -> io::Result<()> {
         let place = |writer: &mut Writer| {
             writer.put_str(nfta::TABLE_NAME, self.table);
             set.iter().for_each(|set| writer.put_str(nfta::SET_ELEM_LIST_SET, set));
+            more(writer);
         };
         match self.channel.ask(message_type(kind), flags, &[self.family, 0, 0, 0], place, |it| each(it.body)) {
             // Each renewal of the lease marks running dumps as interrupted, and changes nothing that they list.
@@ -111,6 +144,17 @@ impl Reader<'_> {
             other => other,
         }
     }
+}
+
+/// A message without its fixed part.
+fn attributes_of(body: &[u8]) -> &[u8] {
+    body.get(4..).unwrap_or_default()
+}
+
+fn put_keys(writer: &mut Writer, vips: &[Vip]) {
+    writer.nest(nfta::SET_ELEM_LIST_ELEMENTS, |writer| {
+        vips.iter().for_each(|vip| writer.nest(nfta::LIST_ELEM, |writer| put_key(writer, vip.address())));
+    });
 }
 
 /// The keys in the attributes of a message about a set's elements.

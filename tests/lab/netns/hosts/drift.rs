@@ -141,6 +141,10 @@ fn changed_fence_differs() {
             fence.interfaces(&interfaces).unwrap();
             fence.follow(&state).unwrap();
             let wanted = WantedFence::new(&state, interfaces.clone(), fence.coverage());
+            for held in [&vips[1..], &vips[1..2], &vips] {
+                let other = WantedFence::new(&host(&vips, held, PATIENCE), interfaces.clone(), fence.coverage());
+                assert!(other.compare().is_err_and(|it| it.contains("held4")), "{held:?}: {:?}", other.compare());
+            }
             for (change, part) in [
                 ("flush chain netdev rendezvip ingress-va", "ingress-va"),
                 ("flush set netdev rendezvip guarded6", "guarded6"),
