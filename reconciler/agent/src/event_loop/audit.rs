@@ -5,21 +5,21 @@
 
 use std::time::Duration;
 
+use rendezvip_core::time::Instant;
+
 use super::{EventLoop, Host};
 use crate::host::address_worker::Task;
 use crate::host::fence_audit::WantedFence;
 use crate::segment::gossip::Gossip;
 use crate::shared::inlet::Repair;
 use crate::shared::message::{Message, Wanted};
-use crate::system::clock;
 
-/// Interval between two offers. The other threads compare only what is due.
-const OFFER_EVERY: Duration = Duration::from_secs(1);
+/// Minimum time between two offers, which go with reports. The other threads compare only what is due.
+const OFFER_EVERY: Duration = Duration::from_millis(500);
 
 impl EventLoop {
     /// Offers the wanted state for comparison. The offers end with the event loop, so no repair undoes the work of a stopping daemon.
-    pub(super) fn offer_audit(&mut self, host: &mut Host) {
-        let at = clock::now();
+    pub(super) fn offer_audit(&mut self, host: &mut Host, at: Instant) {
         if at < host.audit_at {
             return;
         }

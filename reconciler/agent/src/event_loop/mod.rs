@@ -348,7 +348,6 @@ impl EventLoop {
             host.report_pending = true;
         }
         self.update_goodbye(host);
-        self.offer_audit(host);
         self.report(host);
     }
 
@@ -567,6 +566,8 @@ impl EventLoop {
                 self.shared.send(Message::Took(takeovers));
             }
             self.shared.send(Message::Report(Box::new(self.engine.report(now))));
+            // The reconcile loop is awake now.
+            self.offer_audit(host, now);
         }
     }
 }
