@@ -31,6 +31,8 @@ pub struct StatusHistory {
     members: BTreeMap<NodeName, (MemberState, WallTime)>,
     /// The latest report, and the status of the VIPs that follows from it.
     last: Option<(Arc<Report>, Arc<Vec<VipStatus>>)>,
+    /// Those of these VIPs that need attention. Each report would search thousands otherwise.
+    troubled: Vec<VipStatus>,
 }
 
 impl StatusHistory {
@@ -41,7 +43,7 @@ impl StatusHistory {
         let last = self.last.take().filter(|(last, _)| report.has_same_vips(last));
         let is_new = last.is_none();
         let mut snapshot = match last {
-            Some((_, vips)) => report.snapshot_with(vips, now, conditions),
+            Some((_, vips)) => report.snapshot_with(vips, &self.troubled, now, conditions),
             None => report.snapshot(now, conditions),
         };
         for member in &mut snapshot.members {
@@ -57,6 +59,12 @@ impl StatusHistory {
         }
         if is_new {
             self.add_owners(now, report, &mut snapshot);
+            self.troubled = snapshot
+                .vips
+                .iter()
+                .filter(|vip| files::needs_attention(vip) || vip.desired.is_none())
+                .cloned()
+                .collect();
         }
         self.last = Some((report.clone(), snapshot.vips.clone()));
         snapshot
@@ -69,7 +77,7 @@ impl StatusHistory {
 
     /// Adds the conditions of the VIPs to a snapshot, for `rendezvip status`.
     pub fn add_vip_conditions(&mut self, snapshot: &mut Snapshot) {
-        snapshot.conditions = files::with_vips(snapshot);
+        snapshot.conditions = files::with_vips(snapshot, &self.troubled);
         carry_over(&self.published_conditions, &mut snapshot.conditions);
         self.published_conditions.clone_from(&snapshot.conditions);
     }

@@ -549,7 +549,8 @@ impl Report {
 
     /// The status of the cluster. The reconcile loop keeps the conditions and the times in `since`.
     pub fn snapshot(&self, at: WallTime, conditions: Vec<Condition>) -> Snapshot {
-        self.snapshot_with(Arc::new(self.vips(at)), at, conditions)
+        let vips = Arc::new(self.vips(at));
+        self.snapshot_with(vips.clone(), &vips, at, conditions)
     }
 
     /// The status of all VIPs, ordered by pool and address.
@@ -599,13 +600,19 @@ impl Report {
         self.generation.as_ref().filter(|_| is_in_force).map_or(name, |generation| generation.digest())
     }
 
-    /// The status of the cluster with these VIPs.
-    pub fn snapshot_with(&self, vips: Arc<Vec<VipStatus>>, at: WallTime, mut conditions: Vec<Condition>) -> Snapshot {
+    /// The status of the cluster with these VIPs. `troubled` has at least those without an owner.
+    pub fn snapshot_with(
+        &self,
+        vips: Arc<Vec<VipStatus>>,
+        troubled: &[VipStatus],
+        at: WallTime,
+        mut conditions: Vec<Condition>,
+    ) -> Snapshot {
         conditions.sort_by_key(|condition| condition.kind);
         let generation = self.generation.as_ref();
         let undefined = self.undefined_checks();
         let mut last_owned: BTreeMap<&NodeName, BTreeSet<Vip>> = BTreeMap::new();
-        for vip in vips.iter().take_while(|_| !self.last_owners.is_empty()).filter(|vip| vip.desired.is_none()) {
+        for vip in troubled.iter().filter(|vip| vip.desired.is_none()) {
             if let Some(node) = self.last_owners.get(&vip.vip) {
                 last_owned.entry(node).or_default().insert(vip.vip);
             }

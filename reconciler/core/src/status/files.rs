@@ -409,7 +409,7 @@ fn of_whole(snapshot: &Snapshot, kind: ConditionType) -> Option<&Condition> {
 }
 
 /// Whether the VIP has a problem or is moving.
-pub(super) fn needs_attention(vip: &VipStatus) -> bool {
+pub fn needs_attention(vip: &VipStatus) -> bool {
     vip.state != VipState::Held || vip.note.is_some()
 }
 
@@ -445,8 +445,9 @@ fn all_held(vips: usize) -> String {
 
 /// The conditions of the cluster including its VIPs, as [`parse`] reads them from the files: not ready while a VIP needs
 /// attention, stalled if that does not end by itself. A condition that already reports a problem stays as it is.
-pub fn with_vips(snapshot: &Snapshot) -> Vec<Condition> {
-    let of_vips = pool_conditions(snapshot, &snapshot.vips, snapshot.at);
+/// `troubled` has at least the VIPs that need attention.
+pub fn with_vips(snapshot: &Snapshot, troubled: &[VipStatus]) -> Vec<Condition> {
+    let of_vips = pool_conditions(snapshot, troubled, snapshot.at);
     let with = |own: &Condition| {
         let mut worse = of_vips.iter().filter(|it| it.kind == own.kind && it.is_bad() && !own.is_bad());
         worse.next().unwrap_or(own).clone()

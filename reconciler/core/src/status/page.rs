@@ -49,7 +49,7 @@ pub(super) fn render(snapshot: &Snapshot, changed: WallTime, web: Option<&str>) 
     }
     if !snapshot.conditions.is_empty() {
         page.add("\n## Conditions\n\n| condition | status | reason | message |\n| --- | --- | --- | --- |\n", &[]);
-        for Condition { kind, status, reason, message, .. } in with_vips(snapshot) {
+        for Condition { kind, status, reason, message, .. } in with_vips(snapshot, &snapshot.vips) {
             let message = Markdown::sentence(&message);
             page.add("| {} | {} | {} | {} |\n", &[&format!("{kind:?}"), &status, &reason, &message]);
         }
