@@ -301,7 +301,7 @@ impl Bench {
         const OVER: Duration = Duration::from_secs(15);
         const TRIES: usize = 6;
         // Two rounds with the same build differ by up to a third.
-        for (vips, number) in [(MOST, 1), (FEW, 1), (FEW, 2), (FEW, 3), (FEW, 4)] {
+        for (vips, number) in (1..=4).flat_map(|number| [(MOST, number), (FEW, number)]) {
             for contender in self.contenders.clone() {
                 if !matches!(contender, Contender::Rendezvip | Contender::KeepalivedTuned) {
                     continue;
