@@ -42,7 +42,7 @@ pub const MORE: [&str; 6] = ["edge-a", "edge-b", "edge-c", "edge-d", "edge-e", "
 pub const VIPS: usize = 9;
 
 /// The address of the default gateway.
-const GATEWAY: [u8; 4] = [10, 99, 0, 1];
+pub const GATEWAY: [u8; 4] = [10, 99, 0, 1];
 
 /// The epoch of the first incarnations.
 const BOOT: u64 = 1_700_000_000_000;

@@ -1,5 +1,6 @@
 //! How often the nodes send, and which stalls their leases survive, with multicast and without it.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use rendezvip_core::engine::event::Event;
@@ -8,7 +9,7 @@ use rendezvip_core::membership::protocol::Forming;
 use rendezvip_core::sim::{Faults, Options, run};
 use rendezvip_core::wire::extension::Kind;
 
-use super::lan::{Lan, MORE, VIPS, WEB, generation, generation_where};
+use super::lan::{GATEWAY, Lan, MORE, NAMES, VIPS, WEB, generation, generation_where, generation_with};
 
 const DECLARED: Failover = Failover::declared(Duration::from_millis(100), Profile::Default);
 
@@ -99,6 +100,23 @@ fn resting_node_seldom_wakes_or_decides() {
     let (wakes, reviews) = (wakes(&mut lan), (lan.reviews(0) - before) / 10);
     assert!(wakes.iter().all(|wakes| (14..20).contains(wakes)), "{wakes:?} wakes a second");
     assert!((1..=5).contains(&reviews), "{reviews} steps a second decide");
+}
+
+/// With so many VIPs, a node never runs out of owners to probe.
+#[test]
+fn owner_probes_wake_no_node() {
+    let many = WEB.replace("10.99.1.9", "10.99.1.200");
+    let (mut lan, generation) = (Lan::new(), generation_with(1, &NAMES, &many));
+    lan.passes_multicast = true;
+    lan.add_gateway();
+    (0..3).for_each(|node| lan.step(node, Event::MayForm(generation.names(), Forming::All)));
+    lan.load(&generation);
+    lan.run(Duration::from_secs(120));
+    lan.asked.clear();
+    let wakes = wakes(&mut lan);
+    let probes = lan.asked.iter().filter(|(node, asked)| *node == 0 && *asked != IpAddr::from(GATEWAY)).count();
+    assert!((16..=20).contains(&probes), "{probes} probes in ten seconds");
+    assert!(wakes.iter().all(|wakes| *wakes <= 15), "{wakes:?} wakes a second");
 }
 
 #[test]

@@ -59,8 +59,8 @@ struct Watch {
 /// Checks the VIPs of other nodes.
 #[derive(Debug)]
 pub struct Resolver {
-    /// Minimum time between two questions.
-    pause: Duration,
+    /// Maximum number of questions a second. They may leave together, which costs less CPU time.
+    rate: u32,
     free_at: Instant,
     watched: BTreeMap<Vip, Watch>,
     /// Questions by the time at which they are due. Overdue ones stay in that order.
@@ -75,7 +75,7 @@ impl Resolver {
     /// Checks nothing yet, and asks at most `rate` questions a second.
     pub fn new(rate: u32) -> Self {
         Self {
-            pause: Duration::from_secs(1) / rate.max(1),
+            rate: rate.max(1),
             free_at: Instant::ZERO,
             watched: BTreeMap::new(),
             questions: BTreeSet::new(),
@@ -150,15 +150,18 @@ impl Resolver {
         }
         let mut asked = Vec::new();
         while self.free_at <= now
+            && asked.len() < self.rate as usize
             && let Some(vip) = take_due(&mut self.questions, now)
         {
             if let Some(watch) = self.watched.get_mut(&vip) {
-                self.free_at = now + self.pause;
                 (watch.awaiting, watch.owner_answered, watch.other_answered) = (true, false, None);
                 watch.due = now + PATIENCE;
                 self.answers.insert((watch.due, vip));
                 asked.push((watch.expected.iface.clone(), vip));
             }
+        }
+        if !asked.is_empty() {
+            self.free_at = now + Duration::from_secs(1) * asked.len() as u32 / self.rate;
         }
         asked
     }
@@ -291,7 +294,7 @@ mod tests {
         let asked = run(&mut resolver, 60, |_| vec![(OWNER, ClaimKind::Answered)]);
         assert_eq!(asked.iter().map(|(_, vip)| *vip).collect::<BTreeSet<_>>().len(), 100);
         assert_eq!(asked.len(), 100);
-        assert!(asked.windows(2).all(|pair| pair[1].0 - pair[0].0 >= 100), "{asked:?}");
+        assert!(asked.windows(11).all(|some| some[10].0 - some[0].0 >= 1_000), "{asked:?}");
         assert!(asked[99].0 <= 12_000, "{asked:?}");
     }
 

@@ -29,6 +29,9 @@ const PROBE_AGAIN: Duration = Duration::from_secs(2);
 /// Maximum number of probes a second for VIPs of other owners, so that they are few among the frames at rest.
 const OWNER_PROBES: u32 = 2;
 
+/// How long these probes wait for a step that comes anyway. A node with hundreds of VIPs sends them without end.
+const OWNER_PROBES_WAIT: Duration = Duration::from_millis(200);
+
 /// Frames to send, each on its interface.
 pub(super) type Frames = Vec<(InterfaceName, Frame)>;
 
@@ -339,7 +342,7 @@ impl Announcer {
             self.schedule.next_deadline(),
             self.conflicts.next_deadline(),
             self.prober.next_deadline(has_room_at),
-            self.resolver.next_deadline().map(|due| due.max(has_room_at)),
+            self.resolver.next_deadline().map(|due| (due + OWNER_PROBES_WAIT).max(has_room_at)),
         ];
         deadlines.into_iter().flatten().min().unwrap_or(Instant::NEVER)
     }
