@@ -729,7 +729,8 @@ impl Worker {
     fn start(&self, home_of: &str) -> Result<(OwnedFd, OwnedFd), Problem> {
         let mut command = Command::new(&self.config.program);
         command.arg(protocol::COMMAND).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        command.env_clear().env("HOME", home(&self.config, home_of)).current_dir("/");
+        // The child changes its directory itself. With `current_dir`, a static build forks, which copies the daemon's page tables.
+        command.env_clear().env("HOME", home(&self.config, home_of));
         command.env("PATH", std::env::var_os("PATH").unwrap_or_else(|| PROGRAMS.into()));
         for name in ["https_proxy", "http_proxy", "no_proxy", "HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY"] {
             command.envs(std::env::var_os(name).map(|value| (name, value)));

@@ -38,7 +38,7 @@ pub fn main(operation: Option<&str>) -> ExitCode {
     // A new session has no terminal on which a program could ask for a password, and a single group to kill.
     let _ = nix::unistd::setsid();
     let mut line = String::new();
-    if std::io::stdin().lock().read_line(&mut line).is_err() {
+    if std::env::set_current_dir("/").is_err() || std::io::stdin().lock().read_line(&mut line).is_err() {
         return ExitCode::FAILURE;
     }
     let Ok(request) = serde_json::from_str::<Request>(&line) else { return ExitCode::FAILURE };
