@@ -20,7 +20,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// Comparisons up to this cost have the shortest interval.
 const CHEAP: Duration = Duration::from_millis(3);
 /// Any further cost lengthens the interval by this factor, so that thousands of VIPs take hardly more of a CPU than a few.
-const INTERVAL_PER_COST: u32 = 4_000;
+const INTERVAL_PER_COST: u32 = 10_000;
 /// Delay of the comparison that verifies a repair.
 const VERIFY_AFTER: Duration = Duration::from_secs(1);
 /// A difference lasts if every comparison has found one for this long.
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn costly_comparisons_are_rarer() {
-        for (cost_ms, interval) in [(0, 5), (3, 5), (10, 33), (500, 60)] {
+        for (cost_ms, interval) in [(0, 5), (3, 5), (6, 35), (500, 60)] {
             let mut ledger = Ledger::default();
             ledger.record(at(0), Part::Addresses, Ok(()), Duration::from_millis(cost_ms));
             assert_eq!((0..).find(|second| ledger.is_due(at(*second), Part::Addresses)), Some(interval));
