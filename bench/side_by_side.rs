@@ -298,7 +298,9 @@ impl Bench {
 
     /// CPU time of idle nodes at the same packet rate.
     fn cpu(&mut self) -> Result<(), LabError> {
-        const OVER: Duration = Duration::from_secs(15);
+        const SETTLE: Duration = Duration::from_secs(15);
+        /// The longest interval between two audits. A shorter time could miss them in every round.
+        const OVER: Duration = Duration::from_secs(60);
         const TRIES: usize = 6;
         // Two rounds with the same build differ by up to a third.
         for (vips, number) in (1..=4).flat_map(|number| [(MOST, number), (FEW, number)]) {
@@ -316,7 +318,7 @@ impl Bench {
                 }
                 runner.client.pause(true);
                 runner.bystander.pause(true);
-                std::thread::sleep(OVER);
+                std::thread::sleep(SETTLE);
                 self.add(match (0..TRIES).find_map(|_| runner.cpu_time_in(OVER)) {
                     Some(spent) => row.with("cpu_us", spent / 3_000).with("seconds", OVER.as_secs()),
                     None => row.with("never", 1),
