@@ -17,10 +17,8 @@ pub const CODE: &str = "RV0360";
 /// Bounds of the interval between two comparisons of a part.
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
-/// Comparisons up to this cost have the shortest interval.
-const CHEAP: Duration = Duration::from_millis(3);
-/// Any further cost lengthens the interval by this factor, so that thousands of VIPs take hardly more of a CPU than a few.
-const INTERVAL_PER_COST: u32 = 10_000;
+/// Between these bounds, the comparisons of a part take a thousandth of a CPU.
+const INTERVAL_PER_COST: u32 = 1_000;
 /// Delay of the comparison that verifies a repair.
 const VERIFY_AFTER: Duration = Duration::from_secs(1);
 /// A difference lasts if every comparison has found one for this long.
@@ -133,10 +131,7 @@ impl Ledger {
         };
         let interval = match state {
             State::Differs { .. } => VERIFY_AFTER,
-            _ => {
-                MIN_INTERVAL
-                    + cost.saturating_sub(CHEAP).saturating_mul(INTERVAL_PER_COST).min(MAX_INTERVAL - MIN_INTERVAL)
-            }
+            _ => cost.saturating_mul(INTERVAL_PER_COST).clamp(MIN_INTERVAL, MAX_INTERVAL),
         };
         let found = entry.found + u64::from(change == Some(Change::Found));
         *entry = Entry { state, due: now + interval, unchecked: Duration::ZERO, found };
@@ -213,7 +208,7 @@ mod tests {
 
     #[test]
     fn costly_comparisons_are_rarer() {
-        for (cost_ms, interval) in [(0, 5), (3, 5), (6, 35), (500, 60)] {
+        for (cost_ms, interval) in [(0, 5), (20, 20), (500, 60)] {
             let mut ledger = Ledger::default();
             ledger.record(at(0), Part::Addresses, Ok(()), Duration::from_millis(cost_ms));
             assert_eq!((0..).find(|second| ledger.is_due(at(*second), Part::Addresses)), Some(interval));
