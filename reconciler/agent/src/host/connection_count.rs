@@ -28,11 +28,11 @@ use rendezvip_core::vip::Vip;
 const INTERVAL: Duration = Duration::from_secs(2);
 
 // include/uapi/linux/inet_diag.h
-/// Lists the sockets of both families in one pass. Each pass visits all buckets of the kernel's table, also without any connection.
+/// Lists the sockets of both families in one pass. Each pass visits all buckets of the kernel's table, even on an idle host.
 const TCPDIAG_GETSOCK: u16 = 18;
 /// Established, SYN received, FIN wait 1 and 2, close wait, last ACK and closing (include/net/tcp_states.h).
 const OPEN: u32 = 1 << 1 | 1 << 3 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
-/// Bytes of `struct inet_diag_req`, and the place of its states. All others are zero.
+/// Size of `struct inet_diag_req`, and the position of `idiag_states`. All other bytes are zero.
 const REQUEST: usize = 60;
 const STATES: std::ops::Range<usize> = 52..56;
 

@@ -84,7 +84,7 @@ impl Reader<'_> {
         self.vips_like(set, &[])
     }
 
-    /// The same, and faster if it has exactly these few. A dump visits each bucket of a set, also of an empty one.
+    /// The addresses in a set. Avoids a dump if a small set has exactly the `expected` ones: a dump visits every bucket, even empty ones.
     pub fn vips_like(&mut self, set: &str, expected: &[Vip]) -> io::Result<BTreeSet<Vip>> {
         let mut vips = Vec::new();
         if expected.len() <= MAX_LOOKUPS && self.count(set)? == Some(expected.len()) {

@@ -22,7 +22,7 @@ pub struct Traffic {
     /// Bytes received and sent, by interface.
     counters: BTreeMap<String, [u64; 2]>,
     told: u64,
-    /// Opening it again would take as long as reading it.
+    /// Stays open, because opening the file costs as much as reading it.
     file: Option<File>,
 }
 

@@ -31,7 +31,7 @@ pub struct StatusHistory {
     members: BTreeMap<NodeName, (MemberState, WallTime)>,
     /// The latest report, and the status of the VIPs that follows from it.
     last: Option<(Arc<Report>, Arc<Vec<VipStatus>>)>,
-    /// Those of these VIPs that need attention. Each report would search thousands otherwise.
+    /// The VIPs in `last` that need attention or have no owner. Otherwise each report would search all VIPs.
     troubled: Vec<VipStatus>,
 }
 

@@ -59,7 +59,7 @@ struct Watch {
 /// Checks the VIPs of other nodes.
 #[derive(Debug)]
 pub struct Resolver {
-    /// Maximum number of questions a second. They may leave together, which costs less CPU time.
+    /// Limit for the average number of questions a second. One batch may have as many, which saves CPU time.
     rate: u32,
     free_at: Instant,
     watched: BTreeMap<Vip, Watch>,
@@ -72,7 +72,7 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// Checks nothing yet, and asks at most `rate` questions a second.
+    /// Checks nothing yet, and asks at most `rate` questions a second on average.
     pub fn new(rate: u32) -> Self {
         Self {
             rate: rate.max(1),

@@ -26,10 +26,10 @@ const FREE_FOR: Duration = Duration::from_secs(1);
 /// Interval between probes of a VIP that a foreign host claims.
 const PROBE_AGAIN: Duration = Duration::from_secs(2);
 
-/// Maximum number of probes a second for VIPs of other owners, so that they are few among the frames at rest.
+/// Limit for the average number of probes a second for VIPs of other owners, so that they are few among the frames at rest.
 const OWNER_PROBES: u32 = 2;
 
-/// How long these probes wait for a step that comes anyway. A node with hundreds of VIPs sends them without end.
+/// Maximum delay of these probes, so that they need no wake-up of their own. A node with hundreds of VIPs probes continuously.
 const OWNER_PROBES_WAIT: Duration = Duration::from_millis(200);
 
 /// Frames to send, each on its interface.
