@@ -40,6 +40,7 @@ impl Auditor {
     /// Audits the parts that are due.
     pub fn audit(&mut self, wanted: Wanted) {
         self.audit.ledger().age(clock::now());
+        self.audit.ledger().set_vips(wanted.vips);
         self.audit.check(Part::Multicast, || {
             let comparison = match &wanted.multicast {
                 None => Ok(()),

@@ -30,7 +30,8 @@ impl EventLoop {
         // A host that lacks the node's address has a note of its own.
         let has_interface = self.multicast_interface().is_some();
         let multicast = self.gossip.membership().filter(|_| has_interface);
-        self.shared.send(Message::Audit(Box::new(Wanted { at, fence, multicast })));
+        let vips = host.state.guarded.as_ref().map_or(0, |guarded| guarded.len());
+        self.shared.send(Message::Audit(Box::new(Wanted { at, vips, fence, multicast })));
     }
 
     pub(super) fn repair(&mut self, repair: Repair) {

@@ -75,6 +75,8 @@ pub enum Message {
 pub struct Wanted {
     /// The time at which this was true.
     pub at: Instant,
+    /// The number of declared VIPs.
+    pub vips: usize,
     /// `None` if the kernel can have no fence.
     pub fence: Option<WantedFence>,
     /// The multicast group, with the error of the last attempt to join it. `None` if the node needs none, or is joining it.
