@@ -59,7 +59,7 @@ struct Watch {
 /// Checks the VIPs of other nodes.
 #[derive(Debug)]
 pub struct Resolver {
-    /// Limit for the average number of questions a second. One batch may have as many, which saves CPU time.
+    /// Maximum number of questions in a second. They leave in one batch, which saves CPU time.
     rate: u32,
     free_at: Instant,
     watched: BTreeMap<Vip, Watch>,
@@ -72,7 +72,7 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// Checks nothing yet, and asks at most `rate` questions a second on average.
+    /// Checks nothing yet, and asks at most `rate` questions a second.
     pub fn new(rate: u32) -> Self {
         Self {
             rate: rate.max(1),
@@ -161,7 +161,7 @@ impl Resolver {
             }
         }
         if !asked.is_empty() {
-            self.free_at = now + Duration::from_secs(1) * asked.len() as u32 / self.rate;
+            self.free_at = now + Duration::from_secs(1);
         }
         asked
     }
@@ -296,6 +296,15 @@ mod tests {
         assert_eq!(asked.len(), 100);
         assert!(asked.windows(11).all(|some| some[10].0 - some[0].0 >= 1_000), "{asked:?}");
         assert!(asked[99].0 <= 12_000, "{asked:?}");
+    }
+
+    #[test]
+    fn small_batch_counts_for_a_whole_second() {
+        let mut resolver = watching([0]);
+        resolver.set(Instant::from_micros(100_000), (0..20).map(|n| (vip(n), expected())).collect());
+        let asked = run(&mut resolver, 60, |_| vec![(OWNER, ClaimKind::Answered)]);
+        assert_eq!(asked.len(), 20);
+        assert!(asked.windows(11).all(|some| some[10].0 - some[0].0 >= 1_000), "{asked:?}");
     }
 
     #[test]
