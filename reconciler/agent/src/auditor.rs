@@ -1,6 +1,6 @@
 //! Audits the parts of the host that belong to the event loop, which has no time for that: the fence and multicast.
 //!
-//! In: what the event loop wants, about once a second. Out: results for the audit, and repairs for the event loop to start. Not here:
+//! In: what the event loop wants, while a comparison is due. Out: results for the audit, and repairs for the event loop to start. Not here:
 //! the other parts (`system::audit` lists them).
 
 use std::time::Duration;
@@ -28,13 +28,15 @@ pub struct Auditor {
     audit: Audit,
     inlet: Inlet,
     suspicion: Option<Suspicion>,
+    /// The fence of the last comparison, if the kernel had it.
+    verified: Option<WantedFence>,
     has_logged_rewrites: bool,
 }
 
 impl Auditor {
     /// Records its results in `audit`, and asks for repairs through `inlet`.
     pub const fn new(audit: Audit, inlet: Inlet) -> Self {
-        Self { audit, inlet, suspicion: None, has_logged_rewrites: false }
+        Self { audit, inlet, suspicion: None, verified: None, has_logged_rewrites: false }
     }
 
     /// Audits the parts that are due.
@@ -66,8 +68,12 @@ impl Auditor {
             self.has_logged_rewrites = true;
             tracing::warn!("the kernel refuses to rewrite neighbour advertisements; {WITHOUT_REWRITES}");
         }
-        match clock::cpu_time_of(|| wanted.fence.as_ref().map_or(Ok(()), WantedFence::compare)) {
-            (Ok(()), cost) => self.audit.record(Part::Fence, Ok(()), cost),
+        let verified = self.verified.take();
+        match clock::cpu_time_of(|| wanted.fence.as_ref().map_or(Ok(()), |fence| fence.compare(verified.as_ref()))) {
+            (Ok(()), cost) => {
+                self.verified = wanted.fence;
+                self.audit.record(Part::Fence, Ok(()), cost);
+            }
             (Err(difference), cost) => {
                 self.suspicion = Some(Suspicion { compared: Wanted { at: clock::now(), ..wanted }, difference, cost });
             }

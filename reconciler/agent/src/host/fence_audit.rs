@@ -34,9 +34,10 @@ impl WantedFence {
         Self { state: HostState { lease: None, alone: None, ..state.clone() }, interfaces, coverage }
     }
 
-    /// Compares it with the kernel's.
-    pub fn compare(&self) -> Comparison {
-        match self.difference() {
+    /// Compares it with the kernel's. `verified`: the fence that the last comparison found there. If that is the same one, the sets of an
+    /// owned table are not read again, because only this daemon can change them.
+    pub fn compare(&self, verified: Option<&Self>) -> Comparison {
+        match self.difference(verified == Some(self)) {
             Ok(difference) => difference.map_or(Ok(()), Err),
             Err(error) => Err(format!("cannot read the nftables table {TABLE}: {error}")),
         }
@@ -51,15 +52,9 @@ impl WantedFence {
         })
     }
 
-    fn difference(&self) -> io::Result<Option<String>> {
+    fn difference(&self, is_verified: bool) -> io::Result<Option<String>> {
         let mut channel = Channel::open(NETLINK_NETFILTER)?;
-        let (rules, held) = (self.least_rules(), self.state.vips.served().collect::<BTreeSet<Vip>>());
-        let sets = [
-            (HELD, Some(&held)),
-            (WITH_MAC, Some(&self.state.macs.vips)),
-            (GUARDED, self.state.guarded.as_deref()),
-            (MAY_BE_ALONE, Some(&*self.state.may_be_alone)),
-        ];
+        let rules = self.least_rules();
         for &family in self.coverage.families() {
             let mut reader = Reader { channel: &mut channel, family, table: TABLE };
             let present = reader.rules()?;
@@ -67,17 +62,32 @@ impl WantedFence {
             if let Some(((_, chain), _)) = its.find(|(chain, count)| present.get(*chain).is_none_or(|it| it < *count)) {
                 return Ok(Some(format!("the chain {chain} of the nftables table {TABLE} lacks rules")));
             }
-            for (names, wanted) in sets.iter().filter_map(|(names, wanted)| Some((names, (*wanted)?))) {
-                for (name, ipv4) in names.iter().zip([true, false]).filter(|(_, ipv4)| has_sets_of(family, *ipv4)) {
-                    let wanted: Vec<Vip> = wanted.iter().copied().filter(|vip| vip.is_ipv4() == ipv4).collect();
-                    if !reader.vips_like(name, &wanted)?.iter().eq(&wanted) {
-                        return Ok(Some(format!("the set {name} of the nftables table {TABLE} has the wrong VIPs")));
-                    }
+            if !(is_verified && reader.is_owned()?)
+                && let Some(difference) = self.difference_of_sets(&mut reader)?
+            {
+                return Ok(Some(difference));
+            }
+        }
+        Ok(None)
+    }
+
+    fn difference_of_sets(&self, reader: &mut Reader<'_>) -> io::Result<Option<String>> {
+        let (family, held) = (reader.family, self.state.vips.served().collect::<BTreeSet<Vip>>());
+        let sets = [
+            (HELD, Some(&held)),
+            (WITH_MAC, Some(&self.state.macs.vips)),
+            (GUARDED, self.state.guarded.as_deref()),
+            (MAY_BE_ALONE, Some(&*self.state.may_be_alone)),
+        ];
+        for (names, wanted) in sets.iter().filter_map(|(names, wanted)| Some((names, (*wanted)?))) {
+            for (name, ipv4) in names.iter().zip([true, false]).filter(|(_, ipv4)| has_sets_of(family, *ipv4)) {
+                let wanted: Vec<Vip> = wanted.iter().copied().filter(|vip| vip.is_ipv4() == ipv4).collect();
+                if !reader.vips_like(name, &wanted)?.iter().eq(&wanted) {
+                    return Ok(Some(format!("the set {name} of the nftables table {TABLE} has the wrong VIPs")));
                 }
             }
         }
-        let mut reader = Reader { channel: &mut channel, family: FAMILY_NETDEV, table: TABLE };
-        for (name, wanted) in mac_sets(&self.state.macs) {
+        for (name, wanted) in mac_sets(&self.state.macs).into_iter().filter(|_| family == FAMILY_NETDEV) {
             if reader.macs(name)? != wanted {
                 return Ok(Some(format!("the set {name} of the nftables table {TABLE} has the wrong MAC addresses")));
             }

@@ -16,6 +16,8 @@ use rendezvip_core::wire::ethernet::MacAddr;
 
 /// NFT_TABLE_F_DORMANT: no packet passes the table's chains.
 const DORMANT: u8 = 1;
+/// NFT_TABLE_F_OWNER: only one socket can change the table.
+const OWNER: u8 = 2;
 
 /// Maximum number of elements that are looked up one by one. Each has a reply of its own, and all must fit the socket's buffer.
 const MAX_LOOKUPS: usize = 16;
@@ -52,15 +54,25 @@ pub struct Reader<'a> {
 impl Reader<'_> {
     /// The rules that packets pass. A dormant table has none.
     pub fn rules(&mut self) -> io::Result<Rules> {
-        let (mut rules, mut is_active) = (Rules::new(), false);
-        self.ask(GETTABLE, NLM_F_ACK, None, |body| {
-            let flags = body.get(4..).and_then(|rest| attribute(rest, nfta::TABLE_FLAGS));
-            is_active = flags.and_then(<[u8]>::last).is_some_and(|low| low & DORMANT == 0);
-        })?;
-        if is_active {
+        let mut rules = Rules::new();
+        if self.flags()?.is_some_and(|flags| flags & DORMANT == 0) {
             self.ask(GETRULE, NLM_F_DUMP, None, |body| count_rule(&mut rules, body))?;
         }
         Ok(rules)
+    }
+
+    /// Whether the kernel refuses changes by other programs.
+    pub fn is_owned(&mut self) -> io::Result<bool> {
+        Ok(self.flags()?.is_some_and(|flags| flags & OWNER != 0))
+    }
+
+    /// The lowest byte of the table's flags, if it exists.
+    fn flags(&mut self) -> io::Result<Option<u8>> {
+        let mut flags = None;
+        self.ask(GETTABLE, NLM_F_ACK, None, |body| {
+            flags = attribute(attributes_of(body), nfta::TABLE_FLAGS).and_then(<[u8]>::last).copied();
+        })?;
+        Ok(flags)
     }
 
     /// The packets that each counter in the rules has counted, in the order of the rules.

@@ -143,7 +143,8 @@ fn changed_fence_differs() {
             let wanted = WantedFence::new(&state, interfaces.clone(), fence.coverage());
             for held in [&vips[1..], &vips[1..2], &vips] {
                 let other = WantedFence::new(&host(&vips, held, PATIENCE), interfaces.clone(), fence.coverage());
-                assert!(other.compare().is_err_and(|it| it.contains("held4")), "{held:?}: {:?}", other.compare());
+                let comparison = other.compare(None);
+                assert!(comparison.as_ref().is_err_and(|it| it.contains("held4")), "{held:?}: {comparison:?}");
             }
             for (change, part) in [
                 ("flush chain netdev rendezvip ingress-va", "ingress-va"),
@@ -152,13 +153,31 @@ fn changed_fence_differs() {
                 ("add table netdev rendezvip { flags dormant; }", "lacks rules"),
                 ("flush ruleset", "lacks rules"),
             ] {
-                assert_eq!(wanted.compare(), Ok(()), "{coverage:?}, before `{change}`");
+                assert_eq!(wanted.compare(None), Ok(()), "{coverage:?}, before `{change}`");
                 let Some(()) = nft(change) else { return };
-                assert!(wanted.compare().is_err_and(|it| it.contains(part)), "{change}: {:?}", wanted.compare());
+                let comparison = wanted.compare(Some(&wanted));
+                assert!(comparison.as_ref().is_err_and(|it| it.contains(part)), "{change}: {comparison:?}");
                 fence.rebuild().unwrap();
             }
             fence.remove().unwrap();
         }
+    });
+}
+
+#[test]
+fn sets_of_an_owned_fence_are_read_once_after_each_change() {
+    namespace::within(|| {
+        if !fence::has_owned_tables() {
+            return needs::skip("this kernel has no tables with an owner");
+        }
+        let vips = [vip("10.99.0.100"), vip("10.99.0.101")];
+        let mut fence = Fence::open().unwrap();
+        fence.follow(&host(&vips, &vips[..1], PATIENCE)).unwrap();
+        let [present, other] = [&vips[..1], &vips]
+            .map(|held| WantedFence::new(&host(&vips, held, PATIENCE), Vec::new(), fence.coverage()));
+        assert_eq!(present.compare(None), Ok(()));
+        assert!(other.compare(Some(&present)).is_err_and(|it| it.contains("held4")));
+        assert_eq!(other.compare(Some(&other)), Ok(()), "reading the sets would show the difference");
     });
 }
 
