@@ -26,6 +26,9 @@ use rendezvip_core::time::Instant;
 /// Minimum interval between two updates of the status line.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Maximum interval between two updates. A new status usually comes earlier, and saves this wake-up.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Interval between two updates while something changes without a new status: the preparation of the host, services that hand over.
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -91,6 +94,7 @@ impl ServiceManager {
         }
         self.inlet.send_mail(self.pool_files.update(&self.shared).into_iter().collect());
         self.shared.audit.check(Part::Targets, || self.pool_files.audit());
+        let next_status = if now >= self.next_status { now + IDLE_INTERVAL } else { self.next_status };
         if now >= self.next_status {
             self.next_status = now + STATUS_INTERVAL;
             let status = self.shared.published().map_or_else(|| "starting".to_owned(), |it| status_line(&it));
@@ -100,7 +104,7 @@ impl ServiceManager {
             }
         }
         let is_busy = self.preparing.is_some() || self.pool_files.hands_over();
-        let next = self.watchdog_interval.map_or(self.next_status, |_| self.next_watchdog.min(self.next_status));
+        let next = self.watchdog_interval.map_or(next_status, |_| self.next_watchdog.min(next_status));
         if is_busy { BUSY_INTERVAL } else { next.since(now).max(BUSY_INTERVAL) }
     }
 }
