@@ -125,6 +125,11 @@ impl Ledger {
         now >= self.entries[&part].due
     }
 
+    /// When the next comparison of any part is due.
+    pub fn next_due(&self) -> Instant {
+        self.entries.values().map(|entry| entry.due).fold(Instant::NEVER, Instant::min)
+    }
+
     /// Records a comparison that took this much CPU time.
     pub fn record(&mut self, now: Instant, part: Part, comparison: Comparison, cost: Duration) -> Option<Change> {
         let entry = self.entries.entry(part).or_default();

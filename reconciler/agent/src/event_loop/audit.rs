@@ -14,13 +14,13 @@ use crate::segment::gossip::Gossip;
 use crate::shared::inlet::Repair;
 use crate::shared::message::{Message, Wanted};
 
-/// Minimum time between two offers, which go with reports. The other threads compare only what is due.
+/// Minimum time between two offers, which go with reports and wake two threads.
 const OFFER_EVERY: Duration = Duration::from_millis(500);
 
 impl EventLoop {
     /// Offers the wanted state for comparison. The offers end with the event loop, so no repair undoes the work of a stopping daemon.
     pub(super) fn offer_audit(&mut self, host: &mut Host, at: Instant) {
-        if at < host.audit_at {
+        if at < host.audit_at || !self.shared.audit.is_any_due(at) {
             return;
         }
         host.audit_at = at + OFFER_EVERY;
