@@ -21,6 +21,7 @@ jobs:
           - {name: fuzz, run: .ci/run fuzz}
           - {name: advisories, run: .ci/run advisories}
           - {name: first pool, run: .ci/run tools && .ci/run first_pool}
+          - {name: trained build, run: rustup component add llvm-tools && packaging/build program && target/dist/rendezvip lab --script}
           - {name: old kernels, run: .ci/run tools && tests/kernels/run}
     runs-on: ubuntu-24.04
     # Some checks start hosts in namespaces.

@@ -46,6 +46,7 @@ jobs:
           apt-get install --yes --no-install-recommends jq mmdebstrap skopeo umoci
           go install github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
           cargo install --locked cargo-cyclonedx@0.5.10
+          rustup component add llvm-tools
       - run: PATH=$PATH:$(go env GOPATH)/bin packaging/build --release 1
       - name: Add the source of the C library, as its license asks
         if: matrix.runner == 'ubuntu-24.04'
