@@ -17,8 +17,8 @@ pub const CODE: &str = "RV0360";
 /// Bounds of the interval between two comparisons of a part.
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
-/// Between these bounds, the comparisons of a part take a thousandth of a CPU. With more than a thousand VIPs, a part in order takes
-/// proportionally less: reading them all would otherwise cost half as much as the heartbeats.
+/// Between these bounds, the comparisons of a part take a thousandth of a CPU. With more than a thousand VIPs, a part without
+/// differences gets proportionally less, so that a large idle node costs about as much as a small one.
 const INTERVAL_PER_COST: u32 = 1_000;
 /// Delay of the comparison that verifies a repair.
 const VERIFY_AFTER: Duration = Duration::from_secs(1);
