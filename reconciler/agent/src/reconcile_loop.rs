@@ -122,6 +122,8 @@ pub struct LoopState {
     is_writing: bool,
     /// When to count the open connections next.
     count_at: Instant,
+    /// The state of the journal after the last message.
+    journal_changes: u64,
     /// Why the status could not be written, and until when the status says so.
     push_problem: Option<(Problem, Instant)>,
     /// The problem of the source that was logged last.
@@ -177,6 +179,15 @@ impl ReconcileLoop {
             self.start_git_jobs();
             self.history.poll(clock::now(), &self.state_writer);
             self.tell_connections();
+            self.follow_journal();
+        }
+    }
+
+    /// Renews the status after a new record. The record may be an operator's order, which must not wait for a quiet node's next report.
+    fn follow_journal(&mut self) {
+        let changes = self.shared.journal().changes();
+        if std::mem::replace(&mut self.state.journal_changes, changes) != changes {
+            self.inlet.want_report();
         }
     }
 

@@ -252,6 +252,10 @@ impl EventLoop {
                     }
                     continue;
                 }
+                Handed::ReportWanted => {
+                    host.report_pending = true;
+                    continue;
+                }
                 Handed::Repair(repair) => {
                     self.repair(repair);
                     continue;

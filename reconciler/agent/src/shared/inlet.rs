@@ -28,6 +28,8 @@ pub enum Handed {
     Mail(Vec<Mail>),
     /// The audit found a difference in a part of the host that only the event loop changes.
     Repair(Repair),
+    /// The status is out of date for a reason that the engine does not know.
+    ReportWanted,
 }
 
 /// A part of the host that the event loop sets up again.
@@ -72,6 +74,11 @@ impl Inlet {
     /// Asks for a repair.
     pub fn repair(&self, repair: Repair) {
         self.hand(Handed::Repair(repair));
+    }
+
+    /// Asks for a report of the engine, from which a new status follows.
+    pub fn want_report(&self) {
+        self.hand(Handed::ReportWanted);
     }
 
     /// Wakes the event loop to check state that another thread changed without sending an event.
