@@ -111,6 +111,27 @@ fn pair_sits_out_two_faults() {
     }
 }
 
+/// The primary wakes within the patience, but serves only after its end. After an earlier pause it may not join a view at once.
+#[test]
+fn pair_waits_for_a_waking_primary() {
+    let fields = "together: true, partition: available, health: [nginx], ifAllFail: takeOver, handover: {linger: 0s}";
+    for (failover, millis) in [("", 2_800), ("heartbeat: 500ms", 2_400)] {
+        for (primary, replica) in [(0, 1), (1, 0)] {
+            let mut lan = cluster(&NAMES[..2], &pool(fields), failover, 5);
+            lan.step(replica, nginx(false));
+            lan.run(ms(11_000));
+            for (pause, then) in [(1_000, 1_500), (millis, 3_000)] {
+                lan.pause(primary, ms(pause));
+                for _ in 0..(pause + then) / 5 {
+                    lan.run(ms(5));
+                    assert!(lan.held[replica].is_empty(), "{failover:?}, primary {primary}, {pause} ms");
+                }
+            }
+            assert_eq!(lan.held[primary].len(), VIPS);
+        }
+    }
+}
+
 #[test]
 fn pause_of_the_others_promotes_no_replica() {
     for (phase, millis) in (0..).zip([70, 120, 150, 300, 1_000, 2_000]) {

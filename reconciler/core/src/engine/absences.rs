@@ -226,6 +226,7 @@ impl Engine {
     }
 
     /// Whether a node without a view has to leave this VIP to its last owner for now. If the view names none, any peer may serve it.
+    /// An owner that returns in time serves nothing at first, so the wait lasts until it could.
     pub(super) fn waits_alone_for(&self, now: Instant, vip: Vip) -> bool {
         let (protocol, owner) = (&self.protocol, self.owner(vip));
         let Some(by) = self.in_force() else { return false };
@@ -233,7 +234,7 @@ impl Engine {
         let may_be_paused = |peer: &NodeName| {
             let heard_at = protocol.heard_serving_at(peer);
             heard_at > Instant::ZERO
-                && now < heard_at + wait
+                && protocol.just_returned_at(now, peer).unwrap_or(now) < heard_at + wait
                 && !protocol.has_stopped(peer)
                 && !protocol.peers_heard(now).any(|(name, is_alone)| is_alone && name == peer)
         };
