@@ -88,7 +88,12 @@ fn hung_owner_never_sends_from_the_address() {
         let frame = [&[0xff; 6][..], &MacAddr::parse(MAC).unwrap().0, &[0x08, 0x06], &[0; 46]].concat();
         assert_eq!(socket.send(&[&frame]).unwrap().sent, 1);
         host.stop_all().unwrap();
-        arrives(stage, "edge-b");
+        // On an emulated machine edge-b may miss the first view, and edge-c takes over then.
+        let has_vips = |name: &&str| stage.cluster.on_interface(name, &stage.vips()).unwrap() == stage.vips();
+        let successor = || ["edge-b", "edge-c"].into_iter().find(has_vips);
+        assert!(within(PATIENCE, || successor().is_some()), "{}", stage.logs());
+        let successor = successor().unwrap();
+        arrives(stage, successor);
         on_port(stage, "lan-10", "ingress", &format!("ether saddr {MAC} counter"));
         socket.send(&[&frame]).unwrap();
         // The daemon now reads the requests that have waited in its socket.
