@@ -111,7 +111,7 @@ fn pair_sits_out_two_faults() {
     }
 }
 
-/// The primary wakes within the patience, but serves only after its end. After an earlier pause it may not join a view at once.
+/// The primary wakes within the patience, but cannot serve before the patience ends. The earlier pause delays its return to a view.
 #[test]
 fn pair_waits_for_a_waking_primary() {
     let fields = "together: true, partition: available, health: [nginx], ifAllFail: takeOver, handover: {linger: 0s}";

@@ -63,7 +63,7 @@ const REPORT_EVERY: Duration = Duration::from_millis(100);
 const REPORT_EVERY_VIP: Duration = Duration::from_micros(10);
 /// Maximum time between two reports, for values that change with time alone.
 const REPORT_AT_LEAST_EVERY: Duration = Duration::from_secs(1);
-/// The same while the engine is quiet and no audit is due. Every second report then starts the audit.
+/// The same while the engine is quiet and no audit is due. Half the shortest audit interval, so audits need no extra report.
 const REPORT_IF_QUIET_EVERY: Duration = Duration::from_millis(2_500);
 /// Threshold for logging work that blocks the event loop. The shortest leases survive a stall of 25 to 40 ms.
 const BLOCKED: Duration = Duration::from_millis(20);

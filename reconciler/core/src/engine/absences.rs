@@ -226,7 +226,7 @@ impl Engine {
     }
 
     /// Whether a node without a view has to leave this VIP to its last owner for now. If the view names none, any peer may serve it.
-    /// An owner that returns in time serves nothing at first, so the wait lasts until it could.
+    /// An owner that returns within the patience gets extra time to start serving.
     pub(super) fn waits_alone_for(&self, now: Instant, vip: Vip) -> bool {
         let (protocol, owner) = (&self.protocol, self.owner(vip));
         let Some(by) = self.in_force() else { return false };

@@ -20,7 +20,7 @@ use crate::wire::extension::{Kind, Message};
 const AFTER_NEWS: Duration = Duration::from_secs(1);
 /// Maximum time between two steps that decide. Some decisions have no timer, such as the notes of the record.
 const REVIEW: Duration = Duration::from_millis(500);
-/// A node is quiet after this time without news or packet loss. The short delays of the status and the history have ended by then.
+/// A node is quiet after this time without news or packet loss.
 const QUIET_AFTER: Duration = Duration::from_secs(10);
 
 /// When steps may be routine.
@@ -40,7 +40,7 @@ impl Routine {
         self.disturb(now);
     }
 
-    /// Ends the quiet. Steps may still be routine.
+    /// Restarts the wait for [`QUIET_AFTER`]. Steps may still be routine.
     pub fn disturb(&mut self, now: Instant) {
         self.quiet_from = now + QUIET_AFTER;
     }

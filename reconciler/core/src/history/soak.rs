@@ -20,7 +20,7 @@ use crate::time::Instant;
 /// A cluster that is not ready for less than this is moving a VIP. The count pauses, and does not start again.
 const MOVE: Duration = Duration::from_secs(2);
 
-/// The daemon publishes a status at least every 3 s. After a longer gap than this it was frozen, and has seen nothing.
+/// An idle daemon publishes a status about every 2.5 s. After a longer gap than this it was frozen, and has seen nothing.
 const MAX_GAP: Duration = Duration::from_secs(10);
 
 /// Follows the running content.

@@ -71,7 +71,7 @@ impl Protocol {
         self.peers.get(name).map_or(Instant::ZERO, |peer| peer.serving_at)
     }
 
-    /// When a peer returned, if it may still be on its way to being alone. That takes it D and a heartbeat, and the news may take another.
+    /// The time of a peer's recent return. The peer needs D and a heartbeat to count as alone, and another heartbeat to report that.
     pub fn just_returned_at(&self, now: Instant, name: &NodeName) -> Option<Instant> {
         let peer = self.peers.get(name).filter(|peer| self.is_heard(now, peer))?;
         peer.contact.steady_since.filter(|since| now < *since + self.timing.silence + self.timing.heartbeat * 2)
