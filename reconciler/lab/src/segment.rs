@@ -314,11 +314,21 @@ fn guest(switch: &Host, name: &str, seat: Seat) -> Result<Host, LabError> {
 fn plug(switch: &Host, node: &Node) -> Result<(), LabError> {
     let (seat, step) = (node.seat, || format!("plug {} into the switch", node.name));
     connect(switch, &node.host, LAN, &node.port(), "eth0", seat.mac(), seat.networks().to_vec()).step(step)?;
+    node.host.run(shorten_neighbour_queues).step(step)?;
     if node.with_back {
         let back = vec![net(seat.back().into(), 16)];
         connect(switch, &node.host, BACK, &node.back_port(), "eth1", seat.back_mac(), back).step(step)?;
     }
     Ok(())
+}
+
+/// Limits the packets that wait on eth0 for a neighbour's MAC address.
+///
+/// Linux sends the ICMP replies of all network namespaces through one socket per CPU. One full queue of the default size uses up
+/// that socket's buffer of 128 KiB. Every other host on this machine then loses replies, even in another lab.
+fn shorten_neighbour_queues() -> io::Result<()> {
+    let shorten = |family| fs::write(format!("/proc/sys/net/{family}/neigh/eth0/unres_qlen_bytes"), "16384");
+    ["ipv4", "ipv6"].into_iter().try_for_each(shorten)
 }
 
 /// Connects a new `interface` of a host to a new `port` of a bridge.

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_lab::bystander::Bystander;
 use rendezvip_lab::client::Client;
 use rendezvip_lab::faults::{Direction, Frames};
@@ -13,7 +14,8 @@ use rendezvip_lab::link::Links;
 use rendezvip_lab::now;
 use rendezvip_lab::segment::Segment;
 
-use crate::{in_a_lab, needs};
+use crate::support::stages::run;
+use crate::{in_a_lab, in_an_idle_lab, needs};
 
 const SOON: Duration = Duration::from_secs(5);
 
@@ -74,6 +76,30 @@ fn client_and_bystander_measure_outages() {
         }
         assert!(client.answered(&vips(), SOON), "{:?}", client.report());
         assert!(client.report().values().all(|one| !one.ongoing && one.lost > 30));
+    });
+}
+
+/// edge-b gets the client's probes but cannot resolve the client, so its kernel holds the replies back.
+#[test]
+fn waiting_replies_silence_no_other_host() {
+    in_an_idle_lab(|| {
+        let mut segment = Segment::new(&["edge-a", "edge-b"], false).unwrap();
+        put(&segment, "edge-a");
+        segment.lose("edge-b", Direction::Out, Frames::All, 100).unwrap();
+        let seat = segment.node("edge-b").seat();
+        let muted = BTreeSet::from([IpAddr::from(seat.v4()), seat.v6().into()]);
+        for address in &muted {
+            run(segment.client(), &format!("ip neighbour add {address} lladdr {} dev eth0", MacAddr(seat.mac())));
+        }
+        let client = Client::start(segment.client()).unwrap();
+        client.watch(&(&vips() | &muted));
+        assert!(client.answered(&vips(), SOON), "{:?}", client.report());
+        client.mark();
+        // The kernel gives up on a neighbour after 3 s.
+        std::thread::sleep(Duration::from_secs(3));
+        let report = client.report();
+        assert!(muted.iter().all(|address| report[address].ongoing), "{report:?}");
+        assert!(vips().iter().all(|vip| report[vip].lost == 0), "{report:?}");
     });
 }
 
