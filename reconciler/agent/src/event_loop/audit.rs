@@ -20,7 +20,8 @@ const OFFER_EVERY: Duration = Duration::from_millis(500);
 impl EventLoop {
     /// Offers the wanted state for comparison. The offers end with the event loop, so no repair undoes the work of a stopping daemon.
     pub(super) fn offer_audit(&mut self, host: &mut Host, at: Instant) {
-        if at < host.audit_at || !self.shared.audit.is_any_due(at) {
+        // A fence that is not placed yet would count as drift.
+        if at < host.audit_at || !self.shared.audit.is_any_due(at) || self.fence.is_placing() {
             return;
         }
         host.audit_at = at + OFFER_EVERY;

@@ -35,6 +35,8 @@ use rendezvip_core::vip::Vip;
 #[derive(Debug, Default)]
 struct Pending {
     interfaces: Option<Vec<Device>>,
+    /// A thread has taken `interfaces`, and waits for the kernel.
+    is_placing: bool,
     /// Another program changed the table.
     rebuild: bool,
     state: Option<HostState>,
@@ -81,8 +83,20 @@ impl Shared {
     fn catch_up(&self, fence: &mut Fence) -> Result<(), HostError> {
         let (interfaces, rebuild, state) = {
             let mut pending = lock(&self.pending);
+            pending.is_placing = pending.interfaces.is_some();
             (pending.interfaces.take(), std::mem::take(&mut pending.rebuild), pending.state.take())
         };
+        let result = Self::apply(fence, interfaces, rebuild, state);
+        lock(&self.pending).is_placing = false;
+        result
+    }
+
+    fn apply(
+        fence: &mut Fence,
+        interfaces: Option<Vec<Device>>,
+        rebuild: bool,
+        state: Option<HostState>,
+    ) -> Result<(), HostError> {
         if rebuild {
             fence.rebuild()?;
         }
@@ -181,6 +195,12 @@ impl FenceWorker {
     pub fn place(&self, interfaces: Vec<Device>) {
         lock(&self.shared.pending).interfaces = Some(interfaces);
         self.shared.changed.notify_one();
+    }
+
+    /// Whether the kernel has yet to answer a call of [`place`](Self::place).
+    pub fn is_placing(&self) -> bool {
+        let pending = lock(&self.shared.pending);
+        pending.is_placing || pending.interfaces.is_some()
     }
 
     /// Rebuilds the table after another program changed it. Does not wait for the kernel, which may be at work for that program.

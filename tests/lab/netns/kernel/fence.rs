@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rendezvip_agent::host::connections::Connections;
 use rendezvip_agent::host::device::Device;
+use rendezvip_agent::host::fence_audit::WantedFence;
 use rendezvip_agent::host::fence_worker::FenceWorker;
 use rendezvip_agent::host::nft::{Coverage, Fence, Keeping};
 use rendezvip_agent::system::clock;
@@ -380,6 +381,34 @@ fn late_renewal_opens_nothing() {
         assert_eq!(worker.failure(), None);
         leased(60_000);
         assert!(is_open());
+        worker.stop().remove().unwrap();
+    });
+}
+
+/// The audit waits for this, or it would report a slow kernel as drift.
+#[test]
+fn worker_tells_when_the_fence_is_placed() {
+    within(|| {
+        veth();
+        let worker = FenceWorker::start(Fence::open().unwrap(), || ()).unwrap();
+        let state = host(&vips(10_000).collect::<Vec<_>>(), &[], MINUTE);
+        worker.follow(&state).unwrap();
+        for name in ["va", "vb", "va"] {
+            let interfaces = vec![guarded(name, None)];
+            let wanted = WantedFence::new(&state, interfaces.clone(), worker.coverage());
+            let busy = worker.lock();
+            // With this many VIPs, a rebuild keeps the worker in the kernel for a while.
+            worker.rebuild();
+            worker.place(interfaces);
+            assert!(worker.is_placing() && wanted.compare(None).is_err());
+            drop(busy);
+            let until = now() + MINUTE;
+            while worker.is_placing() {
+                assert!(now() < until, "the worker never finishes");
+                std::thread::yield_now();
+            }
+            assert_eq!(wanted.compare(None), Ok(()), "{name}");
+        }
         worker.stop().remove().unwrap();
     });
 }
