@@ -177,6 +177,33 @@ fn manual_failback_outlasts_a_rolling_upgrade() {
     }
 }
 
+/// With `failback: manual`, a node that returned waits indefinitely, so it ranks behind the nodes that stayed.
+#[test]
+fn returned_node_succeeds_after_those_that_stayed() {
+    let pool = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9], together: true, \
+                prefer: [edge-a, edge-b], failback: manual}\n";
+    let web = generation_with(1, &NAMES, pool);
+    let shares = |lan: &Lan| [0, 1, 2].map(|node| lan.held[node].len());
+    let mut lan = Lan::formed_among(3, &web);
+    assert_eq!(shares(&lan), [VIPS, 0, 0]);
+    lan.kill(1);
+    lan.run(SECOND * 5);
+    lan.boot(1, &web);
+    lan.run(SECOND * 30);
+    lan.kill(0);
+    lan.run(SECOND * 5);
+    assert_eq!(shares(&lan), [0, 0, VIPS]);
+    // Among nodes that returned, `prefer` decides.
+    lan.boot(0, &web);
+    lan.run(SECOND * 30);
+    lan.step(2, Event::Drain);
+    lan.run(SECOND * 2);
+    assert_eq!(shares(&lan), [VIPS, 0, 0]);
+    lan.step(2, Event::Resume);
+    lan.run(SECOND * 30);
+    assert_eq!(shares(&lan), [VIPS, 0, 0]);
+}
+
 /// Two VIPs can stand on one node only. Its return must not bring the other VIPs of the pool back, too.
 #[test]
 fn returning_node_takes_only_what_no_other_can() {

@@ -88,7 +88,7 @@ fn hung_owner_never_sends_from_the_address() {
         let frame = [&[0xff; 6][..], &MacAddr::parse(MAC).unwrap().0, &[0x08, 0x06], &[0; 46]].concat();
         assert_eq!(socket.send(&[&frame]).unwrap().sent, 1);
         host.stop_all().unwrap();
-        // On an emulated machine edge-b may miss the first view, and edge-c takes over then.
+        // With `failback: manual`, edge-b ranks behind edge-c if it started late, as on an emulated machine.
         let has_vips = |name: &&str| stage.cluster.on_interface(name, &stage.vips()).unwrap() == stage.vips();
         let successor = || ["edge-b", "edge-c"].into_iter().find(has_vips);
         assert!(within(PATIENCE, || successor().is_some()), "{}", stage.logs());
