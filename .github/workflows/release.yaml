@@ -30,7 +30,8 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # The program contains the C library of this Debian. mmdebstrap mounts file systems.
     container: {image: "rust:1-bookworm", options: --privileged}
-    timeout-minutes: 60
+    # The build with training takes 30 to 60 minutes on two cores, and the packages come on top.
+    timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$PWD"
