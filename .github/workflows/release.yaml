@@ -30,7 +30,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # The program contains the C library of this Debian. mmdebstrap mounts file systems.
     container: {image: "rust:1-bookworm", options: --privileged}
-    # The build with training takes 30 to 60 minutes on two cores, and the packages come on top.
+    # The build with training takes 30 to 60 minutes on two cores, not counting the packages.
     timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4

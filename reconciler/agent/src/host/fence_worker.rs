@@ -86,8 +86,11 @@ impl Shared {
             pending.is_placing = pending.interfaces.is_some();
             (pending.interfaces.take(), std::mem::take(&mut pending.rebuild), pending.state.take())
         };
+        let is_placing = interfaces.is_some();
         let result = Self::apply(fence, interfaces, rebuild, state);
-        lock(&self.pending).is_placing = false;
+        if is_placing {
+            lock(&self.pending).is_placing = false;
+        }
         result
     }
 
@@ -197,7 +200,7 @@ impl FenceWorker {
         self.shared.changed.notify_one();
     }
 
-    /// Whether the kernel has yet to answer a call of [`place`](Self::place).
+    /// Whether a call to [`place`](Self::place) is still in progress.
     pub fn is_placing(&self) -> bool {
         let pending = lock(&self.shared.pending);
         pending.is_placing || pending.interfaces.is_some()

@@ -385,7 +385,7 @@ fn late_renewal_opens_nothing() {
     });
 }
 
-/// The audit waits for this, or it would report a slow kernel as drift.
+/// The audit waits until the fence is placed. Otherwise it would report a slow kernel as drift.
 #[test]
 fn worker_tells_when_the_fence_is_placed() {
     within(|| {
