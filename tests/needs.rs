@@ -4,19 +4,29 @@
 //! that line as a failure (`.ci/run`).
 
 use std::env;
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::Write as _;
 use std::path::PathBuf;
 
+/// PATH, with the `sbin` next to each `bin`. Debian leaves `sbin` out of an ordinary user's PATH.
+///
+/// Tests in namespaces get this value as their PATH, so they and their scripts can run by name whatever [`program`] finds.
+pub fn search_path() -> OsString {
+    let mut directories: Vec<PathBuf> = env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
+    for directory in directories.clone() {
+        let sbin = directory.with_file_name("sbin");
+        if directory.ends_with("bin") && !directories.contains(&sbin) {
+            directories.push(sbin);
+        }
+    }
+    env::join_paths(directories).expect("the directories come from PATH")
+}
+
 /// Returns the path of `program`. If it is missing, prints `skipped: needs PACKAGE (PROGRAM)` and returns None.
 /// `package` is the name in Debian.
-///
-/// Debian leaves `sbin`, which contains daemons, out of users' PATH. So the `sbin` next to each `bin` counts too.
 pub fn program(package: &str, program: &str) -> Option<PathBuf> {
-    let path = env::var_os("PATH").unwrap_or_default();
-    let beside = |folder: PathBuf| folder.ends_with("bin").then(|| folder.with_file_name("sbin"));
-    let folders = env::split_paths(&path).flat_map(|folder| [Some(folder.clone()), beside(folder)]).flatten();
-    let found = folders.map(|folder| folder.join(program)).find(|path| path.is_file());
+    let found = env::split_paths(&search_path()).map(|directory| directory.join(program)).find(|path| path.is_file());
     if found.is_none() {
         skip(format_args!("needs {package} ({program})"));
     }

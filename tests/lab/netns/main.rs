@@ -58,6 +58,7 @@ fn run_in_a_lab(test: fn(), share: usize) {
             .args(["lab-enter", "--"])
             .arg(std::env::current_exe().expect("a test has a path"))
             .args(["--exact", name, "--nocapture"])
+            .env("PATH", needs::search_path())
             .output()
             .expect("the binary starts");
         let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));

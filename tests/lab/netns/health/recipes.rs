@@ -19,6 +19,7 @@ use rendezvip_lab::stage::Stage;
 
 use crate::in_an_idle_lab;
 use crate::support::debian;
+use crate::support::privileges;
 use crate::support::stages::{NODES, PATIENCE, within};
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/services");
@@ -414,8 +415,8 @@ fn resolve(stage: &Stage) -> io::Result<()> {
 fn mail_leaves_from_the_vip() {
     in_an_idle_lab(|| {
         // An ordinary user has a single user id here.
-        if !fs::read_to_string("/proc/self/uid_map").unwrap().contains("4294967295") {
-            return crate::needs::skip("Postfix needs root");
+        if privileges::is_user_namespace() {
+            return privileges::skip("a namespace has only one user ID, and Postfix needs several");
         }
         let pool = example("pools/mail.yaml");
         let Some(mut stage) = cluster(&NODES, String::new(), &[("pools/mail.yaml", &pool)]) else { return };

@@ -15,7 +15,8 @@ use rendezvip_lab::stage::Stage;
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    NODES, PATIENCE, WEB, calm, no_loss, no_moves, on, one_owner, run, settle, stage, start_up, web, within,
+    NODES, PATIENCE, WEB, calm, no_loss, no_moves, on, one_owner, run, run_or_skip, settle, stage, start_up, web,
+    within,
 };
 use crate::{in_a_lab, in_a_patient_lab, in_an_idle_lab, needs};
 
@@ -286,7 +287,9 @@ fn busy_host_keeps_its_vips() {
         for (what, command) in steps {
             stage.client.mark();
             let began = now();
-            run(stage.cluster.segment.node(owner).host(), &command);
+            if run_or_skip(stage.cluster.segment.node(owner).host(), &command).is_none() {
+                continue;
+            }
             let took = now().since(began);
             stage.watch();
             println!("{what}: {} ms, {} probes lost {:?}", took.as_millis(), stage.lost(), stage.losses(began));

@@ -19,9 +19,9 @@ use rendezvip_core::name::InterfaceName;
 use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_lab::now;
 
-use crate::support::debian;
 use crate::support::namespace::{host, veth, vip, vips, within};
 use crate::support::stages::{NODES, no_moves, one_owner, run, settle, web};
+use crate::support::{debian, privileges};
 use crate::{in_a_lab, needs};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -333,6 +333,9 @@ fn released_fence_is_taken_over() {
     within(|| {
         veth();
         let Some(_) = needs::program("nftables", "nft") else { return };
+        if !privileges::allows_rewrites() {
+            return privileges::skip("the kernel refuses the recorded fence, whose rules rewrite packets");
+        }
         let netlink =
             socket2::Socket::new(libc::AF_NETLINK.into(), socket2::Type::RAW, Some(libc::NETLINK_NETFILTER.into()));
         let netlink = netlink.unwrap();

@@ -2,6 +2,7 @@
 
 pub mod debian;
 pub mod namespace;
+pub mod privileges;
 pub mod repeats;
 mod roles;
 pub mod stages;

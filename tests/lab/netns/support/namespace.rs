@@ -62,6 +62,7 @@ fn run(share: usize, body: impl FnOnce()) {
         .arg(std::env::current_exe().expect("the test binary has a path"))
         .args([name, "--exact", "--nocapture", "--test-threads=1"])
         .env(INSIDE, name)
+        .env("PATH", crate::needs::search_path())
         .output()
         .expect("unshare runs");
     let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));

@@ -14,6 +14,7 @@ use rendezvip_lab::namespace::Host;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::{Damage, Stage, TWO_AT_ONCE};
 
+use crate::support::privileges;
 use crate::support::repeats::{in_time, stall_before};
 
 pub const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
@@ -259,24 +260,36 @@ pub fn terminate_these(stage: &Stage, name: &str, vips: &[&str]) {
     }
 }
 
-/// Runs a command on a host and returns its output. Without the program it ends the calling test as skipped, which has
-/// this process to itself.
+/// Runs a command on a host and returns its output. If [`run_or_skip`] skips the command, this function ends the calling
+/// test, which has this process to itself.
 #[track_caller]
 pub fn run(place: &Host, line: &str) -> String {
+    let Some(output) = run_or_skip(place, line) else { std::process::exit(0) };
+    output
+}
+
+/// Runs a command on a host and returns its output. Prints the reason and returns None if the program is missing, or if it loads a
+/// ruleset that is too large for an ordinary user.
+#[track_caller]
+pub fn run_or_skip(place: &Host, line: &str) -> Option<String> {
     let mut words = line.split_whitespace();
     let name = words.next().unwrap();
     let package = match name {
-        "ip" | "bridge" => "iproute2",
+        "ip" | "bridge" | "ss" => "iproute2",
         "nft" => "nftables",
         "sysctl" => "procps",
         _ => name,
     };
-    let Some(program) = crate::needs::program(package, name) else { std::process::exit(0) };
+    let program = crate::needs::program(package, name)?;
     let mut command = std::process::Command::new(program);
     command.args(words);
     let output = place.output(command).unwrap();
+    if String::from_utf8_lossy(&output.stderr).contains("Message too long") && privileges::is_user_namespace() {
+        privileges::skip(&format!("the kernel denies {name} the buffer for a large ruleset (SO_SNDBUFFORCE)"));
+        return None;
+    }
     assert!(output.status.success(), "{line}: {output:?}");
-    String::from_utf8(output.stdout).unwrap()
+    Some(String::from_utf8(output.stdout).unwrap())
 }
 
 /// No host ever answered for a VIP beside its owner.
