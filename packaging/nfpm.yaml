@@ -45,6 +45,7 @@ contents:
   - {src: packaging/node.yaml, dst: /etc/rendezvip/node.yaml, type: config|noreplace}
   - {src: ansible/roles/node/files/needrestart.conf, dst: /etc/needrestart/conf.d/rendezvip.conf, type: config|noreplace}
   - {src: ansible/roles/node/files/rendezvip.service, dst: /usr/lib/systemd/system/rendezvip.service}
+  - {src: ansible/roles/node/files/rendezvip-shutdown.service, dst: /usr/lib/systemd/system/rendezvip-shutdown.service}
   - {dst: /usr/libexec/rendezvip, type: dir}
   - {src: ansible/roles/node/files/follow-pools, dst: /usr/libexec/rendezvip/follow-pools, file_info: {mode: 0755}}
   - {src: "ansible/roles/node/files/rendezvip-pool@.target", dst: "/usr/lib/systemd/system/rendezvip-pool@.target"}

@@ -23,9 +23,9 @@
   when: "'LoadState=loaded' in node_unit.stdout_lines or 'ActiveState=active' in node_unit.stdout_lines"
 
 # The scripts of the package do the same.
-- name: Stop the pool targets # noqa: command-instead-of-module
+- name: Stop the other units # noqa: command-instead-of-module
   ansible.builtin.command:
-    cmd: systemctl stop rendezvip-pools.* rendezvip-pool@*.target rendezvip-pool-state@*.service
+    cmd: systemctl stop rendezvip-shutdown.* rendezvip-pools.* rendezvip-pool@*.target rendezvip-pool-state@*.service
   changed_when: true
   when:
     - node_binary_src is defined

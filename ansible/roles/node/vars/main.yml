@@ -4,7 +4,13 @@ node_owner: "{{ omit if ansible_check_mode else node_user }}"
 node_package_file: "/var/cache/rendezvip/rendezvip.{{ 'deb' if ansible_facts['pkg_mgr'] == 'apt' else 'rpm' }}"
 node_package_is_predicted: "{{ ansible_check_mode and (node_package_copied is changed or node_package_downloaded is changed) }}"
 # With node_binary_src, the role installs these itself.
-node_units: [rendezvip.service, rendezvip-pools.path, rendezvip-pools.service, rendezvip-pool@.target, rendezvip-pool-state@.service]
+node_units:
+  - rendezvip.service
+  - rendezvip-shutdown.service
+  - rendezvip-pools.path
+  - rendezvip-pools.service
+  - rendezvip-pool@.target
+  - rendezvip-pool-state@.service
 node_libexec_dir: /usr/local/libexec/rendezvip
 node_state_elsewhere: "{{ node_state_dir != '/var/lib/rendezvip' }}"
 node_gossip_port: "{{ node_gossip_bind | regex_replace('^.*:', '') }}"
