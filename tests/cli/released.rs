@@ -22,7 +22,7 @@ use crate::{run, top};
 const ANSWERS: &str = include_str!("../vectors/released/answers.json");
 
 /// The releases after the first.
-const LATER: [&str; 2] = ["1d02e3e", "dec31b5"];
+const LATER: [&str; 3] = ["1d02e3e", "dec31b5", "02bb09d"];
 
 /// The stored files, unpacked.
 struct Released {
@@ -160,7 +160,7 @@ fn answers_of_a_node_keep_their_fields() {
 
 #[test]
 fn recording_is_read() {
-    ["", LATER[0], LATER[1]].map(Released::unpack_from).iter().for_each(read_recording);
+    ["", LATER[0], LATER[1], LATER[2]].map(Released::unpack_from).iter().for_each(read_recording);
 }
 
 fn read_recording(released: &Released) {

@@ -11,7 +11,7 @@ use rendezvip_lab::repository::{MAIN, Repository, STATUS};
 use rendezvip_lab::stage::Stage;
 
 use crate::git::sites::web;
-use crate::handover::upgrade::released;
+use crate::handover::upgrade::{FIRST_LEVEL, released};
 use crate::support::stages::{NODES, PATIENCE, WEB, settle, within};
 use crate::{in_an_idle_lab, needs};
 
@@ -121,7 +121,9 @@ fn unsigned_voters_keep_no_vip_down() {
 #[test]
 fn signed_branch_survives_an_upgrade() {
     in_an_idle_lab(|| {
-        let Some((_, earlier)) = needs::program("openssh-client", "ssh-keygen").zip(released()) else { return };
+        let Some((_, earlier)) = needs::program("openssh-client", "ssh-keygen").zip(released(FIRST_LEVEL)) else {
+            return;
+        };
         let mut stage = Stage::new(&NODES, slow(None), &[("pools/web.yaml", WEB)]).unwrap();
         let repository = stage.cluster.repository.clone();
         push_signed(&repository, &[]);

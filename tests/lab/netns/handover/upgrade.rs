@@ -19,9 +19,14 @@ use crate::health::declared_checks::declare;
 use crate::support::stages::{NODES, PATIENCE, WEB, no_loss, on, one_owner, resume_and_settle, settle, start_up};
 use crate::{in_a_lab, in_a_patient_lab, needs};
 
-/// The binary of the last release. None once the reason to skip a test is printed.
-pub fn released() -> Option<PathBuf> {
-    let unpacked = || Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("released/rendezvip");
+/// The last release of level 1.
+pub const FIRST_LEVEL: &str = "dec31b5";
+/// The last release of level 2.
+pub const SECOND_LEVEL: &str = "02bb09d";
+
+/// The binary of a release. None once the reason to skip a test is printed.
+pub fn released(commit: &str) -> Option<PathBuf> {
+    let unpacked = || Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(format!("released/{commit}/rendezvip"));
     let binary = std::env::var_os("RENDEZVIP_RELEASED").map_or_else(unpacked, PathBuf::from);
     if !binary.exists() {
         needs::skip("needs `tests/released target/released`");
@@ -67,17 +72,29 @@ fn upgrade_from(earlier: &Path, layout: Layout) -> [Option<Digest>; 2] {
 #[test]
 fn connections_survive_a_rolling_upgrade() {
     in_a_lab(|| {
-        let Some([before, after]) = released().map(|binary| upgrade_from(&binary, Layout::default())) else { return };
+        let Some([before, after]) = released(SECOND_LEVEL).map(|binary| upgrade_from(&binary, Layout::default()))
+        else {
+            return;
+        };
         assert_eq!(before, after);
     });
 }
 
-/// The last release gives `heartbeat: 100ms` the digest of a cluster without it. So the nodes rename their generation twice.
+#[test]
+fn connections_survive_skipping_a_release() {
+    in_a_lab(|| {
+        let Some(binary) = released(FIRST_LEVEL) else { return };
+        let [before, after] = upgrade_from(&binary, Layout::default());
+        assert_eq!(before, after);
+    });
+}
+
+/// Level 1 gives `heartbeat: 100ms` the digest of a cluster without it. So the nodes rename their generation twice.
 #[test]
 fn connections_survive_a_change_of_digest() {
     in_a_lab(|| {
         let layout = Layout { heartbeat: Some(Duration::from_millis(100)), ..Layout::default() };
-        let Some([before, after]) = released().map(|binary| upgrade_from(&binary, layout)) else { return };
+        let Some([before, after]) = released(FIRST_LEVEL).map(|binary| upgrade_from(&binary, layout)) else { return };
         assert_ne!(before, after);
     });
 }
@@ -86,7 +103,7 @@ fn connections_survive_a_change_of_digest() {
 #[test]
 fn failing_pool_survives_a_rolling_upgrade() {
     in_a_lab(|| {
-        let Some(earlier) = released() else { return };
+        let Some(earlier) = released(FIRST_LEVEL) else { return };
         let stage = &mut Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
         NODES.iter().for_each(|name| stage.cluster.install(name, &earlier));
         start_up(stage);
