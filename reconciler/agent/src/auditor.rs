@@ -6,12 +6,14 @@
 use std::time::Duration;
 
 use crate::host::fence_audit::WantedFence;
-use crate::host::nft::WITHOUT_REWRITES;
+use crate::host::host_watch;
+use crate::host::nft::{WITH_TRANSACTIONS, WITHOUT_REWRITES};
 use crate::shared::inlet::{Inlet, Repair};
 use crate::shared::message::Wanted;
 use crate::system::audit::Audit;
 use crate::system::clock;
 use rendezvip_core::drift::Part;
+use rendezvip_core::note::Note;
 
 /// A difference of the fence. It counts if the event loop wanted the same fence before and after the comparison.
 #[derive(Debug)]
@@ -31,12 +33,14 @@ pub struct Auditor {
     /// The fence of the last comparison, if the kernel had it.
     verified: Option<WantedFence>,
     has_logged_rewrites: bool,
+    /// The note for the status while frames cannot extend the lease.
+    note: Option<Note>,
 }
 
 impl Auditor {
     /// Records its results in `audit`, and asks for repairs through `inlet`.
     pub const fn new(audit: Audit, inlet: Inlet) -> Self {
-        Self { audit, inlet, suspicion: None, verified: None, has_logged_rewrites: false }
+        Self { audit, inlet, suspicion: None, verified: None, has_logged_rewrites: false, note: None }
     }
 
     /// Audits the parts that are due.
@@ -51,7 +55,23 @@ impl Auditor {
             };
             comparison.inspect_err(|_| self.inlet.repair(Repair::Multicast))
         });
+        self.audit_renewals(wanted.are_frames_failing);
         self.audit_fence(wanted);
+    }
+
+    /// A problem of the fence that stops no VIP.
+    pub fn note(&self) -> Option<Note> {
+        self.note.clone()
+    }
+
+    fn audit_renewals(&mut self, are_frames_failing: bool) {
+        if !are_frames_failing {
+            self.note = None;
+        } else if self.note.is_none() {
+            let problem = format!("lo is down, or drops EtherType 0x88b5: {WITH_TRANSACTIONS}");
+            tracing::warn!("{problem}");
+            self.note = Some(host_watch::setting(&problem));
+        }
     }
 
     fn audit_fence(&mut self, wanted: Wanted) {

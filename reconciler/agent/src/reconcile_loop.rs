@@ -619,7 +619,7 @@ impl ReconcileLoop {
         let stalled = self.source.problem().map(|problem| Note::new(Reason::Stalled, problem.to_string()));
         let notes = stalled.into_iter().chain(self.state.host_notes.iter().cloned());
         let drift = self.shared.audit.ledger().notes();
-        let notes = notes.chain(drift).chain(self.ruleset_watch.note(now)).chain(unwritten);
+        let notes = notes.chain(drift).chain(self.auditor.note()).chain(self.ruleset_watch.note(now)).chain(unwritten);
         let record = AgentReport {
             build: env!("CARGO_PKG_VERSION").to_owned(),
             revision: label(self.source.reported()),

@@ -14,7 +14,7 @@ use super::service::Attempts;
 use super::trial::Trial;
 use super::{Facts, Interface, KeptFile, Mode, Peers, Refusal, Rights, Seen, Whose};
 use crate::host::host_watch::MissingAddress;
-use crate::host::nft::Coverage;
+use crate::host::nft::{Coverage, WITH_TRANSACTIONS};
 use crate::host::ruleset::SavedTables;
 use crate::segment::round_trips::Silence;
 use crate::system::error::HostCode;
@@ -313,6 +313,10 @@ fn kernel(all: &mut Findings, facts: &Facts) {
             "Linux 6.9 and newer keep it; until then, nothing on this host should flush the ruleset",
         ),
         Seen::So(Trial::Refused(refusal)) => all.refused("gate", refusal),
+    }
+    if let Seen::So(Trial::Stands { renews_by_frames: false, .. }) = facts.fence {
+        let help = "use Linux 5.16 or newer on a host with more than about 2,000 firewall rules";
+        all.note("renewals", WITH_TRANSACTIONS, help);
     }
     match &facts.fence {
         Seen::So(Trial::Stands { missing_modules, .. }) if missing_modules.is_empty() => {

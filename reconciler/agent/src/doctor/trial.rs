@@ -44,6 +44,8 @@ pub enum Trial {
         owned: bool,
         /// The outgoing frames that pass the fence.
         coverage: Coverage,
+        /// Whether the daemon can renew its lease without an nftables transaction.
+        renews_by_frames: bool,
         /// Kernel modules that open connections need after a move, and that the kernel does not have.
         missing_modules: Vec<String>,
     },
@@ -77,11 +79,9 @@ fn attempt() -> Result<Trial, String> {
     entered.map_err(|_| NO_NAMESPACE.to_owned()).and_then(|()| answer(lease()))
 }
 
-fn answer(lease: Result<(Keeping, Coverage), HostError>) -> Result<Trial, String> {
+fn answer(lease: Result<Trial, HostError>) -> Result<Trial, String> {
     match lease {
-        Ok((keeping, coverage)) => {
-            Ok(Trial::Stands { owned: keeping == Keeping::Owned, coverage, missing_modules: missing_modules() })
-        }
+        Ok(trial) => Ok(trial),
         // AppArmor on Ubuntu refuses this even in a new namespace. The reason is then the user's rights, not the
         // kernel.
         Err(error) if error.code == HostCode::NoNetAdmin => Err(NO_NAMESPACE.to_owned()),
@@ -117,7 +117,7 @@ fn missing_modules() -> Vec<String> {
     missing
 }
 
-fn lease() -> Result<(Keeping, Coverage), HostError> {
+fn lease() -> Result<Trial, HostError> {
     let mut fence = Fence::open()?;
     let mut state = HostState { lease: Some(clock::now() + Duration::from_secs(1)), ..HostState::default() };
     if let (Ok(interface), Ok(vip)) = (InterfaceName::new("lo"), "192.0.2.1".parse()) {
@@ -126,7 +126,12 @@ fn lease() -> Result<(Keeping, Coverage), HostError> {
         state.vips.set(vip, Some(Standing::Serving { interface, attach: Attach::None, start: 0 }));
     }
     fence.follow(&state)?;
-    let found = (fence.keeping(), fence.coverage());
+    let found = Trial::Stands {
+        owned: fence.keeping() == Keeping::Owned,
+        coverage: fence.coverage(),
+        renews_by_frames: fence.renews_by_frames(),
+        missing_modules: missing_modules(),
+    };
     fence.remove()?;
     Ok(found)
 }

@@ -32,7 +32,8 @@ impl EventLoop {
         let has_interface = self.multicast_interface().is_some();
         let multicast = self.gossip.membership().filter(|_| has_interface);
         let vips = host.state.guarded.as_ref().map_or(0, |guarded| guarded.len());
-        self.shared.send(Message::Audit(Box::new(Wanted { at, vips, fence, multicast })));
+        let are_frames_failing = self.fence.are_frames_failing();
+        self.shared.send(Message::Audit(Box::new(Wanted { at, vips, fence, are_frames_failing, multicast })));
     }
 
     pub(super) fn repair(&mut self, repair: Repair) {

@@ -3,7 +3,7 @@
 //! In: the host's state, the interfaces with the fence. Out: the first difference. Not here: the repair (`nft`), when to compare
 //! (`auditor`).
 //!
-//! The lease is not compared: each renewal replaces it, and a refused one closes the fence.
+//! The lease is not compared: the kernel confirms each renewal, and a refused one closes the fence.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -95,7 +95,7 @@ impl WantedFence {
         Ok(None)
     }
 
-    /// The rules of a kernel that allows no rewrite. Others have more.
+    /// The rules of a kernel that allows neither rewrites nor renewals by frames. Others have more.
     fn least_rules(&self) -> Rules {
         let mut batch = Batch { coverage: self.coverage, rewrites: None, ..Batch::new() };
         batch.start(0);

@@ -1,7 +1,7 @@
 //! The rules of the fence, as messages of one transaction.
 //!
 //! In: interfaces, VIPs, the ends of both leases. Out: messages for nfnetlink. Not here: sending them, and which VIPs the
-//! node holds (`nft`), virtual MAC addresses (`virtual_macs`).
+//! node holds (`nft`), virtual MAC addresses (`virtual_macs`), the form of a lease (`leases`).
 //!
 //! ```text
 //!  egress-IF    a frame that claims a VIP: accepted while the node holds the VIP and the lease lasts, else dropped
@@ -19,6 +19,8 @@
 //!               to the interface that the frame's mark names
 //! ```
 
+pub mod leases;
+pub mod slots;
 pub mod virtual_macs;
 
 use std::net::Ipv6Addr;
@@ -29,11 +31,11 @@ use serde::{Deserialize, Serialize};
 use super::device::Device;
 use super::nft::TABLE;
 use super::nft_messages::{
-    ACCEPT, ACK, DELCHAIN, DELRULE, DELSETELEM, DELTABLE, DROP, Expressions, GOTO, JUMP, LINK, META_MARK, NETWORK,
-    NEWSETELEM, REGISTER, RETURN, SET_TIMEOUT, SYN, Set, TRANSPORT, TYPE_INTEGER, Transaction, put_key,
+    ACCEPT, ACK, DELCHAIN, DELRULE, DELTABLE, DROP, Expressions, GOTO, JUMP, LINK, META_MARK, NETWORK, NEWSETELEM,
+    REGISTER, RETURN, SYN, Set, TRANSPORT, TYPE_INTEGER, Transaction, put_key,
 };
 use super::nfta;
-use crate::system::clock::LeaseEnd;
+use leases::Lease;
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::vip::Vip;
 
@@ -97,26 +99,16 @@ pub const GUARDED: [&str; 2] = [GUARDED4, GUARDED6];
 const HELD4: &str = "held4";
 const HELD6: &str = "held6";
 pub const HELD: [&str; 2] = [HELD4, HELD6];
-pub const LEASE: &str = "lease";
-/// VIPs that may be served without a majority, and the lease for them.
+/// VIPs that may be served without a majority.
 const MAY_BE_ALONE4: &str = "loose4";
 const MAY_BE_ALONE6: &str = "loose6";
 pub const MAY_BE_ALONE: [&str; 2] = [MAY_BE_ALONE4, MAY_BE_ALONE6];
-pub const ALONE: &str = "alone";
 
 /// Number of nft's type for IPv4 addresses.
 const TYPE_IPV4: u32 = 7;
-/// Number of nft's type for times. It only tells nft how to print and load a set.
-const TYPE_TIME: u32 = 43;
-/// NFT_SET_INTERVAL | NFT_SET_TIMEOUT.
-const INTERVAL_TIMEOUT: u32 = 0x4 | SET_TIMEOUT;
 /// Maximum number of VIPs in a repository. A set of known size gets its hash table at once (0.7 MiB). A growing set
 /// took 40 ms instead of 5 ms for 10,000 elements, and the lease cannot be renewed meanwhile.
 const MAX_VIPS: u32 = 65_536;
-/// User data that nft stores for `typeof meta time` (byte order, NFTNL_UDATA_SET_TYPEOF), so that `nft list` prints
-/// dates, and for `auto-merge` (NFTNL_UDATA_SET_MERGE_ELEMENTS). nft prints whole seconds. Without `auto-merge`, the kernel
-/// refuses a saved ruleset while the daemon runs, because the printed lease overlaps the present one.
-const LEASE_UDATA: &[u8] = &[0, 4, 1, 0, 0, 0, 2, 4, 1, 0, 0, 0, 3, 14, 0, 4, 9, 0, 0, 0, 1, 6, 0, 4, 30, 0, 0, 0];
 
 /// Chains for ARP, for neighbour discovery, and for packets that open a connection. Their names must not be keywords of
 /// nft's language. Otherwise nft could not load a saved ruleset (`nft list ruleset > /etc/nftables.conf`), and the host
@@ -147,6 +139,8 @@ pub enum Step {
     Rule,
     /// A rule that the fence needs only to rewrite frames.
     Rewrite,
+    /// A chain or rule that the fence needs only to renew leases by frames.
+    Renewal,
     Elements,
     Lease,
 }
@@ -203,6 +197,8 @@ pub struct Batch {
     pub rewrites: Option<Rewrite>,
     /// When the kernel stops guarding VIPs by itself. Only a daemon that stops sets this.
     pub expires: Option<Duration>,
+    /// The quorum's lease and the self-granted one.
+    pub leases: [Lease; 2],
 }
 
 /// The header of nfnetlink in a request to a family's tables.
@@ -219,6 +215,7 @@ impl Batch {
             coverage: Coverage::AllFrames,
             rewrites: Some(Rewrite::ByFrame),
             expires: None,
+            leases: Lease::INTERVALS,
         }
     }
 
@@ -268,9 +265,7 @@ impl Batch {
             for name in [GUARDED6, HELD6, MAY_BE_ALONE6].into_iter().filter(|_| has_sets_of(family, false)) {
                 batch.set(name, 0, (TYPE_INTEGER, 16), &address_udata(family, ND_TARGET, 16));
             }
-            for lease in [LEASE, ALONE] {
-                batch.set(lease, INTERVAL_TIMEOUT, (TYPE_TIME, 8), LEASE_UDATA);
-            }
+            batch.lease_skeleton();
             batch.mac_skeleton();
             match family {
                 FAMILY_ARP => batch.kernel_arp(),
@@ -326,36 +321,17 @@ impl Batch {
             self.to(Step::Table).table(flags);
         }
         for lease in leases {
-            self.to(Step::Lease).command(DELSETELEM, |w| w.put_str(nfta::SET_ELEM_LIST_SET, lease));
+            self.empty_lease_set(lease);
         }
         self.transaction.family = FAMILY_NETDEV;
     }
 
-    pub fn empty_lease(&mut self, lease: &str) {
-        self.in_each_table(|batch| {
-            batch.to(Step::Lease).command(DELSETELEM, |w| w.put_str(nfta::SET_ELEM_LIST_SET, lease))
-        });
-    }
-
-    pub fn fill_lease(&mut self, lease: &str, end: LeaseEnd, timeout: Duration) {
-        self.in_each_table(|batch| batch.fill_lease_of_table(lease, end, timeout));
-    }
-
-    fn fill_lease_of_table(&mut self, lease: &str, end: LeaseEnd, timeout: Duration) {
-        self.to(Step::Lease).command(NEWSETELEM, |w| {
-            w.put_str(nfta::SET_ELEM_LIST_SET, lease);
-            w.nest(nfta::SET_ELEM_LIST_ELEMENTS, |w| {
-                w.nest(nfta::LIST_ELEM, |w| {
-                    w.nest(nfta::SET_ELEM_KEY, |w| w.put(nfta::DATA_VALUE, &[0; 8]));
-                    let millis = u64::try_from(timeout.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
-                    w.put(nfta::SET_ELEM_TIMEOUT, &millis.to_be_bytes());
-                });
-                w.nest(nfta::LIST_ELEM, |w| {
-                    w.nest(nfta::SET_ELEM_KEY, |w| w.put(nfta::DATA_VALUE, &end.realtime_ns.to_be_bytes()));
-                    w.put_be32(nfta::SET_ELEM_FLAGS, 1); // NFT_SET_ELEM_INTERVAL_END; with a timeout the kernel returns EINVAL
-                });
-            });
-        });
+    /// Replaces all rules that depend on the length of a lease's slots.
+    pub fn replace_lease_rules(&mut self, interfaces: &[Device]) {
+        self.shared_chains();
+        for interface in interfaces {
+            self.replace_egress_rules(interface);
+        }
     }
 
     /// Adds the chains of an interface. `index` is its place in the list of interfaces.
@@ -375,8 +351,10 @@ impl Batch {
         }
     }
 
+    /// Adds a chain, or empties it if it exists.
     fn chain(&mut self, name: &str) {
         self.to(Step::Rule).chain(name);
+        self.delete_rules(name);
     }
 
     /// Replaces the rules that name interfaces and stand in chains that these share. Only a kernel without egress hooks has such
@@ -450,9 +428,10 @@ impl Batch {
         let Some((own, rewrite)) = interface.own6.zip(self.rewrites) else { return };
         // Interfaces share the chain of this family.
         let by = (self.transaction.family == FAMILY_INET).then_some(&interface.name);
-        self.rule(chain, |e| e.leaves_by(by).solicitation_from(HELD6).within(LEASE).verdict(ACCEPT, None));
+        let [lease, alone] = self.leases;
+        self.rule(chain, |e| e.leaves_by(by).solicitation_from(HELD6).within(lease).verdict(ACCEPT, None));
         self.rule(chain, |e| {
-            e.leaves_by(by).solicitation_from(HELD6).in_set(MAY_BE_ALONE6).within(ALONE).verdict(ACCEPT, None)
+            e.leaves_by(by).solicitation_from(HELD6).in_set(MAY_BE_ALONE6).within(alone).verdict(ACCEPT, None)
         });
         self.to(Step::Rewrite).rule(chain, |e| {
             e.leaves_by(by).solicitation_from(GUARDED6).set_ipv6_source(own, rewrite).verdict(ACCEPT, None)
@@ -462,6 +441,10 @@ impl Batch {
     /// Adds the chains that all interfaces share. They let claims of held VIPs pass within the lease, and drop other
     /// claims of guarded VIPs. A packet that opens a connection to a held VIP needs the lease as well.
     fn shared_chains(&mut self) {
+        for lease in self.leases {
+            self.renewal_rules(lease);
+        }
+        self.mac_chains();
         self.chain(ARP);
         self.arp_rules();
         self.chain(ND);
@@ -504,21 +487,23 @@ impl Batch {
     }
 
     fn arp_rules(&mut self) {
+        let [lease, alone] = self.leases;
         self.drop_kernel_arp_replies();
-        self.rule(ARP, |e| e.arp_sender_in(HELD4).within(LEASE).verdict(RETURN, None));
-        self.rule(ARP, |e| e.arp_sender_in(HELD4).in_set(MAY_BE_ALONE4).within(ALONE).verdict(RETURN, None));
+        self.rule(ARP, |e| e.arp_sender_in(HELD4).within(lease).verdict(RETURN, None));
+        self.rule(ARP, |e| e.arp_sender_in(HELD4).in_set(MAY_BE_ALONE4).within(alone).verdict(RETURN, None));
         self.rule(ARP, |e| e.arp_sender_in(GUARDED4).verdict(DROP, None));
     }
 
     fn nd_rules(&mut self) {
+        let [lease, alone] = self.leases;
         self.drop_kernel_advertisements();
-        self.advertisement_rules(|e| _ = e.advertisement_of(HELD6).within(LEASE));
-        self.advertisement_rules(|e| _ = e.advertisement_of(HELD6).in_set(MAY_BE_ALONE6).within(ALONE));
+        self.advertisement_rules(|e| _ = e.advertisement_of(HELD6).within(lease));
+        self.advertisement_rules(|e| _ = e.advertisement_of(HELD6).in_set(MAY_BE_ALONE6).within(alone));
         self.rule(ND, |e| e.advertisement_of(GUARDED6).verdict(DROP, None));
         // Hosts learn the sender's MAC address from a router advertisement, too.
         for kind in [SOLICITATION, ROUTER_ADVERTISEMENT] {
-            self.rule(ND, |e| e.sent_from(kind, HELD6).within(LEASE).verdict(RETURN, None));
-            self.rule(ND, |e| e.sent_from(kind, HELD6).in_set(MAY_BE_ALONE6).within(ALONE).verdict(RETURN, None));
+            self.rule(ND, |e| e.sent_from(kind, HELD6).within(lease).verdict(RETURN, None));
+            self.rule(ND, |e| e.sent_from(kind, HELD6).in_set(MAY_BE_ALONE6).within(alone).verdict(RETURN, None));
             self.rule(ND, |e| e.sent_from(kind, GUARDED6).verdict(DROP, None));
         }
     }
@@ -542,10 +527,11 @@ impl Batch {
 
     /// `addresses`: where the addresses of IPv4 and of IPv6 stand that need the lease.
     fn opening_rules(&mut self, chain: &str, addresses: [u32; 2]) {
+        let [lease, alone] = self.leases;
         for (ether_type, held, may_be_alone) in [(IPV4, HELD4, MAY_BE_ALONE4), (IPV6, HELD6, MAY_BE_ALONE6)] {
-            self.rule(chain, |e| e.address_in(ether_type, addresses, held).within(LEASE).verdict(ACCEPT, None));
+            self.rule(chain, |e| e.address_in(ether_type, addresses, held).within(lease).verdict(ACCEPT, None));
             self.rule(chain, |e| {
-                e.address_in(ether_type, addresses, held).in_set(may_be_alone).within(ALONE).verdict(ACCEPT, None)
+                e.address_in(ether_type, addresses, held).in_set(may_be_alone).within(alone).verdict(ACCEPT, None)
             });
             self.rule(chain, |e| e.address_in(ether_type, addresses, held).verdict(DROP, None));
         }
@@ -677,22 +663,6 @@ impl Expressions<'_> {
     fn address_in(&mut self, ether_type: u16, [ipv4, ipv6]: [u32; 2], set: &str) -> &mut Self {
         let (offset, length) = if ether_type == IPV4 { (ipv4, 4) } else { (ipv6, 16) };
         self.ether_type(ether_type).frame(offset, length).in_set(set)
-    }
-
-    fn within(&mut self, lease: &str) -> &mut Self {
-        // NFT_META_TIME_NS and NFT_BYTEORDER_HTON.
-        self.meta(30)
-            .numbers(
-                "byteorder",
-                &[
-                    (nfta::BYTEORDER_SREG, REGISTER),
-                    (nfta::BYTEORDER_DREG, REGISTER),
-                    (nfta::BYTEORDER_OP, 1),
-                    (nfta::BYTEORDER_LEN, 8),
-                    (nfta::BYTEORDER_SIZE, 8),
-                ],
-            )
-            .in_set(lease)
     }
 
     fn set_ipv6_source(&mut self, source: Ipv6Addr, rewrite: Rewrite) -> &mut Self {

@@ -9,7 +9,8 @@
 //! heartbeat, and the node loses its VIPs.
 //!
 //! Three changes need not wait for the kernel:
-//! - A later end of a lease. Until then the kernel only ends the answers earlier. The end is absolute, so a renewal
+//! - A later end of a lease, which takes a transaction only if frames cannot extend it.
+//!   Until then the kernel only ends the answers earlier. The end is absolute, so a renewal
 //!   that arrives after it has no effect.
 //! - The interfaces with the fence. No VIP starts there before, because every other change first completes the waiting
 //!   ones.
@@ -19,6 +20,7 @@
 //! a VIP or gave up its lease.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use super::device::Device;
@@ -71,6 +73,8 @@ struct Shared {
     fence: Mutex<Fence>,
     pending: Mutex<Pending>,
     changed: Condvar,
+    /// A copy of [`Fence::are_frames_failing`], for threads that must not wait for the fence.
+    are_frames_failing: AtomicBool,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -88,6 +92,7 @@ impl Shared {
         };
         let is_placing = interfaces.is_some();
         let result = Self::apply(fence, interfaces, rebuild, state);
+        self.are_frames_failing.store(fence.are_frames_failing(), Ordering::Relaxed);
         if is_placing {
             lock(&self.pending).is_placing = false;
         }
@@ -156,7 +161,8 @@ impl FenceWorker {
     pub fn start(fence: Fence, failed: impl Fn() + Send + 'static) -> io::Result<Self> {
         let coverage = fence.coverage();
         let (fence, pending) = (Mutex::new(fence), Mutex::default());
-        let shared = Arc::new(Shared { fence, pending, changed: Condvar::new() });
+        let shared =
+            Arc::new(Shared { fence, pending, changed: Condvar::new(), are_frames_failing: AtomicBool::new(false) });
         let worker = shared.clone();
         let thread = thread::Joined::start("fence", move || {
             let _ = priority::raise();
@@ -168,6 +174,11 @@ impl FenceWorker {
     /// The outgoing frames that pass the fence.
     pub const fn coverage(&self) -> Coverage {
         self.coverage
+    }
+
+    /// Whether the frames that extend a lease keep failing.
+    pub fn are_frames_failing(&self) -> bool {
+        self.shared.are_frames_failing.load(Ordering::Relaxed)
     }
 
     /// Takes the kernel to this state. Waits for it, unless the host may only answer for longer.

@@ -11,9 +11,8 @@
 //! The egress hook sees the kernel's own frames and those of packet sockets. The ingress hook drops packets that open a
 //! connection to a held VIP once the lease is over.
 //!
-//! The end of the lease is absolute: an interval [0, end) over `meta time` (CLOCK_REALTIME in ns). A timeout two ticks
-//! longer bounds the lease in case the clock is set back. One transaction empties the set and fills it again, so the
-//! lease always has exactly one end. An expired element does no harm.
+//! The end of the lease is absolute (`fence_rules::leases`). A transaction begins, shortens or ends a lease. Frames
+//! extend it (`renewer`), and a transaction steps in wherever they fail.
 //!
 //! VIPs that may be served without a majority (pools of `partition: available`) have their own set, and a second lease
 //! of the same form that counts for them alone. Rules that accept frames of strict pools check the lease that a view
@@ -31,6 +30,8 @@
 //! advertisement. Some kernels allow no rewriting in a user namespace (seen on 6.18.44), and others restrict it. Whenever the
 //! kernel refuses these rules, the fence works without them.
 
+mod renewer;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -41,13 +42,15 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::device::Device;
 pub use super::fence_rules::Coverage;
+use super::fence_rules::leases::{ALONE, LEASE, Lease};
+use super::fence_rules::slots::Slots;
 use super::fence_rules::virtual_macs::WITH_MAC;
 use super::fence_rules::{
-    ALONE, Batch, FAMILY_ARP, FAMILY_NETDEV, GUARDED, HELD, LEASE, MAX_ELEMENTS, MAY_BE_ALONE, Rewrite, Step, header,
+    Batch, FAMILY_ARP, FAMILY_NETDEV, GUARDED, HELD, MAX_ELEMENTS, MAY_BE_ALONE, Rewrite, Step, header,
     interface_of_chain,
 };
 use super::nft_messages::{DELSETELEM, GETCHAIN, GETSETELEM, GETTABLE, NEWGEN, NEWSETELEM, SUBSYSTEM, message_type};
-use super::nft_reader::vips_in;
+use super::nft_reader::{Reader, vips_in};
 use super::nfta;
 use super::tlv::{Channel, NLM_F_ACK, NLM_F_DUMP, Writer, attribute, messages, text, until_complete};
 use crate::system::clock::{self, LeaseEnd};
@@ -56,12 +59,17 @@ use rendezvip_core::engine::host::{HostState, VirtualMacs};
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
+use renewer::Renewer;
 
 /// Name of the table. Nothing else on the host has it.
 pub const TABLE: &str = "rendezvip";
 
 /// The effect of a fence that rewrites no frames.
 pub const WITHOUT_REWRITES: &str = "the fence works without that, and IPv6 VIPs linger for a shorter time after a move";
+
+/// The effect of a fence that renews its leases by transactions.
+pub const WITH_TRANSACTIONS: &str = "each renewal of the lease is an nftables transaction, so with a large firewall \
+    `iptables-save`, `nft list ruleset` and kube-proxy may never finish";
 
 /// NFNLGRP_NFTABLES: notices about changes of nftables.
 const GROUP_NFTABLES: u32 = 7;
@@ -102,6 +110,8 @@ struct Table {
     /// None on a kernel without nftables. All changes succeed there, and have no effect.
     channel: Option<Channel>,
     batch: Batch,
+    /// The leases as the kernel's rules have them. Slots of another length would make a lease end too late.
+    leases: [Lease; 2],
 }
 
 /// The table that an earlier process left behind.
@@ -115,6 +125,10 @@ enum Found {
 }
 
 impl Table {
+    fn new(channel: Option<Channel>) -> Self {
+        Self { channel, batch: Batch::new(), leases: Lease::INTERVALS }
+    }
+
     fn open() -> Result<Self, HostError> {
         let channel = Channel::open(NETLINK_NETFILTER).map_err(|error| match errno(&error) {
             code @ (libc::EPROTONOSUPPORT | libc::EAFNOSUPPORT) => {
@@ -122,12 +136,13 @@ impl Table {
             }
             code => HostError::admin("open the fence by", "nfnetlink", code),
         })?;
-        Ok(Self { channel: Some(channel), batch: Batch::new() })
+        Ok(Self::new(Some(channel)))
     }
 
     fn begin(&mut self) {
         // Reserve sequence numbers for the whole transaction, so that a late answer matches no other.
         self.batch.start(self.channel.as_mut().map_or(0, |channel| channel.skip(1 << 16)));
+        self.batch.leases = self.leases;
     }
 
     /// Sends the transaction and waits for the kernel's answer. The kernel applies all of it or nothing.
@@ -141,7 +156,9 @@ impl Table {
             // The first number stands for the whole transaction.
             let place = number.and_then(|number| (number - transaction.first).checked_sub(1));
             Refusal { errno, step: place.and_then(|place| steps.get(place as usize)).copied() }
-        })
+        })?;
+        self.leases = self.batch.leases;
+        Ok(())
     }
 
     /// The flags of an existing table.
@@ -216,8 +233,8 @@ impl Table {
 pub struct Fence {
     table: Table,
     keeping: Keeping,
-    /// Two ticks of the kernel's timeouts.
-    slack: Duration,
+    /// None if each renewal of a lease is a transaction.
+    renewer: Option<Renewer>,
     interfaces: Vec<Device>,
     /// The host as the kernel has it.
     state: HostState,
@@ -242,6 +259,9 @@ impl Fence {
     /// Opens the fence with at most this protection. `Ordinary` behaves as on a kernel before Linux 6.9, and `Output` as on one
     /// before 5.16.
     pub fn open_as(keeping: Keeping, coverage: Coverage) -> Result<Self, HostError> {
+        // The kernel closes the last sockets of a dead process first, and a packet socket takes milliseconds. The cleanup
+        // helper waits for the table's socket, so that one is opened later.
+        let renewer = Renewer::open();
         let table = Table::open()?;
         if let Some(channel) = &table.channel {
             // The kernel refuses a send that is larger than the buffer. A transaction with 65,536 VIPs has 5 MiB, or twice that.
@@ -259,6 +279,10 @@ impl Fence {
                 other => break other.map_err(|refusal| fence.explain("open", refusal))?,
             }
         };
+        if fence.coverage() == Coverage::AllFrames {
+            // Without CAP_NET_RAW the node serves no VIP, and its other packet sockets report the reason.
+            fence.renewer = renewer.ok();
+        }
         if found != Found::Nothing {
             fence.load_earlier().map_err(|refusal| fence.explain("read", refusal))?;
         }
@@ -278,7 +302,9 @@ impl Fence {
             built = fence.build(found);
         }
         built.map_err(|refusal| fence.explain("open", refusal))?;
+        // The chain for renewals is on an egress hook, which proves that the kernel has them.
         if fence.coverage() == Coverage::AllFrames
+            && !fence.renews_by_frames()
             && !fence.has_egress_hook().map_err(|refusal| fence.explain("open", refusal))?
         {
             fence.table.batch.coverage = Coverage::OwnFrames;
@@ -289,14 +315,14 @@ impl Fence {
 
     /// The fence of a kernel that can have none. It accepts every change, so the node must serve no VIP.
     pub fn absent() -> Self {
-        Self::new(Table { channel: None, batch: Batch::new() }, Keeping::Owned)
+        Self::new(Table::new(None), Keeping::Owned)
     }
 
     fn new(table: Table, keeping: Keeping) -> Self {
         Self {
             table,
             keeping,
-            slack: clock::tick() * 2,
+            renewer: None,
             interfaces: Vec::new(),
             state: HostState::default(),
             is_refused: false,
@@ -332,6 +358,16 @@ impl Fence {
     /// the node knows the client's MAC address. An answer to a unicast solicitation then overrides no other.
     pub const fn rewrites(&self) -> bool {
         self.table.batch.rewrites.is_some()
+    }
+
+    /// Whether the kernel has the rules by which frames extend a lease.
+    pub const fn renews_by_frames(&self) -> bool {
+        self.renewer.is_some()
+    }
+
+    /// Whether the frames that extend a lease keep failing, so that each renewal takes a transaction.
+    pub fn are_frames_failing(&self) -> bool {
+        self.renewer.as_ref().is_some_and(Renewer::is_failing)
     }
 
     /// VIPs that the fence guards, including those of an earlier process.
@@ -389,7 +425,7 @@ impl Fence {
         error
     }
 
-    /// Takes the kernel from the state that it has to this one, in one transaction. VIPs that the fence guards, and for which the host
+    /// Takes the kernel from the state that it has to this one. VIPs that the fence guards, and for which the host
     /// may not answer, claim nothing. Frames of other VIPs pass freely.
     pub fn follow(&mut self, wanted: &HostState) -> Result<(), HostError> {
         let guarded = wanted.guarded.clone().or_else(|| self.state.guarded.clone());
@@ -399,7 +435,7 @@ impl Fence {
         // The kernel may have taken longer than a lease lasts. Its absolute end has passed then, but a wall clock that was set back
         // would revive it.
         let is_over = |until: &Option<Instant>| until.is_some_and(|until| clock::now() >= until);
-        if [self.state.lease, self.state.alone].iter().any(is_over) { self.renew() } else { Ok(()) }
+        if ends(&self.state).iter().any(is_over) { self.renew() } else { Ok(()) }
     }
 
     fn change(&mut self, before: &HostState) -> Result<(), Refusal> {
@@ -416,9 +452,20 @@ impl Fence {
             self.elements(message, MAY_BE_ALONE, &added(Some(&new.may_be_alone), Some(&old.may_be_alone)))?;
         }
         self.macs(&before.macs)?;
-        for (lease, until, before) in [(LEASE, now.lease, before.lease), (ALONE, now.alone, before.alone)] {
-            if until != before {
-                self.lease(lease, until);
+        let mut extended = Vec::new();
+        for (index, (old, new)) in ends(before).into_iter().zip(ends(&now)).enumerate() {
+            if self.renews_by_frames() && old.is_some() && new > old {
+                extended.push(index);
+            } else if new != old {
+                self.write_lease(index);
+            }
+        }
+        // VIPs stop first, because the longer lease must not count for them.
+        self.commit()?;
+        self.table.begin();
+        for index in extended {
+            if !self.extend_lease(index) {
+                self.write_lease(index);
             }
         }
         self.commit()
@@ -453,15 +500,30 @@ impl Fence {
 
     /// Adds the ends of both leases to the transaction. Each lease always has exactly one end.
     fn leases(&mut self) {
-        self.lease(LEASE, self.state.lease);
-        self.lease(ALONE, self.state.alone);
+        for index in 0..self.table.leases.len() {
+            self.write_lease(index);
+        }
     }
 
-    fn lease(&mut self, lease: &str, until: Option<Instant>) {
-        self.table.batch.empty_lease(lease);
-        if let Some(end) = until.and_then(self.clock) {
-            self.table.batch.fill_lease(lease, end, end.remaining + self.slack);
+    /// Adds the end of one lease to the transaction. `index` is the lease's place in [`ends`].
+    fn write_lease(&mut self, index: usize) {
+        let end = ends(&self.state)[index].and_then(self.clock);
+        let batch = &mut self.table.batch;
+        if let Some(end) = end
+            && let Some(slots) = &mut batch.leases[index].slots
+            && !slots.suit(end.remaining)
+        {
+            slots.resize(end.remaining);
+            batch.replace_lease_rules(&self.interfaces);
         }
+        batch.write_lease(batch.leases[index], end);
+    }
+
+    /// Extends one lease by frames. Returns false if that takes a transaction.
+    fn extend_lease(&mut self, index: usize) -> bool {
+        let (Some(renewer), Some(channel)) = (&mut self.renewer, &mut self.table.channel) else { return false };
+        let Some(end) = ends(&self.state)[index].and_then(self.clock) else { return false };
+        renewer.extend(self.table.leases[index], end, Reader { channel, family: FAMILY_NETDEV, table: TABLE })
     }
 
     /// Writes the ends of both leases again, because the wall clock was set. One that has passed leaves no trace.
@@ -489,6 +551,8 @@ impl Fence {
         const MARGIN: Duration = Duration::from_secs(10);
         let guarded = Some(Arc::new(kept.keys().copied().collect()));
         self.state = HostState { guarded, ..HostState::default() };
+        // The table outlives the daemon, and should leave no chain on `lo`.
+        self.renewer = None;
         self.table.batch.expires = kept.values().max().map(|left| *left + MARGIN);
         self.build(Found::Nothing).map_err(|refusal| self.explain("leave", refusal))
     }
@@ -520,10 +584,17 @@ impl Fence {
         }
     }
 
-    /// Replaces the table. If the kernel refuses a rewrite, tries the next form of it, and at last none.
+    /// Replaces the table. If the kernel refuses a rewrite, tries the next form of it, and at last none. If it
+    /// refuses the rules for renewals, the leases become intervals.
     fn build(&mut self, found: Found) -> Result<(), Refusal> {
         loop {
             let built = self.build_as_is(found);
+            if let Err(Refusal { errno, step: Some(Step::Renewal) }) = built
+                && errno != libc::ENOMEM
+            {
+                self.renewer = None;
+                continue;
+            }
             let Err(Refusal { errno, step: Some(Step::Rewrite) }) = built else { return built };
             let rewrites = &mut self.table.batch.rewrites;
             *rewrites = (*rewrites == Some(Rewrite::ByFrame)).then_some(Rewrite::ByHeader);
@@ -538,6 +609,13 @@ impl Fence {
         let flags = self.flags();
         self.table.begin();
         let batch = &mut self.table.batch;
+        batch.leases = Lease::INTERVALS;
+        if self.renewer.is_some() {
+            // While a table was missing, captures on `lo` could see its tokens. So each table gets new ones.
+            for lease in &mut batch.leases {
+                lease.slots = Slots::new();
+            }
+        }
         // Create the table, so that there is one to delete. The kernel refuses other flags than the present ones.
         batch.table(if let Found::Other(flags) = found { flags } else { flags });
         batch.delete_table();
@@ -617,6 +695,11 @@ impl Fence {
     }
 }
 
+/// The ends of the quorum's lease and of the self-granted one, in the order of [`Batch::leases`].
+const fn ends(state: &HostState) -> [Option<Instant>; 2] {
+    [state.lease, state.alone]
+}
+
 /// VIPs that only the new set has.
 fn added(new: Option<&Arc<BTreeSet<Vip>>>, old: Option<&Arc<BTreeSet<Vip>>>) -> Vec<Vip> {
     match (new, old) {
@@ -674,7 +757,7 @@ impl Closer {
     /// Opens the socket and allocates the buffers.
     pub fn prepare() -> Result<Self, HostError> {
         match Table::open() {
-            Err(error) if error.code == HostCode::NoNfTables => Ok(Self(Table { channel: None, batch: Batch::new() })),
+            Err(error) if error.code == HostCode::NoNfTables => Ok(Self(Table::new(None))),
             opened => opened.map(Self),
         }
     }

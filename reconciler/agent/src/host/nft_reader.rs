@@ -114,6 +114,20 @@ impl Reader<'_> {
         Ok(vips.into_iter().collect())
     }
 
+    /// Whether a set has all of these few keys. False if the kernel does not tell.
+    pub fn has_keys(&mut self, set: &str, keys: &[impl AsRef<[u8]>]) -> bool {
+        let elements = |writer: &mut Writer| {
+            writer.nest(nfta::SET_ELEM_LIST_ELEMENTS, |w| {
+                for key in keys {
+                    w.nest(nfta::LIST_ELEM, |w| w.nest(nfta::SET_ELEM_KEY, |w| w.put(nfta::DATA_VALUE, key.as_ref())));
+                }
+            });
+        };
+        let mut found = 0;
+        let asked = self.ask_with(GETSETELEM, NLM_F_ACK, Some(set), elements, |_| found += 1);
+        asked.is_ok() && found == keys.len()
+    }
+
     /// The number of elements in a set. Only recent kernels tell it.
     fn count(&mut self, set: &str) -> io::Result<Option<usize>> {
         let mut count = None;
@@ -151,7 +165,7 @@ impl Reader<'_> {
             more(writer);
         };
         match self.channel.ask(message_type(kind), flags, &[self.family, 0, 0, 0], place, |it| each(it.body)) {
-            // Each renewal of the lease marks running dumps as interrupted, and changes nothing that they list.
+            // Any transaction marks running dumps as interrupted, even one that changes nothing that they list.
             Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EINTR)) => Ok(()),
             other => other,
         }

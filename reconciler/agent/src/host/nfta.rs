@@ -37,6 +37,7 @@ pub const DUP_SREG_ADDR: u16 = 1;
 pub const DYNSET_SET_NAME: u16 = 1;
 pub const DYNSET_OP: u16 = 3;
 pub const DYNSET_SREG_KEY: u16 = 4;
+pub const DYNSET_TIMEOUT: u16 = 6;
 
 pub const EXPR_NAME: u16 = 1;
 pub const EXPR_DATA: u16 = 2;
@@ -97,6 +98,7 @@ pub const SET_COUNT: u16 = 20;
 pub const SET_ELEM_KEY: u16 = 1;
 pub const SET_ELEM_FLAGS: u16 = 3;
 pub const SET_ELEM_TIMEOUT: u16 = 4;
+pub const SET_ELEM_EXPIRATION: u16 = 5;
 pub const SET_ELEM_USERDATA: u16 = 6;
 
 pub const SET_ELEM_LIST_TABLE: u16 = 1;

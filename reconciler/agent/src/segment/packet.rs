@@ -8,10 +8,7 @@
 //!
 //! A filter in the kernel accepts only ARP, solicitations, advertisements and the daemon's echoes of this segment, so that the
 //! host's other traffic causes no wake-ups.
-#![expect(
-    unsafe_code,
-    reason = "no crate wraps bind to an interface, options of packet sockets, sendmmsg of borrowed frames"
-)]
+#![expect(unsafe_code, reason = "no crate wraps options of packet sockets, or sendmmsg of borrowed frames")]
 
 use std::io;
 use std::marker::PhantomData;
@@ -21,10 +18,11 @@ use std::ptr;
 
 use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, recv};
-use socket2::{Domain, Protocol, SockFilter, Socket, Type};
+use socket2::{SockFilter, Socket};
 
 use crate::host::fence_rules::{Coverage, mark_of};
 use crate::system::error::{HostError, errno};
+use crate::system::packet_socket;
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::wire::echo::IDENTIFIER;
 
@@ -37,8 +35,6 @@ static PADDING: [u8; 60] = [0; 60];
 const BATCH: usize = 512;
 /// include/uapi/linux/if_packet.h
 const PACKET_IGNORE_OUTGOING: libc::c_int = 23;
-/// `lo` has this index in every network namespace.
-const LOOPBACK: u32 = 1;
 
 // Classic BPF: include/uapi/linux/bpf_common.h, filter.h.
 const LOAD_WORD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;
@@ -103,23 +99,19 @@ impl PacketSocket {
     /// fence.
     pub fn open(name: &InterfaceName, index: u32, fence: Coverage) -> Result<Self, HostError> {
         let explain = |error: io::Error| HostError::raw("open a packet socket on", name.to_string(), errno(&error));
-        // With protocol 0 nothing arrives before the filter is attached and the socket is bound.
-        let kind = Type::RAW.nonblocking().cloexec();
-        let new = || Socket::new(Domain::PACKET, kind, Some(Protocol::from(0)));
-        let socket = new().map_err(explain)?;
+        let socket = packet_socket::open().map_err(explain)?;
         let filter =
             FILTER.map(|(code, if_true, if_false, value)| SockFilter::new(code as u16, if_true, if_false, value));
         socket.attach_filter(&filter).map_err(explain)?;
         set_option(&socket, PACKET_IGNORE_OUTGOING, &1_i32).map_err(explain)?;
         let _ = socket.set_recv_buffer_size(1 << 20);
         let _ = socket.set_send_buffer_size(4 << 20);
-        bind(&socket, index, libc::ETH_P_ALL as u16).map_err(explain)?;
+        packet_socket::bind(&socket, index, libc::ETH_P_ALL as u16).map_err(explain)?;
         let to_loopback = || {
-            let loopback = new()?;
+            let loopback = packet_socket::to_loopback()?;
             let mark = mark_of(index).ok_or(io::ErrorKind::InvalidInput)?;
             loopback.set_mark(mark)?;
             let _ = loopback.set_send_buffer_size(4 << 20);
-            bind(&loopback, LOOPBACK, 0)?;
             Ok(loopback)
         };
         let loopback = (fence == Coverage::OwnFrames).then(to_loopback).transpose().map_err(explain)?;
@@ -173,20 +165,6 @@ impl AsFd for PacketSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
-}
-
-/// Binds to an interface, and receives frames of this protocol. With protocol 0 it receives none.
-fn bind(socket: &Socket, index: u32, protocol: u16) -> io::Result<()> {
-    // SAFETY: sockaddr_ll has only integers, for which all zero is a valid value.
-    let mut address: libc::sockaddr_ll = unsafe { mem::zeroed() };
-    address.sll_family = libc::AF_PACKET as libc::c_ushort;
-    address.sll_protocol = protocol.to_be();
-    address.sll_ifindex = index.cast_signed();
-    // SAFETY: the pointer is to a sockaddr_ll that lives through the call, and the length is its own.
-    let answer = unsafe {
-        libc::bind(socket.as_raw_fd(), (&raw const address).cast(), mem::size_of_val(&address) as libc::socklen_t)
-    };
-    if answer == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Sets an option of level SOL_PACKET.

@@ -79,6 +79,8 @@ pub struct Wanted {
     pub vips: usize,
     /// `None` if the kernel can have no fence.
     pub fence: Option<WantedFence>,
+    /// Whether the frames that extend the fence's leases keep failing.
+    pub are_frames_failing: bool,
     /// The multicast group, with the error of the last attempt to join it. `None` if the node needs none, or is joining it.
     pub multicast: Option<(Membership, Option<String>)>,
 }

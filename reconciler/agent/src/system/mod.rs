@@ -10,6 +10,7 @@ pub mod error;
 pub mod log;
 #[cfg(target_env = "gnu")]
 pub mod name_service;
+pub mod packet_socket;
 pub mod poller;
 pub mod priority;
 pub mod processor_watch;

@@ -75,7 +75,12 @@ fn fit() -> Facts {
     Facts {
         kernel: "6.12.9".to_owned(),
         preemption: Some("none voluntary (full)".to_owned()),
-        fence: Seen::So(Trial::Stands { owned: true, coverage: Coverage::AllFrames, missing_modules: Vec::new() }),
+        fence: Seen::So(Trial::Stands {
+            owned: true,
+            coverage: Coverage::AllFrames,
+            renews_by_frames: true,
+            missing_modules: Vec::new(),
+        }),
         rights: Rights { of: Whose::Daemon(812), capabilities: u64::MAX, memlock: None, rtprio: 0, real_time: true },
         service: Seen::So(attempts()),
         pulse: Pulse { real_time: true, span_ms: 5000, p50: 61, p99: 140, max: 800 },
@@ -130,6 +135,7 @@ fn unfit() -> Facts {
         fence: Seen::So(Trial::Stands {
             owned: false,
             coverage: Coverage::AllFrames,
+            renews_by_frames: true,
             missing_modules: vec!["nft_dup_ipv6".to_owned(), "nft_hash".to_owned()],
         }),
         rights: Rights {
@@ -301,11 +307,20 @@ fn missing_margin_is_a_note() {
 
 #[test]
 fn old_kernel_leaves_other_programs_alone() {
-    let stands = Trial::Stands { owned: false, coverage: Coverage::OwnFrames, missing_modules: Vec::new() };
+    let stands = Trial::Stands {
+        owned: false,
+        coverage: Coverage::OwnFrames,
+        renews_by_frames: false,
+        missing_modules: Vec::new(),
+    };
     let facts = Facts { fence: Seen::So(stands), ..fit() };
     let findings = judge::judge(&facts, &judge::fits(&facts, Some(DECLARED)));
     let found: Vec<_> = findings.iter().filter(|it| it.state != State::Fine).collect();
-    assert_eq!(found.iter().map(|it| (it.check.as_str(), it.state)).collect::<Vec<_>>(), [("gate", State::Note)]);
+    assert_eq!(
+        found.iter().map(|it| (it.check.as_str(), it.state)).collect::<Vec<_>>(),
+        [("gate", State::Note), ("renewals", State::Note)]
+    );
+    assert!(found[1].message.contains("iptables-save"), "{found:?}");
     assert!(found[0].message.contains("other programs can announce VIPs"), "{found:?}");
 }
 

@@ -206,11 +206,12 @@ fn announcements(mac: MacAddr) -> [Vec<u8>; 2] {
     ]
 }
 
-/// The end of a lease is a time of the wall clock. Elements of the set expire by themselves.
+/// The end of a lease is a time of the wall clock. Elements of the set expire by themselves. This lease is an
+/// interval; `leases::timer_bounds_a_clock_step_back` shows the same for slots.
 #[test]
 fn clock_set_back_extends_no_lease() {
     within(|| {
-        let mut segment = Segment::new();
+        let mut segment = Segment::with(Coverage::OwnFrames);
         segment.fence.clock = |until| {
             let end = clock::lease_end(until)?;
             Some(LeaseEnd { realtime_ns: end.realtime_ns + 3_600_000_000_000, ..end })

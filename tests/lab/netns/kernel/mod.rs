@@ -6,5 +6,6 @@ mod emulated;
 pub mod fence;
 mod frames;
 mod host;
+pub mod leases;
 mod rewrites;
 mod transactions;

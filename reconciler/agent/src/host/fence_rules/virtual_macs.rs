@@ -18,8 +18,8 @@ use super::super::nft_messages::{
 };
 use super::super::nfta;
 use super::{
-    ALONE, ARP, ARP_SENDER, Batch, FAMILY_ARP, FAMILY_NETDEV, LEASE, ND, ND_TARGET, PACKET, Step, TYPE_IPV4,
-    address_udata, has_sets_of,
+    ARP, ARP_SENDER, Batch, FAMILY_ARP, FAMILY_NETDEV, ND, ND_TARGET, PACKET, Step, TYPE_IPV4, address_udata,
+    has_sets_of,
 };
 use rendezvip_core::engine::host::VirtualMacs;
 use rendezvip_core::wire::ethernet::MacAddr;
@@ -54,7 +54,7 @@ pub fn mac_sets(macs: &VirtualMacs) -> [(&'static str, BTreeSet<MacAddr>); 4] {
 }
 
 impl Batch {
-    /// Adds the empty sets of the present table, and the chains that all interfaces share.
+    /// Adds the empty sets of the present table.
     pub(super) fn mac_skeleton(&mut self) {
         let family = self.transaction.family;
         let v4 = if family == FAMILY_ARP {
@@ -76,12 +76,17 @@ impl Batch {
         for name in [GUARDED, HELD, MAY_BE_ALONE, ACCEPTED] {
             self.to(Step::Set).set(&Set { name, key: (TYPE_INTEGER, 6), user_data, ..Set::default() });
         }
+    }
+
+    /// Adds the chains that all interfaces share.
+    pub(super) fn mac_chains(&mut self) {
+        let [lease, alone] = self.leases;
         self.chain(FROM_MACS);
-        self.rule(FROM_MACS, |e| e.frame(SOURCE, 6).in_set(HELD).within(LEASE).verdict(RETURN, None));
-        self.rule(FROM_MACS, |e| e.frame(SOURCE, 6).in_set(MAY_BE_ALONE).within(ALONE).verdict(RETURN, None));
+        self.rule(FROM_MACS, |e| e.frame(SOURCE, 6).in_set(HELD).within(lease).verdict(RETURN, None));
+        self.rule(FROM_MACS, |e| e.frame(SOURCE, 6).in_set(MAY_BE_ALONE).within(alone).verdict(RETURN, None));
         self.rule(FROM_MACS, |e| e.verdict(DROP, None));
         self.chain(TO_MACS);
-        for lease in [LEASE, ALONE] {
+        for lease in self.leases {
             self.rule(TO_MACS, |e| {
                 e.frame(DESTINATION, 6).in_set(ACCEPTED).within(lease).constant(&[FOR_HOST]);
                 e.numbers("meta", &[(nfta::META_KEY, META_PKTTYPE), (nfta::META_SREG, REGISTER)]);
