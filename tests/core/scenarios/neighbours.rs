@@ -80,3 +80,30 @@ fn same_address_elsewhere_is_no_conflict() {
     };
     assert_eq!(["eth1", "eth0"].map(has_conflict), [false, true]);
 }
+
+/// The woken guest has answered queued requests by unicast, which no other node sees. Its hypervisor may have dropped the heartbeats.
+#[test]
+fn owner_announces_after_woken_guest() {
+    for loses_heartbeats in [false, true] {
+        let mut lan = Lan::formed_among(3, &generation_with(1, &NAMES, POOL));
+        let vips = lan.held[0].clone();
+        lan.freeze(0, Duration::from_secs(10));
+        if loses_heartbeats {
+            lan.isolate(0);
+        }
+        lan.run(Duration::from_millis(9_999));
+        lan.join(0);
+        lan.announcers.clear();
+        lan.run(Duration::from_millis(300));
+        assert_eq!(lan.announcers, vips.iter().map(|vip| (*vip, 1)).collect(), "{loses_heartbeats}");
+    }
+}
+
+#[test]
+fn new_port_learns_virtual_macs_at_once() {
+    let pool = POOL.replace("failback: manual", "virtualMac: auto");
+    let mut lan = Lan::formed_among(3, &generation_with(1, &NAMES, &pool));
+    lan.announcers.clear();
+    lan.step(0, Event::PortChanged);
+    assert_eq!(lan.announcers.len(), lan.served());
+}

@@ -96,6 +96,10 @@ impl EventLoop {
         if changes.iter().all(|change| matches!(change, Change::Address(_, address) if address.is_ours())) {
             return;
         }
+        // A bridge does not repeat this notice of its port, so the notice of any interface counts.
+        if changes.contains(&Change::Port) {
+            self.step(host, Event::PortChanged);
+        }
         let is_own4 = |address: &Address| !address.is_ours() && address.address.is_ipv4();
         let readdressed: BTreeSet<u32> = changes
             .iter()

@@ -49,6 +49,10 @@ const DELNEIGH: u16 = libc::RTM_DELNEIGH;
 const GETNEIGH: u16 = libc::RTM_GETNEIGH;
 /// The groups that announce changes of interfaces and addresses.
 pub(super) const GROUPS: [u32; 3] = [libc::RTNLGRP_LINK, libc::RTNLGRP_IPV4_IFADDR, libc::RTNLGRP_IPV6_IFADDR];
+/// The cause of a notification about an interface, and two of its values (include/uapi/linux/if_link.h).
+const IFLA_EVENT: u16 = 44;
+const EVENT_BONDING_FAILOVER: u32 = 3;
+const EVENT_NOTIFY_PEERS: u32 = 4;
 const TABLE_LOCAL: u8 = 255;
 const SCOPE_HOST: u8 = 254;
 const TYPE_LOCAL: u8 = 2;
@@ -184,6 +188,8 @@ impl Snapshot {
 pub enum Change {
     /// An interface appeared, or something other than its addresses changed: name, MAC, up, running, bridge.
     Link(u32),
+    /// An interface may be behind another switch port: a bond has failed over, or the guest has migrated.
+    Port,
     /// An interface disappeared, with all its addresses.
     LinkGone(Interface),
     /// An address appeared, or its flags changed.
@@ -641,6 +647,12 @@ impl Netlink {
     }
 }
 
+/// Whether a notification about an interface asks programs to announce their addresses again.
+fn reports_port_change(body: &[u8]) -> bool {
+    let Some(attributes) = body.get(16..) else { return false };
+    matches!(attribute(attributes, IFLA_EVENT).and_then(ne32), Some(EVENT_BONDING_FAILOVER | EVENT_NOTIFY_PEERS))
+}
+
 impl Snapshot {
     /// Applies a kernel message, and adds the resulting changes to `changes`.
     pub(super) fn update(&mut self, message: Message<'_>, changes: &mut Vec<Change>) {
@@ -654,6 +666,9 @@ impl Snapshot {
                 self.interfaces.insert(index, link);
                 if !same {
                     changes.push(Change::Link(index));
+                }
+                if reports_port_change(message.body) {
+                    changes.push(Change::Port);
                 }
             }
             DELLINK => {

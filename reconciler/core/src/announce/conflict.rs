@@ -8,7 +8,7 @@
 //! against a claim that comes sooner waits until the ten seconds are over, so the defender speaks last.
 //!
 //! Peers are not foreign hosts. In a hand-over two nodes claim a VIP one after the other, and membership decides
-//! which of them may. There is one exception: while a node asks whether a VIP is free, a peer's answer counts too. Another
+//! which of them may (see also `repeats`). There is one exception: while a node asks whether a VIP is free, a peer's answer counts too. Another
 //! program on that host may have the VIP, as keepalived does during a migration.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -179,6 +179,11 @@ impl Conflicts {
     /// Whether this node or a peer has the MAC address.
     pub fn is_node(&self, mac: MacAddr) -> bool {
         self.ours.contains(&mac) || self.peers.contains(&mac)
+    }
+
+    /// Whether the MAC address is a peer's and not also this node's.
+    pub fn is_peer(&self, mac: MacAddr) -> bool {
+        self.peers.contains(&mac) && !self.ours.contains(&mac)
     }
 
     /// Drops the claims of peers, except on these VIPs, which this node is about to acquire.

@@ -6,6 +6,7 @@
 pub mod conflict;
 pub mod frames;
 pub mod probe;
+pub mod repeats;
 pub mod requests;
 pub mod resolve;
 pub mod responder;

@@ -11,10 +11,11 @@ use super::event::LocalInterface;
 use crate::announce::conflict::{Claim, Conflicts, ForeignClaim, Verdict};
 use crate::announce::frames::{announcement, own_addresses, probe, question};
 use crate::announce::probe::{PROBE_INTERVAL, PROBES, Prober};
+use crate::announce::repeats::{Contact, Repeats};
 use crate::announce::resolve::{Contradiction, Expected, Resolver};
 use crate::announce::responder::{answer, asked_for};
 use crate::announce::schedule::{Announcement, Form, Schedule};
-use crate::name::InterfaceName;
+use crate::name::{InterfaceName, NodeName};
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
@@ -40,6 +41,7 @@ pub(super) type Frames = Vec<(InterfaceName, Frame)>;
 pub(super) struct Announcer {
     schedule: Schedule,
     conflicts: Conflicts,
+    repeats: Repeats,
     interfaces: BTreeMap<InterfaceName, LocalInterface>,
     /// The virtual MAC addresses of the cluster, and that of each announced VIP that has one.
     virtual_macs: BTreeSet<MacAddr>,
@@ -59,6 +61,7 @@ impl Announcer {
         Self {
             schedule: Schedule::new(10_000, 15),
             conflicts: Conflicts::new(),
+            repeats: Repeats::default(),
             interfaces: BTreeMap::new(),
             virtual_macs: BTreeSet::new(),
             macs: BTreeMap::new(),
@@ -150,6 +153,19 @@ impl Announcer {
     /// This node answers for these VIPs now.
     pub fn taken(&mut self, now: Instant, interface: &InterfaceName, vips: &[Vip]) {
         self.schedule.acquired(now, interface, vips.iter().copied());
+        for vip in vips {
+            self.repeats.acquired(now, *vip);
+        }
+    }
+
+    /// A heartbeat of a peer has arrived.
+    pub fn heard_peer(&mut self, now: Instant, name: &NodeName, contact: Contact) {
+        self.repeats.heard(now, name, contact);
+    }
+
+    /// The host may be behind another switch port. The kernel teaches the switches the host's own MAC addresses, but no virtual one.
+    pub fn port_changed(&mut self, now: Instant) {
+        self.repeats.port_changed(now, self.macs.keys().copied().collect());
     }
 
     /// Repeats all announcements of these VIPs: another host answered for them until now.
@@ -161,6 +177,7 @@ impl Announcer {
     pub fn gave_up(&mut self, vip: Vip) {
         self.macs.remove(&vip);
         self.schedule.released(vip);
+        self.repeats.released(vip);
         self.conflicts.released(vip);
     }
 
@@ -242,6 +259,9 @@ impl Announcer {
             && declared(claim.vip)
         {
             self.resolver.received(&claim);
+            if served(claim.vip) && self.conflicts.is_peer(claim.mac) {
+                self.repeats.claimed_by_peer(now, claim.vip);
+            }
             let is_probed = self.prober.awaits_reply(claim.vip);
             let verdicts = self.conflicts.received(now, &claim, served(claim.vip), is_probed);
             self.follow(now, verdicts);
@@ -282,6 +302,7 @@ impl Announcer {
     pub fn poll(&mut self, now: Instant) -> Frames {
         let verdicts = self.conflicts.poll(now);
         self.follow(now, verdicts);
+        self.schedule.repeat(now, &self.repeats.poll(now));
         // Replies leave at once, other frames within the rate limit, announcements first.
         for (interface, _) in &self.out {
             self.schedule.sent(now, interface);
@@ -341,6 +362,7 @@ impl Announcer {
         let deadlines = [
             self.schedule.next_deadline(),
             self.conflicts.next_deadline(),
+            self.repeats.next_deadline(),
             self.prober.next_deadline(has_room_at),
             self.resolver.next_deadline().map(|due| (due + OWNER_PROBES_WAIT).max(has_room_at)),
         ];

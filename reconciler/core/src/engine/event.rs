@@ -106,6 +106,8 @@ pub enum Event {
     Routers(BTreeMap<InterfaceName, BTreeSet<IpAddr>>),
     /// News about the ticket of a pair.
     Ticket(Box<News>),
+    /// The host may be behind another switch port: a bond has failed over, or the guest has migrated.
+    PortChanged,
 }
 
 /// The part of this node's record that comes from the agent.

@@ -118,6 +118,7 @@ use vips::{Serving, Vips};
 use virtual_macs::OwnMacs;
 
 use crate::announce::conflict::Claim;
+use crate::announce::repeats::Contact;
 use crate::manifest::desired::Attach;
 use crate::membership::heartbeat::{Flags, Heartbeat};
 use crate::membership::list::MemberList;
@@ -431,6 +432,7 @@ impl Engine {
             Event::AgentReport(report) => self.record.agent = *report,
             Event::DefinedChecks(checks) => self.record.define_checks(checks),
             Event::Routers(routers) => self.neighbours.routers = routers,
+            Event::PortChanged => self.announcer.port_changed(now),
             Event::Accepts(vips) => self.announce(now, vips),
             Event::Recorded(recorded) => self.protocol.set_recorded(recorded),
             Event::Persisted(on_disk) => self.protocol.persisted(on_disk),
@@ -503,17 +505,30 @@ impl Engine {
         if has_copies || !self.protocol.is_repeat(from, epoch, heartbeat) || routine::has_urgent_message(heartbeat) {
             self.routine.interrupt(now);
         }
+        let contact = self.contact(now, from, epoch, heartbeat);
         if self.protocol.hear(now, from, epoch, counter, heartbeat).is_err() {
             self.unheard += u64::from(!has_copies);
             return;
         }
         self.members.meet(now, from, epoch);
         self.repeat_lost_announcements(now);
+        self.announcer.heard_peer(now, from, contact);
         self.read_extensions(now, from, epoch, heartbeat);
         self.note_holder(now, from, heartbeat.flags.contains(Flags::GOODBYE));
         self.fetch_missing(heartbeat.loaded.first(), actions);
         if heartbeat.record.is_some() {
             self.note_peer_macs(now);
+        }
+    }
+
+    /// Describes a heartbeat for the announcer. Call this before the protocol handles the heartbeat.
+    fn contact(&self, now: Instant, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) -> Contact {
+        let is_left_out =
+            self.protocol.accepted().is_some_and(|view| heartbeat.accepted < Some(view.id()) && !view.has(from, epoch));
+        Contact {
+            was_silent: !self.protocol.hears(now, from),
+            view: heartbeat.accepted.map(|view| view.number),
+            has_outdated_lease: is_left_out && heartbeat.flags.contains(Flags::LEASED),
         }
     }
 

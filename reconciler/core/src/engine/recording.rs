@@ -20,7 +20,8 @@
 //!
 //! Format 1 differs in [`Event::Loaded`], see [`entry_of_format_1`]. Formats 1 and 2 describe the host by edits, whose order and number
 //! depended on the build, so a replay compares only the other decisions. Format 4 adds [`Event::Owners`], format 5
-//! [`Event::DefinedChecks`], [`Event::Strains`], [`Event::Load`], [`Event::Routers`] and [`Event::Ticket`].
+//! [`Event::DefinedChecks`], [`Event::Strains`], [`Event::Load`], [`Event::Routers`] and [`Event::Ticket`]. Format 6 adds
+//! [`Event::PortChanged`].
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -44,7 +45,7 @@ use crate::vip::Vip;
 const TITLE: &str = "rendezvip recording ";
 /// The version of the format. Increase it if the encoding of an event, a configuration or an entry changes, and keep reading the
 /// earlier ones.
-pub const FORMAT: u32 = 5;
+pub const FORMAT: u32 = 6;
 /// Maximum length of the first line.
 const MAX_TITLE: usize = 64;
 /// Maximum length of a frame. A desired state with 65,536 VIPs takes less than 2 MiB.
@@ -513,6 +514,7 @@ pub fn describe_event(event: &Event) -> String {
         Event::DefinedChecks(checks) => format!("the node configuration defines {} checks", checks.len()),
         Event::Strains(_) => "the recent stalls of an earlier run".to_owned(),
         Event::Load(bytes) => format!("the interface carries {bytes} bytes a second"),
+        Event::PortChanged => "the switch port may have changed".to_owned(),
         Event::Routers(routers) => format!("default gateways: [{}]", some(routers.values().flatten(), 3)),
         Event::Ticket(news) => news.to_string(),
         Event::Damped(damped) => format!("failback damped for {} pools", damped.len()),
@@ -633,6 +635,7 @@ mod tests {
             Event::Recorded(Recorded::Voters(config().incarnation.on_disk.configuration)),
             Event::Owners(Arc::new([("10.99.0.100".parse().unwrap(), config().incarnation.me)].into())),
             Event::DefinedChecks([CheckName::new("https").unwrap()].into()),
+            Event::PortChanged,
         ]
     }
 
@@ -690,7 +693,7 @@ mod tests {
 
     /// If these bytes change, older recordings become unreadable, and [`FORMAT`] must increase.
     #[test]
-    fn bytes_of_format_5_are_stable() {
+    fn bytes_of_format_6_are_stable() {
         let line = |name: &str, bytes: &[u8]| format!("{name}: {} bytes, {}\n", bytes.len(), Digest::of(bytes).short());
         let mut lines = line("EngineConfig", &bytes_of(&config()));
         for event in every_event() {
@@ -701,7 +704,7 @@ mod tests {
         for ending in [Ending::Stopped, Ending::Full, Ending::Overrun, Ending::Died] {
             lines.push_str(&line(&format!("{ending:?}"), &bytes_of(&Entry::End(ending))));
         }
-        assert_eq!(FORMAT, 5);
+        assert_eq!(FORMAT, 6);
         insta::assert_snapshot!(lines);
     }
 }

@@ -9,6 +9,7 @@
 mod addresses;
 mod attacks;
 mod checker;
+mod clients;
 mod commits;
 mod disk;
 mod faults;

@@ -17,6 +17,7 @@ use crate::placement::Owners;
 use crate::placement::generation::Generation;
 use crate::time::Instant;
 use crate::vip::Vip;
+use crate::wire::frame::Frame;
 
 /// A clock that runs at its own rate from its own start.
 #[derive(Debug, Clone, Copy, Default)]
@@ -105,6 +106,8 @@ pub(super) struct Machine {
     pub boots_first_level: bool,
     /// Its clocks stand still since then.
     pub frozen_since: Option<Instant>,
+    /// Frames that the hypervisor keeps for the stopped kernel, each with its segment.
+    pub queued_frames: Vec<(usize, Frame)>,
     /// VIPs that a daemon left for their connections when it stopped.
     pub kept: BTreeSet<Vip>,
     /// The number of pools for which it was a spare after its last step.

@@ -165,6 +165,8 @@ enum Occurrence {
     Heal,
     Judge,
     JudgeKernel(usize),
+    /// A stopped guest has woken, and the owners have had time to win its clients back.
+    JudgeNewcomer,
     /// The change after an episode has taken effect. The VIPs at these indices had owners before it.
     JudgeTrial {
         served: Vec<usize>,
@@ -446,6 +448,7 @@ impl World {
                     self.heal();
                 }
                 Occurrence::Judge => self.judge(),
+                Occurrence::JudgeNewcomer => self.judge_newcomer(),
                 Occurrence::JudgeKernel(node) => self.judge_kernel(node),
                 Occurrence::JudgeTrial { served } => {
                     self.judge_trial(served);
@@ -560,6 +563,7 @@ impl World {
     fn stop(&mut self, node: usize, kernel_too: bool) {
         self.thaw(node);
         let machine = &mut self.machines[node];
+        machine.queued_frames.clear();
         if machine.engine.take().is_some() {
             self.report.lived += self.now.as_micros() - machine.up_since.as_micros();
             machine.disk.crash(self.disks.below(2) == 0);
@@ -596,6 +600,7 @@ impl World {
         machine.paused_until = None;
         let undone = std::mem::take(&mut machine.undone);
         self.thaw(node);
+        self.answer_queued_frames(node);
         self.perform(node, undone);
         while self.machines[node].paused_until.is_none() {
             let Some(event) = self.machines[node].waiting.pop_front() else { break };

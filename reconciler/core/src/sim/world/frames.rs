@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use super::{Occurrence, World};
 use crate::announce::conflict::Claim;
-use crate::announce::frames::announcement;
+use crate::announce::frames::{announcement, question};
 use crate::announce::responder::answer;
 use crate::announce::schedule::{Announcement, Form};
 use crate::engine::event::{Event, LocalInterface};
 use crate::manifest::desired::Attach;
 use crate::name::InterfaceName;
 use crate::sim::addresses::{Deaf, TWO, interface, interface_name, segment_of, vip};
+use crate::sim::clients::{LossyClient, Newcomer};
 use crate::sim::node::Trouble;
 use crate::sim::report::Breach;
 use crate::vip::Vip;
@@ -30,6 +31,8 @@ pub(super) struct Neighbours {
     interfaces: Vec<[LocalInterface; TWO]>,
     /// The client's cache.
     pub cache: BTreeMap<Vip, MacAddr>,
+    pub newcomer: Newcomer,
+    pub lossy: LossyClient,
     /// The caches of the hosts that ignore announcements.
     pub deaf: BTreeMap<(Deaf, Vip), MacAddr>,
     /// The switch's table: the host that last sent from each virtual MAC address on a segment.
@@ -41,7 +44,15 @@ pub(super) struct Neighbours {
 impl Neighbours {
     pub fn new(nodes: usize) -> Self {
         let interfaces = (0..=nodes).map(|host| std::array::from_fn(|segment| interface(host, segment))).collect();
-        Self { interfaces, cache: BTreeMap::new(), deaf: BTreeMap::new(), ports: BTreeMap::new(), stranger: None }
+        Self {
+            interfaces,
+            cache: BTreeMap::new(),
+            newcomer: Newcomer::default(),
+            lossy: LossyClient::default(),
+            deaf: BTreeMap::new(),
+            ports: BTreeMap::new(),
+            stranger: None,
+        }
     }
 
     /// The host that gets frames for a MAC address on a segment.
@@ -114,8 +125,12 @@ impl World {
             self.neighbours.ports.insert((segment, frame.source), from);
         }
         let to_all = frame.destination.is_multicast();
-        if let Some(claim) = Claim::of(interface_name(segment), &frame).filter(|_| to_all) {
-            self.neighbours.cache.insert(claim.vip, claim.mac);
+        if let Some(claim) = Claim::of(interface_name(segment), &frame) {
+            self.neighbours.newcomer.receive(segment, frame.destination, &claim);
+            if to_all {
+                self.neighbours.cache.insert(claim.vip, claim.mac);
+                self.neighbours.lossy.receive(self.now, &claim);
+            }
         }
         for reply in if from < self.machines.len() { self.deaf_replies(segment, &frame) } else { Vec::new() } {
             self.switch(self.machines.len(), segment, reply);
@@ -135,11 +150,38 @@ impl World {
         }
     }
 
-    /// A frame arrives. The kernel answers for the addresses on its interface.
+    /// The newcomer asks all nodes for the VIP at an index, after a delay.
+    pub(super) fn ask_as_newcomer(&mut self, delay: Duration, index: usize) {
+        let segment = segment_of(index);
+        let Some(frame) = question(vip(index), &Newcomer::interface(segment)) else { return };
+        for host in 0..self.machines.len() {
+            self.after(delay, Occurrence::Frame { host, segment, frame: frame.into() });
+        }
+    }
+
+    /// A frame arrives at a host's kernel and at its daemon.
     pub(super) fn receive_frame(&mut self, host: usize, segment: usize, frame: &Frame) {
         if !self.has_link(host, segment) {
             return;
         }
+        match self.machines.get_mut(host) {
+            Some(machine) if machine.frozen_since.is_some() => machine.queued_frames.push((segment, *frame)),
+            _ => self.answer_as_kernel(host, segment, frame),
+        }
+        if host < self.machines.len() {
+            self.step(host, Event::Frame { interface: interface_name(segment).clone(), bytes: frame.to_bytes() });
+        }
+    }
+
+    /// The kernel of a woken guest answers the requests that waited, before its daemon can end the lease.
+    pub(super) fn answer_queued_frames(&mut self, node: usize) {
+        for (segment, frame) in std::mem::take(&mut self.machines[node].queued_frames) {
+            self.answer_as_kernel(node, segment, &frame);
+        }
+    }
+
+    /// The kernel answers for the addresses on its interface.
+    fn answer_as_kernel(&mut self, host: usize, segment: usize, frame: &Frame) {
         let name = interface_name(segment);
         let holds = |asked: Vip| match self.kernels.get(host) {
             Some(kernel) => {
@@ -152,8 +194,11 @@ impl World {
         if let Some(reply) = answer(frame, &self.neighbours.interfaces[host][segment], holds) {
             self.switch(host, segment, reply);
         }
-        if host < self.machines.len() {
-            self.step(host, Event::Frame { interface: name.clone(), bytes: frame.to_bytes() });
-        }
+    }
+
+    /// A guest migrates. The switch sends frames for its virtual MAC addresses to the old port until it sends from them again.
+    pub(super) fn migrate(&mut self, node: usize) {
+        self.neighbours.ports.retain(|_, host| *host != node);
+        self.step(node, Event::PortChanged);
     }
 }

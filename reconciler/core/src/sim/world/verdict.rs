@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use super::{Occurrence, World};
 use crate::manifest::desired::{IfAllFail, Partition, Pool};
-use crate::sim::addresses::{Deaf, LINK_LOCAL, TWO, check, interface_name, mac, segment_of, vip};
+use crate::sim::addresses::{Deaf, LINK_LOCAL, TWO, check, index_of, interface_name, mac, segment_of, vip};
+use crate::sim::clients::LossyClient;
 use crate::sim::faults::Fault;
 use crate::sim::node::Trouble;
 use crate::sim::pools;
@@ -25,6 +26,9 @@ const TELLING: Duration = Duration::from_secs(1);
 
 /// Maximum time from the end of a wait for failback to the moves that follow from it.
 const FAILBACK: Duration = Duration::from_secs(2);
+
+/// Maximum time for which a woken guest keeps a client from the owner.
+const WON_BACK: Duration = Duration::from_millis(300);
 
 /// Number of judged generations that a report keeps.
 const KEPT: usize = 256;
@@ -80,6 +84,7 @@ impl World {
             if deaf
                 .chain(fixed.filter(|_| self.runs_newest(owner)))
                 .chain(self.neighbours.cache.get(&vip(index)))
+                .chain(self.neighbours.lossy.settled_entry(self.now, vip(index)))
                 .any(|cached| self.misleads(index, *cached))
             {
                 self.breach(Breach::Unreached, vip(index), owner);
@@ -111,13 +116,15 @@ impl World {
         !(is_unknown || accepts && self.kernels[node].answers(self.now, vip(index)))
     }
 
-    /// Makes the small change: a short loss of the link that has the link-local VIP, a pause, a commit that is no reason to move, or checks
-    /// that fail on some nodes or on all.
+    /// Makes the small change: a short loss of the link that has the link-local VIP, a pause, a commit that is no reason to move
+    /// (with a migration), or checks that fail on some nodes or on all.
     pub(super) fn begin_trial(&mut self) {
+        self.neighbours.newcomer.take_entries();
         if self.report.judged.len() < KEPT {
             self.report.judged.push(self.generation.clone());
         }
         let served = (0..self.commit.vips).filter(|index| self.owner(*index).is_some()).collect();
+        self.neighbours.lossy = LossyClient::new(self.neighbours.cache.clone());
         let drawn = self.draws.below(3);
         if let Some(node) = self.owner(LINK_LOCAL).filter(|_| self.draws.below(3) == 0) {
             for (on, after) in [(true, Duration::ZERO), (false, Duration::from_millis(500))] {
@@ -130,6 +137,9 @@ impl World {
             pools::change_harmlessly(&mut commit.pools, &mut self.draws);
             self.must_stay = true;
             self.push_to_all(commit);
+            if let Some(node) = self.owner(0) {
+                self.migrate(node);
+            }
         } else {
             for index in 0..self.commit.vips {
                 self.owner(index).into_iter().for_each(|owner| self.use_vip(index, owner));
@@ -162,6 +172,23 @@ impl World {
             1 => Fault::Pause { node, span, in_step: false },
             _ => Fault::Freeze { node, span },
         });
+        if self.machines[node].frozen_since.is_some() && self.network.is_whole() && self.lasting.faulty.is_empty() {
+            for index in 0..self.commit.vips {
+                self.ask_as_newcomer(span / 2, index);
+            }
+            self.after(span + WON_BACK, Occurrence::JudgeNewcomer);
+        }
+    }
+
+    /// Judges the entries of the client that asked while a guest was stopped.
+    pub(super) fn judge_newcomer(&mut self) {
+        for (vip, cached) in self.neighbours.newcomer.take_entries() {
+            let Some(owner) = self.owner(index_of(vip)) else { continue };
+            let has_announced = self.machines[owner].engine.as_ref().is_some_and(|engine| engine.has_announced(vip));
+            if has_announced && self.misleads(index_of(vip), cached) {
+                self.breach(Breach::Unreached, vip, owner);
+            }
+        }
     }
 
     /// Judges that change. `served` had owners before it.
@@ -179,6 +206,7 @@ impl World {
             }
         }
         self.judge_owners(served);
+        self.neighbours.lossy = LossyClient::default();
         self.neighbours.deaf.retain(|(host, _), _| *host == Deaf::Router);
         for node in 0..self.machines.len() {
             (0..TWO).for_each(|at| self.set_trouble(node, Trouble::Check(at), false));
