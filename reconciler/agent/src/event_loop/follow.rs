@@ -12,7 +12,7 @@ use rendezvip_core::engine::action::Action;
 use rendezvip_core::engine::host::HostState;
 use rendezvip_core::vip::Vip;
 
-/// An extension of the lease by less is not worth a transaction in the kernel. Each burst of heartbeats brings one.
+/// An extension of the lease by less is not worth waking the fence worker. Each burst of heartbeats brings one.
 const SLIGHT: Duration = Duration::from_millis(2);
 
 impl EventLoop {

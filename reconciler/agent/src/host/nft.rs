@@ -42,7 +42,7 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::device::Device;
 pub use super::fence_rules::Coverage;
-use super::fence_rules::leases::{ALONE, LEASE, Lease};
+use super::fence_rules::leases::Lease;
 use super::fence_rules::slots::Slots;
 use super::fence_rules::virtual_macs::WITH_MAC;
 use super::fence_rules::{
@@ -110,7 +110,8 @@ struct Table {
     /// None on a kernel without nftables. All changes succeed there, and have no effect.
     channel: Option<Channel>,
     batch: Batch,
-    /// The leases as the kernel's rules have them. Slots of another length would make a lease end too late.
+    /// The leases as the kernel's rules have them. Slots must match the mask in those rules, so this changes only
+    /// after a commit.
     leases: [Lease; 2],
 }
 
@@ -192,11 +193,18 @@ impl Table {
         if self.flags(FAMILY_ARP)?.is_some() {
             self.batch.coverage = Coverage::OwnFrames;
         }
+        // The slots go too, because loading a saved ruleset can bring a timer back.
+        let [lease, alone] = Lease::INTERVALS;
+        let sets = [lease.name, alone.name, lease.slot_set, alone.slot_set];
+        // Tables of earlier releases have no slots, or only one lease. A table without any was never finished.
+        let counts: &[usize] = match self.batch.coverage {
+            Coverage::AllFrames => &[4, 2, 1, 0],
+            Coverage::OwnFrames => &[2, 1, 0],
+        };
         for family in self.batch.coverage.families() {
-            // Early releases had only one lease. A table without any was never finished.
-            for leases in [&[LEASE, ALONE][..], &[LEASE], &[]] {
+            for &count in counts {
                 self.begin();
-                self.batch.close_table(*family, (found == Found::Orphan).then_some(OWNER_PERSIST), leases);
+                self.batch.close_table(*family, (found == Found::Orphan).then_some(OWNER_PERSIST), &sets[..count]);
                 match self.commit() {
                     Err(Refusal { errno: libc::ENOENT, step: Some(Step::Lease) }) => {}
                     other => {
@@ -259,8 +267,8 @@ impl Fence {
     /// Opens the fence with at most this protection. `Ordinary` behaves as on a kernel before Linux 6.9, and `Output` as on one
     /// before 5.16.
     pub fn open_as(keeping: Keeping, coverage: Coverage) -> Result<Self, HostError> {
-        // The kernel closes the last sockets of a dead process first, and a packet socket takes milliseconds. The cleanup
-        // helper waits for the table's socket, so that one is opened later.
+        // Open the packet socket first, so that the kernel closes it last when the daemon dies. Closing it takes
+        // milliseconds, and the cleanup helper waits for the table's socket.
         let renewer = Renewer::open();
         let table = Table::open()?;
         if let Some(channel) = &table.channel {
@@ -592,6 +600,8 @@ impl Fence {
             if let Err(Refusal { errno, step: Some(Step::Renewal) }) = built
                 && errno != libc::ENOMEM
             {
+                let error = io::Error::from_raw_os_error(errno);
+                tracing::warn!(%error, "the kernel refuses rules on the egress hook of lo; {WITH_TRANSACTIONS}");
                 self.renewer = None;
                 continue;
             }
@@ -612,8 +622,11 @@ impl Fence {
         batch.leases = Lease::INTERVALS;
         if self.renewer.is_some() {
             // While a table was missing, captures on `lo` could see its tokens. So each table gets new ones.
-            for lease in &mut batch.leases {
+            for (lease, end) in batch.leases.iter_mut().zip(ends(&self.state)) {
                 lease.slots = Slots::new();
+                if let (Some(slots), Some(end)) = (&mut lease.slots, end) {
+                    slots.resize(end.since(clock::now()));
+                }
             }
         }
         // Create the table, so that there is one to delete. The kernel refuses other flags than the present ones.

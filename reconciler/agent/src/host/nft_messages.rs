@@ -181,6 +181,11 @@ impl Transaction {
 
     /// Adds an empty set. Returns its number.
     pub fn set(&mut self, set: &Set<'_>) -> u32 {
+        self.set_with(set, |_| ())
+    }
+
+    /// Adds an empty set, for which `more` writes further attributes. Returns its number.
+    pub fn set_with(&mut self, set: &Set<'_>, more: impl FnOnce(&mut Writer)) -> u32 {
         // The kernel wants each number once in a transaction.
         let id = self.last;
         if set.flags & SET_ANONYMOUS == 0 {
@@ -202,6 +207,7 @@ impl Transaction {
             if let Some(expires) = set.expires {
                 w.put(nfta::SET_TIMEOUT, &u64::try_from(expires.as_millis()).unwrap_or(u64::MAX).to_be_bytes());
             }
+            more(w);
         });
         id
     }

@@ -92,6 +92,7 @@ pub const SET_KEY_LEN: u16 = 5;
 pub const SET_DESC: u16 = 9;
 pub const SET_ID: u16 = 10;
 pub const SET_TIMEOUT: u16 = 11;
+pub const SET_GC_INTERVAL: u16 = 12;
 pub const SET_USERDATA: u16 = 13;
 pub const SET_COUNT: u16 = 20;
 

@@ -4,8 +4,8 @@
 //! wall clock was set. Not here: deadlines (`engine`).
 //!
 //! Leases run on CLOCK_BOOTTIME, which counts suspend. The kernel compares with CLOCK_REALTIME, so each end is
-//! converted by reading both clocks together. A clock set forward ends the answers at once, and a clock set back delays
-//! the absolute end. So [`WallClock`] requests a renewal after each step.
+//! converted by reading both clocks together. A step of the wall clock can end the answers at once, or delay the
+//! absolute end. So [`WallClock`] requests a renewal after each step.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};

@@ -26,8 +26,7 @@ pub const SECOND_LEVEL: &str = "02bb09d";
 
 /// The binary of a release. None once the reason to skip a test is printed.
 pub fn released(commit: &str) -> Option<PathBuf> {
-    let unpacked = || Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(format!("released/{commit}/rendezvip"));
-    let binary = std::env::var_os("RENDEZVIP_RELEASED").map_or_else(unpacked, PathBuf::from);
+    let binary = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(format!("released/{commit}/rendezvip"));
     if !binary.exists() {
         needs::skip("needs `tests/released target/released`");
     }

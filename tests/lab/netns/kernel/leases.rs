@@ -1,6 +1,6 @@
 //! Leases that frames extend: they need no transaction, and nothing but a transaction reopens one.
 
-use std::net::{Ipv4Addr, UdpSocket};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +26,8 @@ const STRICT: &str = "10.99.0.100";
 const AVAILABLE: &str = "10.99.0.101";
 
 const SECOND: Duration = Duration::from_secs(1);
-/// The fence cuts a lease of about a second into slots of this many nanoseconds.
+const LEASE: Duration = Duration::from_millis(1_300);
+/// The fence cuts a lease of 1 to 1.8 s into slots of this many nanoseconds.
 const SLOT: u64 = 1 << 24;
 /// A timeout may end two ticks after its lease, and a tick has at most 10 ms. The rest allows for a late tick.
 const TICKS: Duration = Duration::from_millis(50);
@@ -141,12 +142,14 @@ fn extended_lease_never_ends_late() {
             node.lease(SECOND * 30);
             assert!(node.may_claim(STRICT));
             let length = Duration::from_millis(millis);
-            node.lease(length * 9 / 10);
+            node.lease(length * 3 / 4);
             let end = node.lease(length);
             while clock::now() < end + Duration::from_millis(20) {
                 let asked_at = clock::now();
                 let passes = node.may_claim(STRICT);
                 assert!(!passes || asked_at < end, "{length:?} ended {:?} late", asked_at.since(end));
+                let left = end.since(clock::now());
+                assert!(passes || left < TICKS, "{length:?} ended {left:?} early");
                 std::thread::sleep(Duration::from_micros(100));
             }
         }
@@ -159,7 +162,7 @@ fn delayed_frames_reopen_no_lease() {
         let Some(_) = needs::program("nftables", "nft") else { return };
         let Some(mut node) = Node::new(Keeping::Ordinary) else { return };
         let token = token_of("lease");
-        let end = node.lease(SECOND);
+        let end = node.lease(LEASE);
         send_on_loopback(&renewals(token));
         sleep_until(end + TICKS);
         assert!(node.may_claim(STRICT), "these frames extend a lease that lasts");
@@ -168,15 +171,17 @@ fn delayed_frames_reopen_no_lease() {
         send_on_loopback(&renewals(token));
         assert!(!node.may_claim(STRICT), "after the daemon closed the fence");
 
-        sleep_until(node.lease(SECOND));
+        sleep_until(node.lease(LEASE));
         send_on_loopback(&renewals(token));
         assert!(!node.may_claim(STRICT), "after the lease ended");
 
-        node.lease(SECOND);
+        node.lease(LEASE);
         assert!(node.may_claim(STRICT), "a transaction reopens the lease");
         assert!(Closer::prepare().unwrap().close(SECOND).unwrap());
         send_on_loopback(&renewals(token));
         assert!(!node.may_claim(STRICT), "after the cleanup helper closed the fence");
+        nft(&["add element netdev rendezvip lease { 0 timeout 1s }"]).unwrap();
+        assert!(!node.may_claim(STRICT), "after a saved ruleset brought the timer back");
     });
 }
 
@@ -190,20 +195,25 @@ fn foreign_packets_extend_no_lease() {
         let [token, other_token] = ["lease", "alone"].map(token_of);
         let index = nix::net::if_::if_nametoindex("vb").unwrap();
         let neighbour = PacketSocket::open(&"vb".parse().unwrap(), index, Coverage::AllFrames).unwrap();
-        node.state.alone = Some(clock::now() + SECOND);
-        let end = node.lease(SECOND);
+        node.state.alone = Some(clock::now() + LEASE);
+        let end = node.lease(LEASE);
 
         for wrong in [other_token, former_token, token ^ 1] {
             send_on_loopback(&renewals(wrong));
         }
         neighbour.send(&renewals(token)).unwrap();
-        let program = UdpSocket::bind("127.0.0.1:0").unwrap();
-        for frame in renewals(token) {
-            program.send_to(&frame, program.local_addr().unwrap()).unwrap();
-        }
         sleep_until(end);
         assert!(!node.may_claim(STRICT));
         assert!(node.may_claim(AVAILABLE), "the other token extends the self-granted lease");
+
+        let end = clock::now() + LEASE / 2;
+        node.state.alone = Some(end);
+        node.lease(LEASE);
+        send_on_loopback(&renewals(token));
+        node.state.lease = None;
+        node.fence.follow(&node.state).unwrap();
+        sleep_until(end);
+        assert!(!node.may_claim(AVAILABLE), "the quorum's token does not extend the self-granted lease");
     });
 }
 
@@ -216,9 +226,9 @@ fn timer_bounds_a_clock_step_back() {
         let token = token_of("lease");
         for renewals_by_frames in [0, 1] {
             for _ in 0..=renewals_by_frames {
-                node.lease(SECOND);
+                node.lease(LEASE);
             }
-            let end = clock::now() + SECOND;
+            let end = clock::now() + LEASE;
             let mut frames = renewals(token);
             for frame in &mut frames {
                 // No rule restarts the timer for zero steps.
@@ -247,7 +257,7 @@ fn renewal_follows_a_clock_step() {
             node.lease(SECOND * 30);
             assert!(!node.may_claim(STRICT));
             node.fence.clock = clock::lease_end;
-            node.lease(SECOND * 30);
+            node.fence.renew().unwrap();
             assert!(node.may_claim(STRICT));
             node.fence.close().unwrap();
         }
@@ -276,16 +286,17 @@ fn transactions_replace_failing_frames() {
     within(|| {
         let Some(mut node) = Node::new(Keeping::Owned) else { return };
         ip("link set lo down");
-        let first_end = node.lease(SECOND);
-        while clock::now() < first_end + TICKS {
+        let first_end = node.lease(LEASE);
+        for _ in 0..30 {
             std::thread::sleep(Duration::from_millis(50));
-            node.lease(SECOND);
+            node.lease(LEASE);
         }
+        assert!(clock::now() > first_end);
         assert!(node.may_claim(STRICT) && node.fence.are_frames_failing());
         ip("link set lo up");
         // The socket reports the former state of `lo` once more.
-        node.lease(SECOND * 5 / 4);
-        node.lease(SECOND * 6 / 4);
+        node.lease(LEASE * 5 / 4);
+        node.lease(LEASE * 6 / 4);
         assert!(!node.fence.are_frames_failing());
     });
 }

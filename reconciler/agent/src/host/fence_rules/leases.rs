@@ -8,27 +8,29 @@
 //!   can begin a lease, and no frame can reopen one.
 //! - **An interval** [0, end) with a timeout, on kernels without egress hooks. Each renewal is a transaction.
 //!
-//! In both forms, emptying the set with the lease's name ends the lease. The cleanup helper and earlier releases rely
-//! on that.
+//! In both forms, emptying the set with the lease's name ends the lease. Earlier releases rely on that after a
+//! downgrade.
 
 use std::time::Duration;
 
-use super::super::nft_messages::{DELSETELEM, DROP, Expressions, GOTO, META_MARK, NEWSETELEM, REGISTER, SET_TIMEOUT};
+use super::super::nft_messages::{
+    DELSETELEM, DROP, Expressions, GOTO, META_MARK, NEWSETELEM, REGISTER, SET_TIMEOUT, Set,
+};
 use super::super::nfta;
 use super::super::tlv::Writer;
 use super::slots::{ETHER_TYPE, MAX_STEPS, SLOTS_AT, SLOTS_PER_FRAME, STEPS_AT, Slots, TOKEN_AT};
 use super::{Batch, NETDEV_EGRESS, Step};
 use crate::system::clock::{self, LeaseEnd};
 
-/// The name of the lease that a quorum grants.
-pub const LEASE: &str = "lease";
-/// The name of the lease that a node grants itself, for pools with `partition: available`.
-pub const ALONE: &str = "alone";
 /// The key of a timer's only element.
 pub const TIMER_KEY: [u8; 4] = [0; 4];
 
 /// The chain on the egress hook of `lo`.
 const RENEWALS: &str = "renewals";
+
+/// How often the kernel frees expired slots. With its default of a second, the hash table would grow and shrink all the
+/// time. Kernels without commit 7ffc7481153b mishandle a resize during a large collection.
+const GC_INTERVAL_MS: u32 = 200;
 
 // Numbers of nft's types. They only tell nft how to print and load a set.
 const TYPE_MARK: u32 = 19;
@@ -53,19 +55,20 @@ const MERGE_UDATA: &[u8] = &[2, 4, 1, 0, 0, 0];
 /// One lease, as rules refer to it.
 #[derive(Debug, Clone, Copy)]
 pub struct Lease {
+    /// The name of the lease, and of the set with its timer or its interval.
     pub name: &'static str,
+    /// The name of the set with its slots.
+    pub slot_set: &'static str,
     /// None if the lease is an interval.
     pub slots: Option<Slots>,
 }
 
 impl Lease {
     /// The quorum's lease and the self-granted one, as intervals.
-    pub const INTERVALS: [Self; 2] = [Self { name: LEASE, slots: None }, Self { name: ALONE, slots: None }];
-
-    /// The name of the set of slots.
-    pub fn slot_set(&self) -> String {
-        format!("{}-slots", self.name)
-    }
+    pub const INTERVALS: [Self; 2] = [
+        Self { name: "lease", slot_set: "lease-slots", slots: None },
+        Self { name: "alone", slot_set: "alone-slots", slots: None },
+    ];
 }
 
 /// The timeout for a lease with this much time left. Timeouts count ticks and may end two ticks early.
@@ -91,7 +94,14 @@ impl Batch {
         for lease in self.leases {
             if lease.slots.is_some() {
                 self.set(lease.name, SET_DYNAMIC | SET_TIMEOUT, (TYPE_MARK, 4), HOST_ORDER_UDATA);
-                self.set(&lease.slot_set(), SET_DYNAMIC | SET_TIMEOUT, (TYPE_TIME, 8), TIME_UDATA);
+                let slots = Set {
+                    name: lease.slot_set,
+                    flags: SET_DYNAMIC | SET_TIMEOUT,
+                    key: (TYPE_TIME, 8),
+                    user_data: TIME_UDATA,
+                    ..Set::default()
+                };
+                self.to(Step::Set).set_with(&slots, |w| w.put_be32(nfta::SET_GC_INTERVAL, GC_INTERVAL_MS));
             } else {
                 self.set(lease.name, SET_INTERVAL | SET_TIMEOUT, (TYPE_TIME, 8), &[TIME_UDATA, MERGE_UDATA].concat());
             }
@@ -115,12 +125,12 @@ impl Batch {
         let Some(slots) = lease.slots else { return };
         let chain = renewal_chain(lease);
         self.chain(&chain);
-        self.to(Step::Renewal).rule(&chain, |e| e.within(lease).add_slots_of_frame(&lease.slot_set(), slots));
+        self.to(Step::Renewal).rule(&chain, |e| e.within(lease).add_slots_of_frame(lease.slot_set, slots));
         // A timeout is a constant of its rule, so the frame chooses among many rules.
         for steps in 1..=MAX_STEPS {
             let timeout = timeout_for(slots.step() * u32::from(steps));
             self.to(Step::Renewal).rule(&chain, |e| {
-                e.frame(STEPS_AT, 1).equals(&[steps]).timer_key().in_set(lease.name);
+                e.frame(STEPS_AT, 1).equals(&[steps]).within(lease);
                 e.timer_key().update_element(lease.name, REGISTER, timeout).verdict(DROP, None);
             });
         }
@@ -132,7 +142,7 @@ impl Batch {
         self.in_each_table(|batch| {
             batch.empty_lease_set(lease.name);
             if lease.slots.is_some() {
-                batch.empty_lease_set(&lease.slot_set());
+                batch.empty_lease_set(lease.slot_set);
             }
             match (end, lease.slots) {
                 (Some(end), Some(slots)) => batch.add_slots(lease, slots, end),
@@ -151,15 +161,15 @@ impl Batch {
         if starts.is_empty() {
             return;
         }
-        self.add_lease_elements(&lease.slot_set(), |w| {
+        self.add_lease_elements(lease.slot_set, |w| {
             for start in starts {
                 put_element(w, &start.to_ne_bytes(), |w| put_millis(w, nfta::SET_ELEM_TIMEOUT, slots.lifetime()));
             }
         });
         self.add_lease_elements(lease.name, |w| {
             put_element(w, &TIMER_KEY, |w| {
-                // Only the expiration counts. The kernel would refuse a saved ruleset in which a frame has moved the
-                // expiration beyond the timeout.
+                // The expiration ends the timer. The timeout is longer, because the kernel would refuse a saved ruleset
+                // in which a frame has moved the expiration beyond the timeout.
                 put_millis(w, nfta::SET_ELEM_TIMEOUT, slots.lifetime());
                 put_millis(w, nfta::SET_ELEM_EXPIRATION, timeout_for(end.remaining).min(slots.lifetime()));
             });
@@ -191,7 +201,7 @@ impl Expressions<'_> {
     pub(super) fn within(&mut self, lease: Lease) -> &mut Self {
         self.meta(META_TIME);
         if let Some(slots) = lease.slots {
-            self.bits(&slots.mask().to_ne_bytes(), &[0; 8]).in_set(&lease.slot_set());
+            self.bits(&slots.mask().to_ne_bytes(), &[0; 8]).in_set(lease.slot_set);
             return self.timer_key().in_set(lease.name);
         }
         // The kernel compares intervals byte by byte, so the time needs network byte order (NFT_BYTEORDER_HTON).

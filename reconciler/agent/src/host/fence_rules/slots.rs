@@ -2,7 +2,7 @@
 //!
 //! nftables cannot compare the time with a value that a packet has stored. But a rule can round the time down to its
 //! slot, and look that slot up in a set which packets fill. A lease has only slots that are over by its end, so it
-//! ends up to one slot early, and never late.
+//! never ends late. Its timer is rounded down too, so it may end up to two slots early.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub const MAX_STEPS: u8 = (MAX_SLOTS / SLOTS_PER_STEP) as u8;
 pub struct Slots {
     /// A slot has 2^bits nanoseconds.
     bits: u32,
-    /// A random value that each frame must contain. Reading it from the rules takes CAP_NET_ADMIN.
+    /// A random value that each frame must contain. Only a listing of the ruleset shows it.
     token: [u8; 16],
 }
 
@@ -162,7 +162,7 @@ mod tests {
         }
     }
 
-    /// An acknowledgement may be a heartbeat old, so a renewal can have 39 % of the lease left. A change of the
+    /// An acknowledgement may be a heartbeat old, which leaves 39 % of the default profile's lease. A change of the
     /// length takes a transaction, which must not happen at rest.
     #[test]
     fn length_suits_fresh_and_old_acknowledgements() {

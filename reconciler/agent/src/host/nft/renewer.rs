@@ -4,6 +4,7 @@
 //! over. A frame does neither. The egress hook runs inside the system call that sends the frame, so no frame is ever in
 //! a queue when a transaction shortens the lease.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use socket2::Socket;
@@ -20,12 +21,14 @@ const MAX_FAILURES: u32 = 5;
 #[derive(Debug)]
 pub struct Renewer {
     socket: Socket,
+    /// The last slot that frames have named, by the name of the lease.
+    last_named: BTreeMap<&'static str, [u8; 8]>,
     failures_in_a_row: u32,
 }
 
 impl Renewer {
     pub fn open() -> io::Result<Self> {
-        Ok(Self { socket: packet_socket::to_loopback()?, failures_in_a_row: 0 })
+        Ok(Self { socket: packet_socket::to_loopback()?, last_named: BTreeMap::new(), failures_in_a_row: 0 })
     }
 
     /// Extends the lease to this end. Returns false if that takes a transaction.
@@ -40,8 +43,15 @@ impl Renewer {
             let _ = self.socket.send(&frame.bytes);
             last_slots.push(frame.last_slot.to_ne_bytes());
         }
-        let has_arrived = table.has_keys(&lease.slot_set(), &last_slots) && table.has_keys(lease.name, &[TIMER_KEY]);
-        self.failures_in_a_row = if has_arrived { 0 } else { self.failures_in_a_row.saturating_add(1) };
+        let has_arrived = table.has_keys(lease.slot_set, &last_slots) && table.has_keys(lease.name, &[TIMER_KEY]);
+        let Some(&last) = last_slots.last() else { return false };
+        // A slot that an earlier renewal has added says nothing about these frames.
+        let is_new = self.last_named.insert(lease.name, last) != Some(last);
+        if !has_arrived {
+            self.failures_in_a_row = self.failures_in_a_row.saturating_add(1);
+        } else if is_new {
+            self.failures_in_a_row = 0;
+        }
         has_arrived
     }
 
