@@ -21,7 +21,7 @@ jobs:
           - {name: fuzz, run: .ci/run fuzz}
           - {name: advisories, run: .ci/run advisories}
           - {name: first pool, run: .ci/run tools && .ci/run first_pool}
-          - {name: trained build, run: rustup component add llvm-tools && packaging/build program && target/dist/rendezvip lab --script}
+          - {name: release build, run: packaging/build program && target/dist/rendezvip lab --script}
           - {name: old kernels, run: .ci/run tools && tests/kernels/run}
     runs-on: ubuntu-24.04
     # Some checks start hosts in namespaces.
@@ -30,6 +30,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
+          # `tests/released` builds earlier releases from the history.
+          fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - run: ${{ matrix.run }}

@@ -30,8 +30,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # The program contains the C library of this Debian. mmdebstrap mounts file systems.
     container: {image: "rust:1-bookworm", options: --privileged}
-    # The build with training takes 30 to 60 minutes on two cores, not counting the packages.
-    timeout-minutes: 150
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$PWD"
@@ -47,8 +46,11 @@ jobs:
           apt-get install --yes --no-install-recommends jq mmdebstrap skopeo umoci
           go install github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0
           cargo install --locked cargo-cyclonedx@0.5.10
-          rustup component add llvm-tools
       - run: PATH=$PATH:$(go env GOPATH)/bin packaging/build --release 1
+      - name: Run the lab with the packaged binary
+        run: |
+          dpkg-deb --extract target/dist/*.deb target/shipped
+          target/shipped/usr/bin/rendezvip lab --script
       - name: Add the source of the C library, as its license asks
         if: matrix.runner == 'ubuntu-24.04'
         run: |
