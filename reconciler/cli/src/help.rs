@@ -19,7 +19,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
             ("move", "the change was refused, and no file changed"),
             ("import", "nothing to import, or --try found an unserved VIP"),
             ("validate", "a file has an error"),
-            ("plan", "a manifest has an error, or the base cannot be read"),
+            ("plan", "a manifest has an error, the base cannot be read, or `--fail-on` applies"),
             ("report", "the result is red, or git cannot be read; pending gives 0"),
             ("render", "a manifest has an error, or --check found the file out of date"),
             ("export", "a manifest has an error"),

@@ -29,7 +29,7 @@ const SNMP: &str = "no SNMP; use /metrics with Prometheus";
 const IPVS: &str = "rendezvip does not balance connections; keep keepalived or ipvsadm for IPVS";
 const SCHEDULE: &str = "announcements have a fixed schedule: 0, 0.1, 1.1 and 3 s";
 const USER: &str = "checks and hooks run as the user of the daemon";
-const BFD: &str = "heartbeats are just as fast; if the neighbour is a router, add a check such as `uplink: {exec: [/bin/ping, -c1, -W1, ADDRESS]}` to hosts/, and name it under `health` in the pool";
+const BFD: &str = "heartbeats are just as fast; if the neighbour is a router, add a check such as `uplink: {nextHop: ADDRESS}` to hosts/, and name it under `health` in the pool";
 const NETWORK: &str = "no counterpart; put it into the system's network configuration";
 const MASTER_HOOK: &str = "`hooks.acquired` in the node configuration, if the instance has VIPs";
 const BACKUP_HOOK: &str = "`hooks.released` in the node configuration: the first of these that has a command";
@@ -171,7 +171,7 @@ pub const SETTINGS: &[Row] = &[
         ),
     ),
     row(INSTANCE, "dont_track_primary", Differs("a node always gives up the VIPs of an interface without a link")),
-    row(INSTANCE, "track_src_ip", Differs("a node needs an address of its own on the interface of a VIP")),
+    row(INSTANCE, "track_src_ip", Differs("a node needs an address of its own on the interface of a VIP, unless the pool has an `uplink`")),
     row(INSTANCE, "use_vmac, use_vmac_addr", Differs(MAC)),
     row(
         INSTANCE,
@@ -208,7 +208,7 @@ pub const SETTINGS: &[Row] = &[
         ),
     ),
     row(ADDRESS, "label", Lost("no labels; `ip -d addr` shows VIPs by their protocol 118")),
-    row(ADDRESS, "scope, preferred_lft", Lost("a VIP has scope global, and is never a source address")),
+    row(ADDRESS, "scope, preferred_lft", Lost("a VIP has scope global, and is a source address only with `source`")),
     row(ADDRESS, "peer, home, autojoin, metric", Lost("no counterpart")),
     row(ADDRESS, "use_vmac", Differs(MAC)),
     row(ADDRESS, "brd, broadcast, no_track, noprefixroute, nodad, -nodad, mngtmpaddr", Idle),
