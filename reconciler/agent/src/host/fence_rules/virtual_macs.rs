@@ -5,7 +5,8 @@
 //!
 //! ```text
 //!  egress    a frame from a guarded address: accepted while the node holds it and the lease lasts, else dropped
-//!            a reply of the kernel for a VIP with such an address: dropped, as it names the host's own. The daemon replies instead.
+//!            a reply or an announcement of the kernel for a VIP with such an address: dropped, as it names the host's own.
+//!            The daemon sends these instead.
 //!  ingress   a frame to an accepted address: counts as one to this host while a lease lasts
 //! ```
 //!
@@ -41,6 +42,7 @@ const FOR_OTHERS: u8 = 3;
 const DESTINATION: u32 = 0;
 const SOURCE: u32 = 6;
 const ARP_OPERATION: u32 = PACKET + 6;
+const ARP_TARGET: u32 = PACKET + 24;
 const ARP_REPLY: u16 = 2;
 
 /// Each set of MAC addresses with its elements.
@@ -107,6 +109,11 @@ impl Batch {
     pub(super) fn drop_kernel_arp_replies(&mut self) {
         self.rule(ARP, |e| {
             e.frame(ARP_OPERATION, 2).equals(&ARP_REPLY.to_be_bytes()).arp_sender_in(WITH_MAC[0]);
+            e.is_from_host().verdict(DROP, None);
+        });
+        // After a bond's failover or a migration, the kernel announces each address in a request for the address itself.
+        self.rule(ARP, |e| {
+            e.arp_sender_in(WITH_MAC[0]).frame(ARP_TARGET, 4).in_set(WITH_MAC[0]);
             e.is_from_host().verdict(DROP, None);
         });
     }
