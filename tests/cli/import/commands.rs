@@ -132,14 +132,14 @@ fn routes_follow_their_vips() {
     let body = " virtual_routes {\n  src 10.5.0.9 to 10.9.0.0/16 gw 10.5.0.1 dev eth0 no_track\n  10.7.0.0/16 via 10.5.0.1 or 10.5.0.2\n \
                 inet6 default dev eth0\n }\n virtual_rules {\n  from fd05::9 table 7 priority 50\n }";
     let report = imported(&host("", body));
-    let route = "src 10.5.0.9 to 10.9.0.0/16 via 10.5.0.1 dev eth0 onlink";
-    let rule = "from fd05::9 table 7 priority 50";
+    let route = "protocol 120 src 10.5.0.9 to 10.9.0.0/16 via 10.5.0.1 dev eth0 onlink";
+    let rule = "protocol 120 from fd05::9 table 7 priority 50";
     assert_has(
         file(&report, "hosts/one.acquired"),
         &[
             &format!("ip route prepend {route}\n"),
             &format!("ip -6 rule add {rule}\n"),
-            "ip -6 route prepend default dev eth0\n",
+            "ip -6 route prepend protocol 120 default dev eth0\n",
         ],
     );
     assert_has(

@@ -49,7 +49,7 @@ fn hooks_run_for_each_pool_of_an_instance() {
     let other = instance("dmz", 4, " virtual_ipaddress {\n  10.6.0.9\n }");
     let report = imported(&(instance("gw", 3, gateway) + &other));
     let case = "case \" $* \" in *\" 10.5.0.9 \"*|*\" 198.51.100.9 \"*)";
-    let route = format!("{case} ip route prepend 10.9.0.0/16 via 10.5.0.1 dev eth0 onlink ;; esac\n");
+    let route = format!("{case} ip route prepend protocol 120 10.9.0.0/16 via 10.5.0.1 dev eth0 onlink ;; esac\n");
     assert_has(file(&report, "hosts/one.acquired"), &[&format!("{case} /opt/nat on ;; esac\n"), &route]);
 }
 

@@ -1,4 +1,5 @@
 //! Moving from keepalived and MetalLB.
 
 mod pages;
+mod routes;
 mod trial;

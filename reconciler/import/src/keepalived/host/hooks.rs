@@ -158,6 +158,10 @@ pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, dra
     }
 }
 
+/// Marks the routes and rules that hooks add, so that `ip route del` matches none of the host's own. The daemon itself uses 118 and
+/// 119, and removes routes with those numbers.
+const MARK: &str = "protocol 120 ";
+
 /// Reads `virtual_routes` or `virtual_rules` of an instance.
 pub fn routes(block: &Statement, instance: &str, host: &mut Host, draft: &mut Draft) {
     let (object, add) = if block.keyword() == "virtual_routes" { ("route", "prepend") } else { ("rule", "add") };
@@ -168,14 +172,21 @@ pub fn routes(block: &Statement, instance: &str, host: &mut Host, draft: &mut Dr
         };
         let is_ipv6 = words.contains(':') || entry.words.iter().any(|word| word == "inet6");
         let family = if is_ipv6 { " -6" } else { "" };
+        let mut how = "`hooks` in the node configuration set it while the node has the VIPs".to_owned();
+        // A routing daemon may select routes by the protocol that the entry names.
+        let has_protocol = entry.words.iter().any(|word| word == "proto" || word == "protocol");
+        let mark = if has_protocol { "" } else { MARK };
+        if has_protocol {
+            how += &format!("; if the host has the same {object} with this protocol, they delete that too");
+        }
         for (is_start, verb) in [(true, add), (false, "del")] {
             host.calls.push(Call {
                 is_start,
-                command: format!("ip{family} {object} {verb} {words}"),
+                command: format!("ip{family} {object} {verb} {mark}{words}"),
                 instances: BTreeSet::from([instance.to_owned()]),
                 block: None,
                 statement: entry.clone(),
-                how: "`hooks` in the node configuration set it while the node has the VIPs".to_owned(),
+                how: how.clone(),
             });
         }
     }
