@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
+use rendezvip_core::engine::event::{Event, LocalInterface};
 use rendezvip_core::manifest::desired::{Failover, Profile};
 use rendezvip_core::membership::protocol::Forming;
 use rendezvip_core::sim::{Faults, Options, run};
+use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_core::wire::extension::Kind;
 
 use super::lan::{GATEWAY, Lan, MORE, NAMES, VIPS, WEB, generation, generation_where, generation_with};
@@ -61,6 +62,32 @@ fn dropped_multicast_costs_no_lease() {
     assert_eq!(rest(false), (20, 64));
     assert_eq!(rest(true), (20, 40));
     assert_eq!(rest(false), (20, 64));
+}
+
+/// An operator moves a host's address to a bridge and back. Short gaps look like storm control, and a long one like a switch that
+/// passes no multicast.
+#[test]
+fn multicast_returns_after_an_interface_change() {
+    for gap in [200, 14_000].map(Duration::from_millis) {
+        let mut lan = resting();
+        for name in ["br0", "eth0"] {
+            lan.passes_multicast = false;
+            lan.run(gap);
+            lan.passes_multicast = true;
+            let interface = LocalInterface {
+                usable: true,
+                mac: MacAddr([2, 0, 0, 0, 0, 0]),
+                subnets: ["10.99.0.0/16".parse().unwrap()].into(),
+                ..LocalInterface::default()
+            };
+            lan.step(0, Event::Interfaces([(name.parse().unwrap(), interface)].into()));
+            lan.run(Duration::from_secs(2));
+        }
+        for second in 0..10 {
+            assert_eq!([0, 1, 2].map(|node| lan.report(node).multicast), [Some(true); 3], "{gap:?}, {second} s later");
+            lan.run(Duration::from_secs(1));
+        }
+    }
 }
 
 /// A host that stalls again and again soon asks for longer leases.

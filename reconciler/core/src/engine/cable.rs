@@ -12,9 +12,11 @@ use std::time::Duration;
 use super::Engine;
 use super::timer::Timer;
 use crate::loss::blame::{Fault, LossReport, fault_of};
+use crate::loss::interface_changes::InterfaceChanges;
 use crate::loss::load::Load;
 use crate::loss::{self, Loss, LossCounts};
 use crate::membership::heartbeat::{Flags, Heartbeat};
+use crate::membership::protocol::Protocol;
 use crate::name::{InterfaceName, NodeName};
 use crate::note::{Note, Reason};
 use crate::placement::generation::Generation;
@@ -43,6 +45,7 @@ struct Doubt {
 #[derive(Debug, Default)]
 pub(super) struct Cable {
     counts: LossCounts,
+    interface_changes: InterfaceChanges,
     judged_at: Instant,
     /// Number of the last report, and whether it named a loss.
     reported: (u64, bool),
@@ -61,6 +64,30 @@ fn grown(known: u32, now: u32) -> u32 {
 }
 
 impl Cable {
+    /// Records the members' interfaces while the view is new. A change and its reversal may both fall between two judgements.
+    fn observe_interfaces(&mut self, now: Instant, protocol: &Protocol) {
+        let Some(view) = protocol.accepted() else { return };
+        if self.judged_at > protocol.accepted_at() + protocol.timing().heartbeat {
+            return;
+        }
+        for (name, member) in view.members() {
+            if let Some(eligibility) = protocol.eligibility_body(&member.eligibility) {
+                self.interface_changes.observe(now, name, &eligibility.interfaces);
+            }
+        }
+    }
+
+    /// Switches to unicast with peers whose multicast gets lost. After a change of interfaces, all nodes try multicast instead, until
+    /// the losses of that change have left the counts.
+    fn judge_multicast(&self, now: Instant, span: Duration, protocol: &mut Protocol) {
+        if self.interface_changes.is_recent(now, span * (loss::SPANS + 2)) {
+            return protocol.retry_multicast(now);
+        }
+        for name in self.counts.losing_multicast(now, span) {
+            protocol.prefer_unicast(name, now + UNICAST);
+        }
+    }
+
     /// The message that numbers a heartbeat to one peer, or to all.
     pub fn number(&mut self, to: Option<&NodeName>) -> Vec<u8> {
         self.counts.number(to)
@@ -163,14 +190,13 @@ impl Engine {
 
     /// Looks at the links of this node, once in each span of the counts.
     pub(super) fn judge_links(&mut self, now: Instant) {
+        self.cable.observe_interfaces(now, &self.protocol);
         if now < self.next_link_judgement() {
             return;
         }
         let span = loss::span(self.protocol.timing().heartbeat);
         self.cable.judged_at = now;
-        for name in self.cable.counts.losing_multicast(now, span) {
-            self.protocol.prefer_unicast(name, now + UNICAST);
-        }
+        self.cable.judge_multicast(now, span, &mut self.protocol);
         let me = self.protocol.me();
         let peers: BTreeSet<&NodeName> = self.protocol.peers().collect();
         self.cable.counts.retain(|name| peers.contains(name));

@@ -8,6 +8,7 @@
 //! may drop them alone: their loss counts only beside a loss of unicast. The number is an extension of the heartbeat.
 
 pub mod blame;
+pub mod interface_changes;
 pub mod load;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -1,6 +1,7 @@
 //! Heartbeats by multicast: the node joins the group wherever its address is, and says whether it uses it.
 
 use std::fs;
+use std::time::Duration;
 
 use rendezvip_agent::segment::group::{Group, Membership};
 use rendezvip_lab::cluster::Layout;
@@ -65,6 +66,26 @@ fn multicast_returns_with_the_address() {
         uses_multicast(stage, false);
         logs(stage, "edge-a", "heartbeats use unicast", 1);
         assert_eq!(stage.total("rendezvip_host_repairs_total{part=\"multicast\"}"), 0, "{}", stage.logs());
+    });
+}
+
+/// Each move loses some heartbeats, as storm control would.
+#[test]
+fn multicast_survives_moves_to_a_bridge() {
+    in_a_patient_lab(|| {
+        let stage = &mut Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
+        stage.start_all().unwrap();
+        uses_multicast(stage, true);
+        let node = stage.cluster.segment.node("edge-a").host();
+        run(node, "ip link add br9 up type bridge");
+        for (from, to, port) in [("eth0", "br9", "master br9"), ("br9", "eth0", "nomaster")].repeat(2) {
+            run(node, &format!("ip address del 10.99.0.10/16 dev {from}"));
+            run(node, &format!("ip link set eth0 {port}"));
+            std::thread::sleep(Duration::from_millis(100));
+            run(node, &format!("ip address add 10.99.0.10/16 dev {to}"));
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        uses_multicast(stage, true);
     });
 }
 

@@ -152,6 +152,14 @@ impl Protocol {
         self.peers.get_mut(name).into_iter().for_each(|peer| peer.unicast_until = until);
     }
 
+    /// Tries multicast with all peers now, despite earlier losses.
+    pub fn retry_multicast(&mut self, now: Instant) {
+        for peer in self.peers.values_mut() {
+            peer.unicast_until = Instant::ZERO;
+        }
+        self.try_group(now, false);
+    }
+
     /// Does multicast connect both nodes in both directions?
     pub(super) fn is_connected(&self, now: Instant, peer: &Peer) -> bool {
         self.hears_multicast(now, peer)
