@@ -99,11 +99,18 @@ impl fmt::Display for Reason {
             Self::LeftOut => f.write_str("takes nothing of the pool, as it cannot have many of its VIPs"),
             Self::NoInterface(wanted) => {
                 let wanted: Vec<&str> = wanted.iter().map(InterfaceName::as_str).collect();
-                write!(f, "no usable interface: {} wanted", wanted.join(" or "))
+                write!(
+                    f,
+                    "no usable interface: {} wanted, with a link, and with a subnet or as `uplink`",
+                    wanted.join(" or ")
+                )
             }
             Self::NoFamily { interface, vip } => {
                 let family = if vip.is_ipv4() { "IPv4" } else { "IPv6" };
-                write!(f, "{interface} has no {family} address, so it cannot carry {vip}")
+                write!(
+                    f,
+                    "{interface} has no {family} subnet, so it cannot carry {vip}: add an address that is not link-local, or declare it as `uplink`"
+                )
             }
             Self::NoSubnet(vip) => write!(f, "no usable interface has a subnet that contains {vip}"),
         }
@@ -261,7 +268,7 @@ fn belongs_elsewhere(pool: &Pool, member: &NodeEligibility, vip: Vip) -> bool {
 /// The interface that carries a VIP.
 ///
 /// If the pool names interfaces: the first usable one whose subnet holds the VIP, or else the first that has any prefix of
-/// the VIP's family. IPv6 link-local counts, as a segment needs no more. A VIP in the subnet of a named interface without a link
+/// the VIP's family. A link-local address is not enough: replies need a route. A VIP in the subnet of a named interface without a link
 /// goes to no other interface.
 ///
 /// If the pool names none: the interface with the longest prefix that holds the VIP, and of equals the first by name.

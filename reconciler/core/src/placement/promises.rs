@@ -249,9 +249,15 @@ fn ineligible_node_has_a_reason() {
     let reason = |desired: &Desired, member: &NodeEligibility| eligible(desired, Some(member), "a").to_string();
     desired.pools.get_mut("web").unwrap().interfaces = vec!["eth0".parse().unwrap()];
     assert_eq!(reason(&desired, &member(&["10.1.0.9/24"])), "eligible");
-    assert_eq!(reason(&desired, &member(&["fd00::9/64"])), "eth0 has no IPv4 address, so it cannot carry 10.0.0.1");
+    assert_eq!(
+        reason(&desired, &member(&["fd00::9/64"])),
+        "eth0 has no IPv4 subnet, so it cannot carry 10.0.0.1: add an address that is not link-local, or declare it as `uplink`"
+    );
     desired.pools.get_mut("web").unwrap().interfaces = vec!["eth1".parse().unwrap(), "eth2".parse().unwrap()];
-    assert_eq!(reason(&desired, &good), "no usable interface: eth1 or eth2 wanted");
+    assert_eq!(
+        reason(&desired, &good),
+        "no usable interface: eth1 or eth2 wanted, with a link, and with a subnet or as `uplink`"
+    );
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod announcements;
 mod bridges;
 mod foreign_hosts;
+mod link_local_hosts;
 mod neighbours;
 mod owner_probes;
 pub mod routed_clients;
