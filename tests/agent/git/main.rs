@@ -4,6 +4,7 @@
 
 mod crowd;
 mod directory;
+mod footprint;
 mod http;
 #[path = "../../needs.rs"]
 mod needs;

@@ -27,12 +27,29 @@ esac
 exec git-shell -c "$SSH_ORIGINAL_COMMAND"
 "#;
 
+/// The name of the account that runs the tests. Prints the reason and returns None if sshd can run no command for it.
+fn account() -> Option<String> {
+    let Some(user) = nix::unistd::User::from_uid(nix::unistd::geteuid()).unwrap() else {
+        needs::skip("sshd needs an account, and this user ID has none");
+        return None;
+    };
+    if user.shell.ends_with("nologin") || user.shell.ends_with("false") {
+        needs::skip(format_args!(
+            "sshd refuses the locked account {}: its shell is {}",
+            user.name,
+            user.shell.display()
+        ));
+        return None;
+    }
+    Some(user.name)
+}
+
 /// An sshd for one repository.
-struct Server {
+pub struct Server {
     daemon: Child,
     url: String,
     /// The repository. Its folder also contains the keys of clients and server, and the server's log.
-    repository: Repository,
+    pub repository: Repository,
 }
 
 impl Drop for Server {
@@ -44,9 +61,10 @@ impl Drop for Server {
 
 impl Server {
     /// A server that accepts the key `deploy` for everything, and the key `reader` for fetching only.
-    fn new() -> Option<Self> {
-        needs::program("openssh-server", "sshd")?;
+    pub fn new() -> Option<Self> {
+        let sshd = needs::program("openssh-server", "sshd")?;
         needs::program("openssh-client", "ssh")?;
+        let user = account()?;
         let repository = Repository::new();
         let path = |name: &str| repository.dir.path().join(name);
         for name in ["host", "deploy", "reader", "jumper"] {
@@ -69,8 +87,12 @@ impl Server {
         );
         fs::write(path("sshd_config"), settings).unwrap();
         // As root, sshd requires the empty folder /run/sshd. A mount namespace hides it from the rest of the host.
-        let sshd =
-            format!("exec /usr/sbin/sshd -D -e -f {} 2>>{}", path("sshd_config").display(), path("sshd.log").display());
+        let sshd = format!(
+            "exec {} -D -e -f {} 2>>{}",
+            sshd.display(),
+            path("sshd_config").display(),
+            path("sshd.log").display()
+        );
         let mut command = if nix::unistd::geteuid().is_root() {
             let mut command = Command::new("unshare");
             let prepare = format!("mount -t tmpfs -o mode=755 tmpfs /run && mkdir -m 755 /run/sshd && {sshd}");
@@ -82,7 +104,6 @@ impl Server {
             command
         };
         let daemon = command.stdin(Stdio::null()).spawn().expect("a shell starts");
-        let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).unwrap().expect("a user with a name").name;
         let url = format!("ssh://{user}@127.0.0.1:{port}{}", repository.bare().display());
         let server = Self { daemon, url, repository };
         server.write_known_hosts("known_hosts", "host");
@@ -110,12 +131,20 @@ impl Server {
         self.path(file)
     }
 
+    /// Makes clients connect to this port from now on. Returns the port of sshd.
+    pub fn put_behind(&mut self, relay: u16) -> u16 {
+        let own = self.number().parse().unwrap();
+        self.url = self.url.replace(&format!(":{own}/"), &format!(":{relay}/"));
+        self.write_known_hosts("known_hosts", "host");
+        own
+    }
+
     fn number(&self) -> &str {
         self.url.split_once('@').unwrap().1.split(['/', ':']).nth(1).unwrap()
     }
 
     /// A git port with this key and this known_hosts file.
-    fn port(&self, key: &str, known_hosts: &str, change: impl FnOnce(&mut GitConfig)) -> Port {
+    pub fn port(&self, key: &str, known_hosts: &str, change: impl FnOnce(&mut GitConfig)) -> Port {
         let opens = |remote: &mut Remote| {
             remote.ssh_key_file = self.path(key);
             remote.known_hosts_file = self.path(known_hosts);

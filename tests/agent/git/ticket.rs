@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
 
 use rendezvip_agent::source::git::Outcome;
 use rendezvip_core::membership::ticket::{Found, News, Purpose, Request, Ticket};
@@ -10,21 +11,27 @@ use rendezvip_core::revision::CommitHash;
 
 use crate::port::{Port, Repository, git, names};
 
-const BRANCH: &str = "refs/heads/rendezvip/status-ticket/lab";
+pub const BRANCH: &str = "refs/heads/rendezvip/status-ticket/lab";
 
-/// A repository, and the ports of two nodes with one gossip key.
-fn pair() -> (Repository, [Port; 2]) {
-    let repository = Repository::new();
+/// Creates a gossip key beside the repository.
+pub fn gossip_key(repository: &Repository) -> PathBuf {
     let key = repository.bare().with_file_name("gossip.key");
     let keygen = std::process::Command::new(env!("CARGO_BIN_EXE_rendezvip")).arg("keygen").output().unwrap();
     fs::write(&key, keygen.stdout).unwrap();
     fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).unwrap();
+    key
+}
+
+/// A repository, and the ports of two nodes with one gossip key.
+pub fn pair() -> (Repository, [Port; 2]) {
+    let repository = Repository::new();
+    let key = gossip_key(&repository);
     let url = repository.bare().display().to_string();
     let ports = [(); 2].map(|()| Port::with(&url, |config| config.gossip_key_file = key.clone()));
     (repository, ports)
 }
 
-fn ticket(serial: u64, writer: &str, purpose: Purpose) -> Ticket {
+pub fn ticket(serial: u64, writer: &str, purpose: Purpose) -> Ticket {
     Ticket {
         serial,
         voters: Configuration::first(names(&["a", "b"])),
@@ -41,12 +48,12 @@ fn answer(port: &Port) -> Result<Found, String> {
     }
 }
 
-fn ask(port: &Port, request: Request) -> Found {
+pub fn ask(port: &Port, request: Request) -> Found {
     assert!(port.port.ticket("lab".parse().unwrap(), Box::new(request)));
     answer(port).unwrap()
 }
 
-fn write(port: &Port, ticket: Ticket, over: Option<CommitHash>) -> CommitHash {
+pub fn write(port: &Port, ticket: Ticket, over: Option<CommitHash>) -> CommitHash {
     match ask(port, Request::Write(ticket.clone(), over)) {
         Found::Ticket(commit, found) if found == ticket => commit,
         other => panic!("{other:?}"),

@@ -102,6 +102,9 @@ const PACKS: usize = 50;
 /// Maximum number of loose objects in one of their 256 folders. The same limit as in `git gc`.
 const LOOSE: usize = 27;
 
+/// Time without a request for the ticket after which its repository may be pruned.
+const TICKET_IDLE: Duration = Duration::from_secs(1);
+
 /// Pause after a failed attempt to merge packs.
 const REPACK_RETRY: Duration = Duration::from_secs(3600);
 
@@ -242,12 +245,13 @@ impl GitPort {
         for leftover in ["mirror.new", "mirror.old", "voters.new", "voters.old", "ticket.new", "ticket.old"] {
             let _ = std::fs::remove_dir_all(config.state_dir.join(leftover));
         }
-        let (mirror, shallow) = (Mirror::new("mirror.git"), Mirror::new("voters.git"));
+        let (mirror, shallow) = (Mirror::new("mirror.git"), Mirror::shallow("voters.git", "voters"));
         let has_status_branch = matches!(config.status, Some(StatusTarget::Git(_)));
         let (config, deliver): (_, Arc<dyn Fn(Outcome) + Send + Sync>) = (Arc::new(config), Arc::new(deliver));
         let lane = |name, mirror| Lane::start(name, Arc::clone(&config), Arc::clone(mirror), Arc::clone(&deliver));
         let [source, history, status] = ["git-source", "git-history", "git-status"].map(|name| lane(name, &mirror));
-        let (voters, ticket) = (lane("git-voters", &shallow)?, lane("git-ticket", &Mirror::new("ticket.git"))?);
+        let (voters, ticket) =
+            (lane("git-voters", &shallow)?, lane("git-ticket", &Mirror::shallow("ticket.git", "ticket"))?);
         Ok(Self { source: source?, history: history?, status: status?, voters, ticket, has_status_branch })
     }
 
@@ -400,9 +404,12 @@ impl Drop for Lane {
 }
 
 /// The state of the mirror, shared by the lanes.
+#[derive(Default)]
 struct Mirror {
     /// Its folder in the state directory.
     name: &'static str,
+    /// For a repository that keeps only the newest commits: the one lane that uses it.
+    shallow_lane: Option<&'static str>,
     /// Only one lane merges packs, and only while the others are idle, because libgit2 may have a pack open.
     in_use: RwLock<()>,
     /// A lane found damage that the lane of the source has to repair.
@@ -411,7 +418,11 @@ struct Mirror {
 
 impl Mirror {
     fn new(name: &'static str) -> Arc<Self> {
-        Arc::new(Self { name, in_use: RwLock::default(), is_damaged: AtomicBool::default() })
+        Arc::new(Self { name, ..Self::default() })
+    }
+
+    fn shallow(name: &'static str, lane: &'static str) -> Arc<Self> {
+        Arc::new(Self { name, shallow_lane: Some(lane), ..Self::default() })
     }
 }
 
@@ -445,17 +456,25 @@ impl Worker {
             tracing::warn!(%error, "git runs with the capabilities of the daemon: the kernel refuses to withhold them");
         }
         let mut repack_after = Instant::now();
-        while let Ok(task) = waiting.recv() {
+        let mut next = None;
+        while let Some(task) = next.take().or_else(|| waiting.recv().ok()) {
             if self.at_work.stop.load(Ordering::SeqCst) {
                 return;
             }
+            let is_ticket = matches!(task, Task::Ticket(..));
             let outcome = self.carry_out(task);
             self.remove_partial_packs();
             if self.at_work.stop.load(Ordering::SeqCst) {
                 return;
             }
             outcome.into_iter().for_each(deliver);
-            if Instant::now() >= repack_after
+            if is_ticket {
+                // A claim often follows a read, and must not wait for the pruning.
+                next = waiting.recv_timeout(TICKET_IDLE).ok();
+            }
+            if next.is_none()
+                && Instant::now() >= repack_after
+                && !self.at_work.stop.load(Ordering::SeqCst)
                 && let Err(problem) = self.repack()
             {
                 tracing::warn!(%problem, "cannot merge the packs of the mirror; retrying in an hour");
@@ -474,15 +493,20 @@ impl Worker {
         }
     }
 
-    /// Merges the packs of the mirror if there are too many. If the other lane is busy, this happens after its next
-    /// job.
+    /// Merges the packs of the mirror if there are too many, or prunes a shallow repository. If the other lane is busy, this happens
+    /// after its next job.
     fn repack(&self) -> Result<(), Problem> {
         let mirror = self.mirror_path();
-        if !is_cluttered(&mirror) {
+        let has_old_commits = self.mirror.shallow_lane.is_some() && transport::has_old_commits(&mirror);
+        if !has_old_commits && !is_cluttered(&mirror) {
             return Ok(());
         }
         let Ok(_alone) = self.mirror.in_use.try_write() else { return Ok(()) };
-        match self.ask_alone("source", &Remote::default(), Job::Repack) {
+        let (lane, job) = match self.mirror.shallow_lane {
+            Some(lane) => (lane, Job::Prune),
+            None => ("source", Job::Repack),
+        };
+        match self.ask_alone(lane, &Remote::default(), job) {
             Answer::Repacked => Ok(()),
             _ if self.at_work.stop.load(Ordering::SeqCst) => Ok(()),
             other => Err(unexpected(other)),

@@ -111,6 +111,7 @@ fn run(request: &Request) -> Result<Answer, Problem> {
         }),
         Job::Write { directory, snapshot, history } => commit::write(directory, snapshot, history),
         Job::Repack => transport::repack(&open(&request.mirror)?).map(|()| Answer::Repacked),
+        Job::Prune => transport::prune(&open(&request.mirror)?).map(|()| Answer::Repacked),
         Job::Ask(reference) => match transport::ask(&create(&request.mirror)?, &request.remote, reference)? {
             true => Ok(Answer::Permitted),
             false => Err(no_such(&request.remote, reference)),

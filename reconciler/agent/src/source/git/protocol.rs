@@ -107,6 +107,8 @@ pub enum Job {
     },
     /// Merge the packs of the mirror.
     Repack,
+    /// Remove the commits that a shallow repository no longer needs.
+    Prune,
     /// Ask whether the server has this branch or tag and lets this node read it. Fetches nothing.
     Ask(String),
     /// Ask whether the server lets this node push this branch. Pushes nothing.

@@ -211,6 +211,32 @@ pub fn repack(repository: &Repository) -> Result<(), Problem> {
     Err(Problem::new(Code::StateUnusable, message))
 }
 
+/// Whether a shallow repository needs [`prune`]. Each fetch of a new commit adds a line to the file `shallow`, and git sends all these
+/// lines to the server with every fetch and push.
+pub fn has_old_commits(repository: &Path) -> bool {
+    const MAX_LINES: u64 = 16;
+    const LINE_BYTES: u64 = 41;
+    std::fs::metadata(repository.join("shallow")).is_ok_and(|file| file.len() > MAX_LINES * LINE_BYTES)
+}
+
+/// Removes all objects that no reference of a shallow repository reaches, and their lines in the file `shallow`. git does this in an
+/// order that survives a kill at any time.
+pub fn prune(repository: &Repository) -> Result<(), Problem> {
+    // A killed git leaves this file.
+    let _ = std::fs::remove_file(repository.path().join("shallow.lock"));
+    for arguments in
+        [&["repack", "-a", "-d", "-n", "--quiet", "--no-write-bitmap-index"][..], &["prune", "--expire=now"]]
+    {
+        let (mut git, _) = home::git(repository, &Remote::default())?;
+        let output = program::run(git.args(arguments), &[])?;
+        if !output.is_success {
+            let message = format!("cannot prune {}: {}", repository.path().display(), failure::words(&output.stderr));
+            return Err(Problem::new(Code::StateUnusable, message));
+        }
+    }
+    Ok(())
+}
+
 /// Removes obstacles to writing a reference. A killed git leaves its lock file. A lane runs one job at a time and no
 /// two lanes write the same reference, so an existing lock is stale. Also, `release` is a file where `release/1.0`
 /// needs a folder; the node no longer follows the former.
