@@ -73,6 +73,7 @@ impl Pace {
         let (look, longest) = (TICK * 2, TICK * self.lease);
         self.is_pair.then_some(TicketTimes {
             look,
+            rest: look,
             pause: look,
             trial: Duration::MAX,
             limit: look,

@@ -3,15 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::event::Event;
+use rendezvip_core::engine::event::{AgentReport, Event};
 use rendezvip_core::engine::may_stop::{StopReason, obstacles};
 use rendezvip_core::manifest::desired::TieBreaker;
 use rendezvip_core::membership::rule::Rule;
 use rendezvip_core::membership::ticket::News;
+use rendezvip_core::note::{Note, Reason};
 use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::sim::{Faults, Options, Tickets, run};
 use rendezvip_core::status::Snapshot;
+use rendezvip_core::status::files::{Files, render};
+use rendezvip_core::status::scribe::{Scribe, Written};
 use rendezvip_core::status::wall_time::WallTime;
+use rendezvip_core::time::Instant;
 
 use crate::lan::{CHECKED, Lan, NAMES, VIPS, generation_where, generation_with, nginx};
 
@@ -152,7 +156,8 @@ fn server_that_is_down_changes_nothing() {
     let mut lan = pair();
     let (starts, requests) = (lan.starts, lan.forge.requests);
     lan.forge.away = [0, 1].into();
-    lan.run(ms(60_000));
+    // A pair at rest reads the ticket every two minutes.
+    lan.run(ms(180_000));
     assert_eq!((lan.starts, lan.gap), (starts, Duration::ZERO));
     assert!(lan.forge.requests - requests < 30, "{}", lan.forge.requests - requests);
     assert!(sentence(&lan, 0).starts_with("edge-a cannot take over: no connection"), "{}", sentence(&lan, 0));
@@ -351,6 +356,73 @@ fn busy_pair_stops_pushing() {
     lan.run(ms(120_000));
     let pushes = lan.forge.tickets.written.len() - before;
     assert!(pushes <= 12 && lan.starts == starts, "{pushes} pushes");
+}
+
+/// Each request for the ticket is one login, and so is each check of the status branch (`tests/agent/git/footprint.rs`).
+#[test]
+fn idle_pair_makes_few_logins() {
+    let mut lan = pair();
+    let before = lan.forge.requests;
+    // One hour contains a trial push of each node.
+    lan.run(Duration::from_secs(3_600));
+    let for_the_ticket = (lan.forge.requests - before) * 24;
+    assert!(is_armed(&lan), "{}", sentence(&lan, 0));
+
+    let mut scribe = Scribe::new(1);
+    scribe.observe(Instant::ZERO, &status(&lan, 0), true);
+    // Each trial may change the measured time, which causes another check.
+    let mut for_the_status = 48;
+    for second in 0..86_400 {
+        let now = Instant::ZERO + Duration::from_secs(second);
+        if scribe.poll(now) {
+            scribe.done(now, Written::Unchanged);
+            for_the_status += 1;
+        }
+    }
+    println!("logins a day: {for_the_ticket} for the ticket, {for_the_status} for the status");
+    assert!(for_the_ticket + for_the_status <= 3_000);
+}
+
+#[test]
+fn varying_push_time_causes_no_commit() {
+    let mut lan = pair();
+    lan.run(ms(30_000));
+    let written = render(&status(&lan, 0), &Files::new());
+    for (push, is_commit) in [(400, false), (60, false), (900, false), (2_000, true)] {
+        lan.forge.takes = ms(push);
+        lan.step(0, Event::Ticket(Box::new(News::Try)));
+        lan.run(ms(15_000));
+        assert!(sentence(&lan, 0).ends_with(&format!("takes {push} ms")), "{}", sentence(&lan, 0));
+        assert_eq!(render(&status(&lan, 0), &written) != written, is_commit, "{push} ms");
+    }
+}
+
+/// Two winners after a restore of the server end only by these reads.
+#[test]
+fn winner_and_claimant_read_every_ten_seconds() {
+    let mut with_winner = pair();
+    let before = with_winner.forge.requests;
+    with_winner.kill(1);
+    takeover(&mut with_winner, 0);
+    assert_eq!(with_winner.forge.requests - before, 1, "a takeover needs one login");
+    for mut lan in [with_winner, without_the_winner()] {
+        lan.run(ms(150_000));
+        for _ in 0..15 {
+            let before = lan.forge.requests;
+            lan.run(ms(10_000) + lan.forge.takes);
+            assert_eq!(lan.forge.requests - before, 1);
+        }
+    }
+}
+
+#[test]
+fn failed_poll_disarms_an_idle_pair() {
+    let mut lan = pair();
+    lan.forge.away = [0].into();
+    let notes = vec![Note::new(Reason::Stalled, "no connection")];
+    lan.step(0, Event::AgentReport(Box::new(AgentReport { notes, ..AgentReport::default() })));
+    lan.run(ms(1_000));
+    assert!(sentence(&lan, 1).starts_with("edge-a cannot take over: no connection"), "{}", sentence(&lan, 1));
 }
 
 #[test]

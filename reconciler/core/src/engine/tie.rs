@@ -18,6 +18,7 @@ use crate::membership::protocol::{Bid, Unarmed};
 use crate::membership::record::TieRecord;
 use crate::membership::ticket::{News, TicketTimes};
 use crate::name::{ClusterName, NodeName};
+use crate::note::Reason;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::revision::CommitHash;
 use crate::time::Instant;
@@ -51,6 +52,8 @@ pub(super) struct Tie {
     trials: (u8, u8),
     /// The name of the cluster in the last request.
     cluster: Option<ClusterName>,
+    /// Whether the last poll of the source failed.
+    is_source_stalled: bool,
     /// The win that the log has.
     has_won: bool,
     /// Since when this node has won and serves nothing.
@@ -175,6 +178,12 @@ impl Engine {
 
     /// Adds the requests and notes of this step.
     pub(super) fn tend_ticket(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        // Polls of the source are more frequent than reads at rest, so they notice first that the server is down.
+        let is_stalled = self.record.agent.notes.iter().any(|note| note.reason == Reason::Stalled);
+        if is_stalled && !self.tie.is_source_stalled {
+            self.protocol.check_ticket();
+        }
+        self.tie.is_source_stalled = is_stalled;
         let is_renamed =
             self.tie.cluster.as_ref().zip(self.declared()).is_some_and(|(last, now)| *last != now.cluster.name);
         if self.tie.cluster.take_if(|_| is_renamed).is_some() {

@@ -139,6 +139,8 @@ impl fmt::Display for News {
 pub struct TicketTimes {
     /// Interval between reads.
     pub look: Duration,
+    /// Interval between reads of a pair at rest. Its nodes learn of new tickets from each other's heartbeats.
+    pub rest: Duration,
     /// First delay after a request in vain. It doubles up to `look`.
     pub pause: Duration,
     /// Interval between trials.
@@ -162,7 +164,7 @@ impl Default for TicketTimes {
     fn default() -> Self {
         let (seconds, quarter) = (Duration::from_secs, Duration::from_millis(250));
         let (look, trial, limit, longest) = (seconds(10), seconds(3_600), seconds(15), seconds(10));
-        Self { look, pause: quarter, trial, limit, margin: quarter, longest }
+        Self { look, rest: seconds(120), pause: quarter, trial, limit, margin: quarter, longest }
     }
 }
 
@@ -183,6 +185,9 @@ pub(super) struct Branch {
     pause: Duration,
     /// No answer has shown the branch since a claim left.
     pub may_have_claim: bool,
+    /// When the last claim left. The model check has one interval between reads, so this is no part of its states.
+    #[serde(skip)]
+    claimed_at: Option<Instant>,
     pub trial_at: Instant,
     /// The time that a push takes.
     pub push: Option<Duration>,
@@ -301,12 +306,25 @@ impl Branch {
         }
     }
 
+    /// When a node that neither wants nor holds the ticket reads it next. The node waits longer only if the last answer showed a free
+    /// ticket, and no claim of its own may still arrive at the server.
+    pub fn read_due_at_rest(&self, times: &TicketTimes) -> Instant {
+        let due = self.due(&Request::Read, times);
+        let is_free = self.current().is_some_and(|(_, ticket)| ticket.holder().is_none());
+        let is_routine = self.waits_since.is_none() && self.pause.is_zero() && due != Instant::ZERO;
+        let has_claimed_lately = self.claimed_at.is_some_and(|at| due < at + times.rest);
+        if is_free && is_routine && !has_claimed_lately { due + times.rest.saturating_sub(times.look) } else { due }
+    }
+
     /// This request leaves now.
     pub fn ask(&mut self, now: Instant, request: Request) {
         if self.waits_since.replace(now).is_some() && self.last.as_ref() == Some(&request) {
             self.unreadable = Some("the git server does not answer".to_owned());
         }
-        self.may_have_claim |= request.ticket().is_some_and(|ticket| ticket.holder().is_some());
+        if request.ticket().is_some_and(|ticket| ticket.holder().is_some()) {
+            self.may_have_claim = true;
+            self.claimed_at = Some(now);
+        }
         self.last = Some(request);
     }
 }

@@ -203,6 +203,41 @@ pub fn render(snapshot: &Snapshot, previous: &Files) -> Files {
 
 /// The same, with links to commits if `web` is the address of the repository in a browser.
 pub fn render_with_links(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> Files {
+    // A pair measures a push every hour. The usual variation is not worth a commit of its own.
+    if let Some(steady) = with_earlier_push_times(snapshot, previous) {
+        let files = render_exactly(&steady, previous, web);
+        if files.iter().all(|(path, text)| previous.get(path) == Some(text)) {
+            return files;
+        }
+    }
+    render_exactly(snapshot, previous, web)
+}
+
+/// The snapshot with the push times of the previous files, and the failover times that follow from them. Returns None unless a push
+/// time has changed by less than a second.
+fn with_earlier_push_times(snapshot: &Snapshot, previous: &Files) -> Option<Snapshot> {
+    const VARIATION_MILLIS: u32 = 1_000;
+    snapshot.tie()?;
+    let nodes = documents::<NodeBody>(previous, "nodes/");
+    let mut steady = snapshot.clone();
+    let mut has_varied = false;
+    for member in &mut steady.members {
+        let earlier = nodes.get(member.node.as_str())?;
+        let earlier_push = earlier.tie.as_ref()?.push_millis?;
+        let push = member.tie.as_mut()?.push_millis.as_mut()?;
+        let failover_change = member.failover.as_ref()?.millis.abs_diff(earlier.failover.as_ref()?.millis);
+        // The failover time contains one and a half pushes.
+        if push.abs_diff(earlier_push) >= VARIATION_MILLIS || failover_change >= VARIATION_MILLIS * 2 {
+            return None;
+        }
+        has_varied |= *push != earlier_push || failover_change > 0;
+        *push = earlier_push;
+        member.failover.clone_from(&earlier.failover);
+    }
+    has_varied.then_some(steady)
+}
+
+fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> Files {
     let mut snapshot = after(previous, snapshot);
     snapshot.sort();
     let owners = owners(previous);

@@ -28,6 +28,11 @@ const MAX_DELAY: Duration = Duration::from_secs(5);
 /// Interval at which the scribe compares the branch with the status: a person or a second scribe may have changed it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The interval between checks once [`CHECKS_UNTIL_IDLE`] in a row have found no difference. Each check is a login at the git server.
+/// Checks also confirm soak times, for which other clusters wait two minutes before they report a problem.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(90);
+const CHECKS_UNTIL_IDLE: u32 = 20;
+
 /// Maximum delay after a failed write.
 const MAX_BACKOFF: Duration = Duration::from_secs(15);
 
@@ -99,6 +104,7 @@ pub struct Scribe {
     not_before: Instant,
     next_check: Instant,
     failures: u32,
+    checks_since_commit: u32,
 }
 
 impl Scribe {
@@ -116,6 +122,7 @@ impl Scribe {
             not_before: Instant::ZERO,
             next_check: Instant::NEVER,
             failures: 0,
+            checks_since_commit: 0,
         }
     }
 
@@ -163,7 +170,10 @@ impl Scribe {
         match written {
             Written::Committed | Written::Unchanged => {
                 self.failures = 0;
-                self.next_check = now + CHECK_INTERVAL;
+                self.checks_since_commit =
+                    if written == Written::Committed { 0 } else { self.checks_since_commit.saturating_add(1) };
+                let is_idle = self.checks_since_commit >= CHECKS_UNTIL_IDLE;
+                self.next_check = now + if is_idle { IDLE_CHECK_INTERVAL } else { CHECK_INTERVAL };
             }
             Written::Paced(wait) => self.retry(now, wait),
             Written::Failed => {

@@ -157,6 +157,11 @@ impl Protocol {
         self.tie.branch.hurry();
     }
 
+    /// Makes the next request for the ticket at once.
+    pub const fn check_ticket(&mut self) {
+        self.tie.branch.hurry();
+    }
+
     /// The cluster has another name, and so has the branch.
     pub const fn move_ticket(&mut self) {
         self.tie.branch.start_over();
@@ -356,7 +361,10 @@ impl Protocol {
     /// The request to make now. Call this after [`Protocol::advance`]. The kernel must have the present lease before it leaves.
     pub fn take_ticket_request(&mut self, now: Instant) -> Option<Request> {
         let wanted = self.wanted_request(now)?;
-        if !self.waited_until(now, self.tie.branch.due(&wanted, &self.tie.times)) {
+        let Tie { branch, times, is_claiming, .. } = &self.tie;
+        let is_at_rest = wanted == Request::Read && self.lease.is_some() && !is_claiming && !self.contends();
+        let due = if is_at_rest { branch.read_due_at_rest(times) } else { branch.due(&wanted, times) };
+        if !self.waited_until(now, due) {
             return None;
         }
         self.tie.branch.ask(now, wanted.clone());
