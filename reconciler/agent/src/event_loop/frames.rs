@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use super::{BATCH, BATCHES_BEFORE_TICK, EventLoop, Host, Link};
 use crate::host::host_watch;
+use crate::segment::greetings::Greeting;
 use crate::system::clock;
 use rendezvip_core::engine::event::Event;
 use rendezvip_core::name::InterfaceName;
@@ -20,12 +21,17 @@ impl EventLoop {
     /// Passes waiting frames to the engine. Returns false if there were none.
     pub(super) fn receive_frames(&mut self, host: &mut Host, now: Instant) -> bool {
         let (mut received, mut replies) = (Vec::new(), Vec::new());
+        let mut greetings = Vec::new();
         for (name, link) in &mut host.links {
             for _ in 0..BATCH {
                 let Ok(Some(bytes)) = link.socket.receive() else { break };
                 let source = bytes.get(6..12).and_then(|mac| mac.try_into().ok()).map(MacAddr);
                 if host.seen.len() < MAX_SEEN {
                     host.seen.extend(source.map(|mac| (link.index, mac)));
+                }
+                if let Some(greeting) = Greeting::parse(bytes) {
+                    greetings.push((name.clone(), greeting));
+                    continue;
                 }
                 if link.is_silent
                     && let Some(interface) = host.interfaces.get(name)
@@ -40,11 +46,14 @@ impl EventLoop {
                 received.push(Event::Frame { interface: name.clone(), bytes: bytes.to_vec() });
             }
         }
-        let any = !received.is_empty();
+        let any = !received.is_empty() || !greetings.is_empty();
         (host.has_more_frames, host.frames_read_at) = (received.len() >= BATCH, clock::now());
         self.transmit(host, replies);
         for event in received {
             self.step_at(host, now, event);
+        }
+        for (interface, greeting) in greetings {
+            self.receive_greeting(host, &interface, greeting);
         }
         any
     }

@@ -8,6 +8,7 @@ mod audit;
 mod fence;
 mod follow;
 mod frames;
+mod greetings;
 mod host;
 pub mod recorder;
 
@@ -31,6 +32,7 @@ use crate::host::monitor::Monitor;
 use crate::host::nft::{FenceWatch, Keeping};
 use crate::segment::counters::Counters;
 use crate::segment::gossip::{Gossip, Received};
+use crate::segment::greetings::Greeter;
 use crate::segment::mailbox::Mailbox;
 use crate::segment::outbox::Outbox;
 use crate::segment::packet::PacketSocket;
@@ -50,6 +52,7 @@ use rendezvip_core::engine::event::{Event, Limits, LocalInterface};
 use rendezvip_core::engine::extensions::is_for_agent;
 use rendezvip_core::engine::host::{HostState, Shared};
 use rendezvip_core::manifest::agent_file::Allow;
+use rendezvip_core::manifest::desired::{Attach, Spread};
 use rendezvip_core::membership::heartbeat::Flags;
 use rendezvip_core::membership::protocol::Outgoing;
 use rendezvip_core::name::{InterfaceName, NodeName};
@@ -139,6 +142,11 @@ struct Host {
     owes_tick: bool,
     /// MAC addresses that sent ARP or neighbour discovery, with the index of the interface.
     seen: BTreeSet<(u32, MacAddr)>,
+    greeters: BTreeMap<InterfaceName, Greeter>,
+    /// The senders of greetings, with the index of the interface, the latest first.
+    greeted: Vec<(u32, MacAddr)>,
+    /// Whether a pool had both `spread` and `attach: none` at the last check of the settings.
+    has_unattached_spread: bool,
     /// The interfaces with the fence.
     fenced: Vec<Device>,
     /// When to offer the state for the next audit.
@@ -291,6 +299,7 @@ impl EventLoop {
             let is_loaded = matches!(event, Event::Loaded(_));
             self.step(host, event);
             if is_loaded {
+                self.greet_after_change(host);
                 self.choose_name();
                 // The first generation has put its VIPs on `lo`.
                 self.prepared.take().into_iter().for_each(|prepared| self.address_worker.give(Task::Finish(prepared)));
@@ -311,6 +320,7 @@ impl EventLoop {
         }
         if !changes.is_empty() {
             self.host_changed(host, &changes);
+            self.greet_after_change(host);
         }
         if host.links.values().any(|link| ready.has(&link.socket)) || clock::now() >= host.frames_read_at + FRAMES_WAIT
         {
@@ -338,9 +348,14 @@ impl EventLoop {
         if clock::now() >= host.limits_at {
             self.set_limits(host, None);
             self.watch_settings(host);
+            host.repeat_greetings();
             // Another program may have removed routes to peers, and a peer may have another network card.
             let Shared { holders, owners, spread, .. } = &*host.state.connections;
-            if !holders.is_empty() || !owners.is_empty() || !spread.is_empty() {
+            // A mere server of a pool with `spread` passes nothing on, but its rules against loops follow the pool and the routes.
+            let had_unattached_spread =
+                std::mem::replace(&mut host.has_unattached_spread, self.has_unattached_spread());
+            let guards_against_loops = had_unattached_spread || host.has_unattached_spread;
+            if !holders.is_empty() || !owners.is_empty() || !spread.is_empty() || guards_against_loops {
                 self.change_addresses(host, Vec::new(), true);
             }
         }
@@ -489,6 +504,11 @@ impl EventLoop {
         self.address_worker.give(Task::Follow { state, gone, sharing });
     }
 
+    fn has_unattached_spread(&self) -> bool {
+        let mut pools = self.engine.in_force().into_iter().flat_map(|generation| generation.desired.pools.values());
+        pools.any(|pool| pool.attach == Attach::None && pool.spread != Spread::None)
+    }
+
     /// The nodes that may know open connections, as this host reaches them.
     fn sharing(&self, host: &Host) -> Sharing {
         self.connection_watch.watch(host.state.connections.kept.iter().copied().collect());
@@ -504,6 +524,15 @@ impl EventLoop {
         let subnets = interfaces.values().filter_map(|it| Some((it.index, &host.interfaces.get(&it.name)?.subnets)));
         let pools = || self.engine.in_force().into_iter().flat_map(|generation| generation.desired.pools.values());
         let named: BTreeSet<&InterfaceName> = pools().flat_map(|pool| pool.named_interfaces()).collect();
+        // Tables that name all VIPs would slow a large takeover down.
+        let Shared { kept, owned, owners, .. } = &*host.state.connections;
+        let is_copied =
+            |vip: &Vip| kept.contains(vip) || owned.contains(vip) || owners.values().any(|vips| vips.contains(vip));
+        let mut unattached = Vec::new();
+        for pool in pools().filter(|pool| pool.attach == Attach::None) {
+            unattached
+                .extend(pool.addresses.iter().copied().filter(|vip| pool.spread != Spread::None || is_copied(vip)));
+        }
         Sharing {
             me: protocol.me().clone(),
             macs,
@@ -518,6 +547,9 @@ impl EventLoop {
                 .collect(),
             subnets: subnets.flat_map(|(index, nets)| nets.iter().map(move |net| (index, *net))).collect(),
             named: interfaces.values().filter(|it| named.contains(&it.name)).map(|it| it.index).collect(),
+            greeted: host.greeted.clone(),
+            unattached,
+            default_gateways: host.routers.values().flatten().copied().collect(),
         }
     }
 

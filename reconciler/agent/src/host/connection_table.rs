@@ -14,8 +14,7 @@
 //! ```
 //!
 //! - This host gets every packet too, so a connection that was idle for long, or does not fit the set, loses nothing.
-//! - Only owners pass on what comes from a peer's MAC address, because peers route for clients, and never back to that peer. So copies
-//!   of copies end.
+//! - Only owners pass on what comes from a peer's MAC address, because peers route for clients. No node copies a copy: see `loops`.
 //! - Clients beyond the segment, such as this host's containers, have no other way to the VIP than through this host. So it serves them
 //!   like its own programs.
 //! - A copy keeps the time at which the packet arrived, if any program on the host asked for such times. The queueing discipline `fq`
@@ -25,6 +24,7 @@
 //! - From Linux 6.9 on, only this process can remove the tables. `nft flush ruleset` would end all connections of other nodes.
 
 mod expressions;
+mod loops;
 mod resets;
 mod routing;
 mod spread;
@@ -107,7 +107,7 @@ pub struct NextHop {
 /// Another node, and the VIPs for which it matters.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Reached {
-    /// The ways to it, one on each interface.
+    /// The ways to the node, the best first.
     pub hops: Vec<NextHop>,
     /// The VIPs.
     pub vips: BTreeSet<Vip>,
@@ -160,9 +160,25 @@ pub struct Content {
     pub own: BTreeSet<MacAddr>,
     /// For a daemon that stops: when the kernel forgets the VIPs.
     pub expires: Option<Duration>,
+    /// VIPs with `attach: none` whose packets nodes pass on, each with the interfaces to its segment.
+    pub unattached: BTreeSet<(u32, Vip)>,
+    /// The host's default gateways, which would route packets for `unattached` VIPs back to their owner.
+    pub default_gateways: BTreeSet<IpAddr>,
+}
+
+impl Content {
+    /// Whether the kernel needs any table.
+    pub fn needs_tables(&self) -> bool {
+        !self.vips.is_empty() || !self.spread.is_empty() || !self.unattached.is_empty()
+    }
+
+    fn has_unattached(&self, family: &Family) -> bool {
+        self.unattached.iter().any(|(_, vip)| family.has(*vip))
+    }
 }
 
 /// The offsets and numbers that differ between IPv4 and IPv6.
+#[derive(Debug)]
 struct Family {
     /// NFPROTO_IPV4 or NFPROTO_IPV6.
     number: u8,
@@ -238,6 +254,8 @@ pub struct ConnectionTable {
     has_fib: bool,
     /// The rules that the kernel accepted last, by family.
     written: BTreeMap<u8, Rules>,
+    /// The families whose table does not have the latest content yet.
+    pending: Vec<&'static Family>,
 }
 
 impl ConnectionTable {
@@ -256,12 +274,31 @@ impl ConnectionTable {
             rewrites: true,
             has_fib: true,
             written: BTreeMap::new(),
+            pending: Vec::new(),
         })
     }
 
     /// Replaces the tables for IPv4 and IPv6, each in one transaction. Without VIPs there is none.
     pub fn set(&mut self, content: &Content) -> Result<(), HostError> {
-        let replaced = [IPV4, IPV6].iter().try_for_each(|family| match self.replace(family, content) {
+        self.pending = vec![&IPV4, &IPV6];
+        self.write_pending(content)
+    }
+
+    /// Writes the tables that the kernel has refused since the last [`Self::set`] of this content. A refused transaction does not
+    /// disturb programs that read the ruleset, but writing the other table again would.
+    pub fn write_pending(&mut self, content: &Content) -> Result<(), HostError> {
+        while let Some(family) = self.pending.first().copied() {
+            self.replace_as_supported(family, content).map_err(|errno| {
+                HostError::admin("pass packets of open connections on by", format!("the nftables table {TABLE}"), errno)
+            })?;
+            self.pending.remove(0);
+        }
+        Ok(())
+    }
+
+    /// Replaces a table, and leaves out the features that the kernel refuses.
+    fn replace_as_supported(&mut self, family: &Family, content: &Content) -> Result<(), i32> {
+        match self.replace(family, content) {
             Err(libc::EPERM) if self.rewrites => {
                 self.rewrites = false;
                 self.replace(family, content).inspect_err(|_| self.rewrites = true)
@@ -285,10 +322,7 @@ impl ConnectionTable {
                 })
             }
             other => other,
-        });
-        replaced.map_err(|errno| {
-            HostError::admin("pass packets of open connections on by", format!("the nftables table {TABLE}"), errno)
-        })
+        }
     }
 
     /// Makes the next change forget which connections belong to this host.
@@ -301,7 +335,7 @@ impl ConnectionTable {
         // The number of a spread is part of the names of its sets and chains.
         let spread: Vec<(usize, &Spread)> =
             content.spread.iter().enumerate().filter(|(_, one)| has_any(&one.vips)).collect();
-        let has_table = has_any(&content.vips) || !spread.is_empty();
+        let has_table = has_any(&content.vips) || !spread.is_empty() || content.has_unattached(family);
         let parts = self.replaceable.remove(&family.number).filter(|_| has_table);
         self.begin(family.number, parts.as_ref());
         if has_table {
@@ -316,6 +350,7 @@ impl ConnectionTable {
             self.resets(content, &spread);
             self.answers();
             self.routing(content);
+            self.drop_returning(content);
         }
         match self.commit() {
             // Another program may have removed a part.
@@ -341,11 +376,13 @@ impl ConnectionTable {
             if rules != written || !vips.iter().eq(content.vips.iter().filter(|vip| family.has(**vip))) {
                 return Err(format!("another program changed the nftables table {TABLE}"));
             }
-            if routing::lacks_rules(&family, content, &rules) {
-                return Err("the kernel lacks nft_ct: connections through a gateway end when its VIP moves".to_owned());
-            }
         }
         Ok(())
+    }
+
+    /// Whether the kernel accepted this content only without the rules for gateways.
+    pub fn lacks_gateway_rules(&self, content: &Content) -> bool {
+        self.written.iter().any(|(number, rules)| routing::lacks_rules(family(*number), content, rules))
     }
 
     /// Replaces the table that clears the time of copies, with a chain for each interface that these leave by. Call this after
@@ -398,16 +435,19 @@ impl ConnectionTable {
             let set = Set { name, key: (TYPE_MAC, 6), expires, ..Set::default() };
             self.add_set(set, macs.iter().map(|mac| mac.0));
         }
+        let shared = content.spread.iter().flat_map(|one| one.shared.iter().copied()).collect();
+        self.routes(CLOSED, &content.closed);
+        self.routes(SHARED, &shared);
+        self.connections(HERE, IDLE);
+    }
+
+    /// Adds a set of pairs of an interface and a VIP of the family.
+    fn routes(&mut self, name: &str, routes: &BTreeSet<(u32, Vip)>) {
         let family = self.family();
         let (kind, length) = family.address;
-        let shared = content.spread.iter().flat_map(|one| one.shared.iter().copied()).collect();
-        for (name, routes) in [(CLOSED, &content.closed), (SHARED, &shared)] {
-            let routes = routes.iter().filter(|(_, vip)| family.has(*vip));
-            let routes = routes.map(|(index, vip)| [&index.to_ne_bytes()[..], &octets(vip.address())].concat());
-            let set = Set { name, key: (TYPE_INTERFACE << 6 | kind, 4 + length), ..Set::default() };
-            self.add_set(set, routes);
-        }
-        self.connections(HERE, IDLE);
+        let routes = routes.iter().filter(|(_, vip)| family.has(*vip));
+        let routes = routes.map(|(index, vip)| [&index.to_ne_bytes()[..], &octets(vip.address())].concat());
+        self.add_set(Set { name, key: (TYPE_INTERFACE << 6 | kind, 4 + length), ..Set::default() }, routes);
     }
 
     /// Adds a set of connections that forgets each after a while.
@@ -446,24 +486,22 @@ impl ConnectionTable {
         for (number, holder) in content.holders.iter().enumerate() {
             let vips = format!("holder-{number}");
             self.vips(&vips, &holder.vips, None);
+            self.accept_copies(COPIES, &vips, holder.hops.iter().map(|hop| hop.mac));
+        }
+        for (number, holder) in content.holders.iter().enumerate() {
+            let vips = format!("holder-{number}");
             let its = |e: &mut Expressions<'_>| _ = e.destination().in_set(&vips);
-            self.copies_to(COPIES, content, holder, its, None);
+            self.copies_to(COPIES, holder, its, None);
         }
     }
 
     /// Copies packets that match to another node. `after` is their verdict here.
-    fn copies_to(
-        &mut self,
-        chain: &str,
-        content: &Content,
-        node: &Reached,
-        matches: impl Fn(&mut Expressions<'_>),
-        after: Option<u32>,
-    ) {
+    fn copies_to(&mut self, chain: &str, node: &Reached, matches: impl Fn(&mut Expressions<'_>), after: Option<u32>) {
         let family = self.family();
-        let hops = content.holders.iter().flat_map(|holder| &holder.hops).chain(&node.hops);
-        let interfaces: BTreeSet<u32> = hops.map(|hop| hop.interface).collect();
-        for (hop, is_ethernet) in node.hops.iter().flat_map(|hop| [(hop, true), (hop, false)]) {
+        let mut interfaces = BTreeSet::new();
+        let mut hops = node.hops.clone();
+        hops.retain(|hop| interfaces.insert(hop.interface));
+        for (hop, is_ethernet) in hops.iter().flat_map(|hop| [(hop, true), (hop, false)]) {
             self.batch.rule(chain, |e| {
                 matches(e);
                 e.is_ethernet(is_ethernet);
@@ -471,10 +509,13 @@ impl ConnectionTable {
                 if is_ethernet && after.is_none() {
                     e.source_mac().differs(&hop.mac.0);
                 }
-                // A copy leaves by the interface that the packet came from, if other nodes are there at all.
-                for other in interfaces.iter().filter(|interface| **interface != hop.interface) {
-                    e.meta(META_IIF);
-                    e.differs(&other.to_ne_bytes());
+                // A copy leaves by the interface that the packet came from if the node is there, and otherwise by the best way.
+                if Some(hop) == hops.first() {
+                    for other in interfaces.iter().filter(|interface| **interface != hop.interface) {
+                        e.meta(META_IIF).differs(&other.to_ne_bytes());
+                    }
+                } else {
+                    e.meta(META_IIF).equals(&hop.interface.to_ne_bytes());
                 }
                 e.copy_to(family.address_of(hop));
                 if let Some(code) = after {
@@ -499,15 +540,9 @@ impl ConnectionTable {
         self.accept_bridged(chain, content);
         // This host's own programs use its own service.
         self.batch.rule(chain, |e| e.meta(META_IIF).equals(&LOOPBACK.to_ne_bytes()).verdict(ACCEPT, None));
-        // A peer passed the packet on, unless it comes from a program there: hosts start with one of these TTLs. What owners get from
-        // peers are packets that these forward, as of their containers. The rare copy among them is passed on once more.
-        self.batch.rule(chain, |e| {
-            e.comes_from_peer();
-            for ttl in [64, 128, 255] {
-                e.ttl().differs(&[ttl]);
-            }
-            e.destination().not_in_set(OWNED).verdict(ACCEPT, None);
-        });
+        // A peer passed the packet on, unless it comes from a program there. Owners also get packets that peers route for clients.
+        self.batch
+            .rule(chain, |e| e.comes_from_peer().was_forwarded().destination().not_in_set(OWNED).verdict(ACCEPT, None));
         self.batch.rule(chain, |e| e.ttl().compare(LESS_THAN, &[2]).verdict(ACCEPT, None));
     }
 

@@ -4,16 +4,17 @@
 //! themselves (`connection_table`, `next_hops`), which VIPs and nodes these are (`engine`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use nix::net::if_::{Interface, if_nameindex};
+use nix::net::if_::{Interface, if_indextoname, if_nameindex};
 
-use super::connection_table::{ConnectionTable, Content, Reached, Router, Spread};
+use super::connection_table::{ConnectionTable, Content, NextHop, Reached, Router, Spread};
 use super::next_hops::NextHops;
 use crate::system::error::HostError;
 use rendezvip_core::drift::Comparison;
-use rendezvip_core::engine::host::Shared;
+use rendezvip_core::engine::host::{Shared, Spreading};
 use rendezvip_core::name::NodeName;
 use rendezvip_core::phrase::some;
 use rendezvip_core::vip::Vip;
@@ -41,6 +42,12 @@ pub struct Sharing {
     pub subnets: Vec<(u32, IpNet)>,
     /// Interfaces that a pool names for VIPs of any subnet.
     pub named: Vec<u32>,
+    /// MAC addresses from which peers sent greetings, with the interface, the latest first.
+    pub greeted: Vec<(u32, MacAddr)>,
+    /// VIPs with `attach: none` whose packets nodes may pass on.
+    pub unattached: Vec<Vip>,
+    /// The default gateways of this host.
+    pub default_gateways: BTreeSet<IpAddr>,
 }
 
 impl Sharing {
@@ -50,24 +57,111 @@ impl Sharing {
             return vec![(*interface, *mac)];
         }
         let all = self.interfaces.iter().flat_map(|interface| macs.iter().map(|mac| (*interface, *mac)));
-        all.filter(|place| known.contains(place) || self.seen.contains(place)).collect()
+        let mut places: Vec<_> = all.filter(|place| known.contains(place) || self.seen.contains(place)).collect();
+        // A bond may change its MAC address to that of another card, and the node's record lists both.
+        places.sort_by_key(|place| (place.0, self.greeted.iter().position(|it| it == place).unwrap_or(usize::MAX)));
+        places
     }
 
-    /// The interfaces by which clients on the VIPs' own segments reach this host. Clients behind other interfaces, such as this host's
+    /// The interfaces by which clients on the VIP's own segment reach this host. Clients behind other interfaces, such as this host's
     /// containers, have no other way to the VIP.
+    fn segment_of(&self, vip: Vip) -> Vec<u32> {
+        let inside = self.subnets.iter().filter(|(_, net)| net.contains(&vip.address()));
+        let inside: Vec<u32> = inside.map(|(index, _)| *index).collect();
+        if !inside.is_empty() {
+            return inside;
+        }
+        if self.named.is_empty() { self.interfaces.clone() } else { self.named.clone() }
+    }
+
+    /// Each VIP with each interface to its segment.
     fn routes<'a>(&self, vips: impl IntoIterator<Item = &'a Vip>) -> BTreeSet<(u32, Vip)> {
-        let mut routes = BTreeSet::new();
+        vips.into_iter().flat_map(|vip| self.segment_of(*vip).into_iter().map(|index| (index, *vip))).collect()
+    }
+
+    /// Groups VIPs by the interfaces to their segment.
+    fn by_segment<'a>(&self, vips: impl IntoIterator<Item = &'a Vip>) -> BTreeMap<Vec<u32>, BTreeSet<Vip>> {
+        let mut segments: BTreeMap<Vec<u32>, BTreeSet<Vip>> = BTreeMap::new();
         for vip in vips {
-            let inside = self.subnets.iter().filter(|(_, net)| net.contains(&vip.address())).map(|(index, _)| *index);
-            let before = routes.len();
-            routes.extend(inside.map(|index| (index, *vip)));
-            if routes.len() == before {
-                let others = if self.named.is_empty() { &self.interfaces } else { &self.named };
-                routes.extend(others.iter().map(|index| (*index, *vip)));
+            segments.entry(self.segment_of(*vip)).or_default().insert(*vip);
+        }
+        segments
+    }
+}
+
+/// The next hops to each node that gets packets from this host.
+struct Ways<'a> {
+    hops: BTreeMap<&'a NodeName, Vec<NextHop>>,
+    sharing: &'a Sharing,
+}
+
+impl Ways<'_> {
+    /// The next hops to a node, first those on the interfaces in `segment`.
+    fn hops(&self, name: &NodeName, segment: &[u32]) -> Vec<NextHop> {
+        let mut hops = self.hops.get(name).cloned().unwrap_or_default();
+        hops.sort_by_key(|hop| !segment.contains(&hop.interface));
+        hops
+    }
+
+    /// The nodes with their VIPs. A node with several next hops has an entry for each segment of its VIPs.
+    fn reach(&self, nodes: &BTreeMap<NodeName, BTreeSet<Vip>>) -> Vec<Reached> {
+        let mut reached = Vec::new();
+        for (name, vips) in nodes {
+            match self.hops(name, &[])[..] {
+                [] => {}
+                [hop] => reached.push(Reached { hops: vec![hop], vips: vips.clone() }),
+                _ => {
+                    for (segment, vips) in self.sharing.by_segment(vips) {
+                        reached.push(Reached { hops: self.hops(name, &segment), vips });
+                    }
+                }
             }
         }
-        routes
+        reached
     }
+
+    /// The next hop to a server of VIPs with `spread`. Until the server is known on their segment, another network has to do, unless a
+    /// reverse path filter would drop the packets there. The server is assumed to filter as this host does.
+    fn server(&self, name: &NodeName, segment: &[u32], has_ipv4: bool) -> Option<NextHop> {
+        let mut hops = self.hops(name, segment).into_iter();
+        hops.find(|hop| segment.contains(&hop.interface) || !has_ipv4 || !has_strict_rp_filter(hop.interface))
+    }
+
+    /// The next hops of all buckets, for each segment of the VIPs. This host serves the clients of a server without a next hop, and
+    /// adds that server to `unreached`.
+    fn spread(&self, spreading: &Spreading, unreached: &mut BTreeSet<NodeName>) -> Vec<Spread> {
+        let mut all = Vec::new();
+        for (segment, vips) in self.sharing.by_segment(&spreading.vips) {
+            let has_ipv4 = vips.iter().any(|vip| vip.is_ipv4());
+            // Number 0 stands for this host.
+            let mut hops = vec![None];
+            for (name, number) in spreading.nodes.iter().zip(1..) {
+                let hop = self.server(name, &segment, has_ipv4);
+                if hop.is_none() && spreading.to.contains(&number) {
+                    unreached.insert(name.clone());
+                }
+                hops.push(hop);
+            }
+            let hop = |number: &u16| hops.get(usize::from(*number)).copied().flatten();
+            all.push(Spread {
+                shared: self.sharing.routes(&vips),
+                vips,
+                by_port: spreading.by_port,
+                to: spreading.to.iter().map(hop).collect(),
+                before: spreading.before.iter().map(|nodes| nodes.iter().map(hop).collect()).collect(),
+            });
+        }
+        all
+    }
+}
+
+/// Whether the interface drops IPv4 packets whose sender the host would reach by another interface.
+fn has_strict_rp_filter(interface: u32) -> bool {
+    let Ok(name) = if_indextoname(interface) else { return false };
+    let setting = |name: &str| -> Option<u8> {
+        std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{name}/rp_filter")).ok()?.trim().parse().ok()
+    };
+    setting("all").max(setting(&name.to_string_lossy())) == Some(1)
 }
 
 /// Keeps connections alive across moves of their VIPs.
@@ -109,27 +203,15 @@ impl Connections {
             names.into_iter().map(|name| (name, wanted.places(macs_of(name), &known))).collect();
         let places: BTreeSet<(u32, MacAddr)> = nodes.values().flatten().copied().collect();
         let next_hops = self.next_hops.add(&places);
-        let hops =
-            |name: &NodeName| nodes.get(name).into_iter().flatten().filter_map(|place| next_hops.get(place).copied());
+        let mut ways = Ways { hops: BTreeMap::new(), sharing: wanted };
+        for (name, places) in nodes {
+            ways.hops.insert(name, places.iter().filter_map(|place| next_hops.get(place).copied()).collect());
+        }
         let reached = |(name, vips): (&NodeName, &BTreeSet<Vip>)| {
-            Some(Reached { hops: hops(name).collect(), vips: vips.clone() }).filter(|node| !node.hops.is_empty())
+            Some(Reached { hops: ways.hops(name, &[]), vips: vips.clone() }).filter(|node| !node.hops.is_empty())
         };
-        let servers = spread.iter().flat_map(|one| {
-            let numbers: BTreeSet<u16> = one.to.iter().copied().collect();
-            numbers.into_iter().filter_map(|number| one.nodes.get(usize::from(number).checked_sub(1)?))
-        });
-        self.unreached = servers.filter(|name| hops(name).next().is_none()).cloned().collect();
-        let spread = spread.iter().map(|spreading| {
-            // A node that cannot be reached on the segment gets nothing: this one serves its clients.
-            let hop = |number: &u16| hops(spreading.nodes.get(usize::from(*number).checked_sub(1)?)?).next();
-            Spread {
-                vips: spreading.vips.iter().copied().collect(),
-                shared: wanted.routes(&spreading.vips),
-                by_port: spreading.by_port,
-                to: spreading.to.iter().map(hop).collect(),
-                before: spreading.before.iter().map(|nodes| nodes.iter().map(hop).collect()).collect(),
-            }
-        });
+        self.unreached.clear();
+        let spread = spread.iter().flat_map(|spreading| ways.spread(spreading, &mut self.unreached)).collect();
         let gateways =
             |vips: &BTreeSet<Vip>| -> BTreeSet<Vip> { vips.intersection(&wanted.gateways).copied().collect() };
         let mut asked: BTreeMap<&NodeName, BTreeSet<Vip>> = BTreeMap::new();
@@ -148,32 +230,40 @@ impl Connections {
             };
             asked.filter_map(router).collect::<BTreeMap<_, _>>().into_values().collect()
         });
+        let unattached = &wanted.unattached;
         let content = Content {
             vips: kept.union(known_elsewhere).copied().collect(),
             closed: wanted.routes(closed),
             owned: owned.clone(),
-            spread: spread.collect(),
-            holders: holders.iter().filter_map(reached).collect(),
+            spread,
+            holders: ways.reach(holders),
             routers,
-            owners: owners.iter().filter_map(reached).collect(),
+            owners: ways.reach(owners),
             peers: wanted.macs.values().flatten().copied().collect(),
             own: wanted.own.clone(),
             expires: None,
+            unattached: wanted.routes(unattached),
+            default_gateways: if unattached.is_empty() { BTreeSet::new() } else { wanted.default_gateways.clone() },
         };
-        self.set(content);
+        // Without tables, a new MAC address of a peer's container is no reason for a transaction.
+        self.set(if content.needs_tables() { content } else { Content::default() });
         self.next_hops.retain(&places);
     }
 
     /// Compares the kernel's tables with the wanted ones, and writes them again if they differ.
     pub fn audit(&mut self) -> Comparison {
         if self.refused.is_some() {
-            self.write_anew();
+            let written = self.table.write_pending(&self.content);
+            self.finish_write(written);
         }
-        let is_needed = !self.content.vips.is_empty() || !self.content.spread.is_empty();
+        let is_needed = self.content.needs_tables();
         match &self.refused {
             Some(error) if is_needed => return Err(format!("{}; {CONSEQUENCE}", error.message())),
             Some(_) => {}
             None => self.table.compare(&self.content).inspect_err(|_| self.write_anew())?,
+        }
+        if self.table.lacks_gateway_rules(&self.content) {
+            return Err("the kernel lacks nft_ct: connections through a gateway end when its VIP moves".to_owned());
         }
         if self.unreached.is_empty() {
             return Ok(());
@@ -186,12 +276,13 @@ impl Connections {
 
     /// Writes the tables again.
     pub fn write_anew(&mut self) {
-        self.is_written = false;
-        self.set(self.content.clone());
+        self.table.forget_connections();
+        let written = self.table.set(&self.content);
+        self.finish_write(written);
     }
 
     fn set(&mut self, content: Content) {
-        if content == self.content && self.is_written {
+        if content == self.content && (self.is_written || self.refused.is_some()) {
             return;
         }
         // While another node served a VIP's clients, one of them may have used its port again. Otherwise the host keeps its list of
@@ -199,10 +290,17 @@ impl Connections {
         if !self.is_written || !content.owned.is_subset(&self.content.owned) || content.spread != self.content.spread {
             self.table.forget_connections();
         }
-        match self.table.set(&content) {
+        self.content = content;
+        let written = self.table.set(&self.content);
+        self.finish_write(written);
+    }
+
+    /// Notes the kernel's reply to a write of the content. The next audit repeats a refused write.
+    fn finish_write(&mut self, written: Result<(), HostError>) {
+        match written {
             Ok(()) => {
                 (self.refused, self.is_written) = (None, true);
-                if let Err(errno) = self.table.clear_times(&content) {
+                if let Err(errno) = self.table.clear_times(&self.content) {
                     tracing::debug!(
                         errno,
                         "an interface with the queueing discipline fq drops packets of open connections that this node passes on"
@@ -210,13 +308,12 @@ impl Connections {
                 }
             }
             Err(error) => {
-                if self.refused.is_none() && !content.vips.is_empty() {
+                if self.refused.is_none() && !self.content.vips.is_empty() {
                     tracing::warn!(%error, "open connections end when their VIP moves: this needs the kernel modules nft_dup_ipv4, nft_dup_ipv6 and nft_hash");
                 }
                 self.refused = Some(error);
             }
         }
-        self.content = content;
     }
 
     /// The daemon stops. `kept`: how long each VIP stays here, for clients that have not heard of the next owner.
@@ -229,12 +326,31 @@ impl Connections {
         owners.retain(|owner| !owner.vips.is_empty());
         let places: BTreeSet<(u32, MacAddr)> =
             owners.iter().flat_map(|owner| owner.hops.iter().map(|hop| (hop.interface, hop.mac))).collect();
-        let is_owner = |router: &&Router| owners.iter().any(|owner| owner.hops == router.reached.hops);
+        let is_owner = |router: &&Router| {
+            owners.iter().any(|owner| owner.hops.iter().any(|hop| router.reached.hops.contains(hop)))
+        };
         let flows: Vec<Router> = self.content.routers[1].iter().filter(is_owner).cloned().collect();
-        let peers = flows.iter().flat_map(|router| &router.reached.hops).map(|hop| hop.mac).collect();
+        let mut peers: BTreeSet<MacAddr> =
+            flows.iter().flat_map(|router| &router.reached.hops).map(|hop| hop.mac).collect();
+        let mut unattached = self.content.unattached.clone();
+        unattached.retain(|(_, vip)| kept.contains_key(vip));
+        if !unattached.is_empty() {
+            peers.extend(&self.content.peers);
+        }
+        let default_gateways = self.content.default_gateways.clone();
         let (vips, routers) = (kept.keys().copied().collect(), [Vec::new(), flows]);
         let own = self.content.own.clone();
-        self.set(Content { vips, routers, owners, peers, own, expires, ..Content::default() });
+        self.set(Content {
+            vips,
+            routers,
+            owners,
+            peers,
+            own,
+            expires,
+            unattached,
+            default_gateways,
+            ..Content::default()
+        });
         self.next_hops.retain(&places);
     }
 }
@@ -256,6 +372,9 @@ mod tests {
             own: BTreeSet::new(),
             subnets: Vec::new(),
             named: Vec::new(),
+            greeted: Vec::new(),
+            unattached: Vec::new(),
+            default_gateways: BTreeSet::new(),
         };
         assert_eq!(sharing.places(&[mac(1)], &BTreeSet::new()), [(3, mac(1))], "there is only one");
         let both = [mac(1), mac(2)];
@@ -264,5 +383,8 @@ mod tests {
         assert_eq!(sharing.places(&both, &[(3, mac(2)), (4, mac(9))].into()), [(3, mac(2))]);
         sharing.seen = [(4, mac(1))].into();
         assert_eq!(sharing.places(&both, &BTreeSet::new()), [(4, mac(1))]);
+        sharing.seen.insert((4, mac(2)));
+        sharing.greeted = vec![(4, mac(2)), (4, mac(1))];
+        assert_eq!(sharing.places(&both, &BTreeSet::new()), sharing.greeted, "the latest greeting counts");
     }
 }

@@ -4,6 +4,7 @@
 
 pub mod counters;
 pub mod gossip;
+pub mod greetings;
 pub mod group;
 pub mod mailbox;
 pub mod multicast_log;

@@ -45,13 +45,18 @@ const ANY_BIT: u32 = libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K;
 const RETURN: u32 = libc::BPF_RET | libc::BPF_K;
 /// SKF_AD_OFF + SKF_AD_VLAN_TAG: the tag that the kernel has removed from the frame.
 const VLAN_TAG: u32 = (-0x1000_i32 + 44).cast_unsigned();
+/// SKF_AD_OFF + SKF_AD_VLAN_TAG_PRESENT. On a VLAN interface, Linux 6.1 clears only this flag and leaves the tag's value behind.
+const VLAN_TAG_PRESENT: u32 = (-0x1000_i32 + 48).cast_unsigned();
 
-/// Accepts ARP, ICMPv6 of type 135 and 136, and replies to the daemon's echoes, of this segment alone. ICMP must directly follow a plain
+/// Accepts ARP, greetings, ICMPv6 of type 135 and 136, and replies to the daemon's echoes, of this segment alone. ICMP must directly follow a plain
 /// IP header. Each step has an operation, the number of steps to skip if it is true and if it is false, and a value.
-const FILTER: [(u32, u8, u8, u32); 22] = [
+const FILTER: [(u32, u8, u8, u32); 25] = [
+    (LOAD_WORD, 0, 0, VLAN_TAG_PRESENT),
+    (EQUALS, 2, 0, 0),
     (LOAD_WORD, 0, 0, VLAN_TAG),
-    (ANY_BIT, 19, 0, 0x0fff), // another VLAN is another segment; id 0 is only a priority tag
+    (ANY_BIT, 20, 0, 0x0fff), // another VLAN is another segment; id 0 is only a priority tag
     (LOAD_HALF, 0, 0, 12),
+    (EQUALS, 17, 0, super::greetings::ETHERTYPE as u32),
     (EQUALS, 16, 0, 0x0806),
     (EQUALS, 0, 6, 0x0800),
     (LOAD_BYTE, 0, 0, 23),

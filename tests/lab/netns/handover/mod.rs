@@ -1,6 +1,7 @@
 //! Planned moves and restarts, and the connections that outlive them.
 
 pub mod connections;
+mod copies;
 pub mod gateway;
 mod gateway_faults;
 mod linger;

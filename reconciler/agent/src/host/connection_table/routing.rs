@@ -28,9 +28,9 @@ const UDP: u8 = 17;
 
 // include/uapi/linux/netfilter.h
 const LOCAL_IN: u32 = 1;
-const FORWARD: u32 = 2;
+pub(super) const FORWARD: u32 = 2;
 /// Before packet filters, which may drop what they do not know.
-const BEFORE_FILTERS: i32 = -160;
+pub(super) const BEFORE_FILTERS: i32 = -160;
 /// After destination NAT.
 const AFTER_REDIRECTS: i32 = -90;
 
@@ -73,10 +73,10 @@ impl ConnectionTable {
         for (protocol, routers) in [(TCP, tcp), (UDP, udp), (family.icmp, tcp)] {
             let mut its = routers.iter().filter(is_its);
             if let Some(first) = its.clone().next() {
-                self.copies_to(ELSEWHERE, content, &first.reached, |e| _ = e.protocol(protocol), Some(DROP));
+                self.copies_to(ELSEWHERE, &first.reached, |e| _ = e.protocol(protocol), Some(DROP));
             }
             if let Some(next) = its.find(|router| router.is_after) {
-                self.copies_to(FROM_PEERS, content, &next.reached, |e| _ = e.protocol(protocol), Some(DROP));
+                self.copies_to(FROM_PEERS, &next.reached, |e| _ = e.protocol(protocol), Some(DROP));
             }
         }
         self.return_new_flows(content);
@@ -125,11 +125,13 @@ impl ConnectionTable {
         self.batch.rule("before-delivery", |e| {
             e.protocol(UDP).comes_from_peer().destination().in_set(GATEWAYS).not_in_set(OWNED).verdict(DROP, None)
         });
+        let senders = routers.iter().flat_map(|router| &router.reached.hops).map(|hop| hop.mac);
+        self.accept_copies("before-delivery", GATEWAYS, senders);
         for router in routers {
             let is_unknown = |e: &mut Expressions<'_>| {
                 e.protocol(UDP).tracking(STATE, NEW, true).destination().in_set(GATEWAYS);
             };
-            self.copies_to("before-delivery", content, &router.reached, is_unknown, None);
+            self.copies_to("before-delivery", &router.reached, is_unknown, None);
         }
         // No program of this host waits for such an answer, and the kernel would tell the sender so.
         let family = self.family();

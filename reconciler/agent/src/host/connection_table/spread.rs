@@ -56,6 +56,7 @@ impl ConnectionTable {
         self.vips(&set, &spread.vips, None);
         self.batch.rule("before-routing", |e| e.destination().in_set(&set).verdict(GOTO, Some(chain)));
         self.accept_foreign(chain, content);
+        self.accept_copies(chain, &set, spread.servers().into_iter().flatten().map(|hop| hop.mac));
         self.beyond(&format!("{chain}-beyond"), spread);
         self.batch.rule(chain, |e| e.route().not_in_set(SHARED).verdict(GOTO, Some(&format!("{chain}-beyond"))));
         if family.number == IPV6.number {
