@@ -24,7 +24,7 @@ use crate::top;
 const ON_HOSTS: [&str; 2] = ["sh host", "sh cluster"];
 
 /// Codes whose examples cannot run here, and the reason. Unit tests compare the manual with most of their messages.
-const NOT_PROVOKED: [(&str, &str); 16] = [
+const NOT_PROVOKED: [(&str, &str); 17] = [
     ("RV0305", "the kernel has to have no nf_tables"),
     ("RV0306", "the kernel has to lack hooks of nftables"),
     ("RV0320", "another process has to block the host at real-time priority, which no user namespace allows"),
@@ -32,6 +32,7 @@ const NOT_PROVOKED: [(&str, &str); 16] = [
     ("RV0330", "the rate of the host's clocks has to change, and namespaces share them"),
     ("RV0331", "the kernel has to lack modules"),
     ("RV0332", "the network card has to merge packets, and virtual ones do not"),
+    ("RV0333", "the kernel has to have VRFs, as in `tests/machines/run vrf:doctor`"),
     ("RV0340", "a service manager has to start a process as its service"),
     ("RV0350", "the one host has no address of the repository that it could lose"),
     ("RV0351", "the wall clocks of two hosts have to differ, and namespaces share one"),

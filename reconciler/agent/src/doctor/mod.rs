@@ -7,6 +7,7 @@
 //! network namespace of its own, so that it touches nothing of this host. `service` tries what the daemon will do, as its service.
 
 pub mod judge;
+pub mod links;
 mod offload;
 pub mod probe;
 pub mod pulse;

@@ -86,6 +86,7 @@ pub fn run(args: &Doctor) -> Exit {
     let fits = judge::fits(&facts, declared);
     let name = name.as_ref().map(NodeName::as_str);
     findings.extend(judge::judge(&facts, &fits));
+    findings.extend(host::links::findings(&facts, desired.as_ref().map(|desired| desired.cluster.failover)));
     let text = match args.format {
         Format::Human => human(name, &facts, &findings, &fits, Paint(terminal::colour())),
         Format::Json => json(name, &facts, &findings, &fits),

@@ -179,7 +179,7 @@ pub const SETTINGS: &[Row] = &[
         Lost("the address is on the interface below it; name that interface in firewall rules"),
     ),
     row(INSTANCE, "vmac_xmit_base", Idle),
-    row(INSTANCE, "vrf", Lost("no counterpart; start the daemon in the VRF, with `ip vrf exec`")),
+    row(INSTANCE, "vrf", Lost("VIPs in a VRF are not supported; use a network namespace")),
     row(INSTANCE, "virtual_routes, virtual_rules", Kept(ROUTES)),
     row(
         INSTANCE,
