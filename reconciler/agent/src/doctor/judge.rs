@@ -15,6 +15,7 @@ use super::trial::Trial;
 use super::{Facts, Interface, KeptFile, Mode, Peers, Refusal, Rights, Seen, Whose};
 use crate::host::host_watch::MissingAddress;
 use crate::host::nft::{Coverage, WITH_TRANSACTIONS};
+use crate::host::rewrites;
 use crate::host::ruleset::SavedTables;
 use crate::segment::round_trips::Silence;
 use crate::system::error::HostCode;
@@ -332,6 +333,11 @@ fn kernel(all: &mut Findings, facts: &Facts) {
             all.mend("handover", "RV0331", message, help);
         }
         Seen::So(Trial::Refused(_)) | Seen::Not(_) => {}
+    }
+    if let Seen::So(Trial::Stands { denies_rewrites: true, .. }) = &facts.fence {
+        let help =
+            "use a privileged container or a virtual machine; or avoid `spread`, and set `handover: {linger: 0s}`";
+        all.note("resets", rewrites::DENIED, help);
     }
 }
 

@@ -19,6 +19,7 @@ use super::{Refusal, Seen};
 use crate::host::connection_table::{ConnectionTable, Content, NextHop, Reached, Spread};
 use crate::host::device::Device;
 use crate::host::nft::{Coverage, Fence, Keeping};
+use crate::host::rewrites;
 use crate::system::child::Run;
 use crate::system::clock;
 use crate::system::error::{HostCode, HostError};
@@ -46,6 +47,8 @@ pub enum Trial {
         coverage: Coverage,
         /// Whether the daemon can renew its lease without an nftables transaction.
         renews_by_frames: bool,
+        /// Whether this host is a container in which no rule may rewrite packets.
+        denies_rewrites: bool,
         /// Kernel modules that open connections need after a move, and that the kernel does not have.
         missing_modules: Vec<String>,
     },
@@ -74,9 +77,11 @@ pub fn main() {
 
 /// Enters a namespace and builds the fence. Fails if this user can create no namespace.
 fn attempt() -> Result<Trial, String> {
+    // A user namespace that only this trial enters says nothing about the daemon.
+    let is_container = rewrites::is_user_namespace();
     let privileged = unshare(CloneFlags::CLONE_NEWNET);
     let entered = privileged.or_else(|_| unshare(CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWNET));
-    entered.map_err(|_| NO_NAMESPACE.to_owned()).and_then(|()| answer(lease()))
+    entered.map_err(|_| NO_NAMESPACE.to_owned()).and_then(|()| answer(lease(is_container)))
 }
 
 fn answer(lease: Result<Trial, HostError>) -> Result<Trial, String> {
@@ -117,7 +122,7 @@ fn missing_modules() -> Vec<String> {
     missing
 }
 
-fn lease() -> Result<Trial, HostError> {
+fn lease(is_container: bool) -> Result<Trial, HostError> {
     let mut fence = Fence::open()?;
     let mut state = HostState { lease: Some(clock::now() + Duration::from_secs(1)), ..HostState::default() };
     if let (Ok(interface), Ok(vip)) = (InterfaceName::new("lo"), "192.0.2.1".parse()) {
@@ -130,6 +135,7 @@ fn lease() -> Result<Trial, HostError> {
         owned: fence.keeping() == Keeping::Owned,
         coverage: fence.coverage(),
         renews_by_frames: fence.renews_by_frames(),
+        denies_rewrites: is_container && rewrites::are_denied(),
         missing_modules: missing_modules(),
     };
     fence.remove()?;

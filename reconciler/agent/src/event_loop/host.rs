@@ -13,6 +13,7 @@ use crate::host::address_worker::Task;
 use crate::host::device::Device;
 use crate::host::host_watch::{self, MissingAddress, is_link_local};
 use crate::host::netlink::{Address, Change, Interface, Snapshot, prepare_interface};
+use crate::host::rewrites;
 use crate::segment::gossip::Gossip;
 use crate::segment::outbox::Outbox;
 use crate::segment::packet::PacketSocket;
@@ -39,6 +40,14 @@ const LIMITS_EVERY: Duration = Duration::from_secs(5);
 const LOST_LINKS_EVERY: Duration = Duration::from_millis(100);
 
 impl Host {
+    /// The problem of an owner that shares connections with other nodes, and cannot agree with them on resets.
+    fn missing_resets(&self) -> Option<Note> {
+        let shared = &self.state.connections;
+        let has_live_holder = shared.holders.keys().any(|name| !shared.silent.contains(name));
+        let needs_rewrites = has_live_holder || !shared.spread.is_empty();
+        (needs_rewrites && rewrites::are_denied()).then(|| host_watch::setting(rewrites::DENIED))
+    }
+
     /// Whether VIPs that moved away have connections here while a link is lost.
     pub(super) fn may_have_cut_connections(&self, now: Instant) -> bool {
         !self.state.connections.kept.is_empty() && self.lost_links.any(now)
@@ -286,6 +295,7 @@ impl EventLoop {
         let missing = self.gossip.own_address().and_then(|own| MissingAddress::find(own, self.monitor.snapshot()));
         let mut notes = host_watch::notes(silent, missing.as_ref());
         notes.extend(self.missing_fence());
+        notes.extend(host.missing_resets());
         if notes != host.notes {
             for note in notes.iter().filter(|note| !host.notes.contains(note)) {
                 tracing::error!("{}; `rendezvip doctor` names the remedy", note.message);

@@ -271,7 +271,7 @@ impl ConnectionTable {
             batch,
             replaceable: BTreeMap::new(),
             flags: OWNER_PERSIST,
-            rewrites: true,
+            rewrites: !super::rewrites::are_denied(),
             has_fib: true,
             written: BTreeMap::new(),
             pending: Vec::new(),

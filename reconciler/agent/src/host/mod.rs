@@ -23,6 +23,7 @@ pub mod nft;
 pub mod nft_messages;
 pub mod nft_reader;
 pub mod nfta;
+pub mod rewrites;
 pub mod ruleset;
 pub mod solicited;
 pub mod source_routes;

@@ -79,6 +79,7 @@ fn fit() -> Facts {
             owned: true,
             coverage: Coverage::AllFrames,
             renews_by_frames: true,
+            denies_rewrites: false,
             missing_modules: Vec::new(),
         }),
         rights: Rights { of: Whose::Daemon(812), capabilities: u64::MAX, memlock: None, rtprio: 0, real_time: true },
@@ -136,6 +137,7 @@ fn unfit() -> Facts {
             owned: false,
             coverage: Coverage::AllFrames,
             renews_by_frames: true,
+            denies_rewrites: false,
             missing_modules: vec!["nft_dup_ipv6".to_owned(), "nft_hash".to_owned()],
         }),
         rights: Rights {
@@ -311,6 +313,7 @@ fn old_kernel_leaves_other_programs_alone() {
         owned: false,
         coverage: Coverage::OwnFrames,
         renews_by_frames: false,
+        denies_rewrites: false,
         missing_modules: Vec::new(),
     };
     let facts = Facts { fence: Seen::So(stands), ..fit() };

@@ -171,7 +171,11 @@ pub const SETTINGS: &[Row] = &[
         ),
     ),
     row(INSTANCE, "dont_track_primary", Differs("a node always gives up the VIPs of an interface without a link")),
-    row(INSTANCE, "track_src_ip", Differs("a node needs an address of its own on the interface of a VIP, unless the pool has an `uplink`")),
+    row(
+        INSTANCE,
+        "track_src_ip",
+        Differs("a node needs an address of its own on the interface of a VIP, unless the pool has an `uplink`"),
+    ),
     row(INSTANCE, "use_vmac, use_vmac_addr", Differs(MAC)),
     row(
         INSTANCE,

@@ -19,6 +19,7 @@ use rendezvip_lab::now;
 use rendezvip_lab::segment::Segment;
 use rendezvip_lab::stage::Stage;
 
+use crate::support::privileges;
 use crate::support::repeats::in_time;
 use crate::support::stages::{
     NODES, OUTAGE, PATIENCE, WEB, announced, calm, no_loss, no_moves, on, on_node, one_claimant, owner_of_v6, returned,
@@ -248,7 +249,9 @@ fn owner_answers_unusual_questions() {
         for (vip, owner) in &wanted {
             let global = stage.cluster.segment.bystander_addresses()[usize::from(vip.is_ipv6())];
             let nobody: IpAddr = if vip.is_ipv4() { [0; 4].into() } else { [0_u16; 8].into() };
-            let cases = [(nobody, None, (false, true)), (global, Some(*owner), (true, true))];
+            // The kernel's reply to a unicast solicitation has the override flag only if the fence may rewrite it.
+            let overrides = privileges::allows_rewrites() || vip.to_string() != "fd99::100";
+            let cases = [(nobody, None, (false, true)), (global, Some(*owner), (true, overrides))];
             for (from, to, flags) in cases {
                 let start = now();
                 let frame = question(Asker { mac, address: from }, *vip, to).unwrap();

@@ -15,6 +15,7 @@ use rendezvip_lab::link::{Mac, mac_text};
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
 
+use crate::support::privileges;
 use crate::support::stages::{NODES, PATIENCE, on, one_owner, run, settle, start_up, terminate_these, within};
 use crate::{in_a_lab, in_a_patient_lab, needs};
 
@@ -69,6 +70,20 @@ pub fn go_on(stage: &mut Stage, what: &str, connections: &[&OpenConnections]) {
         println!("{what}: {report:?}");
         assert!(report.all_go_on(), "{what}, connections of round {number}: {report:?}\n{}", stage.logs());
     }
+}
+
+/// Whether nodes that share the connections of a VIP can reset a client. If the kernel denies that, the status and `doctor` must say so.
+#[track_caller]
+fn can_agree_on_resets(stage: &Stage, node: &str) -> bool {
+    if privileges::allows_rewrites() {
+        return true;
+    }
+    for command in [&["status"][..], &["doctor", "--for", "100ms"]] {
+        let output = || String::from_utf8(stage.cluster.ask(node, command).unwrap().stdout).unwrap();
+        assert!(within(PATIENCE, || output().contains("lets no rule rewrite packets")), "{}", output());
+    }
+    privileges::skip("the kernel refuses the rules by which nodes agree on a reset");
+    false
 }
 
 fn drain_and_resume(attach: &str) {
@@ -335,6 +350,9 @@ fn all_nodes_serve_a_spread_vip() {
         let third = open(stage);
         let shares = third.report().by_server;
         assert!(shares.len() == 2 && shares.contains_key(&'c'), "{shares:?}");
+        if !can_agree_on_resets(stage, "edge-b") {
+            return;
+        }
         stage.cluster.segment.power_off("edge-c").unwrap();
         let its_are_reset = || third.report().broken == shares[&'c'];
         assert!(within(PATIENCE, its_are_reset), "{:?}\n{}", third.report(), stage.logs());
@@ -353,6 +371,10 @@ fn lose_power_beside_old_connections(attach: &str) {
     assert_eq!(lost.report().by_server, [('b', 2 * COUNT)].into());
     let start = now();
     stage.cluster.segment.power_off("edge-b").unwrap();
+    if !can_agree_on_resets(stage, "edge-c") {
+        moved_to(stage, "edge-c");
+        return go_on(stage, "another node lost power", &[&old]);
+    }
     let all_broken = || lost.report().broken == 2 * COUNT;
     assert!(within(PATIENCE, all_broken), "{:?}\n{}", lost.report(), stage.logs());
     println!("all connections of the dead node were reset after {:?}", now().since(start));
@@ -383,6 +405,9 @@ fn dead_nodes_clients_are_reset_after_an_upgrade() {
             settle(stage);
             std::thread::sleep(Duration::from_millis(1_500));
             go_on(stage, &format!("{name} was restarted"), &[&old]);
+        }
+        if !can_agree_on_resets(stage, "edge-a") {
+            return;
         }
         let new = open(stage);
         let its = [&old, &new].map(|connections| connections.report().by_server[&'b']);
@@ -436,6 +461,9 @@ fn stopped_daemon_lets_unknown_connections_end() {
         let ended = stage.cluster.stop_daemon("edge-a").unwrap();
         assert!(ended.success(), "{ended}\n{}", stage.logs());
         moved_to(stage, "edge-b");
+        if !can_agree_on_resets(stage, "edge-b") {
+            return go_on(stage, "stopped", &[&old]);
+        }
         // The service forgets its connections, and the client does not hear of it.
         let lost = open(stage);
         let server = stage.cluster.segment.node("edge-b").host();

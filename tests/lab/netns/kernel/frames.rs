@@ -545,14 +545,13 @@ fn lingers(coverage: Coverage) {
     assert_eq!(segment.netlink.snapshot().unwrap().ours().count(), 0, "`ip addr` shows it at its owner only");
     ip("neigh flush dev va");
     askers.clear();
-    // In a user namespace, some kernels cannot change the source of the request. Then the fence drops it.
-    let rewrites = segment.fence.rewrites();
+    // No interface has the VIPs, so the kernel asks from the host's own addresses, even where the fence may rewrite nothing.
     for v6 in [false, true] {
-        assert_eq!(ping(&mut segment, v6, &mut askers), !v6 || rewrites, "lingering, {askers:?}");
+        assert!(ping(&mut segment, v6, &mut askers), "lingering, {askers:?}");
     }
     let own = segment.own6.to_string();
     assert!(!askers.is_empty() && askers.iter().all(|asker| *asker == "10.99.0.10" || *asker == own), "{askers:?}");
-    assert!(!rewrites || askers.contains(&own), "the entry was gone: both families had to ask, {askers:?}");
+    assert!(askers.contains(&own), "the entry was gone: both families had to ask, {askers:?}");
     assert_eq!(segment.who_has(Duration::from_millis(50)), [false, false]);
     // When the VIP returns, the address comes first. Then the lingering ends.
     let edits = vips().map(|vip| [Edit::Add { vip, interface }, Edit::StopLingering(vip)]).concat();
