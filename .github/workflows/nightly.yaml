@@ -23,6 +23,7 @@ jobs:
           - {name: first pool, run: .ci/run tools && .ci/run first_pool}
           - {name: release build, run: packaging/build program && target/dist/rendezvip lab --script}
           - {name: old kernels, run: .ci/run tools && tests/kernels/run}
+          - {name: machines, run: tests/machines/run}
     runs-on: ubuntu-24.04
     # Some checks start hosts in namespaces.
     container: {image: "rust:1-bookworm", options: --privileged}

@@ -9,7 +9,17 @@ import time
 from pathlib import Path
 
 from client import Client, Flow
-from network import HEARTBEAT_NETWORK, HOSTS, NODES, Failure, addresses, ip, run, spawn, wait_until
+from network import (
+    HEARTBEAT_NETWORK,
+    HOSTS,
+    NODES,
+    Failure,
+    addresses,
+    ip,
+    run,
+    spawn,
+    wait_until,
+)
 from watcher import Watcher
 
 KINDS = {
