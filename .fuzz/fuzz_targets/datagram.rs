@@ -8,7 +8,7 @@ use rendezvip_core::wire::seal::{MAX_PAYLOAD, Opener, Sealer};
 
 fuzz_target!(|bytes: &[u8]| {
     let (key, cluster) = (Key::new([7; 32]), ClusterName::new("lab").expect("a name"));
-    let mut opener = Opener::new(KeyRing::new(key.clone()), cluster.clone());
+    let opener = Opener::new(KeyRing::new(key.clone()), cluster.clone());
     assert!(opener.open(bytes).is_err(), "opened without the key");
     if bytes.len() <= MAX_PAYLOAD {
         let sender = NodeName::new("edge-a").expect("a name");

@@ -23,7 +23,7 @@ fn opener() -> Opener {
 
 #[test]
 fn other_clusters_are_ignored() {
-    let mut opener = opener();
+    let opener = opener();
     let of_other = sealer(7, "prod", "edge-a").seal(1, 1, b"heartbeat");
     assert_eq!(opener.open(&of_other), Err(DropReason::OtherCluster));
     let with_other_key = sealer(8, "lab", "edge-a").seal(1, 1, b"heartbeat");
@@ -34,7 +34,7 @@ fn other_clusters_are_ignored() {
 fn mixed_header_and_body_are_refused() {
     let mut by_a = sealer(7, "lab", "edge-a");
     let mut by_b = sealer(7, "lab", "edge-b");
-    let mut opener = opener();
+    let opener = opener();
     let datagrams = [
         by_a.seal(1, 1, b"0123456789"),
         by_a.seal(1, 2, b"0123456789"),
@@ -103,4 +103,17 @@ proptest! {
             }
         }
     }
+}
+
+/// A guest that is reverted to a snapshot with its memory repeats its counters with other content. Somebody records both datagrams.
+#[test]
+fn reverted_guest_reveals_no_key_stream() {
+    const TAG: usize = 16;
+    let key_stream = |payload: [u8; 32]| -> Vec<u8> {
+        let mut restored = Sealer::new(&Key::new([1; 32]), &cluster("lab"), node("edge-a"), [3; 16]);
+        let datagram = restored.seal(1, 5, &payload);
+        let encrypted = &datagram[datagram.len() - TAG - payload.len()..];
+        encrypted.iter().zip(payload).map(|(encrypted, plain)| encrypted ^ plain).collect()
+    };
+    assert_ne!(key_stream([0; 32]), key_stream([1; 32]));
 }

@@ -6,15 +6,17 @@
 //!
 //! ```text
 //!  0       4    5    6     7        11             19      27        35           51         51+n
-//!  | magic | v  | to | n   | key id | cluster tag  | epoch | counter | boot salt  | sender   | sealed payload, tag
+//!  | magic | v  | to | n   | key id | cluster tag  | epoch | counter | salt       | sender   | sealed payload, tag
 //!  | rvip  | u8 | u8 | u8  | u32    | sha256[..8]  | u64   | u64     | 16 bytes   | n bytes  | ChaCha20-Poly1305
 //! ```
 //!
 //! All numbers are big-endian. The header before the payload is authenticated and not encrypted. The key is
-//! HKDF-SHA256 (RFC 5869) of the shared secret, with the boot salt as salt and version, cluster, sender and epoch as
-//! info. The nonce (RFC 8439, section 2.8) is the counter. So each sender, boot, epoch and version has its own key, and
-//! [`Sealer`] uses each counter once with it. No pair of key and nonce is ever used twice, not even after a
-//! crash that loses all memory, because each boot draws a new salt.
+//! HKDF-SHA256 (RFC 5869) of the shared secret, with the salt of the header, and version, cluster, sender and epoch as
+//! info. The nonce (RFC 8439, section 2.8) is the counter.
+//!
+//! The salt is a keyed hash of epoch, counter and payload, so two different datagrams never share a key. That holds even if a guest is
+//! reverted to a snapshot with its memory, which repeats its counters, and may repeat its clocks and random numbers. A receiver accepts
+//! any salt: versions before 0.3.0 use one for a whole boot.
 //!
 //! `v` is the protocol version of the payload, `to` the newest that the sender supports ([`version`](super::version)). The
 //! envelope itself is the same in all versions.
@@ -43,9 +45,6 @@ pub const MAX_PAYLOAD: usize = MAX_DATAGRAM - HEADER - 253 - TAG;
 const MAGIC: [u8; 4] = *b"rvip";
 const HEADER: usize = 51;
 const TAG: usize = 16;
-
-/// Maximum number of cached keys, one for each sender. No cluster has so many nodes.
-const CACHE: usize = 1024;
 
 /// Positions of the fields in the header.
 mod field {
@@ -146,10 +145,10 @@ pub struct Sealer {
     cluster: ClusterName,
     tag: ClusterTag,
     sender: NodeName,
-    salt: [u8; 16],
+    /// Derives the salt of each datagram. Its key is secret, so a salt reveals nothing about the payload.
+    salts: Hkdf<Sha256>,
     /// Newest version that this node supports.
     newest: u8,
-    derived: Option<(u64, u8, ChaCha20Poly1305)>,
     last: Option<Sealed>,
     goodbyes: BTreeMap<(KeyId, u8), Sealed>,
 }
@@ -170,8 +169,7 @@ impl Sealer {
             cluster: cluster.clone(),
             tag: cluster_tag(cluster),
             sender,
-            salt: boot_salt,
-            derived: None,
+            salts: Hkdf::new(Some(&boot_salt), key.secret()),
             last: None,
             goodbyes: BTreeMap::new(),
         }
@@ -186,10 +184,7 @@ impl Sealer {
 
     /// Changes the key. Goodbyes that the cleanup helper has already keep the old one.
     pub fn use_key(&mut self, key: &Key) {
-        if self.secret != *key {
-            self.secret = key.clone();
-            self.derived = None;
-        }
+        self.secret = key.clone();
     }
 
     /// Seals a payload in the newest version.
@@ -207,8 +202,16 @@ impl Sealer {
     ///
     /// # Panics
     /// If the counter is not above the last one, if it is reused with another payload, or if the payload is longer
-    /// than [`MAX_PAYLOAD`]. The first two would reveal the key stream.
+    /// than [`MAX_PAYLOAD`]. Peers would drop the first two as replays.
     pub fn seal_as(&mut self, version: u8, epoch: u64, counter: u64, payload: &[u8]) -> Vec<u8> {
+        let mut salt = [0; 16];
+        self.salts
+            .expand_multi_info(&[b"salt", &epoch.to_be_bytes(), &counter.to_be_bytes(), payload], &mut salt)
+            .expect("16 bytes are less than the 255 hashes that RFC 5869 allows");
+        self.seal_with_salt(&salt, version, epoch, counter, payload)
+    }
+
+    fn seal_with_salt(&mut self, salt: &[u8; 16], version: u8, epoch: u64, counter: u64, payload: &[u8]) -> Vec<u8> {
         assert!(payload.len() <= MAX_PAYLOAD, "a payload of {} bytes does not fit a datagram", payload.len());
         let name = self.sender.as_str().as_bytes();
         let mut datagram = Vec::with_capacity(HEADER + name.len() + payload.len() + TAG);
@@ -218,18 +221,12 @@ impl Sealer {
         datagram.extend_from_slice(&self.tag);
         datagram.extend_from_slice(&epoch.to_be_bytes());
         datagram.extend_from_slice(&counter.to_be_bytes());
-        datagram.extend_from_slice(&self.salt);
+        datagram.extend_from_slice(salt);
         datagram.extend_from_slice(name);
         let body = datagram.len();
         datagram.extend_from_slice(payload);
 
-        let cipher = match &self.derived {
-            Some((of, as_version, cipher)) if (*of, *as_version) == (epoch, version) => cipher,
-            _ => {
-                let cipher = derive(self.secret.secret(), &self.salt, &self.cluster, &self.sender, epoch, version);
-                &self.derived.insert((epoch, version, cipher)).2
-            }
-        };
+        let cipher = derive(self.secret.secret(), salt, &self.cluster, &self.sender, epoch, version);
         let (header, sealed) = datagram.split_at_mut(body);
         let tag = cipher
             .encrypt_inout_detached(&nonce(counter), header, InOutBuf::from(sealed))
@@ -260,40 +257,29 @@ impl fmt::Debug for Sealer {
     }
 }
 
-struct Derived {
-    salt: [u8; 16],
-    epoch: u64,
-    version: u8,
-    cipher: ChaCha20Poly1305,
-    used: u64,
-}
-
-/// Opens the datagrams of one cluster, and caches the derived keys of authentic senders.
+/// Opens the datagrams of one cluster.
 pub struct Opener {
     ring: KeyRing,
     cluster: ClusterName,
     tag: ClusterTag,
-    derived: BTreeMap<(KeyId, NodeName), Derived>,
-    uses: u64,
 }
 
 impl Opener {
     /// Opens datagrams that were sealed for this cluster with a key of the ring.
     pub fn new(ring: KeyRing, cluster: ClusterName) -> Self {
         let tag = cluster_tag(&cluster);
-        Self { ring, cluster, tag, derived: BTreeMap::new(), uses: 0 }
+        Self { ring, cluster, tag }
     }
 
     /// Replaces the accepted keys.
     pub fn set_ring(&mut self, ring: KeyRing) {
-        self.derived.retain(|(id, _), _| ring.accepted(*id) == self.ring.accepted(*id));
         self.ring = ring;
     }
 
     /// Opens a datagram. Cheap checks come first.
     ///
     /// A datagram that was recorded and is played again opens: the engine compares (epoch, counter).
-    pub fn open(&mut self, datagram: &[u8]) -> Result<Opened, DropReason> {
+    pub fn open(&self, datagram: &[u8]) -> Result<Opened, DropReason> {
         if datagram.len() > MAX_DATAGRAM {
             return Err(DropReason::TooLong);
         }
@@ -317,37 +303,10 @@ impl Opener {
 
         let header = &datagram[..HEADER + name.len()];
         let mut payload = body.to_vec();
-        let mut open = |cipher: &ChaCha20Poly1305| {
-            let buffer = InOutBuf::from(payload.as_mut_slice());
-            cipher
-                .decrypt_inout_detached(&nonce(counter), header, buffer, &Tag::from(*tag))
-                .map_err(|_| DropReason::Forged)
-        };
-        self.uses += 1;
-        let at = (id, sender);
-        match self.derived.get_mut(&at) {
-            Some(known) if known.salt == salt && known.epoch == epoch && known.version == version => {
-                open(&known.cipher)?;
-                known.used = self.uses;
-            }
-            // A key is kept only for what was genuine, so a forger cannot drive out the keys of others.
-            _ => {
-                let cipher = derive(key.secret(), &salt, &self.cluster, &at.1, epoch, version);
-                open(&cipher)?;
-                if self.derived.len() >= CACHE && !self.derived.contains_key(&at) {
-                    self.forget_one();
-                }
-                self.derived.insert(at.clone(), Derived { salt, epoch, version, cipher, used: self.uses });
-            }
-        }
-        Ok(Opened { sender: at.1, version, newest, epoch, counter, key: id, payload })
-    }
-
-    fn forget_one(&mut self) {
-        let oldest = self.derived.iter().min_by_key(|(_, derived)| derived.used).map(|(at, _)| at.clone());
-        if let Some(at) = oldest {
-            self.derived.remove(&at);
-        }
+        derive(key.secret(), &salt, &self.cluster, &sender, epoch, version)
+            .decrypt_inout_detached(&nonce(counter), header, InOutBuf::from(payload.as_mut_slice()), &Tag::from(*tag))
+            .map_err(|_| DropReason::Forged)?;
+        Ok(Opened { sender, version, newest, epoch, counter, key: id, payload })
     }
 }
 
@@ -403,7 +362,8 @@ mod tests {
     /// The payload is encrypted.
     #[test]
     fn header_format_is_stable() {
-        let datagram = sealer().seal(0x0102_0304_0506_0708, 0x1112_1314_1516_1718, b"heartbeat");
+        let datagram =
+            sealer().seal_with_salt(&[9; 16], NEWEST, 0x0102_0304_0506_0708, 0x1112_1314_1516_1718, b"heartbeat");
         let mut header = b"rvip\x01\x01\x06".to_vec();
         header.extend(Key::new([7; 32]).id().0.to_be_bytes());
         header.extend(&Digest::of(b"lab").0[..8]);
@@ -420,13 +380,13 @@ mod tests {
         // Made with Python's `cryptography`: see tests/vectors/seal.md.
         let vector = include_str!("../../../../tests/vectors/seal.hex");
         let expected: Vec<u8> = vector.split_whitespace().map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect();
-        assert_eq!(sealer().seal(1_700_000_000_000, 42, b"heartbeat"), expected);
+        assert_eq!(sealer().seal_with_salt(&[9; 16], NEWEST, 1_700_000_000_000, 42, b"heartbeat"), expected);
     }
 
     #[test]
     fn any_changed_bit_is_refused() {
         let datagram = sealer().seal(5, 6, b"payload");
-        let mut opener = opener();
+        let opener = opener();
         opener.open(&datagram).unwrap();
         for bit in 0..datagram.len() * 8 {
             let mut changed = datagram.clone();
@@ -541,32 +501,6 @@ mod tests {
         opener.set_ring(ring(&[&new]));
         assert_eq!(opener.open(&by_old), Err(DropReason::UnknownKey(old.id())));
         assert_eq!(opener.open(&by_new).map(|opened| opened.counter), Ok(3));
-    }
-
-    #[test]
-    fn key_cache_evicts_the_oldest() {
-        let mut opener = opener();
-        let last = |opener: &mut Opener, at: u64| {
-            let name = node(&format!("n{at}"));
-            opener.open(&Sealer::new(&Key::new([7; 32]), &lab(), name, [9; 16]).seal(1, at, b"")).unwrap();
-        };
-        for at in 0..CACHE as u64 {
-            last(&mut opener, at);
-        }
-        last(&mut opener, 0);
-        last(&mut opener, CACHE as u64);
-        let known = |name: &str| opener.derived.contains_key(&(Key::new([7; 32]).id(), node(name)));
-        assert_eq!(opener.derived.len(), CACHE);
-        assert!(known("n0") && !known("n1") && known("n1024"));
-    }
-
-    #[test]
-    fn forged_datagrams_are_not_cached() {
-        let mut opener = opener();
-        let mut datagram = sealer().seal(1, 1, b"");
-        *datagram.last_mut().unwrap() ^= 1;
-        assert_eq!(opener.open(&datagram), Err(DropReason::Forged));
-        assert!(opener.derived.is_empty());
     }
 
     proptest! {
