@@ -267,3 +267,64 @@ fn reverted_suspension_moves_nothing() {
     assert_eq!(moves(&mut lan, &generation_with(2, &NAMES, suspended)), [(0, false); 9]);
     assert_eq!(moves(&mut lan, &generation(3)), [(0, false); 9]);
 }
+
+/// A pause of a guest that costs its lease.
+const PAUSE: Duration = Duration::from_millis(1_200);
+
+/// A cluster whose VIPs share one virtual MAC address and prefer the nodes in their order.
+fn with_virtual_mac() -> Lan {
+    let pool = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9], together: true, \
+                virtualMac: auto, prefer: [edge-a, edge-b, edge-c]}\n";
+    let mut lan = Lan::formed_among(3, &generation_with(1, &NAMES, pool));
+    assert_eq!(lan.held[0].len(), VIPS);
+    lan.starts = 0;
+    lan
+}
+
+fn mac_moves(lan: &Lan) -> usize {
+    lan.starts / VIPS
+}
+
+/// A backup job pauses each guest twice: for the snapshot, and for its removal. EVPN fabrics freeze a MAC address at its fifth move.
+#[test]
+fn backup_job_moves_mac_seldom() {
+    let mut lan = with_virtual_mac();
+    for node in [0, 0, 1, 1, 2, 2] {
+        lan.pause(node, PAUSE);
+        lan.run(SECOND * 20);
+        assert_eq!(lan.answers(), VIPS);
+    }
+    assert_eq!(mac_moves(&lan), 3);
+}
+
+/// The first failback is as fast as in any pool. The next one waits, although it is the first for its node.
+#[test]
+fn recent_mac_moves_delay_failback() {
+    let mut lan = with_virtual_mac();
+    for (failing, owner_afterwards) in [(0, 0), (0, 1), (1, 2)] {
+        lan.interface(failing, false);
+        lan.run(SECOND * 2);
+        lan.interface(failing, true);
+        lan.run(SECOND * 18);
+        assert_eq!(lan.held[owner_afterwards].len(), VIPS, "{:?}", lan.held);
+    }
+    lan.run(SECOND * 120);
+    assert_eq!(mac_moves(&lan), 4);
+    lan.run(SECOND * 90);
+    assert_eq!(lan.held[0].len(), VIPS, "{:?}", lan.held);
+}
+
+#[test]
+fn time_or_resume_returns_the_mac() {
+    for resumes in [false, true] {
+        let mut lan = with_virtual_mac();
+        lan.pause(0, PAUSE);
+        lan.run(SECOND * 170);
+        assert!(lan.held[0].is_empty());
+        if resumes {
+            lan.step(0, Event::Resume);
+        }
+        lan.run(if resumes { SECOND } else { SECOND * 15 });
+        assert_eq!(lan.held[0].len(), VIPS, "resumes: {resumes}");
+    }
+}

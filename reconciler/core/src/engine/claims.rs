@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Engine;
-use super::failback::Damped;
+use super::failback::{Damped, MacMoves};
 use super::former_owners::is_frozen;
 use super::stay::{Claim, Facts, Health, Phase, Standing, continued};
 use crate::manifest::desired::Pool;
@@ -37,6 +37,7 @@ pub(super) struct Claims {
     /// Pools of which this node keeps VIPs although their checks fail here.
     kept: BTreeSet<PoolName>,
     is_damping_unsaved: bool,
+    mac_moves: MacMoves,
 }
 
 impl Claims {
@@ -70,6 +71,7 @@ impl Claims {
 
     /// An operator wants the pools back now.
     pub fn end_damping(&mut self) {
+        self.mac_moves.forgive();
         for standing in self.pools.values_mut() {
             self.is_damping_unsaved |= standing.damped.take().is_some();
         }
@@ -168,6 +170,19 @@ impl Situation<'_> {
         })
     }
 
+    /// Notes the owners of the virtual MAC addresses, and a pause of this host.
+    fn update_mac_moves(&self, now: Instant, moves: &mut MacMoves) {
+        let macs = self.by.desired.pools.values().flat_map(|pool| &pool.macs);
+        moves.note_owners(now, &macs.map(|(vip, mac)| (*mac, self.owner(*vip))).collect());
+        let protocol = &self.engine.protocol;
+        if let (Some(pause), ..) = protocol.pauses()
+            && pause.is_own
+            && pause.length > protocol.timing().lease
+        {
+            moves.note_pause(pause.ended);
+        }
+    }
+
     /// The VIPs of suspended pools that this node keeps.
     fn suspended(&self) -> impl Iterator<Item = Vip> {
         let pools = self.by.desired.pools.values().filter(|pool| pool.suspend);
@@ -191,6 +206,7 @@ impl Engine {
     ) -> (NodeEligibility, Instant) {
         let (mut report, mut next) = (facts.clone(), Instant::NEVER);
         let bad_cables = self.bad_cables(in_force);
+        let mut mac_moves = std::mem::take(&mut self.claims.mac_moves);
         let mut situation = Situation {
             engine: self,
             by: in_force,
@@ -201,10 +217,12 @@ impl Engine {
             may_hand_over: self.protocol.may_hand_over(),
             yield_delay: self.yield_delay(now),
         };
+        situation.update_mac_moves(now, &mut mac_moves);
         let fails = |pool: &Pool| self.eligibility.failing_checks(pool).next().is_some();
         let mut standings = self.claims.standings_in(in_force);
         let (mut kept, mut claimed) = (BTreeSet::new(), BTreeSet::new());
         for ((name, pool), standing) in in_force.desired.pools.iter().zip(standings.values_mut()) {
+            standing.macs_stay_until = mac_moves.earliest_failback(pool.macs.values());
             let claim = standing.decide(now, pool, situation.facts(name, pool, standing.phase));
             if claim == Claim::None {
                 continue;
@@ -223,7 +241,7 @@ impl Engine {
             pools.iter().filter_map(|(name, standing)| Some((name.clone(), standing.damped?))).collect()
         };
         let is_damping_unsaved = self.claims.is_damping_unsaved || damping(&standings) != damping(&self.claims.pools);
-        let claims = Claims { pools: standings, by: Some(in_force.clone()), kept, is_damping_unsaved };
+        let claims = Claims { pools: standings, by: Some(in_force.clone()), kept, is_damping_unsaved, mac_moves };
 
         if let Some(pending) = pending {
             // A peer that has not loaded the commit does not run its checks yet.

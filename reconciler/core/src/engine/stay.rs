@@ -24,6 +24,8 @@ pub struct Standing {
     pub phase: Phase,
     /// The last return of the pool to this node.
     pub(super) damped: Option<Damped>,
+    /// The earliest failback that the pool's virtual MAC addresses allow.
+    pub(super) macs_stay_until: Instant,
 }
 
 /// The phases, from the weakest claim to the strongest.
@@ -114,7 +116,7 @@ pub fn continued(
 impl Standing {
     /// A standing in this phase, without damping.
     pub const fn new(phase: Phase) -> Self {
-        Self { phase, damped: None }
+        Self { phase, damped: None, macs_stay_until: Instant::ZERO }
     }
 
     /// Advances the phase, and returns the claim. `facts` is `None` if the node cannot carry the pool.
@@ -147,6 +149,7 @@ impl Standing {
             (Health::Passes { others_own, .. }, phase) => {
                 let since = if let Phase::Waiting { since } = phase { since } else { now };
                 let until = (since + delay(pool)).max(self.damped.map_or(Instant::ZERO, |damped| damped.until));
+                let until = until.max(self.macs_stay_until);
                 // Only a failback waits and is damped: the node takes a pool without an owner at once.
                 if others_own && now < until {
                     (Phase::Waiting { since }, Claim::Spare { until })
@@ -164,7 +167,11 @@ impl Standing {
 
     /// The standing for a pool that unites the addresses of two: the weaker phase, and the longer damping.
     fn merged(self, other: Self) -> Self {
-        Self { phase: self.phase.min(other.phase), damped: self.damped.max(other.damped) }
+        Self {
+            phase: self.phase.min(other.phase),
+            damped: self.damped.max(other.damped),
+            macs_stay_until: self.macs_stay_until.max(other.macs_stay_until),
+        }
     }
 }
 
