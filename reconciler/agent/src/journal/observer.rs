@@ -21,6 +21,7 @@ use rendezvip_core::engine::report::Report;
 use rendezvip_core::history::record::End;
 use rendezvip_core::history::{Journal, Kind, Record, VipList};
 use rendezvip_core::manifest::desired::{Attach, Pool};
+use rendezvip_core::membership::protocol::is_same_run;
 use rendezvip_core::membership::view::View;
 use rendezvip_core::name::{CheckName, InterfaceName, NodeName, PoolName};
 use rendezvip_core::note::Reason;
@@ -102,6 +103,8 @@ pub struct Observer {
     router_lags: RouterLags,
     /// Nodes that are not heard, or were not a moment ago: when they were last heard, and when they were heard again.
     silent: BTreeMap<NodeName, (Instant, Option<Instant>)>,
+    /// When this node first saw the present incarnation of each member in an established view.
+    member_since: BTreeMap<NodeName, Instant>,
     /// Since when too few nodes are heard, and whether that is recorded.
     too_few: Option<(Instant, bool)>,
     pauses: PauseWatch,
@@ -184,6 +187,7 @@ impl Observer {
             has_bad_link: false,
             router_lags: RouterLags::default(),
             silent: BTreeMap::new(),
+            member_since: BTreeMap::new(),
             too_few: None,
             pauses: PauseWatch::default(),
         }
@@ -448,6 +452,15 @@ impl Observer {
         })
     }
 
+    /// The start of a member's recent silence. A silence that ended before the member joined does not explain its end.
+    fn silent_since(&self, name: &NodeName) -> Option<Instant> {
+        let (since, back) = self.silent.get(name)?;
+        match (back, self.member_since.get(name)) {
+            (Some(back), Some(joined)) if back <= joined => None,
+            _ => Some(*since),
+        }
+    }
+
     /// Nodes that ended or came.
     fn members(&mut self, moment: &Moment<'_>, view: &Arc<View>, journal: &Journal) {
         let Moment { now, report, .. } = *moment;
@@ -459,8 +472,8 @@ impl Observer {
             .iter()
             .flat_map(|before| before.members())
             .filter(|(name, member)| **name != self.me && !view.has(name, member.epoch));
-        let silent = |name: &NodeName| self.silent.get(name).map(|(since, _)| *since);
-        let ended: Vec<Record> = ended.map(|(name, member)| moment.end_of(name, member.epoch, silent(name))).collect();
+        let ended: Vec<Record> =
+            ended.map(|(name, member)| moment.end_of(name, member.epoch, self.silent_since(name))).collect();
         for record in ended {
             // Without a goodbye, the node may only have paused.
             let known = record.node.as_ref().and_then(|name| report.nodes.get(name));
@@ -468,6 +481,9 @@ impl Observer {
             self.propose(if has_left { now } else { now + report.patience() }, view, record);
         }
         for (name, member) in view.members() {
+            if before.as_ref().is_none_or(|before| !before.has(name, member.epoch)) {
+                self.member_since.insert(name.clone(), now);
+            }
             // After its own start a node knows of no other that is new.
             let is_new = match &before {
                 Some(before) => !before.has(name, member.epoch),
@@ -702,8 +718,10 @@ impl Moment<'_> {
         let said_goodbye = known.is_some_and(|known| known.state == MemberState::Left);
         let is_back = !said_goodbye && !self.report.missing.contains(name);
         let silent = silent.filter(|since| is_back && self.now.since(*since) > NO_MAJORITY_AFTER);
+        let kept_running = known.and_then(|known| known.epoch).is_some_and(|latest| is_same_run(epoch, latest));
         let (kind, how) = match (said_goodbye || is_back, owned) {
             _ if silent.is_some() => (Kind::Died, End::WasSilent),
+            _ if is_back && kept_running => (Kind::Died, End::LostLease),
             (true, false) => (Kind::Left, End::Stopped),
             (true, true) => (Kind::Died, End::WithoutHandover),
             (false, _) => (Kind::Died, End::Silent),

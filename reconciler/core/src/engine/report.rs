@@ -48,6 +48,8 @@ const RECORD_WAIT: Duration = Duration::from_secs(3);
 pub struct Known {
     /// Its state.
     pub state: MemberState,
+    /// The epoch of its latest incarnation.
+    pub epoch: Option<u64>,
     /// Whether the node had a lease when it was last heard. Without one it answers for nothing.
     pub leased: bool,
     /// The node was in the previous view too, and its record for the current one is on its way.
@@ -166,7 +168,7 @@ impl Engine {
                 let member = view.as_ref().and_then(|view| view.members().get(&name));
                 let me = name == *protocol.me();
                 let hears = me || protocol.hears(now, &name);
-                let left = if me { protocol.said_goodbye() } else { protocol.has_left(&name) };
+                let left = if me { protocol.said_goodbye() } else { protocol.has_stopped(&name) };
                 let suspect = self.members.state(&name) == Some(foca::State::Suspect);
                 let state = match (member.is_some(), hears) {
                     _ if left => MemberState::Left,
@@ -181,6 +183,7 @@ impl Engine {
                     if me { Some(protocol.own_eligibility()) } else { protocol.peer_now(&name).and_then(|(_, it)| it) };
                 let known = Known {
                     state,
+                    epoch: if me { Some(protocol.epoch()) } else { protocol.epoch_of(&name) },
                     // Without a majority no view can leave out a dead node.
                     leased: if me {
                         protocol.lease().is_some()

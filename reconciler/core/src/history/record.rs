@@ -170,6 +170,8 @@ words! {
         WithoutHandover = "its daemon ended without a handover",
         /// It said goodbye and was not stopped. Its peers cannot tell that from an orderly stop.
         Crashed = "its daemon ended unexpectedly",
+        /// Its lease ended while its daemon kept running.
+        LostLease = "it stalled, or the heartbeats of a quorum did not reach it",
         /// No other node was there to see it.
         Unseen = "no other node saw it, so all of them may have failed",
     }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::filter::Filter;
 use super::incident::{Incident, Line, incidents};
 use super::journal::Journal;
-use super::record::{Kind, Level, Record};
+use super::record::{End, Kind, Level, Record};
 use super::vip_list::VipList;
 use crate::duration::roughly;
 use crate::name::{NodeName, PoolName};
@@ -116,6 +116,7 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
     let why = || if reason.is_empty() { String::new() } else { format!(": {reason}") };
     let after = || line.lasted_ms.map_or_else(String::new, |millis| format!(", after {}", roughly(millis)));
     match kind {
+        Kind::Died if line.record.end() == End::LostLease => format!("{name} lost its lease{}", why()),
         Kind::Died => format!("{name} died{}", why()),
         Kind::Left => format!("{name} left{}", why()),
         Kind::Joined if line.lasted_ms.is_some() => format!("{name} is a member again{}", after()),

@@ -300,3 +300,23 @@ fn power_failure_of_all_nodes_is_an_incident() {
         assert!(taken.lasted_ms.is_some_and(|gap| (5_000..60_000).contains(&gap)), "{events:#?}");
     });
 }
+
+/// A firewall drops the heartbeats to a node without VIPs. Its peers get the goodbye of an incarnation, as if it had been stopped.
+#[test]
+fn deaf_node_was_not_stopped() {
+    in_an_idle_lab(|| {
+        let layout = Layout { heartbeat: Some(Duration::from_millis(500)), ..Layout::default() };
+        let pool = format!("{WEB}  prefer: [edge-a]\n");
+        let mut stage = stage(layout, &[("pools/web.yaml", &pool)]);
+        for peer in &NODES[..2] {
+            stage.cluster.segment.deafen("edge-c", peer).unwrap();
+        }
+        let is_its_end = |event: &Event| {
+            matches!(event.kind, Kind::Died | Kind::Left | Kind::Lapsed)
+                && event.node.as_ref().is_some_and(|node| node.as_str() == "edge-c")
+        };
+        assert!(within(PATIENCE, || events(&stage, "edge-a").iter().any(is_its_end)), "{}", stage.logs());
+        let history = stage.command("edge-a", &["history"]).unwrap();
+        assert!(history.contains("edge-c lost its lease") && !history.contains("was stopped"), "{history}");
+    });
+}

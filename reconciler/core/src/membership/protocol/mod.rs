@@ -112,6 +112,14 @@ pub fn next_epoch(last: u64, wall_ms: u64, draw: u32) -> u64 {
     if wall_ms > last { wall_ms } else { last.saturating_add(1 + u64::from(draw >> 12)) }
 }
 
+/// Whether a member's daemon has kept running between two of its epochs. A lost lease adds one to the epoch, and a restart adds the
+/// milliseconds since the last start. Only the history may rely on this, because a clock that was set can mislead it.
+pub const fn is_same_run(earlier: u64, later: u64) -> bool {
+    /// No daemon becomes a member and restarts within this many milliseconds.
+    const SHORTEST_RUN: u64 = 100;
+    earlier <= later && later - earlier < SHORTEST_RUN
+}
+
 /// The nodes that must be reachable before a cluster forms, by the history of the declared nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Forming {
