@@ -20,6 +20,8 @@ jobs:
           - {name: simulate, run: .ci/run simulate}
           - {name: fuzz, run: .ci/run fuzz}
           - {name: advisories, run: .ci/run advisories}
+          - {name: ordinary user, run: .ci/run tools && .ci/run user_all}
+          - {name: no optional programs, run: .ci/run tools && .ci/run user_bare}
           - {name: first pool, run: .ci/run tools && .ci/run first_pool}
           - {name: release build, run: packaging/build program && target/dist/rendezvip lab --script}
           - {name: old kernels, run: .ci/run tools && tests/kernels/run}

@@ -18,7 +18,7 @@ use rendezvip_core::manifest::diagnostic::Code;
 
 use crate::replay::{of_another_engine, recording};
 use crate::sections::{Example, compare, copy, sections};
-use crate::top;
+use crate::{needs, top};
 
 /// The blocks that `tests/lab/netns/operation/errors.rs` runs.
 const ON_HOSTS: [&str; 2] = ["sh host", "sh cluster"];
@@ -103,6 +103,9 @@ fn examples_print_the_output_in_the_manual() {
     let examples = sections().into_iter().flat_map(|section| section.examples());
     let printed: Vec<(Example, String)> = examples
         .filter(|example| !ON_HOSTS.contains(&&*example.kind))
+        .filter(|example| {
+            !example.output.contains("ssh-keygen") || needs::program("openssh-client", "ssh-keygen").is_some()
+        })
         .map(|example| {
             let found = output(&example.kind, &example.input);
             (example, found)

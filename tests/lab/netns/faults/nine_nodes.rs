@@ -7,6 +7,7 @@ use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
 
 use crate::in_a_lab;
+use crate::support::privileges;
 use crate::support::stages::{OUTAGE, PATIENCE, WEB, start_up, survived};
 
 const NINE: [&str; 9] = ["edge-a", "edge-b", "edge-c", "edge-d", "edge-e", "edge-f", "edge-g", "edge-h", "edge-i"];
@@ -14,6 +15,12 @@ const NINE: [&str; 9] = ["edge-a", "edge-b", "edge-c", "edge-d", "edge-e", "edge
 #[test]
 fn nine_nodes_use_multicast_heartbeats() {
     in_a_lab(|| {
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        if privileges::is_user_namespace() && cpus < NINE.len() {
+            return privileges::skip(
+                "the kernel denies real-time priority, which nine daemons need on fewer than nine CPUs",
+            );
+        }
         let mut stage = Stage::new(&NINE, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
         start_up(&mut stage);
         // Unicast would take eighty datagrams per second and node. A busy machine sends some more, to ask for late ones.

@@ -20,6 +20,7 @@ use rendezvip_lab::now;
 use rendezvip_lab::segment::Segment;
 
 use crate::sections::{Example, compare, copy, sections};
+use crate::support::privileges;
 use crate::support::stages::NODES;
 use crate::{in_a_patient_lab, needs};
 
@@ -140,10 +141,18 @@ fn answer(segment: &Segment, folder: &Path, started: &mut BTreeMap<PathBuf, Chil
 
 /// Whether all programs are installed that an example calls.
 fn can_run(example: &Example) -> bool {
-    let words: BTreeSet<&str> = example.input.split_whitespace().collect();
+    let words: BTreeSet<&str> = example.input.split([' ', '\n', '\'']).collect();
     let packages = [("iproute2", "ip"), ("openssl", "openssl"), ("procps", "pkill"), ("procps", "sysctl")];
     let called = packages.into_iter().filter(|(_, program)| words.contains(program));
     called.map(|(package, program)| needs::program(package, program)).all(|found| found.is_some())
+}
+
+/// The output without the warning that a daemon logs only in a user namespace.
+fn as_on_a_host(output: &str) -> String {
+    if privileges::allows_rewrites() {
+        return output.to_owned();
+    }
+    output.split_inclusive('\n').filter(|line| !line.contains("the kernel refuses rules that rewrite frames")).collect()
 }
 
 /// Runs an example on a private segment and returns its standard output, followed by its standard error.
@@ -182,7 +191,7 @@ fn output(example: &Example, number: usize) -> String {
     }
     segment.nodes().iter().for_each(|node| node.host().power_off().unwrap());
     child.wait().unwrap();
-    let read = |path: &Path| String::from_utf8_lossy(&fs::read(path).unwrap()).into_owned();
+    let read = |path: &Path| as_on_a_host(&String::from_utf8_lossy(&fs::read(path).unwrap()));
     let (said, complained) = (read(&out), read(&err));
     let took = now().since(start).as_millis();
     println!("{} took {took} ms", example.heading);
