@@ -2,11 +2,16 @@
 //!
 //! In: a next hop, a time limit. Out: success, or the reason of the failure. Not here: when a probe runs (`programs::checks`).
 //!
-//! The request never comes from a VIP, so a node without a lease can send it. On an interface without an own address it is an ARP
-//! probe. The reply also confirms the kernel's entry for the neighbour, which a former owner could not renew there.
+//! The request never comes from a VIP, so a node without a lease can send it. On an interface without an own address it has no
+//! source (`anonymous_requests`).
+//! The reply also confirms the kernel's entry for the neighbour, which a former owner could not renew there.
 
+mod anonymous_requests;
+
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::os::fd::AsFd as _;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, ppoll};
@@ -17,14 +22,23 @@ use crate::host::netlink::{Interface, Netlink};
 use crate::host::nft::Coverage;
 use crate::system::clock;
 use crate::system::error::HostError;
+use anonymous_requests::AnonymousRequests;
 use rendezvip_core::announce::frames::{LocalInterface, request};
 use rendezvip_core::manifest::check::NextHop;
 use rendezvip_core::name::InterfaceName;
+use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_core::wire::frame::{Body, Frame};
 use rendezvip_core::wire::{arp, ndp};
 
 /// Number of requests within the time limit, so that one lost frame fails no probe.
 const REQUESTS: u32 = 2;
+
+/// Accesses the state of the requests for a neighbour. It outlives a probe, and all checks of that neighbour share it.
+fn with_requests<T>(name: &InterfaceName, neighbour: IpAddr, access: impl FnOnce(&mut AnonymousRequests) -> T) -> T {
+    static ALL: Mutex<BTreeMap<(InterfaceName, IpAddr), AnonymousRequests>> = Mutex::new(BTreeMap::new());
+    let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
+    access(all.entry((name.clone(), neighbour)).or_default())
+}
 
 /// Asks the next hop. Unless it is the default gateway, it must be on one of the `allowed` interfaces.
 pub fn ask(hop: &NextHop, limit: Duration, allowed: Option<&[InterfaceName]>) -> Result<(), String> {
@@ -34,15 +48,17 @@ pub fn ask(hop: &NextHop, limit: Duration, allowed: Option<&[InterfaceName]>) ->
         return Err(format!("{name} is not in `allow.interfaces` of the node configuration"));
     }
     let Some(mac) = interface.mac.filter(|_| interface.running) else {
+        with_requests(name, neighbour, AnonymousRequests::lost_link);
         return Err(format!("{name} has no link, or is no Ethernet interface"));
     };
-    let request = request(source(&interface, neighbour), neighbour, None, &LocalInterface::with_mac(mac));
-    let request: Vec<Vec<u8>> = request.iter().map(Frame::to_bytes).collect();
+    let source = source(&interface, neighbour);
     let exchange = || -> Result<bool, HostError> {
         let mut socket = PacketSocket::open(name, interface.index, Coverage::AllFrames)?;
         for _ in 0..REQUESTS {
-            socket.send(&request)?;
-            if awaits_reply(&mut socket, neighbour, limit / REQUESTS)? {
+            if let Some(frame) = next_request(name, mac, source, neighbour) {
+                socket.send(&[frame.to_bytes()])?;
+            }
+            if awaits_reply(&mut socket, name, neighbour, limit / REQUESTS)? {
                 return Ok(true);
             }
         }
@@ -50,6 +66,15 @@ pub fn ask(hop: &NextHop, limit: Duration, allowed: Option<&[InterfaceName]>) ->
     };
     let is_answered = exchange().map_err(|error| error.message())?;
     if is_answered { Ok(()) } else { Err(format!("{neighbour} does not answer on {name}")) }
+}
+
+/// The request to send now from the interface with this name and MAC address, if any.
+fn next_request(name: &InterfaceName, mac: MacAddr, source: IpAddr, neighbour: IpAddr) -> Option<Frame> {
+    let mut frame = request(source, neighbour, None, &LocalInterface::with_mac(mac))?;
+    if source.is_ipv4() && source.is_unspecified() {
+        frame.destination = with_requests(name, neighbour, |requests| requests.next_destination(clock::now()))?;
+    }
+    Some(frame)
 }
 
 fn find(hop: &NextHop) -> Result<(Interface, IpAddr), String> {
@@ -78,13 +103,24 @@ fn source(interface: &Interface, neighbour: IpAddr) -> IpAddr {
     best.map_or(unspecified, |it| it.address)
 }
 
-fn awaits_reply(socket: &mut PacketSocket, neighbour: IpAddr, patience: Duration) -> Result<bool, HostError> {
+fn awaits_reply(
+    socket: &mut PacketSocket,
+    name: &InterfaceName,
+    neighbour: IpAddr,
+    patience: Duration,
+) -> Result<bool, HostError> {
     let end = clock::now() + patience;
     while clock::now() < end {
         let left = TimeSpec::from_duration(end.since(clock::now()));
         let _ = ppoll(&mut [PollFd::new(socket.as_fd(), PollFlags::POLLIN)], Some(left), None);
+        let body = socket.receive()?.map(Frame::parse).and_then(Result::ok).map(|frame| frame.body);
+        if let Some(Body::Arp(arp)) = body
+            && arp.sender_ip == neighbour
+        {
+            with_requests(name, neighbour, |requests| requests.saw_gateway(arp.sender_mac));
+        }
         // A request of the neighbour would show only one direction.
-        let replier = match socket.receive()?.map(Frame::parse).and_then(Result::ok).map(|frame| frame.body) {
+        let replier = match body {
             Some(Body::Arp(it)) if it.operation == arp::Operation::Reply => IpAddr::V4(it.sender_ip),
             Some(Body::Ndp(ndp::Repr::Advertisement(it))) => IpAddr::V6(it.target),
             _ => continue,
