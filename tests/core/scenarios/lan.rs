@@ -188,6 +188,8 @@ pub struct Lan {
     pub slack: Duration,
     /// When the nodes were stepped, if it is recorded.
     pub steps: Option<Vec<(usize, Instant)>>,
+    /// The frames that the nodes sent, with time and sender, if they are recorded.
+    pub frames: Option<Vec<(Instant, usize, Frame)>>,
     /// VIPs that some node has served.
     had: BTreeSet<Vip>,
     /// VIPs that were first served before a probe could have been answered.
@@ -273,6 +275,7 @@ impl Lan {
             sent: 0,
             slack: Duration::MAX,
             steps: None,
+            frames: None,
             had: BTreeSet::new(),
             unprobed: BTreeSet::new(),
             forge: Forge { takes: Duration::from_millis(140), ..Forge::default() },
@@ -282,6 +285,12 @@ impl Lan {
         };
         (0..nodes).for_each(|node| lan.interface(node, true));
         lan
+    }
+
+    /// The same nodes with this `announce.rate`, until they boot again.
+    pub fn announcing(mut self, rate: u32) -> Self {
+        self.engines = self.engines.into_iter().map(|engine| engine.announcing(rate, 15)).collect();
+        self
     }
 
     /// Three nodes that serve this desired state, each with a share.
@@ -668,6 +677,9 @@ impl Lan {
     /// Frames about VIPs leave a node.
     fn transmit(&mut self, node: usize, frames: &[(InterfaceName, Vec<u8>)]) {
         self.spoke_at.entry(node).or_insert(self.now);
+        if let Some(recorded) = &mut self.frames {
+            recorded.extend(frames.iter().map(|(_, bytes)| (self.now, node, Frame::parse(bytes).unwrap())));
+        }
         let claims = frames.iter().filter_map(|(interface, bytes)| Claim::of(interface, &Frame::parse(bytes).ok()?));
         self.announcers
             .extend(claims.filter(|claim| claim.kind == ClaimKind::Announced).map(|claim| (claim.vip, node)));

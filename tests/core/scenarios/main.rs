@@ -11,6 +11,7 @@
 //! | `connections` | where do open connections go on after a lost lease? |
 //! | `coverage` | does the simulator have every event and every field of a pool? |
 //! | `failback` | when does a node that returns get its VIPs back? |
+//! | `footprint` | how many ARP frames does a node send in a second? |
 //! | `foreign` | what if a host outside the cluster has a VIP? |
 //! | `former_owners` | do pools that stick keep their owners through restarts and a lost majority? |
 //! | `founding` | can a second cluster form beside the first? |
@@ -47,6 +48,7 @@ mod commits;
 mod connections;
 mod coverage;
 mod failback;
+mod footprint;
 mod foreign;
 mod former_owners;
 mod founding;

@@ -15,8 +15,10 @@ use socket2::{Domain, Socket, Type};
 
 use rendezvip_core::drift::Comparison;
 use rendezvip_core::wire::ethernet::MacAddr;
+use rendezvip_core::wire::vrrp;
 
 /// include/uapi/linux/if_packet.h
+const PACKET_MR_MULTICAST: u16 = 0;
 const PACKET_MR_UNICAST: u16 = 3;
 
 /// The addresses that this daemon has added.
@@ -28,8 +30,10 @@ pub struct MacFilter {
 }
 
 impl MacFilter {
-    /// Makes the interfaces with these indices receive frames for exactly these addresses. Returns the first refusal.
+    /// Makes the interfaces with these indices receive frames for exactly these addresses, and the advertisements of VRRP routers that
+    /// may use one of them. Returns the first refusal.
     pub fn follow(&mut self, wanted: &BTreeSet<(u32, MacAddr)>) -> Comparison {
+        let wanted = &with_vrrp_groups(wanted);
         for place in &self.added - wanted {
             // The membership may have ended with its interface.
             let _ = self.change(libc::PACKET_DROP_MEMBERSHIP, place);
@@ -45,14 +49,18 @@ impl MacFilter {
         result
     }
 
-    fn change(&mut self, option: libc::c_int, (index, MacAddr([a, b, c, d, e, f])): (u32, MacAddr)) -> io::Result<()> {
+    fn change(
+        &mut self,
+        option: libc::c_int,
+        (index, mac @ MacAddr([a, b, c, d, e, f])): (u32, MacAddr),
+    ) -> io::Result<()> {
         let socket = match &mut self.socket {
             Some(socket) => socket,
             none => none.insert(Socket::new(Domain::PACKET, Type::RAW.cloexec(), None)?),
         };
+        let mr_type = if mac.is_multicast() { PACKET_MR_MULTICAST } else { PACKET_MR_UNICAST };
         let mr_address = [a, b, c, d, e, f, 0, 0];
-        let request =
-            libc::packet_mreq { mr_ifindex: index.cast_signed(), mr_type: PACKET_MR_UNICAST, mr_alen: 6, mr_address };
+        let request = libc::packet_mreq { mr_ifindex: index.cast_signed(), mr_type, mr_alen: 6, mr_address };
         let length = size_of_val(&request) as libc::socklen_t;
         // SAFETY: the pointer is to a value that lives through the call, and the length is its own.
         let answer = unsafe {
@@ -60,4 +68,14 @@ impl MacFilter {
         };
         if answer == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
+}
+
+fn with_vrrp_groups(addresses: &BTreeSet<(u32, MacAddr)>) -> BTreeSet<(u32, MacAddr)> {
+    let mut all = addresses.clone();
+    for (index, mac) in addresses {
+        if mac.0.starts_with(&vrrp::PREFIX) {
+            all.extend(vrrp::GROUPS.map(|group| (*index, group)));
+        }
+    }
+    all
 }

@@ -6,7 +6,7 @@
 //!
 //! On a kernel without egress hooks, frames leave by way of `lo`, whose ingress hook drops or forwards them.
 //!
-//! A filter in the kernel accepts only ARP, solicitations, advertisements and the daemon's echoes of this segment, so that the
+//! A filter in the kernel accepts only ARP, VRRP, solicitations, advertisements and the daemon's echoes of this segment, so that the
 //! host's other traffic causes no wake-ups.
 #![expect(unsafe_code, reason = "no crate wraps options of packet sockets, or sendmmsg of borrowed frames")]
 
@@ -25,6 +25,7 @@ use crate::system::error::{HostError, errno};
 use crate::system::packet_socket;
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::wire::echo::IDENTIFIER;
+use rendezvip_core::wire::vrrp;
 
 /// Size of the receive buffer. The relevant part of every frame that passes the filter fits.
 const FRAME: usize = 2_048;
@@ -48,13 +49,20 @@ const VLAN_TAG: u32 = (-0x1000_i32 + 44).cast_unsigned();
 /// SKF_AD_OFF + SKF_AD_VLAN_TAG_PRESENT. On a VLAN interface, Linux 6.1 clears only this flag and leaves the tag's value behind.
 const VLAN_TAG_PRESENT: u32 = (-0x1000_i32 + 48).cast_unsigned();
 
-/// Accepts ARP, greetings, ICMPv6 of type 135 and 136, and replies to the daemon's echoes, of this segment alone. ICMP must directly follow a plain
-/// IP header. Each step has an operation, the number of steps to skip if it is true and if it is false, and a value.
-const FILTER: [(u32, u8, u8, u32); 25] = [
+/// Accepts ARP, greetings, VRRP, ICMPv6 of type 135 and 136, and replies to the daemon's echoes, of this segment alone.
+/// ICMP must directly follow a plain IP header.
+/// Each step has an operation, the number of steps to skip if it is true and if it is false, and a value.
+const FILTER: [(u32, u8, u8, u32); 31] = [
     (LOAD_WORD, 0, 0, VLAN_TAG_PRESENT),
     (EQUALS, 2, 0, 0),
     (LOAD_WORD, 0, 0, VLAN_TAG),
-    (ANY_BIT, 20, 0, 0x0fff), // another VLAN is another segment; id 0 is only a priority tag
+    (ANY_BIT, 26, 0, 0x0fff), // another VLAN is another segment; id 0 is only a priority tag
+    (LOAD_WORD, 0, 0, 6),     // VRRP: from a virtual router, to a group whose address ends in 00:12
+    (EQUALS, 0, 4, u32::from_be_bytes(vrrp::PREFIX)),
+    (LOAD_BYTE, 0, 0, 0),
+    (ANY_BIT, 0, 2, 1),
+    (LOAD_HALF, 0, 0, 4),
+    (EQUALS, 19, 0, 0x0012),
     (LOAD_HALF, 0, 0, 12),
     (EQUALS, 17, 0, super::greetings::ETHERTYPE as u32),
     (EQUALS, 16, 0, 0x0806),

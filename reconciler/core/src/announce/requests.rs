@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::users::{Pair, pairs_of};
+use super::window::{WINDOW, Window};
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
@@ -50,6 +51,8 @@ pub struct Requests {
     queue: BTreeSet<(Instant, Pair)>,
     /// When each neighbour would have had all its requests at the slow pace.
     busy_until: BTreeMap<IpAddr, Instant>,
+    /// The requests that each neighbour got in the last second. Its replies count towards the limit of its own switch port.
+    recent: BTreeMap<IpAddr, Window>,
 }
 
 impl Requests {
@@ -57,6 +60,7 @@ impl Requests {
     pub fn ask(&mut self, now: Instant, pair: Pair, mac: Option<MacAddr>) {
         if self.pending.is_empty() {
             self.busy_until.retain(|_, until| now < *until);
+            self.recent.retain(|_, window| now < window.has_room_at(1));
         }
         if self.pending.get(&pair).is_none_or(|pending| pending.sent > 0) {
             self.end(pair);
@@ -98,11 +102,27 @@ impl Requests {
         pairs.into_iter().for_each(|pair| self.end(pair));
     }
 
-    /// The next work that is due.
-    pub fn poll(&mut self, now: Instant) -> Option<Due> {
-        let (_, pair) = *self.queue.first().filter(|(due, _)| *due <= now)?;
-        self.queue.pop_first();
-        let Pending { mac, sent, .. } = self.pending.remove(&pair)?;
+    /// Removes the first request that is due and whose neighbour has room. The requests before it get a later turn.
+    fn take_due(&mut self, now: Instant, rate: u32) -> Option<(Pair, Pending)> {
+        loop {
+            let (_, pair) = *self.queue.first().filter(|(due, _)| *due <= now)?;
+            self.queue.pop_first();
+            let pending = self.pending.remove(&pair)?;
+            if pending.sent == WAITS.len() {
+                return Some((pair, pending));
+            }
+            let recent = self.recent.entry(pair.1).or_default();
+            if recent.room(now, rate as usize) > 0 {
+                recent.count(now, 1);
+                return Some((pair, pending));
+            }
+            self.wait(pair, Pending { due: now + WINDOW, ..pending });
+        }
+    }
+
+    /// The next work that is due. One neighbour gets at most `rate` requests in any second.
+    pub fn poll(&mut self, now: Instant, rate: u32) -> Option<Due> {
+        let (pair, Pending { mac, sent, .. }) = self.take_due(now, rate)?;
         let Some(wait) = WAITS.get(sent) else { return Some(Due::Unanswered(pair)) };
         // Most first requests get a reply, so only later ones book another turn.
         let from = if sent > 0 { self.turn(now, pair.1) } else { now };
@@ -132,7 +152,7 @@ mod tests {
         let mut done = Vec::new();
         while requests.next_deadline() < Instant::NEVER {
             let now = requests.next_deadline();
-            let due = requests.poll(now).unwrap();
+            let due = requests.poll(now, 1_000).unwrap();
             if let (Due::Request(pair, _), true) = (due, answers) {
                 requests.answered(pair);
             }

@@ -4,7 +4,7 @@
 //! contradictions between the wire and the owner's report. Not here: which node checks which VIP (the engine), the frame of a question
 //! (`frames`), claims that nobody asked for (`conflict`).
 //!
-//! A node asks for a VIP soon after a change and every few minutes after that, with a few questions a second for all VIPs
+//! A node asks for a VIP soon after a change and every 30 s after that, with a few questions a second for all VIPs
 //! together. One wrong answer proves nothing, because a hand-over may be in progress or a frame lost. Three in a row do.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ const MISSES: u8 = 3;
 /// Time until the next question after a contradiction.
 const WRONG_AGAIN: Duration = Duration::from_secs(10);
 /// Time until the next question after a right answer.
-const RIGHT_AGAIN: Duration = Duration::from_secs(300);
+const RIGHT_AGAIN: Duration = Duration::from_secs(30);
 
 /// The expected answer for a VIP.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -129,8 +129,8 @@ impl Resolver {
         }
     }
 
-    /// The VIPs to ask for now, each with its interface.
-    pub fn poll(&mut self, now: Instant) -> Vec<(InterfaceName, Vip)> {
+    /// The VIPs to ask for now, each with its interface, and `room` at most.
+    pub fn poll(&mut self, now: Instant, room: usize) -> Vec<(InterfaceName, Vip)> {
         while let Some(vip) = take_due(&mut self.answers, now) {
             if let Some(watch) = self.watched.get_mut(&vip) {
                 let again = match watch.judge() {
@@ -150,7 +150,7 @@ impl Resolver {
         }
         let mut asked = Vec::new();
         while self.free_at <= now
-            && asked.len() < self.rate as usize
+            && asked.len() < room.min(self.rate as usize)
             && let Some(vip) = take_due(&mut self.questions, now)
         {
             if let Some(watch) = self.watched.get_mut(&vip) {
@@ -230,7 +230,7 @@ mod tests {
     ) -> Vec<(u64, Vip)> {
         let mut asked = Vec::new();
         while let Some(now) = resolver.next_deadline().filter(|at| *at <= Instant::from_micros(seconds * 1_000_000)) {
-            for (iface, vip) in resolver.poll(now) {
+            for (iface, vip) in resolver.poll(now, usize::MAX) {
                 asked.push((now.as_micros() / 1_000, vip));
                 for (mac, kind) in answers(vip) {
                     resolver.received(&Claim { iface: iface.clone(), vip, mac, kind });
@@ -244,12 +244,12 @@ mod tests {
         resolver.contradictions().collect()
     }
 
-    /// Once after a change, then every five minutes.
+    /// Once after a change, then every 30 s.
     #[test]
     fn answered_vip_is_checked_rarely() {
         let mut resolver = watching([7]);
-        let asked = run(&mut resolver, 700, |_| vec![(OWNER, ClaimKind::Answered)]);
-        assert_eq!(asked, [(1_000, vip(7)), (302_000, vip(7)), (603_000, vip(7))]);
+        let asked = run(&mut resolver, 70, |_| vec![(OWNER, ClaimKind::Answered)]);
+        assert_eq!(asked, [(1_000, vip(7)), (32_000, vip(7)), (63_000, vip(7))]);
         assert_eq!(contradictions(&resolver), []);
     }
 
@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn questions_respect_the_rate() {
         let mut resolver = watching(0..100);
-        let asked = run(&mut resolver, 60, |_| vec![(OWNER, ClaimKind::Answered)]);
+        let asked = run(&mut resolver, 30, |_| vec![(OWNER, ClaimKind::Answered)]);
         assert_eq!(asked.iter().map(|(_, vip)| *vip).collect::<BTreeSet<_>>().len(), 100);
         assert_eq!(asked.len(), 100);
         assert!(asked.windows(11).all(|some| some[10].0 - some[0].0 >= 1_000), "{asked:?}");
@@ -302,7 +302,7 @@ mod tests {
     fn small_batch_counts_for_a_whole_second() {
         let mut resolver = watching([0]);
         resolver.set(Instant::from_micros(100_000), (0..20).map(|n| (vip(n), expected())).collect());
-        let asked = run(&mut resolver, 60, |_| vec![(OWNER, ClaimKind::Answered)]);
+        let asked = run(&mut resolver, 30, |_| vec![(OWNER, ClaimKind::Answered)]);
         assert_eq!(asked.len(), 20);
         assert!(asked.windows(11).all(|some| some[10].0 - some[0].0 >= 1_000), "{asked:?}");
     }
@@ -327,6 +327,6 @@ mod tests {
         let moved = Expected { macs: vec![OTHER.0], ..expected() };
         resolver.set(Instant::from_micros(5_000_000), [(vip(7), moved)].into());
         assert_eq!(contradictions(&resolver), []);
-        assert_eq!(run(&mut resolver, 60, |_| vec![(OTHER, ClaimKind::Answered)]), [(6_000, vip(7))]);
+        assert_eq!(run(&mut resolver, 30, |_| vec![(OTHER, ClaimKind::Answered)]), [(6_000, vip(7))]);
     }
 }

@@ -12,14 +12,18 @@
 //!   alternate between the two forms.
 //! - The limit counts every frame that this node sends on an interface in any second, also those of other parts
 //!   ([`Schedule::sent`]). Switches with ARP inspection shut down a port that exceeds theirs.
+//! - An interface with at most three IPv4 VIPs also has a *quiet limit* for ARP, so that it passes such a switch without any setting.
+//!   First announcements and probes never wait for the quiet limit. Two or three VIPs alternate between the two forms.
 //! - At rest, an interface sends one frame in 30 s, for each VIP in turn. It keeps the MAC address in the switches' tables.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::window::Window;
 use crate::name::InterfaceName;
 use crate::time::Instant;
 use crate::vip::Vip;
+use crate::wire::frame::{Body, Frame};
 
 /// The form of an announcement. For IPv6 both mean an unsolicited neighbour advertisement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -48,8 +52,11 @@ pub const REST: Duration = Duration::from_secs(30);
 /// If all waiting frames in both forms take longer than this, later rounds have one form.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// The limit holds for any second. 5% more, so that frames that leave some milliseconds late do not exceed it.
-const WINDOW: Duration = Duration::from_millis(1_050);
+/// The default limit of Cisco's dynamic ARP inspection, in frames a second.
+const INSPECTION_LIMIT: u32 = 15;
+
+/// Maximum number of IPv4 VIPs on an interface with a quiet limit.
+const FEW: usize = 3;
 
 type Step = (Duration, Form);
 
@@ -67,6 +74,7 @@ const V4: [Step; 6] = [
     step(3_000, Form::Reply),
 ];
 const V4_LEAN: [Step; 3] = [step(100, Form::Request), step(1_100, Form::Reply), step(3_000, Form::Request)];
+const V4_FEW: [Step; 3] = [step(100, Form::Reply), step(1_100, Form::Request), step(3_000, Form::Reply)];
 const V6: [Step; 2] = [step(1_000, Form::Request), step(2_000, Form::Request)];
 
 /// Remaining rounds of a VIP.
@@ -86,6 +94,7 @@ impl Progress {
 #[derive(Debug)]
 pub struct Schedule {
     rate: usize,
+    quiet_limit: usize,
     spacing: Duration,
     lanes: BTreeMap<InterfaceName, Lane>,
     /// VIPs whose first round the last poll began.
@@ -96,6 +105,7 @@ pub struct Schedule {
 #[derive(Debug, Default)]
 struct Lane {
     held: BTreeMap<Vip, Progress>,
+    held_ipv4: usize,
     /// First announcements: one form of all VIPs goes before the other form of any.
     urgent: BTreeSet<(Form, Vip)>,
     urgent_since: Instant,
@@ -106,9 +116,10 @@ struct Lane {
     /// Frames of all later rounds that are not sent yet.
     waiting: usize,
     later_not_before: Instant,
-    /// Frames of the last second, and their number.
-    window: VecDeque<(Instant, usize)>,
-    in_window: usize,
+    /// All frames of the last second.
+    window: Window,
+    /// The ARP frames of the last second, without replies to requests.
+    arp_window: Window,
     last_sent: Instant,
     last_at_rest: Option<Vip>,
 }
@@ -116,11 +127,13 @@ struct Lane {
 impl Schedule {
     /// At most `rate` frames in any second on an interface, and fewer than `refresh` of them in later rounds.
     pub fn new(rate: u32, refresh: u32) -> Self {
+        // The quiet limit leaves room for the first announcement of each VIP. A higher `refresh` shows that the switch allows more.
+        let quiet_limit = refresh.max(INSPECTION_LIMIT) as usize - 1 - FEW;
         // Later rounds leave half of the limit to first announcements.
         let refresh = refresh.min(rate / 2);
         // 5% above even spacing, so that frames that leave some milliseconds late do not exceed the rate.
         let spacing = Duration::from_micros(1_050_000 / u64::from(refresh.saturating_sub(1).max(1)));
-        Self { rate: rate.max(1) as usize, spacing, lanes: BTreeMap::new(), begun: Vec::new() }
+        Self { rate: rate.max(1) as usize, quiet_limit, spacing, lanes: BTreeMap::new(), begun: Vec::new() }
     }
 
     /// The node acquired these VIPs on this interface.
@@ -154,12 +167,12 @@ impl Schedule {
         }
     }
 
-    /// Announces a VIP once in both forms, if it is held there, after another host claimed it.
+    /// Repeats the first round of a VIP, if it is held there, after another host claimed it.
     pub fn defend(&mut self, now: Instant, iface: &InterfaceName, vip: Vip) {
         if let Some(lane) = self.lanes.get_mut(iface)
             && lane.held.contains_key(&vip)
         {
-            lane.hurry(now, vip);
+            lane.hurry(now, vip, alternates(lane.held_ipv4));
         }
     }
 
@@ -169,20 +182,58 @@ impl Schedule {
             self.lanes.insert(iface.clone(), Lane::default());
         }
         if let Some(lane) = self.lanes.get_mut(iface) {
-            lane.count(now, 1);
+            lane.window.count(now, 1);
         }
+    }
+
+    /// Counts a frame that is no reply. Replies do not count towards the quiet limit, or busy clients could silence the node.
+    pub fn sent_unasked(&mut self, now: Instant, iface: &InterfaceName, frame: &Frame) {
+        self.sent(now, iface);
+        if let (Some(lane), Body::Arp(_)) = (self.lanes.get_mut(iface), &frame.body) {
+            lane.arp_window.count(now, 1);
+        }
+    }
+
+    /// The limit for all frames of an interface in a second.
+    pub const fn rate(&self) -> usize {
+        self.rate
+    }
+
+    /// The rate, or the interface's quiet limit if that is lower.
+    pub fn lowest_limit_on(&self, iface: &InterfaceName) -> usize {
+        self.lanes.get(iface).map_or(self.quiet_limit, |lane| lane.arp_limit(self.quiet_limit)).min(self.rate)
+    }
+
+    /// Number of frames that may still leave now on this interface.
+    pub fn room_on(&mut self, now: Instant, iface: &InterfaceName) -> usize {
+        self.lanes.get_mut(iface).map_or(self.rate, |lane| lane.window.room(now, self.rate))
+    }
+
+    /// Number of ARP frames that the quiet limit still allows now on this interface.
+    pub fn quiet_room_on(&mut self, now: Instant, iface: &InterfaceName) -> usize {
+        self.lanes.get_mut(iface).map_or(self.quiet_limit, |lane| lane.quiet_room(now, self.quiet_limit))
+    }
+
+    /// Number of ARP frames that the quiet limit still allows now on each interface.
+    pub fn quiet_room(&mut self, now: Instant) -> usize {
+        self.lanes.values_mut().map(|lane| lane.quiet_room(now, self.quiet_limit)).min().unwrap_or(self.quiet_limit)
+    }
+
+    /// The earliest time with room below the quiet limit on each interface. A past instant means now.
+    pub fn has_quiet_room_at(&self) -> Instant {
+        self.lanes.values().map(|lane| lane.has_quiet_room_at(self.quiet_limit)).max().unwrap_or(Instant::ZERO)
     }
 
     /// Call before [`Schedule::poll`]. `are_probing` reports whether probes delay any VIP's start.
     pub fn yield_to_probes(&mut self, are_probing: impl Fn() -> bool) {
         for lane in self.lanes.values_mut() {
-            lane.yields = !lane.urgent.is_empty() && lane.in_window * 2 > self.rate && are_probing();
+            lane.yields = !lane.urgent.is_empty() && lane.window.frames() * 2 > self.rate && are_probing();
         }
     }
 
     /// Number of frames that may still leave now on each interface.
     pub fn room(&mut self, now: Instant) -> usize {
-        self.lanes.values_mut().map(|lane| lane.room(now, self.rate)).min().unwrap_or(self.rate)
+        self.lanes.values_mut().map(|lane| lane.window.room(now, self.rate)).min().unwrap_or(self.rate)
     }
 
     /// Number of frames that may leave now on each interface and delay no first announcement. Half of the limit stays free, or
@@ -202,7 +253,7 @@ impl Schedule {
 
     /// The earliest time with room on each interface. A past instant means now.
     pub fn has_room_at(&self) -> Instant {
-        self.lanes.values().map(|lane| lane.has_room_at(self.rate)).max().unwrap_or(Instant::ZERO)
+        self.lanes.values().map(|lane| lane.window.has_room_at(self.rate)).max().unwrap_or(Instant::ZERO)
     }
 
     /// Announcements that are due, first rounds first. One call returns all of them up to the rate.
@@ -213,6 +264,9 @@ impl Schedule {
         }
         self.begun = due.iter().filter(|it| it.form == Form::Request).map(|it| it.vip).collect();
         for (iface, lane) in &mut self.lanes {
+            if lane.quiet_room(now, self.quiet_limit) == 0 {
+                continue;
+            }
             let frame = lane.refresh(now, self.rate, self.spacing);
             due.extend(frame.map(|(form, vip)| announcement(iface, vip, form)));
         }
@@ -221,12 +275,17 @@ impl Schedule {
 
     /// When to poll next. A past instant means now.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.lanes.values().filter_map(|lane| lane.deadline(self.rate)).min()
+        self.lanes.values().filter_map(|lane| lane.deadline(self.rate, self.quiet_limit)).min()
     }
 }
 
 fn announcement(iface: &InterfaceName, vip: Vip, form: Form) -> Announcement {
     Announcement { iface: iface.clone(), vip, form }
+}
+
+/// Whether this number of IPv4 VIPs has a quiet limit, and both forms in each round would use it up.
+fn alternates(ipv4_vips: usize) -> bool {
+    (2..=FEW).contains(&ipv4_vips)
 }
 
 impl Lane {
@@ -236,8 +295,18 @@ impl Lane {
         }
         let both: usize = vips.iter().map(|vip| if vip.is_ipv4() { V4.len() } else { V6.len() }).sum();
         let lean = spacing.saturating_mul(u32::try_from(self.waiting + both).unwrap_or(u32::MAX)) > PATIENCE;
+        let alternated = alternates(self.held_ipv4);
+        let alternates = alternates(self.held_ipv4 + vips.iter().filter(|vip| vip.is_ipv4()).count());
+        if alternated && !alternates {
+            // The first VIPs of a large takeover get both forms too.
+            let unsent: Vec<Vip> = self.urgent.iter().map(|(_, vip)| *vip).collect();
+            for vip in unsent {
+                self.hurry(now, vip, false);
+            }
+        }
         for &vip in vips {
             let steps: &[Step] = match (vip.is_ipv4(), lean) {
+                (true, _) if alternates => &V4_FEW,
                 (true, false) => &V4,
                 (true, true) => &V4_LEAN,
                 (false, _) => &V6,
@@ -248,22 +317,24 @@ impl Lane {
             self.later.extend(progress.due().map(|due| (due, vip)));
             self.waiting += steps.len();
             self.held.insert(vip, progress);
-            self.hurry(now, vip);
+            self.held_ipv4 += usize::from(vip.is_ipv4());
+            self.hurry(now, vip, alternates);
         }
     }
 
-    fn hurry(&mut self, now: Instant, vip: Vip) {
+    fn hurry(&mut self, now: Instant, vip: Vip, alternates: bool) {
         if self.urgent.is_empty() {
             self.urgent_since = now;
         }
         self.urgent.insert((Form::Request, vip));
-        if vip.is_ipv4() {
+        if vip.is_ipv4() && !alternates {
             self.urgent.insert((Form::Reply, vip));
         }
     }
 
     fn forget(&mut self, vip: Vip) {
         if let Some(progress) = self.held.remove(&vip) {
+            self.held_ipv4 -= usize::from(vip.is_ipv4());
             self.waiting -= progress.steps.len();
             if let Some(due) = progress.due() {
                 self.later.remove(&(due, vip));
@@ -281,52 +352,44 @@ impl Lane {
         if !self.has_urgent() {
             return Vec::new();
         }
-        let room = self.room(now, rate);
+        let room = self.window.room(now, rate);
         let due: Vec<_> =
             std::iter::from_fn(|| self.has_urgent().then(|| self.urgent.pop_first())?).take(room).collect();
-        if !due.is_empty() {
-            self.count(now, due.len());
-            self.last_sent = now;
+        for (_, vip) in &due {
+            self.count(now, *vip);
         }
         due
     }
 
-    fn count(&mut self, now: Instant, frames: usize) {
-        self.in_window += frames;
-        match self.window.back_mut() {
-            Some((at, count)) if *at == now => *count += frames,
-            _ => self.window.push_back((now, frames)),
+    /// Counts one announcement of the VIP.
+    fn count(&mut self, now: Instant, vip: Vip) {
+        self.window.count(now, 1);
+        if vip.is_ipv4() {
+            self.arp_window.count(now, 1);
         }
+        self.last_sent = now;
     }
 
-    fn room(&mut self, now: Instant, rate: usize) -> usize {
-        while let Some((_, frames)) = self.window.front().filter(|(at, _)| *at + WINDOW <= now) {
-            self.in_window -= frames;
-            self.window.pop_front();
-        }
-        rate.saturating_sub(self.in_window)
+    const fn arp_limit(&self, quiet_limit: usize) -> usize {
+        if self.held_ipv4 <= FEW { quiet_limit } else { usize::MAX }
     }
 
-    /// A past instant means now.
-    fn has_room_at(&self, rate: usize) -> Instant {
-        let excess = (self.in_window + 1).saturating_sub(rate);
-        let mut left = 0;
-        let gone = self.window.iter().find(|(_, count)| {
-            left += count;
-            left >= excess
-        });
-        gone.filter(|_| excess > 0).map_or(Instant::ZERO, |(at, _)| *at + WINDOW)
+    fn quiet_room(&mut self, now: Instant, quiet_limit: usize) -> usize {
+        self.arp_window.room(now, self.arp_limit(quiet_limit))
+    }
+
+    fn has_quiet_room_at(&self, quiet_limit: usize) -> Instant {
+        self.arp_window.has_room_at(self.arp_limit(quiet_limit))
     }
 
     fn refresh(&mut self, now: Instant, rate: usize, spacing: Duration) -> Option<(Form, Vip)> {
-        if now < self.later_not_before || self.room(now, rate) == 0 {
+        if now < self.later_not_before || self.window.room(now, rate) == 0 {
             return None;
         }
-        let frame = self.later_round(now).or_else(|| self.at_rest(now))?;
-        self.count(now, 1);
+        let (form, vip) = self.later_round(now).or_else(|| self.at_rest(now))?;
+        self.count(now, vip);
         self.later_not_before = now + spacing;
-        self.last_sent = now;
-        Some(frame)
+        Some((form, vip))
     }
 
     fn later_round(&mut self, now: Instant) -> Option<(Form, Vip)> {
@@ -354,12 +417,13 @@ impl Lane {
         Some((Form::Request, *vip))
     }
 
-    fn deadline(&self, rate: usize) -> Option<Instant> {
+    fn deadline(&self, rate: usize, quiet_limit: usize) -> Option<Instant> {
+        let not_before = self.later_not_before.max(self.has_quiet_room_at(quiet_limit));
         let urgent = self.has_urgent().then_some(self.urgent_since);
-        let later = self.later.first().map(|(due, _)| (*due).max(self.later_not_before));
-        let rest = (!self.held.is_empty()).then(|| (self.last_sent + REST).max(self.later_not_before));
+        let later = self.later.first().map(|(due, _)| (*due).max(not_before));
+        let rest = (!self.held.is_empty()).then(|| (self.last_sent + REST).max(not_before));
         let due = [urgent, later, rest].into_iter().flatten().min()?;
-        Some(due.max(self.has_room_at(rate)))
+        Some(due.max(self.window.has_room_at(rate)))
     }
 }
 
@@ -426,6 +490,15 @@ mod tests {
                 (3_075, Reply)
             ]
         );
+    }
+
+    #[test]
+    fn few_vips_alternate_between_forms() {
+        let mut schedule = Schedule::new(10_000, 15);
+        schedule.acquired(at(0), &eth0(), v4(3));
+        let sent = play(&mut schedule, at(20_000)).into_iter().filter(|(_, frame)| frame.vip == v4(1)[0]);
+        let sent: Vec<_> = sent.map(|(when, frame)| (when, frame.form)).collect();
+        assert_eq!(sent, [(0, Form::Request), (100, Form::Reply), (1_100, Form::Request), (3_000, Form::Reply)]);
     }
 
     #[test]
@@ -554,12 +627,12 @@ mod tests {
     fn returned_link_announces_its_vips() {
         let mut schedule = Schedule::new(10_000, 15);
         let eth1 = InterfaceName::new("eth1").unwrap();
-        schedule.acquired(at(0), &eth0(), v4(3));
+        schedule.acquired(at(0), &eth0(), v4(4));
         schedule.acquired(at(0), &eth1, [vip("fd99::1")]);
         play(&mut schedule, at(20_000));
         schedule.repeat_on(at(20_000), &eth0());
         let batch = schedule.poll(at(20_000));
-        assert_eq!(batch.len(), 6);
+        assert_eq!(batch.len(), 8);
         assert!(batch.iter().all(|frame| frame.iface == eth0()));
         assert_eq!(schedule.next_deadline(), Some(at(20_100)));
     }
@@ -567,7 +640,7 @@ mod tests {
     #[test]
     fn defence_is_one_round() {
         let mut schedule = Schedule::new(10_000, 15);
-        schedule.acquired(at(0), &eth0(), v4(2));
+        schedule.acquired(at(0), &eth0(), v4(4));
         play(&mut schedule, at(20_000));
         schedule.defend(at(20_000), &eth0(), v4(1)[0]);
         let sent = play(&mut schedule, at(40_000));

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::event::LocalInterface;
-use crate::announce::conflict::{Claim, Conflicts, ForeignClaim, Verdict};
+use crate::announce::backlog::Backlog;
+use crate::announce::conflict::{Claim, ClaimKind, Conflicts, DEFEND_INTERVAL, ForeignClaim, Verdict};
 use crate::announce::frames::{announcement, own_addresses, probe, question};
 use crate::announce::probe::{PROBE_INTERVAL, PROBES, Prober};
 use crate::announce::repeats::{Contact, Repeats};
@@ -33,6 +34,9 @@ const OWNER_PROBES: u32 = 2;
 /// Maximum delay of these probes, so that they need no wake-up of their own. A node with hundreds of VIPs probes continuously.
 const OWNER_PROBES_WAIT: Duration = Duration::from_millis(200);
 
+/// Minimum time between two requests for VIPs of this node.
+const OWN_VIP_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Frames to send, each on its interface.
 pub(super) type Frames = Vec<(InterfaceName, Frame)>;
 
@@ -53,6 +57,10 @@ pub(super) struct Announcer {
     /// Whether `free` has new entries since the last check.
     found_free: bool,
     resolver: Resolver,
+    /// The VIPs of this node that it has asked for lately, each with the time.
+    asked_own: BTreeMap<Vip, Instant>,
+    backlog: Backlog,
+    /// Frames that leave with the next poll. The schedule has counted them.
     out: Frames,
 }
 
@@ -69,6 +77,8 @@ impl Announcer {
             free: BTreeMap::new(),
             found_free: false,
             resolver: Resolver::new(OWNER_PROBES),
+            asked_own: BTreeMap::new(),
+            backlog: Backlog::default(),
             out: Vec::new(),
         }
     }
@@ -101,7 +111,9 @@ impl Announcer {
             if new_mac {
                 // Announce the node's own addresses first. Otherwise acknowledgements of peers go to the old MAC
                 // address.
-                self.out.extend(own_addresses(interface).into_iter().map(|frame| (name.clone(), frame)));
+                for frame in own_addresses(interface) {
+                    self.backlog.add_urgent(name, frame);
+                }
             }
             if new_mac || (interface.usable && !known.is_some_and(|known| known.usable)) {
                 self.schedule.repeat_on(now, name);
@@ -137,10 +149,20 @@ impl Announcer {
     /// Announces a VIP in one frame, if that delays no start. The node serves this many VIPs.
     pub fn remind(&mut self, now: Instant, interface: &InterfaceName, vip: Vip, served: usize) {
         let what = Announcement { iface: interface.clone(), vip, form: Form::Request };
-        let frame = self.port(interface, vip).map(|port| (interface.clone(), announcement(&what, &port)));
-        if self.spare_room(now, served) > 0 {
-            self.out.extend(frame);
+        let Some(frame) = self.port(interface, vip).map(|port| announcement(&what, &port)) else { return };
+        if self.spare_room(now, served) > 0 && self.quiet_room_on(now, interface) > 0 {
+            self.send(now, interface.clone(), frame);
         }
+    }
+
+    fn send(&mut self, now: Instant, interface: InterfaceName, frame: Frame) {
+        self.count(now, &interface, &frame);
+        self.out.push((interface, frame));
+    }
+
+    /// Sends a frame before all others, as soon as `announce.rate` allows.
+    pub fn send_urgently(&mut self, interface: &InterfaceName, frame: Frame) {
+        self.backlog.add_urgent(interface, frame);
     }
 
     /// The MAC addresses of the declared nodes. They use the virtual ones, too.
@@ -175,7 +197,12 @@ impl Announcer {
 
     /// This node answers for the VIP no longer.
     pub fn gave_up(&mut self, vip: Vip) {
-        self.macs.remove(&vip);
+        // A VRRP router with the same MAC address must not delay the next start of the VIP.
+        if let Some(mac) = self.macs.remove(&vip)
+            && self.foreign(vip).is_some_and(|claim| claim.mac == mac)
+        {
+            self.conflicts.withdrawn(vip);
+        }
         self.schedule.released(vip);
         self.repeats.released(vip);
         self.conflicts.released(vip);
@@ -209,7 +236,31 @@ impl Announcer {
     pub fn ask_host(&mut self, interface: &InterfaceName, address: Vip, macs: impl Iterator<Item = MacAddr>) {
         let Some(question) = self.interfaces.get(interface).and_then(|port| question(address, port)) else { return };
         let questions = macs.map(|mac| Frame { destination: mac, ..question });
-        self.out.extend(questions.map(|question| (interface.clone(), question)));
+        self.backlog.ask(interface, address, questions);
+    }
+
+    /// Whether a request of [`Self::ask_host`] is still waiting for room, or left after `since`.
+    pub fn asks_host_after(&self, address: Vip, since: Instant) -> bool {
+        self.backlog.asks_after(address, since)
+    }
+
+    /// Asks whether another host has a VIP that this node serves, as often as the node may defend the VIP.
+    pub fn ask_for_own_vip(&mut self, now: Instant, interface: &InterfaceName, vip: Vip) {
+        self.asked_own.retain(|_, at| now < *at + DEFEND_INTERVAL);
+        if self.asked_own.contains_key(&vip) || self.asked_own.values().any(|at| now < *at + OWN_VIP_INTERVAL) {
+            return;
+        }
+        self.asked_own.insert(vip, now);
+        let request = self.interfaces.get(interface).and_then(|port| question(vip, port));
+        self.backlog.ask(interface, vip, request.into_iter());
+    }
+
+    /// A VRRP router sends from the virtual MAC address of a served VIP, and so draws the VIP's traffic to its own port.
+    pub fn heard_vrrp_router(&mut self, now: Instant, interface: &InterfaceName, vip: Vip, mac: MacAddr) {
+        let claim = Claim { iface: interface.clone(), vip, mac, kind: ClaimKind::Announced };
+        // Peers use this MAC address too, but send no VRRP. So the claim counts like the reply to a probe.
+        let verdicts = self.conflicts.received(now, &claim, true, true);
+        self.follow(now, verdicts);
     }
 
     /// All frames that arrived before `now` have been processed. Only then does a missing answer count, because replies
@@ -272,7 +323,11 @@ impl Announcer {
             let is_for_host = frame.destination == self.interfaces.get(interface)?.mac;
             answer(&if is_for_host { Frame { destination: port.mac, ..*frame } } else { *frame }, &port, |_| true)
         });
-        self.out.extend(reply.map(|reply| (interface.clone(), reply)));
+        // A reply counts and never waits, because a flood of requests would keep it from the client that needs it.
+        if let Some(reply) = reply {
+            self.schedule.sent(now, interface);
+            self.out.push((interface.clone(), reply));
+        }
     }
 
     fn follow(&mut self, now: Instant, verdicts: Vec<Verdict>) {
@@ -303,29 +358,25 @@ impl Announcer {
         let verdicts = self.conflicts.poll(now);
         self.follow(now, verdicts);
         self.schedule.repeat(now, &self.repeats.poll(now));
-        // Replies leave at once, other frames within the rate limit, announcements first.
-        for (interface, _) in &self.out {
-            self.schedule.sent(now, interface);
-        }
+        self.out.extend(self.backlog.poll(now, &mut self.schedule));
         self.schedule.yield_to_probes(|| self.prober.delays_a_start());
         let due = self.schedule.poll(now);
         let room = self.schedule.room(now);
         for (interface, vip) in self.prober.poll(now, room) {
             if let Some(port) = self.interfaces.get(&interface) {
-                self.schedule.sent(now, &interface);
-                self.out.push((interface, probe(vip, port)));
+                self.send(now, interface, probe(vip, port));
             }
         }
-        if self.schedule.room(now) > 0 {
-            for (interface, vip) in self.resolver.poll(now) {
+        let room = self.schedule.room(now).min(self.schedule.quiet_room(now));
+        if room > 0 {
+            for (interface, vip) in self.resolver.poll(now, room) {
                 if let Some(port) = self.interfaces.get(&interface) {
                     let mut frame = question(vip, port).unwrap_or_else(|| probe(vip, port));
                     // A hypervisor may pass frames from a virtual address and drop those to it.
                     let expected = self.resolver.expected(vip).and_then(|it| it.macs.first()).map(|mac| MacAddr(*mac));
                     frame.destination =
                         expected.filter(|mac| self.virtual_macs.contains(mac)).unwrap_or(frame.destination);
-                    self.schedule.sent(now, &interface);
-                    self.out.push((interface, frame));
+                    self.send(now, interface, frame);
                 }
             }
         }
@@ -346,9 +397,24 @@ impl Announcer {
         if self.prober.delays_a_start() { 0 } else { self.schedule.spare_room(now, served) }
     }
 
-    /// Counts such frames towards the limit.
-    pub fn count(&mut self, now: Instant, frames: &Frames) {
-        frames.iter().for_each(|(interface, _)| self.schedule.sent(now, interface));
+    /// Number of ARP frames that the quiet limit of few VIPs still allows now on this interface.
+    pub fn quiet_room_on(&mut self, now: Instant, interface: &InterfaceName) -> usize {
+        self.schedule.quiet_room_on(now, interface)
+    }
+
+    /// Number of ARP frames that the quiet limit of few VIPs still allows now on each interface.
+    pub fn quiet_room(&mut self, now: Instant) -> usize {
+        self.schedule.quiet_room(now)
+    }
+
+    /// Maximum number of requests a second for one neighbour, if this number of nodes may ask it at the same time.
+    pub fn rate_per_neighbour(&self, nodes: usize) -> u32 {
+        u32::try_from(self.schedule.rate() / nodes.max(1)).unwrap_or(u32::MAX).max(1)
+    }
+
+    /// Counts a frame that the caller sends towards the limits.
+    pub fn count(&mut self, now: Instant, interface: &InterfaceName, frame: &Frame) {
+        self.schedule.sent_unasked(now, interface, frame);
     }
 
     /// Whether this node or a peer has the MAC address.
@@ -362,9 +428,12 @@ impl Announcer {
         let deadlines = [
             self.schedule.next_deadline(),
             self.conflicts.next_deadline(),
+            self.backlog.next_deadline(),
             self.repeats.next_deadline(),
             self.prober.next_deadline(has_room_at),
-            self.resolver.next_deadline().map(|due| (due + OWNER_PROBES_WAIT).max(has_room_at)),
+            self.resolver
+                .next_deadline()
+                .map(|due| (due + OWNER_PROBES_WAIT).max(has_room_at).max(self.schedule.has_quiet_room_at())),
         ];
         deadlines.into_iter().flatten().min().unwrap_or(Instant::NEVER)
     }

@@ -56,7 +56,7 @@ const MAX_ASKED: usize = 32;
 /// A locally administered MAC address that no host has.
 const NOBODY: MacAddr = MacAddr([0x02, 0x72, 0x76, 0x69, 0x70, 0x00]);
 
-/// How long an answer counts.
+/// How long an answer counts, and the interval between questions to a host that does not answer.
 const ALIVE: Duration = Duration::from_secs(1);
 
 /// The host of a node that left is off once it has not answered so many questions in a row. It had answered before, and a lost frame
@@ -76,6 +76,8 @@ pub(super) struct Connections {
     pub former_vips: FormerVips,
     /// Questions to the hosts of silent holders, by the address that was asked for.
     asked: BTreeMap<Vip, Question>,
+    /// The MAC address that each node's address last had on the wire. A host that is not listed is asked at all its MAC addresses.
+    host_macs: BTreeMap<Vip, MacAddr>,
     /// VIPs with connections at the last count.
     connected: (Instant, BTreeSet<Vip>),
     /// The result for the host.
@@ -111,8 +113,9 @@ struct Question {
     name: NodeName,
     /// The MAC addresses in the answers.
     answers: BTreeSet<MacAddr>,
-    /// Until then, a second answer is one to the question that reached no host. Later it may be one to the kernel's own question.
-    tests_network_until: Instant,
+    asked_at: Instant,
+    /// The question also went to [`NOBODY`].
+    tests_network: bool,
     /// The answers came from the network.
     is_forged: bool,
 }
@@ -299,7 +302,16 @@ impl Engine {
         let due = holders.filter(|(name, holder)| is_due(holder.alive_until) && is_silent(name));
         let due: Vec<(NodeName, Instant)> = due.map(|(name, holder)| (name.clone(), holder.alive_until)).collect();
         for (name, until) in due {
-            let question = self.connections.asked.values().find(|question| question.name == name);
+            let asked = self.connections.asked.iter().find(|(_, question)| question.name == name);
+            // The rate limit may have delayed the question.
+            if asked.is_some_and(|(address, question)| question.answers.is_empty() && self.awaits_host(now, *address)) {
+                if let Some(holder) = self.connections.holders.get_mut(&name) {
+                    holder.alive_until = now + ANSWER;
+                }
+                continue;
+            }
+            let question = asked.map(|(_, question)| question);
+            let is_old = question.is_some_and(|question| now >= question.asked_at + ALIVE);
             let is_forged = question.is_some_and(|question| question.is_forged);
             let is_dead = is_forged || question.is_some_and(|question| question.answers.is_empty());
             if self.protocol.has_left(&name) {
@@ -318,7 +330,9 @@ impl Engine {
                 self.connections.forget_holder(&name);
                 continue;
             }
-            if is_dead && !is_forged {
+            let is_last_chance =
+                patiences().any(|patience| now < heard_at + patience && heard_at + patience <= now + ANSWER);
+            if is_dead && !is_forged && (is_old || is_last_chance) {
                 self.ask_host(now, &name, false);
             }
             if let Some(holder) = self.connections.holders.get_mut(&name) {
@@ -326,6 +340,11 @@ impl Engine {
                 (holder.alive_until, holder.given_up) = (now + ANSWER, given_up.max(holder.given_up));
             }
         }
+    }
+
+    /// Whether a question for this address has not had its time for an answer yet.
+    fn awaits_host(&self, now: Instant, address: Vip) -> bool {
+        self.announcer.asks_host_after(address, now.before(ANSWER))
     }
 
     /// The connections of a node that left go on for as long as its host does.
@@ -351,25 +370,47 @@ impl Engine {
         let near = interfaces.find(|(_, it)| it.subnets.iter().any(|subnet| subnet.contains(&address.address())));
         let Some(interface) = near.map(|(interface, _)| interface.clone()) else { return false };
         let record = self.protocol.record_of(name);
-        let macs = record.into_iter().flat_map(|record| record.macs.iter().take(MAX_ASKED).map(|mac| MacAddr(*mac)));
-        self.announcer.ask_host(&interface, address, macs.chain(is_first.then_some(NOBODY)));
-        let tests_network_until = if is_first { now + ANSWER } else { now };
-        let question = Question { name: name.clone(), answers: BTreeSet::new(), tests_network_until, is_forged: false };
+        let mut macs: Vec<MacAddr> =
+            record.into_iter().flat_map(|record| &record.macs).map(|mac| MacAddr(*mac)).collect();
+        if let Some(known) = self.connections.host_macs.get(&address)
+            && macs.contains(known)
+        {
+            macs = vec![*known];
+        }
+        self.announcer.ask_host(
+            &interface,
+            address,
+            macs.into_iter().take(MAX_ASKED).chain(is_first.then_some(NOBODY)),
+        );
+        let question = Question {
+            name: name.clone(),
+            answers: BTreeSet::new(),
+            asked_at: now,
+            tests_network: is_first,
+            is_forged: false,
+        };
         self.connections.asked.insert(address, question);
         true
     }
 
     /// A frame came in. If it is the answer of a silent holder's host, the connections go on there.
-    pub(super) fn note_host(&mut self, now: Instant, interface: &InterfaceName, bytes: &[u8]) {
-        if self.connections.asked.is_empty() {
-            return;
+    pub(super) fn note_host(&mut self, now: Instant, interface: &InterfaceName, frame: &Frame) {
+        let Some(claim) = Claim::of(interface, frame) else { return };
+        let address = claim.vip.address();
+        let is_node =
+            self.newest().is_some_and(|newest| newest.desired.nodes.values().any(|node| node.address.ip() == address));
+        // Linux also uses an address in ARP on its other segments, where it has other MAC addresses.
+        if is_node && self.eligibility.links.interfaces().get(interface).is_some_and(|port| port.reaches(address)) {
+            self.connections.host_macs.insert(claim.vip, claim.mac);
         }
-        let Some(claim) = Frame::parse(bytes).ok().and_then(|frame| Claim::of(interface, &frame)) else { return };
+        let was_just_sent = self.awaits_host(now, claim.vip);
         let Some(question) = self.connections.asked.get_mut(&claim.vip) else { return };
         if claim.kind != ClaimKind::Answered {
             return;
         }
-        question.is_forged |= !question.answers.insert(claim.mac) && now < question.tests_network_until;
+        // A later second answer may be one to the kernel's own question.
+        let is_prompt = now < question.asked_at + ANSWER || was_just_sent;
+        question.is_forged |= !question.answers.insert(claim.mac) && question.tests_network && is_prompt;
         if let Some(holder) = self.connections.holders.get_mut(&question.name) {
             (holder.alive_until, holder.missed) = if question.is_forged { (now, None) } else { (now + ALIVE, Some(0)) };
         }

@@ -19,7 +19,7 @@ use crate::note::{Note, Reason};
 use crate::time::Instant;
 use crate::vip::Vip;
 
-/// The shortest and the longest interval between two requests. It grows with the time since the first one.
+/// The shortest and the longest interval between two requests. It doubles with each request.
 const INTERVAL: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 
 /// How long an answer counts.
@@ -68,8 +68,21 @@ impl Engine {
         self.gateway.is_awaited.then(|| Note::new(Reason::NoGateway, message))
     }
 
-    /// The requests of this step.
-    pub(super) fn ask_gateways(&mut self, now: Instant) -> Frames {
+    /// Whether the last answer on an interface is recent enough for all decisions, so that another request would tell nothing.
+    fn has_recent_answer(&self, now: Instant, series_began: Instant, interface: &InterfaceName) -> bool {
+        let Some(answered_at) = self.gateway.answered_at.get(interface).copied() else { return false };
+        answered_at >= series_began
+            && Some(answered_at) >= self.protocol.overdue_since(now)
+            && now < answered_at + INTERVAL.1 / 2
+    }
+
+    /// The start of the present series of requests. A gateway that has answered is not asked again at once.
+    pub(super) fn asks_gateways_since(&self) -> Instant {
+        self.gateway.series.map_or(Instant::NEVER, |(since, _)| since)
+    }
+
+    /// Hands the requests of this step to the announcer.
+    pub(super) fn ask_gateways(&mut self, now: Instant) {
         let protocol = &self.protocol;
         let may_be_alone = || {
             let is_pair = self.tie_breaker() == TieBreaker::Gateway && protocol.partner().is_some();
@@ -78,20 +91,24 @@ impl Engine {
         if !(self.gateway.is_awaited || self.paths.is_doubtful() || protocol.doubts(now) || may_be_alone()) {
             self.gateway.series = None;
             self.timers.set(Timer::Gateway, Instant::NEVER);
-            return Frames::new();
+            return;
         }
         let (since, due) = *self.gateway.series.get_or_insert((now, now));
         if now < due {
-            return Frames::new();
+            return;
         }
-        let next = now + (now.since(since) / 4).clamp(INTERVAL.0, INTERVAL.1);
+        let next = now + (now.since(since) + INTERVAL.0).min(INTERVAL.1);
         self.gateway.series = Some((since, next));
         self.timers.set(Timer::Gateway, next);
         let ports = self.eligibility.links.interfaces();
         let ask = |(name, gateway, own): (&InterfaceName, IpAddr, IpAddr)| {
             Some((name.clone(), request(own, gateway, None, ports.get(name).filter(|port| port.usable)?)?))
         };
-        self.gateways().filter_map(ask).collect()
+        let unanswered = self.gateways().filter(|(name, ..)| !self.has_recent_answer(now, since, name));
+        let frames: Frames = unanswered.filter_map(ask).collect();
+        for (interface, frame) in frames {
+            self.announcer.send_urgently(&interface, frame);
+        }
     }
 
     /// A neighbour has asked or answered.

@@ -132,6 +132,7 @@ use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 use crate::wire::frame::Frame;
+use crate::wire::vrrp;
 
 /// Delay before an overdue deadline is checked again, so that the event loop cannot spin.
 const OVERDUE: Duration = Duration::from_millis(1);
@@ -384,6 +385,7 @@ impl Engine {
         self.choose_routes();
         self.choose_macs(now);
         self.choose_probes(now);
+        self.look_for_rivals(now);
         self.tend_ticket(now, &mut actions);
         self.update_record(now);
         self.send(now, &mut actions);
@@ -394,9 +396,9 @@ impl Engine {
     }
 
     fn transmit(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        self.ask_gateways(now);
         let mut frames = self.announcer.poll(now);
         frames.extend(self.ask_neighbours(now));
-        frames.extend(self.ask_gateways(now));
         if !frames.is_empty() {
             actions.push(Action::Transmit(frames.into_iter().map(|(name, frame)| (name, frame.to_bytes())).collect()));
         }
@@ -563,8 +565,13 @@ impl Engine {
     }
 
     fn receive_frame(&mut self, now: Instant, interface: &InterfaceName, bytes: &[u8]) {
-        self.note_host(now, interface, bytes);
+        if let Some(mac) = vrrp::advertiser(bytes)
+            && let Some(vip) = self.macs.served_with(interface, mac)
+        {
+            return self.announcer.heard_vrrp_router(now, interface, vip, mac);
+        }
         let Ok(frame) = Frame::parse(bytes) else { return };
+        self.note_host(now, interface, &frame);
         self.hear_neighbour(now, interface, &frame);
         let claimed = Claim::of(interface, &frame).map(|claim| claim.vip).filter(|vip| self.is_vip_on(interface, *vip));
         let vips = &self.vips;

@@ -13,16 +13,18 @@ use super::announcer::Frames;
 use super::event::LocalInterface;
 use super::timer::Timer;
 use crate::announce::frames::{Exchange, announcement, echo, request};
-use crate::announce::requests::{Due, Requests};
+use crate::announce::request_queues::RequestQueues;
+use crate::announce::requests::Due;
 use crate::announce::router_check::{RouterChecks, Try};
 use crate::announce::schedule::{Announcement, Form};
-use crate::announce::users::Users;
+use crate::announce::users::{Pair, Users};
 use crate::manifest::desired::Pool;
 use crate::membership::view::ViewId;
 use crate::name::{InterfaceName, NodeName};
 use crate::placement::interface_for;
 use crate::time::Instant;
 use crate::vip::Vip;
+use crate::wire::ethernet::MacAddr;
 use crate::wire::extension::Kind;
 use crate::wire::frame::{Body, Frame};
 use crate::wire::level::Level;
@@ -34,6 +36,9 @@ const REQUESTS_AT_ONCE: usize = 64;
 const MORE: Duration = Duration::from_millis(2);
 const NO_ROOM: Duration = Duration::from_millis(20);
 
+/// Maximum number of ARP frames in one try of a router check.
+const FRAMES_OF_A_TRY: usize = 3;
+
 /// Delay after a new view until the node names all users of its VIPs again, and the interval from then on.
 const TELL_ALL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
 
@@ -44,7 +49,7 @@ pub(super) struct Neighbours {
     pub routers: BTreeMap<InterfaceName, BTreeSet<IpAddr>>,
     pub checks: RouterChecks,
     users: Users,
-    requests: Requests,
+    requests: RequestQueues,
     /// VIPs that were announced and whose neighbours are not looked up yet.
     announced: VecDeque<Vip>,
     /// The message that heartbeats carry, and until when.
@@ -123,43 +128,68 @@ impl Engine {
             self.find_neighbours(now, vip);
         }
         let is_due = now >= self.neighbours.next_deadline();
-        let (mut frames, mut room) =
-            (Vec::new(), if is_due { self.announcer.spare_room(now, self.vips.count()) } else { 0 });
-        let pause = if room == 0 { NO_ROOM } else { MORE };
-        if let Some(one) = (room > 0).then(|| self.neighbours.checks.poll(now)).flatten() {
-            frames.extend(self.try_router(one));
-            room = room.saturating_sub(frames.len());
+        let room = if is_due { self.announcer.spare_room(now, self.vips.count()) } else { 0 };
+        let mut frames = Frames::new();
+        if room > 0 {
+            frames = self.requests_to_send(now, room.min(REQUESTS_AT_ONCE));
         }
-        for _ in 0..room.min(REQUESTS_AT_ONCE) {
-            match self.neighbours.requests.poll(now) {
-                Some(Due::Request((vip, neighbour), mac)) => frames.extend(
-                    self.port_of(vip)
-                        .and_then(|(name, port)| Some((name.clone(), request(vip.address(), neighbour, mac, &port)?))),
-                ),
-                Some(Due::Unanswered(pair)) => self.neighbours.users.forget(pair),
-                None => break,
+        if room > frames.len()
+            && self.announcer.quiet_room(now) >= FRAMES_OF_A_TRY
+            && let Some(one) = self.neighbours.checks.poll(now)
+        {
+            for (interface, frame) in self.try_router(one) {
+                self.announcer.count(now, &interface, &frame);
+                frames.push((interface, frame));
             }
         }
-        self.announcer.count(now, &frames);
+        let is_blocked = frames.is_empty() && self.neighbours.announced.is_empty();
+        let pause = if is_blocked { NO_ROOM } else { MORE };
         self.neighbours.checks.forget_ended(now);
         let due = self.neighbours.next_deadline();
         self.timers.set(Timer::Neighbours, if due > now { due } else { now + pause });
         frames
     }
 
-    fn find_neighbours(&mut self, now: Instant, vip: Vip) {
-        if self.port_of(vip).is_none() {
-            return;
+    /// The requests that are due and within all limits, `room` at most.
+    fn requests_to_send(&mut self, now: Instant, room: usize) -> Frames {
+        let rate = self.announcer.rate_per_neighbour(self.protocol.peers().count() + 1);
+        let mut frames = Frames::new();
+        for _ in 0..room {
+            match self.neighbours.requests.poll(now, rate, |interface| self.announcer.quiet_room_on(now, interface)) {
+                Some(Due::Request((vip, neighbour), mac)) => {
+                    let Some((interface, port)) = self.port_of(vip) else { continue };
+                    let Some(frame) = request(vip.address(), neighbour, mac, &port) else { continue };
+                    let interface = interface.clone();
+                    self.announcer.count(now, &interface, &frame);
+                    frames.push((interface, frame));
+                }
+                Some(Due::Unanswered(pair)) => self.neighbours.users.forget(pair),
+                None => break,
+            }
         }
+        frames
+    }
+
+    /// Asks one neighbour from a VIP, if this node has announced the VIP.
+    fn ask_neighbour(&mut self, now: Instant, pair @ (vip, neighbour): Pair, mac: MacAddr) {
+        let Some(interface) = self.port_of(vip).map(|(name, _)| name.clone()) else { return };
+        let is_router = self.routers_of(vip).contains(&neighbour);
+        self.neighbours.requests.queue(&interface, vip, is_router).ask(now, pair, Some(mac));
+    }
+
+    fn find_neighbours(&mut self, now: Instant, vip: Vip) {
+        let Some(interface) = self.port_of(vip).map(|(name, _)| name.clone()) else { return };
         let routers = self.routers_of(vip);
         let own = (!routers.is_empty()).then(|| self.check_source(vip)).flatten();
         let Neighbours { users, requests, checks, .. } = &mut self.neighbours;
-        for router in routers {
+        for &router in &routers {
             // Other hosts with an entry for the VIP learn from a broadcast, too.
-            requests.ask(now, (vip, router), None);
+            requests.queue(&interface, vip, true).ask(now, (vip, router), None);
             own.into_iter().for_each(|own| checks.begin(now, (vip, router), own));
         }
-        users.of(vip).for_each(|(user, mac)| requests.ask(now, (vip, user), Some(mac)));
+        for (user, mac) in users.of(vip) {
+            requests.queue(&interface, vip, routers.contains(&user)).ask(now, (vip, user), Some(mac));
+        }
     }
 
     fn try_router(&mut self, Try { pair: (vip, router), own, mac, corrects }: Try) -> Frames {
@@ -209,7 +239,7 @@ impl Engine {
             // The kernel asked from the VIP, and so gave the neighbour the host's own MAC address instead of the virtual one.
             if !self.neighbours.requests.answered((vip, sender)) && is_for_host && self.macs.on_host.vips.contains(&vip)
             {
-                self.neighbours.requests.ask(now, (vip, sender), Some(mac));
+                self.ask_neighbour(now, (vip, sender), mac);
             }
         } else if !is_node {
             self.neighbours.users.saw(now, (vip, sender), mac, self.vips.serves(vip));
@@ -219,9 +249,7 @@ impl Engine {
     /// Reads a peer's message. A user of this node's VIP that comes late gets its request now.
     pub(super) fn learn_users(&mut self, now: Instant, content: &[u8]) {
         for (pair, mac) in self.neighbours.users.receive(now, content, |vip| self.fence.guarded.contains(&vip)) {
-            if self.has_announced(pair.0) {
-                self.neighbours.requests.ask(now, pair, Some(mac));
-            }
+            self.ask_neighbour(now, pair, mac);
         }
     }
 

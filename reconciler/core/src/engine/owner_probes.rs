@@ -1,7 +1,7 @@
 //! Checks on the network whether the owners of VIPs really answer. The first backup of each VIP does this.
 //!
 //! In: owners and backups, their hardware addresses. Out: VIPs that this node probes, and owners that do not answer.
-//! Not here: the probes themselves (`announce::resolve`). No decision depends on the result, which only appears in the
+//! Not here: the probes themselves (`announce::resolve`). No placement depends on the result, which appears in the
 //! node's record.
 
 use std::collections::BTreeMap;
@@ -13,12 +13,19 @@ use crate::announce::resolve::{Contradiction, Expected};
 use crate::name::NodeName;
 use crate::time::Instant;
 use crate::vip::Vip;
+use crate::wire::ethernet::MacAddr;
 
 /// Delay after a change before the probes are chosen anew, once for all changes in between.
 const DELAY: Duration = Duration::from_secs(1);
 
 /// Maximum number of contradictions in a record.
 const MAX_CONTRADICTED: usize = 32;
+
+/// Whether a finding of [`Engine::describe`] says that a foreign host answered. Records of all releases carry only this text.
+fn names_foreign_host(finding: &str) -> bool {
+    let Some(before) = finding.strip_suffix(" answered") else { return false };
+    before.rsplit(' ').next().and_then(MacAddr::parse).is_some()
+}
 
 impl Engine {
     pub(super) fn choose_probes_soon(&mut self, now: Instant) {
@@ -33,6 +40,21 @@ impl Engine {
         self.timers.set(Timer::OwnerProbes, Instant::NEVER);
         let wanted = self.wanted_probes().unwrap_or_default();
         self.announcer.probe_owners(now, wanted);
+    }
+
+    /// Asks for the VIPs of this node for which a foreign host answered a peer. The host may never announce them.
+    /// Its replies are unicast, so the owner has to ask before it can defend the VIP and record the conflict.
+    pub(super) fn look_for_rivals(&mut self, now: Instant) {
+        let peers = self.protocol.peers().filter(|name| self.protocol.hears(now, name));
+        for record in peers.filter_map(|name| self.protocol.record_of(name)) {
+            for (vip, finding) in &record.contradicted {
+                if let Some(serving) = self.vips.get(*vip)
+                    && names_foreign_host(finding)
+                {
+                    self.announcer.ask_for_own_vip(now, &serving.attachment.interface, *vip);
+                }
+            }
+        }
     }
 
     /// Without a lease the node probes nothing, because an isolated node would find every owner silent.
@@ -71,7 +93,8 @@ impl Engine {
     }
 
     /// VIPs of other owners for which another host or no host answers, and those that another program added to this
-    /// host. An address on `lo` is normal: real servers behind a load balancer have it there. Also own VIPs whose router lags.
+    /// host. An address on `lo` is normal: real servers behind a load balancer have it there. Also own VIPs whose router lags,
+    /// or whose virtual MAC address a VRRP router uses.
     pub(super) fn contradicted(&self) -> BTreeMap<Vip, String> {
         let is_of_others = |vip: &Vip| self.owner(*vip).is_some_and(|owner| owner != self.protocol.me());
         let interfaces = self.eligibility.links.interfaces();
@@ -80,7 +103,10 @@ impl Engine {
         let here = here.map(|vip| (vip, "has the address as well, and not by rendezvip".to_owned()));
         let found = self.announcer.contradictions();
         let found = found.map(|(vip, what)| (vip, format!("asked for it on the wire: {}", self.describe(vip, what))));
-        here.chain(self.lagging_routers()).chain(found).take(MAX_CONTRADICTED).collect()
+        let shared = self.announcer.foreigners().filter(|(_, claim)| self.macs.on_host.held.contains(&claim.mac));
+        let shared =
+            shared.map(|(vip, claim)| (vip, format!("serves it, but a VRRP router also sends from {}", claim.mac)));
+        here.chain(shared).chain(self.lagging_routers()).chain(found).take(MAX_CONTRADICTED).collect()
     }
 
     fn describe(&self, vip: Vip, contradiction: Contradiction) -> String {

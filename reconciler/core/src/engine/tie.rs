@@ -164,7 +164,7 @@ impl Engine {
                 || !protocol.own_eligibility().failing.is_subset(&known.failing)
         });
         let (own, all) = (self.vips.count(), self.declared().map_or(0, Desired::vips));
-        let since = now.before(protocol.timing().lease);
+        let since = now.before(protocol.timing().lease).min(self.asks_gateways_since());
         if is_worse || (own == 0 && self.has_failing_checks()) {
             Bid::Late
         } else if protocol.lease().is_some() && self.reaches_gateway(now, since, None) == Some(false) {

@@ -47,6 +47,13 @@ pub(super) struct OwnMacs {
     reminded: (Option<Place>, Instant),
 }
 
+impl OwnMacs {
+    /// The first VIP that this node serves with this MAC address on this interface.
+    pub fn served_with(&self, interface: &InterfaceName, mac: MacAddr) -> Option<Vip> {
+        self.held.get(&(interface.clone(), mac)).copied()
+    }
+}
+
 impl Engine {
     pub(super) fn choose_macs(&mut self, now: Instant) {
         self.note_declared_macs(now);

@@ -1,4 +1,6 @@
 //! Two simulated clients that are harder to keep than one which follows every announcement. Both have entries only during a trial.
+//!
+//! In: claims on a segment. Out: the entries of each client. Not here: the verdict on them (`world::verdict`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -13,3 +13,4 @@ pub mod level;
 pub mod ndp;
 pub mod seal;
 pub mod version;
+pub mod vrrp;

@@ -4,9 +4,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use rendezvip_agent::segment::next_hop;
+use rendezvip_core::manifest::check::NextHop;
 use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_lab::frame::{Asker, question};
 use rendezvip_lab::link::mac_text;
 use rendezvip_lab::namespace::Host;
+use rendezvip_lab::segment::Segment;
 use rendezvip_lab::stage::Stage;
 
 use crate::handover::connections::moved_to;
@@ -118,5 +122,75 @@ fn status_names_a_router_that_stays() {
         assert!(has(&["the router fd99::60 sends to edge-b", "had no answer for at most"]), "{}", history());
         let cleared = stage.cluster.wait_status("edge-c", PATIENCE, |status| lagging(status).is_empty());
         assert!(cleared.is_some(), "{:?}", stage.cluster.status("edge-c"));
+    });
+}
+
+/// Adds rules for the frames that a node sends to this port of the switch.
+fn inspect(segment: &Segment, port: &str, rules: &str) {
+    let chain = format!("chain port {{ type filter hook ingress device {port} priority 0 ; {rules} ; }}");
+    run(segment.switch(), &format!("nft add table netdev test {{ {chain} ; }}"));
+}
+
+/// The owner of a VIP with twenty clients dies, and the switch counts the successor's ARP frames above its limit.
+#[test]
+fn takeover_passes_arp_inspection() {
+    in_a_patient_lab(|| {
+        let stage = &mut prepared("  failback: {after: 1s}\n");
+        start_up(stage);
+        // The kernel's replies to the bystander alone would exceed the limit.
+        stage.bystander.pause(true);
+        for host in 1..=20 {
+            let client = Asker { mac: [2, 0, 0, 0, 7, host], address: [10, 99, 7, host].into() };
+            stage.bystander.send(&question(client, VIPS[0].parse().unwrap(), None).unwrap()).unwrap();
+        }
+        let rules =
+            "ether type arp limit rate over 15/second burst 15 packets counter ; arp daddr ip 10.99.7.20 counter";
+        inspect(&stage.cluster.segment, "lan-11", rules);
+        stage.cluster.segment.power_off("edge-a").unwrap();
+        let counted = || run(stage.cluster.segment.switch(), "nft list table netdev test");
+        let has_asked_all = || !counted().contains("10.99.7.20 counter packets 0 ");
+        assert!(within(PATIENCE, has_asked_all), "{}", stage.logs());
+        assert!(counted().contains("packets counter packets 0 "), "{}", counted());
+    });
+}
+
+/// A gateway that tests its address after a restart takes each broadcast from 0.0.0.0 for a conflict.
+#[test]
+fn next_hop_check_broadcasts_once() {
+    in_a_patient_lab(|| {
+        let segment = Segment::new(&["edge-a", "edge-b"], false).unwrap();
+        let [node, gateway] = ["edge-a", "edge-b"].map(|name| segment.node(name).host());
+        run(node, "ip -4 address flush dev eth0");
+        inspect(&segment, "lan-10", "ether daddr ff:ff:ff:ff:ff:ff arp saddr ip 0.0.0.0 counter");
+        let passes = || {
+            let hop = NextHop::On([10, 99, 0, 11].into(), "eth0".parse().unwrap());
+            node.run(move || next_hop::ask(&hop, Duration::from_secs(2), None)).is_ok()
+        };
+        assert!(passes() && passes());
+        run(gateway, "ip -4 address flush dev eth0");
+        assert!(!passes());
+        run(gateway, "ip address add 10.99.0.11/16 dev eth0");
+        assert!(passes());
+        let counted = run(segment.switch(), "nft list table netdev test");
+        assert!(counted.contains("counter packets 1 "), "{counted}");
+    });
+}
+
+/// The host adds the VIP without an announcement. Only the node that probes the owner gets its replies.
+#[test]
+fn owner_records_a_silent_rival() {
+    in_a_patient_lab(|| {
+        let stage = &mut prepared("  failback: {after: 1s}\n");
+        let rival = Host::new("rival").unwrap();
+        plug(&stage.cluster.segment, &rival, "eth0", 60);
+        run(&rival, "ip address add 10.99.0.60/16 dev eth0");
+        run(&rival, "sysctl -qw net.ipv4.conf.eth0.arp_announce=2");
+        start_up(stage);
+        run(&rival, &format!("ip address add {}/32 dev eth0", VIPS[0]));
+        // A move brings the next probe forward.
+        stage.command("edge-a", &["drain"]).unwrap();
+        let history = || stage.command("edge-b", &["history"]).unwrap();
+        let claimed = format!("a foreign host claims {}", VIPS[0]);
+        assert!(within(PATIENCE, || history().contains(&claimed)), "{}\n{}", history(), stage.logs());
     });
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use nix::net::if_::if_nametoindex;
 use rendezvip_agent::host::nft::Fence;
 use rendezvip_agent::segment::packet::PacketSocket;
-use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_core::status::snapshot::{Snapshot, VipState};
 use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_lab::connections::{OpenConnections, serve};
 use rendezvip_lab::stage::Stage;
@@ -118,5 +118,44 @@ fn status_names_a_dropped_address() {
         };
         let status = stage.cluster.wait_status("edge-c", PATIENCE, names_it);
         assert!(status.is_some(), "{:?}\n{}", stage.cluster.status("edge-c"), stage.logs());
+    });
+}
+
+/// With `arp_notify`, the kernel announces each address when the MAC address is set, as it does after a bond's failover.
+#[test]
+fn kernel_never_announces_its_own_address() {
+    in_a_patient_lab(|| {
+        let stage = &mut started();
+        let own = MacAddr(stage.mac("edge-a"));
+        let announces =
+            |address: &str| format!("ether saddr {own} arp saddr ip {address} arp daddr ip {address} counter");
+        on_port(stage, "lan-10", "ingress", &[announces("10.99.0.10"), announces(VIPS[0])].join(" ; "));
+        let host = stage.cluster.segment.node("edge-a").host();
+        run(host, "sysctl -qw net.ipv4.conf.eth0.arp_notify=1");
+        run(host, &format!("ip link set eth0 address {own}"));
+        let counted = || run(stage.cluster.segment.switch(), "nft list table netdev test");
+        assert!(within(PATIENCE, || counted().contains("10.99.0.10 counter packets 1 ")), "{}", counted());
+        assert!(counted().contains(&format!("{} counter packets 0 ", VIPS[0])), "{}", counted());
+    });
+}
+
+/// The router has another IP address, so only its advertisements show the conflict.
+#[test]
+fn vrrp_router_with_the_address_is_reported() {
+    in_a_patient_lab(|| {
+        let stage = &mut started();
+        let ethernet = [&[0x01, 0x00, 0x5e, 0, 0, 0x12][..], &MacAddr::parse(MAC).unwrap().0, &[0x08, 0x00]].concat();
+        let ip = [0x45, 0xc0, 0, 40, 0, 1, 0, 0, 255, 112, 0xcf, 0xe2, 10, 99, 0, 77, 224, 0, 0, 18];
+        let vrrp = [0x21, 0x33, 100, 1, 0, 1, 0x70, 0x19, 10, 99, 0, 78, 0, 0, 0, 0, 0, 0, 0, 0];
+        let is_reported = || {
+            stage.bystander.send(&[&ethernet[..], &ip, &vrrp].concat()).unwrap();
+            stage
+                .cluster
+                .status("edge-a")
+                .is_ok_and(|status| status.vips.iter().any(|vip| vip.state == VipState::Conflict))
+        };
+        assert!(within(PATIENCE, is_reported), "{}", stage.logs());
+        let history = || stage.command("edge-a", &["history"]).unwrap();
+        assert!(within(PATIENCE, || history().contains(&format!("{MAC} claims it"))), "{}", history());
     });
 }
