@@ -139,8 +139,12 @@ fn answer(segment: &Segment, folder: &Path, started: &mut BTreeMap<PathBuf, Chil
     }
 }
 
-/// Whether all programs are installed that an example calls.
+/// Whether all programs are installed that an example calls, and the kernel permits its commands.
 fn can_run(example: &Example) -> bool {
+    if example.input.contains("kernel.hostname") && privileges::is_user_namespace() {
+        privileges::skip("the kernel denies writing kernel.hostname");
+        return false;
+    }
     let words: BTreeSet<&str> = example.input.split([' ', '\n', '\'']).collect();
     let packages = [("iproute2", "ip"), ("openssl", "openssl"), ("procps", "pkill"), ("procps", "sysctl")];
     let called = packages.into_iter().filter(|(_, program)| words.contains(program));
