@@ -45,6 +45,7 @@ class Cluster:
 
     def __init__(self, network: int, kinds: list[str], spec: dict, failback: object) -> None:
         self.network = network
+        self.has_default_timing = "failover" not in spec
         self.pools = {kind: addresses(network, 100 + number) for number, kind in enumerate(kinds)}
         self.kind_of = {vip: kind for kind, vips in self.pools.items() for vip in vips}
         self.keepalived_vip = addresses(network, 200)[0]

@@ -1,6 +1,7 @@
 """Events of a hypervisor. Node a is a Debian guest with systemd and the package, and the other nodes are namespaces of the host.
 
-These cases run in real time, so they need an idle host. An emulated guest is slow, and the cluster has a long heartbeat for it.
+These cases run in real time, so they need an idle host and an optimised binary.
+An emulated guest is slow, and the cluster has a long heartbeat for it.
 """
 
 import subprocess
@@ -50,7 +51,8 @@ class GuestCluster(Cluster):
     def return_vips(self) -> None:
         """Gives the VIPs back to the guest, even if earlier events have made the cluster wary of it."""
         def has_returned() -> bool:
-            self.guest.run("rendezvip resume")
+            # The daemon may still be starting.
+            self.guest.run("rendezvip resume || true")
             return set(self.watcher.owners(self.reply_time).values()) == {"a"}
 
         if not wait_until(has_returned, 300, 5):
@@ -65,7 +67,8 @@ def pause(cluster: GuestCluster) -> None:
     ip("client", "neighbour flush all")
     time.sleep(5)
     # The client repeats its request once a second.
-    cluster.judge("paused", FAILOVER_MS + 1000, "b")
+    flows = cluster.judge("paused", FAILOVER_MS + 1000, "b")
+    cluster.expect(max(flow.outage_ms for flow in flows) > HEARTBEAT_MS / 2, "the guest had lost the VIPs before its pause")
     cluster.guest.qmp("cont")
     time.sleep(8)
     cluster.judge("woken", UNDISTURBED_MS, "b")
@@ -84,6 +87,8 @@ def snapshot(cluster: GuestCluster) -> None:
     cluster.guest.snapshot("loadvm")
     time.sleep(10)
     cluster.judge("reverted", UNDISTURBED_MS, None)
+    restarts = cluster.guest.run("systemctl show --value --property NRestarts rendezvip | cat").strip()
+    cluster.expect(restarts == "0", "systemd had to restart the daemon")
     # A real guest gets the time from its hypervisor or by NTP.
     cluster.guest.run(f"date --set @{time.time()}")
 

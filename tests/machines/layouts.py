@@ -1,6 +1,7 @@
 """The ways in which servers are connected: VLANs, bonds, bridges and Open vSwitch."""
 
 import json
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -76,6 +77,11 @@ class Layout:
             lines = [f"vlan add dev {trunk} vid {number}\n" for trunk in trunks for number in self.networks]
             lines += [f"vlan add dev {port(host)} vid {self.vip_network} pvid untagged\n" for host in ("client", "watcher")]
             run("switches", "bridge -batch -", "".join(lines))
+        # Duplicate address detection takes two seconds, and LACP may take several more.
+        time.sleep(3)
+        if self.is_lacp or self.open_vswitch:
+            for node in NODES:
+                wait_for_link(node, self.vip_network)
 
     def connect(self, node: str) -> list[str]:
         """Connects a node's cards, and returns its ports on the switches."""
@@ -103,6 +109,8 @@ class Layout:
         ip(node, *(f"link add link {parent} name {self.device(number)} type vlan id {number}" for number in self.networks))
 
     def start_open_vswitch(self, node: str) -> None:
+        # Open vSwitch 3.1 starts no handler thread if it runs in the first seconds after the boot.
+        time.sleep(max(0, 11 - time.monotonic()))
         directory = Path(f"ovs-{node}").absolute()
         directory.mkdir()
         ports = ""
@@ -112,8 +120,16 @@ class Layout:
             export OVS_RUNDIR={directory} OVS_DBDIR={directory} OVS_LOGDIR={directory}
             ovsdb-tool create
             ovsdb-server --remote=punix:{directory}/db.sock --detach
-            ovs-vswitchd --detach
+            ovs-vswitchd --detach --log-file={directory}.log
+            ovs-vsctl set Open_vSwitch . other_config:max-revalidator=100
             ovs-vsctl add-br br0 -- add-port br0 {self.uplink}{ports}""")
+
+
+def wait_for_link(node: str, number: int) -> None:
+    watcher = network.addresses(number, network.HOSTS["watcher"])[0]
+    if not network.wait_until(lambda: "1 packets received" in run(node, f"busybox ping -c 1 -W 1 {watcher}", check=False), 30):
+        logs = "".join(log.read_text() for log in Path().glob(f"*-{node}.log"))
+        raise network.Failure(f"the link of {node} does not come up:\n{run(node, 'ip -statistics address')}{logs}")
 
 
 def active_port(node: str) -> str:

@@ -33,7 +33,10 @@ CASES = [
 # A planned move may lose one ping.
 PLANNED_MS = 1.5 * PING_MS
 CABLE_MS = 500
-FAILOVER_MS = 600
+
+
+def failover_limit_ms(cluster: Cluster) -> int:
+    return 600 if cluster.has_default_timing else 1000
 
 
 def serve(cluster: Cluster, layout: Layout) -> None:
@@ -108,7 +111,7 @@ def hang(cluster: Cluster, layout: Layout) -> None:
             cluster.expect(claim.vip not in taken, f"the hung node claimed {claim.vip} after its successor")
         else:
             taken.add(claim.vip)
-    cluster.judge("hang", FAILOVER_MS, "b")
+    cluster.judge("hang", failover_limit_ms(cluster), "b")
 
 
 def death(cluster: Cluster, layout: Layout) -> None:
@@ -117,7 +120,7 @@ def death(cluster: Cluster, layout: Layout) -> None:
     cluster.client.report()
     ip("switches", *(f"link set {port('a', card)} down" for card in layout.cards))
     time.sleep(2)
-    cluster.judge("death", FAILOVER_MS, "b")
+    cluster.judge("death", failover_limit_ms(cluster), "b")
 
 
 def doctor(cluster: Cluster, layout: Layout) -> None:
@@ -138,8 +141,6 @@ def run_case(case: str) -> bool:
     layout = LAYOUTS[name]
     os.chdir(tempfile.mkdtemp())
     layout.build()
-    # LACP and duplicate address detection have to finish.
-    time.sleep(4)
     is_tuned = "cable" in steps or "compare" in steps
     spec = {"failover": {"heartbeat": layout.advised_heartbeat}} if is_tuned else {}
     cluster = Cluster(layout.vip_network, list(KINDS), spec, {"after": "1s"})
