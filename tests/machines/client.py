@@ -4,7 +4,7 @@ import json
 import subprocess
 from typing import NamedTuple
 
-from network import inside, ip, sysctl
+from network import inside, ip
 
 
 class Flow(NamedTuple):
@@ -20,7 +20,6 @@ class Flow(NamedTuple):
 
 class Client:
     def __init__(self) -> None:
-        sysctl("client", "ipv4/ping_group_range", "0 0")
         with inside("client"):
             self.process = subprocess.Popen(["probe", "client"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 

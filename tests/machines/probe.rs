@@ -1,22 +1,17 @@
 //! The client and the service of the test bed. Python would be too slow for them in an emulated machine.
 //!
 //! ```text
-//! probe serve LETTER   sends the letter on each new connection, then echoes
+//! probe serve LETTER   sends the letter on each new connection, then echoes; also echoes pings, which are UDP
 //! probe client         reads commands: `ping VIP MILLIS`, `open VIP MILLIS BYTES`, `close`, `report`
 //! ```
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
-use std::os::fd::FromRawFd;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
 const PORT: u16 = 9000;
-
-unsafe extern "C" {
-    safe fn socket(domain: i32, kind: i32, protocol: i32) -> i32;
-}
 
 /// A series of pings, or a connection.
 struct Flow {
@@ -46,18 +41,13 @@ impl Flow {
 }
 
 fn ping(flow: &Mutex<Flow>, vip: IpAddr, interval: Duration) -> io::Result<()> {
-    // AF_INET with ICMP, or AF_INET6 with ICMPv6. On a SOCK_DGRAM socket, the kernel fills in the identifier and the checksum.
-    let (descriptor, echo_request) = if vip.is_ipv4() { (socket(2, 2, 1), 8) } else { (socket(10, 2, 58), 128) };
-    if descriptor < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the descriptor is open, and has no other owner.
-    let socket = unsafe { UdpSocket::from_raw_fd(descriptor) };
+    // The socket is not connected, because the service replies from its host's own address.
+    let socket = UdpSocket::bind(if vip.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
     let sender = socket.try_clone()?;
     thread::spawn(move || {
         loop {
             // A request that cannot leave counts as lost.
-            let _ = sender.send_to(&[echo_request, 0, 0, 0, 0, 0, 0, 0], (vip, 0));
+            let _ = sender.send_to(b"ping", (vip, PORT));
             thread::sleep(interval);
         }
     });
@@ -139,6 +129,13 @@ fn client() -> io::Result<()> {
 }
 
 fn serve(letter: u8) -> io::Result<()> {
+    let pings = UdpSocket::bind(("::", PORT))?;
+    thread::spawn(move || {
+        while let Ok((_, client)) = pings.recv_from(&mut [0; 64]) {
+            // A reply that cannot leave counts as lost.
+            let _ = pings.send_to(b"ping", client);
+        }
+    });
     for mut stream in TcpListener::bind(("::", PORT))?.incoming().flatten() {
         thread::spawn(move || {
             stream.set_nodelay(true)?;

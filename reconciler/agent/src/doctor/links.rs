@@ -1,4 +1,6 @@
 //! Bonds and VRFs whose settings harm VIPs.
+//!
+//! In: the settings of links, and the timing of the cluster. Out: findings. Not here: other facts about interfaces (`judge`).
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! Sends and receives the greetings of `segment::greetings`.
+//!
+//! In: greetings, interfaces and pools. Out: frames, and the MAC addresses of peers. Not here: next hops (`host::connections`).
 
 use super::{EventLoop, Host, Link};
 use crate::segment::greetings::{Greeter, Greeting};

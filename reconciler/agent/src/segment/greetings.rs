@@ -1,5 +1,7 @@
 //! Frames by which nodes learn each other's MAC address on the segment of a VIP.
 //!
+//! In: frames, and changes of an interface. Out: greetings to send. Not here: the sockets (`event_loop`).
+//!
 //! A node's record lists all its MAC addresses, but not the segment of each. Heartbeats may use another network, so the nodes may never
 //! exchange a packet on the VIP's segment. A greeting is an empty frame whose source address supplies the missing fact. It is not ARP, so
 //! switches with ARP inspection do not count it, and earlier releases do not receive it.

@@ -1,5 +1,7 @@
 //! Rules that keep a client's packet from circling between the nodes.
 //!
+//! In: the nodes that get copies, and the default gateways. Out: rules and sets. Not here: the copies (`connection_table`).
+//!
 //! The first node that gets a packet copies it to every node that may know its connection, so no receiver needs to copy it again.
 //!
 //! A VIP with `attach: none` is no address of the host. If no program claims a packet for such a VIP, a host that forwards would route
