@@ -13,6 +13,7 @@ use rendezvip_core::source::problem::Code;
 use rendezvip_core::source::{Attempt, Lineage, Seen};
 use rendezvip_core::status::scribe::Written;
 
+use crate::needs;
 use crate::port::{MANIFESTS, Port, Repository, failed, git, names};
 
 fn pulled(seen: Seen) -> (Revision, Lineage, Result<usize, Code>) {
@@ -540,10 +541,18 @@ fn mute() -> u16 {
     port
 }
 
+/// The URLs of a server on this port, for each transport that is installed.
+fn urls(port: u16) -> Vec<String> {
+    let mut urls = vec![format!("http://127.0.0.1:{port}/vips.git")];
+    if needs::program("openssh-client", "ssh").is_some() {
+        urls.push(format!("ssh://git@127.0.0.1:{port}/vips.git"));
+    }
+    urls
+}
+
 #[test]
 fn unresponsive_server_times_out() {
-    let port = mute();
-    for url in [format!("http://127.0.0.1:{port}/vips.git"), format!("ssh://git@127.0.0.1:{port}/vips.git")] {
+    for url in urls(mute()) {
         let port = Port::with(&url, |config| config.silence = Duration::from_secs(2));
         let start = Instant::now();
         let (code, message) = failed(port.pull(None, None, None));
@@ -556,9 +565,8 @@ fn unresponsive_server_times_out() {
 /// Shutdown must also end every child process.
 #[test]
 fn hanging_server_does_not_delay_shutdown() {
-    let server = mute();
-    for scheme in ["http", "ssh"] {
-        let port = Port::new(&format!("{scheme}://127.0.0.1:{server}/vips.git"));
+    for url in urls(mute()) {
+        let port = Port::new(&url);
         assert!(port.port.pull(Attempt { id: 1, ..Attempt::default() }));
         let marker = port.state.path().display().to_string();
         // Three processes: the child, git, and git's transport program.
@@ -570,7 +578,7 @@ fn hanging_server_does_not_delay_shutdown() {
         assert!(start.elapsed() < Duration::from_secs(2));
         let gone = Instant::now() + Duration::from_secs(5);
         while children(&marker) > 0 {
-            assert!(Instant::now() < gone, "{scheme}: {} are left", children(&marker));
+            assert!(Instant::now() < gone, "{url}: {} are left", children(&marker));
             std::thread::sleep(Duration::from_millis(20));
         }
     }
