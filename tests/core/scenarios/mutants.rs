@@ -77,6 +77,12 @@ fn ignored_record_is_noticed() {
     attack_shows(Attack::FormedWithout, &[Rule::RecordedVotersGoOn], 3);
 }
 
+/// Two clusters continue on a healed network after a mistaken `form`.
+#[test]
+fn lasting_second_cluster_is_noticed() {
+    attack_shows(Attack::MistakenForm, &[Rule::EarlierVotersYield], 3);
+}
+
 /// An acknowledgement is valid for longer than its sender remembers after a restart.
 #[test]
 fn forgotten_acknowledgement_is_noticed() {

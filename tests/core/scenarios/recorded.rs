@@ -3,6 +3,8 @@
 //!
 //! `Lan::step` fails as soon as two nodes serve one VIP.
 
+mod reunion;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -660,6 +660,10 @@ fn log(note: &Note) {
             );
         }
         Note::Won(commit) => tracing::info!(%commit, "won the tie: this node has a quorum without its peer"),
+        Note::Yielded(peer) => tracing::warn!(
+            %peer,
+            "a peer runs the cluster with later voters, as after `rendezvip form`: this node serves no VIP until it joins them"
+        ),
         Note::WinEnded => tracing::info!("this node no longer relies on the ticket"),
         Note::NoLongerAlone => tracing::info!("this node no longer serves VIPs without a majority"),
         Note::Took { vip, from: None } => tracing::info!(%vip, "took a VIP that had no owner"),

@@ -75,4 +75,6 @@ pub enum Note {
     Won(CommitHash),
     /// Its win has ended.
     WinEnded,
+    /// This node has stopped all VIPs, because this peer runs the cluster with later voters.
+    Yielded(NodeName),
 }

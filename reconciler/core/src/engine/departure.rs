@@ -5,10 +5,13 @@
 //! (`handover`).
 
 use super::Engine;
-use super::action::Action;
+use super::absences::Absences;
+use super::action::{Action, Note};
 use super::lag::{Lag, Lagging};
+use crate::membership::protocol::Outcome;
 use crate::name::NodeName;
 use crate::time::Instant;
+use crate::vip::Vip;
 
 /// The reason for which this node leaves, and its progress.
 #[derive(Debug, Default)]
@@ -29,6 +32,7 @@ pub(super) struct Departure {
 
 impl Engine {
     pub(super) fn leave_if_done(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        self.follow_reunion(now, actions);
         self.leave_set(now);
         self.leave_if_behind(now);
         if !self.protocol.is_leaving() {
@@ -51,6 +55,23 @@ impl Engine {
         if self.departure.stopping && !self.departure.reported && !self.stays_for_ticket(now, since) {
             self.departure.reported = true;
             actions.push(Action::Left);
+        }
+    }
+
+    /// This node has left its cluster for one with later voters, or a node of a second cluster has stopped.
+    fn follow_reunion(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        match self.protocol.take_reunion() {
+            Some(Outcome::Yielded(peer)) => {
+                // All other VIPs have stopped with the incarnation.
+                self.stop_alone();
+                self.absences = Absences::default();
+                actions.push(Action::Note(Note::Yielded(peer)));
+            }
+            Some(Outcome::OtherStopped) => {
+                let announced: Vec<Vip> = self.held().filter(|vip| self.has_announced(*vip)).collect();
+                self.announcer.again(now, &announced);
+            }
+            None => {}
         }
     }
 

@@ -229,6 +229,7 @@ fn describe_note(note: &Note) -> String {
             format!("serves {vips} VIPs without a view, with [{}]", names.join(", "))
         }
         Note::Won(commit) => format!("won the tie with {commit}"),
+        Note::Yielded(peer) => format!("yielded to the later voters of {peer}"),
         Note::WinEnded => "the win has ended".to_owned(),
         Note::NoLongerAlone => "serves nothing without a view any more".to_owned(),
     }

@@ -120,6 +120,8 @@ pub struct Report {
     pub voters: Vec<NodeName>,
     /// Later voters on the status branch that this node does not hear, and that keep it from going on without them.
     pub superseded_by: Vec<NodeName>,
+    /// The peer with later voters for which this node has stopped, until it joins them.
+    pub yielded_to: Option<NodeName>,
     /// Declared nodes without a vote, each with the reason.
     pub without_vote: BTreeMap<NodeName, NoVote>,
     /// Foreign hosts that claim VIPs.
@@ -249,6 +251,7 @@ impl Engine {
             superseded_by: protocol
                 .superseded_by(now)
                 .map_or_else(Vec::new, |later| later.names().into_iter().collect()),
+            yielded_to: protocol.yielded_to().cloned(),
             without_vote: self
                 .newest()
                 .into_iter()
@@ -433,6 +436,14 @@ impl Report {
     pub fn note_no_quorum(&self, conditions: &mut [Condition]) {
         if self.alone.is_some() {
             return;
+        }
+        if let Some(peer) = &self.yielded_to {
+            let message = format!(
+                "{peer} runs the cluster with later voters, as after `rendezvip form`, so this node has stopped to avoid split \
+                 brain; it joins once it has the newest commit, if that declares it; if those voters are off for good, run \
+                 `rendezvip form --nodes` with the names of all nodes that are left"
+            );
+            return say_not_ready(conditions, NO_QUORUM, &message);
         }
         if !self.superseded_by.is_empty() && !self.established {
             let names: Vec<&str> = self.superseded_by.iter().map(NodeName::as_str).collect();

@@ -64,4 +64,6 @@ pub enum Rule {
     TicketNamesVoters,
     /// A winner stops when it reads a later ticket.
     WinnerKeepsReading,
+    /// Of two clusters that reach each other, the one with the earlier voters stops.
+    EarlierVotersYield,
 }

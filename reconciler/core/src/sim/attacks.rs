@@ -40,6 +40,8 @@ pub enum Attack {
     LostVote,
     /// A majority dies, and a person forms the cluster without it. Then it comes back behind a cut, partly with empty disks.
     FormedWithout,
+    /// An operator forms the cluster without a majority that runs or boots behind a cut, where it cannot read the status branch.
+    MistakenForm,
     /// The voters grow by a majority, and the old ones do not hear that the change is complete.
     Outgrown,
     /// The voters change while a node's lease rests on the ones that leave.
@@ -58,7 +60,7 @@ pub enum Attack {
 
 impl Attack {
     /// All of them.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::DeafReturn,
         Self::SkippedView,
         Self::PlannedStop,
@@ -71,6 +73,7 @@ impl Attack {
         Self::LostDisk,
         Self::LostVote,
         Self::FormedWithout,
+        Self::MistakenForm,
         Self::Outgrown,
         Self::LeaseOfTheOldSet,
         Self::QuickRestart,
@@ -119,6 +122,7 @@ impl Attack {
             Self::LostDisk => lost_disk(&mut plan, random, &roles),
             Self::LostVote => lost_vote(&mut plan, random),
             Self::FormedWithout => formed_without(&mut plan, random, &roles),
+            Self::MistakenForm => mistaken_form(&mut plan, random, &roles),
             Self::Outgrown => outgrown(&mut plan, random, &roles),
             Self::LeaseOfTheOldSet => lease_of_the_old_set(&mut plan, random, &roles),
             Self::QuickRestart => quick_restart(&mut plan, random, roles[0]),
@@ -433,6 +437,32 @@ fn formed_without(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
         at += random.between(30, if loses_disk { 2_500 } else { 100 });
         plan.at(at, Fault::Cut(across.clone()));
         at += random.between(500, 2_500);
+    }
+}
+
+/// Two clusters serve until the cut ends. A commit may remove the majority, and a second operator may form a cluster from it.
+fn mistaken_form(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
+    let (left, lost) = roles.split_at(1 + random.pick((roles.len() - 1) / 2));
+    plan.at(0, Fault::Cut(links(plan.nodes, |from, to| left.contains(&from) != left.contains(&to))));
+    let loses_power = random.below(4) > 0;
+    let mended = random.between(9_000, 20_000);
+    for node in lost.iter().copied() {
+        plan.at(0, Fault::GitAway { node, on: true });
+        if loses_power {
+            plan.at(0, Fault::KillHost { node, down: Duration::from_millis(random.between(5_000, 8_000)) });
+        }
+        plan.at(mended + random.below(8_000), Fault::GitAway { node, on: false });
+    }
+    plan.at(3_000, Fault::MistakenForm { node: left[0], names: left.iter().copied().collect() });
+    if random.below(2) == 0 {
+        plan.declare(4_500, left, left.iter().copied(), 300);
+    }
+    if random.below(3) == 0 {
+        plan.at(8_500, Fault::MistakenForm { node: lost[0], names: lost.iter().copied().collect() });
+    }
+    // The second time keeps the episode open, so that the checker sees the healed network before any lasting fault.
+    for at in [mended, mended + 8_000] {
+        plan.at(at, Fault::Mend(links(plan.nodes, |_, _| true)));
     }
 }
 

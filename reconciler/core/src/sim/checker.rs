@@ -17,6 +17,9 @@ const MOST_MOVES: usize = 10;
 /// and 48 minutes at the earliest (`engine::failback`), and leaves again each time.
 const MOST_MOVES_AN_HOUR: usize = 12;
 
+/// After a mistaken `form`, each VIP has at most one owner once all nodes have reached each other for this long.
+const REUNION: Duration = Duration::from_secs(3);
+
 /// The fence of one node: the VIPs for which it allows answers, and until when.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Kernel {
@@ -52,6 +55,8 @@ pub(super) struct Checker {
     owners: BTreeMap<Vip, (usize, VecDeque<Instant>)>,
     /// Maximum number of moves of one VIP, and within which time.
     most_moves: (usize, Duration),
+    /// After a mistaken `form`: the last time at which some nodes did not reach each other.
+    apart_at: Option<Instant>,
     pub violations: Vec<Violation>,
     /// VIPs that moved back and forth.
     pub restless: Vec<Violation>,
@@ -65,12 +70,29 @@ impl Checker {
         Self { most_moves, ..Self::default() }
     }
 
+    /// An operator has formed a cluster beside nodes that may run. Two owners are possible until the nodes reach each other.
+    pub const fn begin_split(&mut self, now: Instant) {
+        self.apart_at = Some(now);
+    }
+
+    /// Some nodes do not reach each other now.
+    pub const fn prolong_split(&mut self, now: Instant) {
+        if self.apart_at.is_some() {
+            self.apart_at = Some(now);
+        }
+    }
+
+    /// The cluster has healed, so no later partition excuses two owners.
+    pub const fn end_split(&mut self) {
+        self.apart_at = None;
+    }
+
     /// The fence of `node` has changed. Checks whether the node answers for a VIP for which another node answers too.
     /// Two nodes answer at the same time exactly if both hold the VIP and a valid lease at such a change. `excused`:
     /// whether two nodes may answer for this VIP now.
     pub fn judge(&mut self, now: Instant, node: usize, kernels: &[Kernel], excused: impl Fn(Vip) -> bool) {
         let mine = &kernels[node];
-        if mine.is_exempt(now) {
+        if mine.is_exempt(now) || self.apart_at.is_some_and(|at| now < at + REUNION) {
             return;
         }
         for (other, kernel) in kernels.iter().enumerate() {

@@ -69,6 +69,8 @@ pub(super) enum Fault {
     Pace { heartbeat: Duration, by: BTreeSet<usize>, within: u64 },
     /// A person forms the cluster anew on this node, from `names`.
     Form { node: usize, names: BTreeSet<usize> },
+    /// An operator forms the cluster from `names`, without making sure that the other nodes are off and stay off.
+    MistakenForm { node: usize, names: BTreeSet<usize> },
     /// Faults that happen when the node next has voters of an odd (or an even) configuration on disk, before it reports them.
     WhenItWrites { node: usize, odd: bool, then: Vec<Self> },
 }

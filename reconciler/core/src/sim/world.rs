@@ -944,6 +944,9 @@ impl World {
             && self.network.is_whole()
             && self.all_run()
             && all_can_know;
+        if !self.network.is_whole() || self.now < self.network.silent_until || !self.all_run() {
+            self.checker.prolong_split(self.now);
+        }
         self.checker.judge(self.now, node, &self.kernels, |vip| !well && self.were_available.contains(&vip));
     }
 

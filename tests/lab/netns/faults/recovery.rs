@@ -43,6 +43,58 @@ fn returning_nodes_wait_for_recorded_voters() {
     });
 }
 
+/// Waits until exactly this many nodes report that they serve each VIP.
+#[track_caller]
+fn await_owners(stage: &mut Stage, owners: usize) {
+    let served_by = |name: &&str| {
+        let Ok(status) = stage.cluster.status(name) else { return 0 };
+        status.vips.iter().filter(|vip| vip.actual.as_ref() == Some(&status.node)).count()
+    };
+    let is_reached = within(PATIENCE, || NODES.iter().map(served_by).sum::<usize>() == stage.vips().len() * owners);
+    assert!(is_reached, "not {owners} owners for each VIP\n{}", stage.logs());
+}
+
+/// The lost nodes boot without an uplink, so they read neither the status branch nor the commit that removes them. The survivor no
+/// longer sends them heartbeats.
+#[test]
+fn second_cluster_yields_after_form() {
+    in_an_idle_lab(|| {
+        let mut stage = calm();
+        let [left, lost] = [&NODES[..1], &NODES[1..]];
+        for name in lost {
+            stage.cluster.segment.power_off(name).unwrap();
+        }
+        stage.command(left[0], &["form", "--nodes", left[0], "--yes"]).unwrap();
+        stage.push("Remove the lost nodes", &[("nodes/edge-b.yaml", ""), ("nodes/edge-c.yaml", "")], left[0]).unwrap();
+        settle(&mut stage);
+
+        let repository = stage.cluster.repository.bare();
+        std::fs::rename(repository, repository.with_extension("away")).unwrap();
+        for name in lost {
+            stage.cluster.segment.power_on(name).unwrap();
+        }
+        stage.cluster.segment.partition(left, lost).unwrap();
+        for name in lost {
+            stage.cluster.start(name).unwrap();
+        }
+        await_owners(&mut stage, 2);
+
+        stage.cluster.segment.heal().unwrap();
+        let healed = now();
+        await_owners(&mut stage, 1);
+        println!("one owner after {:?}", now().since(healed));
+        for name in lost {
+            let says_why = stage.cluster.wait_status(name, PATIENCE, |status| {
+                status.conditions.iter().any(|it| it.message.contains("edge-a runs the cluster with later voters"))
+            });
+            assert!(says_why.is_some(), "{:?}\n{}", stage.cluster.status(name), stage.logs());
+        }
+        let yielded = now();
+        settle(&mut stage);
+        one_claimant(&stage, yielded);
+    });
+}
+
 /// The same happens with a wrong key or a closed port.
 #[test]
 fn node_that_cannot_join_is_not_ready() {

@@ -110,6 +110,7 @@ impl Protocol {
         self.current.before = self.current.view.replace(view.clone());
         self.current.accepted_at = now;
         self.started_over = false;
+        self.second_cluster.end_yield();
         self.current.clean = None;
         self.current.known_clean.clear();
         self.waits.calm_since = None;
@@ -158,6 +159,7 @@ impl Protocol {
         if self.lease.is_none() {
             self.recorded.voters = None;
             self.incarnation.had_lease = true;
+            self.second_cluster.note_new_lease(now);
             self.own.changed_at = now;
             self.tell_all();
         }

@@ -33,7 +33,14 @@ impl Protocol {
         if lease > LONGEST_LEASE {
             return Err(Unheard::Stale);
         }
+        if self.watch_for_second_cluster(now, from, epoch, heartbeat) {
+            self.note_stranger(from, epoch, counter, heartbeat);
+            return Err(Unheard::Stranger);
+        }
         self.meet(from, heartbeat);
+        if !self.peers.contains_key(from) {
+            self.note_stranger(from, epoch, counter, heartbeat);
+        }
         if !self.listens_to(heartbeat) {
             return Err(Unheard::Stale);
         }

@@ -12,6 +12,7 @@
 //! | `propose`, `successors` | which view comes next |
 //! | `voters`, `crossed` | who the next voters are |
 //! | `recorded` | whether later voters run out of reach |
+//! | `reunion`, `second_cluster` | whether this node yields to a second cluster |
 //! | `incarnation`, `leave` | when this node begins anew, and how it leaves |
 //! | `pace`, `multicast`, `bursts` | when to send, and what |
 //! | `pauses` | what follows a time without a quorum |
@@ -38,6 +39,8 @@ mod pace;
 mod pauses;
 mod propose;
 mod recorded;
+mod reunion;
+mod second_cluster;
 mod start;
 mod state;
 mod successors;
@@ -72,6 +75,9 @@ pub use pauses::Pause;
 use pauses::Pauses;
 pub use recorded::Recorded;
 use recorded::RecordedVoters;
+use reunion::Request;
+pub use second_cluster::Outcome;
+use second_cluster::SecondCluster;
 pub use start::Start;
 use state::{Alone, Bodies, Current, Disk, Incarnation, Loaded, OwnEligibility, Pace, Waits};
 use tie::Tie;
@@ -152,7 +158,7 @@ pub struct Outgoing {
 /// The reason why a datagram changed nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Unheard {
-    /// The sender is no peer: it is neither declared nor a voter.
+    /// The sender is no peer: it is neither declared nor a voter, or it runs a second cluster.
     Stranger,
     /// The datagram is not newer than the last one of this sender.
     Stale,
@@ -188,6 +194,12 @@ pub struct Protocol {
     gossip: BTreeMap<NodeName, Vec<Vec<u8>>>,
     alone: Alone,
     tie: Tie,
+    /// Only `rendezvip form` causes a second cluster, and the model check has no such step.
+    #[serde(skip)]
+    second_cluster: SecondCluster,
+    /// The heartbeat of a stranger that gets a reply at the end of this step.
+    #[serde(skip)]
+    stranger: Option<Request>,
 }
 
 impl Protocol {
@@ -217,6 +229,8 @@ impl Protocol {
             gossip: BTreeMap::new(),
             alone: Alone { company_at: birth.at, ..Alone::default() },
             tie: Tie::default(),
+            second_cluster: SecondCluster::default(),
+            stranger: None,
         }
     }
 
@@ -500,6 +514,7 @@ impl Protocol {
         let known = self.disk.configuration.iter().chain(&self.recorded.voters).map(|known| known.number);
         let configuration = Configuration::formed(names, self.epoch(), told.chain(known).max());
         self.disk.write(configuration);
+        self.second_cluster.end_yield();
         self.start_over(now);
     }
 

@@ -110,12 +110,14 @@ impl Protocol {
 
         let owed = self.peers.iter_mut().filter(|(_, peer)| peer.owed.anything());
         let owed: Vec<_> = owed.map(|(name, peer)| (name.clone(), std::mem::take(&mut peer.owed))).collect();
-        if owed.is_empty() {
+        let stranger = self.stranger.take();
+        if owed.is_empty() && stranger.is_none() {
             return Vec::new();
         }
         let common = self.common(now);
         let mut sent = self.farewell(now, &common);
         sent.extend(owed.into_iter().map(|(name, owed)| self.compose(now, &common, name, owed)));
+        sent.extend(stranger.map(|request| self.reply_to_stranger(now, &common, request)));
         sent
     }
 

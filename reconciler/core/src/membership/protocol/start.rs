@@ -120,7 +120,7 @@ impl Protocol {
         if self.own.goodbye || self.lease.is_none_or(|until| now >= until) || !self.is_established(now) {
             return Start::Nothing;
         }
-        if self.awaits_yield(now, view) {
+        if self.awaits_yield(now, view) || self.awaits_reunion(now, view) {
             return Start::Nothing;
         }
         if self.is_settled() || !self.keeps(Rule::HandedNeverAssumed) {

@@ -252,6 +252,7 @@ impl World {
         }
         (0..self.machines.len()).for_each(|node| self.judge_kernel(node));
         if faulty.is_empty() {
+            self.checker.end_split();
             let is_current = self.commit.declared.iter().all(|node| self.runs_newest(*node));
             if (0..self.machines.len()).all(|node| self.runs_newest(node)) {
                 self.were_available = self.commit.available().collect();

@@ -173,6 +173,10 @@ impl World {
                     self.step(node, Event::Form(names.into_iter().map(name).collect()));
                 }
             }
+            Fault::MistakenForm { node, names } => {
+                self.checker.begin_split(self.now);
+                self.step(node, Event::Form(names.into_iter().map(name).collect()));
+            }
             Fault::WhenItWrites { node, odd, then } => self.armed.push((node, odd, then)),
         }
     }
@@ -241,11 +245,16 @@ impl World {
 
     /// Plans an attack on a healthy cluster of all nodes, and the healing after it.
     pub(super) fn begin_attack(&mut self, attack: Option<Attack>) {
-        let fit: Vec<Attack> = Attack::ALL.into_iter().filter(|attack| attack.nodes() <= self.machines.len()).collect();
+        let is_drawn = |attack: &Attack| attack.nodes() <= self.machines.len() && *attack != Attack::MistakenForm;
+        let fit: Vec<Attack> = Attack::ALL.into_iter().filter(is_drawn).collect();
         if fit.is_empty() {
             return self.after(Duration::from_secs(1), Occurrence::Heal);
         }
-        let attack = attack.unwrap_or_else(|| fit[self.random.pick(fit.len())]);
+        let attack = attack.unwrap_or_else(|| match fit[self.random.pick(fit.len())] {
+            // Both attacks with `form` share a draw, so that the seeds in tests and comments keep their other attacks.
+            Attack::FormedWithout if self.draws.below(2) == 0 => Attack::MistakenForm,
+            drawn => drawn,
+        });
         let episode = self.report.episodes;
         let nodes = self.machines.len();
         let all: BTreeSet<usize> = (0..nodes).collect();
