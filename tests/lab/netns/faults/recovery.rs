@@ -66,7 +66,10 @@ fn second_cluster_yields_after_form() {
         }
         stage.command(left[0], &["form", "--nodes", left[0], "--yes"]).unwrap();
         stage.push("Remove the lost nodes", &[("nodes/edge-b.yaml", ""), ("nodes/edge-c.yaml", "")], left[0]).unwrap();
-        settle(&mut stage);
+        let is_alone = stage.cluster.wait_status(left[0], PATIENCE, |status| {
+            status.members.len() == 1 && status.vips.iter().all(|vip| vip.actual.is_some())
+        });
+        assert!(is_alone.is_some(), "{:?}\n{}", stage.cluster.status(left[0]), stage.logs());
 
         let repository = stage.cluster.repository.bare();
         std::fs::rename(repository, repository.with_extension("away")).unwrap();
