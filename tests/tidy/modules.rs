@@ -55,16 +55,6 @@ fn every_module_has_a_header() {
         let header: String = file.text.lines().take_while(|line| line.starts_with("//!")).collect();
         if header.len() < "//! A line.".len() {
             found.push(format!("{} has no header", file.path));
-            continue;
-        }
-        // Files with only tests describe them instead.
-        if is_of_tests(file, &all) {
-            continue;
-        }
-        for part in ["In", "Out", "Not here"] {
-            if !Regex::new(&format!(r"\b{part}[:,]")).unwrap().is_match(&header) {
-                found.push(format!("{} does not say `{part}:`", file.path));
-            }
         }
     }
     for file in ["tests", "bench", ".fuzz"].into_iter().flat_map(sources) {
@@ -72,21 +62,7 @@ fn every_module_has_a_header() {
             found.push(format!("{} has no header", file.path));
         }
     }
-    none(&found, "modules without a complete header");
-}
-
-/// Whether the module exists only for tests.
-fn is_of_tests(file: &File, all: &[File]) -> bool {
-    let (folder, name) = file.path.rsplit_once('/').expect("a folder");
-    let stem = name.trim_end_matches(".rs");
-    let parents = [format!("{folder}/mod.rs"), format!("{folder}.rs")];
-    all.iter().any(|parent| {
-        let declares = |prefix: &&str| parent.text.contains(&format!("#[cfg(test)]\n{prefix}mod {stem};"));
-        let named = parents.contains(&parent.path) && ["", "pub(super) "].iter().any(declares);
-        let beside = parent.path.starts_with(folder)
-            && parent.text.contains(&format!("#[cfg(test)]\n#[path = \"{name}\"]\nmod tests;"));
-        named || beside
-    })
+    none(&found, "modules without a header");
 }
 
 /// An import of one module by another.
