@@ -33,12 +33,17 @@ impl Level {
     /// - A Cluster may have a `tieBreaker`, and a Node `otherAddresses`.
     pub const SECOND: Self = Self(2);
 
+    /// Version 0.3.0. Earlier nodes ignore both features, so a node uses them at any level of its cluster:
+    /// - Of two clusters after `rendezvip form`, the one with the earlier voters stops. Removed nodes get a reply.
+    /// - Nodes greet each other on the segments of VIPs with `spread`.
+    pub const THIRD: Self = Self(3);
+
     /// The level of this build. Add a level with each release that changes what peers must understand, and list it in
     /// `docs/internals/formats.md`.
-    pub const OWN: Self = Self::SECOND;
+    pub const OWN: Self = Self::THIRD;
 
     /// The first version of each level.
-    const VERSIONS: [(Self, &str); 2] = [(Self::FIRST, "0.1.0"), (Self::SECOND, "0.2.0")];
+    const VERSIONS: [(Self, &str); 3] = [(Self::FIRST, "0.1.0"), (Self::SECOND, "0.2.0"), (Self::THIRD, "0.3.0")];
 
     /// The first version with this level, as far as this build knows it.
     pub fn version(self) -> &'static str {
