@@ -186,9 +186,13 @@ fn owner_records_a_silent_rival() {
         run(&rival, "ip address add 10.99.0.60/16 dev eth0");
         run(&rival, "sysctl -qw net.ipv4.conf.eth0.arp_announce=2");
         start_up(stage);
-        run(&rival, &format!("ip address add {}/32 dev eth0", VIPS[0]));
-        // A move brings the next probe forward.
+        // A move brings the next probe forward. The rival comes after the move, or the successor might refuse the VIP.
         stage.command("edge-a", &["drain"]).unwrap();
+        let successor = stage.mac("edge-b");
+        let moved =
+            stage.bystander.wait(PATIENCE, |who| who.values().filter(|mac| **mac == successor).count() == VIPS.len());
+        assert!(moved.is_some(), "{}", stage.logs());
+        run(&rival, &format!("ip address add {}/32 dev eth0", VIPS[0]));
         let history = || stage.command("edge-b", &["history"]).unwrap();
         let claimed = format!("a foreign host claims {}", VIPS[0]);
         assert!(within(PATIENCE, || history().contains(&claimed)), "{}\n{}", history(), stage.logs());
