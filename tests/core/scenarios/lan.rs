@@ -551,11 +551,6 @@ impl Lan {
         self.engines[node].reviews()
     }
 
-    /// Whether each of three nodes is quiet.
-    pub fn quiet(&self) -> [bool; 3] {
-        [0, 1, 2].map(|node| self.engines[node].is_quiet(self.now.before(self.lag(node))))
-    }
-
     /// The number of the view that a node accepted.
     pub fn view(&self, node: usize) -> u64 {
         self.engines[node].protocol().accepted().map_or(0, |view| view.id().number)

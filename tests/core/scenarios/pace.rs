@@ -129,31 +129,6 @@ fn resting_node_seldom_wakes_or_decides() {
     assert!((1..=5).contains(&reviews), "{reviews} steps a second decide");
 }
 
-/// The agent reports less often while the engine is quiet.
-#[test]
-fn news_ends_the_quiet() {
-    let mut lan = resting();
-    assert_eq!(lan.quiet(), [true; 3]);
-    lan.load(&generation(2));
-    lan.run(Duration::from_secs(5));
-    assert_eq!(lan.quiet(), [false; 3]);
-    lan.run(Duration::from_secs(25));
-    assert_eq!(lan.quiet(), [true; 3]);
-}
-
-/// The receiver reports a loss for up to a minute. Only these reports tell the sender, whose port may be full.
-#[test]
-fn packet_loss_ends_the_quiet() {
-    let mut lan = resting();
-    lan.lose(0, 1, 100);
-    lan.run(Duration::from_millis(100));
-    lan.lose(0, 1, 0);
-    lan.run(Duration::from_secs(25));
-    assert_eq!(lan.quiet(), [false; 3]);
-    lan.run(Duration::from_secs(55));
-    assert_eq!(lan.quiet(), [true; 3]);
-}
-
 /// With so many VIPs, a node never runs out of owners to probe.
 #[test]
 fn owner_probes_wake_no_node() {

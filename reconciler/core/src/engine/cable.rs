@@ -202,7 +202,6 @@ impl Engine {
         self.cable.counts.retain(|name| peers.contains(name));
         let losses = self.cable.counts.losses(now, span);
         let reports = self.members.reports(now.before(span * loss::SPANS));
-        let peers_lose = reports.values().any(|report| !report.links.is_empty());
         let is_at_fault = |name: &NodeName| reports.get(name).is_some_and(|report| report.is_at_fault);
         let others: Vec<&NodeName> = losses.keys().filter(|name| !is_at_fault(name)).collect();
         let loss = |from: &NodeName, to: &NodeName| {
@@ -225,10 +224,6 @@ impl Engine {
         let (number, has_reported) = self.cable.reported;
         let report = LossReport::new(me.clone(), (self.protocol.epoch(), number + 1), is_bad, &losses);
         let has_news = !report.links.is_empty() || (is_bad && self.cable.sound_since.is_none());
-        // The agent measures the load with each report, and a full port must be told from a bad cable within seconds.
-        if has_news || peers_lose {
-            self.routine.disturb(now);
-        }
         if has_news || has_reported {
             self.cable.reported = (number + 1, has_news);
             self.members.spread(now, &report);

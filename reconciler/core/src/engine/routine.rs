@@ -1,6 +1,6 @@
 //! Routine steps: while heartbeats only repeat themselves, a step renews the lease, sends what is due, and decides nothing.
 //!
-//! In: events, timers, whether the protocol is calm. Out: whether a step is routine, whether the node is quiet. Not here: the decisions
+//! In: events, timers, whether the protocol is calm. Out: whether a step is routine. Not here: the decisions
 //! (`engine`), what a peer repeats (`peer`).
 //!
 //! A node wakes with cold caches, so each line of code that a step passes costs CPU time. Safety does not depend on
@@ -20,15 +20,12 @@ use crate::wire::extension::{Kind, Message};
 const AFTER_NEWS: Duration = Duration::from_secs(1);
 /// Maximum time between two steps that decide. Some decisions have no timer, such as the notes of the record.
 const REVIEW: Duration = Duration::from_millis(500);
-/// A node is quiet after this time without news or packet loss.
-const QUIET_AFTER: Duration = Duration::from_secs(10);
 
 /// When steps may be routine.
 #[derive(Debug, Default)]
 pub(super) struct Routine {
     from: Instant,
     until: Instant,
-    quiet_from: Instant,
     /// Number of steps that decided.
     pub reviews: u64,
 }
@@ -37,12 +34,6 @@ impl Routine {
     /// Something happened that decisions may follow from.
     pub fn interrupt(&mut self, now: Instant) {
         (self.from, self.until) = (now + AFTER_NEWS, Instant::ZERO);
-        self.disturb(now);
-    }
-
-    /// Restarts the wait for [`QUIET_AFTER`]. Steps may still be routine.
-    pub fn disturb(&mut self, now: Instant) {
-        self.quiet_from = now + QUIET_AFTER;
     }
 }
 
@@ -64,11 +55,6 @@ impl Engine {
     /// Number of steps that were not routine.
     pub const fn reviews(&self) -> u64 {
         self.routine.reviews
-    }
-
-    /// Whether nothing has happened for a while, so that reports may be rarer.
-    pub fn is_quiet(&self, now: Instant) -> bool {
-        now >= self.routine.quiet_from
     }
 
     /// Can the rest of this step be left out, after its event?
