@@ -150,7 +150,7 @@ fn core_uses_no_io_or_random_order() {
     let forbidden = Regex::new(concat!(
         r"\b(?:(?:std::time::)?(?:Instant|SystemTime|Utc|Zoned|Timestamp)::now|SystemTime|HashMap|HashSet|RandomState",
         r"|tokio|notify|git2|axum|nix|libc|socket2|netlink_\w+|getrandom|thread_rng|rand::rng|OsRng",
-        r"|(?:std::)?fs::\w+|std::fs|std::env|std::process|std::os|std::io::std(?:in|out|err)|thread::(?:spawn|sleep)",
+        r"|(?:std::)?fs::\w+|std::fs|std::env|std::process|std::os|std::io::std(?:in|out|err)|thread::(?:spawn|scope|sleep)",
         r"|(?:Udp|Unix)(?:Socket|Datagram|Stream|Listener)|Tcp(?:Stream|Listener)|from_secs_f(?:32|64))\b",
     ))
     .unwrap();

@@ -1,8 +1,5 @@
 //! The number that ranks a node for a VIP, and the order with weights.
 //!
-//! In: node name, address text, weight. Out: [`struct@Hash`] and [`Score`], totally ordered.
-//! Not here: which nodes are candidates (`ranking`).
-//!
 //! h = sha256(node + "#" + address), read as a big-endian number, is what MetalLB's layer-2 mode
 //! sorts its nodes by (`speaker/layer2_controller.go`, `ShouldAnnounce`): ascending bytes, the first
 //! announces. Weights follow from drawing an exponential time with rate w for each node,
@@ -14,10 +11,7 @@
 
 use std::cmp::Ordering;
 
-use sha2::block_api::compress256;
 use sha2::{Digest as _, Sha256};
-
-use super::lanes::{INITIAL, LANES, hashes};
 
 /// A SHA-256 value as a number: most significant word first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,54 +20,10 @@ pub(super) struct Hash(pub(super) [u64; 4]);
 impl Hash {
     /// The hash of `node` + "#" + `text`.
     pub(super) fn of(node: &str, text: &str) -> Self {
-        let Some(block) = block(node, text) else {
-            let bytes: [u8; 32] =
-                Sha256::new().chain_update(node).chain_update("#").chain_update(text).finalize().into();
-            let word = |i: usize| bytes[8 * i..8 * i + 8].iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
-            return Self([word(0), word(1), word(2), word(3)]);
-        };
-        let mut state = INITIAL;
-        compress256(&mut state, &[block]);
-        Self::from_words(|word| state[word])
+        let bytes = Sha256::new().chain_update(node).chain_update("#").chain_update(text).finalize();
+        let (words, _) = bytes.as_slice().as_chunks::<8>();
+        Self(std::array::from_fn(|index| u64::from_be_bytes(words[index])))
     }
-
-    /// The hashes of up to [`LANES`] nodes with the same text.
-    pub(super) fn of_each(nodes: &[&str], text: &str) -> impl Iterator<Item = Self> {
-        let mut blocks = [[0; 64]; LANES];
-        let fits = nodes.iter().zip(&mut blocks).all(|(node, to)| {
-            block(node, text).is_some_and(|block| {
-                *to = block;
-                true
-            })
-        });
-        // For two hashes the lanes bring nothing.
-        let together = (fits && nodes.len() > 2).then(|| hashes(&blocks));
-        nodes.iter().enumerate().map(move |(at, node)| match &together {
-            Some(words) => Self::from_words(|word| words[word][at]),
-            None => Self::of(node, text),
-        })
-    }
-
-    fn from_words(word: impl Fn(usize) -> u32) -> Self {
-        Self([0, 2, 4, 6].map(|at| u64::from(word(at)) << 32 | u64::from(word(at + 1))))
-    }
-}
-
-/// The block of `node` + "#" + `text`, padded (FIPS 180-4, section 5.1.1); `None` if the text needs more than one.
-fn block(node: &str, text: &str) -> Option<[u8; 64]> {
-    let (node, text) = (node.as_bytes(), text.as_bytes());
-    let (hash_at, text_at) = (node.len(), node.len() + 1);
-    let end = text_at + text.len();
-    if end > 55 {
-        return None;
-    }
-    let mut block = [0; 64];
-    block[..hash_at].copy_from_slice(node);
-    block[hash_at] = b'#';
-    block[text_at..end].copy_from_slice(text);
-    block[end] = 0x80;
-    block[56..].copy_from_slice(&(end as u64 * 8).to_be_bytes());
-    Some(block)
 }
 
 /// Fractional bits of [`cost`].
@@ -191,13 +141,6 @@ mod tests {
         #[test]
         fn hash_is_sha256(node in "[a-z0-9]{1,80}", text in "[0-9a-f:.]{1,45}") {
             prop_assert_eq!(bytes(Hash::of(&node, &text)), Digest::of(format!("{node}#{text}").as_bytes()).0);
-        }
-
-        #[test]
-        fn lanes_match_single_hashes(nodes in prop::collection::vec("[a-z0-9]{1,50}", 0..=LANES), text in "[0-9.]{1,15}") {
-            let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
-            let each: Vec<Hash> = nodes.iter().map(|node| Hash::of(node, &text)).collect();
-            prop_assert_eq!(Hash::of_each(&nodes, &text).collect::<Vec<_>>(), each);
         }
 
         #[test]

@@ -18,7 +18,6 @@ mod explain;
 pub mod generation;
 mod hash;
 mod kept;
-mod lanes;
 mod moves;
 pub mod node_eligibility;
 mod place;

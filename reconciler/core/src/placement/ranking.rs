@@ -1,7 +1,5 @@
 //! The order of the candidates for each VIP, and its base owner: computed once per generation.
 //!
-//! In: `Desired`. Out: [`Ranking`]. Not here: which nodes are alive and eligible (`place`), the hash (`hash`).
-//!
 //! A pool's *candidates* are the declared nodes of weight > 0 that it selects, cordoned or not. Its ranking depends only
 //! on these and on its own addresses, `prefer` and `together`. So a change of one pool affects no other.
 //!
@@ -14,14 +12,10 @@ use std::sync::{Arc, OnceLock};
 use crate::manifest::desired::{Desired, PlacementMode, Pool};
 use crate::name::{NodeName, PoolName};
 use crate::placement::hash::{Hash, Score};
-use crate::placement::lanes::LANES;
 use crate::vip::Vip;
 
 /// Number of nodes of each order that are sorted at first.
 const HEAD: usize = 6;
-
-/// Minimum number of hashes for a thread: one or two milliseconds of work.
-const THREAD: usize = 20_000;
 
 /// Maximum number of new candidates in a pool with which an earlier ranking still saves work.
 const ADDED: usize = 8;
@@ -110,7 +104,7 @@ pub fn cap(vips: usize, weight: u8, total: u64) -> u64 {
 }
 
 impl Ranking {
-    /// Ranks every VIP. This takes a SHA-256 per VIP and candidate: tens of milliseconds for 10,000 VIPs on 100 nodes. So the
+    /// Ranks every VIP. This takes a SHA-256 per VIP and candidate: up to a second for 10,000 VIPs on 100 nodes. So the
     /// daemon does it when it loads a generation, and not in a step of the engine.
     pub fn new(desired: &Desired) -> Self {
         Self::after(desired, None)
@@ -261,11 +255,8 @@ impl RankedPool {
         scratch: &mut Scratch,
     ) -> ([u16; HEAD], Option<Score>) {
         scratch.hashes.clear();
-        for some in candidates.chunks(LANES) {
-            let mut names = [""; LANES];
-            names.iter_mut().zip(some).for_each(|(name, (node, _))| *name = nodes[usize::from(*node)].as_str());
-            let hashes = Hash::of_each(&names[..some.len()], text).zip(some);
-            scratch.hashes.extend(hashes.map(|(hash, (node, weight))| (hash, *weight, *node)));
+        for (node, weight) in candidates {
+            scratch.hashes.push((Hash::of(nodes[usize::from(*node)].as_str(), text), *weight, *node));
         }
         let wanted = HEAD + self.prefer.len();
         // With weights a score takes as long as ten hashes. A rough estimate finds the likely head first, so that the other
@@ -297,44 +288,21 @@ impl RankedPool {
         (head, best.first().map(|(score, _)| *score))
     }
 
-    /// The head for each text. Threads share the work if there is much; the result is the same.
+    /// The head for each text.
     fn heads(
         &self,
         nodes: &[NodeName],
         texts: &[String],
         known: Option<&Known<'_>>,
     ) -> Vec<([u16; HEAD], Option<Score>)> {
-        let some = |first: usize, texts: &[String]| -> Vec<_> {
-            let mut scratch = Scratch::default();
-            let mut few = Vec::new();
-            let one = |(at, text): (usize, &String)| {
-                let candidates = match known.is_some_and(|known| known.candidates(at, &mut few)) {
-                    true => &few,
-                    false => &self.candidates,
-                };
-                self.head(nodes, text, candidates, &mut scratch)
-            };
-            (first..).zip(texts).map(one).collect()
-        };
-        let work = texts.len() * self.candidates.len();
-        let threads = match work / THREAD {
-            0 | 1 => 1,
-            many => many.min(std::thread::available_parallelism().map_or(1, usize::from)),
-        };
-        if threads == 1 {
-            return some(0, texts);
+        let mut scratch = Scratch::default();
+        let mut few = Vec::new();
+        let mut heads = Vec::new();
+        for (index, text) in texts.iter().enumerate() {
+            let is_known = known.is_some_and(|known| known.candidates(index, &mut few));
+            heads.push(self.head(nodes, text, if is_known { &few } else { &self.candidates }, &mut scratch));
         }
-        std::thread::scope(|scope| {
-            let size = texts.len().div_ceil(threads);
-            let chunks = texts.chunks(size).enumerate();
-            let running: Vec<_> =
-                chunks.map(|(number, chunk)| scope.spawn(move || some(number * size, chunk))).collect();
-            let joined = running.into_iter().flat_map(|thread| match thread.join() {
-                Ok(heads) => heads,
-                Err(panic) => std::panic::resume_unwind(panic),
-            });
-            joined.collect()
-        })
+        heads
     }
 
     /// The candidates and the base owner for each text.
