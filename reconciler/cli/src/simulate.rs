@@ -204,6 +204,7 @@ pub fn run(args: &Simulate) -> Exit {
         seed: args.seed,
         loss: args.loss,
         available: None,
+        full_trace: false,
         faults: match args.faults {
             Kind::All => Faults::All,
             Kind::Attacks => Faults::Attacks(None),

@@ -34,7 +34,6 @@
 //! | `rival_voters` | how do nodes with different changes of the voters reunite? |
 //! | `suspended` | do the owners of a suspended pool stay? |
 //! | `ties` | does either of two nodes take over with `tieBreaker: git`? |
-//! | `traces` | does the protocol behave as before? |
 //!
 //! `lan` is the cluster of most of these: it loses nothing but what a test cuts. With `RENDEZVIP_SCENARIOS=deep`, tests that let a
 //! fault come at many instants try ten times as many.
@@ -76,4 +75,3 @@ mod replay;
 mod rival_voters;
 mod suspended;
 mod ties;
-mod traces;

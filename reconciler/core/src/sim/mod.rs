@@ -20,6 +20,7 @@ mod pools;
 mod random;
 mod report;
 mod tickets;
+mod trace;
 mod world;
 
 pub use attacks::Attack;
@@ -44,6 +45,8 @@ pub struct Options {
     pub span: Duration,
     /// The seed of all draws.
     pub seed: u64,
+    /// The trace covers all output of the engines, and not only views and owners. This slows the run.
+    pub full_trace: bool,
     /// Loss in per mille; drawn for each episode if not set.
     pub loss: Option<u32>,
     /// One VIP in this number belongs to a pool with `partition: available`, 0 is none; drawn if not set.
@@ -73,6 +76,7 @@ impl Default for Options {
             vips: 6,
             span: Duration::from_secs(3600),
             seed: 1,
+            full_trace: false,
             loss: None,
             available: None,
             faults: Faults::All,

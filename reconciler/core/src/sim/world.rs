@@ -687,6 +687,9 @@ impl World {
             }
             None => engine.step(local, event),
         };
+        if self.options.full_trace {
+            super::trace::add_step(&mut self.trace, local, engine, &step);
+        }
         let due = machine.clock.world(engine.next_deadline());
         let lapses = engine.protocol().lapses();
         let view = engine.protocol().accepted().map(|view| view.id());
