@@ -1,6 +1,4 @@
 //! The decisions of a node, beside the state of its host.
-//!
-//! In: nothing. Out: [`Action`]. Not here: carrying them out (`agent`), the reasons (`engine`), VIPs on the host (`host`).
 
 use std::collections::BTreeMap;
 
@@ -43,6 +41,13 @@ pub enum Action {
     Ticket(ClusterName, Box<Request>),
     /// The highest serial number of a ticket. Save it for the next run of the daemon; there is no hurry.
     TicketSeen(u64),
+}
+
+impl Action {
+    /// Whether the action only sends datagrams or frames, and so shows no decision.
+    pub const fn only_sends(&self) -> bool {
+        matches!(self, Self::Send(_) | Self::Multicast(_) | Self::Transmit(_))
+    }
 }
 
 /// Something for the log.

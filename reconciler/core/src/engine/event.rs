@@ -1,6 +1,4 @@
 //! Everything that can happen to a node.
-//!
-//! In: nothing. Out: [`Event`]. Not here: the sources of events (`agent`, `sim`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -110,6 +108,13 @@ pub enum Event {
     PortChanged,
 }
 
+impl Event {
+    /// Whether the event may change the node's eligibility or its record directly. The other events are frequent, and matter only once a part has drawn a conclusion from them.
+    pub(super) const fn has_agent_news(&self) -> bool {
+        !matches!(self, Self::Tick | Self::Heartbeat { .. } | Self::Frame { .. } | Self::Check { .. } | Self::Load(_))
+    }
+}
+
 /// The part of this node's record that comes from the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct AgentReport {
@@ -144,10 +149,11 @@ impl Limits {
         if let Some(why) = self.reserved.get(&address) {
             return Some(format!("it is {why}"));
         }
-        let outside = |prefixes: &Vec<IpNet>| !prefixes.iter().any(|net| net.contains(&address));
-        self.prefixes
-            .as_ref()
-            .is_some_and(outside)
-            .then(|| "it is outside allow.prefixes of the node's file".to_owned())
+        if let Some(prefixes) = &self.prefixes
+            && !prefixes.iter().any(|prefix| prefix.contains(&address))
+        {
+            return Some("it is outside allow.prefixes of the node's file".to_owned());
+        }
+        None
     }
 }

@@ -1,8 +1,5 @@
 //! The host as the engine wants it: one value that says what the kernel may answer, accept and pass on.
 //!
-//! In: the state of the engine after a step. Out: a [`HostState`], and the VIPs that stand otherwise in another one. Not here: changes
-//! of the kernel (`agent`), which compares the value with what the kernel has.
-//!
 //! Before a datagram leaves, the kernel allows nothing that the new state forbids. Afterwards it allows everything that the state
 //! allows.
 
@@ -13,7 +10,6 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use serde::Serialize;
 
-use super::Engine;
 use crate::manifest::desired::Attach;
 use crate::name::{InterfaceName, NodeName};
 use crate::placement::senders::Senders;
@@ -24,11 +20,11 @@ use crate::wire::ethernet::MacAddr;
 /// The host as the engine wants it. Copies share what is equal, so a copy and a comparison cost little.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostState {
-    /// Until then the host answers for the VIPs that it serves.
+    /// The end of the view's lease. The host answers for its served VIPs until this time.
     pub lease: Option<Instant>,
-    /// Until then it answers for those of `may_be_alone`, even without a lease.
+    /// The end of the lease that the node gives itself. It applies only to the VIPs in `may_be_alone`.
     pub alone: Option<Instant>,
-    /// The fence covers these VIPs and no others. None before a desired state is loaded: it goes on covering those of the daemon's last
+    /// The fence covers these VIPs and no others. None before a desired state is loaded: the fence then keeps covering those of the daemon's last
     /// run.
     pub guarded: Option<Arc<BTreeSet<Vip>>>,
     /// VIPs of pools with `partition: available`.
@@ -39,7 +35,7 @@ pub struct HostState {
     pub vips: Standings,
     /// VIPs that this node has stopped and expects back. Their services keep running.
     pub resting: Arc<BTreeSet<Vip>>,
-    /// Connections that go on at another node than the owner of their VIP.
+    /// Connections that continue at another node than the owner of their VIP.
     pub connections: Arc<Shared>,
     /// VIPs from which the host's own new connections leave.
     pub senders: Arc<Senders>,
@@ -52,15 +48,15 @@ pub struct HostState {
 /// Virtual MAC addresses on the host. Without a lease, it neither sends from one nor accepts frames for it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct VirtualMacs {
-    /// The fence covers these.
+    /// The addresses that the fence covers.
     pub guarded: BTreeSet<MacAddr>,
-    /// Those from which the host may send.
+    /// The addresses from which the host may send.
     pub held: BTreeSet<MacAddr>,
-    /// Those of them for which the lease without a view counts, too.
+    /// The held addresses for which the node's own lease counts too.
     pub may_be_alone: BTreeSet<MacAddr>,
-    /// Those for which each interface accepts frames.
+    /// The addresses for which each interface accepts frames.
     pub accepted: BTreeSet<(InterfaceName, MacAddr)>,
-    /// Served VIPs that have one. The kernel must not answer for these, as it would name the host's own MAC address.
+    /// Served VIPs that have a virtual MAC address. The kernel must not answer for these, as it would name the host's own MAC address.
     pub vips: BTreeSet<Vip>,
 }
 
@@ -77,10 +73,10 @@ pub struct UplinkRoute {
     pub is_owner: bool,
 }
 
-/// How a VIP stands on the host.
+/// The state of a VIP on the host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub enum Standing {
-    /// The host answers for it while a lease lasts.
+    /// The host answers for the VIP while a lease lasts.
     Serving {
         /// The interface that carries it.
         interface: InterfaceName,
@@ -89,14 +85,14 @@ pub enum Standing {
         /// The number of this start. With another number, the host has to attach the VIP again.
         start: u64,
     },
-    /// It moved away. The host still accepts its traffic and answers nobody.
+    /// The VIP moved away. The host still accepts its traffic, but answers no ARP or NDP request.
     Accepting {
-        /// The end of that.
+        /// When the host stops accepting the traffic.
         until: Instant,
     },
 }
 
-/// VIPs that have connections on several nodes.
+/// Where the kernel forwards packets of VIPs that have connections on several nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Shared {
     /// VIPs that moved away and whose connections continue here. Report those without open connections.
@@ -106,12 +102,12 @@ pub struct Shared {
     pub closed: BTreeSet<Vip>,
     /// VIPs on this host of which other nodes may have connections.
     pub known_elsewhere: BTreeSet<Vip>,
-    /// Those of them that this node owns. It passes on packets that came through a peer, too.
+    /// The served VIPs that have `spread` or are in `known_elsewhere`. For these, the host forwards packets that came through a peer, too.
     pub owned: BTreeSet<Vip>,
     /// Nodes that get a copy of each packet for these VIPs whose connection this host does not know. The owner resets such a
     /// connection once each of them has refused it.
     pub holders: BTreeMap<NodeName, BTreeSet<Vip>>,
-    /// Those of them that lost their VIPs in silence. Their hosts may be dead, so they get no packet that may also begin something new.
+    /// The holders that lost their VIPs without a handover. Their hosts may be dead, so they get no packet that may also begin something new.
     pub silent: BTreeSet<NodeName>,
     /// Owners of VIPs on this host. They get the resets for connections that this host does not know.
     pub owners: BTreeMap<NodeName, BTreeSet<Vip>>,
@@ -137,7 +133,7 @@ pub struct Spreading {
 /// Number of pages of [`Standings`]. Of 10,000 VIPs, a page has 150.
 const PAGES: usize = 64;
 
-/// VIPs that stand on the host. Copies share all pages that are equal, so a change of one VIP copies and compares only one page.
+/// The state of each VIP on the host. Copies share all pages that are equal, so a change of one VIP copies and compares only one page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Standings(Arc<Vec<Arc<BTreeMap<Vip, Standing>>>>);
 
@@ -157,7 +153,7 @@ fn page_of(vip: Vip) -> usize {
 }
 
 impl Standings {
-    /// How this VIP stands.
+    /// The state of this VIP.
     pub fn get(&self, vip: Vip) -> Option<&Standing> {
         self.0[page_of(vip)].get(&vip)
     }
@@ -190,22 +186,24 @@ impl Standings {
         all.filter(|(_, standing)| matches!(standing, Standing::Serving { .. })).map(|(vip, _)| *vip)
     }
 
-    /// VIPs that stand otherwise than in `before`, in order.
+    /// VIPs whose state differs from that in `before`, in order.
     pub fn changed_since(&self, before: &Self) -> Vec<Vip> {
         if Arc::ptr_eq(&self.0, &before.0) {
             return Vec::new();
         }
-        let pages = self.0.iter().zip(before.0.iter()).filter(|(new, old)| !Arc::ptr_eq(new, old));
-        let changed = pages.flat_map(|(new, old)| {
-            let gone = old.keys().filter(|vip| !new.contains_key(vip));
-            new.iter().filter(|(vip, standing)| old.get(vip) != Some(standing)).map(|(vip, _)| vip).chain(gone)
-        });
-        let mut changed: Vec<Vip> = changed.copied().collect();
+        let mut changed = Vec::new();
+        for (new, old) in self.0.iter().zip(before.0.iter()) {
+            if Arc::ptr_eq(new, old) {
+                continue;
+            }
+            changed.extend(new.iter().filter(|(vip, state)| old.get(vip) != Some(state)).map(|(vip, _)| *vip));
+            changed.extend(old.keys().filter(|vip| !new.contains_key(vip)));
+        }
         changed.sort_unstable();
         changed
     }
 
-    /// Changes how a VIP stands.
+    /// Sets the state of a VIP, or removes the VIP.
     pub fn set(&mut self, vip: Vip, standing: Option<Standing>) {
         if self.get(vip) == standing.as_ref() {
             return;
@@ -215,25 +213,6 @@ impl Standings {
             Some(standing) => page.insert(vip, standing),
             None => page.remove(&vip),
         };
-    }
-}
-
-impl Engine {
-    /// The host as this node wants it now.
-    pub fn host(&self) -> HostState {
-        HostState {
-            lease: self.protocol.lease(),
-            alone: self.alone.lease,
-            guarded: self.fence.is_set.then(|| self.fence.guarded.clone()),
-            may_be_alone: self.alone.may_be_alone.clone(),
-            on_loopback: self.fence.on_loopback.clone(),
-            vips: self.vips.on_host().clone(),
-            resting: self.resting.vips.clone(),
-            connections: self.connections.shared.clone(),
-            senders: self.senders.in_use.clone(),
-            uplinks: self.uplinks.routes.clone(),
-            macs: self.macs.on_host.clone(),
-        }
     }
 }
 

@@ -1,8 +1,5 @@
 //! Decides whether this node can stop now without an outage of any VIP.
 //!
-//! In: the node's status, the desired state, the rankings of its VIPs. Out: [`Obstacle`]s. Not here: the stop itself (`departure`), the
-//! output (`cli`).
-//!
 //! Every released daemon publishes these inputs, so a new binary can answer for the old daemon that it is about to replace.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,26 +154,24 @@ fn successors(snapshot: &Snapshot, desired: Option<&Desired>, rankings: &BTreeMa
     let me = &snapshot.node;
     let others = |vip: &Vip| rankings.get(vip).into_iter().flatten().filter(|rank| rank.node != *me);
     let is_stranded = |vip: &&Vip| !others(vip).any(|rank| rank.eligible && is_alive(snapshot, &rank.node));
-    let may_own = |node: &NodeName, pool: &PoolName| {
-        let declared = desired.and_then(|desired| desired.nodes.get(node).zip(desired.pools.get(pool)));
-        declared.is_none_or(|(node, pool)| node.weight > 0 && pool.selects(node))
-    };
-    let (mut only_here, mut stranded) = (BTreeSet::new(), BTreeSet::new());
+    let mut only_here = BTreeSet::new();
+    let mut stranded = BTreeSet::new();
     // The first reason of each node.
     let mut unable: BTreeMap<NodeName, &str> = BTreeMap::new();
     for (pool, vips) in vips_to_rank(snapshot) {
         let Some(vip) = vips.iter().find(is_stranded) else { continue };
-        let candidates: Vec<&Rank> = others(vip).filter(|rank| may_own(&rank.node, pool)).collect();
+        let candidates: Vec<&Rank> = others(vip).filter(|rank| may_own(desired, &rank.node, pool)).collect();
         let is_ranked = rankings.get(vip).is_some_and(|ranking| !ranking.is_empty());
-        if is_ranked && candidates.is_empty() { &mut only_here } else { &mut stranded }.insert(pool.clone());
+        if is_ranked && candidates.is_empty() {
+            only_here.insert(pool.clone());
+        } else {
+            stranded.insert(pool.clone());
+        }
         for rank in candidates {
             let reason = if is_alive(snapshot, &rank.node) { &rank.reason } else { "not alive" };
             unable.entry(rank.node.clone()).or_insert(reason);
         }
     }
-    let named = |pools: &BTreeSet<PoolName>| {
-        format!("{} {}", if pools.len() == 1 { "pool" } else { "pools" }, phrase::some(pools, MAX_NAMED))
-    };
     let mut found = Vec::new();
     if !stranded.is_empty() {
         let reasons = phrase::some(unable.iter().map(|(node, reason)| format!("{node}: {reason}")), MAX_NAMED);
@@ -190,6 +185,20 @@ fn successors(snapshot: &Snapshot, desired: Option<&Desired>, rankings: &BTreeMa
         found.push(Obstacle { reason: StopReason::OnlyOwner, message, nodes: BTreeSet::new(), pools: only_here });
     }
     found
+}
+
+/// Whether the repository allows the node to own the pool. In doubt, it does.
+fn may_own(desired: Option<&Desired>, node: &NodeName, pool: &PoolName) -> bool {
+    let Some(desired) = desired else { return true };
+    match (desired.nodes.get(node), desired.pools.get(pool)) {
+        (Some(node), Some(pool)) => node.weight > 0 && pool.selects(node),
+        _ => true,
+    }
+}
+
+fn named(pools: &BTreeSet<PoolName>) -> String {
+    let noun = if pools.len() == 1 { "pool" } else { "pools" };
+    format!("{noun} {}", phrase::some(pools, MAX_NAMED))
 }
 
 #[cfg(test)]

@@ -1,138 +1,71 @@
 //! One node: `step(now, Event) -> Step`.
 //!
-//! In: events with the time at which they were noticed. Out: the host as the node wants it ([`host`]), and actions such as datagrams.
-//! Not here: any IO (`agent`), the simulated world (`sim`), agreement on views (`membership`), the owners in a view (`placement`).
+//! Call [`Engine::step`] with each event, and with [`Event::Tick`] at [`Engine::next_deadline`] at the latest. An early call does no harm. Time never goes backwards.
 //!
-//! Call [`Engine::step`] with each event, and with [`Event::Tick`] at [`Engine::next_deadline`] at the latest. An early
-//! call does no harm. Time never goes backwards.
+//! The engine has five parts. Each keeps its state private, and may read only the parts named in its row.
 //!
-//! | decided in | question |
-//! | --- | --- |
-//! | `generations` | which desired states stay loaded? |
-//! | `assignment` | what does the accepted view assign to this node? |
-//! | `handover` | when does a VIP start, and when does it stop? |
-//! | `absences`, `resting` | which VIPs wait for an owner that may be merely paused? |
-//! | `connections`, `former_vips` | which connections go on at another node than the owner of their VIP? |
-//! | `spread` | which nodes serve the clients of a VIP with `spread`? |
-//! | `senders` | from which VIPs do new connections of this host leave? |
-//! | `uplinks` | which routes come with a VIP? |
-//! | `virtual_macs` | which MAC addresses come with a VIP? |
-//! | `alone` | what does a node without a view serve? |
-//! | `eligibility`, `links` | which VIPs can this node carry? |
-//! | `claims`, `stay`, `failback`, `former_owners` | which pools does it keep, and which does it wait for? |
-//! | `report_limits`, `report_parts` | how does a long report reach its peers? |
-//! | `check_results` | when does the result of a health check count? |
-//! | `cable` | does its own cable lose datagrams? |
-//! | `paths`, `gateway` | which paths to its peers are down, and is that its own fault? |
-//! | `tie` | how soon does one of two nodes claim the ticket? |
-//! | `departure`, `lag` | when does it leave, and when does it come back? |
-//! | `fence` | which VIPs does the kernel's fence cover? |
-//! | `neighbours` | whom does a new owner ask, and did the routers follow? |
-//! | `owner_probes` | do other owners really answer? |
-//! | `routine` | which steps need no decision at all? |
-//! | `record` | what does this node report to its peers? |
-//! | `extensions`, `levels` | who reads each message of a heartbeat, and which features may this node use? |
+//! | part | decides | reads |
+//! | --- | --- | --- |
+//! | `cluster` | members, views, the lease, the loaded commits | |
+//! | `health` | which VIPs this host could carry | `cluster` |
+//! | `ownership` | when a VIP starts and stops here | `cluster`, `health` |
+//! | `datapath` | routes, and where packets of open connections go | the first three |
+//! | `advertiser` | ARP and neighbour discovery | the first three |
 //!
-//! `vips` has the state of each VIP on this node. `timer` has all deadlines that wake the node.
+//! No part changes another. A part returns its result, and this file passes the result on. `Engine::full_step` lists the decisions in their order.
 
-mod absences;
 pub mod action;
-pub mod alone;
-mod announcer;
-mod assignment;
-mod cable;
-mod check_results;
-mod claims;
-mod connections;
-mod departure;
-mod eligibility;
+mod advertiser;
+mod cluster;
+mod context;
+mod datapath;
 pub mod event;
 pub mod extensions;
-mod failback;
-mod fence;
-mod former_owners;
-mod former_vips;
-mod gateway;
-mod generations;
-mod handover;
+#[cfg(test)]
+mod fixture;
+mod freshness;
+mod health;
 pub mod host;
-mod lag;
-mod levels;
-mod links;
 pub mod may_stop;
-mod neighbours;
-mod owner_probes;
-mod paths;
+mod ownership;
 mod record;
 pub mod recording;
 pub mod replay;
 pub mod report;
-mod report_limits;
-mod report_parts;
-mod resting;
+mod reporting;
 mod routine;
-mod senders;
-mod servers;
-mod spread;
-pub mod stay;
-mod tie;
 mod timer;
-mod uplinks;
-mod vips;
-mod virtual_macs;
 
-use std::collections::BTreeMap;
+pub use ownership::{ServedAlone, stay};
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use absences::Absences;
 use action::{Action, Note};
-use alone::Alone;
-use announcer::Announcer;
-use assignment::Assignment;
-use cable::Cable;
-use check_results::CheckResults;
-use claims::Claims;
-use connections::Connections;
-use departure::Departure;
-use eligibility::Eligibility;
-use event::{Event, Limits, LocalInterface};
-use fence::Fence;
-use former_owners::FormerOwners;
-use gateway::Gateway;
-use generations::Generations;
+use advertiser::Advertiser;
+use cluster::{Bidder, Cluster, Handover, PlacedView, Received};
+use context::Context;
+use datapath::{Datapath, HostProbe};
+use event::Event;
+use freshness::Freshness;
+use health::Health;
 use host::HostState;
-use levels::Levels;
-use neighbours::Neighbours;
-use paths::Paths;
-use record::RecordParts;
-use report_parts::ReportParts;
-use resting::Resting;
+use ownership::{Change, Ownership, VipStart};
+use record::OwnRecord;
+use report::Report;
 use routine::Routine;
-use senders::OwnSenders;
-use spread::Spreads;
-use tie::Tie;
 use timer::{Timer, Timers};
-use uplinks::Uplinks;
-use vips::{Serving, Vips};
-use virtual_macs::OwnMacs;
 
-use crate::announce::conflict::Claim;
-use crate::announce::repeats::Contact;
-use crate::manifest::desired::Attach;
-use crate::membership::heartbeat::{Flags, Heartbeat};
-use crate::membership::list::MemberList;
-use crate::membership::protocol::{Birth, Protocol};
+use crate::membership::heartbeat::Heartbeat;
+use crate::membership::protocol::{Birth, Outcome, Protocol};
 use crate::membership::timing::Timing;
-use crate::membership::view::ViewId;
+use crate::membership::view::View;
 use crate::name::{InterfaceName, NodeName};
-use crate::placement::Placement;
 use crate::placement::generation::Generation;
 use crate::time::Instant;
 use crate::vip::Vip;
-use crate::wire::ethernet::MacAddr;
+use crate::wire::extension::RESERVED;
 use crate::wire::frame::Frame;
-use crate::wire::vrrp;
 
 /// Delay before an overdue deadline is checked again, so that the event loop cannot spin.
 const OVERDUE: Duration = Duration::from_millis(1);
@@ -140,470 +73,619 @@ const OVERDUE: Duration = Duration::from_millis(1);
 /// The result of a step.
 #[derive(Debug)]
 pub struct Step {
-    /// The host as the engine wants it from now on. Its part of the contract with the agent is in [`host`].
+    /// The host as the engine wants it from now on. [`host`] says when the agent must apply it.
     pub host: HostState,
     /// All other decisions. Frames claim VIPs, so they leave once the kernel allows everything that `host` allows.
     pub actions: Vec<Action>,
 }
 
+/// The owner of a declared VIP; `None` while no node can have it.
+pub type Owner = Option<NodeName>;
+
+/// The versions of everything that this node's eligibility depends on.
+#[derive(Debug, Default, PartialEq)]
+struct EligibilityInputs {
+    agent_events: u64,
+    views: u64,
+    health: u64,
+    ownership: u64,
+}
+
 /// One node.
 #[derive(Debug)]
 pub struct Engine {
-    protocol: Protocol,
-    members: MemberList,
-    levels: Levels,
-    announcer: Announcer,
-    neighbours: Neighbours,
+    cluster: Cluster,
+    health: Health,
+    ownership: Ownership,
+    datapath: Datapath,
+    advertiser: Advertiser,
 
-    generations: Generations,
-    placements: BTreeMap<ViewId, Arc<Placement>>,
-    assignment: Assignment,
-    vips: Vips,
-    absences: Absences,
-    resting: Resting,
-    connections: Connections,
-    spreads: Spreads,
-    senders: OwnSenders,
-    uplinks: Uplinks,
-    macs: OwnMacs,
-    alone: Alone,
-
-    limits: Limits,
-    eligibility: Eligibility,
-    check_results: CheckResults,
-    claims: Claims,
-    former_owners: FormerOwners,
-    report_parts: ReportParts,
-    cable: Cable,
-    paths: Paths,
-    gateway: Gateway,
-    tie: Tie,
-    departure: Departure,
-    fence: Fence,
-    record: RecordParts,
-
+    /// Number of events so far for which `Event::has_agent_news` holds.
+    agent_events: u64,
+    eligibility: Freshness<EligibilityInputs>,
+    record: OwnRecord,
     routine: Routine,
     timers: Timers,
-    due: Instant,
-    unheard: u64,
+    next_deadline: Instant,
 }
 
 impl Engine {
     /// A node that has just booted and holds nothing.
     pub fn new(birth: Birth, timing: Timing) -> Self {
-        let due = birth.at;
-        let members = MemberList::new(&birth.me, birth.epoch, timing.heartbeat);
         Self {
-            members,
-            levels: Levels::default(),
-            protocol: Protocol::new(birth, timing),
-            announcer: Announcer::new(),
-            neighbours: Neighbours::default(),
-            generations: Generations::default(),
-            placements: BTreeMap::new(),
-            assignment: Assignment::default(),
-            vips: Vips::default(),
-            absences: Absences::default(),
-            resting: Resting::default(),
-            connections: Connections::default(),
-            spreads: Spreads::default(),
-            senders: OwnSenders::default(),
-            uplinks: Uplinks::default(),
-            macs: OwnMacs::default(),
-            alone: Alone::default(),
-            limits: Limits::default(),
-            eligibility: Eligibility::default(),
-            check_results: CheckResults::default(),
-            claims: Claims::default(),
-            former_owners: FormerOwners::default(),
-            report_parts: ReportParts::default(),
-            cable: Cable::default(),
-            paths: Paths::default(),
-            gateway: Gateway::default(),
-            tie: Tie::default(),
-            departure: Departure::default(),
-            fence: Fence::default(),
-            record: RecordParts::default(),
+            next_deadline: birth.at,
+            cluster: Cluster::new(birth, timing),
+            health: Health::default(),
+            ownership: Ownership::default(),
+            datapath: Datapath::default(),
+            advertiser: Advertiser::default(),
+            agent_events: 0,
+            eligibility: Freshness::new(EligibilityInputs::default(), Instant::NEVER),
+            record: OwnRecord::default(),
             routine: Routine::default(),
             timers: Timers::new(),
-            due,
-            unheard: 0,
         }
     }
 
     /// The same node with other limits for first and later announcements, per second and interface.
     #[must_use]
     pub fn announcing(mut self, rate: u32, refresh: u32) -> Self {
-        self.announcer.set_rates(rate, refresh);
+        self.advertiser.set_rates(rate, refresh);
         self
     }
 
-    /// The view protocol as this node sees it.
-    pub const fn protocol(&self) -> &Protocol {
-        &self.protocol
-    }
-
-    /// When `step` must be called next, at the latest.
-    pub const fn next_deadline(&self) -> Instant {
-        self.due
-    }
-
-    /// Whether the node was asked to stop for good.
-    pub const fn is_stopping(&self) -> bool {
-        self.departure.stopping
-    }
-
-    /// The VIPs that this node answers for.
-    pub fn held(&self) -> impl Iterator<Item = Vip> + '_ {
-        self.vips.served().map(|(vip, _)| vip)
-    }
-
-    /// Have the neighbours received an announcement of this VIP by this node, which serves it?
-    pub fn has_announced(&self, vip: Vip) -> bool {
-        self.vips.get(vip).is_some_and(|serving| serving.announced)
-    }
-
-    /// Whether frames may wait until the node is stepped anyway, because the kernel answers for every VIP.
-    pub const fn frames_may_wait(&self) -> bool {
-        self.vips.kernel_answers()
-    }
-
-    /// VIPs that moved away and for which this node still accepts traffic.
-    pub fn lingering(&self) -> impl Iterator<Item = Vip> + '_ {
-        self.vips.lingering()
-    }
-
-    /// The newest generation loaded.
-    pub const fn newest(&self) -> Option<&Arc<Generation>> {
-        self.generations.newest()
-    }
-
-    /// The generation of the accepted view.
-    pub fn in_force(&self) -> Option<&Arc<Generation>> {
-        self.generations.get(&self.protocol.accepted()?.body().generation)
-    }
-
-    /// The owner of a VIP in the accepted view.
-    pub fn owner(&self, vip: Vip) -> Option<&NodeName> {
-        let view = self.protocol.accepted()?;
-        self.owner_in(view, vip)
-    }
+    // ---- A step ----
 
     /// Processes one event.
     pub fn step(&mut self, now: Instant, event: Event) -> Step {
-        let actions = self.decide(now, event);
+        let mut actions = Vec::new();
+        match event {
+            Event::Frame { interface, bytes } if now < self.next_deadline => {
+                self.frame_step(now, &interface, &bytes, &mut actions)
+            }
+            event => self.event_step(now, event, &mut actions),
+        }
+        // A deadline that has passed without an effect must not keep a real-time thread busy.
+        let next = self.timers.next();
+        self.next_deadline = if next > now { next } else { now + OVERDUE };
         Step { host: self.host(), actions }
     }
 
-    fn decide(&mut self, now: Instant, event: Event) -> Vec<Action> {
-        let mut actions = Vec::new();
-        // While nothing is due, only the announcer needs a frame. A busy segment has hundreds of them a second.
-        if let Event::Frame { interface, bytes } = &event
-            && now < self.due
-        {
-            self.receive_frame(now, interface, bytes);
-            self.transmit(now, &mut actions);
-            self.timers.set(Timer::Announcer, self.announcer.next_deadline());
-            self.set_due(now);
-            return actions;
+    /// Handles a frame while no timer is due. A busy segment has hundreds of frames a second, so this decides nothing else.
+    fn frame_step(&mut self, now: Instant, interface: &InterfaceName, bytes: &[u8], actions: &mut Vec<Action>) {
+        self.receive_frame(now, interface, bytes);
+        self.send_frames(now, actions);
+        self.timers.set(Timer::Health, self.health.next_deadline());
+        self.timers.set(Timer::Advertiser, self.advertiser.next_deadline());
+    }
+
+    /// Handles an event, and then takes a routine step or a full one.
+    fn event_step(&mut self, now: Instant, event: Event, actions: &mut Vec<Action>) {
+        // Ask before the event too, because a late heartbeat would hide that it was late.
+        let was_routine = self.is_routine(now);
+        // A lapse of the lease is final, so check for it before the event can renew the lease.
+        if self.cluster.check_lapse(now) {
+            self.ownership.continue_without_quorum(now, &self.cluster);
+            self.end_incarnation(now);
+            actions.push(Action::Note(Note::Lapsed { epoch: self.protocol().epoch() }));
         }
-        // Ask first, because a heartbeat that ends a delay would hide it.
-        let is_routine = self.is_routine(now);
-        // A lapse is final, so check for it before anything can renew the lease.
-        if self.protocol.begin(now) {
-            self.go_on_alone(now);
-            self.begin_rest(now);
-            self.stop_all(now);
-            actions.push(Action::Note(Note::Lapsed { epoch: self.protocol.epoch() }));
-        }
-        let (mut epoch, expired_at) = (self.protocol.epoch(), self.protocol.lease().filter(|end| *end <= now));
+        let before = BeforeEvent {
+            epoch: self.protocol().epoch(),
+            lease_expired_at: self.protocol().lease().filter(|end| *end <= now),
+        };
         let is_frame = matches!(event, Event::Frame { .. });
-        if !matches!(
-            event,
-            Event::Tick | Event::Heartbeat { .. } | Event::Frame { .. } | Event::Check { .. } | Event::Load(_)
-        ) {
-            self.timers.set(Timer::Eligibility, Instant::ZERO);
-            self.record.not_before = Instant::ZERO;
+        self.handle_event(now, event, actions);
+        if was_routine && !is_frame && self.is_routine(now) {
+            self.routine_step(now, actions);
+        } else {
+            self.full_step(now, before, is_frame, actions);
+            self.plan_routine_steps(now, actions);
+        }
+    }
+
+    /// Renews the lease and sends heartbeats. See `routine`.
+    fn routine_step(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        self.cluster.renew_lease(now);
+        self.send_heartbeats(now, actions);
+        self.timers.set(Timer::Protocol, self.protocol().due());
+    }
+
+    /// Makes every decision.
+    fn full_step(&mut self, now: Instant, before: BeforeEvent, is_frame: bool, actions: &mut Vec<Action>) {
+        // Facts about this host come first, because the next view depends on them.
+        if self.health.are_check_results_due(now) {
+            self.apply_check_results(now);
+        }
+        self.cluster.follow_level(now);
+        self.judge_network(now);
+        self.ownership.end_refusals(now);
+
+        self.agree_on_view(now, before.epoch, actions);
+        self.announce_after_missed_view(now, before.lease_expired_at);
+        self.save_state(now, actions);
+
+        self.ownership.end_lingering(now, &self.cluster, &self.health, |vip| self.datapath.keeps_connections(vip));
+        if self.ownership.is_fence_release_due(now) {
+            self.update_fence(now);
+        }
+        // A frame makes no VIP ready, and a foreign host may answer a thousand probes at once.
+        if !is_frame {
+            self.start_assigned_vips(now, actions);
+        }
+        // This comes second, so that a VIP which the view has just assigned changes its lease without stopping.
+        self.serve_without_quorum(now, actions);
+
+        // The VIPs of this step are now final, and the rest follows from them.
+        let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+        self.datapath.update(context);
+        self.advertiser.update(context);
+        self.cluster.update_ticket(now, self.record.is_source_stalled(), actions);
+        self.update_record(now);
+
+        self.send_heartbeats(now, actions);
+        self.send_frames(now, actions);
+        self.arm_timers(now);
+    }
+
+    fn is_routine(&self, now: Instant) -> bool {
+        self.routine.is_allowed(now) && self.protocol().is_calm(now) && now < self.timers.next_except(Timer::Protocol)
+    }
+
+    fn plan_routine_steps(&mut self, now: Instant, actions: &[Action]) {
+        let is_uneventful =
+            self.protocol().is_idle(now) && !self.ownership.is_waiting() && actions.iter().all(Action::only_sends);
+        self.routine.end_full_step(now, is_uneventful, self.health.next_cable_judgement(&self.cluster));
+    }
+
+    fn arm_timers(&mut self, now: Instant) {
+        self.timers.set(Timer::Protocol, self.protocol().due());
+        self.timers.set(Timer::Departure, self.cluster.next_departure_deadline(now));
+        self.timers.set(Timer::Health, self.health.next_deadline());
+        self.timers.set(Timer::Eligibility, self.eligibility.expires_at(&self.eligibility_inputs()));
+        self.timers.set(Timer::Ownership, self.ownership.next_deadline());
+        self.timers.set(Timer::Datapath, self.datapath.next_deadline());
+        self.timers.set(Timer::Advertiser, self.advertiser.next_deadline());
+    }
+
+    // ---- Events ----
+
+    /// Passes an event to the parts that it affects.
+    fn handle_event(&mut self, now: Instant, event: Event, actions: &mut Vec<Action>) {
+        if event.has_agent_news() {
+            self.agent_events += 1;
         }
         if !routine::may_be_routine(&event) {
             self.routine.interrupt(now);
         }
-        self.take_in(now, event, &mut actions);
-        if is_routine && !is_frame && self.is_routine(now) {
-            self.keep_up(now, &mut actions);
-            return actions;
-        }
-        if self.timers.is_due(Timer::CheckResults, now) {
-            self.apply_checks(now);
-        }
-        self.name_newest(now);
-        self.judge_links(now);
-        self.judge_paths(now);
-        self.retry_refused(now);
-        loop {
-            self.end_incarnation(now, &mut epoch);
-            self.follow_absences(now);
-            self.update_eligibility(now);
-            self.leave_if_done(now, &mut actions);
-            self.bid(now);
-            let changed = self.protocol.advance(now);
-            self.end_incarnation(now, &mut epoch);
-            if changed {
-                self.view_changed(now, &mut actions);
-            }
-            self.stop_what_moved(now);
-            if !changed {
-                break;
-            }
-        }
-        // Another node may have announced these VIPs in a view that this one missed.
-        if self.protocol.lease() > Some(now) && expired_at.is_some_and(|end| end < self.protocol.accepted_at()) {
-            let own: Vec<Vip> = self.vips.served().filter(|(_, it)| it.announced).map(|(vip, _)| vip).collect();
-            self.announcer.again(now, &own);
-        }
-        if let Some(on_disk) = self.protocol.take_to_persist() {
-            actions.push(Action::Persist(on_disk));
-        }
-        if let Some(damped) = self.claims.take_damped(now) {
-            actions.push(Action::Damped(damped));
-        }
-        actions.extend(self.former_owners.take_unsaved().map(Action::Owners));
-        actions.extend(self.protocol.take_strains().map(Action::Strains));
-        self.end_rests(now);
-        self.end_linger(now);
-        if self.timers.is_due(Timer::FenceRelease, now) {
-            self.guard(now);
-        }
-        // A frame makes no VIP ready, and a foreign host may answer a thousand probes at once.
-        if !is_frame {
-            self.start(now, &mut actions);
-        }
-        self.serve_alone(now, &mut actions);
-        self.set_own_lease(now);
-        self.share_connections(now);
-        self.choose_senders();
-        self.choose_routes();
-        self.choose_macs(now);
-        self.choose_probes(now);
-        self.look_for_rivals(now);
-        self.tend_ticket(now, &mut actions);
-        self.update_record(now);
-        self.send(now, &mut actions);
-        self.transmit(now, &mut actions);
-        self.arm_timers(now);
-        self.end_review(now, &actions);
-        actions
-    }
-
-    fn transmit(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        self.ask_gateways(now);
-        let mut frames = self.announcer.poll(now);
-        frames.extend(self.ask_neighbours(now));
-        if !frames.is_empty() {
-            actions.push(Action::Transmit(frames.into_iter().map(|(name, frame)| (name, frame.to_bytes())).collect()));
-        }
-    }
-
-    fn take_in(&mut self, now: Instant, event: Event, actions: &mut Vec<Action>) {
         match event {
-            Event::Tick => {
-                self.announcer.frames_were_read(now);
-                self.ask_silent_holders(now);
-            }
+            Event::Tick => self.judge_unanswered_probes(now),
             Event::Heartbeat { from, epoch, counter, heartbeat } => {
-                self.receive(now, &from, epoch, counter, &heartbeat, actions);
-            }
-            Event::Loaded(generation) => {
-                // The first results of its checks precede it.
-                self.apply_checks(now);
-                self.load(now, generation);
-                self.guard(now);
-            }
-            Event::MayForm(names, forming) => self.protocol.allow_forming(names, forming),
-            Event::Interfaces(interfaces) => self.set_interfaces(now, interfaces),
-            Event::Foreign(vips) => {
-                self.eligibility.foreign = vips;
-                self.guard(now);
-            }
-            Event::Limits(limits) => {
-                self.limits = limits;
-                self.forbid();
-                self.place_on_loopback();
+                self.receive_heartbeat(now, Received { from: &from, epoch, counter, heartbeat: &heartbeat }, actions);
             }
             Event::Frame { interface, bytes } => self.receive_frame(now, &interface, &bytes),
-            Event::AgentReport(report) => self.record.agent = *report,
-            Event::DefinedChecks(checks) => self.record.define_checks(checks),
-            Event::Routers(routers) => self.neighbours.routers = routers,
-            Event::PortChanged => self.announcer.port_changed(now),
+
+            // The repository.
+            Event::Loaded(generation) => {
+                // The agent reports the first results of a generation's checks before the generation itself.
+                self.apply_check_results(now);
+                self.cluster.load(now, generation);
+                self.health.find_forbidden_vips(&self.cluster);
+                self.update_fence(now);
+            }
+            Event::MayForm(names, forming) => self.cluster.allow_forming(names, forming),
+            Event::Recorded(recorded) => self.cluster.set_recorded_voters(recorded),
+            Event::Ticket(news) => self.cluster.receive_ticket_news(now, *news),
+
+            // The host.
+            Event::Interfaces(interfaces) => {
+                self.advertiser.set_interfaces(now, &interfaces);
+                let new_subnets = self.health.set_interfaces(now, &self.cluster, interfaces);
+                self.ownership.retry_refused_in(now, &new_subnets);
+            }
+            Event::Foreign(vips) => {
+                self.health.set_foreign_vips(vips);
+                self.update_fence(now);
+            }
+            Event::Limits(limits) => {
+                self.health.set_limits(&self.cluster, limits);
+                self.update_loopback(now);
+            }
+            Event::Routers(routers) => self.health.set_gateways(routers),
+            Event::PortChanged => self.advertiser.port_changed(now),
+            Event::Check { check, passes } => self.health.queue_check_result(check, passes),
+            Event::Load(bytes) => self.health.set_load(bytes),
+            Event::AgentReport(report) => self.record.set_agent_report(*report),
+            Event::DefinedChecks(checks) => self.record.set_defined_checks(checks),
+
+            // VIPs in the kernel.
             Event::Accepts(vips) => self.announce(now, vips),
-            Event::Recorded(recorded) => self.protocol.set_recorded(recorded),
-            Event::Persisted(on_disk) => self.protocol.persisted(on_disk),
             Event::Attached(vips) => {
-                vips.iter().for_each(|vip| self.vips.set_attached(*vip, true));
+                self.ownership.mark_attached(&vips);
                 self.announce(now, vips);
             }
             Event::Refused(refused) => {
                 for (vip, _) in &refused {
-                    self.vips.set_attached(*vip, false);
-                    self.announcer.gave_up(*vip);
-                    self.neighbours.gave_up(*vip);
+                    self.advertiser.release(*vip);
                 }
-                self.vips.refuse(now, refused);
+                self.ownership.mark_refused(now, refused);
             }
             Event::Removed(vips) => {
-                // The VIPs are added again at once and announced once they are there. The fence stays open for them.
-                vips.iter().for_each(|vip| self.vips.set_attached(*vip, false));
-                self.note_removed(now, &vips);
-                vips.iter().for_each(|vip| self.vips.start_again(*vip));
+                let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+                self.record.note_removed(context, &vips);
+                self.ownership.attach_again(&vips);
             }
-            Event::Check { check, passes } => self.note_check(check, passes),
-            Event::Damped(damped) => self.claims.set_damped(now, damped),
-            Event::Owners(owners) => self.former_owners.restore(owners),
-            Event::Strains(strains) => self.protocol.restore_strains(now, &strains),
-            Event::Ticket(news) => self.take_ticket_news(now, *news),
-            Event::Load(bytes) => self.cable.set_load(bytes),
-            Event::Kept(vips) => self.keep_earlier(now, vips),
-            Event::Connected(vips) => self.note_connected(now, vips),
-            Event::Drain => {
-                self.departure.drained = true;
-                self.protocol.set_draining(now, true);
+            Event::Connected(vips) => {
+                for (vip, accepts_until) in self.datapath.set_connected(now, vips) {
+                    self.ownership.end_linger_by(vip, accepts_until);
+                }
             }
+
+            // The disk.
+            Event::Persisted(on_disk) => self.cluster.persisted(on_disk),
+            Event::Strains(strains) => self.cluster.restore_strains(now, &strains),
+            Event::Damped(damped) => self.ownership.restore_damping(now, damped),
+            Event::Owners(owners) => self.ownership.restore_former_owners(owners),
+            Event::Kept(vips) => {
+                self.ownership.restore_lingering(&vips);
+                self.datapath.restore_connections(now, &vips);
+            }
+
+            // Operators.
+            Event::Drain => self.cluster.drain(now),
             Event::Resume => {
-                // An operator expects an immediate retry.
-                self.vips.retry_refused(now, |_| true);
-                self.claims.end_damping();
-                self.cable.forgive();
-                self.tie.gave_up_with = None;
-                self.resume(now);
+                self.ownership.end_backoffs(now);
+                self.health.forgive_cable();
+                self.cluster.resume(now);
             }
-            Event::Leave => {
-                self.departure.stopping = true;
-                self.protocol.leave(now);
-            }
+            Event::Leave => self.cluster.stop_after_handover(now),
             Event::Abandon => {
-                self.departure.stopping = true;
-                self.abandon(now);
+                self.cluster.stop_at_once(now);
+                self.stop_all_vips(now);
             }
             Event::Form(names) => {
-                self.stop_all(now);
-                self.stop_alone();
-                self.absences = Absences::default();
-                self.protocol.form_anew(now, names);
+                self.stop_all_vips(now);
+                self.ownership.forget_absences();
+                self.cluster.form(now, names);
             }
         }
     }
 
-    fn receive(
-        &mut self,
-        now: Instant,
-        from: &NodeName,
-        epoch: u64,
-        counter: u64,
-        heartbeat: &Heartbeat,
-        actions: &mut Vec<Action>,
-    ) {
-        self.cable.receive(now, self.protocol.timing().heartbeat, from, epoch, heartbeat);
-        let has_copies = self.hear_on_path(now, from, heartbeat);
-        if has_copies || !self.protocol.is_repeat(from, epoch, heartbeat) || routine::has_urgent_message(heartbeat) {
+    /// Only a tick shows that a probe has no reply, because at any other event a reply may still wait in the socket.
+    fn judge_unanswered_probes(&mut self, now: Instant) {
+        self.advertiser.frames_were_read(now);
+        let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+        let probes = self
+            .datapath
+            .probe_silent_hosts(context, &|host, since| self.advertiser.has_probed_host_after(host, since));
+        self.send_host_probes(probes);
+    }
+
+    fn receive_heartbeat(&mut self, now: Instant, received: Received<'_>, actions: &mut Vec<Action>) {
+        let Received { from, epoch, heartbeat, .. } = received;
+        // Count the datagram first, because one that the protocol drops as stale was not lost.
+        self.health.count_heartbeat(now, &self.cluster, received);
+        if self.cluster.has_several_paths_to(from)
+            || !self.protocol().is_repeat(from, epoch, heartbeat)
+            || routine::has_urgent_message(heartbeat)
+        {
             self.routine.interrupt(now);
         }
-        let contact = self.contact(now, from, epoch, heartbeat);
-        if self.protocol.hear(now, from, epoch, counter, heartbeat).is_err() {
-            self.unheard += u64::from(!has_copies);
-            return;
-        }
-        self.members.meet(now, from, epoch);
-        self.repeat_lost_announcements(now);
-        self.announcer.heard_peer(now, from, contact);
-        self.read_extensions(now, from, epoch, heartbeat);
-        self.note_holder(now, from, heartbeat.flags.contains(Flags::GOODBYE));
-        self.fetch_missing(heartbeat.loaded.first(), actions);
-        if heartbeat.record.is_some() {
-            self.note_peer_macs(now);
-        }
-    }
-
-    /// Describes a heartbeat for the announcer. Call this before the protocol handles the heartbeat.
-    fn contact(&self, now: Instant, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) -> Contact {
-        let is_left_out =
-            self.protocol.accepted().is_some_and(|view| heartbeat.accepted < Some(view.id()) && !view.has(from, epoch));
-        Contact {
-            was_silent: !self.protocol.hears(now, from),
-            view: heartbeat.accepted.map(|view| view.number),
-            has_outdated_lease: is_left_out && heartbeat.flags.contains(Flags::LEASED),
-        }
-    }
-
-    /// A frame of a peer never counts as that of a foreign host.
-    fn note_peer_macs(&mut self, now: Instant) {
-        let records = self.protocol.peers().filter_map(|name| self.protocol.record_of(name));
-        let macs = records.flat_map(|record| record.macs.iter().map(|mac| MacAddr(*mac))).collect();
-        self.announcer.set_peers(now, macs);
-        self.choose_probes_soon(now);
-    }
-
-    fn set_interfaces(&mut self, now: Instant, interfaces: BTreeMap<InterfaceName, LocalInterface>) {
-        self.announcer.set_interfaces(now, &interfaces);
-        let gained = self.eligibility.links.update(now, interfaces, self.protocol.timing().heartbeat);
-        self.vips.retry_refused(now, |vip| gained.iter().any(|subnet| subnet.contains(&vip.address())));
-        self.choose_probes_soon(now);
-    }
-
-    /// Announces VIPs that this node serves and has not announced yet.
-    fn announce(&mut self, now: Instant, vips: Vec<Vip>) {
-        let mut by_interface: BTreeMap<InterfaceName, Vec<Vip>> = BTreeMap::new();
-        for vip in vips {
-            if let Some(interface) = self.vips.announce(vip) {
-                by_interface.entry(interface.clone()).or_default().push(vip);
-                self.announcer.use_mac(vip, self.vips.get(vip).and_then(|serving| serving.attachment.mac));
-            }
-        }
-        for (interface, vips) in by_interface {
-            self.announcer.taken(now, &interface, &vips);
-            self.resting.announced_at = now;
+        let Some(contact) = self.cluster.receive_heartbeat(now, received, actions) else { return };
+        let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+        self.advertiser.receive_heartbeat(context, received, contact);
+        self.datapath.receive_heartbeat(now, received);
+        if let Some(missed_for) = self.ownership.receive_heartbeat(&self.cluster, received) {
+            self.cluster.was_missed_for(now, missed_for);
         }
     }
 
     fn receive_frame(&mut self, now: Instant, interface: &InterfaceName, bytes: &[u8]) {
-        if let Some(mac) = vrrp::advertiser(bytes)
-            && let Some(vip) = self.macs.served_with(interface, mac)
-        {
-            return self.announcer.heard_vrrp_router(now, interface, vip, mac);
-        }
-        let Ok(frame) = Frame::parse(bytes) else { return };
-        self.note_host(now, interface, &frame);
-        self.hear_neighbour(now, interface, &frame);
-        let claimed = Claim::of(interface, &frame).map(|claim| claim.vip).filter(|vip| self.is_vip_on(interface, *vip));
-        let vips = &self.vips;
-        let served = |vip: Vip| vips.get(vip).filter(|serving| serving.attachment.interface == *interface);
-        // The kernel answers for its own addresses. A VIP has a local route before its address. With the route alone,
-        // the kernel answers only for IPv4, and only without arp_ignore. Two equal answers do no harm.
-        let answered = |serving: &Serving| match serving.attachment.attach {
-            Attach::Interface => serving.announced && (!serving.attached || serving.attachment.mac.is_some()),
-            Attach::Loopback | Attach::None => serving.attached,
+        let Ok(frame) = Frame::parse(bytes) else {
+            self.advertiser.look_for_vrrp(now, interface, bytes);
+            return;
         };
-        self.announcer.heard(
-            now,
-            interface,
-            &frame,
-            |vip| claimed == Some(vip),
-            |vip| served(vip).is_some(),
-            |vip| served(vip).is_some_and(answered),
-        );
+        self.health.receive_frame(now, interface, &frame);
+        let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+        self.datapath.receive_frame(context, interface, &frame, &|host, since| {
+            self.advertiser.has_probed_host_after(host, since)
+        });
+        self.advertiser.receive_frame(context, interface, &frame);
     }
 
-    /// Puts the messages of the member list and the protocol into datagrams.
-    fn send(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        self.members.renew(now, self.protocol.epoch());
-        self.members.tick(now);
-        for (to, message) in self.members.take_messages() {
-            self.protocol.carry_gossip(&to, message);
+    // ---- Health ----
+
+    fn apply_check_results(&mut self, now: Instant) {
+        let has_new_failure = self.health.apply_check_results(now, &self.cluster);
+        if has_new_failure {
+            let vips = self.ownership.end_linger_of_failing(now, &self.cluster, &self.health);
+            self.datapath.drop_connections(&vips);
         }
-        let (to_all, to_each) = (self.protocol.multicast(now), self.protocol.flush(now));
+    }
+
+    fn judge_network(&mut self, now: Instant) {
+        if let Some(findings) = self.health.judge_cable(now, &self.cluster) {
+            self.cluster.act_on_losses(now, findings);
+        }
+        for peer in self.health.judge_paths(now, &self.cluster) {
+            self.cluster.request_heartbeat(&peer);
+        }
+    }
+
+    // ---- Views ----
+
+    /// Advances the protocol until it accepts no further view. A view can change this node's eligibility, which can lead to another view.
+    fn agree_on_view(&mut self, now: Instant, mut epoch: u64, actions: &mut Vec<Action>) {
+        loop {
+            self.notice_new_incarnation(now, &mut epoch);
+            self.ownership.update_waits(now, &self.cluster, &self.health);
+            self.update_eligibility(now);
+            self.follow_reunion(now, actions);
+            self.leave_if_done(now, actions);
+            self.bid_for_ticket(now);
+            let has_new_view = self.cluster.advance(now);
+            self.notice_new_incarnation(now, &mut epoch);
+            if has_new_view {
+                self.apply_view(now, actions);
+            }
+            self.stop_moved_vips(now);
+            if !has_new_view {
+                return;
+            }
+        }
+    }
+
+    fn eligibility_inputs(&self) -> EligibilityInputs {
+        EligibilityInputs {
+            agent_events: self.agent_events,
+            views: self.cluster.views_accepted(),
+            health: self.health.version(),
+            ownership: self.ownership.claims_version(),
+        }
+    }
+
+    /// Tells the cluster which VIPs this node can serve and which it claims, if that may have changed.
+    fn update_eligibility(&mut self, now: Instant) {
+        let inputs = self.eligibility_inputs();
+        if !self.eligibility.is_stale(now, &inputs) {
+            return;
+        }
+        let Some(commits) = self.cluster.commits() else {
+            self.eligibility = Freshness::new(inputs, Instant::NEVER);
+            return;
+        };
+        let refused: Vec<Vip> = self.ownership.vips().refused().into_iter().map(|(vip, _)| vip).collect();
+        let (facts, facts_expire) =
+            self.health.eligibility(now, &commits, self.cluster.me(), &refused, |name, pool, vip| {
+                self.ownership.failback_delay(&self.cluster, name, pool, vip)
+            });
+        let (eligibility, claims_expire) =
+            self.ownership.add_claims(now, &self.cluster, &self.health, &commits, &facts);
+        let size_limit_expires = self.cluster.publish_eligibility(now, &commits, eligibility);
+        self.eligibility = Freshness::new(inputs, facts_expire.min(claims_expire).min(size_limit_expires));
+    }
+
+    /// Acts on the end of a split brain between two clusters, as after a mistaken `form`.
+    fn follow_reunion(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        match self.cluster.take_reunion() {
+            Some(Outcome::Yielded(peer)) => {
+                // The VIPs under the view's lease have stopped with the incarnation.
+                self.stop_vips_served_alone(now);
+                self.ownership.forget_absences();
+                actions.push(Action::Note(Note::Yielded(peer)));
+            }
+            Some(Outcome::OtherStopped) => self.advertiser.announce_again(now, &self.ownership.vips().announced()),
+            None => {}
+        }
+    }
+
+    fn leave_if_done(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        if self.cluster.decide_departure(now, self.ownership.vips().serves_nothing()) == Handover::Impossible {
+            self.stop_all_vips(now);
+        }
+        let holds_nothing = self.ownership.vips().holds_nothing() && !self.datapath.serves_spread_clients();
+        self.cluster.say_goodbye_if_done(now, holds_nothing, actions);
+    }
+
+    fn bid_for_ticket(&mut self, now: Instant) {
+        let bidder = Bidder {
+            served_vips: self.ownership.vips().count(),
+            holds_nothing: self.ownership.vips().holds_nothing(),
+            serves_spread_clients: self.datapath.serves_spread_clients(),
+            interfaces: self.health.interfaces(),
+            has_failing_checks: self.health.has_failing_checks(),
+            is_gateway_silent: self.health.are_all_gateways_silent(now, &self.cluster),
+        };
+        self.cluster.bid_for_ticket(now, &bidder);
+    }
+
+    /// Passes a view that was just accepted to all parts.
+    fn apply_view(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let Some(view) = self.protocol().accepted().cloned() else { return };
+        actions.push(Action::Note(Note::View(format!("{view:?}"))));
+        // An absence begins with the owners of an older view, which `place_views` forgets.
+        self.ownership.begin_absences(now, &self.cluster, &view);
+        let Some(placed) = self.cluster.place_views() else { return };
+        let were_vips_served = self.ownership.assign(now, &self.cluster, &placed);
+
+        let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+        self.advertiser.apply_view(context);
+        let probes = self.datapath.choose_servers(context, &placed, were_vips_served);
+        self.send_host_probes(probes);
+        if self.cluster.has_view_changed_generation() {
+            let vips = self.ownership.forget_undeclared(now, &placed.generation);
+            self.datapath.drop_connections(&vips);
+        }
+        self.health.apply_view(&self.cluster);
+        self.update_fence(now);
+    }
+
+    /// If the lease had expired before the view was accepted, another node may have announced this node's VIPs in between.
+    fn announce_after_missed_view(&mut self, now: Instant, lease_expired_at: Option<Instant>) {
+        let Some(expired_at) = lease_expired_at else { return };
+        let has_lease = self.protocol().lease().is_some_and(|end| now < end);
+        if has_lease && expired_at < self.protocol().accepted_at() {
+            self.advertiser.announce_again(now, &self.ownership.vips().announced());
+        }
+    }
+
+    // ---- Starting and stopping VIPs ----
+
+    fn start_assigned_vips(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let free_vips = self.advertiser.free_vips_found();
+        let Some(round) = self.ownership.plan_starts(now, &self.cluster, &self.health, free_vips) else { return };
+        for start in &round.starts {
+            let changes = self.ownership.switch_to_view_lease(start);
+            self.pass_on(now, changes);
+            if self.ownership.vips().starting().contains(&start.vip) && self.try_start(now, start) {
+                actions.push(Action::Note(Note::Took { vip: start.vip, from: start.from.clone() }));
+            }
+        }
+        self.ownership.end_starts(now, &round);
+    }
+
+    /// Starts and stops the VIPs of `available` pools while this node has no view.
+    fn serve_without_quorum(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let changes = self.ownership.update_alone(now, &self.cluster, actions);
+        self.pass_on(now, changes);
+        let mut has_started = false;
+        for start in self.ownership.plan_starts_alone(now, &self.cluster, &self.health) {
+            has_started |= self.try_start(now, &start);
+        }
+        if has_started {
+            actions.push(Action::Note(self.ownership.serves_alone_note(self.cluster.me())));
+        }
+        self.ownership.renew_own_lease(now, &self.cluster);
+    }
+
+    /// Starts a VIP, unless probes must first show that no other host has it. Returns whether the VIP started.
+    fn try_start(&mut self, now: Instant, start: &VipStart) -> bool {
+        if start.needs_probe && !self.advertiser.probe_until_free(now, &start.attachment.interface, start.vip) {
+            return false;
+        }
+        self.ownership.start(start);
+        if let Some(from) = &start.from
+            && from != self.cluster.me()
+        {
+            let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+            let probe = self.datapath.take_over_connections(context, from, start.vip);
+            self.send_host_probes(probe);
+        }
+        true
+    }
+
+    /// Once a view is established, stops the VIPs that this node does not own in it.
+    fn stop_moved_vips(&mut self, now: Instant) {
+        if self.protocol().is_clean() || !self.protocol().is_established(now) {
+            return;
+        }
+        let changes = self.ownership.stop_moved(&self.cluster, &self.health);
+        if !changes.is_empty() {
+            self.pass_on(now, changes);
+            self.update_loopback(now);
+        }
+        // Safety rests on this order: the new owners start as soon as this node reports that it is clean.
+        self.cluster.mark_clean();
+    }
+
+    /// The protocol may begin a new incarnation by itself, for example to rejoin. `epoch` is the one that the other parts know.
+    fn notice_new_incarnation(&mut self, now: Instant, epoch: &mut u64) {
+        if *epoch != self.protocol().epoch() {
+            *epoch = self.protocol().epoch();
+            self.end_incarnation(now);
+        }
+    }
+
+    fn end_incarnation(&mut self, now: Instant) {
+        // The node can expect back only VIPs that it still serves, so this comes first.
+        self.ownership.begin_own_absence(now, &self.cluster);
+        self.stop_leased_vips(now);
+    }
+
+    fn stop_all_vips(&mut self, now: Instant) {
+        self.stop_leased_vips(now);
+        self.stop_vips_served_alone(now);
+        debug_assert!(self.ownership.vips().holds_nothing());
+    }
+
+    /// Stops all VIPs that need the lease of a view. Their open connections continue, because the successor forwards their packets.
+    fn stop_leased_vips(&mut self, now: Instant) {
+        let changes = self.ownership.stop_leased(&self.cluster);
+        self.pass_on(now, changes);
+        let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+        self.datapath.refuse_new_clients(context);
+        self.ownership.start_over(|vip| self.datapath.keeps_connections(vip));
+        self.advertiser.forget_probes();
+    }
+
+    fn stop_vips_served_alone(&mut self, now: Instant) {
+        let changes = self.ownership.stop_alone();
+        self.pass_on(now, changes);
+    }
+
+    /// Tells the advertiser and the datapath what has happened to VIPs.
+    fn pass_on(&mut self, now: Instant, changes: Vec<Change>) {
+        for change in changes {
+            match change {
+                Change::Stopped(stopped) => {
+                    self.advertiser.release(stopped.vip);
+                    let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+                    let has_connections = self.datapath.keep_connections(context, &stopped);
+                    self.ownership.begin_linger(now, &self.cluster, &self.health, &stopped, has_connections);
+                }
+                Change::Contested(vips) => self.advertiser.announce_again(now, &vips),
+                Change::Reattached => {}
+            }
+        }
+    }
+
+    /// Announces those of these VIPs that this node serves and has not announced yet.
+    fn announce(&mut self, now: Instant, vips: Vec<Vip>) {
+        let new = self.ownership.mark_announced(vips);
+        self.advertiser.announce(now, new);
+    }
+
+    /// Determines the VIPs that the kernel's fence covers, and everything that depends on them.
+    fn update_fence(&mut self, now: Instant) {
+        for released in self.ownership.update_fence(now, &self.cluster, &self.health) {
+            self.advertiser.forget(released);
+        }
+        self.health.set_cluster_vips(self.ownership.guarded().clone());
+        self.cluster.allow_serving_alone(!self.ownership.may_be_alone().is_empty());
+        self.update_loopback(now);
+    }
+
+    fn update_loopback(&mut self, now: Instant) {
+        let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+        self.datapath.update_loopback(context);
+    }
+
+    // ---- Output ----
+
+    fn save_state(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        actions.extend(self.cluster.take_to_persist().map(Action::Persist));
+        self.ownership.save(now, actions);
+        actions.extend(self.cluster.take_strains().map(Action::Strains));
+    }
+
+    /// Compiles this node's record and evaluates those of its peers, if that is due.
+    fn update_record(&mut self, now: Instant) {
+        if !self.record.is_stale(self.context(now), self.agent_events) {
+            return;
+        }
+        // The record has the failover time, which depends on the schedule of heartbeats.
+        self.cluster.choose_heartbeat_schedule(now);
+        self.ownership.read_records(&self.cluster);
+        let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+        let record = self.record.compile(context, &self.advertiser, self.agent_events);
+        self.cluster.publish_record(record);
+    }
+
+    fn send_heartbeats(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        let (to_all, to_each) = self.cluster.take_heartbeats(now);
         if to_all.is_none() && to_each.is_empty() {
             return;
         }
-        let levels = self.level_message(now);
+        let levels = self.cluster.level_message(now);
         if let Some(mut datagram) = to_all {
             self.add_extensions(now, None, &levels, &mut datagram.heartbeat);
             actions.push(Action::Multicast(Box::new(datagram)));
@@ -614,48 +696,193 @@ impl Engine {
         }
     }
 
-    /// Sets the timers that depend on the state after a step.
-    fn arm_timers(&mut self, now: Instant) {
-        self.timers.set(Timer::Protocol, self.protocol.due());
-        self.timers.set(Timer::Announcer, self.announcer.next_deadline());
-        self.timers.set(Timer::Lag, self.departure.lag.next_deadline(now));
-        let shared_until = self.connections.next_end().min(self.spreads.next_end());
-        self.timers.set(Timer::LingerEnd, self.vips.next_linger_end().min(shared_until));
-        let since = self.assignment.without_eligibility_since.filter(|_| !self.vips.starting().is_empty());
-        self.timers.set(
-            Timer::FirstEligibilities,
-            since.map_or(Instant::NEVER, |since| since + assignment::FIRST_ELIGIBILITIES),
-        );
-        self.set_due(now);
+    /// Adds the messages of all parts to a heartbeat for one peer, or for all. A full datagram loses its last messages first.
+    fn add_extensions(&mut self, now: Instant, to: Option<&NodeName>, levels: &[u8], heartbeat: &mut Heartbeat) {
+        let mut first = vec![self.health.number_heartbeat(to), levels.to_vec(), RESERVED.to_vec()];
+        first.extend(self.ownership.awaiting_message(self.cluster.me(), to));
+        first.extend(self.cluster.tie_message(now));
+        first.extend(self.health.first_path_down_message(&self.cluster, to));
+        heartbeat.gossip.splice(..0, first);
+        self.datapath.add_former_vips(to, heartbeat);
+        self.cluster.encode_for_level(now, to, heartbeat);
+        let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+        heartbeat.gossip.extend(self.advertiser.users_message(context));
     }
 
-    fn set_due(&mut self, now: Instant) {
-        // A passed deadline without an effect must not keep a real-time thread busy.
-        let next = self.timers.next();
-        self.due = if next > now { next } else { now + OVERDUE };
+    fn send_host_probes(&mut self, probes: impl IntoIterator<Item = HostProbe>) {
+        for probe in probes {
+            self.advertiser.probe_host(&probe.interface, probe.address, probe.macs);
+        }
     }
+
+    fn send_frames(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        for (interface, frame) in self.health.probe_gateways(now, &self.cluster, self.ownership.waits_for_gateway()) {
+            self.advertiser.send_urgently(&interface, frame);
+        }
+        let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
+        let frames = self.advertiser.poll(context);
+        if !frames.is_empty() {
+            let encoded = frames.into_iter().map(|(interface, frame)| (interface, frame.to_bytes()));
+            actions.push(Action::Transmit(encoded.collect()));
+        }
+    }
+
+    // ---- Reading the state ----
+
+    /// This borrows the whole engine. To change a part meanwhile, call [`Context::new`] with the three fields.
+    const fn context(&self, now: Instant) -> Context<'_> {
+        Context::new(now, &self.cluster, &self.health, &self.ownership)
+    }
+
+    /// The host as this node wants it now.
+    pub fn host(&self) -> HostState {
+        HostState {
+            lease: self.protocol().lease(),
+            alone: self.ownership.own_lease(),
+            guarded: self.ownership.guarded_if_known().cloned(),
+            may_be_alone: self.ownership.may_be_alone().clone(),
+            vips: self.ownership.vips().on_host().clone(),
+            resting: self.ownership.expected_back().clone(),
+            on_loopback: self.datapath.on_loopback().clone(),
+            connections: self.datapath.forwarding().clone(),
+            senders: self.datapath.senders().clone(),
+            uplinks: self.datapath.uplink_routes().clone(),
+            macs: self.advertiser.virtual_macs().clone(),
+        }
+    }
+
+    /// The state of this node and of its peers, for the status.
+    pub fn report(&self, now: Instant) -> Report {
+        reporting::compile(self.context(now), &self.advertiser)
+    }
+
+    /// The view protocol as this node sees it.
+    pub const fn protocol(&self) -> &Protocol {
+        self.cluster.protocol()
+    }
+
+    /// When `step` must be called next, at the latest.
+    pub const fn next_deadline(&self) -> Instant {
+        self.next_deadline
+    }
+
+    /// Number of full steps so far.
+    pub const fn reviews(&self) -> u64 {
+        self.routine.full_steps()
+    }
+
+    /// Whether the node was asked to stop for good.
+    pub const fn is_stopping(&self) -> bool {
+        self.cluster.is_stopping()
+    }
+
+    /// The newest generation loaded.
+    pub const fn newest(&self) -> Option<&Arc<Generation>> {
+        self.cluster.newest()
+    }
+
+    /// The generation of the accepted view.
+    pub fn in_force(&self) -> Option<&Arc<Generation>> {
+        self.cluster.in_force()
+    }
+
+    /// The owner of a VIP in the accepted view.
+    pub fn owner(&self, vip: Vip) -> Option<&NodeName> {
+        self.cluster.owner(vip)
+    }
+
+    /// The accepted view, and a function for other threads that gives the owner of each VIP that the view declares.
+    pub fn owners(&self) -> Option<(Arc<View>, impl Fn(Vip) -> Option<Owner> + Send + use<>)> {
+        let PlacedView { view, generation, placement } = self.cluster.placed(self.protocol().accepted()?)?;
+        let awaited = self.ownership.awaited().clone();
+        let me = self.cluster.me().clone();
+        let owner = move |vip: Vip| {
+            let index = generation.ranking.index_of(vip)?;
+            // No other node starts a VIP that waits for this node.
+            if awaited.get(&vip) == Some(&me) {
+                return Some(Some(me.clone()));
+            }
+            Some(placement.owner(index).cloned())
+        };
+        Some((view, owner))
+    }
+
+    /// The VIPs that this node answers for.
+    pub fn held(&self) -> impl Iterator<Item = Vip> + '_ {
+        self.ownership.vips().served_addresses()
+    }
+
+    /// Whether this node serves the VIP and has announced it.
+    pub fn has_announced(&self, vip: Vip) -> bool {
+        self.ownership.vips().is_announced(vip)
+    }
+
+    /// Whether frames may wait until the node is stepped anyway, because the kernel answers for every VIP.
+    pub const fn frames_may_wait(&self) -> bool {
+        self.ownership.vips().kernel_answers()
+    }
+
+    /// VIPs that moved away and for which this node still accepts traffic.
+    pub fn lingering(&self) -> impl Iterator<Item = Vip> + '_ {
+        self.ownership.vips().lingering()
+    }
+
+    /// VIPs whose open connections continue here after a move, and until when.
+    pub fn kept_connections(&self) -> impl Iterator<Item = (Vip, Instant)> + '_ {
+        self.datapath.kept_connections()
+    }
+
+    /// Whether any check fails on this node.
+    pub fn has_failing_checks(&self) -> bool {
+        self.health.has_failing_checks()
+    }
+
+    /// Whether the VIP is a gateway, and a next hop that its pool checks does not answer this node.
+    pub fn lacks_next_hop(&self, vip: Vip) -> bool {
+        self.health.lacks_next_hop(&self.cluster, vip)
+    }
+}
+
+/// Facts that a full step needs from the moment before its event.
+#[derive(Clone, Copy)]
+struct BeforeEvent {
+    epoch: u64,
+    /// The end of a lease that has expired, but may still be renewed because it has not lapsed.
+    lease_expired_at: Option<Instant>,
 }
 
 #[cfg(test)]
 mod tests {
+    use super::fixture::{at, birth, generation, interfaces};
     use super::*;
-    use crate::membership::protocol::OnDisk;
+    use crate::engine::event::AgentReport;
 
     #[test]
     fn engine_without_generation_does_not_spin() {
-        let me = NodeName::new("edge-a").unwrap();
-        let birth = Birth { me, epoch: 1, on_disk: OnDisk::default(), at: Instant::ZERO, without: Default::default() };
-        let mut engine = Engine::new(birth, Timing::default());
-        let interface = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 1]));
-        let interfaces = BTreeMap::from([(InterfaceName::new("eth0").unwrap(), interface)]);
-        let mut now = Instant::from_micros(10_000_000);
-        engine.step(now, Event::Interfaces(interfaces));
+        let mut engine = Engine::new(birth(), Timing::default());
+        let mut now = at(10_000);
+        engine.step(now, Event::Interfaces(interfaces(true)));
         let mut steps = 0;
-        while now < Instant::from_micros(11_000_000) {
+        while now < at(11_000) {
             now = engine.next_deadline().max(now);
             engine.step(now, Event::Tick);
             steps += 1;
         }
         assert!(steps < 40, "{steps} steps in a second in which nothing happens");
+    }
+
+    /// The agent reports a revision after it has loaded it. Peers take an old label with a new digest for a fault (RV0403).
+    #[test]
+    fn record_labels_its_own_digest() {
+        let first = generation("addresses: [10.99.0.100]");
+        let second = generation("addresses: [10.99.0.101]");
+        let report = AgentReport { revision: first.revision.clone(), ..AgentReport::default() };
+        let mut engine = Engine::new(birth(), Timing::default());
+        engine.step(at(1_000), Event::Loaded(first));
+        engine.step(at(1_500), Event::AgentReport(Box::new(report)));
+        engine.step(at(2_000), Event::Loaded(second.clone()));
+        engine.step(at(2_500), Event::Tick);
+        let record = engine.protocol().record();
+        assert_eq!((&record.revision, record.generation), (&second.revision, second.digest()));
     }
 }

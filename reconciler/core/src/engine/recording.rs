@@ -1,9 +1,6 @@
 //! A recording contains every event of one engine since its construction and the resulting decisions, so that both can
 //! be replayed.
 //!
-//! In: the configuration of the engine, each event with its time, the resulting actions. Out: the bytes of a file, and
-//! the content of such bytes. Not here: the file itself (`agent`, `cli`), the replay (`replay`).
-//!
 //! ```text
 //!  rendezvip recording 4⏎            the format, as text
 //!  frame: EngineConfig
@@ -168,22 +165,29 @@ fn host_changes(now: Instant, before: &HostState, host: &HostState) -> Vec<Decid
         changes.push(Decided::new(format!("{verb} {}", some(&vips, 3)), &bytes_of(&standings)));
     }
     for (lease, old, new) in [("lease", before.lease, host.lease), ("own lease", before.alone, host.alone)] {
-        let left = |until: Instant| micros(until.since(now));
-        let words = new.map(left).map(|left| format!("{lease} for {}.{:03} ms", left / 1000, left % 1000));
-        let words = words.unwrap_or_else(|| format!("no {lease}"));
-        changes.extend((old != new).then(|| Decided::new(words, &bytes_of(&new))));
-    }
-    let others = |host: &HostState| {
-        (host.guarded.clone(), host.may_be_alone.clone(), host.on_loopback.clone(), host.connections.clone())
-    };
-    let (old, new) = (others(before), others(host));
-    if old != new {
-        let guarded = new.0.as_ref().map_or(0, |vips| vips.len());
-        let (alone, on_loopback, kept) = (new.1.len(), new.2.len(), new.3.kept.len());
-        let words = format!(
-            "guard {guarded} VIPs, {alone} may be served alone, {on_loopback} are on lo, {kept} have connections"
-        );
+        if old == new {
+            continue;
+        }
+        let words = match new.map(|until| micros(until.since(now))) {
+            Some(left) => format!("{lease} for {}.{:03} ms", left / 1000, left % 1000),
+            None => format!("no {lease}"),
+        };
         changes.push(Decided::new(words, &bytes_of(&new)));
+    }
+    let HostState { guarded, may_be_alone, on_loopback, connections, .. } = host;
+    if before.guarded != *guarded
+        || before.may_be_alone != *may_be_alone
+        || before.on_loopback != *on_loopback
+        || before.connections != *connections
+    {
+        let words = format!(
+            "guard {} VIPs, {} may be served alone, {} are on lo, {} have connections",
+            guarded.as_ref().map_or(0, |vips| vips.len()),
+            may_be_alone.len(),
+            on_loopback.len(),
+            connections.kept.len()
+        );
+        changes.push(Decided::new(words, &bytes_of(&(guarded, may_be_alone, on_loopback, connections))));
     }
     if before.senders != host.senders {
         let vips = some(host.senders.networks.values(), 3);

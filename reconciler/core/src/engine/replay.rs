@@ -1,7 +1,4 @@
 //! Replays a recording: a new engine with the same events must take the same decisions.
-//!
-//! In: a recording. Out: each step with the recorded and the new decisions. Not here: the format of a recording
-//! (`recording`), the output of the command (`cli`).
 
 use std::io::Read;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,7 +1,4 @@
 //! The state of a node and of its peers at one moment, for the status and for `why`.
-//!
-//! In: the engine. Out: a [`Report`], which is cheap to clone, and the [`Snapshot`] derived from it. Not here: the
-//! output (`status`, `cli`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,15 +6,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Engine;
-use super::alone::ServedAlone;
-use super::former_owners::is_frozen;
+use super::ownership::ServedAlone;
+use super::ownership::stay::is_frozen;
 use crate::announce::conflict::ForeignClaim;
 use crate::announce::router_check::Lag;
 use crate::announce::users::Pair;
 use crate::digest::Digest;
 use crate::manifest::desired::{About, Spread};
-use crate::membership::protocol::{Cause, NoVote, Pause, Unarmed};
+use crate::membership::protocol::{Cause, NoVote, Pause};
 use crate::membership::record::{FailoverTime, NodeRecord, TieRecord};
 use crate::membership::view::View;
 use crate::name::{NodeName, PoolName};
@@ -39,9 +35,6 @@ use crate::wire::level::Level;
 pub const WAITS_FOR_SUCCESSOR: &str = "WaitsForSuccessor";
 /// Reason code: without a majority no node takes over.
 pub const NO_QUORUM: &str = "NoQuorum";
-
-/// How long a report waits for a member's record of the accepted view.
-const RECORD_WAIT: Duration = Duration::from_secs(3);
 
 /// A node, as the reporting one sees it.
 #[derive(Debug, Clone)]
@@ -148,138 +141,6 @@ pub struct Report {
     pub ticket_holder: Option<NodeName>,
 }
 
-impl Engine {
-    /// Compiles a report.
-    pub fn report(&self, now: Instant) -> Report {
-        let protocol = &self.protocol;
-        let view = protocol.accepted().cloned();
-        let mut names: BTreeSet<NodeName> = protocol.peers().cloned().collect();
-        names.extend(self.newest().into_iter().flat_map(|generation| generation.desired.nodes.keys().cloned()));
-        names.extend(view.iter().flat_map(|view| view.members().keys().cloned()));
-        names.insert(protocol.me().clone());
-        let too_few = view.as_ref().and_then(|view| protocol.hears_too_few(now, view.configuration()));
-        let is_new = now < protocol.accepted_at() + RECORD_WAIT;
-        let awaited = |name: &NodeName, record: &NodeRecord| {
-            let epoch = |view: &View| view.members().get(name).map(|member| member.epoch);
-            let (Some(view), Some(before)) = (&view, protocol.before()) else { return false };
-            is_new && record.started != Some(view.id()) && epoch(view) == epoch(before)
-        };
-        let nodes: BTreeMap<NodeName, Known> = names
-            .into_iter()
-            .map(|name| {
-                let member = view.as_ref().and_then(|view| view.members().get(&name));
-                let me = name == *protocol.me();
-                let hears = me || protocol.hears(now, &name);
-                let left = if me { protocol.said_goodbye() } else { protocol.has_stopped(&name) };
-                let suspect = self.members.state(&name) == Some(foca::State::Suspect);
-                let state = match (member.is_some(), hears) {
-                    _ if left => MemberState::Left,
-                    (true, true) if suspect => MemberState::Suspect,
-                    (true, true) => MemberState::Alive,
-                    (true, false) => MemberState::Suspect,
-                    (false, _) => MemberState::Dead,
-                };
-                let record = if me { Some(protocol.record()) } else { protocol.record_of(&name) };
-                let eligibility = member.and_then(|member| protocol.eligibility_body(&member.eligibility));
-                let latest_eligibility =
-                    if me { Some(protocol.own_eligibility()) } else { protocol.peer_now(&name).and_then(|(_, it)| it) };
-                let known = Known {
-                    state,
-                    epoch: if me { Some(protocol.epoch()) } else { protocol.epoch_of(&name) },
-                    // Without a majority no view can leave out a dead node.
-                    leased: if me {
-                        protocol.lease().is_some()
-                    } else {
-                        protocol.is_leased(&name) && (hears || too_few.is_none())
-                    },
-                    awaited: record.is_some_and(|record| awaited(&name, record)),
-                    record: record.cloned(),
-                    eligibility: eligibility.cloned(),
-                    latest_eligibility: latest_eligibility.cloned(),
-                    heard_at: if me { Some(now) } else { protocol.heard_at(&name) },
-                };
-                (name, known)
-            })
-            .collect();
-        let missing = self
-            .newest()
-            .into_iter()
-            .flat_map(|generation| generation.desired.nodes.keys())
-            .filter(|name| *name != protocol.me() && !protocol.hears(now, name))
-            .cloned()
-            .collect();
-        let before = protocol.before().and_then(|before| {
-            let generation = self.generations.get(&before.body().generation)?;
-            Some((generation.clone(), self.placements.get(&before.id())?.clone()))
-        });
-        let levels: BTreeMap<&NodeName, Level> = self.peer_levels(now).chain([(protocol.me(), Level::OWN)]).collect();
-        let highest = levels.values().max();
-        let to_upgrade = levels.iter().filter(|(_, level)| Some(*level) < highest).map(|(name, _)| (*name).clone());
-        Report {
-            node: protocol.me().clone(),
-            level: self.level(now),
-            to_upgrade: to_upgrade.collect(),
-            established: protocol.is_established(now),
-            settled: protocol.is_settled(),
-            lease: protocol.lease().is_some(),
-            too_few,
-            draining: protocol.is_draining(),
-            multicast: protocol.uses_multicast(),
-            generation: self.in_force().cloned(),
-            leased_generation: protocol.generation_of_leased(now),
-            newest: self.newest().cloned(),
-            waits_for: protocol
-                .waits_for(now)
-                .into_iter()
-                .map(|(pool, nodes)| (pool.clone(), nodes.into_iter().cloned().collect()))
-                .collect(),
-            placement: view.as_ref().and_then(|view| self.placements.get(&view.id())).cloned(),
-            before,
-            view,
-            last_owners: self.former_owners.all(),
-            awaited: self.absences.awaited.clone(),
-            resting: self.resting.vips.clone(),
-            attached: self.vips.attached().clone(),
-            alone: self.alone.report(),
-            held_alone: self.vips.alone().clone(),
-            missing,
-            voters: nodes
-                .keys()
-                .filter(|name| protocol.is_voter(name) && protocol.why_no_vote(now, name).is_none())
-                .cloned()
-                .collect(),
-            superseded_by: protocol
-                .superseded_by(now)
-                .map_or_else(Vec::new, |later| later.names().into_iter().collect()),
-            yielded_to: protocol.yielded_to().cloned(),
-            without_vote: self
-                .newest()
-                .into_iter()
-                .flat_map(|generation| generation.desired.nodes.keys())
-                .filter_map(|name| Some((name.clone(), protocol.why_no_vote(now, name)?)))
-                .collect(),
-            nodes,
-            foreign: self.announcer.foreigners().collect(),
-            lags: self.neighbours.checks.lags().clone(),
-            refused: self
-                .eligibility
-                .forbidden
-                .iter()
-                .map(|(vip, reason)| (*vip, reason.clone()))
-                .chain(self.vips.refused().into_iter().map(|(vip, refusal)| (vip, refusal.reason.clone())))
-                .collect(),
-            cable_loss: self.cable.loss(),
-            bad_links: self.bad_links(now),
-            unheard: self.unheard,
-            lapses: protocol.lapses(),
-            pauses: protocol.pauses(),
-            failover: protocol.failover_time(now),
-            tie: self.tie_record(now),
-            ticket_holder: if let Err(Unarmed::HeldBy(holder)) = protocol.armed(now) { Some(holder) } else { None },
-        }
-    }
-}
-
 /// A node in the ranking of a VIP, for `why`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rank {
@@ -340,15 +201,18 @@ impl Report {
         let by = alone.map(|alone| &alone.generation).or(self.generation.as_ref()).or(self.newest.as_ref());
         let Some(generation) = by else { return Vec::new() };
         let Some(index) = generation.ranking.index_of(vip) else { return Vec::new() };
-        let eligibility = |name: &NodeName, known: &Known| match alone {
-            Some(alone) => known
-                .latest_eligibility
-                .clone()
-                .filter(|_| alone.nodes.contains(name) && !(self.draining && *name == self.node)),
-            None => known.eligibility.clone(),
-        };
-        let eligibilities: BTreeMap<NodeName, Arc<NodeEligibility>> =
-            self.nodes.iter().filter_map(|(name, known)| Some((name.clone(), eligibility(name, known)?))).collect();
+        let mut eligibilities = BTreeMap::new();
+        for (name, known) in &self.nodes {
+            let drains_here = self.draining && *name == self.node;
+            let eligibility = match alone {
+                Some(alone) if drains_here || !alone.nodes.contains(name) => continue,
+                Some(_) => &known.latest_eligibility,
+                None => &known.eligibility,
+            };
+            if let Some(eligibility) = eligibility {
+                eligibilities.insert(name.clone(), eligibility.clone());
+            }
+        }
         explain(&generation.desired, &generation.ranking, &eligibilities, index)
     }
 
@@ -365,7 +229,7 @@ impl Report {
         let record = self.nodes.get(&candidate.node).and_then(|known| known.record.as_ref());
         let reported = match &candidate.eligibility {
             Eligibility::No(placement::Reason::Refused(_)) => {
-                let own = self.refused.get(&vip).filter(|_| candidate.node == self.node);
+                let own = if candidate.node == self.node { self.refused.get(&vip) } else { None };
                 record.and_then(|record| record.exceptions.get(&vip)).or(own).cloned()
             }
             Eligibility::No(placement::Reason::EligibleForNothing) => {
@@ -464,7 +328,10 @@ impl Report {
             );
             return say_not_ready(conditions, NO_QUORUM, &message);
         }
-        if let Some(tie) = self.tie.as_ref().filter(|_| !self.established && !self.missing.is_empty()) {
+        if let Some(tie) = &self.tie
+            && !self.established
+            && !self.missing.is_empty()
+        {
             let message = match (&self.ticket_holder, &tie.reason) {
                 (Some(holder), _) => format!(
                     "{holder} has won the tie and may still serve, so this node serves nothing: reconnect or start {holder}; if it \
@@ -547,8 +414,13 @@ impl Report {
     /// Adds to `conditions` that a commit declares other nodes, and this one has only won a tie.
     fn note_waiting_voters(&self, conditions: &mut [Condition]) {
         let has_won = self.tie.as_ref().is_some_and(|tie| tie.won_with.is_some());
-        let Some((view, newest)) = self.view.as_ref().zip(self.newest.as_ref()).filter(|_| has_won) else { return };
-        let (voters, declared) = (&view.configuration().current, newest.names());
+        if !has_won {
+            return;
+        }
+        let Some(view) = &self.view else { return };
+        let Some(newest) = &self.newest else { return };
+        let voters = &view.configuration().current;
+        let declared = newest.names();
         let Some(away) = voters.iter().find(|name| !view.members().contains_key(*name)) else { return };
         if **voters != declared {
             let names: Vec<&str> = declared.iter().map(NodeName::as_str).collect();
@@ -611,7 +483,10 @@ impl Report {
     /// The digest of the generation that the nodes call by this name.
     fn digest_of(&self, name: Digest) -> Digest {
         let is_in_force = self.view.as_ref().is_some_and(|view| view.body().generation == name);
-        self.generation.as_ref().filter(|_| is_in_force).map_or(name, |generation| generation.digest())
+        match &self.generation {
+            Some(generation) if is_in_force => generation.digest(),
+            _ => name,
+        }
     }
 
     /// The status of the cluster with these VIPs. `troubled` has at least those without an owner.
@@ -637,7 +512,8 @@ impl Report {
             .nodes
             .iter()
             .map(|(name, known)| {
-                let (record, latest) = (known.record.as_ref(), known.latest_eligibility.as_ref());
+                let record = known.record.as_ref();
+                let latest = known.latest_eligibility.as_ref();
                 let declared = generation.and_then(|generation| generation.desired.nodes.get(name));
                 let mut member = MemberStatus {
                     node: name.clone(),
@@ -689,11 +565,10 @@ impl Report {
                 voters: self.voters.clone(),
                 without_vote: self.without_vote.iter().map(|(name, why)| (name.clone(), why.to_string())).collect(),
             }),
-            settled_voters: self
-                .view
-                .as_ref()
-                .filter(|_| self.established && self.settled)
-                .and_then(|view| Voters::of(view.configuration())),
+            settled_voters: match &self.view {
+                Some(view) if self.established && self.settled => Voters::of(view.configuration()),
+                _ => None,
+            },
             multicast: self.multicast,
             members,
             vips,
@@ -703,6 +578,14 @@ impl Report {
             rollout: None,
             soak: None,
         }
+    }
+
+    /// The first node whose record says why it does not serve the VIP, with that reason.
+    fn first_exception(&self, vip: Vip) -> Option<String> {
+        self.nodes.iter().find_map(|(node, known)| {
+            let reason = known.record.as_ref()?.exceptions.get(&vip)?;
+            Some(format!("{node}: {reason}"))
+        })
     }
 
     fn vip(&self, at: WallTime, index: usize, pool: crate::name::PoolName, vip: Vip) -> VipStatus {
@@ -718,10 +601,7 @@ impl Report {
         let foreign = self.foreign.get(&vip);
         // Another node may serve a VIP that one refuses.
         let is_served = actual.is_some() && actual == desired;
-        let refused = self.nodes.iter().filter(|_| !is_served).find_map(|(node, known)| {
-            let reason = known.record.as_ref()?.exceptions.get(&vip)?;
-            Some(format!("{node}: {reason}"))
-        });
+        let refused = if is_served { None } else { self.first_exception(vip) };
         let contradicted = self.nodes.iter().find_map(|(node, known)| {
             let reported = known.record.as_ref()?.contradicted.get(&vip)?;
             Some(Note::new(Reason::Unresolved, format!("{node} {reported}")))

@@ -1,7 +1,4 @@
-//! When the engine must be stepped next.
-//!
-//! In: a deadline for each timer. Out: the earliest of them. Not here: the effect of a timer (`engine`). An event may
-//! do the same work earlier, and an early step does no harm.
+//! The deadlines at which the engine must be stepped. Each part reports its own at the end of a step.
 
 use crate::time::Instant;
 
@@ -10,58 +7,35 @@ use crate::time::Instant;
 pub(super) enum Timer {
     /// The view protocol sends a heartbeat, or considers a peer silent.
     Protocol,
-    /// An announcement is due, or the wait for the answer to a probe is over.
-    Announcer,
-    /// A request to a neighbour or a check of a router is due.
-    Neighbours,
-    /// The next request to the gateways is due.
-    Gateway,
-    /// A virtual MAC address is announced again, or its handover ends.
-    VirtualMacs,
     /// This node has lagged behind a majority for long enough to leave, or may return.
-    Lag,
+    Departure,
+    /// Queued results of health checks count, or the next probe of the gateways is due.
+    Health,
     /// The node's eligibility changes by itself: a failback delay is over, or a refused VIP may be tried again.
     Eligibility,
-    /// Results of health checks that waited for each other count.
-    CheckResults,
-    /// The VIPs of other owners that this node probes are chosen anew.
-    OwnerProbes,
-    /// The fence stops covering VIPs that are no longer declared.
-    FenceRelease,
-    /// The members of a first view had enough time to report their eligibility. VIPs start without the missing reports.
-    FirstEligibilities,
-    /// VIPs stop waiting for an absent owner.
-    Patience,
-    /// This node gives up a VIP that rests.
-    RestEnd,
-    /// A VIP that moved away stops accepting the traffic that was still on its way.
-    LingerEnd,
+    /// A VIP stops waiting for a node, stops lingering, or leaves the fence.
+    Ownership,
+    /// The time for open connections is over, or the host of a silent node must have replied.
+    Datapath,
+    /// A frame is due, or the wait for the reply to a probe is over.
+    Advertiser,
 }
 
-/// The deadlines of all timers. There are few, so that a scan beats a heap.
+const TIMERS: usize = Timer::Advertiser as usize + 1;
+
+/// The deadlines of all timers.
 #[derive(Debug)]
-pub(super) struct Timers([Instant; Timer::LingerEnd as usize + 1]);
+pub(super) struct Timers([Instant; TIMERS]);
 
 impl Timers {
-    /// None is armed.
+    /// No timer is armed.
     pub const fn new() -> Self {
-        Self([Instant::NEVER; Timer::LingerEnd as usize + 1])
+        Self([Instant::NEVER; TIMERS])
     }
 
     /// Arms the timer, whatever its deadline was; [`Instant::NEVER`] disarms it.
     pub const fn set(&mut self, timer: Timer, at: Instant) {
         self.0[timer as usize] = at;
-    }
-
-    /// Arms the timer for the earlier of its deadline and this one.
-    pub fn set_earlier(&mut self, timer: Timer, at: Instant) {
-        let deadline = &mut self.0[timer as usize];
-        *deadline = at.min(*deadline);
-    }
-
-    /// Whether the deadline has passed.
-    pub fn is_due(&self, timer: Timer, now: Instant) -> bool {
-        now >= self.0[timer as usize]
     }
 
     /// The earliest deadline.
@@ -77,21 +51,23 @@ impl Timers {
     }
 }
 
+/// The earliest of some deadlines, or [`Instant::NEVER`] if there are none.
+pub(super) fn earliest(deadlines: impl IntoIterator<Item = Instant>) -> Instant {
+    deadlines.into_iter().min().unwrap_or(Instant::NEVER)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::fixture::at;
 
     #[test]
-    fn earliest_timer_is_next() {
-        let at = Instant::from_micros;
+    fn earliest_armed_timer_comes_next() {
         let mut timers = Timers::new();
         assert_eq!(timers.next(), Instant::NEVER);
-        timers.set(Timer::Eligibility, at(7));
-        timers.set_earlier(Timer::LingerEnd, at(5));
-        timers.set_earlier(Timer::LingerEnd, at(6));
-        assert_eq!(timers.next(), at(5));
-        assert!(timers.is_due(Timer::LingerEnd, at(5)) && !timers.is_due(Timer::Eligibility, at(5)));
-        timers.set(Timer::LingerEnd, Instant::NEVER);
-        assert_eq!(timers.next(), at(7));
+        timers.set(Timer::Protocol, at(10));
+        timers.set(Timer::Advertiser, at(20));
+        assert_eq!(timers.next(), at(10));
+        assert_eq!(timers.next_except(Timer::Protocol), at(20));
     }
 }

@@ -1,0 +1,371 @@
+//! This node's bid in the tie of a pair, and what it reports about the ticket.
+//!
+//! When two nodes with `tieBreaker: git` lose each other, the first to push the ticket continues alone. The bid says how soon this node pushes, so that the better node usually wins. Safety does not depend on the bid; its rules are in `membership`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::generations::Generations;
+use crate::digest::Digest;
+use crate::engine::action::{Action, Note};
+use crate::engine::event::LocalInterface;
+use crate::manifest::desired::{Desired, TieBreaker};
+use crate::membership::protocol::{Bid, Protocol, Unarmed};
+use crate::membership::record::TieRecord;
+use crate::membership::ticket::{News, TicketTimes};
+use crate::name::{ClusterName, InterfaceName, NodeName};
+use crate::placement::generation::Generation;
+use crate::placement::node_eligibility::NodeEligibility;
+use crate::revision::CommitHash;
+use crate::time::Instant;
+use crate::vip::Vip;
+use crate::wire::extension::Kind;
+
+/// Maximum time for which a node that stops waits for its peer to win, or for its own ticket to be free.
+const MAX_EXIT_DELAY: Duration = Duration::from_secs(5);
+
+/// The facts about this host that decide its bid.
+pub struct Bidder<'a> {
+    pub served_vips: usize,
+    /// The node serves no VIP, and has none to start.
+    pub holds_nothing: bool,
+    pub serves_spread_clients: bool,
+    pub interfaces: &'a BTreeMap<InterfaceName, LocalInterface>,
+    pub has_failing_checks: bool,
+    /// The host has default gateways, and none replies.
+    pub is_gateway_silent: bool,
+}
+
+/// The content of the extension.
+#[derive(Debug, Serialize, Deserialize)]
+struct TieMessage {
+    /// The serial number of the latest ticket that the sender has seen.
+    serial: u64,
+    /// The commit of that ticket.
+    commit: Option<[u8; 20]>,
+    /// The sender has not won, and expects to if the receiver stops.
+    would_win: bool,
+    /// Changes whenever an operator asks the sender for a trial push. The receiver then makes one too.
+    trials: u8,
+}
+
+/// Everything that decides whether this node could serve a VIP.
+#[derive(Debug, PartialEq)]
+struct Ability {
+    /// The node's eligibility without its claims.
+    host: NodeEligibility,
+    generation: Option<Digest>,
+}
+
+impl Ability {
+    fn new(protocol: &Protocol, generations: &Generations) -> Self {
+        let NodeEligibility { interfaces, allowed, failing, refused, left_out, .. } =
+            (**protocol.own_eligibility()).clone();
+        Self {
+            host: NodeEligibility { interfaces, allowed, failing, refused, left_out, ..NodeEligibility::default() },
+            generation: generations.newest().map(|newest| newest.digest()),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Tie {
+    bid: Bid,
+    /// The addresses through which this node reaches the git server.
+    path_to_git: BTreeSet<IpAddr>,
+    peer_would_win: bool,
+    /// This node's eligibility in the last settled view.
+    settled_eligibility: Option<Arc<NodeEligibility>>,
+    /// [`TieMessage::trials`] of this node.
+    own_trials: u8,
+    /// [`TieMessage::trials`] of the peer.
+    peer_trials: u8,
+    /// The name of the cluster in the last request to the git server.
+    requested_for: Option<ClusterName>,
+    was_source_stalled: bool,
+    /// Whether the last note in the log says that this node has won.
+    has_logged_win: bool,
+    /// Since when this node has won and serves nothing.
+    useless_win_since: Option<Instant>,
+    /// The node gave up a win because it could serve nothing. It bids again once its ability changes.
+    gave_up_with: Option<Ability>,
+}
+
+/// The desired state that decides about ties. A node without a view goes by that of its last run.
+fn deciding_state<'a>(protocol: &Protocol, generations: &'a Generations) -> Option<&'a Desired> {
+    let generation = generations.last_in_force(protocol).or(generations.newest())?;
+    Some(&generation.desired)
+}
+
+/// The tie-breaker in effect.
+pub(super) fn tie_breaker(protocol: &Protocol, generations: &Generations) -> TieBreaker {
+    let Some(desired) = deciding_state(protocol, generations) else { return TieBreaker::None };
+    // A winner may activate a commit that removes its peer together with the tie-breaker. It needs the ticket until the voters follow.
+    let is_peer_removed = protocol.partner().is_some_and(|peer| !desired.nodes.contains_key(peer));
+    let (serial, _) = protocol.ticket_seen();
+    if is_peer_removed && serial > 0 { TieBreaker::Git } else { desired.cluster.tie_breaker }
+}
+
+impl Tie {
+    pub fn receive_news(&mut self, now: Instant, protocol: &mut Protocol, news: News) {
+        match news {
+            News::Answer(request, found) => protocol.ticket_answered(now, request, found),
+            News::Seen(serial) => protocol.hear_of_ticket(serial, None),
+            News::Way(addresses) => self.path_to_git = addresses,
+            News::Try => {
+                self.own_trials = self.own_trials.wrapping_add(1);
+                protocol.try_ticket();
+            }
+        }
+    }
+
+    /// Reads the message of a heartbeat, which may have none.
+    pub fn receive_message(&mut self, protocol: &mut Protocol, from: &NodeName, content: Option<&[u8]>) {
+        if protocol.partner() != Some(from) {
+            return;
+        }
+        let Some(Ok(message)) = content.map(postcard::from_bytes::<TieMessage>) else {
+            self.peer_would_win = false;
+            return;
+        };
+        self.peer_would_win = message.would_win;
+        protocol.hear_of_ticket(message.serial, message.commit.map(CommitHash));
+        if message.trials != self.peer_trials {
+            self.peer_trials = message.trials;
+            protocol.try_ticket();
+        }
+    }
+
+    /// The message for the peer.
+    pub fn message(&self, now: Instant, protocol: &Protocol, generations: &Generations) -> Option<Vec<u8>> {
+        if protocol.partner().is_none() || tie_breaker(protocol, generations) != TieBreaker::Git {
+            return None;
+        }
+        let (serial, commit) = protocol.ticket_seen();
+        let can_push = matches!(protocol.armed(now), Ok(_) | Err(Unarmed::HeldBy(_) | Unarmed::Untried));
+        let message = TieMessage {
+            serial,
+            commit: commit.map(|commit| commit.0),
+            would_win: can_push && self.bid != Bid::Never && protocol.won_with().is_none(),
+            trials: self.own_trials,
+        };
+        Some(Kind::Tie.message(&postcard::to_allocvec(&message).unwrap_or_default()))
+    }
+
+    /// Lets a node that gave up a win bid again.
+    pub fn allow_bids(&mut self) {
+        self.gave_up_with = None;
+    }
+
+    /// Tells the protocol how soon this node claims the ticket, and ends a win that serves no client.
+    pub fn update_bid(
+        &mut self,
+        now: Instant,
+        protocol: &mut Protocol,
+        generations: &Generations,
+        bidder: &Bidder<'_>,
+    ) {
+        let is_declared = tie_breaker(protocol, generations) == TieBreaker::Git;
+        if !is_declared && protocol.won_with().is_none() {
+            protocol.set_bid(None, Bid::Never);
+            return;
+        }
+        self.notice_useless_win(now, protocol, generations, bidder.holds_nothing);
+        if protocol.is_settled()
+            && let Some(view) = protocol.accepted()
+        {
+            let member = view.members().get(protocol.me());
+            self.settled_eligibility =
+                member.and_then(|member| protocol.eligibility_body(&member.eligibility)).cloned();
+        }
+        self.bid = self.choose_bid(now, protocol, generations, bidder);
+        protocol.set_bid(is_declared.then(TicketTimes::default), self.bid);
+        if self.bid == Bid::Never && bidder.holds_nothing && !bidder.serves_spread_clients {
+            protocol.give_up_win(now);
+        }
+    }
+
+    /// A winner that can serve nothing stops bidding, so that its peer gets a chance.
+    fn notice_useless_win(
+        &mut self,
+        now: Instant,
+        protocol: &Protocol,
+        generations: &Generations,
+        holds_nothing: bool,
+    ) {
+        let has_won = protocol.won_with().is_some();
+        let is_only_member = protocol.accepted().is_some_and(|view| view.members().len() == 1);
+        if has_won && holds_nothing && is_only_member {
+            let since = *self.useless_win_since.get_or_insert(now);
+            if now >= since + protocol.timing().join {
+                self.gave_up_with = Some(Ability::new(protocol, generations));
+            }
+        } else {
+            self.useless_win_since = None;
+        }
+        let Some(gave_up_with) = &self.gave_up_with else { return };
+        let has_rejoined_peer = !has_won && protocol.lease().is_some() && !protocol.is_draining();
+        if has_rejoined_peer || *gave_up_with != Ability::new(protocol, generations) {
+            self.allow_bids();
+        }
+    }
+
+    fn choose_bid(&self, now: Instant, protocol: &Protocol, generations: &Generations, bidder: &Bidder<'_>) -> Bid {
+        let deciding = deciding_state(protocol, generations);
+        // The newest generation counts too, because only a winner can activate the commit that ends its cordon.
+        let may_own = deciding.is_some_and(|desired| may_own_vips(desired, protocol.me()))
+            || generations.newest().is_some_and(|newest| may_own_vips(&newest.desired, protocol.me()));
+        let has_link = bidder.interfaces.values().any(|interface| interface.usable);
+        if !may_own || !has_link || protocol.is_draining() || self.gave_up_with.is_some() {
+            return Bid::Never;
+        }
+        let has_lease = protocol.lease().is_some();
+        if has_lease && !protocol.doubts(now) {
+            // There is no tie, so it only matters that this node would bid at all.
+            return Bid::Second;
+        }
+        if self.has_got_worse(protocol, bidder) || (bidder.served_vips == 0 && bidder.has_failing_checks) {
+            return Bid::Late;
+        }
+        if has_lease && bidder.is_gateway_silent {
+            return Bid::Third;
+        }
+        let all_vips = deciding.map_or(0, Desired::vips);
+        let has_most_vips = bidder.served_vips * 2 > all_vips;
+        let has_half = bidder.served_vips * 2 == all_vips;
+        let is_first_by_name = protocol.partner().is_some_and(|peer| protocol.me() < peer);
+        if has_most_vips || (has_half && is_first_by_name) { Bid::First } else { Bid::Second }
+    }
+
+    /// Whether this node has lost a link or fails a further check since the last settled view.
+    fn has_got_worse(&self, protocol: &Protocol, bidder: &Bidder<'_>) -> bool {
+        let Some(settled) = self.settled_eligibility.as_ref().filter(|settled| !settled.is_empty()) else {
+            return false;
+        };
+        let has_lost_link =
+            settled.interfaces.keys().any(|name| bidder.interfaces.get(name).is_none_or(|interface| !interface.usable));
+        has_lost_link || !protocol.own_eligibility().failing.is_subset(&settled.failing)
+    }
+
+    /// Adds this step's request to the git server, and a note for the log if a win began or ended.
+    pub fn update_ticket(
+        &mut self,
+        now: Instant,
+        protocol: &mut Protocol,
+        generations: &Generations,
+        is_source_stalled: bool,
+        actions: &mut Vec<Action>,
+    ) {
+        // Polls of the source are more frequent than reads of the ticket, so they notice first that the server is down.
+        if is_source_stalled && !self.was_source_stalled {
+            protocol.check_ticket();
+        }
+        self.was_source_stalled = is_source_stalled;
+        if let Some(desired) = deciding_state(protocol, generations) {
+            let name = &desired.cluster.name;
+            // Each name of a cluster has a ticket of its own.
+            if self.requested_for.as_ref().is_some_and(|last| last != name) {
+                self.requested_for = None;
+                protocol.move_ticket();
+            }
+            if let Some(request) = protocol.take_ticket_request(now) {
+                self.requested_for = Some(name.clone());
+                actions.push(Action::Ticket(name.clone(), Box::new(request)));
+            }
+        }
+        actions.extend(protocol.take_ticket_seen().map(Action::TicketSeen));
+        let won_with = protocol.won_with();
+        if won_with.is_some() != self.has_logged_win {
+            self.has_logged_win = won_with.is_some();
+            actions.push(Action::Note(won_with.map_or(Note::WinEnded, Note::Won)));
+        }
+    }
+
+    /// Whether a daemon that has said goodbye must keep running for the ticket. Meanwhile it still acknowledges its peer.
+    pub fn delays_exit(&self, now: Instant, protocol: &Protocol, goodbye_at: Instant) -> bool {
+        let is_peer_running =
+            protocol.partner().is_some_and(|peer| protocol.hears(now, peer) && !protocol.has_left(peer));
+        let awaits_peer = self.peer_would_win && is_peer_running;
+        now < goodbye_at + MAX_EXIT_DELAY && (awaits_peer || protocol.may_hold_ticket())
+    }
+
+    /// This node's part in a tie, for the status. `None` unless it is one of a pair with a ticket.
+    pub fn record(&self, now: Instant, protocol: &Protocol, generations: &Generations) -> Option<TieRecord> {
+        let peer = protocol.partner()?;
+        let won_with = protocol.won_with();
+        if won_with.is_none() && tie_breaker(protocol, generations) != TieBreaker::Git {
+            return None;
+        }
+        let armed = protocol.armed(now);
+        let generation = generations.in_force(protocol).or(generations.newest());
+        let fragile_hop = generation.and_then(|generation| self.hop_that_fails_with(peer, generation));
+        let reason = if won_with.is_some() { None } else { self.why_unable_to_win(armed.as_ref().err(), fragile_hop) };
+        let push_millis =
+            armed.ok().map(|push| u32::try_from(push.as_millis().next_multiple_of(10)).unwrap_or(u32::MAX));
+        Some(TieRecord { armed: reason.is_none(), reason, push_millis, won_with })
+    }
+
+    /// The most important reason why this node could not win a tie.
+    fn why_unable_to_win(&self, unarmed: Option<&Unarmed>, fragile_hop: Option<String>) -> Option<String> {
+        Some(match (unarmed, fragile_hop) {
+            (Some(Unarmed::HeldBy(holder)), _) => format!("{holder} holds the ticket"),
+            (_, Some(hop)) => format!("it reaches the git server through {hop}"),
+            (Some(Unarmed::Failure(why)), _) => why.clone(),
+            (Some(Unarmed::NoTicket), _) => {
+                "its repository lacks the latest ticket; both nodes need the same `status.git`".to_owned()
+            }
+            (Some(Unarmed::OtherVoters), _) => "the ticket is for other voters".to_owned(),
+            _ if self.bid == Bid::Never => "it takes no VIPs".to_owned(),
+            (Some(Unarmed::Untried), _) => "it has not tried a push yet".to_owned(),
+            (None, None) => return None,
+        })
+    }
+
+    /// Describes an address on the path to the git server that fails together with the peer.
+    fn hop_that_fails_with(&self, peer: &NodeName, generation: &Generation) -> Option<String> {
+        for address in &self.path_to_git {
+            if Vip::new(*address).is_ok_and(|vip| generation.declares(vip)) {
+                return Some(format!("{address}, a VIP of this cluster"));
+            }
+        }
+        let address =
+            generation.desired.nodes.get(peer)?.addresses().find(|address| self.path_to_git.contains(address))?;
+        Some(format!("{address}, an address of {peer}"))
+    }
+}
+
+fn may_own_vips(desired: &Desired, name: &NodeName) -> bool {
+    desired.nodes.get(name).is_some_and(|node| node.weight > 0 && !node.cordon)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::fixture::{at, birth, generation, interfaces};
+    use crate::membership::timing::Timing;
+
+    #[test]
+    fn better_node_bids_earlier() {
+        let protocol = Protocol::new(birth(), Timing::default());
+        let mut generations = Generations::default();
+        generations.set_newest(generation("addresses: [10.99.0.100-10.99.0.102]"));
+        let bid = |bidder| Tie::default().choose_bid(at(0), &protocol, &generations, &bidder);
+        let no_interfaces = BTreeMap::new();
+        let standby = Bidder {
+            served_vips: 0,
+            holds_nothing: true,
+            serves_spread_clients: false,
+            interfaces: &interfaces(true),
+            has_failing_checks: false,
+            is_gateway_silent: false,
+        };
+        assert_eq!(bid(Bidder { served_vips: 2, ..standby }), Bid::First);
+        assert_eq!(bid(Bidder { served_vips: 1, ..standby }), Bid::Second);
+        assert_eq!(bid(Bidder { has_failing_checks: true, ..standby }), Bid::Late);
+        assert_eq!(bid(Bidder { interfaces: &no_interfaces, ..standby }), Bid::Never);
+    }
+}

@@ -1,0 +1,119 @@
+//! Computes where the kernel sends packets of connections that this host does not know. The result is [`Shared`], whose fields explain each set.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::holders::Holders;
+use super::kept::KeptConnections;
+use super::spread::Spreads;
+use crate::engine::cluster::Cluster;
+use crate::engine::host::Shared;
+use crate::engine::ownership::Vips;
+use crate::manifest::desired::{Attach, Spread};
+use crate::name::NodeName;
+use crate::placement::generation::Generation;
+use crate::vip::Vip;
+
+type VipsByNode = BTreeMap<NodeName, BTreeSet<Vip>>;
+
+/// Everything that the result follows from.
+pub(super) struct Sources<'a> {
+    pub cluster: &'a Cluster,
+    pub vips: &'a Vips,
+    pub kept: &'a KeptConnections,
+    pub holders: &'a Holders,
+    pub spreads: &'a Spreads,
+    pub on_loopback: &'a BTreeSet<Vip>,
+}
+
+impl Sources<'_> {
+    pub fn compile(&self) -> Shared {
+        let mut result = Shared {
+            kept: self.kept.vips().collect(),
+            closed: self.kept.closed().collect(),
+            known_elsewhere: self.kept.just_ended().collect(),
+            silent: self.holders.silent(),
+            ..Shared::default()
+        };
+        if let Some(generation) = self.cluster.in_force() {
+            self.add_destinations(generation, &mut result);
+            self.add_known_elsewhere(generation, &mut result);
+            result.owners = self.owners_for_resets(&result.known_elsewhere);
+        } else {
+            // The node has had no view since it started. Neighbours may still send to it because it owned a VIP before, while another node serves the VIP by now.
+            for vip in self.on_loopback.iter().filter(|vip| !self.vips.serves(**vip)) {
+                result.closed.insert(*vip);
+                result.known_elsewhere.insert(*vip);
+            }
+        }
+        result
+    }
+
+    /// The VIPs whose clients this node serves, all of them or a share.
+    fn with_clients(&self) -> impl Iterator<Item = Vip> {
+        self.vips.served_addresses().chain(self.spreads.own().iter().copied())
+    }
+
+    /// Fills in `holders` and `spread`.
+    fn add_destinations(&self, generation: &Generation, result: &mut Shared) {
+        if !self.holders.is_empty() {
+            let receiving = self.with_clients().chain(self.kept.vips()).filter(|vip| has_linger(generation, *vip));
+            result.holders = self.holders.among(self.cluster.protocol(), generation, &receiving.collect());
+        }
+        // Until neighbours have heard of the next owner of a kept VIP, they send to this node.
+        let receives = |vip: Vip| self.vips.serves(vip) || self.kept.contains(vip);
+        result.spread = self.spreads.tables(generation, self.cluster.me(), &result.holders, receives);
+        for vip in self.kept.vips().filter(|vip| has_linger(generation, *vip)) {
+            // Some of these packets belong to connections of the new owner.
+            if let Some(owner) = self.cluster.other_owner(vip) {
+                result.holders.entry(owner.clone()).or_default().insert(vip);
+            }
+        }
+    }
+
+    /// Fills in `known_elsewhere` and `owned`.
+    fn add_known_elsewhere(&self, generation: &Generation, result: &mut Shared) {
+        let known = &mut result.known_elsewhere;
+        known.extend(result.holders.values().flatten());
+        if self.spreads.has_moved() {
+            known
+                .extend(self.with_clients().filter(|vip| has_spread(generation, *vip) && has_linger(generation, *vip)));
+        }
+        // With `spread`, packets that a peer forwards always go to the server of their bucket. Otherwise a connection would change its node whenever connections elsewhere begin or end.
+        result.owned =
+            self.vips.served_addresses().filter(|vip| has_spread(generation, *vip) || known.contains(vip)).collect();
+
+        // A peer may forward a packet of any VIP that this host accepts, even before this node knows why.
+        let unattached_pools = generation.desired.pools.values().filter(|pool| pool.attach == Attach::None);
+        let unattached = unattached_pools.flat_map(|pool| pool.addresses.iter().copied());
+        for vip in self.vips.lingering().chain(self.on_loopback.iter().copied()).chain(unattached) {
+            if !self.vips.serves(vip) && !self.spreads.own().contains(&vip) && has_linger(generation, vip) {
+                known.insert(vip);
+            }
+        }
+    }
+
+    /// The owners that may forward packets to this host. They decide about resets.
+    fn owners_for_resets(&self, known_elsewhere: &BTreeSet<Vip>) -> VipsByNode {
+        let moved_away = self.kept.vips().chain(self.kept.just_ended()).chain(self.vips.lingering());
+        let mut owners = VipsByNode::new();
+        for vip in moved_away.chain(self.spreads.own().iter().copied()) {
+            let is_shared = known_elsewhere.contains(&vip) || self.kept.contains(vip);
+            if is_shared
+                && !self.vips.serves(vip)
+                && let Some(owner) = self.cluster.other_owner(vip)
+            {
+                owners.entry(owner.clone()).or_default().insert(vip);
+            }
+        }
+        owners
+    }
+}
+
+/// Whether the VIP's pool wants connections to continue after a move.
+fn has_linger(generation: &Generation, vip: Vip) -> bool {
+    generation.pool_of(vip).is_some_and(|pool| !pool.linger().is_zero())
+}
+
+fn has_spread(generation: &Generation, vip: Vip) -> bool {
+    generation.pool_of(vip).is_some_and(|pool| pool.spread != Spread::None)
+}

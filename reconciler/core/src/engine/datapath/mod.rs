@@ -1,0 +1,347 @@
+//! The host's handling of packets: addresses on `lo`, routes, source addresses, and connections that outlive a move of their VIP.
+//!
+//! An open connection continues at the node that accepted it, for the pool's `handover.linger` (`kept`). Its packets reach the new owner, which does not know it. So the owner forwards them to the VIP's *holders*: nodes that may have connections of a VIP that they no longer own (`holders`). No node needs to know the history of a VIP.
+//!
+//! A connection that no node knows must be reset, or its client waits for a quarter of an hour. Only the owner can tell, so the kernels of holders send their resets to the owner. It resets the connection once each holder has sent one.
+
+mod former_vips;
+mod forwarding;
+mod holders;
+mod host_probes;
+mod kept;
+mod routes;
+mod servers;
+mod spread;
+
+pub(super) use host_probes::{HostProbe, ProbedAfter};
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use holders::Holders;
+use kept::KeptConnections;
+use routes::Routes;
+use spread::Spreads;
+
+use super::cluster::{PlacedView, Received};
+use super::context::Context;
+use super::host::{Shared, UplinkRoute};
+use super::ownership::{Attachment, StopCause, Stopped};
+use super::timer::earliest;
+use crate::manifest::desired::Attach;
+use crate::membership::heartbeat::Heartbeat;
+use crate::name::{InterfaceName, NodeName};
+use crate::placement::interface_for;
+use crate::placement::senders::Senders;
+use crate::time::Instant;
+use crate::vip::Vip;
+use crate::wire::frame::Frame;
+
+/// The versions of everything that the forwarding depends on. Computing it takes milliseconds with many VIPs.
+#[derive(Debug, Default, PartialEq)]
+struct ForwardingInputs {
+    views: u64,
+    served_vips: u64,
+    ended_lingers: u64,
+    kept: u64,
+    holders: u64,
+    loopback: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Datapath {
+    kept: KeptConnections,
+    holders: Holders,
+    spreads: Spreads,
+    routes: Routes,
+    on_loopback: Arc<BTreeSet<Vip>>,
+    /// Grows whenever `on_loopback` changes.
+    loopback_version: u64,
+    forwarding: Arc<Shared>,
+    forwarding_inputs: ForwardingInputs,
+}
+
+impl Datapath {
+    // ---- Reading ----
+
+    pub const fn on_loopback(&self) -> &Arc<BTreeSet<Vip>> {
+        &self.on_loopback
+    }
+
+    pub const fn forwarding(&self) -> &Arc<Shared> {
+        &self.forwarding
+    }
+
+    pub const fn senders(&self) -> &Arc<Senders> {
+        self.routes.senders()
+    }
+
+    pub const fn uplink_routes(&self) -> &Arc<BTreeSet<UplinkRoute>> {
+        self.routes.of_uplinks()
+    }
+
+    /// Whether this VIP has connections here although it moved away.
+    pub fn keeps_connections(&self, vip: Vip) -> bool {
+        self.kept.contains(vip)
+    }
+
+    pub fn kept_connections(&self) -> impl Iterator<Item = (Vip, Instant)> + '_ {
+        self.kept.with_ends()
+    }
+
+    /// Whether this node serves a share of the clients of a pool with `spread`, as its owner or not.
+    pub fn serves_spread_clients(&self) -> bool {
+        !self.spreads.own().is_empty()
+    }
+
+    pub fn next_deadline(&self) -> Instant {
+        earliest([self.kept.next_deadline(), self.holders.next_deadline(), self.spreads.next_deadline()])
+    }
+
+    // ---- Connections on this host ----
+
+    /// Lets the connections of a VIP that has just stopped continue here, if they can. Returns whether they do.
+    pub fn keep_connections(&mut self, context: Context<'_>, stopped: &Stopped) -> bool {
+        match stopped.cause {
+            StopCause::Moved | StopCause::LeaseLost => self.kept.try_keep(context, stopped.vip, &stopped.attachment),
+            StopCause::Restarts | StopCause::Released => false,
+        }
+    }
+
+    pub fn drop_connections(&mut self, vips: &[Vip]) {
+        for vip in vips {
+            self.kept.remove(*vip);
+        }
+    }
+
+    /// Adopts the VIPs that an earlier run of the daemon left on the host for their connections.
+    pub fn restore_connections(&mut self, now: Instant, vips: &BTreeMap<Vip, Instant>) {
+        self.kept.restore(now, vips);
+    }
+
+    /// Takes the agent's count of the VIPs with open connections. Returns the kept VIPs that have none left, each with the time until which the host should still accept its traffic.
+    pub fn set_connected(&mut self, now: Instant, vips: BTreeSet<Vip>) -> Vec<(Vip, Instant)> {
+        self.kept.set_connected(now, vips)
+    }
+
+    /// Follows the end of the lease. Other nodes may now serve new clients of every VIP, so only open connections continue here.
+    pub fn refuse_new_clients(&mut self, context: Context<'_>) {
+        for vip in self.spreads.clear() {
+            if !self.kept.contains(vip) {
+                self.keep_spread_connections(context, vip);
+            }
+        }
+        self.kept.close_all(context.now);
+    }
+
+    /// Determines the servers of each pool with `spread` in a view that was just accepted.
+    pub fn choose_servers(
+        &mut self,
+        context: Context<'_>,
+        placed: &PlacedView,
+        were_vips_served: bool,
+    ) -> Vec<HostProbe> {
+        let change = self.spreads.apply_view(context.now, context.cluster, placed, were_vips_served);
+        let mut probes = Vec::new();
+        for (node, pool) in &change.departed_peers {
+            let vips = placed.generation.desired.pools.get(pool).map(|pool| &pool.addresses[..]).unwrap_or_default();
+            probes.extend(self.holders.add_former_owner(context, node, vips));
+        }
+        for vip in change.lost_vips {
+            if !context.vips().serves(vip) {
+                self.keep_spread_connections(context, vip);
+            }
+        }
+        probes
+    }
+
+    /// Keeps the connections of a VIP of whose clients this node no longer has a share.
+    fn keep_spread_connections(&mut self, context: Context<'_>, vip: Vip) {
+        let Some(pool) = context.cluster.pool_of(vip) else { return };
+        let Some(interface) = interface_for(pool, context.protocol().own_eligibility(), vip) else { return };
+        let mut attachment = Attachment::new(interface, pool, vip);
+        if self.on_loopback.contains(&vip) {
+            // A commit that ends `spread` may also change the attach mode, but the connections need the address where it is.
+            attachment.attach = Attach::Loopback;
+        }
+        self.kept.try_keep(context, vip, &attachment);
+    }
+
+    // ---- Connections on other hosts ----
+
+    /// Forwards unknown connections of a VIP that has just started to its previous owner.
+    pub fn take_over_connections(&mut self, context: Context<'_>, from: &NodeName, vip: Vip) -> Option<HostProbe> {
+        self.holders.add_former_owner(context, from, &[vip])
+    }
+
+    pub fn receive_heartbeat(&mut self, now: Instant, received: Received<'_>) {
+        self.holders.receive_heartbeat(now, received);
+    }
+
+    /// Tells a peer, or all, of which VIPs this node is a holder.
+    pub fn add_former_vips(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
+        self.holders.add_own_vips(to, heartbeat);
+    }
+
+    /// Checks whether the hosts of silent holders are alive. Call this only when all received frames have been handled.
+    pub fn probe_silent_hosts(&mut self, context: Context<'_>, probed_after: ProbedAfter<'_>) -> Vec<HostProbe> {
+        self.holders.check_silent(context, probed_after)
+    }
+
+    pub fn receive_frame(
+        &mut self,
+        context: Context<'_>,
+        interface: &InterfaceName,
+        frame: &Frame,
+        probed_after: ProbedAfter<'_>,
+    ) {
+        self.holders.receive_frame(context, interface, frame, probed_after);
+    }
+
+    // ---- The state of the host ----
+
+    /// Brings the forwarding and the routes up to date, after the VIPs of a step are final.
+    pub fn update(&mut self, context: Context<'_>) {
+        self.update_forwarding(context);
+        if let Some(generation) = context.cluster.in_force_or_newest() {
+            self.routes.update(generation, context.vips());
+        }
+    }
+
+    fn update_forwarding(&mut self, context: Context<'_>) {
+        let Context { now, cluster, .. } = context;
+        let vips = context.vips();
+        self.holders.forget_finished(now, cluster);
+        let have_buckets_moved = cluster.protocol().is_settled() && self.spreads.take_over();
+        // The holders' deadline is missing here, because it passes many times while a host is probed and changes nothing by itself.
+        let has_expired = now >= self.kept.next_deadline().min(self.spreads.next_deadline());
+        let inputs = ForwardingInputs {
+            views: cluster.views_accepted(),
+            served_vips: vips.version(),
+            ended_lingers: vips.ended_lingers(),
+            kept: self.kept.version(),
+            holders: self.holders.version(),
+            loopback: self.loopback_version,
+        };
+        if inputs == self.forwarding_inputs && !have_buckets_moved && !has_expired {
+            return;
+        }
+        self.forwarding_inputs = inputs;
+
+        self.spreads.forget_earlier(now);
+        let keeps_fewer = self.kept.expire(now, |vip| {
+            let is_back = vips.serves(vip) || self.spreads.own().contains(&vip);
+            is_back || cluster.newest().is_some_and(|newest| !newest.declares(vip))
+        });
+        let sources = forwarding::Sources {
+            cluster,
+            vips,
+            kept: &self.kept,
+            holders: &self.holders,
+            spreads: &self.spreads,
+            on_loopback: &self.on_loopback,
+        };
+        let forwarding = sources.compile();
+        self.holders.set_own_vips(cluster.protocol(), &forwarding.kept);
+        if forwarding != *self.forwarding {
+            self.forwarding = Arc::new(forwarding);
+        }
+        if keeps_fewer {
+            self.update_loopback(context);
+        }
+    }
+
+    /// Determines the VIPs on `lo`. A VIP stays there while it is served or has connections here, even if its pool has changed.
+    pub fn update_loopback(&mut self, context: Context<'_>) {
+        let mut wanted = standby_on_loopback(context);
+        for (vip, serving) in context.vips().served() {
+            if serving.attachment.attach == Attach::Loopback {
+                wanted.insert(vip);
+            }
+        }
+        wanted.extend(self.kept.on_loopback());
+        if wanted != *self.on_loopback {
+            self.on_loopback = Arc::new(wanted);
+            self.loopback_version += 1;
+        }
+    }
+}
+
+/// The VIPs of pools with `attach: loopback` are on every node that may own them, so that a takeover changes no address. They are there even before the first view: after a power failure, programs bind their VIPs before the other nodes are back.
+fn standby_on_loopback(context: Context<'_>) -> BTreeSet<Vip> {
+    let mut vips = BTreeSet::new();
+    let Some(generation) = context.cluster.in_force_or_newest() else { return vips };
+    let Some(me) = generation.desired.nodes.get(context.cluster.me()) else { return vips };
+    for pool in generation.desired.pools.values() {
+        if pool.attach == Attach::Loopback && me.weight > 0 && pool.selects(me) {
+            vips.extend(&pool.addresses);
+        }
+    }
+    vips.retain(|vip| !context.health.foreign_vips().contains(vip) && !context.health.forbids(*vip));
+    vips
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::fixture::{SingleNode, peer, vip};
+    use crate::engine::ownership::Change;
+
+    /// A node that has lost its lease, and whether it keeps the connections of its VIP.
+    fn after_lost_lease(pool: &str) -> (SingleNode, Datapath, bool) {
+        let mut node = SingleNode::serving(pool);
+        let mut datapath = Datapath::default();
+        let [Change::Stopped(stopped)] = &node.ownership.stop_leased(&node.cluster)[..] else {
+            panic!("one VIP stops")
+        };
+        let keeps = datapath.keep_connections(node.context_after(0), stopped);
+        datapath.refuse_new_clients(node.context_after(0));
+        datapath.update(node.context_after(0));
+        (node, datapath, keeps)
+    }
+
+    #[test]
+    fn connections_continue_until_linger_ends() {
+        let (node, mut datapath, keeps) = after_lost_lease("addresses: [10.99.0.100], handover: {linger: 5s}");
+        assert!(keeps);
+        assert_eq!(datapath.forwarding().closed, [vip("10.99.0.100")].into());
+        assert_eq!(datapath.next_deadline(), node.context_after(5_000).now);
+        datapath.update(node.context_after(5_000));
+        assert_eq!(**datapath.forwarding(), Shared::default());
+    }
+
+    #[test]
+    fn pool_without_linger_keeps_nothing() {
+        let (_, datapath, keeps) = after_lost_lease("addresses: [10.99.0.100], handover: {linger: 0s}");
+        assert!(!keeps && datapath.forwarding().kept.is_empty());
+    }
+
+    #[test]
+    fn early_count_drops_no_vip() {
+        let (node, mut datapath, _) = after_lost_lease("addresses: [10.99.0.100]");
+        assert!(datapath.set_connected(node.context_after(999).now, BTreeSet::new()).is_empty());
+        assert_eq!(datapath.set_connected(node.context_after(1_000).now, BTreeSet::new()).len(), 1);
+    }
+
+    #[test]
+    fn silent_holder_only_wakes_the_node() {
+        let node = SingleNode::serving("addresses: [10.99.0.100]");
+        let mut datapath = Datapath::default();
+        datapath.take_over_connections(node.context_after(0), &peer(), vip("10.99.0.100"));
+        datapath.update(node.context_after(0));
+        assert_eq!(datapath.forwarding().silent, [peer()].into());
+        assert_eq!(datapath.next_deadline(), node.context_after(100).now);
+        datapath.forwarding = Arc::default();
+        datapath.update(node.context_after(200));
+        assert!(datapath.forwarding().silent.is_empty(), "the forwarding was computed again");
+    }
+
+    #[test]
+    fn foreign_vip_stays_off_loopback() {
+        let mut node = SingleNode::new("addresses: [10.99.0.100, 10.99.0.101], attach: loopback");
+        node.health.set_foreign_vips([vip("10.99.0.100")].into());
+        let mut datapath = Datapath::default();
+        datapath.update_loopback(node.context_after(0));
+        assert_eq!(**datapath.on_loopback(), [vip("10.99.0.101")].into());
+    }
+}

@@ -1,0 +1,81 @@
+//! The health checks that fail on this host. The agent runs them, and this file decides when a result counts.
+//!
+//! With fewer than a hundred pools, a result counts at once. With more, results are batched: each change makes a view, and a view costs time for each pool. A service that ends fails the checks of all its pools, so one view for each result would take quadratic time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::name::CheckName;
+use crate::time::Instant;
+
+/// After a batch has counted, the next one waits this long for each full hundred of pools.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// Maximum time that a result waits.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Checks {
+    failing: BTreeSet<CheckName>,
+    /// Results that do not count yet: whether each check passes.
+    queued: BTreeMap<CheckName, bool>,
+    next_batch_at: Instant,
+    /// Number of batches so far.
+    version: u64,
+}
+
+impl Checks {
+    pub const fn failing(&self) -> &BTreeSet<CheckName> {
+        &self.failing
+    }
+
+    pub const fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub fn next_deadline(&self) -> Instant {
+        if self.queued.is_empty() { Instant::NEVER } else { self.next_batch_at }
+    }
+
+    pub fn queue(&mut self, check: CheckName, passes: bool) {
+        self.queued.insert(check, passes);
+    }
+
+    /// Applies all queued results in a cluster with this number of pools. Returns whether a check has begun to fail.
+    pub fn apply(&mut self, now: Instant, pools: usize) -> bool {
+        if self.queued.is_empty() {
+            return false;
+        }
+        let pause = PAUSE.saturating_mul(u32::try_from(pools / 100).unwrap_or(u32::MAX));
+        self.next_batch_at = now + pause.min(MAX_PAUSE);
+        self.version += 1;
+        let mut has_new_failure = false;
+        for (check, passes) in std::mem::take(&mut self.queued) {
+            if passes {
+                self.failing.remove(&check);
+            } else {
+                has_new_failure |= self.failing.insert(check);
+            }
+        }
+        has_new_failure
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::fixture::at;
+
+    #[test]
+    fn only_many_pools_delay_results() {
+        for (pools, due) in [(99, at(0)), (300, at(30)), (50_000, at(1_000))] {
+            let mut checks = Checks::default();
+            checks.queue("web".parse().unwrap(), false);
+            assert!(checks.apply(at(0), pools));
+            assert_eq!(checks.next_deadline(), Instant::NEVER);
+            checks.queue("web".parse().unwrap(), true);
+            assert_eq!((checks.next_deadline(), checks.failing().len()), (due, 1));
+            assert!(!checks.apply(due, pools) && checks.failing().is_empty());
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! The steps that turn facts about this host into its [`NodeEligibility`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::links::Links;
+use crate::engine::cluster::Commits;
+use crate::engine::timer::earliest;
+use crate::manifest::desired::Pool;
+use crate::name::{InterfaceName, NodeName, PoolName};
+use crate::placement::generation::Generation;
+use crate::placement::interface_for;
+use crate::placement::node_eligibility::NodeEligibility;
+use crate::time::Instant;
+use crate::vip::Vip;
+
+/// Limits for the list of refused VIPs, which has this share of the 1 KiB of a usual eligibility.
+const MAX_REFUSED_VIPS: usize = 64;
+const MAX_REFUSED_BYTES: usize = 800;
+
+/// An eligibility that lists the usable interfaces, and those that a pool names and that are down.
+pub(super) fn of_interfaces(links: &Links, commits: &Commits) -> NodeEligibility {
+    let uplinks: BTreeSet<&InterfaceName> =
+        commits.pools().filter_map(|(_, pool)| Some(&pool.uplink.as_ref()?.interface)).collect();
+    let mut interfaces = links.usable_subnets();
+    // Only an uplink carries VIPs without having a subnet.
+    interfaces.retain(|name, subnets| !subnets.is_empty() || uplinks.contains(name));
+    let mut down = links.down(&interfaces);
+    down.retain(|name, _| commits.pools().any(|(_, pool)| pool.interfaces.contains(name)));
+    NodeEligibility { interfaces, down, ..NodeEligibility::default() }
+}
+
+/// Reports an interface whose link has returned as still down, until its VIPs may fail back. Otherwise a loose cable would move them each time. Returns the end of the next such delay.
+///
+/// This matters for pools with VIPs on several interfaces. If the node lost a whole pool, its claim waits instead (`ownership::stay`).
+pub(super) fn delay_returned_interfaces(
+    now: Instant,
+    eligibility: &mut NodeEligibility,
+    links: &mut Links,
+    generation: &Generation,
+    me: &NodeName,
+    failback_delay: impl Fn(&PoolName, &Pool, Vip) -> Option<Duration>,
+) -> Instant {
+    let mut delayed = BTreeMap::new();
+    for (name, since) in links.returned() {
+        let until = *since + delay_of(name, eligibility, generation, me, &failback_delay);
+        if now < until {
+            delayed.insert(name.clone(), until);
+        }
+    }
+    links.retain_returned(|name| delayed.contains_key(name));
+    for name in delayed.keys() {
+        let Some(subnets) = eligibility.interfaces.remove(name) else { continue };
+        if generation.desired.pools.values().any(|pool| pool.interfaces.contains(name)) {
+            eligibility.down.insert(name.clone(), subnets);
+        }
+    }
+    earliest(delayed.into_values())
+}
+
+/// The longest failback delay among the VIPs of an interface.
+fn delay_of(
+    interface: &InterfaceName,
+    eligibility: &NodeEligibility,
+    generation: &Generation,
+    me: &NodeName,
+    failback_delay: impl Fn(&PoolName, &Pool, Vip) -> Option<Duration>,
+) -> Duration {
+    let mut longest = Duration::ZERO;
+    for (name, pool) in &generation.desired.pools {
+        if !generation.has_carrier(pool, me) {
+            continue;
+        }
+        for vip in &pool.addresses {
+            if interface_for(pool, eligibility, *vip) != Some(interface) {
+                continue;
+            }
+            match failback_delay(name, pool, *vip) {
+                Some(delay) => longest = longest.max(delay),
+                // No other node serves this VIP, so it needs the interface now.
+                None => return Duration::ZERO,
+            }
+        }
+    }
+    longest
+}
+
+/// If the list of refused VIPs is too long, leaves out the pools that have most of them. Returns these pools with their numbers of refused VIPs.
+pub(super) fn withhold_refused_pools(
+    eligibility: &mut NodeEligibility,
+    commits: &Commits,
+    me: &NodeName,
+) -> BTreeMap<PoolName, usize> {
+    let mut withheld = BTreeMap::new();
+    if !is_too_long(&eligibility.refused) {
+        return withheld;
+    }
+    // A VIP that no view would assign to this node needs no refusal.
+    let mut refused = std::mem::take(&mut eligibility.refused);
+    refused.retain(|vip| commits.iter().any(|generation| could_carry(eligibility, generation, me, *vip)));
+
+    let mut by_pool: BTreeMap<&PoolName, Vec<Vip>> = BTreeMap::new();
+    for vip in &refused {
+        if let Some(pool) = pools_of(commits, *vip).next() {
+            by_pool.entry(pool).or_default().push(*vip);
+        }
+    }
+    let mut largest_first: Vec<_> = by_pool.into_iter().collect();
+    largest_first.sort_by_key(|(_, vips)| std::cmp::Reverse(vips.len()));
+    for (pool, vips) in largest_first {
+        if !is_too_long(&refused) {
+            break;
+        }
+        withheld.insert(pool.clone(), vips.len());
+        for vip in vips {
+            refused.remove(&vip);
+            eligibility.left_out.extend(pools_of(commits, vip).cloned());
+        }
+    }
+    eligibility.refused = refused;
+    withheld
+}
+
+fn could_carry(eligibility: &NodeEligibility, generation: &Generation, me: &NodeName, vip: Vip) -> bool {
+    let Some(pool) = generation.pool_of(vip) else { return false };
+    generation.has_carrier(pool, me) && interface_for(pool, eligibility, vip).is_some()
+}
+
+/// The name of a VIP's pool in each generation. A pending commit may rename the pool.
+fn pools_of(commits: &Commits, vip: Vip) -> impl Iterator<Item = &PoolName> {
+    commits.iter().filter_map(move |generation| generation.ranking.declaring(vip))
+}
+
+fn is_too_long(refused: &BTreeSet<Vip>) -> bool {
+    // Each entry has a tag and the address.
+    let bytes: usize = refused.iter().map(|vip| if vip.is_ipv4() { 6 } else { 18 }).sum();
+    refused.len() > MAX_REFUSED_VIPS || bytes > MAX_REFUSED_BYTES
+}

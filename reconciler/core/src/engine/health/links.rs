@@ -1,0 +1,179 @@
+//! The interfaces of this host, and the subnets for which they can carry VIPs.
+//!
+//! An interface that loses its link counts as unchanged for a short grace period. A switch that renegotiates, or `ip link set down` and `up`, takes less time than a move of the VIPs, so they stay.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ipnet::IpNet;
+
+use crate::engine::event::LocalInterface;
+use crate::engine::timer::earliest;
+use crate::name::{InterfaceName, NodeName};
+use crate::placement::generation::Generation;
+use crate::time::Instant;
+
+type Interfaces = BTreeMap<InterfaceName, LocalInterface>;
+type Subnets = BTreeMap<InterfaceName, BTreeSet<IpNet>>;
+
+/// An interface that has just lost its link.
+#[derive(Debug)]
+struct Grace {
+    until: Instant,
+    /// The subnets that the interface had with its link.
+    subnets: BTreeSet<IpNet>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Links {
+    interfaces: Interfaces,
+    /// The last subnets of each address family that each interface had.
+    last_subnets: Subnets,
+    in_grace: BTreeMap<InterfaceName, Grace>,
+    /// Interfaces whose link returned after the grace period, and when. Their VIPs may have moved to other nodes.
+    returned: BTreeMap<InterfaceName, Instant>,
+}
+
+impl Links {
+    /// Replaces the interfaces. Returns the subnets that are new on an interface.
+    pub fn update(&mut self, now: Instant, interfaces: Interfaces, grace: Duration) -> Vec<IpNet> {
+        let new_subnets = self.new_subnets(&interfaces);
+        self.returned.retain(|name, _| interfaces.contains_key(name));
+        self.in_grace.retain(|name, _| interfaces.contains_key(name));
+        for (name, interface) in &interfaces {
+            if interface.usable {
+                self.note_up(now, name);
+            } else {
+                self.note_down(name, now + grace);
+            }
+            // An interface that goes down loses at least its IPv6 addresses. So only another subnet of the same family replaces one.
+            let last = self.last_subnets.entry(name.clone()).or_default();
+            if interface.usable {
+                last.retain(|subnet| !has_family_of(&interface.subnets, subnet));
+            }
+            last.extend(&interface.subnets);
+        }
+        self.interfaces = interfaces;
+        new_subnets
+    }
+
+    fn new_subnets(&self, interfaces: &Interfaces) -> Vec<IpNet> {
+        let mut new = Vec::new();
+        for (name, interface) in interfaces {
+            for subnet in &interface.subnets {
+                let is_known = self.interfaces.get(name).is_some_and(|known| known.subnets.contains(subnet));
+                // A single address is no subnet. It may be the VIP itself, added by hand.
+                if !is_known && subnet.prefix_len() < subnet.max_prefix_len() {
+                    new.push(*subnet);
+                }
+            }
+        }
+        new
+    }
+
+    fn note_up(&mut self, now: Instant, name: &InterfaceName) {
+        let was_in_grace = self.in_grace.remove(name).is_some_and(|grace| now < grace.until);
+        let had_subnets = self.last_subnets.get(name).is_some_and(|subnets| !subnets.is_empty());
+        if !self.is_usable(name) && !was_in_grace && had_subnets {
+            self.returned.insert(name.clone(), now);
+        }
+    }
+
+    fn note_down(&mut self, name: &InterfaceName, grace_until: Instant) {
+        self.returned.remove(name);
+        if let Some(before) = self.interfaces.get(name)
+            && before.usable
+        {
+            self.in_grace.insert(name.clone(), Grace { until: grace_until, subnets: before.subnets.clone() });
+        }
+    }
+
+    /// Ends the grace periods that are over. Returns the end of the next one.
+    pub fn end_grace_periods(&mut self, now: Instant) -> Instant {
+        self.in_grace.retain(|_, grace| now < grace.until);
+        earliest(self.in_grace.values().map(|grace| grace.until))
+    }
+
+    pub const fn interfaces(&self) -> &Interfaces {
+        &self.interfaces
+    }
+
+    pub const fn returned(&self) -> &BTreeMap<InterfaceName, Instant> {
+        &self.returned
+    }
+
+    /// Forgets the returns of interfaces whose VIPs no longer wait.
+    pub fn retain_returned(&mut self, still_waits: impl Fn(&InterfaceName) -> bool) {
+        self.returned.retain(|name, _| still_waits(name));
+    }
+
+    /// The interface with the node's declared address.
+    pub fn of_heartbeats(&self, generation: &Generation, me: &NodeName) -> Option<&InterfaceName> {
+        let address = generation.desired.nodes.get(me)?.address.ip();
+        let (name, _) = self.interfaces.iter().find(|(_, interface)| interface.own.contains(&address))?;
+        Some(name)
+    }
+
+    /// Whether the interface is up and has a carrier.
+    pub fn is_usable(&self, name: &InterfaceName) -> bool {
+        self.interfaces.get(name).is_some_and(|interface| interface.usable)
+    }
+
+    /// The MAC addresses of the interfaces, ascending.
+    pub fn macs(&self) -> Vec<[u8; 6]> {
+        let macs = self.interfaces.values().map(|interface| interface.mac);
+        let macs: BTreeSet<[u8; 6]> = macs.filter(|mac| mac.is_unicast()).map(|mac| mac.0).collect();
+        macs.into_iter().collect()
+    }
+
+    /// The subnets of each interface that is usable or in its grace period.
+    pub fn usable_subnets(&self) -> Subnets {
+        let mut usable = Subnets::new();
+        for (name, interface) in &self.interfaces {
+            if interface.usable {
+                usable.insert(name.clone(), interface.subnets.clone());
+            } else if let Some(grace) = self.in_grace.get(name) {
+                usable.insert(name.clone(), grace.subnets.clone());
+            }
+        }
+        usable
+    }
+
+    /// The subnets that interfaces have lost, compared with `usable`.
+    pub fn down(&self, usable: &Subnets) -> Subnets {
+        let mut down = self.last_subnets.clone();
+        for (name, subnets) in &mut down {
+            subnets.retain(|subnet| !usable.get(name).is_some_and(|usable| has_family_of(usable, subnet)));
+        }
+        down.retain(|_, subnets| !subnets.is_empty());
+        down
+    }
+}
+
+/// Whether one of these belongs to the subnet's family.
+fn has_family_of(subnets: &BTreeSet<IpNet>, subnet: &IpNet) -> bool {
+    subnets.iter().any(|one| one.addr().is_ipv4() == subnet.addr().is_ipv4())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A bond is made anew, and DHCP gives it an IPv4 address after the router announced the IPv6 one.
+    #[test]
+    fn new_subnets_are_reported_once() {
+        let name = InterfaceName::new("eth0").unwrap();
+        let mut links = Links::default();
+        let mut gained = |subnets: &[&str]| {
+            let subnets = subnets.iter().map(|subnet| subnet.parse().unwrap()).collect();
+            let interface = LocalInterface { usable: true, subnets, ..LocalInterface::default() };
+            let gained = links.update(Instant::ZERO, BTreeMap::from([(name.clone(), interface)]), Duration::ZERO);
+            gained.iter().map(IpNet::to_string).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(gained(&["10.99.0.0/16"]), "10.99.0.0/16");
+        assert_eq!(gained(&[]), "");
+        assert_eq!(gained(&["fd99::/64"]), "fd99::/64");
+        assert_eq!(gained(&["fd99::/64", "10.99.0.1/32"]), "", "a single address is no subnet");
+        assert_eq!(gained(&["fd99::/64", "10.99.0.0/16"]), "10.99.0.0/16");
+    }
+}

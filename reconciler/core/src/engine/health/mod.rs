@@ -1,0 +1,475 @@
+//! Facts about this host: its interfaces, health checks, cable and gateways, and the VIPs that it must not have.
+//!
+//! The main result is the node's eligibility, from which all nodes compute the owners. This part does not know which VIPs the node serves.
+
+mod cable;
+mod checks;
+mod eligibility;
+mod gateways;
+mod links;
+mod paths;
+mod restrictions;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cable::Cable;
+use checks::Checks;
+use gateways::{Gateways, Reach};
+use ipnet::IpNet;
+use links::Links;
+use paths::Paths;
+use restrictions::Restrictions;
+
+use super::cluster::{Cluster, Commits, LossFindings, Received};
+use super::event::{Limits, LocalInterface};
+use crate::manifest::desired::{Pool, TieBreaker};
+use crate::name::{CheckName, InterfaceName, NodeName, PoolName};
+use crate::note::{Note, Reason};
+use crate::placement::generation::Generation;
+use crate::placement::node_eligibility::NodeEligibility;
+use crate::time::Instant;
+use crate::vip::Vip;
+use crate::wire::frame::Frame;
+
+#[derive(Debug, Default)]
+pub(super) struct Health {
+    links: Links,
+    checks: Checks,
+    restrictions: Restrictions,
+    cable: Cable,
+    paths: Paths,
+    gateways: Gateways,
+    /// Pools that the eligibility leaves out because the node refuses too many of their VIPs, with the number of these.
+    withheld: BTreeMap<PoolName, usize>,
+}
+
+impl Health {
+    // ---- Reading ----
+
+    /// A number that grows whenever this part changes a verdict about checks, the cable or the paths.
+    pub const fn version(&self) -> u64 {
+        self.checks.version() + self.cable.version() + self.paths.version()
+    }
+
+    pub fn next_deadline(&self) -> Instant {
+        self.checks.next_deadline().min(self.gateways.next_deadline())
+    }
+
+    pub const fn interfaces(&self) -> &BTreeMap<InterfaceName, LocalInterface> {
+        self.links.interfaces()
+    }
+
+    /// Whether the interface is up and has a carrier.
+    pub fn is_usable(&self, name: &InterfaceName) -> bool {
+        self.links.is_usable(name)
+    }
+
+    /// The MAC addresses of the interfaces, ascending.
+    pub fn macs(&self) -> Vec<[u8; 6]> {
+        self.links.macs()
+    }
+
+    /// The default gateways on an interface.
+    pub fn gateways_on(&self, interface: &InterfaceName) -> impl Iterator<Item = &IpAddr> {
+        self.gateways.on(interface)
+    }
+
+    pub fn has_failing_checks(&self) -> bool {
+        !self.checks.failing().is_empty()
+    }
+
+    /// The checks of a pool that fail here.
+    pub fn failing_checks<'a>(&'a self, pool: &'a Pool) -> impl Iterator<Item = &'a CheckName> {
+        pool.health.iter().filter(|check| self.checks.failing().contains(*check))
+    }
+
+    /// Whether a check of the pool fails here.
+    pub fn fails(&self, pool: &Pool) -> bool {
+        self.failing_checks(pool).next().is_some()
+    }
+
+    /// Whether a check of the VIP's pool fails here.
+    pub fn fails_for(&self, cluster: &Cluster, vip: Vip) -> bool {
+        cluster.pool_of(vip).is_some_and(|pool| self.fails(pool))
+    }
+
+    /// Whether the VIP is a gateway, and a next hop that its pool checks does not answer this node.
+    pub fn lacks_next_hop(&self, cluster: &Cluster, vip: Vip) -> bool {
+        let Some(pool) = cluster.pool_of(vip) else { return false };
+        pool.gateway
+            && pool.checks.iter().any(|(name, check)| check.is_for_next_hop() && self.checks.failing().contains(name))
+    }
+
+    /// VIPs that another program added to this host.
+    pub const fn foreign_vips(&self) -> &BTreeSet<Vip> {
+        self.restrictions.foreign()
+    }
+
+    /// Whether the node's limits forbid this address, declared or not.
+    pub fn forbids(&self, vip: Vip) -> bool {
+        self.restrictions.forbids(vip)
+    }
+
+    /// The declared VIPs that the node's limits forbid, with the reasons.
+    pub const fn forbidden_vips(&self) -> &BTreeMap<Vip, String> {
+        self.restrictions.forbidden()
+    }
+
+    /// The forbidden VIPs that no other node owns either, with the reasons.
+    pub fn forbidden_without_owner(&self) -> impl Iterator<Item = (Vip, String)> {
+        self.restrictions.forbidden_without_owner()
+    }
+
+    /// The larger loss of both directions, in per cent, while the cable loses packets.
+    pub fn cable_loss(&self) -> Option<u32> {
+        self.cable.loss()
+    }
+
+    /// The interfaces that VIPs should avoid because heartbeats get lost: the one with the node's declared address, and VLANs on the same card. If no interface has that address, as behind NAT, all are suspect.
+    pub fn bad_interfaces(&self, generation: &Generation, me: &NodeName) -> BTreeSet<InterfaceName> {
+        if !self.cable.is_bad() && !self.paths.is_cut_off() {
+            return BTreeSet::new();
+        }
+        let mut bad: BTreeSet<InterfaceName> = self.interfaces().keys().cloned().collect();
+        if let Some(used) = self.links.of_heartbeats(generation, me) {
+            bad.retain(|name| card_of(name) == card_of(used));
+        }
+        bad
+    }
+
+    /// Whether the host has gateways, and none has replied within a lease or to the present series of probes.
+    pub fn are_all_gateways_silent(&self, now: Instant, cluster: &Cluster) -> bool {
+        let a_lease_ago = now.before(cluster.timing().lease);
+        let since = self.gateways.probing_since().map_or(a_lease_ago, |began| began.min(a_lease_ago));
+        self.gateways.reach(now, &self.links, since, None) == Reach::Silent
+    }
+
+    /// Whether `tieBreaker: gateway` keeps this node from taking a VIP on this interface without a view.
+    pub fn lacks_gateway(&self, now: Instant, cluster: &Cluster, interface: &InterfaceName) -> bool {
+        if cluster.tie_breaker() != TieBreaker::Gateway {
+            return false;
+        }
+        let Some(since) = cluster.protocol().overdue_since(now) else { return false };
+        match self.gateways.reach(now, &self.links, since, Some(interface)) {
+            Reach::Replies => false,
+            Reach::Silent => true,
+            Reach::NoGateway => self.gateways.reach(now, &self.links, since, None) == Reach::Silent,
+        }
+    }
+
+    /// The problems that this part adds to the node's record. `first_refusal` is the kernel's reason for the first VIP that it refused.
+    pub fn notes(&self, now: Instant, cluster: &Cluster, first_refusal: Option<&str>) -> Vec<Note> {
+        let mut notes = self.cable.notes();
+        notes.extend(self.paths.note(now, cluster));
+        if !self.withheld.is_empty() {
+            let pools: Vec<String> =
+                self.withheld.iter().map(|(name, count)| format!("{name} ({count} VIPs)")).collect();
+            let first_forbidden = self.forbidden_vips().values().next().map(String::as_str);
+            let reason = first_refusal.or(first_forbidden).unwrap_or("somebody else has it");
+            let message = format!(
+                "not offered, as too many VIPs of the pool cannot stand on this node: {}; \
+                 of the first: {reason}",
+                pools.join(", ")
+            );
+            notes.push(Note::new(Reason::NotOffered, message));
+        }
+        notes
+    }
+
+    // ---- News from the agent and the cluster ----
+
+    /// Returns the subnets that are new on an interface, because the kernel may now accept VIPs that it refused before.
+    pub fn set_interfaces(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        interfaces: BTreeMap<InterfaceName, LocalInterface>,
+    ) -> Vec<IpNet> {
+        self.links.update(now, interfaces, cluster.timing().heartbeat)
+    }
+
+    pub fn set_gateways(&mut self, gateways: BTreeMap<InterfaceName, BTreeSet<IpAddr>>) {
+        self.gateways.set(gateways);
+    }
+
+    pub fn set_cluster_vips(&mut self, vips: Arc<BTreeSet<Vip>>) {
+        self.gateways.set_cluster_vips(vips);
+    }
+
+    pub fn set_foreign_vips(&mut self, vips: BTreeSet<Vip>) {
+        self.restrictions.set_foreign(vips);
+    }
+
+    pub fn set_limits(&mut self, cluster: &Cluster, limits: Limits) {
+        self.restrictions.set_limits(cluster, limits);
+    }
+
+    /// Compares the VIPs of a generation that was just loaded with the node's limits.
+    pub fn find_forbidden_vips(&mut self, cluster: &Cluster) {
+        self.restrictions.find_forbidden(cluster);
+    }
+
+    pub fn apply_view(&mut self, cluster: &Cluster) {
+        self.restrictions.apply_view(cluster);
+    }
+
+    /// Sets the bytes a second that the interface of the heartbeats carries.
+    pub const fn set_load(&mut self, bytes: u64) {
+        self.cable.set_load(bytes);
+    }
+
+    /// Ends the probation of a bad cable, because an operator has fixed it.
+    pub fn forgive_cable(&mut self) {
+        self.cable.forgive();
+    }
+
+    // ---- Health checks ----
+
+    pub fn queue_check_result(&mut self, check: CheckName, passes: bool) {
+        self.checks.queue(check, passes);
+    }
+
+    pub fn are_check_results_due(&self, now: Instant) -> bool {
+        now >= self.checks.next_deadline()
+    }
+
+    /// Applies the queued results. Returns whether a check has begun to fail.
+    pub fn apply_check_results(&mut self, now: Instant, cluster: &Cluster) -> bool {
+        self.checks.apply(now, cluster.newest().map_or(0, |newest| newest.desired.pools.len()))
+    }
+
+    // ---- The network ----
+
+    /// Counts a heartbeat for packet loss, and notes the path on which it arrived.
+    pub fn count_heartbeat(&mut self, now: Instant, cluster: &Cluster, received: Received<'_>) {
+        self.cable.count(now, cluster, received);
+        self.paths.receive(now, cluster, received);
+    }
+
+    /// The message that numbers a heartbeat to one peer, or to all, so that receivers can count losses.
+    pub fn number_heartbeat(&mut self, to: Option<&NodeName>) -> Vec<u8> {
+        self.cable.number(to)
+    }
+
+    /// The message for a peer whose heartbeats arrive only through `otherAddresses`.
+    pub fn first_path_down_message(&self, cluster: &Cluster, to: Option<&NodeName>) -> Option<Vec<u8>> {
+        self.paths.first_path_down_message(to?, cluster.timing().heartbeat)
+    }
+
+    pub fn next_cable_judgement(&self, cluster: &Cluster) -> Instant {
+        self.cable.next_judgement(cluster)
+    }
+
+    /// Judges the counted losses, if that is due.
+    pub fn judge_cable(&mut self, now: Instant, cluster: &Cluster) -> Option<LossFindings> {
+        self.cable.judge(now, cluster)
+    }
+
+    /// Decides whether this node is cut off from its clients. Returns the peers that should send a heartbeat on all paths.
+    pub fn judge_paths(&mut self, now: Instant, cluster: &Cluster) -> Vec<NodeName> {
+        self.paths.judge(now, cluster, &self.links, &self.gateways)
+    }
+
+    /// The requests to send to the gateways now. There are none unless a decision depends on the replies.
+    pub fn probe_gateways(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        does_vip_wait: bool,
+    ) -> Vec<(InterfaceName, Frame)> {
+        let protocol = cluster.protocol();
+        let may_soon_be_alone = protocol.partner().is_some()
+            && cluster.tie_breaker() == TieBreaker::Gateway
+            && !protocol.takes_alone(now)
+            && protocol.overdue_since(now).is_some();
+        if does_vip_wait || self.paths.are_first_paths_down() || protocol.doubts(now) || may_soon_be_alone {
+            self.gateways.probe(now, &self.links, protocol.overdue_since(now))
+        } else {
+            self.gateways.stop_probing();
+            Vec::new()
+        }
+    }
+
+    pub fn receive_frame(&mut self, now: Instant, interface: &InterfaceName, frame: &Frame) {
+        self.gateways.receive(now, &self.links, interface, frame);
+    }
+
+    // ---- The eligibility ----
+
+    /// This node's eligibility without its claims, and the time at which it changes by itself.
+    ///
+    /// `failback_delay` says how long a VIP stays away from an interface whose link has returned. It gives `None` if no other node has the VIP.
+    pub fn eligibility(
+        &mut self,
+        now: Instant,
+        commits: &Commits,
+        me: &NodeName,
+        refused_by_kernel: &[Vip],
+        failback_delay: impl Fn(&PoolName, &Pool, Vip) -> Option<Duration>,
+    ) -> (NodeEligibility, Instant) {
+        let next_grace_end = self.links.end_grace_periods(now);
+        let mut facts = eligibility::of_interfaces(&self.links, commits);
+        facts.allowed = self.restrictions.allowed_prefixes().cloned();
+        facts.refused = self.restrictions.refused().chain(refused_by_kernel.iter().copied()).collect();
+        facts.refused.retain(|vip| commits.iter().any(|generation| generation.declares(*vip)));
+        let next_failback = eligibility::delay_returned_interfaces(
+            now,
+            &mut facts,
+            &mut self.links,
+            &commits.current,
+            me,
+            failback_delay,
+        );
+        self.withheld = eligibility::withhold_refused_pools(&mut facts, commits, me);
+        facts.failing = commits.pools().flat_map(|(_, pool)| self.failing_checks(pool)).cloned().collect();
+        (facts, next_grace_end.min(next_failback))
+    }
+}
+
+/// The network card of an interface: `eth0` for the VLAN `eth0.7`.
+fn card_of(interface: &InterfaceName) -> &str {
+    interface.as_str().split('.').next().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::fixture::{at, birth, generation, interfaces, me, vip};
+    use crate::membership::timing::Timing;
+    use crate::placement::interface_for;
+
+    /// The eligibility while other nodes own these VIPs, with a failback delay of ten seconds.
+    fn facts(
+        health: &mut Health,
+        now: Instant,
+        generation: &Arc<Generation>,
+        theirs: &[Vip],
+    ) -> (NodeEligibility, Instant) {
+        health.eligibility(now, &Commits::new(generation, generation), &me(), &[], |_, _, vip| {
+            theirs.contains(&vip).then_some(Duration::from_secs(10))
+        })
+    }
+
+    /// A host whose interfaces are up.
+    fn healthy() -> Health {
+        let mut health = Health::default();
+        set_eth0(&mut health, at(0), true);
+        health
+    }
+
+    fn set_eth0(health: &mut Health, now: Instant, is_up: bool) {
+        health.links.update(now, interfaces(is_up), Duration::ZERO);
+    }
+
+    #[test]
+    fn flapping_interface_stays_usable() {
+        let generation = generation("addresses: [10.99.0.1]");
+        let grace = Duration::from_millis(100);
+        let mut health = Health::default();
+        let state = |health: &mut Health, now| {
+            let (eligibility, next) = facts(health, now, &generation, &[]);
+            (eligibility.interfaces.len(), next)
+        };
+        health.links.update(at(0), interfaces(false), grace);
+        assert_eq!(state(&mut health, at(0)), (1, Instant::NEVER), "it was never up");
+        health.links.update(at(1_000), interfaces(true), grace);
+        health.links.update(at(2_000), interfaces(false), grace);
+        assert_eq!(state(&mut health, at(2_000)), (2, at(2_100)));
+        // A further change of the interface does not prolong the wait.
+        health.links.update(at(2_050), interfaces(false), grace);
+        assert_eq!(state(&mut health, at(2_050)), (2, at(2_100)));
+        health.links.update(at(2_060), interfaces(true), grace);
+        assert_eq!(state(&mut health, at(2_100)), (2, Instant::NEVER));
+        health.links.update(at(3_000), interfaces(false), grace);
+        assert_eq!(state(&mut health, at(3_100)), (1, Instant::NEVER));
+        health.links.update(at(4_000), interfaces(true), grace);
+        health.links.update(at(5_000), BTreeMap::new(), grace);
+        assert_eq!(state(&mut health, at(5_000)), (0, Instant::NEVER), "it is gone, and does not flap");
+    }
+
+    /// The other interface works, so the node never lost the whole pool.
+    #[test]
+    fn returned_interface_waits_for_failback() {
+        let generation = generation("addresses: [10.99.0.1, 10.98.0.1]");
+        let moved = [vip("10.99.0.1")];
+        let mut health = healthy();
+        let usable =
+            |health: &mut Health, now, theirs: &[Vip]| facts(health, now, &generation, theirs).0.interfaces.len();
+        assert_eq!(usable(&mut health, at(0), &[]), 2);
+        for millis in [100_000, 120_000] {
+            set_eth0(&mut health, at(millis), false);
+            assert_eq!(usable(&mut health, at(millis), &[]), 1);
+            set_eth0(&mut health, at(millis + 1_000), true);
+            assert_eq!(usable(&mut health, at(millis + 1_000), &moved), 1, "another node has its VIP");
+            assert_eq!(usable(&mut health, at(millis + 11_000), &moved), 2, "the delay is over");
+        }
+        set_eth0(&mut health, at(200_000), false);
+        set_eth0(&mut health, at(201_000), true);
+        assert_eq!(usable(&mut health, at(201_000), &[]), 2, "no other node has its VIP");
+    }
+
+    /// No other node can serve the pool `db`, so it must not wait for another pool's VIP on the same interface.
+    #[test]
+    fn returned_interface_serves_a_lost_pool_at_once() {
+        let mut desired = (*generation("addresses: [10.99.0.1, 10.98.0.1]").desired).clone();
+        let db = Pool { addresses: vec![vip("10.99.0.2")], ..Pool::default() };
+        desired.pools.insert(PoolName::new("db").unwrap(), db);
+        let generation = Arc::new(Generation::new(Arc::new(desired), String::new()));
+        let mut health = healthy();
+        for (is_up, usable) in [(true, 2), (false, 1), (true, 2)] {
+            set_eth0(&mut health, at(0), is_up);
+            let (eligibility, _) = facts(&mut health, at(0), &generation, &[vip("10.99.0.1")]);
+            assert_eq!(eligibility.interfaces.len(), usable);
+        }
+    }
+
+    #[test]
+    fn only_forbidden_vips_are_refused() {
+        let allowed: IpNet = "10.99.0.0/24".parse().unwrap();
+        let reserved = [("10.99.0.1".parse().unwrap(), "the gateway".to_owned())].into();
+        let generation = generation("addresses: [10.99.0.1-10.99.0.3, 10.99.1.7]");
+        let mut cluster = Cluster::new(birth(), Timing::default());
+        cluster.load(at(0), generation.clone());
+        let mut health = healthy();
+        health.set_limits(&cluster, Limits { prefixes: Some(vec![allowed]), reserved });
+        let (eligibility, _) = facts(&mut health, at(0), &generation, &[]);
+        assert_eq!(eligibility.refused, [vip("10.99.0.1")].into());
+        assert_eq!(eligibility.allowed, Some([allowed].into()));
+        assert_eq!((eligibility.interfaces.len(), health.withheld.len()), (2, 0));
+    }
+
+    /// If a cable is unplugged, a VIP of that subnet does not move to another network.
+    #[test]
+    fn vip_keeps_to_its_subnet() {
+        let generation = generation("addresses: [10.99.0.1, 192.0.2.1], interfaces: [eth1, eth0]");
+        let pool = generation.desired.pools.values().next().unwrap();
+        let mut health = Health::default();
+        let mut carrier = |interfaces, address: &str| {
+            health.links.update(at(0), interfaces, Duration::ZERO);
+            let (eligibility, _) = facts(&mut health, at(0), &generation, &[]);
+            interface_for(pool, &eligibility, vip(address)).map(ToString::to_string)
+        };
+        assert_eq!(carrier(interfaces(true), "10.99.0.1").as_deref(), Some("eth0"));
+        assert_eq!(carrier(interfaces(false), "10.99.0.1"), None);
+        assert_eq!(carrier(interfaces(false), "192.0.2.1").as_deref(), Some("eth1"), "no interface has its subnet");
+        // The addresses of an interface may go before its link does.
+        let mut without_addresses = interfaces(true);
+        without_addresses.values_mut().next().unwrap().subnets.clear();
+        assert_eq!(carrier(without_addresses, "10.99.0.1"), None);
+    }
+
+    #[test]
+    fn many_refused_vips_withhold_their_pool() {
+        let generation = generation("addresses: [10.99.1.0-10.99.1.199]");
+        let mut health = healthy();
+        health.set_foreign_vips(generation.ranking.vips().iter().map(|ranked| ranked.vip).collect());
+        let (eligibility, _) = facts(&mut health, at(0), &generation, &[]);
+        let web = PoolName::new("web").unwrap();
+        assert_eq!(health.withheld, [(web.clone(), 200)].into());
+        assert_eq!((&eligibility.left_out, eligibility.interfaces.len()), (&[web].into(), 2));
+        assert!(postcard::to_allocvec(&eligibility).unwrap().len() < 1024);
+    }
+}

@@ -1,0 +1,386 @@
+//! Serves the VIPs of pools with `partition: available` without a quorum. This file never starts a VIP of a strict pool.
+//!
+//! A node without a view is *alone*. Nodes that are alone and hear each other share the VIPs by the usual placement. Each gives itself a lease of the usual length, so that a hanging daemon still falls silent. The kernel answers under either lease, so a node that joins a view keeps its VIPs without a gap.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::changes::{Change, release};
+use super::vips::{Attachment, Vips};
+use crate::digest::Digest;
+use crate::engine::action;
+use crate::engine::action::Action;
+use crate::engine::cluster::Cluster;
+use crate::engine::health::Health;
+use crate::manifest::desired::Partition;
+use crate::membership::protocol::Protocol;
+use crate::membership::timing::Timing;
+use crate::name::NodeName;
+use crate::note::{Note, Reason};
+use crate::placement::generation::Generation;
+use crate::placement::node_eligibility::NodeEligibility;
+use crate::placement::{Placement, interface_for, place};
+use crate::time::Instant;
+use crate::vip::Vip;
+
+/// The nodes that share VIPs without a view, for a report.
+#[derive(Debug, Clone)]
+pub struct ServedAlone {
+    /// The desired state that these nodes use.
+    pub generation: Arc<Generation>,
+    /// Owners among the nodes that are alone and hear each other.
+    pub placement: Arc<Placement>,
+    /// The names of these nodes, including this one.
+    pub nodes: BTreeSet<NodeName>,
+    /// The VIPs that may be served without a view.
+    pub may_be_alone: Arc<BTreeSet<Vip>>,
+}
+
+impl ServedAlone {
+    /// The owner of the VIP among the nodes that are alone.
+    pub fn owner(&self, vip: Vip) -> Option<&NodeName> {
+        self.placement.owner(self.generation.ranking.index_of(vip)?)
+    }
+}
+
+/// The placement among the nodes that are alone, with its inputs.
+#[derive(Debug)]
+struct Group {
+    served: ServedAlone,
+    eligibilities: BTreeMap<NodeName, Digest>,
+    /// The VIPs that the placement gives to this node.
+    own: BTreeMap<Vip, Attachment>,
+}
+
+impl Group {
+    fn new(
+        protocol: &Protocol,
+        generation: &Arc<Generation>,
+        eligibilities: BTreeMap<NodeName, Digest>,
+        allowed: &Arc<BTreeSet<Vip>>,
+    ) -> Self {
+        let mut bodies = BTreeMap::new();
+        for (name, digest) in &eligibilities {
+            if let Some(body) = protocol.eligibility_body(digest) {
+                bodies.insert(name.clone(), body.clone());
+            }
+        }
+        let served = ServedAlone {
+            generation: generation.clone(),
+            placement: Arc::new(place(&generation.desired, &generation.ranking, &bodies)),
+            nodes: eligibilities.keys().cloned().collect(),
+            may_be_alone: allowed.clone(),
+        };
+        let mut own = BTreeMap::new();
+        for &vip in allowed.iter() {
+            if served.owner(vip) == Some(protocol.me())
+                && let Some(pool) = generation.pool_of(vip)
+                && let Some(eligibility) = bodies.get(protocol.me())
+                && let Some(interface) = interface_for(pool, eligibility, vip)
+            {
+                own.insert(vip, Attachment::new(interface, pool, vip));
+            }
+        }
+        Self { served, eligibilities, own }
+    }
+
+    /// Whether this node should serve the VIP exactly as it does.
+    fn agrees_with(&self, vips: &Vips, vip: Vip) -> bool {
+        match (self.own.get(&vip), vips.get(vip)) {
+            (Some(wanted), Some(serving)) => wanted.is_same(&serving.attachment),
+            _ => false,
+        }
+    }
+}
+
+/// Notices when a peer stops that may have served this node's VIPs too.
+#[derive(Debug, Default)]
+struct SplitWatch {
+    /// The peers that this node heard in the last step, and whether each was alone.
+    heard: BTreeMap<NodeName, bool>,
+    /// A peer has returned. It may keep serving until a view with it is settled.
+    awaits_settled_view: bool,
+}
+
+impl SplitWatch {
+    /// Returns whether a split has just ended. That happens twice: when the peer returns, and when it has surely stopped.
+    fn observe(&mut self, now: Instant, protocol: &Protocol) -> bool {
+        let has_settled = self.awaits_settled_view && is_settled_with_all_peers(now, protocol);
+        if has_settled {
+            self.awaits_settled_view = false;
+        }
+        let heard: BTreeMap<NodeName, bool> =
+            protocol.peers_heard(now).map(|(name, is_alone)| (name.clone(), is_alone)).collect();
+        let has_returned = heard.iter().any(|(name, is_alone)| !is_alone && !self.heard.contains_key(name));
+        let is_no_longer_alone =
+            self.heard.iter().any(|(name, was_alone)| *was_alone && heard.get(name) != Some(&true));
+        self.heard = heard;
+        self.awaits_settled_view |= has_returned || is_no_longer_alone;
+        has_settled || has_returned || is_no_longer_alone
+    }
+}
+
+fn is_settled_with_all_peers(now: Instant, protocol: &Protocol) -> bool {
+    let Some(view) = protocol.accepted() else { return false };
+    protocol.is_settled()
+        && protocol.peers_heard(now).all(|(name, is_alone)| {
+            let is_member = protocol.epoch_of(name).is_some_and(|epoch| view.has(name, epoch));
+            !is_alone && is_member && protocol.is_leased(name)
+        })
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Alone {
+    /// VIPs of `available` pools in the newest generation, except those that are strict in the one in force.
+    allowed: Arc<BTreeSet<Vip>>,
+    /// The end of the lease that the node gives itself.
+    lease: Option<Instant>,
+    /// Present while the node is alone.
+    group: Option<Group>,
+    /// Since when the node is no longer alone, but still serves VIPs under its own lease.
+    joining_since: Option<Instant>,
+    /// This node has met peers that were alone, and no view has named owners since. So these peers still serve the allowed VIPs.
+    do_others_serve: bool,
+    /// A VIP of a silent peer waits for a reply from this node's gateway.
+    waits_for_gateway: bool,
+    split_watch: SplitWatch,
+}
+
+impl Alone {
+    pub const fn allowed(&self) -> &Arc<BTreeSet<Vip>> {
+        &self.allowed
+    }
+
+    pub const fn lease(&self) -> Option<Instant> {
+        self.lease
+    }
+
+    pub const fn waits_for_gateway(&self) -> bool {
+        self.waits_for_gateway
+    }
+
+    pub const fn do_others_serve(&self) -> bool {
+        self.do_others_serve
+    }
+
+    pub fn is_served_by_others(&self, vip: Vip) -> bool {
+        self.do_others_serve && self.allowed.contains(&vip)
+    }
+
+    /// Owners and nodes, while this node is alone.
+    pub fn report(&self) -> Option<ServedAlone> {
+        Some(self.group.as_ref()?.served.clone())
+    }
+
+    pub fn note(&self) -> Option<Note> {
+        let message = "takes no VIP of a silent peer while its gateway does not answer \
+                       (`tieBreaker: gateway`)";
+        self.waits_for_gateway.then(|| Note::new(Reason::NoGateway, message))
+    }
+
+    /// Finds the VIPs that may be served without a view, among those that the fence covers.
+    pub fn find_allowed(&mut self, cluster: &Cluster, guarded: &BTreeSet<Vip>) {
+        let Some(newest) = cluster.newest() else { return };
+        let in_force = cluster.last_in_force();
+        let mut allowed = BTreeSet::new();
+        for pool in newest.desired.pools.values().filter(|pool| pool.partition == Partition::Available) {
+            for vip in &pool.addresses {
+                let pool_in_force = in_force.and_then(|generation| generation.pool_of(*vip));
+                let is_still_strict = pool_in_force.is_some_and(|pool| pool.partition == Partition::Strict);
+                if guarded.contains(vip) && !is_still_strict {
+                    allowed.insert(*vip);
+                }
+            }
+        }
+        if allowed != *self.allowed {
+            self.allowed = Arc::new(allowed);
+        }
+    }
+
+    /// Follows a view that was just accepted.
+    pub fn apply_view(&mut self, now: Instant, protocol: &Protocol, vips: &Vips, has_owners: bool) {
+        if has_owners {
+            self.do_others_serve = false;
+        } else if vips.alone().is_empty() && protocol.hears_one_alone(now) {
+            self.do_others_serve = true;
+        }
+    }
+
+    /// Stops the VIPs that this node should no longer serve under its own lease.
+    pub fn update(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        vips: &mut Vips,
+        actions: &mut Vec<Action>,
+    ) -> Vec<Change> {
+        let mut changes = Vec::new();
+        if !self.allowed.is_empty() && self.split_watch.observe(now, cluster.protocol()) {
+            // Otherwise clients would send to the peer until their caches expire.
+            changes
+                .push(Change::Contested(self.allowed.iter().copied().filter(|vip| vips.is_announced(*vip)).collect()));
+        }
+        if cluster.protocol().is_alone() {
+            self.joining_since = None;
+            changes.extend(self.update_group(now, cluster, vips));
+            let mut unwanted: Vec<Vip> = vips.alone().iter().copied().collect();
+            if let Some(group) = &self.group {
+                unwanted.retain(|vip| !group.agrees_with(vips, *vip));
+            }
+            changes.extend(release(vips, unwanted));
+        } else {
+            if self.group.take().is_some() {
+                actions.push(Action::Note(action::Note::NoLongerAlone));
+            }
+            changes.extend(self.hand_over_to_view(now, cluster, vips));
+        }
+        changes
+    }
+
+    /// Computes the owners among the nodes that are alone, if an input has changed.
+    fn update_group(&mut self, now: Instant, cluster: &Cluster, vips: &Vips) -> Option<Change> {
+        let protocol = cluster.protocol();
+        let Some(generation) = protocol.alone_generation(now).and_then(|digest| cluster.generation(&digest)) else {
+            self.group = None;
+            return None;
+        };
+        let eligibilities = protocol.alone_eligibilities(now);
+        let mut has_met_peer = false;
+        if let Some(last) = &self.group {
+            if last.eligibilities == eligibilities
+                && Arc::ptr_eq(&last.served.may_be_alone, &self.allowed)
+                && last.served.generation.digest() == generation.digest()
+            {
+                return None;
+            }
+            has_met_peer = eligibilities.keys().any(|name| !last.eligibilities.contains_key(name));
+        }
+        let group = self.group.insert(Group::new(protocol, generation, eligibilities, &self.allowed));
+        if !has_met_peer {
+            return None;
+        }
+        // Both nodes have served these VIPs until now.
+        Some(Change::Contested(vips.alone().iter().copied().filter(|vip| group.own.contains_key(vip)).collect()))
+    }
+
+    /// A node that is no longer alone keeps its VIPs for a limited time, in case the next view assigns them to it.
+    fn hand_over_to_view(&mut self, now: Instant, cluster: &Cluster, vips: &mut Vips) -> Vec<Change> {
+        let protocol = cluster.protocol();
+        if vips.alone().is_empty() {
+            self.joining_since = None;
+            return Vec::new();
+        }
+        if protocol.waits_alone(now) && !protocol.is_draining() {
+            return Vec::new();
+        }
+        let since = *self.joining_since.get_or_insert(now);
+        let is_time_over = now >= since + protocol.timing().join;
+        if is_time_over || protocol.is_draining() || protocol.said_goodbye() || protocol.must_yield(now) {
+            return stop_all(vips);
+        }
+        if !protocol.is_established(now) {
+            return Vec::new();
+        }
+        let mut moved: Vec<Vip> = vips.alone().iter().copied().collect();
+        moved.retain(|vip| cluster.owner(*vip) != Some(cluster.me()) && !keeps_while_joining(cluster, vips, *vip));
+        release(vips, moved)
+    }
+
+    /// This node's share of the VIPs that it does not serve yet, as far as it may take them now.
+    pub fn vips_to_take(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+        vips: &Vips,
+    ) -> Vec<(Vip, Attachment)> {
+        self.waits_for_gateway = false;
+        let mut to_take = Vec::new();
+        let Some(group) = &self.group else { return to_take };
+        if !cluster.protocol().takes_alone(now) {
+            return to_take;
+        }
+        for (&vip, attachment) in &group.own {
+            if vips.serves(vip) || waits_for_paused_owner(now, cluster, vip) {
+                continue;
+            }
+            if health.lacks_gateway(now, cluster, &attachment.interface) {
+                self.waits_for_gateway = true;
+            } else {
+                debug_assert!(self.allowed.contains(&vip), "a strict VIP needs a view");
+                to_take.push((vip, attachment.clone()));
+            }
+        }
+        to_take
+    }
+
+    /// Renews the node's own lease, at most ten times in a heartbeat. It exists only while the node serves VIPs under it.
+    pub fn renew_lease(&mut self, now: Instant, timing: &Timing, vips: &Vips) {
+        if vips.alone().is_empty() {
+            self.lease = None;
+        } else if self.lease.is_none_or(|end| end.since(now) + timing.heartbeat / 10 <= timing.lease) {
+            self.lease = Some(now + timing.lease);
+        }
+    }
+}
+
+/// Stops everything that is served without a view.
+pub(super) fn stop_all(vips: &mut Vips) -> Vec<Change> {
+    let all = vips.alone().iter().copied().collect();
+    release(vips, all)
+}
+
+/// Whether the node may keep a VIP under its own lease because the accepted view names no owner, and still lacks this node's eligibility.
+pub(super) fn keeps_while_joining(cluster: &Cluster, vips: &Vips, vip: Vip) -> bool {
+    let Some(view) = cluster.protocol().accepted() else { return false };
+    vips.alone().contains(&vip)
+        && cluster.owner(vip).is_none()
+        && cluster.eligibility_in(view, cluster.me()).is_some_and(NodeEligibility::is_empty)
+        && !cluster.protocol().is_draining()
+}
+
+/// Whether the VIP's patience for its last owner still runs. If the last view names no owner, any peer may have served it.
+fn waits_for_paused_owner(now: Instant, cluster: &Cluster, vip: Vip) -> bool {
+    let Some(generation) = cluster.in_force() else { return false };
+    let Some(pool) = generation.pool_of(vip) else { return false };
+    let wait = generation.desired.wait(pool);
+    if wait.is_zero() {
+        return false;
+    }
+    let owner = cluster.owner(vip);
+    let protocol = cluster.protocol();
+    protocol.peers().any(|peer| owner.is_none_or(|owner| owner == peer) && may_be_paused(now, protocol, peer, wait))
+}
+
+fn may_be_paused(now: Instant, protocol: &Protocol, peer: &NodeName, wait: Duration) -> bool {
+    let heard_at = protocol.heard_serving_at(peer);
+    let was_never_heard = heard_at == Instant::ZERO;
+    let is_alone_too = protocol.peers_heard(now).any(|(name, is_alone)| is_alone && name == peer);
+    if was_never_heard || is_alone_too || protocol.has_stopped(peer) {
+        return false;
+    }
+    // A peer that has returned within the wait gets extra time to start serving.
+    protocol.just_returned_at(now, peer).unwrap_or(now) < heard_at + wait
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::fixture::{SingleNode, generation, vip};
+
+    /// Peers that lack the commit still rely on a single owner.
+    #[test]
+    fn pool_stays_strict_until_commit_is_active() {
+        let available = "addresses: [10.99.0.100], partition: available";
+        let guarded = BTreeSet::from([vip("10.99.0.100")]);
+        let mut node = SingleNode::new("addresses: [10.99.0.100]");
+        let mut alone = Alone::default();
+        node.cluster.load(node.now, generation(available));
+        alone.find_allowed(&node.cluster, &guarded);
+        assert!(alone.allowed().is_empty());
+        node.commit(available);
+        alone.find_allowed(&node.cluster, &guarded);
+        assert_eq!(**alone.allowed(), guarded);
+    }
+}

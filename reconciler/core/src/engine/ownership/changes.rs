@@ -1,0 +1,65 @@
+//! The results that the engine passes from this part to the advertiser and the datapath.
+
+use super::vips::{Attachment, Vips};
+use crate::name::NodeName;
+use crate::vip::Vip;
+
+/// Something that has happened to VIPs of this node.
+#[derive(Debug)]
+pub enum Change {
+    Stopped(Stopped),
+    /// A VIP has changed its attach mode, and is still served.
+    Reattached,
+    /// Another node may have answered for these VIPs until now, so neighbours need new announcements.
+    Contested(Vec<Vip>),
+}
+
+/// A VIP that this node no longer answers for.
+#[derive(Debug)]
+pub struct Stopped {
+    pub vip: Vip,
+    pub attachment: Attachment,
+    pub cause: StopCause,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StopCause {
+    /// The view gives the VIP to another node, or to none.
+    Moved,
+    /// The VIP starts again on this node, on another interface or with another MAC address.
+    Restarts,
+    LeaseLost,
+    /// The VIP is no longer declared, or was served without a view. Nothing of it stays on the host.
+    Released,
+}
+
+/// A VIP that this node should start.
+#[derive(Debug)]
+pub struct VipStart {
+    pub vip: Vip,
+    pub attachment: Attachment,
+    pub lease: Lease,
+    /// No node is known to have served the VIP until now, so a host outside the cluster may have it.
+    pub needs_probe: bool,
+    /// The previous owner, which may be this node.
+    pub from: Option<NodeName>,
+}
+
+/// The lease under which a VIP starts.
+#[derive(Debug, Clone, Copy)]
+pub enum Lease {
+    OfView,
+    /// The lease that a node without a view gives itself.
+    Own,
+}
+
+/// Stops these VIPs with [`StopCause::Released`].
+pub(super) fn release(vips: &mut Vips, which: Vec<Vip>) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for vip in which {
+        if let Some(attachment) = vips.stop(vip) {
+            changes.push(Change::Stopped(Stopped { vip, attachment, cause: StopCause::Released }));
+        }
+    }
+    changes
+}

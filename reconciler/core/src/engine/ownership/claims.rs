@@ -1,0 +1,204 @@
+//! Adds this node's claims to its eligibility. All nodes compute the owners from the eligibilities, so a claim is how one node's memory reaches the placement.
+//!
+//! - `spare`: pools that the node takes only if no other can, for example during a failback delay.
+//! - `despite`: pools that it keeps although their checks fail here.
+//! - `kept`: VIPs of suspended pools that stay here.
+//!
+//! Only the generation in force decides. A pending one gets a preview of the same rule (`stay`), so that its first view has the right owners. The preview changes no state, and adds only claims that the generation in force ignores.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::failback::{Damped, MacMoves};
+use super::pool_facts::{PoolFacts, Situation};
+use super::stay::{Claim, Phase, Standing, continued};
+use crate::engine::cluster::{Cluster, Commits};
+use crate::engine::health::Health;
+use crate::name::PoolName;
+use crate::note::{Note, Reason};
+use crate::phrase::some;
+use crate::placement::generation::Generation;
+use crate::placement::node_eligibility::NodeEligibility;
+use crate::time::Instant;
+
+/// Maximum number of pools that a note names.
+const NAMED_POOLS: usize = 20;
+
+/// The facts about this node's lease that its claims depend on.
+#[derive(Debug, Default, PartialEq)]
+struct LeaseFacts {
+    does_eligibility_count: bool,
+    /// A check fails here, and another node could start the VIPs now.
+    may_release_failing: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Claims {
+    pools: BTreeMap<PoolName, Standing>,
+    /// The generation that declares these pools.
+    generation: Option<Arc<Generation>>,
+    /// Pools of which this node keeps VIPs because their checks fail everywhere.
+    failing_everywhere: BTreeSet<PoolName>,
+    is_damping_unsaved: bool,
+    mac_moves: MacMoves,
+    lease: LeaseFacts,
+    /// Grows with each new incarnation, and whenever `lease` changes.
+    version: u64,
+}
+
+impl Claims {
+    pub const fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Whether the node may own the pool, and has been able to serve some of it since then.
+    pub fn has_full_claim(&self, name: &PoolName) -> bool {
+        self.pools.get(name).is_some_and(|state| state.phase >= Phase::Full)
+    }
+
+    pub fn note(&self) -> Option<Note> {
+        if self.failing_everywhere.is_empty() {
+            return None;
+        }
+        let pools = some(&self.failing_everywhere, NAMED_POOLS);
+        let message = format!("all checks fail everywhere: {pools} stays at its last owner");
+        Some(Note::new(Reason::AllChecksFailing, message))
+    }
+
+    pub fn observe_lease(&mut self, cluster: &Cluster, health: &Health) {
+        let lease = LeaseFacts {
+            does_eligibility_count: cluster.does_eligibility_count(),
+            may_release_failing: health.has_failing_checks() && cluster.protocol().may_hand_over(),
+        };
+        if lease != self.lease {
+            self.lease = lease;
+            self.version += 1;
+        }
+    }
+
+    /// Makes a new incarnation wait for `failback` again.
+    pub fn start_over(&mut self) {
+        for state in self.pools.values_mut() {
+            state.phase = Phase::Out;
+        }
+        self.version += 1;
+    }
+
+    /// The time until which each pool must not return to this node, if that has changed since the last call.
+    pub fn take_unsaved_damping(&mut self, now: Instant) -> Option<BTreeMap<PoolName, Instant>> {
+        if !self.is_damping_unsaved {
+            return None;
+        }
+        self.is_damping_unsaved = false;
+        let running = damping(&self.pools).filter(|(_, damped)| now < damped.until);
+        Some(running.map(|(name, damped)| (name.clone(), damped.until)).collect())
+    }
+
+    /// Restores the times that an earlier run of the daemon saved.
+    pub fn restore_damping(&mut self, now: Instant, damped: BTreeMap<PoolName, Instant>) {
+        for (name, until) in damped {
+            self.pools.entry(name).or_default().damped = Some(Damped::restored(now, until));
+        }
+    }
+
+    pub fn end_damping(&mut self) {
+        self.mac_moves.forgive();
+        for state in self.pools.values_mut() {
+            self.is_damping_unsaved |= state.damped.take().is_some();
+        }
+    }
+
+    /// The node's eligibility with its claims, and the time at which a claim changes by itself.
+    pub fn decide(&mut self, situation: &Situation<'_>, commits: &Commits) -> (NodeEligibility, Instant) {
+        self.observe_mac_moves(situation, &commits.current);
+        let claims = self.advance(situation, &commits.current);
+        let mut eligibility = situation.host.clone();
+        let mut expires = Instant::NEVER;
+        for (name, pool) in &commits.current.desired.pools {
+            let Some(claim) = claims.get(name) else { continue };
+            if situation.health.fails(pool) {
+                eligibility.despite.insert(name.clone());
+            }
+            if let Claim::Spare { until } = claim {
+                eligibility.spare.insert(name.clone());
+                expires = expires.min(*until);
+            }
+        }
+        self.preview_pending(situation, commits, &claims, &mut eligibility);
+        for (_, pool) in commits.pools().filter(|(_, pool)| pool.suspend) {
+            for vip in pool.addresses.iter().filter(|vip| situation.keeps_suspended(pool, **vip)) {
+                eligibility.kept.insert(*vip);
+            }
+        }
+        (eligibility, expires)
+    }
+
+    /// This node's state in each pool of a generation, in the order of the pools.
+    fn states_in(&self, generation: &Generation) -> BTreeMap<PoolName, Standing> {
+        let states = continued(&self.pools, self.generation.as_ref().map(|last| &last.ranking), &generation.desired);
+        debug_assert!(states.keys().eq(generation.desired.pools.keys()));
+        states
+    }
+
+    /// Applies the rule to each pool. Returns the claims, without the pools to which this node has none.
+    fn advance(&mut self, situation: &Situation<'_>, generation: &Arc<Generation>) -> BTreeMap<PoolName, Claim> {
+        let facts = PoolFacts::current(situation, generation);
+        let mut states = self.states_in(generation);
+        let mut claims = BTreeMap::new();
+        self.failing_everywhere.clear();
+        for ((name, pool), state) in generation.desired.pools.iter().zip(states.values_mut()) {
+            state.macs_stay_until = self.mac_moves.earliest_failback(pool.macs.values());
+            let claim = state.decide(situation.now, pool, facts.of(name, pool, state.phase));
+            if claim == Claim::None {
+                continue;
+            }
+            claims.insert(name.clone(), claim);
+            let is_unrivalled = state.phase == Phase::Keeping { outdone: None };
+            if is_unrivalled && pool.addresses.iter().any(|vip| situation.is_own(*vip)) {
+                self.failing_everywhere.insert(name.clone());
+            }
+        }
+        self.is_damping_unsaved |= damping(&states).ne(damping(&self.pools));
+        self.pools = states;
+        self.generation = Some(generation.clone());
+        claims
+    }
+
+    fn preview_pending(
+        &self,
+        situation: &Situation<'_>,
+        commits: &Commits,
+        current_claims: &BTreeMap<PoolName, Claim>,
+        eligibility: &mut NodeEligibility,
+    ) {
+        let Some(pending) = &commits.pending else { return };
+        let facts = PoolFacts::pending(situation, pending);
+        for ((name, pool), mut state) in pending.desired.pools.iter().zip(self.states_in(pending).into_values()) {
+            let claim = state.decide(situation.now, pool, facts.of(name, pool, state.phase));
+            let fails_already =
+                commits.current.desired.pools.get(name).is_some_and(|pool| situation.health.fails(pool));
+            if claim != Claim::None && situation.health.fails(pool) && !fails_already {
+                eligibility.despite.insert(name.clone());
+            }
+            if matches!(claim, Claim::Spare { .. }) && !current_claims.contains_key(name) {
+                eligibility.spare.insert(name.clone());
+            }
+        }
+    }
+
+    /// Notes the owners of the virtual MAC addresses, and a pause of this host.
+    fn observe_mac_moves(&mut self, situation: &Situation<'_>, generation: &Generation) {
+        let macs = generation.desired.pools.values().flat_map(|pool| &pool.macs);
+        self.mac_moves.note_owners(situation.now, &macs.map(|(vip, mac)| (*mac, situation.owner(*vip))).collect());
+        if let (Some(pause), ..) = situation.cluster.protocol().pauses()
+            && pause.is_own
+            && pause.length > situation.cluster.timing().lease
+        {
+            self.mac_moves.note_pause(pause.ended);
+        }
+    }
+}
+
+fn damping(pools: &BTreeMap<PoolName, Standing>) -> impl Iterator<Item = (&PoolName, Damped)> {
+    pools.iter().filter_map(|(name, state)| Some((name, state.damped?)))
+}

@@ -1,0 +1,647 @@
+//! Decides when a VIP starts and stops on this node, and which pools the node claims.
+//!
+//! A view names the owner of each VIP. Before that owner starts, the previous one must have stopped (`assignment`), and a paused one must have had time to return (`absences`). Pools with `partition: available` are also served without a view (`alone`). The node influences the next view through its claims (`claims`). `vips` has the resulting state of each VIP.
+
+mod absences;
+mod alone;
+mod assignment;
+mod changes;
+mod claims;
+mod expected_back;
+mod failback;
+mod fence;
+mod former_owners;
+mod pool_facts;
+pub mod stay;
+mod unserved;
+mod vips;
+
+pub use alone::ServedAlone;
+pub(super) use assignment::attachment_in;
+pub(super) use changes::{Change, StopCause, Stopped, VipStart};
+pub(super) use unserved::MAX_EXCEPTIONS;
+pub(super) use vips::{Attachment, Serving, Vips};
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use absences::Absences;
+use alone::Alone;
+use assignment::{Assignment, Round, RoundInputs};
+use changes::Lease;
+use claims::Claims;
+use expected_back::ExpectedBack;
+use fence::Fence;
+use former_owners::FormerOwners;
+use ipnet::IpNet;
+use pool_facts::Situation;
+
+use super::action;
+use super::action::Action;
+use super::cluster::{Cluster, Commits, PlacedView, Received};
+use super::health::Health;
+use super::timer::earliest;
+use crate::manifest::desired::{Attach, Pool};
+use crate::membership::view::View;
+use crate::name::{NodeName, PoolName};
+use crate::note::Note;
+use crate::placement::Owners;
+use crate::placement::generation::Generation;
+use crate::placement::node_eligibility::NodeEligibility;
+use crate::time::Instant;
+use crate::vip::Vip;
+use crate::wire::extension::Kind;
+use crate::wire::level::Level;
+
+/// Maximum time for which the host accepts traffic of a VIP that moved away from a failing service. Meanwhile the host's own programs cannot reach the new owner.
+const MAX_LINGER_IF_FAILING: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Ownership {
+    vips: Vips,
+    assignment: Assignment,
+    absences: Absences,
+    expected_back: ExpectedBack,
+    alone: Alone,
+    claims: Claims,
+    former_owners: FormerOwners,
+    fence: Fence,
+}
+
+impl Ownership {
+    // ---- Reading ----
+
+    pub const fn vips(&self) -> &Vips {
+        &self.vips
+    }
+
+    /// The VIPs that the kernel's fence covers.
+    pub const fn guarded(&self) -> &Arc<BTreeSet<Vip>> {
+        self.fence.guarded()
+    }
+
+    /// The VIPs that the fence covers, or `None` until a generation is loaded.
+    pub fn guarded_if_known(&self) -> Option<&Arc<BTreeSet<Vip>>> {
+        self.fence.is_known().then_some(self.guarded())
+    }
+
+    /// The VIPs that a node may serve without a view.
+    pub const fn may_be_alone(&self) -> &Arc<BTreeSet<Vip>> {
+        self.alone.allowed()
+    }
+
+    /// The end of the lease that this node gives itself for VIPs that it serves without a view.
+    pub const fn own_lease(&self) -> Option<Instant> {
+        self.alone.lease()
+    }
+
+    pub fn served_alone(&self) -> Option<ServedAlone> {
+        self.alone.report()
+    }
+
+    /// Whether a VIP of a silent peer waits for a reply from this node's gateway.
+    pub const fn waits_for_gateway(&self) -> bool {
+        self.alone.waits_for_gateway()
+    }
+
+    /// The absent node that each VIP waits for.
+    pub const fn awaited(&self) -> &Owners {
+        self.absences.awaited()
+    }
+
+    pub fn waits_for_peer(&self, me: &NodeName, vip: Vip) -> bool {
+        self.absences.waits_for_peer(me, vip)
+    }
+
+    /// VIPs that this node has lost with its lease, and for which its peers still wait.
+    pub const fn expected_back(&self) -> &Arc<BTreeSet<Vip>> {
+        self.expected_back.vips()
+    }
+
+    pub const fn former_owners(&self) -> &Owners {
+        self.former_owners.all()
+    }
+
+    /// Whether a VIP waits for its start, or the cluster waits for an absent node.
+    pub fn is_waiting(&self) -> bool {
+        !self.vips.starting().is_empty() || !self.absences.is_empty()
+    }
+
+    pub fn next_deadline(&self) -> Instant {
+        earliest([
+            self.vips.next_linger_end(),
+            self.assignment.next_deadline(&self.vips),
+            self.absences.next_deadline(),
+            self.expected_back.next_deadline(),
+            self.fence.next_deadline(),
+        ])
+    }
+
+    /// The problems that this part adds to the node's record.
+    pub fn notes(&self) -> impl Iterator<Item = Note> {
+        self.alone.note().into_iter().chain(self.claims.note())
+    }
+
+    // ---- Claims ----
+
+    /// A number that grows whenever this part changes something that its claims depend on.
+    pub const fn claims_version(&self) -> u64 {
+        self.absences.version() + self.former_owners.version() + self.claims.version()
+    }
+
+    /// Ends the waits for absent nodes that are over, and updates the other inputs of the claims.
+    pub fn update_waits(&mut self, now: Instant, cluster: &Cluster, health: &Health) {
+        self.absences.update(now, cluster, &self.vips);
+        self.former_owners.update(now, cluster, health, &self.absences, self.are_owners_provisional(now));
+        self.claims.observe_lease(cluster, health);
+    }
+
+    /// Whether the first eligibilities are still arriving and no node serves anything, so that the view's owners may still change.
+    fn are_owners_provisional(&self, now: Instant) -> bool {
+        !self.alone.do_others_serve() && self.assignment.awaits_eligibilities(now)
+    }
+
+    /// How long a VIP stays away from an interface whose link has returned. `None` if no other node has the VIP.
+    pub fn failback_delay(&self, cluster: &Cluster, name: &PoolName, pool: &Pool, vip: Vip) -> Option<Duration> {
+        if !pool_facts::is_with_peer(cluster, &self.absences, &self.alone, vip) {
+            return None;
+        }
+        // If the node has lost the whole pool, its claim waits instead.
+        Some(if self.claims.has_full_claim(name) { failback::delay(pool) } else { Duration::ZERO })
+    }
+
+    /// Completes the facts about this host with its claims. Also returns when the result may change by itself.
+    pub fn add_claims(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+        commits: &Commits,
+        facts: &NodeEligibility,
+    ) -> (NodeEligibility, Instant) {
+        let situation = Situation {
+            now,
+            cluster,
+            health,
+            vips: &self.vips,
+            absences: &self.absences,
+            alone: &self.alone,
+            former_owners: &self.former_owners,
+            host: facts,
+            bad_interfaces: health.bad_interfaces(&commits.current, cluster.me()),
+            are_owners_provisional: self.are_owners_provisional(now),
+        };
+        let (eligibility, mut expires) = self.claims.decide(&situation, commits);
+        // Each heartbeat of a peer may change whether it is healthier than this node.
+        if !facts.failing.is_empty() {
+            expires = expires.min(now + cluster.timing().heartbeat);
+        }
+        (eligibility, expires.min(self.vips.next_retry()))
+    }
+
+    // ---- Views ----
+
+    /// Begins to wait for the members that a new view has left out without their goodbye.
+    pub fn begin_absences(&mut self, now: Instant, cluster: &Cluster, view: &Arc<View>) {
+        self.absences.begin_for_left_out(now, cluster, view);
+        self.absences.update(now, cluster, &self.vips);
+    }
+
+    /// Notes the VIPs that a new view gives to this node. Returns whether nodes may have served VIPs before this view.
+    pub fn assign(&mut self, now: Instant, cluster: &Cluster, placed: &PlacedView) -> bool {
+        let protocol = cluster.protocol();
+        let before = protocol.before().and_then(|before| cluster.placed(before));
+        self.vips.unassign_all();
+        if protocol.is_member() {
+            for (index, ranked) in placed.generation.ranking.vips().iter().enumerate() {
+                if placed.placement.owner(index) == Some(cluster.me()) {
+                    self.vips.assign(ranked.vip);
+                }
+            }
+        }
+        self.assignment.compare_owners(now, before.as_ref(), placed, |vip| {
+            self.absences.was_just_served(now, vip) || self.alone.is_served_by_others(vip)
+        });
+        let has_owners = placed.placement.has_owners();
+        let had_owners = before.is_some_and(|before| before.placement.has_owners());
+        self.alone.apply_view(now, protocol, &self.vips, has_owners);
+        // A node that has just become a voter sees its first view while others already have the VIPs.
+        let is_newcomer = has_owners && !placed.view.configuration().current.contains(cluster.me());
+        self.assignment.await_eligibilities(now, cluster, &placed.view, had_owners || is_newcomer);
+        // A node that has just started does not know whether others served before.
+        had_owners || (has_owners && protocol.before().is_none())
+    }
+
+    /// Drops the addresses that a commit has removed, because another host may get them soon. Returns those that were lingering.
+    pub fn forget_undeclared(&mut self, now: Instant, generation: &Generation) -> Vec<Vip> {
+        self.assignment.forget_undeclared(generation);
+        self.vips.shorten_lingers(now, |vip| !generation.declares(vip))
+    }
+
+    /// Learns from the records of all nodes which VIPs are really served.
+    pub fn read_records(&mut self, cluster: &Cluster) {
+        self.assignment.read_records(cluster);
+    }
+
+    // ---- Starting ----
+
+    /// The assigned VIPs for which no other node can answer any more. `free_vips` counts the probes that have found a VIP free.
+    pub fn plan_starts(&mut self, now: Instant, cluster: &Cluster, health: &Health, free_vips: u64) -> Option<Round> {
+        if self.vips.starting().is_empty() {
+            return None;
+        }
+        let view = cluster.protocol().accepted();
+        let inputs = RoundInputs { view: view.map(|view| view.id()), absences: self.absences.version(), free_vips };
+        if !self.assignment.begin_round(now, inputs) {
+            return None;
+        }
+        let view = view?;
+        let released = assignment::released_vips(now, cluster, view, &self.vips, self.alone.allowed());
+        let mut round = Round { starts: Vec::new(), is_complete: released.len() == self.vips.starting().len(), inputs };
+        for vip in released {
+            if self.waits_for_peer(cluster.me(), vip) {
+                continue;
+            }
+            let Some(attachment) = attachment_in(cluster, health, view, vip) else {
+                round.is_complete = false;
+                continue;
+            };
+            let previous = cluster.previous_owner(vip);
+            let had_owner = previous.is_some() || self.assignment.is_handed_over(now, vip);
+            round.starts.push(VipStart {
+                vip,
+                attachment,
+                lease: Lease::OfView,
+                needs_probe: !had_owner || self.assignment.is_unserved(vip),
+                from: self.absences.awaited_node(vip).or(previous).cloned(),
+            });
+        }
+        Some(round)
+    }
+
+    /// If this node already serves the VIP without a view, it continues under the view's lease without a gap. If the view wants another attachment, the VIP stops, so that it can start again.
+    pub fn switch_to_view_lease(&mut self, start: &VipStart) -> Vec<Change> {
+        let Some(serving) = self.vips.get(start.vip) else { return Vec::new() };
+        debug_assert!(self.vips.alone().contains(&start.vip), "a VIP under the view's lease is not planned");
+        if !serving.attachment.is_same(&start.attachment) {
+            return changes::release(&mut self.vips, vec![start.vip]);
+        }
+        self.vips.switch_to_view_lease(start.vip);
+        vec![Change::Contested(vec![start.vip])]
+    }
+
+    pub fn start(&mut self, start: &VipStart) {
+        debug_assert!(!self.vips.serves(start.vip));
+        match start.lease {
+            Lease::OfView => self.vips.start(start.vip, start.attachment.clone()),
+            Lease::Own => self.vips.start_alone(start.vip, start.attachment.clone()),
+        }
+    }
+
+    /// Comes after all starts of a round were tried.
+    pub fn end_starts(&mut self, now: Instant, round: &Round) {
+        self.assignment.end_round(now, round, self.vips.starting().len());
+    }
+
+    // ---- Stopping ----
+
+    /// Makes the served VIPs agree with the accepted view: stops those of other owners, and adapts the attachment of the rest.
+    pub fn stop_moved(&mut self, cluster: &Cluster, health: &Health) -> Vec<Change> {
+        let mut changes = Vec::new();
+        let Some(view) = cluster.protocol().accepted() else { return changes };
+        let served: Vec<Vip> = self.vips.served_addresses().collect();
+        for vip in served {
+            if cluster.owner(vip) == Some(cluster.me()) {
+                changes.extend(self.adapt_attachment(cluster, vip, attachment_in(cluster, health, view, vip)));
+            } else if !alone::keeps_while_joining(cluster, &self.vips, vip) {
+                let is_declared = cluster.pool_of(vip).is_some();
+                changes.extend(self.stop(
+                    cluster,
+                    vip,
+                    if is_declared { StopCause::Moved } else { StopCause::Released },
+                ));
+            }
+        }
+        changes
+    }
+
+    /// A VIP that stays on this node changes its attach mode without a gap. For another interface or MAC address, it stops and starts again.
+    fn adapt_attachment(&mut self, cluster: &Cluster, vip: Vip, wanted: Option<Attachment>) -> Option<Change> {
+        let present = &self.vips.get(vip)?.attachment;
+        match wanted {
+            Some(wanted) if wanted.is_same(present) => None,
+            Some(wanted) if wanted.interface == present.interface && wanted.mac == present.mac => {
+                self.vips.change_attach_mode(vip, wanted);
+                Some(Change::Reattached)
+            }
+            _ => {
+                let stopped = self.stop(cluster, vip, StopCause::Restarts);
+                self.vips.assign(vip);
+                stopped
+            }
+        }
+    }
+
+    /// Stops all VIPs that need the lease of a view.
+    pub fn stop_leased(&mut self, cluster: &Cluster) -> Vec<Change> {
+        let leased: Vec<Vip> = self.vips.served_addresses().filter(|vip| !self.vips.alone().contains(vip)).collect();
+        let mut changes = Vec::new();
+        for vip in leased {
+            changes.extend(self.stop(cluster, vip, StopCause::LeaseLost));
+        }
+        debug_assert_eq!(self.vips.count(), self.vips.alone().len());
+        changes
+    }
+
+    fn stop(&mut self, cluster: &Cluster, vip: Vip, cause: StopCause) -> Option<Change> {
+        let mut attachment = self.vips.stop(vip)?;
+        // A commit may have changed these times since the VIP started.
+        if let Some(pool) = cluster.pool_of(vip) {
+            attachment.linger = pool.linger();
+            attachment.accepts = pool.accepts();
+        }
+        Some(Change::Stopped(Stopped { vip, attachment, cause }))
+    }
+
+    /// Forgets the assignments and claims of an incarnation that has ended. Only VIPs that have open connections or are expected back keep lingering.
+    pub fn start_over(&mut self, has_connections: impl Fn(Vip) -> bool) {
+        self.vips.cancel_lingers(|vip| !has_connections(vip) && !self.expected_back.vips().contains(&vip));
+        self.vips.unassign_all();
+        self.claims.start_over();
+    }
+
+    // ---- Lingering: the host accepts traffic of a stopped VIP, but does not answer ARP for it ----
+
+    /// Decides for how long a VIP that has just stopped lingers.
+    pub fn begin_linger(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+        stopped: &Stopped,
+        has_connections: bool,
+    ) {
+        let Stopped { vip, ref attachment, cause } = *stopped;
+        // In the other modes, a stop does not take the address off the host.
+        if attachment.attach != Attach::Interface {
+            return;
+        }
+        let until = match cause {
+            _ if has_connections => Some(now + attachment.linger),
+            StopCause::Released => None,
+            StopCause::LeaseLost => self.expected_back.until(vip),
+            StopCause::Moved | StopCause::Restarts => {
+                if attachment.accepts.is_zero() {
+                    None
+                } else if health.fails_for(cluster, vip) {
+                    Some(now + attachment.accepts.min(MAX_LINGER_IF_FAILING))
+                } else {
+                    Some(now + attachment.accepts)
+                }
+            }
+        };
+        if let Some(until) = until {
+            self.vips.linger(vip, until);
+        }
+    }
+
+    pub fn end_linger_by(&mut self, vip: Vip, by: Instant) {
+        self.vips.end_linger_by(vip, by);
+    }
+
+    /// Shortens the linger of VIPs whose service fails here, and returns them.
+    pub fn end_linger_of_failing(&mut self, now: Instant, cluster: &Cluster, health: &Health) -> Vec<Vip> {
+        self.vips.shorten_lingers(now + MAX_LINGER_IF_FAILING, |vip| health.fails_for(cluster, vip))
+    }
+
+    /// Ends the linger of VIPs whose time is over, and of those that are no longer expected back.
+    pub fn end_lingering(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+        has_connections: impl Fn(Vip) -> bool,
+    ) {
+        let will_return = |vip: Vip| {
+            let is_own = self.absences.awaited_node(vip) == Some(cluster.me()) || self.vips.starting().contains(&vip);
+            is_own && !health.fails_for(cluster, vip)
+        };
+        for vip in self.expected_back.update(now, &self.vips, will_return) {
+            if !has_connections(vip) {
+                self.vips.end_linger_by(vip, now);
+            }
+        }
+        self.vips.expire_lingers(now);
+    }
+
+    // ---- Absences ----
+
+    /// Notes which VIPs the peers keep free for this node, whose incarnation has ended unplanned.
+    pub fn begin_own_absence(&mut self, now: Instant, cluster: &Cluster) {
+        let protocol = cluster.protocol();
+        let Some(view) = protocol.accepted() else { return };
+        // A peer of the first level waits for no node.
+        if self.vips.serves_nothing() || protocol.is_draining() || cluster.level_of(view) < Level::SECOND {
+            return;
+        }
+        for (vip, wait) in self.absences.begin_own(cluster, view) {
+            if self.vips.serves(vip) && !self.vips.alone().contains(&vip) {
+                self.expected_back.add(now, vip, protocol.last_leased_at(), wait);
+            }
+        }
+    }
+
+    /// Stops waiting for any node, because this one has joined another cluster.
+    pub fn forget_absences(&mut self) {
+        self.absences.clear();
+    }
+
+    /// Reads whether a peer waits for this node. If so, returns for how long the peer has missed it.
+    pub fn receive_heartbeat(&mut self, cluster: &Cluster, received: Received<'_>) -> Option<Duration> {
+        self.absences.receive(cluster.me(), received.from, received.messages(Kind::Awaiting).next())
+    }
+
+    /// The message that tells an absent peer, or all of them, that this node still waits.
+    pub fn awaiting_message(&self, me: &NodeName, to: Option<&NodeName>) -> Option<Vec<u8>> {
+        self.absences.message(me, to)
+    }
+
+    // ---- Without a quorum ----
+
+    /// After a lapse of the view's lease, keeps the served VIPs of `available` pools under the node's own lease.
+    pub fn continue_without_quorum(&mut self, now: Instant, cluster: &Cluster) {
+        if cluster.protocol().goes_on(now) {
+            self.vips.switch_to_own_lease(self.alone.allowed());
+        }
+    }
+
+    /// Stops the VIPs that this node should no longer serve without a view.
+    pub fn update_alone(&mut self, now: Instant, cluster: &Cluster, actions: &mut Vec<Action>) -> Vec<Change> {
+        self.alone.update(now, cluster, &mut self.vips, actions)
+    }
+
+    /// The VIPs that this node should start without a view.
+    pub fn plan_starts_alone(&mut self, now: Instant, cluster: &Cluster, health: &Health) -> Vec<VipStart> {
+        let mut starts = Vec::new();
+        for (vip, attachment) in self.alone.vips_to_take(now, cluster, health, &self.vips) {
+            let from = cluster.owner(vip).cloned();
+            let needs_probe = from.is_none() || self.assignment.is_unserved(vip);
+            starts.push(VipStart { vip, attachment, lease: Lease::Own, needs_probe, from });
+        }
+        starts
+    }
+
+    /// The line for the log after a start without a view.
+    pub fn serves_alone_note(&self, me: &NodeName) -> action::Note {
+        let mut others = self.served_alone().map(|served| served.nodes).unwrap_or_default();
+        others.remove(me);
+        action::Note::ServesAlone { vips: self.vips.alone().len(), with: others.into_iter().collect() }
+    }
+
+    pub fn renew_own_lease(&mut self, now: Instant, cluster: &Cluster) {
+        self.alone.renew_lease(now, cluster.timing(), &self.vips);
+    }
+
+    /// Stops everything that is served without a view.
+    pub fn stop_alone(&mut self) -> Vec<Change> {
+        alone::stop_all(&mut self.vips)
+    }
+
+    // ---- The kernel ----
+
+    pub fn is_fence_release_due(&self, now: Instant) -> bool {
+        now >= self.fence.next_deadline()
+    }
+
+    /// Determines the VIPs that the fence covers. Returns those that it no longer covers.
+    pub fn update_fence(&mut self, now: Instant, cluster: &Cluster, health: &Health) -> Vec<Vip> {
+        let released = self.fence.update(now, cluster, health.foreign_vips(), &self.vips);
+        self.alone.find_allowed(cluster, self.fence.guarded());
+        released
+    }
+
+    pub fn mark_attached(&mut self, vips: &[Vip]) {
+        for vip in vips {
+            self.vips.set_attached(*vip, true);
+        }
+    }
+
+    /// Returns those of these VIPs that are served and were not announced before.
+    pub fn mark_announced(&mut self, vips: Vec<Vip>) -> Vec<(Vip, Attachment)> {
+        vips.into_iter().filter_map(|vip| Some((vip, self.vips.announce(vip)?.clone()))).collect()
+    }
+
+    /// Has the host add VIPs again that another program removed. The fence stays open for them.
+    pub fn attach_again(&mut self, vips: &[Vip]) {
+        for vip in vips {
+            self.vips.set_attached(*vip, false);
+            self.vips.start_again(*vip);
+        }
+    }
+
+    pub fn mark_refused(&mut self, now: Instant, refused: Vec<(Vip, String)>) {
+        for (vip, _) in &refused {
+            self.vips.set_attached(*vip, false);
+        }
+        self.vips.refuse(now, refused);
+    }
+
+    /// Starts VIPs again that the kernel refused a while ago, unless a view has moved them to another node.
+    pub fn end_refusals(&mut self, now: Instant) {
+        for vip in self.vips.end_refusals(now) {
+            if !self.vips.attached().contains(&vip) {
+                self.vips.start_again(vip);
+            }
+        }
+    }
+
+    /// Ends the delay of refused VIPs in these subnets.
+    pub fn retry_refused_in(&mut self, now: Instant, subnets: &[IpNet]) {
+        self.vips.retry_refused(now, |vip| subnets.iter().any(|subnet| subnet.contains(&vip.address())));
+    }
+
+    /// Ends the delays that earlier faults have caused, because an operator wants the VIPs back now.
+    pub fn end_backoffs(&mut self, now: Instant) {
+        self.vips.retry_refused(now, |_| true);
+        self.claims.end_damping();
+    }
+
+    // ---- The disk ----
+
+    /// Adds an action for each thing that has changed and that the next run of the daemon should know.
+    pub fn save(&mut self, now: Instant, actions: &mut Vec<Action>) {
+        actions.extend(self.claims.take_unsaved_damping(now).map(Action::Damped));
+        actions.extend(self.former_owners.take_unsaved().map(Action::Owners));
+    }
+
+    pub fn restore_damping(&mut self, now: Instant, damped: BTreeMap<PoolName, Instant>) {
+        self.claims.restore_damping(now, damped);
+    }
+
+    pub fn restore_former_owners(&mut self, owners: Owners) {
+        self.former_owners.restore(owners);
+    }
+
+    pub fn restore_lingering(&mut self, vips: &BTreeMap<Vip, Instant>) {
+        for (vip, until) in vips {
+            self.vips.linger(*vip, *until);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::event::Limits;
+    use crate::engine::fixture::{SingleNode, vip};
+
+    const POOL: &str = "addresses: [10.99.0.100]";
+
+    #[test]
+    fn new_vip_waits_for_its_probe() {
+        let SingleNode { now, cluster, health, mut ownership } = SingleNode::new(POOL);
+        let round = ownership.plan_starts(now, &cluster, &health, 0).unwrap();
+        assert!(matches!(round.starts[..], [VipStart { needs_probe: true, from: None, .. }]));
+        ownership.end_starts(now, &round);
+        assert!(ownership.plan_starts(now, &cluster, &health, 0).is_none(), "nothing has changed");
+        assert!(ownership.plan_starts(now, &cluster, &health, 1).is_some(), "a probe has ended");
+    }
+
+    #[test]
+    fn view_cannot_assign_a_forbidden_vip() {
+        let SingleNode { now, cluster, mut health, mut ownership } = SingleNode::new(POOL);
+        health.set_limits(&cluster, Limits { prefixes: Some(Vec::new()), ..Limits::default() });
+        assert!(ownership.plan_starts(now, &cluster, &health, 0).unwrap().starts.is_empty());
+    }
+
+    #[test]
+    fn attach_mode_changes_without_a_stop() {
+        let mut node = SingleNode::serving(POOL);
+        let changes = node.commit("addresses: [10.99.0.100], attach: loopback");
+        assert!(matches!(changes[..], [Change::Reattached]), "{changes:?}");
+        assert!(node.ownership.vips().serves(vip("10.99.0.100")));
+    }
+
+    #[test]
+    fn removed_vip_stops_and_stays_fenced() {
+        let mut node = SingleNode::serving(POOL);
+        let changes = node.commit("addresses: [10.99.0.101]");
+        assert!(matches!(changes[..], [Change::Stopped(Stopped { cause: StopCause::Released, .. })]), "{changes:?}");
+        assert!(node.ownership.guarded().contains(&vip("10.99.0.100")));
+        let later = node.ownership.next_deadline();
+        assert_eq!(node.ownership.update_fence(later, &node.cluster, &node.health), [vip("10.99.0.100")]);
+    }
+
+    #[test]
+    fn lost_lease_lingers_only_for_connections() {
+        for has_connections in [false, true] {
+            let SingleNode { now, cluster, health, mut ownership } = SingleNode::serving(POOL);
+            let [Change::Stopped(stopped)] = &ownership.stop_leased(&cluster)[..] else { panic!("one VIP stops") };
+            ownership.begin_linger(now, &cluster, &health, stopped, has_connections);
+            ownership.start_over(|_| has_connections);
+            assert!(ownership.vips().holds_nothing());
+            assert_eq!(ownership.vips().lingering().count(), usize::from(has_connections));
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Collects the [`Facts`] from which `stay` decides this node's claim to a pool.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::absences::Absences;
+use super::alone::Alone;
+use super::former_owners::FormerOwners;
+use super::stay::{self, Facts, Phase, is_frozen};
+use super::vips::Vips;
+use crate::engine::cluster::Cluster;
+use crate::engine::health::Health;
+use crate::manifest::desired::Pool;
+use crate::name::{InterfaceName, NodeName, PoolName};
+use crate::placement::generation::Generation;
+use crate::placement::node_eligibility::NodeEligibility;
+use crate::placement::{eligibility, failing_count, interface_for, is_healthier};
+use crate::time::Instant;
+use crate::vip::Vip;
+use crate::wire::level::Level;
+
+/// Everything that the facts come from.
+pub(super) struct Situation<'a> {
+    pub now: Instant,
+    pub cluster: &'a Cluster,
+    pub health: &'a Health,
+    pub vips: &'a Vips,
+    pub absences: &'a Absences,
+    pub alone: &'a Alone,
+    pub former_owners: &'a FormerOwners,
+    /// This node's eligibility without claims.
+    pub host: &'a NodeEligibility,
+    /// The interfaces whose cable loses packets.
+    pub bad_interfaces: BTreeSet<InterfaceName>,
+    /// The owners in the accepted view do not count yet, because the first eligibilities are still arriving.
+    pub are_owners_provisional: bool,
+}
+
+/// Whether the VIP waits for a peer, or a peer owns it in the accepted view, or a peer serves it without a view.
+pub(super) fn is_with_peer(cluster: &Cluster, absences: &Absences, alone: &Alone, vip: Vip) -> bool {
+    match absences.awaited_node(vip).or_else(|| cluster.owner(vip)) {
+        Some(owner) => owner != cluster.me(),
+        None => alone.is_served_by_others(vip),
+    }
+}
+
+impl Situation<'_> {
+    /// The node that the VIP waits for, or else its owner in the accepted view, unless that is provisional.
+    pub fn owner(&self, vip: Vip) -> Option<&NodeName> {
+        match self.absences.awaited_node(vip) {
+            Some(awaited) => Some(awaited),
+            None if self.are_owners_provisional => None,
+            None => self.cluster.owner(vip),
+        }
+    }
+
+    fn is_last_owner(&self, vip: Vip) -> bool {
+        self.former_owners.of(vip) == Some(self.cluster.me())
+    }
+
+    /// Whether this node owns the VIP, or served it last, with a view or without one.
+    pub fn is_own(&self, vip: Vip) -> bool {
+        match self.owner(vip) {
+            Some(owner) => owner == self.cluster.me(),
+            None => {
+                self.vips.alone().contains(&vip) || (self.is_last_owner(vip) && !self.alone.is_served_by_others(vip))
+            }
+        }
+    }
+
+    /// Whether a peer has the VIP, or is about to get it back.
+    fn belongs_to_peer(&self, pool: &Pool, vip: Vip) -> bool {
+        if let Some(owner) = self.owner(vip) {
+            return owner != self.cluster.me();
+        }
+        if self.alone.is_served_by_others(vip) {
+            return true;
+        }
+        let is_last_owner_back =
+            self.former_owners.of(vip).is_some_and(|last| last != self.cluster.me() && self.cluster.is_in_view(last));
+        is_frozen(pool) && is_last_owner_back && !self.vips.alone().contains(&vip)
+    }
+
+    fn is_on_bad_interface(&self, pool: &Pool, vip: Vip) -> bool {
+        !self.bad_interfaces.is_empty()
+            && interface_for(pool, self.host, vip).is_some_and(|interface| self.bad_interfaces.contains(interface))
+    }
+
+    /// Whether this node keeps a VIP of a suspended pool.
+    pub fn keeps_suspended(&self, pool: &Pool, vip: Vip) -> bool {
+        (self.vips.serves(vip) || self.is_last_owner(vip)) && !self.is_on_bad_interface(pool, vip)
+    }
+
+    /// The peers that this node hears and could yield a pool to.
+    fn rivals(&self) -> Vec<Rival<'_>> {
+        let protocol = self.cluster.protocol();
+        let mut rivals = Vec::new();
+        for name in protocol.peers().filter(|name| protocol.hears(self.now, name)) {
+            let Some((_, latest)) = protocol.peer_now(name) else { continue };
+            let latest = latest.map(Arc::as_ref);
+            let in_view = match protocol.accepted() {
+                Some(view) if protocol.lease().is_some() => self.cluster.eligibility_in(view, name),
+                _ => latest,
+            };
+            if let Some(in_view) = in_view {
+                rivals.push(Rival { name, latest: latest.unwrap_or(in_view), in_view });
+            }
+        }
+        rivals
+    }
+
+    /// A node of the first level hides the failing checks of a pool that it keeps, and yields to any node that claims the pool. If this node yielded at the same time, both would claim the pool again. So it waits, longer for each node before it by name.
+    fn yield_delay(&self) -> Duration {
+        if !self.health.has_failing_checks() || self.cluster.level(self.now) >= Level::SECOND {
+            return Duration::ZERO;
+        }
+        let earlier = self
+            .cluster
+            .peer_levels(self.now)
+            .filter(|(name, level)| *name < self.cluster.me() && *level >= Level::SECOND);
+        self.cluster.timing().settle.saturating_mul(u32::try_from(earlier.count() + 1).unwrap_or(u32::MAX))
+    }
+}
+
+/// A peer with two eligibilities. It must be healthier by both before this node yields, because the view could not give it the pool earlier.
+struct Rival<'a> {
+    name: &'a NodeName,
+    latest: &'a NodeEligibility,
+    in_view: &'a NodeEligibility,
+}
+
+/// The source of facts for the pools of one generation.
+pub(super) struct PoolFacts<'a> {
+    situation: &'a Situation<'a>,
+    generation: &'a Generation,
+    rivals: Vec<Rival<'a>>,
+    /// Whether another node could start a VIP that this one gives up.
+    may_hand_over: bool,
+    yield_delay: Duration,
+}
+
+impl<'a> PoolFacts<'a> {
+    pub fn current(situation: &'a Situation<'a>, generation: &'a Generation) -> Self {
+        Self {
+            situation,
+            generation,
+            rivals: situation.rivals(),
+            may_hand_over: situation.cluster.protocol().may_hand_over(),
+            yield_delay: situation.yield_delay(),
+        }
+    }
+
+    pub fn pending(situation: &'a Situation<'a>, generation: &'a Generation) -> Self {
+        let protocol = situation.cluster.protocol();
+        let mut rivals = situation.rivals();
+        // A peer that has not loaded the commit does not run its checks yet.
+        rivals.retain(|rival| protocol.newest_of(rival.name) == protocol.loaded().first());
+        Self { situation, generation, rivals, may_hand_over: true, yield_delay: Duration::ZERO }
+    }
+
+    /// The facts of a pool in which this node has this phase. `None` if the node cannot carry the pool.
+    pub fn of(&self, name: &PoolName, pool: &Pool, phase: Phase) -> Option<Facts> {
+        let situation = self.situation;
+        let vips = &pool.addresses;
+        if !self.generation.has_carrier(pool, situation.cluster.me())
+            || situation.host.left_out.contains(name)
+            || vips.iter().all(|vip| interface_for(pool, situation.host, *vip).is_none())
+        {
+            return None;
+        }
+        let health = match situation.health.failing_checks(pool).count() {
+            // A full claim does not depend on the owners, so skip the search.
+            0 if phase >= Phase::Full => stay::Health::Passes { is_chosen: false, others_own: false },
+            0 => stay::Health::Passes {
+                // A VIP that only this node can serve does not bring the others back.
+                is_chosen: vips.iter().any(|vip| situation.is_own(*vip) && self.can_peer_serve(name, *vip)),
+                others_own: vips.iter().any(|vip| situation.belongs_to_peer(pool, *vip)),
+            },
+            failing => stay::Health::Fails {
+                is_last_owner: vips.iter().any(|vip| situation.is_last_owner(*vip)),
+                is_outdone: self.rivals.iter().any(|rival| self.is_rival_healthier(rival, name, pool, failing)),
+                yield_delay: self.yield_delay,
+                is_needed: !self.may_hand_over && vips.iter().any(|vip| situation.vips.serves(*vip)),
+            },
+        };
+        Some(Facts {
+            counts: situation.cluster.does_eligibility_count(),
+            has_bad_cable: vips.iter().any(|vip| situation.is_on_bad_interface(pool, *vip)),
+            health,
+        })
+    }
+
+    fn is_rival_healthier(&self, rival: &Rival<'_>, name: &PoolName, pool: &Pool, failing_here: usize) -> bool {
+        [rival.latest, rival.in_view].into_iter().all(|eligibility| {
+            let failing_there = failing_count(&self.generation.desired, eligibility, rival.name, name);
+            failing_there.is_some_and(|failing_there| is_healthier(pool, failing_there, failing_here))
+        })
+    }
+
+    /// Whether another member can serve the VIP, at least as a spare, or can once it has its lease.
+    fn can_peer_serve(&self, pool: &PoolName, vip: Vip) -> bool {
+        let cluster = self.situation.cluster;
+        let Some(view) = cluster.protocol().accepted() else { return false };
+        view.members().keys().filter(|name| *name != cluster.me()).any(|name| {
+            let offer = cluster.protocol().offer_of(name).or_else(|| cluster.eligibility_in(view, name));
+            eligibility(&self.generation.desired, offer, name, pool, vip).is_able()
+        })
+    }
+}

@@ -1,0 +1,301 @@
+//! The rule by which a node keeps a pool, waits for its failback, or leaves it to others. `rendezvip plan` calls the same rule, with facts from the status branch.
+//!
+//! A claim changes the owners, and the owners are among the facts. That loop cannot oscillate, because owning a pool only ever starts a claim. Only checks, interfaces and the end of an incarnation end one.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::failback::{Damped, delay};
+use crate::manifest::desired::{Desired, Failback, IfAllFail, Pool};
+use crate::name::PoolName;
+use crate::placement::Ranking;
+use crate::time::Instant;
+
+/// Whether a pool's VIPs stay away from a node that returns.
+pub fn is_frozen(pool: &Pool) -> bool {
+    pool.suspend || pool.failback == Failback::Manual
+}
+
+/// Whether the owners of a pool can depend on its former owners.
+pub fn sticks(pool: &Pool) -> bool {
+    is_frozen(pool) || (!pool.health.is_empty() && pool.if_all_fail != IfAllFail::Release)
+}
+
+/// The relation of this node to one pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Standing {
+    /// Its phase.
+    pub phase: Phase,
+    /// The last return of the pool to this node.
+    pub(super) damped: Option<Damped>,
+    /// The earliest failback that the pool's virtual MAC addresses allow.
+    pub(super) macs_stay_until: Instant,
+}
+
+/// The phases, from the weakest claim to the strongest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Phase {
+    /// The node cannot serve the pool, or has left it to others because a check fails.
+    #[default]
+    Out,
+    /// The node's cable is bad. Once it is sound, the pool returns as to a node that was dead.
+    BadCable,
+    /// The node has been able to serve the pool since then, and waits for `failback`.
+    Waiting {
+        /// The start of the wait.
+        since: Instant,
+    },
+    /// The node may own the pool.
+    Full,
+    /// The node keeps the pool although a check fails.
+    Keeping {
+        /// Since when another node seems to be healthier.
+        outdone: Option<Instant>,
+    },
+}
+
+/// This node's state for one pool that it can carry.
+#[derive(Debug, Clone, Copy)]
+pub struct Facts {
+    /// The node has a lease and does not drain. Otherwise it may not know the owners, and makes no lasting decision.
+    pub counts: bool,
+    /// The cable of an interface that the pool needs loses packets.
+    pub has_bad_cable: bool,
+    /// The result of the pool's checks.
+    pub health: Health,
+}
+
+/// The result of a pool's checks on this node, with the facts that matter then.
+#[derive(Debug, Clone, Copy)]
+pub enum Health {
+    /// All checks pass.
+    Passes {
+        /// This node owns, or was the last to own, a VIP that another node could serve too.
+        is_chosen: bool,
+        /// Another node owns VIPs of the pool, so taking it would be a failback.
+        others_own: bool,
+    },
+    /// A check fails.
+    Fails {
+        /// This node was the last to own a VIP of the pool.
+        is_last_owner: bool,
+        /// Another node passes all checks, or with `ifAllFail: takeOver` fails fewer of them.
+        is_outdone: bool,
+        /// How long another node must seem healthier before this one stops keeping the pool.
+        yield_delay: Duration,
+        /// This node serves VIPs of the pool, and no other could start them yet.
+        is_needed: bool,
+    },
+}
+
+/// This node's report about one pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Claim {
+    /// It takes no VIP, except as the last resort of `ifAllFail: takeOver`.
+    None,
+    /// It takes VIPs only if no other node can.
+    Spare {
+        /// The end of its wait.
+        until: Instant,
+    },
+    /// It takes its share, even if a check fails.
+    Full,
+}
+
+/// The claim of a spare whose wait ends only when the facts change.
+const SPARE_FOR_NOW: Claim = Claim::Spare { until: Instant::NEVER };
+
+/// A node's standings for the pools of `desired`, after those for the pools of `before`. A pool with a new name continues those that
+/// had its addresses.
+pub fn continued(
+    standings: &BTreeMap<PoolName, Standing>,
+    before: Option<&Ranking>,
+    desired: &Desired,
+) -> BTreeMap<PoolName, Standing> {
+    let mut continued = BTreeMap::new();
+    for (name, pool) in &desired.pools {
+        let state = match standings.get(name) {
+            Some(state) => *state,
+            None => {
+                let earlier = pool.addresses.iter().filter_map(|vip| standings.get(before?.declaring(*vip)?));
+                earlier.copied().reduce(Standing::merged).unwrap_or_default()
+            }
+        };
+        continued.insert(name.clone(), state);
+    }
+    continued
+}
+
+impl Standing {
+    /// A standing in this phase, without damping.
+    pub const fn new(phase: Phase) -> Self {
+        Self { phase, damped: None, macs_stay_until: Instant::ZERO }
+    }
+
+    /// Advances the phase, and returns the claim. `facts` is `None` if the node cannot carry the pool.
+    pub fn decide(&mut self, now: Instant, pool: &Pool, facts: Option<Facts>) -> Claim {
+        let Some(Facts { counts, has_bad_cable, health }) = facts else { return self.leave() };
+        let strongest = if has_bad_cable { SPARE_FOR_NOW } else { Claim::Full };
+        match health {
+            Health::Fails { .. } if pool.if_all_fail == IfAllFail::Release => self.leave(),
+            Health::Fails { is_last_owner, is_outdone, yield_delay, is_needed } => {
+                if !is_outdone && (is_last_owner || matches!(self.phase, Phase::Keeping { .. })) {
+                    self.phase = if counts { Phase::Keeping { outdone: None } } else { Phase::Out };
+                    return strongest;
+                }
+                if let Phase::Keeping { outdone } = self.phase
+                    && now < outdone.unwrap_or(now) + yield_delay
+                {
+                    self.phase = Phase::Keeping { outdone: outdone.or(Some(now)) };
+                    return strongest;
+                }
+                if !is_needed || self.phase == Phase::Out {
+                    return self.leave();
+                }
+                if self.phase >= Phase::Full { strongest } else { SPARE_FOR_NOW }
+            }
+            Health::Passes { .. } if has_bad_cable => {
+                self.phase = Phase::BadCable;
+                SPARE_FOR_NOW
+            }
+            Health::Passes { is_chosen, .. } if self.phase >= Phase::Full || (is_chosen && counts) => {
+                self.phase = Phase::Full;
+                Claim::Full
+            }
+            Health::Passes { others_own, .. } => self.await_failback(now, pool, counts, others_own),
+        }
+    }
+
+    const fn leave(&mut self) -> Claim {
+        self.phase = Phase::Out;
+        Claim::None
+    }
+
+    /// Only a failback waits and is damped. The node takes a pool without an owner at once.
+    fn await_failback(&mut self, now: Instant, pool: &Pool, counts: bool, others_own: bool) -> Claim {
+        let since = if let Phase::Waiting { since } = self.phase { since } else { now };
+        self.phase = Phase::Waiting { since };
+        let damped_until = self.damped.map_or(Instant::ZERO, |damped| damped.until);
+        let until = (since + delay(pool)).max(damped_until).max(self.macs_stay_until);
+        if others_own && now < until {
+            return Claim::Spare { until };
+        }
+        if counts {
+            self.phase = Phase::Full;
+            if others_own {
+                self.damped = Some(Damped::after(self.damped, now));
+            }
+        }
+        Claim::Full
+    }
+
+    /// The standing for a pool that unites the addresses of two: the weaker phase, and the longer damping.
+    fn merged(self, other: Self) -> Self {
+        Self {
+            phase: self.phase.min(other.phase),
+            damped: self.damped.max(other.damped),
+            macs_stay_until: self.macs_stay_until.max(other.macs_stay_until),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::failback::LONGEST_DAMPING;
+    use super::*;
+
+    const fn at(seconds: u64) -> Instant {
+        Instant::from_micros(seconds * 1_000_000)
+    }
+
+    fn decide(standing: &mut Standing, now: Instant, counts: bool, health: Health) -> Claim {
+        standing.decide(now, &Pool::default(), Some(Facts { counts, has_bad_cable: false, health }))
+    }
+
+    fn spare_until(standing: &mut Standing, now: Instant, others_own: bool, counts: bool) -> Option<Instant> {
+        match decide(standing, now, counts, Health::Passes { is_chosen: false, others_own }) {
+            Claim::Spare { until } => Some(until),
+            Claim::Full => None,
+            Claim::None => panic!("its checks pass"),
+        }
+    }
+
+    #[test]
+    fn failback_happens_once_in_three_minutes() {
+        let mut standing = Standing::default();
+        assert_eq!(spare_until(&mut standing, at(1_000), true, true), Some(at(1_010)));
+        assert_eq!(standing.damped, None);
+        assert_eq!(spare_until(&mut standing, at(1_010), true, true), None);
+        let until = standing.damped.unwrap().until;
+        assert_eq!(until, at(1_190));
+        // The node dies and comes back with the same disk.
+        let mut standing = Standing { damped: Some(Damped::restored(at(1_015), until)), ..Standing::default() };
+        assert_eq!(spare_until(&mut standing, at(1_020), true, true), Some(at(1_190)));
+        assert_eq!(spare_until(&mut standing, at(1_100), true, true), Some(at(1_190)));
+        assert_eq!(spare_until(&mut standing, at(1_190), true, true), None);
+        // The other owner is dead, and damping does not delay a takeover.
+        standing.phase = Phase::Out;
+        assert_eq!(spare_until(&mut standing, at(1_200), true, true), Some(at(1_550)), "twice as long");
+        assert_eq!(spare_until(&mut standing, at(1_201), false, true), None);
+    }
+
+    /// The node fails again right after each return.
+    #[test]
+    fn damping_doubles_up_to_an_hour() {
+        let mut standing = Standing::default();
+        let mut now = at(0);
+        let mut waits = |pause: Duration, returns: usize| -> Vec<u64> {
+            now = now + pause;
+            let next = |_| {
+                standing.phase = Phase::Out;
+                let until = spare_until(&mut standing, now, true, true).expect("others own the pool");
+                let waited = until.since(now).as_secs();
+                now = until;
+                assert_eq!(spare_until(&mut standing, now, true, true), None);
+                waited
+            };
+            (0..returns).map(next).collect()
+        };
+        assert_eq!(waits(Duration::ZERO, 7), [10, 180, 360, 720, 1_440, 2_880, 3_600]);
+        assert_eq!(waits(LONGEST_DAMPING * 2, 2), [10, 180], "it was sound for an hour");
+    }
+
+    /// A node that has just booted knows no view, and a draining node gets no VIPs. Neither may use up its failback.
+    #[test]
+    fn eligibility_without_lease_decides_nothing() {
+        let mut standing = Standing::default();
+        assert_eq!(spare_until(&mut standing, at(0), false, false), None);
+        assert_eq!(spare_until(&mut standing, at(1), true, true), Some(at(10)), "others own the pool");
+        assert_eq!(spare_until(&mut standing, at(100), true, false), None);
+        assert_eq!(standing.damped, None);
+        assert_eq!(spare_until(&mut standing, at(101), true, true), None);
+        assert_eq!(standing.damped.map(|damped| damped.until), Some(at(281)));
+    }
+
+    /// Gossip is on another interface that is up all the time, so that the node itself never left.
+    #[test]
+    fn failback_waits_for_the_interface() {
+        let mut standing = Standing::default();
+        assert_eq!(spare_until(&mut standing, at(0), false, true), None);
+        assert_eq!(standing.decide(at(100), &Pool::default(), None), Claim::None);
+        assert_eq!(spare_until(&mut standing, at(102), true, true), Some(at(112)));
+    }
+
+    #[test]
+    fn only_a_healthier_node_ends_a_claim() {
+        let fails = |is_last_owner, is_outdone, yield_delay| Health::Fails {
+            is_last_owner,
+            is_outdone,
+            yield_delay: Duration::from_secs(yield_delay),
+            is_needed: false,
+        };
+        let mut standing = Standing::default();
+        assert_eq!(decide(&mut standing, at(0), true, fails(false, false, 0)), Claim::None);
+        assert_eq!(decide(&mut standing, at(1), true, fails(true, false, 0)), Claim::Full);
+        assert_eq!(decide(&mut standing, at(2), true, fails(false, false, 0)), Claim::Full, "it lost its VIPs");
+        let mut patient = standing;
+        assert_eq!(decide(&mut standing, at(3), true, fails(true, true, 0)), Claim::None);
+        assert_eq!(decide(&mut patient, at(3), true, fails(true, true, 2)), Claim::Full);
+        assert_eq!(decide(&mut patient, at(5), true, fails(true, true, 2)), Claim::None);
+    }
+}

@@ -1,0 +1,180 @@
+//! Copies the state of the engine's parts into a [`Report`], which other threads turn into the status.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::advertiser::Advertiser;
+use super::cluster::Cluster;
+use super::context::Context;
+use super::report::{Known, Report};
+use crate::membership::protocol::{Protocol, Unarmed};
+use crate::membership::view::View;
+use crate::name::NodeName;
+use crate::placement::node_eligibility::NodeEligibility;
+use crate::status::snapshot::MemberState;
+use crate::time::Instant;
+use crate::wire::level::Level;
+
+/// How long a report waits for a member's record of the accepted view.
+const RECORD_WAIT: Duration = Duration::from_secs(3);
+
+pub(super) fn compile(context: Context<'_>, advertiser: &Advertiser) -> Report {
+    let Context { now, cluster, health, ownership } = context;
+    let protocol = cluster.protocol();
+    let view = protocol.accepted();
+    let too_few = view.and_then(|view| protocol.hears_too_few(now, view.configuration()));
+    let declared = cluster.newest().map(|newest| newest.names()).unwrap_or_default();
+
+    let mut peers: BTreeSet<&NodeName> = protocol.peers().chain(&declared).collect();
+    if let Some(view) = view {
+        peers.extend(view.members().keys());
+    }
+    peers.remove(cluster.me());
+    let mut nodes = BTreeMap::from([(cluster.me().clone(), this_node(now, cluster))]);
+    for name in peers {
+        nodes.insert(name.clone(), peer(now, cluster, name, too_few.is_none()));
+    }
+
+    let mut refused = health.forbidden_vips().clone();
+    for (vip, refusal) in ownership.vips().refused() {
+        refused.insert(vip, refusal.reason.clone());
+    }
+    let placed_before = protocol.before().and_then(|before| cluster.placed(before));
+    Report {
+        node: cluster.me().clone(),
+        level: cluster.level(now),
+        to_upgrade: nodes_to_upgrade(now, cluster),
+        view: view.cloned(),
+        established: protocol.is_established(now),
+        settled: protocol.is_settled(),
+        lease: protocol.lease().is_some(),
+        too_few,
+        draining: protocol.is_draining(),
+        multicast: protocol.uses_multicast(),
+        generation: cluster.in_force().cloned(),
+        leased_generation: protocol.generation_of_leased(now),
+        newest: cluster.newest().cloned(),
+        waits_for: protocol
+            .waits_for(now)
+            .into_iter()
+            .map(|(pool, nodes)| (pool.clone(), nodes.into_iter().cloned().collect()))
+            .collect(),
+        placement: view.and_then(|view| cluster.placed(view)).map(|placed| placed.placement),
+        before: placed_before.map(|placed| (placed.generation, placed.placement)),
+        last_owners: ownership.former_owners().clone(),
+        awaited: ownership.awaited().clone(),
+        resting: ownership.expected_back().clone(),
+        attached: ownership.vips().attached().clone(),
+        alone: ownership.served_alone(),
+        held_alone: ownership.vips().alone().clone(),
+        missing: declared.iter().filter(|name| *name != cluster.me() && !protocol.hears(now, name)).cloned().collect(),
+        voters: nodes
+            .keys()
+            .filter(|name| protocol.is_voter(name) && protocol.why_no_vote(now, name).is_none())
+            .cloned()
+            .collect(),
+        superseded_by: protocol.superseded_by(now).map_or_else(Vec::new, |later| later.names().into_iter().collect()),
+        yielded_to: protocol.yielded_to().cloned(),
+        without_vote: declared
+            .iter()
+            .filter_map(|name| Some((name.clone(), protocol.why_no_vote(now, name)?)))
+            .collect(),
+        nodes,
+        foreign: advertiser.foreign_claims().collect(),
+        lags: advertiser.lagging_routers().clone(),
+        refused,
+        cable_loss: health.cable_loss(),
+        bad_links: bad_links(now, cluster),
+        unheard: cluster.ignored_heartbeats(),
+        lapses: protocol.lapses(),
+        pauses: protocol.pauses(),
+        failover: protocol.failover_time(now),
+        tie: cluster.tie_record(now),
+        ticket_holder: match protocol.armed(now) {
+            Err(Unarmed::HeldBy(holder)) => Some(holder),
+            _ => None,
+        },
+    }
+}
+
+fn this_node(now: Instant, cluster: &Cluster) -> Known {
+    let protocol = cluster.protocol();
+    let me = cluster.me();
+    Known {
+        state: if protocol.said_goodbye() { MemberState::Left } else { member_state(cluster, me, true) },
+        epoch: Some(protocol.epoch()),
+        leased: protocol.lease().is_some(),
+        awaited: is_record_awaited(now, cluster, me),
+        record: Some(protocol.record().clone()),
+        eligibility: eligibility_in_view(protocol, me),
+        latest_eligibility: Some(protocol.own_eligibility().clone()),
+        heard_at: Some(now),
+    }
+}
+
+fn peer(now: Instant, cluster: &Cluster, name: &NodeName, has_quorum: bool) -> Known {
+    let protocol = cluster.protocol();
+    let is_heard = protocol.hears(now, name);
+    Known {
+        state: if protocol.has_stopped(name) { MemberState::Left } else { member_state(cluster, name, is_heard) },
+        epoch: protocol.epoch_of(name),
+        // Without a quorum no view can leave out a dead node, so its last report proves nothing.
+        leased: protocol.is_leased(name) && (is_heard || has_quorum),
+        awaited: is_record_awaited(now, cluster, name),
+        record: protocol.record_of(name).cloned(),
+        eligibility: eligibility_in_view(protocol, name),
+        latest_eligibility: protocol.peer_now(name).and_then(|(_, eligibility)| eligibility.cloned()),
+        heard_at: protocol.heard_at(name),
+    }
+}
+
+/// The state of a node that has not said goodbye.
+fn member_state(cluster: &Cluster, name: &NodeName, is_heard: bool) -> MemberState {
+    if !cluster.is_in_view(name) {
+        MemberState::Dead
+    } else if !is_heard || cluster.is_suspect(name) {
+        MemberState::Suspect
+    } else {
+        MemberState::Alive
+    }
+}
+
+fn eligibility_in_view(protocol: &Protocol, name: &NodeName) -> Option<Arc<NodeEligibility>> {
+    let member = protocol.accepted()?.members().get(name)?;
+    protocol.eligibility_body(&member.eligibility).cloned()
+}
+
+/// See [`Known::awaited`].
+fn is_record_awaited(now: Instant, cluster: &Cluster, name: &NodeName) -> bool {
+    let protocol = cluster.protocol();
+    let Some(view) = protocol.accepted() else { return false };
+    let Some(before) = protocol.before() else { return false };
+    let Some(record) = cluster.record_of(name) else { return false };
+    let epoch_in = |view: &View| view.members().get(name).map(|member| member.epoch);
+    now < protocol.accepted_at() + RECORD_WAIT
+        && record.started != Some(view.id())
+        && epoch_in(view) == epoch_in(before)
+}
+
+/// Running nodes with a lower level than another one.
+fn nodes_to_upgrade(now: Instant, cluster: &Cluster) -> Vec<NodeName> {
+    let mut levels: BTreeMap<&NodeName, Level> = cluster.peer_levels(now).collect();
+    levels.insert(cluster.me(), Level::OWN);
+    let highest = levels.values().copied().fold(Level::OWN, Level::max);
+    levels.retain(|_, level| *level < highest);
+    levels.into_keys().cloned().collect()
+}
+
+/// See [`Report::bad_links`].
+fn bad_links(now: Instant, cluster: &Cluster) -> Vec<(NodeName, NodeName, u32)> {
+    let mut links = Vec::new();
+    for report in cluster.loss_reports(now).into_values() {
+        for (sender, loss) in &report.links {
+            if loss.is_bad() {
+                links.push((sender.clone(), report.node.clone(), loss.percent()));
+            }
+        }
+    }
+    links
+}
