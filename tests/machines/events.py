@@ -18,6 +18,7 @@ HEARTBEAT_MS = 500
 FAILOVER_MS = 6 * HEARTBEAT_MS
 # The limit for events that should cost a client nothing.
 UNDISTURBED_MS = 300
+CLOCK_SOURCE = "/sys/devices/system/clocksource/clocksource0/current_clocksource"
 
 
 class GuestCluster(Cluster):
@@ -77,6 +78,8 @@ def pause(cluster: GuestCluster) -> None:
 def snapshot(cluster: GuestCluster) -> None:
     """The guest is reverted to a snapshot with memory, in which it owns the VIPs that another node has by now."""
     cluster.client.tell("close")
+    # An emulated TSC does not go back with a snapshot. The guest would see a long pause, and know that its lease is over.
+    cluster.guest.run(f"echo hpet >{CLOCK_SOURCE}")
     cluster.guest.snapshot("savevm")
     time.sleep(6)
     cluster.judge("snapshot taken", FAILOVER_MS, None)
@@ -90,7 +93,7 @@ def snapshot(cluster: GuestCluster) -> None:
     restarts = cluster.guest.run("systemctl show --value --property NRestarts rendezvip | cat").strip()
     cluster.expect(restarts == "0", "systemd had to restart the daemon")
     # A real guest gets the time from its hypervisor or by NTP.
-    cluster.guest.run(f"date --set @{time.time()}")
+    cluster.guest.run(f"echo tsc >{CLOCK_SOURCE}; date --set @{time.time()}")
 
 
 def reboot(cluster: GuestCluster) -> None:
