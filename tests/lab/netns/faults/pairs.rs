@@ -195,7 +195,9 @@ fn second_path_keeps_the_quorum() {
         let mac = stage.mac("edge-a");
         assert!(within(PATIENCE, || stage.claimed().values().filter(|its| **its == mac).count() == stage.vips().len()));
         assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
-        assert!(note(stage, "edge-b", &Reason::PathDown).starts_with("reaches its peers only by"));
+        // The status may still have the note about the first fault.
+        let is_cut_off = || note(stage, "edge-b", &Reason::PathDown).starts_with("reaches its peers only by");
+        assert!(within(PATIENCE, is_cut_off), "{}", stage.logs());
         one_owner(stage, began);
     });
 }
