@@ -170,7 +170,7 @@ impl Walk<'_> {
             // Its heartbeat is declared and it has no patience, so these decide nothing.
             ("Protocol", "ladder" | "pauses") | ("Peer", "echoed_at" | "round_trips" | "leased_at") => false,
             // Its digest stands beside it; and the next counter is above all others.
-            ("OwnEligibility", "body") | ("Pace", "counter") => false,
+            ("OwnEligibility", "body") | ("SentLog", "counter") => false,
             // The lease is the same for any time of a push, and no disk keeps the serial number.
             ("Branch", "push" | "is_unsaved") => false,
             ("Peer", "record") | ("Heartbeat", "record_version") => false,
@@ -423,7 +423,7 @@ impl Fields<'_, '_> {
             },
             // Their digests are the keys.
             ("Bodies", "views" | "eligibilities") => Mode::Keys,
-            ("Pace", "sent") => Mode::Sent,
+            ("SentLog", "sent") => Mode::Sent,
             _ => Mode::All,
         };
         let walked = value.serialize(&mut *walk);

@@ -1,6 +1,4 @@
-//! The heartbeat: everything that one node tells another, in one datagram.
-//!
-//! In: values. Out: [`Heartbeat`] and its bytes. Not here: the seal around it (`wire`), when to send it (`protocol`).
+//! Defines the heartbeat, the datagram that carries everything one node tells another. `protocol` fills it in, and `wire::seal` encrypts it.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -20,9 +18,9 @@ use crate::wire::extension::Kind;
 pub struct Heartbeat {
     /// Flags of this datagram.
     pub flags: Flags,
-    /// L of the sender in microseconds: an answer to this datagram counts for L after the datagram was sent.
+    /// The sender's lease duration (L) in microseconds. An acknowledgement of this datagram is valid for L after the datagram was sent.
     pub lease: u32,
-    /// The longest lease on the sender's disk, in microseconds. Its answers count for no longer.
+    /// The longest lease on the sender's disk, in microseconds. The sender's acknowledgements are valid for no longer.
     pub longest: u32,
     /// Generations loaded, newest first.
     pub loaded: Vec<Digest>,
@@ -30,9 +28,9 @@ pub struct Heartbeat {
     pub disk: Option<(u64, [u8; 8])>,
     /// The accepted view.
     pub accepted: Option<ViewId>,
-    /// The view accepted before that one.
+    /// The view that the sender accepted before `accepted`.
     pub before: Option<ViewId>,
-    /// The view in which the sender is clean.
+    /// The view in which the sender is clean: it has stopped all VIPs that it does not own in that view.
     pub clean: Option<ViewId>,
     /// Members known to be clean in the accepted view, until it is settled.
     pub known_clean: Vec<NodeName>,
@@ -91,7 +89,7 @@ bitflags! {
 pub struct PeerReport {
     /// The peer.
     pub name: NodeName,
-    /// Its highest known epoch, from its datagrams or from the accepted view.
+    /// The peer's highest known epoch, from its datagrams or from the accepted view.
     pub epoch: u64,
     /// The last counter heard in that epoch; 0 if none was.
     pub counter: u64,
@@ -125,15 +123,17 @@ bitflags! {
 }
 
 impl Heartbeat {
-    /// Whether it carries the sender's record: as an extension, or at level 1 as a field.
+    /// Whether the heartbeat carries the sender's record: as an extension, or at level 1 as a field.
     pub fn has_record(&self) -> bool {
         self.record.is_some() || self.record_extension().is_some()
     }
 
-    /// That record.
+    /// The sender's record, if the heartbeat carries one.
     pub fn sender_record(&self) -> Option<Arc<NodeRecord>> {
-        self.record_extension()
-            .map_or_else(|| self.record.clone(), |content| NodeRecord::from_bytes(content).map(Arc::new))
+        match self.record_extension() {
+            Some(content) => NodeRecord::from_bytes(content).map(Arc::new),
+            None => self.record.clone(),
+        }
     }
 
     fn record_extension(&self) -> Option<&[u8]> {
@@ -147,7 +147,7 @@ impl Heartbeat {
         self.gossip.push(Kind::Path.message(&[path]));
     }
 
-    /// The path on which it arrived. The first is 0.
+    /// The network path on which the heartbeat arrived. The first path is 0.
     pub fn path(&self) -> u8 {
         self.gossip.last().and_then(|message| Kind::Path.content(message)?.first().copied()).unwrap_or_default()
     }
@@ -162,19 +162,28 @@ impl Heartbeat {
         postcard::to_extend(self, Vec::with_capacity(USUAL)).expect("a heartbeat serializes")
     }
 
-    /// The same in at most `limit` bytes. If not all bodies fit, the last ones are left out, and a receiver that lacks
+    /// Encodes the heartbeat in at most `limit` bytes. If not all bodies fit, the last ones are left out, and a receiver that lacks
     /// them asks again, for fewer. `None` if not even the rest fits: `manifest` limits the nodes of a revision, so that
     /// their heartbeats do fit.
     pub fn to_bytes_within(&self, limit: usize) -> Option<Vec<u8>> {
-        let (mut bytes, mut fitting) = (self.to_bytes(), Cow::Borrowed(self));
+        let mut bytes = self.to_bytes();
+        let mut fitting = Cow::Borrowed(self);
         while bytes.len() > limit {
             let less = fitting.to_mut();
             if !less.eligibilities.is_empty() {
                 less.eligibilities.truncate(less.eligibilities.len() / 2);
             } else if !less.want_eligibilities.is_empty() {
                 less.want_eligibilities.truncate(less.want_eligibilities.len() / 2);
-            } else if less.views.pop().is_none() && less.gossip.pop().is_none() && less.record.take().is_none() {
-                less.configuration.take()?;
+            } else if !less.views.is_empty() {
+                less.views.pop();
+            } else if !less.gossip.is_empty() {
+                less.gossip.pop();
+            } else if less.record.is_some() {
+                less.record = None;
+            } else if less.configuration.is_some() {
+                less.configuration = None;
+            } else {
+                return None;
             }
             bytes = less.to_bytes();
         }
@@ -183,7 +192,10 @@ impl Heartbeat {
 
     /// The heartbeat in an opened datagram; `None` for other bytes, also for trailing ones.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        postcard::take_from_bytes(bytes).ok().and_then(|(heartbeat, rest)| rest.is_empty().then_some(heartbeat))
+        match postcard::take_from_bytes(bytes) {
+            Ok((heartbeat, [])) => Some(heartbeat),
+            _ => None,
+        }
     }
 }
 

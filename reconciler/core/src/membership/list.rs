@@ -1,10 +1,7 @@
-//! The list of live members, kept by foca (SWIM): it finds nodes, spreads membership and the losses on all links, and notices slow
-//! failures.
+//! Wraps foca (SWIM), which keeps the list of live members and gossips the packet loss of all links. Its messages travel in heartbeats.
 //!
-//! In: foca's messages, which ride on heartbeats; incarnations as the protocol knows them; the losses that this node counts. Out:
-//! messages for peers, the losses that all nodes count, and whether each node is alive, suspect or down. Not here: moving a VIP. foca
-//! declares a node down on the word of one accuser, so that only shows in the status. foca also learns whom a view excludes, so that
-//! there is one list.
+//! The list never moves a VIP: foca declares a node down on the word of one accuser, so its verdict only shows in the status. foca is
+//! told which nodes a view excludes, so that both agree.
 //!
 //! foca does not find bad links: it asks a node through others if it gets no answer, and one answer ends each suspicion. So the nodes count
 //! losses themselves (`loss`), and foca takes the counts to all of them.
@@ -57,7 +54,7 @@ impl foca::Identity for Id {
     }
 }
 
-/// Takes in the reports of losses that foca spreads. foca owns it, so the list reads a shared inbox.
+/// Receives the loss reports that foca spreads. foca owns this handler, so [`MemberList`] reads the reports from a shared inbox.
 #[derive(Debug, Default)]
 struct Reports {
     /// The newest report of each node.
@@ -100,11 +97,14 @@ pub struct MemberList {
     inbox: Arc<Mutex<Vec<LossReport>>>,
     /// The newest report of each node, and when it arrived.
     reports: BTreeMap<NodeName, (Instant, LossReport)>,
-    /// Interval between messages with reports, and when the next one may leave.
+    /// The interval between messages with loss reports.
     heartbeat: Duration,
+    /// When the next message with loss reports may leave.
     spread_at: Instant,
     runtime: Runtime,
+    /// foca's timers, by deadline and sequence number.
     timers: BTreeMap<(Instant, u64), Timer<Id>>,
+    /// The sequence number of the last timer.
     armed: u64,
     outbox: Vec<(NodeName, Vec<u8>)>,
 }
@@ -180,7 +180,7 @@ impl MemberList {
         self.call(now, |foca, _| foca.add_broadcast(&bytes).map(drop));
     }
 
-    /// The newest report of each node that arrived since then.
+    /// The newest loss report of each node, if it arrived at `since` or later.
     pub fn reports(&self, since: Instant) -> BTreeMap<&NodeName, &LossReport> {
         let recent = self.reports.iter().filter(|(_, (at, _))| *at >= since);
         recent.map(|(name, (_, report))| (name, report)).collect()
@@ -274,7 +274,7 @@ impl MemberList {
 mod tests {
     use super::*;
     use crate::loss::{Loss, LossCounts};
-    use crate::membership::protocol::tests::name;
+    use crate::membership::protocol::fixture::name;
 
     const HEARTBEAT: Duration = Duration::from_millis(100);
 
@@ -373,7 +373,8 @@ mod tests {
     fn earlier_build_goes_on_beside_reports() {
         let id = Id { name: name("b"), epoch: 1, renewals: 0 };
         let mut earlier = Foca::new(id, config(HEARTBEAT), ChaCha8Rng::from_seed([1; 32]), PostcardCodec);
-        let (mut runtime, mut list) = (AccumulatingRuntime::new(), MemberList::new(&name("a"), 1, HEARTBEAT));
+        let mut runtime = AccumulatingRuntime::new();
+        let mut list = MemberList::new(&name("a"), 1, HEARTBEAT);
         let mut now = Instant::ZERO;
         list.meet(now, &name("b"), 1);
         for number in 1..300_u64 {

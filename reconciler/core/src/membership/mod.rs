@@ -1,7 +1,4 @@
-//! Membership: foca's list, heartbeats, leases and views.
-//!
-//! In: heartbeats and time. Out: heartbeats, the lease, the accepted view and how far it is established.
-//! Not here: VIPs and the cost of losing them (`engine`), sealing (`wire`).
+//! Decides which nodes form the cluster, and whether this node may serve VIPs. [`protocol`] has the rules and defines the terms.
 
 pub mod heartbeat;
 pub mod list;

@@ -1,7 +1,4 @@
-//! The state of one peer: when this node last heard it, and what it reported then.
-//!
-//! In: heartbeats of one peer. Out: whether it is silent or steady, its acknowledgements and reports.
-//! Not here: the consequences for the view (`protocol`).
+//! Stores what this node knows about one peer: when it last heard the peer, and what the peer reported.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,58 +19,58 @@ use crate::time::Instant;
 pub(super) struct Peer {
     /// The highest epoch heard; 0 before the first datagram.
     pub epoch: u64,
-    /// The last counter heard in that epoch.
+    /// The last counter heard in `epoch`.
     pub counter: u64,
-    /// When its datagrams arrive.
+    /// When the peer's datagrams arrived.
     pub contact: Contact,
     /// The peer sent a goodbye in this epoch.
     pub goodbye: bool,
     /// The epoch of an earlier incarnation that this node acknowledged and that has not said goodbye, and the end of its last possible
     /// lease. It may still run: a clone of its machine has the same name and a later epoch.
     pub replaced: Option<(u64, Instant)>,
-    /// When its acknowledgement of this node expires.
+    /// When the peer's acknowledgement of this node expires.
     pub ack_until: Option<Instant>,
     /// When this node sent the newest datagram that the peer acknowledged.
     pub acked_at: Instant,
-    /// L after this node sent the newest datagram that the peer echoed.
+    /// One lease duration after this node sent the newest datagram that the peer echoed.
     pub echo_until: Option<Instant>,
-    /// It reported an empty disk since this node started.
+    /// The peer has reported an empty disk since this node started.
     pub was_empty: bool,
-    /// Its last heartbeat without the bodies, except the voters on its disk, which only some heartbeats contain, and a higher view that it
-    /// will accept once others have.
+    /// The peer's last heartbeat, without most bodies. Two are kept: the voters on the peer's disk, which only some heartbeats contain,
+    /// and a higher view that the peer will accept once others have.
     pub reported: Heartbeat,
-    /// Its record.
+    /// The peer's facts for the status.
     pub record: Option<Arc<NodeRecord>>,
-    /// When this node last asked it out of turn.
+    /// When this node last requested a reply between two regular heartbeats.
     pub asked_at: Option<Instant>,
     /// When this node sent the newest datagram that the peer echoed.
     pub echoed_at: Instant,
-    /// The time that its answers take.
+    /// The time that the peer's replies take.
     pub round_trips: RoundTrips,
-    /// When its last datagram arrived with a lease, or from a node that is alone.
+    /// When the peer last reported that it has a lease or serves without a quorum.
     pub serving_at: Instant,
-    /// Its incarnations after this epoch count as steady until then, because it has only paused.
+    /// An epoch and a deadline. The peer has only paused, so its later incarnations count as steady until the deadline.
     pub trusted: Option<(u64, Instant)>,
-    /// Until then its multicast does not count.
+    /// This node ignores the peer's multicast until this time.
     pub unicast_until: Instant,
-    /// Reasons to send it a datagram at the end of this step.
+    /// Reasons to send the peer a datagram at the end of this step.
     pub owed: Owed,
 }
 
 /// When datagrams of a peer arrive.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Contact {
-    /// When the last new one arrived.
+    /// When the last datagram arrived, not counting duplicates.
     pub heard_at: Option<Instant>,
-    /// Until then, this node's acknowledgements may still extend the peer's lease. The peer is not silent earlier.
+    /// Until this time, this node's acknowledgements may still extend the peer's lease. The peer does not count as silent earlier.
     pub counts_until: Instant,
     /// The lease duration behind `counts_until`, as the peer reported it.
     pub lease: Duration,
-    /// When the last multicast one arrived.
+    /// When the last multicast datagram arrived.
     pub multicast_at: Option<Instant>,
     /// Since when this node has heard the peer without a gap of D, in this epoch.
     pub steady_since: Option<Instant>,
-    /// When it became silent; `None` while this node hears it.
+    /// When the peer became silent; `None` while this node hears it.
     pub silent_since: Option<Instant>,
     /// This node stalled after it last heard the peer, and has already granted it extra time to answer.
     pub spared: bool,
@@ -88,7 +85,7 @@ pub(super) struct Owed {
     pub tell: bool,
     /// The regular heartbeat is due.
     pub beat: bool,
-    /// This node asks the peer out of turn.
+    /// This node requests a reply between two regular heartbeats.
     pub ask: bool,
     /// Views that the peer requested.
     pub views: BTreeSet<ViewId>,
@@ -107,25 +104,43 @@ impl Owed {
 /// The flags that describe a datagram, and not its sender.
 const OF_DATAGRAM: Flags = Flags::ANSWER_ME.union(Flags::BEAT).union(Flags::WANT_RECORD).union(Flags::MULTICAST);
 
+/// Whether two reports on a peer differ at most in how far the counter has advanced.
+fn has_same_findings(old: &PeerReport, new: &PeerReport) -> bool {
+    old.name == new.name && old.epoch == new.epoch && (old.counter > 0) == (new.counter > 0) && old.says == new.says
+}
+
 impl Peer {
     /// Does the heartbeat have no bodies, and differ from the last report only in its counters?
     pub fn is_repeated_by(&self, heartbeat: &Heartbeat) -> bool {
-        let facts = |it: &Heartbeat| {
-            let flags = it.flags - OF_DATAGRAM;
-            (flags, it.longest, it.disk, it.accepted, it.before, it.clean, it.eligibility, it.record_version)
-        };
-        let is_same = |(a, b): (&PeerReport, &PeerReport)| {
-            (&a.name, a.epoch, a.counter > 0, a.says) == (&b.name, b.epoch, b.counter > 0, b.says)
-        };
-        let Heartbeat { loaded, peers, views, eligibilities, configuration, record, .. } = heartbeat;
         let last = &self.reported;
-        (views.is_empty() && eligibilities.is_empty() && configuration.is_none() && record.is_none())
-            && (last.views.is_empty() && facts(last) == facts(heartbeat) && last.loaded == *loaded)
-            && (last.peers.len() == peers.len() && last.peers.iter().zip(peers).all(is_same))
+        let has_bodies = !heartbeat.views.is_empty()
+            || !heartbeat.eligibilities.is_empty()
+            || heartbeat.configuration.is_some()
+            || heartbeat.record.is_some();
+        if has_bodies || !last.views.is_empty() {
+            return false;
+        }
+        last.flags - OF_DATAGRAM == heartbeat.flags - OF_DATAGRAM
+            && last.longest == heartbeat.longest
+            && last.disk == heartbeat.disk
+            && last.accepted == heartbeat.accepted
+            && last.before == heartbeat.before
+            && last.clean == heartbeat.clean
+            && last.eligibility == heartbeat.eligibility
+            && last.record_version == heartbeat.record_version
+            && last.loaded == heartbeat.loaded
+            && last.peers.len() == heartbeat.peers.len()
+            && last.peers.iter().zip(&heartbeat.peers).all(|(old, new)| has_same_findings(old, new))
+    }
+
+    /// Whether a datagram is later than all that this node has received from the peer.
+    pub const fn is_new(&self, epoch: u64, counter: u64) -> bool {
+        epoch > self.epoch || (epoch == self.epoch && counter > self.counter)
     }
 
     /// Applies a datagram that the caller has found to be new.
     pub fn hear(&mut self, now: Instant, epoch: u64, counter: u64, heartbeat: &Heartbeat) {
+        debug_assert!(self.is_new(epoch, counter), "duplicates are dropped before");
         if epoch > self.epoch {
             *self = Self {
                 epoch,
@@ -159,15 +174,13 @@ impl Peer {
         self.goodbye |= heartbeat.flags.contains(Flags::GOODBYE);
         self.owed.answer |= heartbeat.flags.contains(Flags::ANSWER_ME);
         self.owed.record |= heartbeat.flags.contains(Flags::WANT_RECORD);
-        // The last words of a dead daemon say nothing about its disk.
+        // The goodbye that the cleanup helper sends for a dead daemon says nothing about the disk.
         self.was_empty |= heartbeat.disk.is_none() && !heartbeat.flags.contains(Flags::GOODBYE);
         if self.is_repeated_by(heartbeat) {
-            return self
-                .reported
-                .peers
-                .iter_mut()
-                .zip(&heartbeat.peers)
-                .for_each(|(old, new)| old.counter = new.counter);
+            for (old, new) in self.reported.peers.iter_mut().zip(&heartbeat.peers) {
+                old.counter = new.counter;
+            }
+            return;
         }
         let voters = heartbeat.configuration.clone().filter(Configuration::is_sound);
         let next_view = heartbeat.views.iter().find(|view| Some(view.id()) > heartbeat.accepted);
@@ -194,12 +207,12 @@ impl Peer {
         }
     }
 
-    /// Has it accepted this view or a higher one?
+    /// Whether the peer has accepted this view or a higher one.
     pub fn has_reached(&self, view: &View) -> bool {
         self.reported.accepted >= Some(view.id())
     }
 
-    /// Did it have a lease by its last report?
+    /// Whether the peer reported a lease in its last heartbeat.
     pub const fn is_leased(&self) -> bool {
         self.reported.flags.contains(Flags::LEASED) && !self.reported.flags.contains(Flags::GOODBYE)
     }
@@ -208,7 +221,8 @@ impl Peer {
     /// peer's lease was longer then.
     pub fn count_on(&mut self, until: Instant, lease: Duration) {
         if until >= self.contact.counts_until {
-            (self.contact.counts_until, self.contact.lease) = (until, lease);
+            self.contact.counts_until = until;
+            self.contact.lease = lease;
         }
     }
 
@@ -218,25 +232,25 @@ impl Peer {
             && self.record.as_ref().is_none_or(|record| record.version != self.reported.record_version)
     }
 
-    /// Its report on a node.
+    /// The peer's last report on the node `name`.
     pub fn report_of(&self, name: &NodeName) -> Option<&PeerReport> {
         let peers = &self.reported.peers;
         peers.binary_search_by(|report| report.name.cmp(name)).ok().map(|at| &peers[at])
     }
 
-    /// Does it report that this incarnation is gone: silent, left, or replaced by a later one?
+    /// Whether the peer reports that this incarnation is gone: silent, left, or replaced by a later one.
     pub fn says_gone(&self, name: &NodeName, epoch: u64) -> bool {
         self.report_of(name)
             .is_some_and(|report| report.epoch > epoch || (report.epoch == epoch && report.says.contains(Says::GONE)))
     }
 
-    /// Does it report that it hears this incarnation?
+    /// Whether the peer reports that it hears this incarnation.
     pub fn says_heard(&self, name: &NodeName, epoch: u64) -> bool {
         self.report_of(name)
             .is_some_and(|report| report.epoch == epoch && report.counter > 0 && !report.says.contains(Says::GONE))
     }
 
-    /// Does its report on this incarnation have all of these flags?
+    /// Whether the peer's report on this incarnation has all of `flags`.
     pub fn says(&self, name: &NodeName, epoch: u64, flags: Says) -> bool {
         self.report_of(name).is_some_and(|report| report.epoch == epoch && report.says.contains(flags))
     }

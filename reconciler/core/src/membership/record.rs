@@ -1,7 +1,4 @@
-//! A node's slow-moving record: facts that its peers need for the status, not for safety.
-//!
-//! In: facts of one node. Out: [`NodeRecord`], spread with heartbeats. Not here: rendering it (`status`), its layout
-//! at level 1 (`earlier`).
+//! Defines a node's record: facts that change slowly and travel in heartbeats. Peers need them for the status, never for safety.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -25,33 +22,33 @@ pub struct NodeRecord {
     pub version: u64,
     /// The build, as `rendezvip --version` prints it.
     pub build: String,
-    /// The label of the newest revision that it loaded.
+    /// The label of the newest revision that the node loaded.
     pub revision: String,
-    /// The name of that revision's generation.
+    /// The digest of the desired state in `revision`.
     pub generation: Digest,
     /// The label of the revision last seen, loaded or not.
     pub attempted: String,
     /// The node's problems, the most important first.
     pub notes: Vec<Note>,
-    /// The hardware addresses of its interfaces, which distinguish its frames from those of foreign hosts.
+    /// The MAC addresses of the node's interfaces, which distinguish its frames from those of foreign hosts.
     pub macs: Vec<[u8; 6]>,
-    /// Can it push the status branch?
+    /// Whether the node can push the status branch.
     pub can_push: bool,
-    /// The commit whose rewritten history a person accepted on this node, for peers that wait for the same decision.
+    /// The commit whose rewritten history an operator accepted on this node, for peers that wait for the same decision.
     /// Usually empty.
     pub accepted_history: String,
-    /// The view in which it has started all VIPs that it owns, except `exceptions`.
+    /// The view in which the node has started all VIPs that it owns, except `exceptions`.
     pub started: Option<ViewId>,
-    /// VIPs that it owns in that view but does not serve, each with the reason.
+    /// VIPs that the node owns in the view `started` but does not serve, each with the reason.
     pub exceptions: BTreeMap<Vip, String>,
-    /// Faults that it found with VIPs on the segment, such as an answer from the wrong host. Each text continues a
+    /// Faults that the node found with VIPs on the segment, such as a reply from the wrong host. Each text continues a
     /// sentence that begins with this node's name.
     pub contradicted: BTreeMap<Vip, String>,
     /// The checks that the node's configuration defines. `None` at level 1, and if they do not fit in a datagram.
     pub defined_checks: Option<BTreeSet<CheckName>>,
-    /// Its failover time. `None` at level 1.
+    /// The node's failover time. `None` at level 1.
     pub failover: Option<FailoverTime>,
-    /// Its part in a tie, if it is one of a pair with `tieBreaker: git`.
+    /// The node's state in the tie-breaker, if it is one of a pair with `tieBreaker: git`.
     pub tie: Option<TieRecord>,
 }
 
@@ -59,13 +56,13 @@ pub struct NodeRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TieRecord {
-    /// It could win a tie now, or has won it.
+    /// The node could win a tie now, or has won it.
     pub armed: bool,
-    /// Why it could not.
+    /// Why the node is not armed.
     pub reason: Option<String>,
-    /// The time that its push takes, in milliseconds.
+    /// The duration of a push to the git server, in milliseconds.
     pub push_millis: Option<u32>,
-    /// The commit with which it has won.
+    /// The commit with which the node has won.
     pub won_with: Option<CommitHash>,
 }
 
@@ -74,7 +71,7 @@ pub struct TieRecord {
 pub struct FailoverTime {
     /// The time in milliseconds.
     pub millis: u32,
-    /// Why it is not shorter.
+    /// Why the failover time is not shorter.
     pub reason: String,
 }
 
@@ -84,7 +81,7 @@ impl FailoverTime {
         Self { millis: u32::try_from(time.as_millis()).unwrap_or(u32::MAX), reason: reason.to_string() }
     }
 
-    /// Whether it is longer than that of a calm node without multicast. Shorter ones change too often for a commit each time.
+    /// Whether the time exceeds the default without multicast. Shorter times change too often for a status commit each time.
     pub fn is_long(&self) -> bool {
         Duration::from_millis(self.millis.into()) > Timing::default().silence
     }
@@ -106,7 +103,7 @@ macro_rules! numbered {
                 bytes_of(&BTreeMap::<u16, Vec<u8>>::from([$(($number, bytes_of($field))),*]))
             }
 
-            /// Reads such bytes. Unknown numbers are skipped, and a missing field has its default.
+            /// Decodes the output of `to_bytes`. Unknown numbers are skipped, and a missing field has its default.
             pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
                 let mut record = Self::default();
                 for (number, bytes) in postcard::from_bytes::<BTreeMap<u16, &[u8]>>(bytes).ok()? {

@@ -1,8 +1,6 @@
-//! The time that the answers of one peer take.
+//! Measures the round-trip time to one peer, so that the lease can allow for it.
 //!
-//! In: questions to the peer, its echoes. Out: a typical round trip. Not here: the lease that follows (`protocol`).
-//!
-//! Only the answer to a question is a sample, because other datagrams wait for their turn.
+//! Only the reply to a request is a sample, because the peer sends other datagrams on its own schedule.
 
 use std::time::Duration;
 
@@ -18,44 +16,55 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The last round trips to a peer.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub(super) struct RoundTrips {
-    /// The counter of the open question, and when it left.
-    question: Option<(u64, Instant)>,
+    /// The counter of the request that awaits a reply, and when it left.
+    request: Option<(u64, Instant)>,
+    /// When the last sampled request left.
     asked_at: Instant,
-    /// Newest first.
+    /// The last round-trip times, newest first.
     samples: [Duration; 3],
-    /// The last counter that the peer echoed, and how long that took. `None` if it took longer than a lease.
-    echo: (u64, Option<Duration>),
+    /// The highest counter that the peer echoed. Counters start at 1.
+    echoed_counter: u64,
+    /// How long the echo of `echoed_counter` took. `None` if it took longer than a lease.
+    echo_delay: Option<Duration>,
 }
 
 impl RoundTrips {
-    /// A stall or a queue delays single answers, so the shortest one counts.
+    /// The shortest recent round trip. A stall or a queue delays only single replies.
     pub fn typical(&self) -> Duration {
         self.samples.into_iter().min().unwrap_or_default()
     }
 
-    /// A question with this counter leaves.
+    /// Records that a request with this counter leaves now.
     pub fn asked(&mut self, now: Instant, counter: u64) {
-        if self.question.is_none_or(|(_, at)| now >= at + INTERVAL) {
-            (self.question, self.asked_at) = (Some((counter, now)), now);
+        if self.request.is_none_or(|(_, at)| now >= at + INTERVAL) {
+            self.request = Some((counter, now));
+            self.asked_at = now;
         }
     }
 
     /// The peer echoes this counter. `sent_at`: when that datagram left, if its echo still counts.
     pub fn echoed(&mut self, now: Instant, counter: u64, sent_at: Option<Instant>) {
-        if counter > self.echo.0 {
-            self.echo = (counter, sent_at.map(|at| now.since(at)));
+        if counter > self.echoed_counter {
+            self.echoed_counter = counter;
+            self.echo_delay = sent_at.map(|at| now.since(at));
         }
-        if let Some((_, at)) = self.question.take_if(|(asked, _)| counter >= *asked).filter(|it| it.0 == counter) {
-            self.samples = [now.since(at), self.samples[0], self.samples[1]];
+        let Some((awaited, asked_at)) = self.request else { return };
+        if counter >= awaited {
+            self.request = None;
+        }
+        if counter == awaited {
+            self.samples = [now.since(asked_at), self.samples[0], self.samples[1]];
         }
     }
 
-    /// Whether the peer may be further away than `near`, and no other question will tell. `multicast`: the interval of its multicast, if
-    /// that arrives.
+    /// Whether to send an extra request, because the round trip may be longer than `near`. `multicast` is the interval of the peer's
+    /// multicast heartbeats, if they arrive.
     pub fn wants_sample(&self, now: Instant, multicast: Option<Duration>, near: Duration) -> bool {
-        let is_late =
-            self.echo.0 > 0 && self.echo.1.is_none_or(|took| multicast.is_some_and(|interval| took > interval + NEAR));
-        let is_due = now >= self.asked_at + INTERVAL || (self.typical() <= near && self.question.is_none());
+        let is_late = match self.echo_delay {
+            Some(delay) => multicast.is_some_and(|interval| delay > interval + NEAR),
+            None => self.echoed_counter > 0,
+        };
+        let is_due = now >= self.asked_at + INTERVAL || (self.typical() <= near && self.request.is_none());
         (is_late || self.samples[0] > near) && is_due
     }
 }

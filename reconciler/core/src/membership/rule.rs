@@ -1,7 +1,6 @@
-//! Rules of the protocol that a test can switch off one at a time, to prove that the simulator notices.
+//! Names the protocol's safety rules. Tests switch them off one at a time, to prove that the simulator notices. A real node keeps all.
 //!
-//! In: nothing. Out: [`Rule`]. Not here: the rules themselves (`protocol`). A running node keeps them all:
-//! only tests and `sim` build a protocol without one.
+//! L is the lease duration, and D is the time after which a peer counts as silent (see `timing`).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,5 @@
-//! The ticket of a pair: a commit on the git server that says who has won the tie, and this node's knowledge of it.
-//!
-//! In: answers of the git server, the serial number that the peer has seen. Out: the latest [`Ticket`], and when to ask again. Not here:
-//! which ticket to write (`protocol`), git (`agent`).
+//! Tracks the ticket of a two-node cluster: a commit on the git server that says which node has won the tie. This file decides when to
+//! contact the server, and `protocol::tie` decides which ticket to write.
 //!
 //! A write names the commit that it replaces, and the server refuses it if the branch has another one. Writes and answers may be
 //! late or lost, and a read may show any earlier ticket.
@@ -21,37 +19,40 @@ use crate::time::Instant;
 /// The reason for a ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Purpose {
-    /// The writer claims it, because its peer does not acknowledge it.
+    /// The writer claims the ticket, because its peer does not acknowledge it.
     PeerIsSilent,
-    /// The writer claims it, because its peer stops.
+    /// The writer claims the ticket, because its peer stops.
     PeerStops,
-    /// Free: the writer gives it back.
+    /// The ticket is free: the writer gives it back.
     Release,
-    /// Free: the writer measures a push.
+    /// The ticket is free: the writer only measures a push.
     Trial,
-    /// Free: the voters agree, and the branch has no ticket for them.
+    /// The ticket is free: the voters agree, and the branch had no ticket for them.
     Renewal,
 }
 
 /// The content of one commit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
-    /// Higher than that of every ticket that the writer has heard of.
+    /// A number above that of every ticket that the writer has heard of.
     pub serial: u64,
-    /// The only voters for which it counts.
+    /// The only voters for which the ticket is valid.
     pub voters: Configuration,
-    /// The node that wrote it.
+    /// The node that wrote the ticket.
     pub writer: NodeName,
     /// The writer's epoch. Together with the serial number it identifies an attempt.
     pub epoch: u64,
-    /// The reason.
+    /// Why the ticket was written.
     pub purpose: Purpose,
 }
 
 impl Ticket {
-    /// The node that holds it. `None` if it is free.
+    /// The node that holds the ticket. `None` if the ticket is free.
     pub fn holder(&self) -> Option<&NodeName> {
-        matches!(self.purpose, Purpose::PeerIsSilent | Purpose::PeerStops).then_some(&self.writer)
+        match self.purpose {
+            Purpose::PeerIsSilent | Purpose::PeerStops => Some(&self.writer),
+            Purpose::Release | Purpose::Trial | Purpose::Renewal => None,
+        }
     }
 }
 
@@ -102,9 +103,9 @@ impl fmt::Display for Request {
 pub enum Found {
     /// There is no such branch.
     Missing,
-    /// No node of this cluster wrote its newest commit.
+    /// No node of this cluster wrote the newest commit of the branch.
     Foreign(CommitHash),
-    /// Its newest commit is this ticket.
+    /// The newest commit of the branch is this ticket.
     Ticket(CommitHash, Ticket),
 }
 
@@ -141,13 +142,13 @@ pub struct TicketTimes {
     pub look: Duration,
     /// Interval between reads of a pair at rest. Its nodes learn of new tickets from each other's heartbeats.
     pub rest: Duration,
-    /// First delay after a request in vain. It doubles up to `look`.
+    /// The first delay before a request is retried. It doubles up to `look`.
     pub pause: Duration,
     /// Interval between trials.
     pub trial: Duration,
     /// A request without an answer is repeated after this time.
     pub limit: Duration,
-    /// The lease allows for one and a half pushes and this.
+    /// The time that the lease allows in addition to one and a half pushes.
     pub margin: Duration,
     /// The longest lease.
     pub longest: Duration,
@@ -162,9 +163,34 @@ impl TicketTimes {
 
 impl Default for TicketTimes {
     fn default() -> Self {
-        let (seconds, quarter) = (Duration::from_secs, Duration::from_millis(250));
-        let (look, trial, limit, longest) = (seconds(10), seconds(3_600), seconds(15), seconds(10));
-        Self { look, rest: seconds(120), pause: quarter, trial, limit, margin: quarter, longest }
+        Self {
+            look: Duration::from_secs(10),
+            rest: Duration::from_secs(120),
+            pause: Duration::from_millis(250),
+            trial: Duration::from_secs(3_600),
+            limit: Duration::from_secs(15),
+            margin: Duration::from_millis(250),
+            longest: Duration::from_secs(10),
+        }
+    }
+}
+
+/// The state of a branch that lacks the ticket it should have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub(super) enum StaleTip {
+    /// The branch does not exist.
+    Missing,
+    /// The newest commit is an outdated ticket, or no ticket.
+    Commit(CommitHash),
+}
+
+impl StaleTip {
+    /// The commit that a write has to replace.
+    pub const fn commit(self) -> Option<CommitHash> {
+        match self {
+            Self::Missing => None,
+            Self::Commit(commit) => Some(commit),
+        }
     }
 }
 
@@ -173,26 +199,32 @@ impl Default for TicketTimes {
 pub(super) struct Branch {
     /// The latest ticket that this node has read or written.
     known: Option<(CommitHash, Ticket)>,
-    /// The highest serial number that it has heard of, and whether its disk lacks that.
+    /// The highest serial number that this node has heard of.
     highest: u64,
+    /// `highest` still has to be written to disk.
     is_unsaved: bool,
-    /// The last answer showed no ticket, or an earlier one: its commit, if the branch exists.
-    pub behind: Option<Option<CommitHash>>,
-    /// The last request, and its time until the answer comes.
+    /// What the last reply showed, if that was not the latest ticket.
+    pub behind: Option<StaleTip>,
+    /// The last request.
     last: Option<Request>,
+    /// When the last request left, until its reply arrives.
     waits_since: Option<Instant>,
+    /// When the next read or retry is due.
     next_at: Instant,
+    /// The current backoff between retries.
     pause: Duration,
     /// No answer has shown the branch since a claim left.
     pub may_have_claim: bool,
     /// When the last claim left. The model check has one interval between reads, so this is no part of its states.
     #[serde(skip)]
     claimed_at: Option<Instant>,
+    /// When the next trial push is due.
     pub trial_at: Instant,
     /// The time that a push takes.
     pub push: Option<Duration>,
-    /// Why the last read failed, and the last write.
+    /// Why the last read failed.
     unreadable: Option<String>,
+    /// Why the last write failed.
     pub refused: Option<String>,
 }
 
@@ -207,7 +239,7 @@ impl Branch {
         self.highest
     }
 
-    /// Why the last request of a kind failed.
+    /// Why the last read failed, or else the last write.
     pub fn failure(&self) -> Option<&String> {
         self.unreadable.as_ref().or(self.refused.as_ref())
     }
@@ -219,7 +251,7 @@ impl Branch {
 
     /// The ticket has moved to another branch, which is missing as far as this node knows.
     pub const fn start_over(&mut self) {
-        self.behind = Some(None);
+        self.behind = Some(StaleTip::Missing);
         self.hurry();
     }
 
@@ -228,29 +260,32 @@ impl Branch {
         std::mem::take(&mut self.is_unsaved).then_some(self.highest)
     }
 
-    /// A ticket with this serial number exists.
+    /// Records that a ticket with this serial number exists.
     pub fn hear_of(&mut self, serial: u64) {
         if serial > self.highest {
-            (self.highest, self.is_unsaved) = (serial, true);
+            self.highest = serial;
+            self.is_unsaved = true;
             self.hurry();
         }
     }
 
     /// Makes the next request at once.
     pub const fn hurry(&mut self) {
-        (self.next_at, self.pause) = (Instant::ZERO, Duration::ZERO);
+        self.next_at = Instant::ZERO;
+        self.pause = Duration::ZERO;
     }
 
-    /// Takes in an answer. `is_awaited`: this node waits for another ticket than the latest one.
+    /// Handles the server's reply to `request`. `is_awaited` says that this node waits for the ticket to change.
     pub fn answered(
         &mut self,
         now: Instant,
-        (request, found): (Request, Result<Found, String>),
+        request: Request,
+        found: Result<Found, String>,
         times: &TicketTimes,
         is_awaited: bool,
     ) {
-        // A claim cuts the request before it short.
-        let since = self.waits_since.take_if(|_| self.last.as_ref() == Some(&request));
+        // A claim does not wait for the previous request, so this reply may belong to an earlier one.
+        let since = if self.last.as_ref() == Some(&request) { self.waits_since.take() } else { None };
         let is_taken = matches!(&found, Ok(Found::Ticket(_, ticket)) if Some(ticket) == request.ticket());
         let is_answered = found.is_ok();
         match found {
@@ -269,10 +304,14 @@ impl Branch {
                 self.trial_at = now + times.trial;
             }
         }
-        let is_open = self.failure().is_some() || self.behind.is_some() || self.current().is_none();
-        let is_over = !is_open && (is_taken || !is_awaited);
-        self.pause = if is_over { Duration::ZERO } else { (self.pause * 2).clamp(times.pause, times.look) };
-        self.next_at = now + if is_over { times.look } else { self.pause };
+        let lacks_ticket = self.failure().is_some() || self.behind.is_some() || self.current().is_none();
+        if lacks_ticket || (is_awaited && !is_taken) {
+            self.pause = (self.pause * 2).clamp(times.pause, times.look);
+            self.next_at = now + self.pause;
+        } else {
+            self.pause = Duration::ZERO;
+            self.next_at = now + times.look;
+        }
     }
 
     fn see(&mut self, found: Found) {
@@ -280,15 +319,16 @@ impl Branch {
         self.behind = match found {
             Found::Ticket(commit, ticket) if ticket.serial >= self.highest => {
                 self.is_unsaved |= ticket.serial > self.highest;
-                (self.highest, self.known) = (ticket.serial, Some((commit, ticket)));
+                self.highest = ticket.serial;
+                self.known = Some((commit, ticket));
                 None
             }
-            Found::Ticket(commit, _) | Found::Foreign(commit) => Some(Some(commit)),
-            Found::Missing => Some(None),
+            Found::Ticket(commit, _) | Found::Foreign(commit) => Some(StaleTip::Commit(commit)),
+            Found::Missing => Some(StaleTip::Missing),
         };
     }
 
-    /// Small changes are ignored, because each new figure is a commit on the status branch.
+    /// Records the duration of a push. Small changes are ignored, because each new figure is a commit on the status branch.
     fn measure(&mut self, took: Duration) {
         if self.push.is_none_or(|push| took > push + push / 8 || took < push * 2 / 3) {
             self.push = Some(took);
@@ -316,7 +356,7 @@ impl Branch {
         if is_free && is_routine && !has_claimed_lately { due + times.rest.saturating_sub(times.look) } else { due }
     }
 
-    /// This request leaves now.
+    /// Records that this request leaves now.
     pub fn ask(&mut self, now: Instant, request: Request) {
         if self.waits_since.replace(now).is_some() && self.last.as_ref() == Some(&request) {
             self.unreadable = Some("the git server does not answer".to_owned());

@@ -1,6 +1,5 @@
-//! All times of the protocol, derived from the heartbeat interval and the profile.
-//!
-//! In: `spec.failover` of the Cluster. Out: [`Timing`]. Not here: what happens when a timer expires (`protocol`).
+//! Derives all durations of the protocol from `spec.failover` of the Cluster. The two main ones are the lease duration (L) and the
+//! time after which a peer counts as silent (D).
 //!
 //! Safety rests on one relation: D > 1.0101 L. L runs from the holder's *send*, D from the peer's *receipt*, which is
 //! never earlier. The margin allows for clock rates that differ by 1 %.
@@ -22,11 +21,11 @@ pub struct Timing {
     pub lease: Duration,
     /// D: time without a datagram after which a peer is silent.
     pub silence: Duration,
-    /// Time without a datagram after which a node asks its peer out of turn.
+    /// Time without a datagram after which a node requests a reply from its peer.
     pub late: Duration,
-    /// Age of the majority's acknowledgements at which a node asks for new ones out of turn.
+    /// Age of the majority's acknowledgements at which a node requests new ones.
     pub risk: Duration,
-    /// Interval between two such questions to a peer.
+    /// Interval between two requests to a peer whose heartbeat or acknowledgement is late.
     pub retry: Duration,
     /// Delay of a timer that proves that this node itself stalled.
     pub stall: Duration,
@@ -38,7 +37,7 @@ pub struct Timing {
     pub rank_step: Duration,
     /// How long a peer's higher view may stay unacceptable before this node proposes an even higher one.
     pub blocked: Duration,
-    /// Additional delay for each rank before that proposal.
+    /// Additional delay for each rank, on top of `blocked`.
     pub blocked_rank: Duration,
     /// How long a cluster that has never formed waits for all declared nodes.
     pub form: Duration,
@@ -60,7 +59,7 @@ impl Timing {
             late: percent(105),
             risk: percent(105),
             // After a change to a longer heartbeat, the acknowledgements of peers count only for the short lease on
-            // their disks until they have written the longer one. Frequent questions keep the lease alive until then.
+            // their disks until they have written the longer one. Frequent requests keep the lease alive until then.
             retry: retry.clamp(Duration::from_millis(1), Duration::from_millis(20)),
             stall: percent(20),
             join: percent(2000),
@@ -114,7 +113,8 @@ mod tests {
     fn default_timing_matches_the_protocol() {
         let timing = Timing::default();
         let millis = |d: Duration| d.as_millis();
-        let (lease, silence) = (millis(timing.lease), millis(timing.silence));
+        let lease = millis(timing.lease);
+        let silence = millis(timing.silence);
         assert_eq!((lease, silence, millis(timing.late), millis(timing.retry)), (165, 168, 105, 6));
         assert_eq!(millis(timing.join), 2000);
     }

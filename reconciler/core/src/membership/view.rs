@@ -1,7 +1,4 @@
-//! Views: the members, their generation, and the voters that define a majority.
-//!
-//! In: names, epochs, eligibilities. Out: [`View`] with its [`ViewId`], [`Configuration`] and their majorities.
-//! Not here: when to accept or propose a view (`protocol`).
+//! Defines views. A view is what the nodes agree on: the members, the desired state that they run, and the voters that define a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -29,10 +26,11 @@ impl Configuration {
         Self { number: 0, current: Arc::new(names), next: None }
     }
 
-    /// The same for a node that started with this epoch, in milliseconds since 1970. Nodes whose disks are lost may form a new
-    /// cluster while one of the last cluster still runs. Its voters must never count as the later ones. As the number contains the
-    /// time, they do not: voters change far less often than once a second. The number is well above the highest known one,
-    /// too: if those voters come back and change, they must not reach the same number.
+    /// The voters of a cluster that forms at `epoch`, in milliseconds since 1970. `highest` is the highest known configuration number.
+    ///
+    /// Nodes that lost their disks may form a new cluster while a node of the old cluster still runs. The old voters must never count
+    /// as the later ones. So the number contains the time: voters change far less often than once a second. It is also well above
+    /// `highest`, so that old voters that return and change do not reach the same number.
     pub fn formed(names: BTreeSet<NodeName>, epoch: u64, highest: Option<u64>) -> Self {
         let above = highest.map_or(0, |number| (number / 2).saturating_add(100).saturating_mul(2));
         Self { number: Self::number_at(epoch).max(above), ..Self::first(names) }
@@ -79,7 +77,7 @@ impl Configuration {
         self.sets().all(|set| is_majority(set, &mut holds))
     }
 
-    /// Is this valid: no set is empty, and there are two exactly in odd configurations? One from the network may not be.
+    /// Whether no set is empty, and exactly the odd configurations have two sets. A configuration from the network may violate this.
     pub fn is_sound(&self) -> bool {
         self.next.is_some() == (self.number % 2 == 1) && self.sets().all(|set| !set.is_empty())
     }
@@ -93,9 +91,9 @@ pub(super) fn is_majority(set: &BTreeSet<NodeName>, mut holds: impl FnMut(&NodeN
 /// A member of a view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The epoch of its incarnation.
+    /// The epoch of the member's incarnation.
     pub epoch: u64,
-    /// Digest of its eligibility.
+    /// The digest of the member's eligibility.
     pub eligibility: Digest,
 }
 
@@ -141,7 +139,7 @@ pub struct View {
 }
 
 impl View {
-    /// Names the body.
+    /// Computes the identifier of a view from its content.
     ///
     /// # Panics
     /// Never: a body always serializes.
@@ -181,7 +179,10 @@ impl View {
 impl fmt::Debug for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, configuration {}:", self.id, self.body.configuration.number)?;
-        self.body.members.iter().try_for_each(|(name, member)| write!(f, " {name}@{}", member.epoch))
+        for (name, member) in &self.body.members {
+            write!(f, " {name}@{}", member.epoch)?;
+        }
+        Ok(())
     }
 }
 
@@ -204,7 +205,7 @@ impl<'de> Deserialize<'de> for View {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::protocol::tests::names;
+    use crate::membership::protocol::fixture::names;
 
     #[test]
     fn voter_change_needs_both_majorities() {

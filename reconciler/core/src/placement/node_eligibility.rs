@@ -1,7 +1,4 @@
-//! The VIPs that a node can serve now.
-//!
-//! In: interfaces, checks and refusals of the node. Out: [`NodeEligibility`]. Heartbeats carry it whole, a view names it by its
-//! digest. Not here: collecting the facts (`engine`), choosing owners (`place`).
+//! Defines a node's report of what it can serve now. Heartbeats carry the whole report, and a view refers to it by its digest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +28,7 @@ pub struct NodeEligibility {
     pub spare: BTreeSet<PoolName>,
     /// VIPs that the node cannot have: a foreign host uses them, or the kernel refuses them.
     pub refused: BTreeSet<Vip>,
-    /// Pools with too many such VIPs to list them one by one.
+    /// Pools with too many refused VIPs to list them one by one.
     pub left_out: BTreeSet<PoolName>,
     /// VIPs of suspended pools that the node owns. It keeps them, whatever rank and `prefer` say.
     pub kept: Kept,
@@ -41,6 +38,24 @@ impl NodeEligibility {
     /// Whether the node is eligible for nothing.
     pub fn is_empty(&self) -> bool {
         self.interfaces.is_empty()
+    }
+
+    /// Whether this eligibility allows nothing that `other` does not.
+    pub(crate) fn is_within(&self, other: &Self) -> bool {
+        if self.is_empty() {
+            return true;
+        }
+        self.interfaces
+            .iter()
+            .all(|(name, prefixes)| other.interfaces.get(name).is_some_and(|theirs| prefixes.is_subset(theirs)))
+            && other.failing.is_subset(&self.failing)
+            && (self.despite.is_subset(&other.despite) || other.failing.is_empty())
+            && other.refused.is_subset(&self.refused)
+            && other.left_out.is_subset(&self.left_out)
+            && other.down.iter().all(|(name, subnets)| self.down.get(name).is_some_and(|ours| subnets.is_subset(ours)))
+            && (other.allowed.is_none() || other.allowed == self.allowed)
+            && other.spare.is_subset(&self.spare)
+            && self.kept.is_subset(&other.kept)
     }
 
     /// A node on which all works: each interface that a pool names is usable, and its subnet holds any address. For plans
@@ -53,12 +68,12 @@ impl NodeEligibility {
         Self { interfaces, ..Self::default() }
     }
 
-    /// Its size in a heartbeat, in bytes.
+    /// The encoded size in a heartbeat, in bytes.
     pub fn size(&self) -> usize {
         postcard::serialize_with_flavor(self, postcard::ser_flavors::Size::default()).unwrap_or(usize::MAX)
     }
 
-    /// The digest by which a view names it.
+    /// The digest by which a view refers to this eligibility.
     ///
     /// # Panics
     /// Never: plain values always serialize.

@@ -1,7 +1,4 @@
-//! Accepting a view, and the lease that follows from it.
-//!
-//! In: views that peers accepted, acknowledgements. Out: the accepted view, the lease. Not here: proposing
-//! (`propose`), knowledge about the accepted view (`start`).
+//! Decides which views this node accepts, and computes its lease from the acknowledgements of the view's voters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +13,7 @@ use crate::time::Instant;
 /// The reason why a view cannot be accepted now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// The node has no part in it, or lacks something yet.
+    /// This node cannot vote in the view, or still lacks something that the view needs.
     Unfit,
     /// The view goes against what this node knows: it counts by outdated voters, or leaves out a member that is not gone.
     Contradicted,
@@ -24,22 +21,49 @@ pub(super) enum Refusal {
 
 impl Protocol {
     /// May this view be accepted now?
-    pub(super) fn check(&self, now: Instant, view: &View) -> Result<(), Refusal> {
-        let require = |holds: bool, refusal: Refusal| if holds { Ok(()) } else { Err(refusal) };
-        let (voters, members) = (view.configuration(), view.members());
-        require(Some(view.id()) > self.accepted_id() && self.up_for_silence(now), Refusal::Unfit)?;
+    pub(super) fn check_view(&self, now: Instant, view: &View) -> Result<(), Refusal> {
+        let voters = view.configuration();
+        let members = view.members();
+        if Some(view.id()) <= self.accepted_id() || !self.has_outwaited_old_acks(now) {
+            return Err(Refusal::Unfit);
+        }
         let has_vote = voters.contains(&self.me) && (self.disk().is_some() || self.are_latest(now, voters));
-        let has_quorum = self.majority(voters, |name| members.contains_key(name)) || self.is_winners(now, view);
-        require(has_vote && has_quorum, Refusal::Unfit)?;
-        let is_rival = |disk: &Configuration| disk != voters && self.keeps(Rule::OneConfigurationPerNumber);
-        let follows =
-            |disk: &Configuration| voters.number > disk.number || (voters.number == disk.number && !is_rival(disk));
-        require(self.disk().is_none_or(follows) && !self.is_superseded(now, voters), Refusal::Contradicted)?;
-        require(!self.awaits_recorded(now) && self.loaded.order.contains(&view.body().generation), Refusal::Unfit)?;
-        let mut present = self.accepted().into_iter().flat_map(|accepted| accepted.members());
-        let are_gone = present.all(|(name, it)| view.has(name, it.epoch) || self.is_gone(now, name, it.epoch));
-        require(are_gone || !self.keeps(Rule::LeftOutAreGone), Refusal::Contradicted)?;
-        require(members.values().all(|member| self.eligibility_body(&member.eligibility).is_some()), Refusal::Unfit)
+        let has_quorum =
+            self.majority(voters, |name| members.contains_key(name)) || self.is_view_of_tie_winner(now, view);
+        if !has_vote || !has_quorum {
+            return Err(Refusal::Unfit);
+        }
+        if self.contradicts_disk(voters) || self.is_superseded(now, voters) {
+            return Err(Refusal::Contradicted);
+        }
+        if self.awaits_recorded(now) || !self.loaded.order.contains(&view.body().generation) {
+            return Err(Refusal::Unfit);
+        }
+        if self.omits_live_member(now, view) && self.keeps(Rule::LeftOutAreGone) {
+            return Err(Refusal::Contradicted);
+        }
+        if members.values().any(|member| self.eligibility_body(&member.eligibility).is_none()) {
+            return Err(Refusal::Unfit);
+        }
+        Ok(())
+    }
+
+    /// Whether this node's disk has later voters, or different voters with the same number.
+    fn contradicts_disk(&self, voters: &Configuration) -> bool {
+        let Some(disk) = self.disk() else { return false };
+        if voters.number == disk.number {
+            return disk != voters && self.keeps(Rule::OneConfigurationPerNumber);
+        }
+        voters.number < disk.number
+    }
+
+    /// Whether `view` leaves out a member of the accepted view that is not gone.
+    fn omits_live_member(&self, now: Instant, view: &View) -> bool {
+        let Some(accepted) = self.accepted() else { return false };
+        accepted
+            .members()
+            .iter()
+            .any(|(name, member)| !view.has(name, member.epoch) && !self.is_gone(now, name, member.epoch))
     }
 
     /// The highest view that a peer accepted or proposes, and that this node can accept too.
@@ -50,62 +74,85 @@ impl Protocol {
         let mut higher: Vec<_> = accepted.chain(held_back).filter(|view| Some(view.id()) > floor).collect();
         higher.sort_unstable_by_key(|view| view.id());
         higher.dedup_by_key(|view| view.id());
-        // A node that forgot such a view does not take it back from another that is about to forget it.
-        let forgotten = |view: &Arc<View>| self.started_over && self.is_left_behind(now, view);
-        let mut views = higher.into_iter().rev().filter(|view| !forgotten(view) && !self.lacks_new_majority(now, view));
-        views.find(|view| self.check(now, view).is_ok()).cloned()
+        for view in higher.into_iter().rev() {
+            // A node that discarded an outdated view does not take it back from a peer that is about to discard it too.
+            let was_discarded = self.started_over && self.is_left_behind(now, view);
+            if !was_discarded && !self.lacks_new_majority(now, view) && self.check_view(now, view).is_ok() {
+                return Some(view.clone());
+            }
+        }
+        None
     }
 
-    /// Would an old voter without a lease write next voters although nobody has a lease by them yet, and the new ones
-    /// have no majority? They may never get one, and the node could not go back to the others.
+    /// Whether `view` begins a change to voters that have no majority yet, and has given no peer a lease. An old voter without a lease
+    /// must then wait: the new voters may never get a majority, and a node that has written them cannot go back.
     pub(super) fn lacks_new_majority(&self, now: Instant, view: &View) -> bool {
-        let Some(alone) = view.configuration().completed().filter(|_| self.lease.is_none()) else { return false };
-        if !view.configuration().current.contains(&self.me) || !self.takes(&self.me, view.configuration().number - 1) {
+        if self.lease.is_some() {
             return false;
         }
-        let went = |peer: &Peer| self.is_heard(now, peer) && peer.has_reached(view);
-        let comes = |name: &NodeName| {
-            let is_old = view.configuration().current.contains(name);
-            if is_old { self.is_there(now, name) } else { self.peers.get(name).is_some_and(went) }
-        };
-        !self.peers.values().any(|peer| peer.is_leased() && went(peer)) && !self.majority(&alone, comes)
+        let Some(new_voters) = view.configuration().completed() else { return false };
+        if !view.configuration().current.contains(&self.me)
+            || !self.can_accept_configuration(&self.me, view.configuration().number - 1)
+        {
+            return false;
+        }
+        if self.leased(now).any(|peer| peer.has_reached(view)) {
+            return false;
+        }
+        !self.majority(&new_voters, |name| {
+            let is_old_voter = view.configuration().current.contains(name);
+            if is_old_voter { self.is_present(now, name) } else { self.peer_has_reached(now, name, view) }
+        })
     }
 
-    /// Would a member that accepts this view now lose its lease? A majority by new voters may need the new ones, and
-    /// they acknowledge nobody before they have accepted a view, so they go first. Once too few nodes stay for a
-    /// majority of the old voters, this node follows anyway.
+    /// Whether the peer `name` is reachable and has accepted `view` or a higher one.
+    pub(super) fn peer_has_reached(&self, now: Instant, name: &NodeName, view: &View) -> bool {
+        self.reachable(now, name).is_some_and(|peer| peer.has_reached(view))
+    }
+
+    /// Whether accepting this view now would cost this node its lease. A majority of the next voters may need new
+    /// nodes, which acknowledge nobody before they have accepted a view. So they accept first. This node follows anyway
+    /// once too few nodes remain for a majority of the old voters.
     pub(super) fn costs_the_lease(&self, now: Instant, view: &View) -> bool {
         let old = self.accepted().map(|accepted| accepted.configuration());
         let Some(old) = old.filter(|old| *old != view.configuration()) else { return false };
         if self.lease.is_none() || self.majority_ack(view.configuration()) > now + self.times().slack() {
             return false;
         }
-        let has_it = |name: &NodeName| self.peers.get(name).is_some_and(|peer| peer.has_reached(view));
-        let patient = self.waits.held_back_since.is_none_or(|since| now < since + self.timing.heartbeat * 2);
-        patient || old.majority(|name| *name == self.me || (self.is_there(now, name) && !has_it(name)))
+        if self.waits.held_back_since.is_none_or(|since| now < since + self.timing.heartbeat * 2) {
+            return true;
+        }
+        old.majority(|name| {
+            let has_accepted = self.peers.get(name).is_some_and(|peer| peer.has_reached(view));
+            *name == self.me || (self.is_present(now, name) && !has_accepted)
+        })
     }
 
     /// Accepts a view for good. The checks must still hold, and the voters must be on disk.
     pub(super) fn accept(&mut self, now: Instant, view: Arc<View>) {
+        debug_assert!(Some(view.id()) > self.accepted_id(), "accepted views only rise");
+        debug_assert_eq!(self.disk(), Some(view.configuration()), "the voters are written first");
         // Before its first view since boot, a node has acknowledged nobody, so it acknowledges the members at once,
         // and continues to do so in later views. Afterwards, an acknowledgement in the last view counts until the
         // peer's lease is over. In a pair, no third node relies on what this one said before.
-        let counts = self.peers.values().map(|peer| peer.contact.counts_until).max().unwrap_or(now);
-        let is_pair =
-            |before: &Arc<View>| before.configuration() == view.configuration() && view.configuration().is_pair();
-        let new =
-            if self.accepted().is_none_or(is_pair) { Instant::ZERO } else { counts.max(now + self.timing.silence) };
+        let acks_expire_at = self.peers.values().map(|peer| peer.contact.counts_until).max().unwrap_or(now);
+        let acks_at_once = match self.accepted() {
+            None => true,
+            Some(before) => before.configuration() == view.configuration() && view.configuration().is_pair(),
+        };
+        let first_ack_at = if acks_at_once { Instant::ZERO } else { acks_expire_at.max(now + self.timing.silence) };
         let earlier = std::mem::take(&mut self.current.acked_from);
         for (name, member) in view.members() {
             let kept = earlier.get(name).filter(|(epoch, _)| *epoch == member.epoch);
-            self.current.acked_from.insert(name.clone(), kept.copied().unwrap_or((member.epoch, new)));
+            self.current.acked_from.insert(name.clone(), kept.copied().unwrap_or((member.epoch, first_ack_at)));
         }
         if self.accepted().is_none_or(|before| before.configuration() != view.configuration()) {
             self.forget_confirmation();
         }
         self.note_owned(now);
         self.loaded.in_force = Some(view.body().generation);
-        self.led_by = self.led_by.take().filter(|configuration| configuration.number > view.configuration().number);
+        self.later_voters =
+            self.later_voters.take().filter(|configuration| configuration.number > view.configuration().number);
         self.bodies.highest = self.bodies.highest.max(view.id().number);
         self.current.before = self.current.view.replace(view.clone());
         self.current.accepted_at = now;
@@ -117,10 +164,10 @@ impl Protocol {
         self.waits.blocked_since = None;
         self.bodies.views.insert(view.id(), view);
         self.track_peers();
-        self.forget();
+        self.prune_bodies();
         self.renew_lease(now);
         self.tell_all();
-        self.hear_of_clean_again();
+        self.replay_clean_reports();
     }
 
     /// Does this node, or a peer's accepted view, refer to this view?
@@ -130,7 +177,7 @@ impl Protocol {
     }
 
     /// Drops bodies and facts that nothing refers to any more.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn prune_bodies(&mut self) {
         let mut views = std::mem::take(&mut self.bodies.views);
         views.retain(|id, _| self.is_in_use(id));
         let members = views.values().flat_map(|view| view.members().values());
@@ -151,10 +198,15 @@ impl Protocol {
         // A single voter needs no acknowledgement. It renews its lease with its own heartbeat.
         let until = self.majority_ack(view.configuration()).min(now + self.timing.lease.max(self.asked_lease()));
         let until = if self.keeps(Rule::LeaseFollowsVoters) { until } else { until.max(self.lease.unwrap_or(until)) };
-        // Renewing an expired lease restarts all VIPs, so it needs the same proof as a start.
-        let may_resume = || until > now && self.is_settled() && self.is_established(now);
-        if (self.lease.is_none() && until <= now) || (self.is_expired(now) && !may_resume()) {
+        if self.lease.is_none() && until <= now {
             return;
+        }
+        if self.is_expired(now) {
+            // Renewing an expired lease restarts all VIPs, so it needs the same proof as a start.
+            let may_resume = until > now && self.is_settled() && self.is_established(now);
+            if !may_resume {
+                return;
+            }
         }
         if self.lease.is_none() {
             self.recorded.voters = None;
@@ -170,33 +222,26 @@ impl Protocol {
         self.wake(until);
     }
 
-    /// Until when does a majority of each set acknowledge this node?
+    /// The time until which a majority of each set of voters acknowledges this node.
     pub(super) fn majority_ack(&self, configuration: &Configuration) -> Instant {
         self.majority_until(configuration, |peer| peer.ack_until.unwrap_or(Instant::ZERO))
     }
 
     /// The latest instant that `until` reaches for a majority of each set. This node always counts.
     pub(super) fn majority_until(&self, configuration: &Configuration, until: impl Fn(&Peer) -> Instant) -> Instant {
-        /// Sets of up to this size need no allocation. Each datagram leads here several times.
-        const FEW: usize = 8;
         if self.has_won(configuration) {
             return Instant::NEVER;
         }
-        let of_voter = |name: &NodeName| match self.peers.get(name) {
-            Some(peer) => until(peer),
-            None if *name == self.me => Instant::NEVER,
-            None => Instant::ZERO,
-        };
-        let of_set = |set: &BTreeSet<NodeName>| {
-            let (mut few, mut many) = ([Instant::ZERO; FEW], Vec::new());
-            let all = few.get_mut(..set.len()).unwrap_or_else(|| {
-                many.resize(set.len(), Instant::ZERO);
-                &mut many
+        let mut earliest = Instant::NEVER;
+        for set in self.sets_of(configuration) {
+            let times = set.iter().map(|name| match self.peers.get(name) {
+                Some(peer) => until(peer),
+                None if *name == self.me => Instant::NEVER,
+                None => Instant::ZERO,
             });
-            all.iter_mut().zip(set).for_each(|(slot, name)| *slot = of_voter(name));
-            *all.select_nth_unstable((set.len() - 1) / 2).1
-        };
-        self.sets_of(configuration).map(of_set).fold(Instant::NEVER, Instant::min)
+            earliest = earliest.min(lower_median(times));
+        }
+        earliest
     }
 
     /// Do more than half of each set satisfy `holds`? The winner of a tie is a majority by itself.
@@ -209,5 +254,46 @@ impl Protocol {
 
     fn sets_of<'a>(&self, configuration: &'a Configuration) -> impl Iterator<Item = &'a BTreeSet<NodeName>> {
         configuration.sets().take(if self.keeps(Rule::BothMajorities) { 2 } else { 1 })
+    }
+}
+
+/// The latest instant that more than half of `times` reach.
+fn lower_median(times: impl ExactSizeIterator<Item = Instant>) -> Instant {
+    /// Up to this many times need no allocation. Each datagram leads here several times.
+    const ON_STACK: usize = 8;
+    let count = times.len();
+    debug_assert!(count > 0, "no set of voters is empty");
+    let middle = (count - 1) / 2;
+    if count > ON_STACK {
+        let mut all: Vec<Instant> = times.collect();
+        return *all.select_nth_unstable(middle).1;
+    }
+    let mut all = [Instant::ZERO; ON_STACK];
+    for (slot, time) in all.iter_mut().zip(times) {
+        *slot = time;
+    }
+    *all[..count].select_nth_unstable(middle).1
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::membership::protocol::fixture::{at, name, names, node, view};
+
+    /// After a stall, the node has some time to ask for its lease. An old ack that waited in the socket must not take that time away.
+    #[test]
+    fn late_ack_hastens_no_lapse() {
+        let voters = Configuration::first(names("a b c"));
+        let mut here = node("a", Some(&voters), "a b c");
+        let heartbeat = here.accepting(&view(1, &voters, "one", "a b c"));
+        here.step(500, &[("b", 7, &heartbeat)]);
+        for (now, until) in [(500, 600), (599, 601)] {
+            here.compensate_stall(at(now), Duration::from_millis(50));
+            here.peers.get_mut(&name("b")).unwrap().ack_until = Some(at(until));
+            here.renew_lease(at(now));
+        }
+        assert_eq!((here.lease(), here.lapses_at), (Some(at(601)), at(599) + here.timing.retry * 3));
     }
 }

@@ -1,8 +1,7 @@
-//! Alone: this node has no view and hears no node with a lease. It may then serve VIPs of `available` pools.
+//! Decides when this node is *alone*: it has no lease and hears no node with one. It may then serve the VIPs of `available` pools
+//! without a quorum, and shares them with the other nodes that are alone.
 //!
-//! In: the lease, which peers report a lease, the eligibilities of other such nodes. Out: whether this node is
-//! alone, and with whom. Not here: which VIPs these are, and serving them (`engine`). Nothing here touches views,
-//! acknowledgements or the lease: for everything else, a node that is alone is one without a lease, which is eligible for nothing.
+//! Nothing here changes views, acknowledgements or the lease. To the rest of the protocol, a node that is alone simply has no lease.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +14,7 @@ use crate::name::NodeName;
 use crate::time::Instant;
 
 impl Protocol {
-    /// Are there VIPs that a node may serve alone?
+    /// Sets whether the cluster has VIPs that a node may serve without a quorum.
     pub const fn allow_alone(&mut self, allowed: bool) {
         self.alone.may_serve = allowed;
     }
@@ -25,32 +24,35 @@ impl Protocol {
         self.alone.is_alone
     }
 
-    /// Has this node been alone for long enough to hear of others that lost their lease at the same moment? Before that
-    /// it takes nothing, or both would.
+    /// Whether this node may take VIPs without a quorum. It first waits a moment to hear of peers that lost their lease
+    /// at the same time, or both would take the same VIPs.
     pub fn takes_alone(&self, now: Instant) -> bool {
         self.alone.is_alone && now >= self.alone.since + self.timing.retry
     }
 
     /// Notes whether this node is alone, and tells all peers when that changes.
-    pub(super) fn notice_company(&mut self, now: Instant) {
+    pub(super) fn update_alone(&mut self, now: Instant) {
         if self.lease.is_some() {
             self.alone.company_at = now;
             self.alone.had_company = true;
         }
-        let may = self.alone.may_serve && self.lease.is_none() && !self.own.goodbye && self.may_do_without();
+        let may_be_alone =
+            self.alone.may_serve && self.lease.is_none() && !self.own.goodbye && self.knows_its_cluster();
         let at = self.alone_at();
-        let alone = may && now >= at;
+        let alone = may_be_alone && now >= at;
         if alone != self.alone.is_alone {
             self.alone.is_alone = alone;
             self.alone.since = now;
             self.own.changed_at = now;
             self.tell_all();
         }
-        if may && !self.takes_alone(now) {
+        if may_be_alone && !self.takes_alone(now) {
             self.wake(if alone { self.alone.since + self.timing.retry } else { at });
         }
     }
 
+    /// When this node begins to count as alone.
+    ///
     /// A node that has heard no lease since it booted first waits for as long as a majority takes for its first view. One of two
     /// waits only for the silence of the other, as no third node could have a lease.
     fn alone_at(&self) -> Instant {
@@ -63,8 +65,8 @@ impl Protocol {
         self.alone.company_at.max(earliest) + self.timing.silence + self.timing.heartbeat
     }
 
-    /// A node that was never in a view cannot know whether its cluster runs under other names. The history decides.
-    fn may_do_without(&self) -> bool {
+    /// Whether this node can rule out that its cluster runs under other names. If it was never in a view, the git history decides.
+    fn knows_its_cluster(&self) -> bool {
         self.disk.configuration.is_some() || self.loaded.forming().is_some_and(|forming| forming != Forming::ByHand)
     }
 
@@ -79,14 +81,20 @@ impl Protocol {
 
     /// The generation by which nodes that are alone place VIPs: the newest that all of them have loaded.
     pub fn alone_generation(&self, now: Instant) -> Option<Digest> {
-        let others: Vec<&Vec<Digest>> = self.others_alone(now).map(|(_, peer)| &peer.reported.loaded).collect();
-        // If they disagree on the newest, all take the one that is newest for most.
-        let age = |generation: &Digest| {
-            let place = |loaded: &Vec<Digest>| loaded.iter().position(|known| known == generation);
-            others.iter().copied().chain([&self.loaded.order]).map(place).sum::<Option<usize>>()
-        };
-        let common = self.loaded.order.iter().filter_map(|generation| Some((age(generation)?, *generation))).min();
-        common.map(|(_, generation)| generation).or_else(|| self.loaded.order.first().copied())
+        let mut lists: Vec<&Vec<Digest>> = self.others_alone(now).map(|(_, peer)| &peer.reported.loaded).collect();
+        lists.push(&self.loaded.order);
+        // If the nodes disagree on the newest, all take the one with the lowest sum of positions in their lists.
+        let mut common = Vec::new();
+        for generation in &self.loaded.order {
+            let positions = lists.iter().map(|loaded| loaded.iter().position(|known| known == generation));
+            if let Some(age) = positions.sum::<Option<usize>>() {
+                common.push((age, *generation));
+            }
+        }
+        match common.into_iter().min() {
+            Some((_, generation)) => Some(generation),
+            None => self.loaded.order.first().copied(),
+        }
     }
 
     fn others_alone(&self, now: Instant) -> impl Iterator<Item = (&NodeName, &Peer)> {
@@ -105,7 +113,8 @@ impl Protocol {
         self.others_alone(now).next().is_some()
     }
 
-    /// Is a node outside the view about to stop what it serves alone? It does when it hears of this node's new lease.
+    /// Whether a node outside the view is about to stop the VIPs that it serves alone. It stops them when it hears of
+    /// this node's new lease.
     pub(super) fn awaits_yield(&self, now: Instant, view: &View) -> bool {
         now < self.own.changed_at + self.timing.heartbeat
             && self.others_alone(now).any(|(name, _)| !view.members().contains_key(name))
@@ -117,19 +126,19 @@ impl Protocol {
         heard_at.filter(|at| now >= *at + self.timing.late + self.timing.retry).max()
     }
 
-    /// Does every majority need this node, as with two?
+    /// Whether this node may serve alone and every majority needs it, as in a two-node cluster.
     pub(super) fn is_needed_by_all(&self) -> bool {
         self.alone.may_serve && self.disk().is_some_and(|voters| !voters.majority(|name| *name != self.me))
     }
 
-    /// The lease has just lapsed. Does this node keep its VIPs? One of two does, unless it stood still: nobody can
+    /// Whether this node keeps its VIPs although its lease has just lapsed. A node of a pair does, unless it stalled: nobody can
     /// have a lease without it, and the death of the other node should not interrupt its own VIPs.
     pub fn goes_on(&self, now: Instant) -> bool {
         self.is_needed_by_all() && !self.own.draining && self.alone.company_at != now
     }
 
-    /// Is this node between its lapse and the time at which it counts as alone? A peer that has a lease by the
-    /// same view leaves it the VIPs that it owned there until the next view, which cannot be established without it.
+    /// Whether this node of a pair has lost its lease and does not count as alone yet. It keeps its VIPs meanwhile: a
+    /// peer with a lease in the same view leaves them alone, and no later view can be established without this node.
     pub fn waits_alone(&self, now: Instant) -> bool {
         let last = self.accepted_id();
         let mut leased = self.leased(now);
@@ -139,31 +148,31 @@ impl Protocol {
             && leased.all(|peer| peer.reported.accepted == last)
     }
 
-    /// Must this node give up at once what it serves alone? So it must if it hears a node with a lease by a view
-    /// without it. A node that is being readmitted goes on until the view names an owner.
+    /// Whether this node must at once stop the VIPs that it serves alone. It must if a peer has a lease in a view without this node.
+    /// A node that is being readmitted continues until the view names an owner.
     pub fn must_yield(&self, now: Instant) -> bool {
-        let mut leased = self.leased(now).peekable();
-        let outside = leased.peek().is_none() && !self.is_member();
-        let names_me = |peer: &Peer| {
+        if self.leased(now).next().is_none() {
+            return !self.is_member();
+        }
+        self.leased(now).any(|peer| {
             let view = peer.reported.accepted.and_then(|id| self.bodies.views.get(&id));
-            view.is_some_and(|view| view.has(&self.me, self.epoch()))
-        };
-        outside || leased.any(|peer| !names_me(peer))
+            view.is_none_or(|view| !view.has(&self.me, self.epoch()))
+        })
     }
 
     /// The eligibility in heartbeats: the present one, or the one that the node will have with a lease. Nodes
-    /// that are alone go by that.
+    /// that are alone place VIPs by it.
     pub(super) fn reported_eligibility(&self) -> Digest {
-        let could = self.lease.is_none() && !self.own.draining && !self.own.goodbye;
-        if could { self.own.digest } else { self.effective_eligibility() }
+        let awaits_lease = self.lease.is_none() && !self.own.draining && !self.own.goodbye;
+        if awaits_lease { self.own.digest } else { self.effective_eligibility() }
     }
 
     /// The flags that every datagram of this node carries.
-    pub(super) fn standing_flags(&self) -> Flags {
+    pub(super) fn state_flags(&self) -> Flags {
         let mut flags = Flags::empty();
         flags.set(Flags::GOODBYE, self.own.goodbye);
         flags.set(Flags::LEASED, self.lease.is_some());
-        flags.set(Flags::CONFIGURATION_STAYS, self.knows_that_its_configuration_stays());
+        flags.set(Flags::CONFIGURATION_STAYS, self.has_final_next_voters());
         flags.set(Flags::ALONE, self.alone.is_alone);
         flags
     }
@@ -172,7 +181,7 @@ impl Protocol {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::protocol::tests::{at, name, names, node};
+    use crate::membership::protocol::fixture::{at, name, names, node};
     use crate::membership::view::Configuration;
 
     /// It serves until a view gives its VIPs to others, and reports that it is no longer alone as soon as it hears
@@ -182,13 +191,13 @@ mod tests {
         let disk = Configuration::first(names("a b"));
         let mut here = node("a", Some(&disk), "a b");
         here.allow_alone(true);
-        let company = node("b", Some(&disk), "a b").common(at(0));
+        let company = node("b", Some(&disk), "a b").common_heartbeat(at(0));
         let mut alone = company.clone();
         alone.flags |= Flags::ALONE;
         let mut takes = |millis: u64, heartbeat| {
             here.begin(at(millis));
             here.hear(at(millis), &name("b"), 7, millis, heartbeat).unwrap();
-            here.notice_company(at(millis));
+            here.update_alone(at(millis));
             here.takes_alone(at(millis))
         };
         assert!((1..5_000).step_by(10).any(|millis| takes(millis, &alone)));

@@ -1,7 +1,4 @@
-//! Bursts: three nodes exchange the multicast of one round at once, and sleep until the next.
-//!
-//! In: multicast of the peers, time. Out: when this node's next multicast is due, and whether it opens a burst. Not here: its content,
-//! and the turns of larger clusters (`multicast`).
+//! Times the multicast heartbeats of a three-node cluster in bursts: the nodes exchange one round at once, and sleep until the next.
 //!
 //! One node opens, both others reply, and the first one closes with a datagram that acknowledges both replies. The next node by name
 //! opens the next burst. Four datagrams in two thirds of a heartbeat are as many as with turns, and acknowledgements get no older. But
@@ -13,88 +10,129 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{Multicast, Protocol, Tuning};
-use crate::membership::heartbeat::Flags;
-use crate::name::NodeName;
 use crate::time::Instant;
 
-/// With more nodes, one closing datagram would not be a majority.
-const NODES: usize = 3;
-/// The longest round trip for bursts. Acknowledgements age by two of them.
-pub(super) const LOCAL: Duration = Duration::from_millis(4);
+/// The cluster size for bursts. With more nodes, one closing datagram would not be a majority.
+pub(super) const NODES: usize = 3;
+/// The longest round trip that allows bursts. Acknowledgements age by two round trips.
+pub(super) const MAX_ROUND_TRIP: Duration = Duration::from_millis(4);
 
-/// The last burst.
+/// The durations of a round of multicast heartbeats.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Round {
+    /// The interval between unicast heartbeats.
+    pub heartbeat: Duration,
+    /// The interval between repeated requests.
+    pub retry: Duration,
+    /// Whether the cluster may send in bursts.
+    pub has_bursts: bool,
+}
+
+impl Round {
+    /// The longest regular interval between two multicast datagrams of a node.
+    pub fn interval(self) -> Duration {
+        if self.has_bursts { self.heartbeat * 2 / 3 } else { self.heartbeat / 2 }
+    }
+
+    /// The time after which the opener closes a burst although a reply is missing.
+    fn burst_limit(self) -> Duration {
+        self.retry * 2
+    }
+}
+
+/// The start of a burst.
+#[derive(Debug, Clone, Copy, Serialize)]
+struct Opening {
+    at: Instant,
+    /// The position of the opening node among the sorted names.
+    opener: usize,
+}
+
+/// This node's part in the last burst.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub(super) struct Burst {
-    /// When it was opened, and the place of its opener among the names.
-    opened: Option<(Instant, usize)>,
+    opened: Option<Opening>,
     /// This node still has to reply or close.
     is_owed: bool,
 }
 
-impl Protocol {
-    /// Whether all peers know bursts. Others would not reply.
-    pub const fn allow_bursts(&mut self, are_known: bool) {
-        self.pace.knows_bursts = are_known;
+impl Burst {
+    /// Whether the burst is recent enough to set the time of the next multicast.
+    pub fn is_recent(&self, now: Instant, round: Round) -> bool {
+        self.opened.is_some_and(|opening| now < opening.at + round.heartbeat)
     }
 
-    /// May this cluster have bursts?
-    pub(super) fn has_bursts(&self) -> bool {
-        self.pace.knows_bursts && self.peers.len() + 1 == NODES && matches!(self.ladder.tuning, Tuning::UpTo(_))
+    fn running(&self, now: Instant, round: Round) -> Option<Opening> {
+        self.opened.filter(|opening| now < opening.at + round.burst_limit())
     }
 
-    /// The longest regular interval between two multicast datagrams of a node.
-    pub(super) fn multicast_interval(&self) -> Duration {
-        if self.has_bursts() { self.timing.heartbeat * 2 / 3 } else { self.timing.heartbeat / 2 }
+    /// Opens a burst. Returns when this node closes it at the latest.
+    pub fn open(&mut self, now: Instant, round: Round, own_position: usize) -> Instant {
+        debug_assert!(own_position < NODES, "only three nodes send in bursts");
+        self.opened = Some(Opening { at: now, opener: own_position });
+        self.is_owed = true;
+        now + round.burst_limit()
     }
 
-    /// Maximum length of a burst. Then its opener closes it without the missing reply.
-    pub(super) fn burst_limit(&self) -> Duration {
-        self.timing.retry * 2
+    /// Joins the burst that the peer at position `opener` has opened.
+    pub fn join(&mut self, now: Instant, round: Round, opener: usize) {
+        self.opened = Some(match self.running(now, round) {
+            // Of two openers, all nodes count the same one.
+            Some(running) => Opening { at: running.at, opener: running.opener.min(opener) },
+            None => Opening { at: now, opener },
+        });
+        self.is_owed = true;
     }
 
-    /// Does a burst set the time of the next multicast?
-    pub(super) fn follows_bursts(&self, now: Instant) -> bool {
-        self.pace.group.burst.opened.is_some_and(|(at, _)| now < at + self.timing.heartbeat)
+    /// Whether this node can close the burst, given that all peers have echoed what it sent at `echoed_at`.
+    pub fn can_close(&self, now: Instant, round: Round, echoed_at: Instant) -> bool {
+        self.is_owed && self.running(now, round).is_some_and(|opening| echoed_at >= opening.at)
     }
 
-    /// The multicast that is due now may belong to a burst. Returns when the next one is due then, and whether this one opens the burst.
-    pub(super) fn send_in_burst(&mut self, now: Instant) -> Option<(Instant, bool)> {
-        let (burst, me) = (self.pace.group.burst, self.place_of(&self.me));
-        if let Some((at, opener)) = burst.opened.filter(|_| burst.is_owed && self.follows_bursts(now)) {
-            self.pace.group.burst.is_owed = false;
-            // If the next opener fails, both others open, and each replies to the other.
-            let delay = if me == (opener + 1) % NODES { Duration::ZERO } else { self.timing.retry };
-            return Some((at + self.multicast_interval() + delay, false));
-        }
-        let is_near = self.peers.values().all(|peer| peer.round_trips.typical() <= LOCAL);
-        if !(self.pace.group.is_used && self.has_bursts() && is_near) {
+    /// Records that this node replies or closes now, and returns when it opens the next burst. `None` if it owes no datagram.
+    pub fn finish(&mut self, now: Instant, round: Round, own_position: usize) -> Option<Instant> {
+        let opening = self.opened?;
+        if !self.is_owed || !self.is_recent(now, round) {
             return None;
         }
-        self.pace.group.burst = Burst { opened: Some((now, me)), is_owed: true };
-        Some((now + self.burst_limit(), true))
+        self.is_owed = false;
+        // If the next opener fails, both other nodes open a moment later, and each replies to the other.
+        let is_next_opener = own_position == (opening.opener + 1) % NODES;
+        let delay = if is_next_opener { Duration::ZERO } else { round.retry };
+        Some(opening.at + round.interval() + delay)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::protocol::fixture::at;
+
+    const ROUND: Round =
+        Round { heartbeat: Duration::from_millis(90), retry: Duration::from_millis(6), has_bursts: true };
+
+    #[test]
+    fn next_node_by_name_opens_first() {
+        for (own_position, opens_at) in [(0, 160), (1, 166)] {
+            let mut burst = Burst::default();
+            burst.join(at(100), ROUND, 2);
+            assert_eq!(burst.finish(at(100), ROUND, own_position), Some(at(opens_at)));
+            assert_eq!(burst.finish(at(101), ROUND, own_position), None, "one reply is enough");
+        }
     }
 
-    /// Makes a datagram the opening of a burst. The replies tell the round trips.
-    pub(super) fn open_burst(&mut self, now: Instant, datagram: &mut Multicast) {
-        datagram.heartbeat.flags |= Flags::BEAT;
-        self.peers.values_mut().for_each(|peer| peer.round_trips.asked(now, datagram.counter));
+    #[test]
+    fn lower_of_two_openers_counts() {
+        let mut burst = Burst::default();
+        burst.open(at(100), ROUND, 1);
+        burst.join(at(101), ROUND, 0);
+        assert_eq!(burst.finish(at(101), ROUND, 1), Some(at(160)));
     }
 
-    /// A peer's multicast has arrived.
-    pub(super) fn hear_in_burst(&mut self, now: Instant, from: &NodeName, opens: bool) {
-        if !(self.pace.group.is_used && self.has_bursts()) {
-            return;
-        }
-        let Burst { opened, is_owed } = self.pace.group.burst;
-        let running = opened.filter(|(at, _)| now < *at + self.burst_limit());
-        if opens {
-            // Of two openers, all nodes count the same one.
-            let (at, opener) = running.unwrap_or((now, NODES));
-            self.pace.group.burst = Burst { opened: Some((at, opener.min(self.place_of(from)))), is_owed: true };
-            self.pace.group.due = now;
-        } else if is_owed && running.is_some_and(|(at, _)| self.peers.values().all(|peer| peer.echoed_at >= at)) {
-            self.pace.group.due = now;
-        }
+    #[test]
+    fn stalled_node_abandons_its_burst() {
+        let mut burst = Burst::default();
+        burst.open(at(100), ROUND, 0);
+        assert_eq!(burst.finish(at(190), ROUND, 0), None);
     }
 }

@@ -1,7 +1,4 @@
-//! Heartbeats that arrive, and which peers are silent or gone.
-//!
-//! In: heartbeats of peers, time. Out: the state of each peer, acknowledgements of this node. Not here: views that
-//! follow from it (`accept`, `propose`).
+//! Handles incoming heartbeats, and decides which peers are reachable, silent or gone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +12,11 @@ use crate::membership::view::View;
 use crate::name::NodeName;
 use crate::time::Instant;
 
-/// No declared lease is as long: the longest heartbeat has 10 s.
+/// An upper bound for declared leases. The longest heartbeat interval is 10 s.
 const LONGEST_LEASE: Duration = Duration::from_secs(60);
 
 impl Protocol {
-    /// An authentic heartbeat came in.
+    /// Handles an authenticated heartbeat.
     pub fn hear(
         &mut self,
         now: Instant,
@@ -29,7 +26,7 @@ impl Protocol {
         heartbeat: &Heartbeat,
     ) -> Result<(), Unheard> {
         let lease = Duration::from_micros(heartbeat.lease.into());
-        // Its silence would have to last for as long. No cluster can declare such a lease, so the sender is broken.
+        // No cluster can declare such a lease, so the sender is broken. Accepting the lease would delay the failover for as long.
         if lease > LONGEST_LEASE {
             return Err(Unheard::Stale);
         }
@@ -37,7 +34,7 @@ impl Protocol {
             self.note_stranger(from, epoch, counter, heartbeat);
             return Err(Unheard::Stranger);
         }
-        self.meet(from, heartbeat);
+        self.learn_later_voters(from, heartbeat);
         if !self.peers.contains_key(from) {
             self.note_stranger(from, epoch, counter, heartbeat);
         }
@@ -46,16 +43,16 @@ impl Protocol {
         }
         let silence = self.silence_of(lease);
         let Some(peer) = self.peers.get_mut(from) else { return Err(Unheard::Stranger) };
-        if (epoch, counter) <= (peer.epoch, peer.counter) {
+        if !peer.is_new(epoch, counter) {
             return Err(Unheard::Stale);
         }
         if epoch > peer.epoch || peer.contact.silent_since.is_some() {
-            self.welcome(now, from);
+            self.handle_peer_return(now, from);
         }
         let Some(peer) = self.peers.get_mut(from) else { return Err(Unheard::Stranger) };
-        let is_first = heartbeat.flags.contains(Flags::MULTICAST)
+        let is_first_multicast = heartbeat.flags.contains(Flags::MULTICAST)
             && peer.contact.multicast_at.is_none_or(|at| now >= at + self.timing.heartbeat * 3);
-        let went_on = peer.reported.accepted != heartbeat.accepted;
+        let has_new_view = peer.reported.accepted != heartbeat.accepted;
         let is_back = epoch > peer.epoch || peer.contact.silent_since.is_some();
         let was_alone = peer.reported.flags.contains(Flags::ALONE) && peer.contact.silent_since.is_none();
         if epoch > peer.epoch && self.current.view.as_ref().is_some_and(|view| view.has(from, peer.epoch)) {
@@ -80,56 +77,59 @@ impl Protocol {
             heartbeat.want_eligibilities.iter().copied().filter(|id| self.bodies.eligibilities.contains_key(id)),
         );
 
-        if heartbeat.configuration.as_ref().is_some_and(|it| it.next.is_some()) {
+        if heartbeat.configuration.as_ref().is_some_and(|voters| voters.next.is_some()) {
             self.track_peers();
         }
         if heartbeat.flags.contains(Flags::GOODBYE) && self.has_stopped(from) {
             self.forget_confirmation();
         }
-        self.hear_of_me(from, now);
+        self.handle_report_on_me(from, now);
         self.bodies.receive(heartbeat);
         // Numbers start again after a restart of all nodes. So views are kept because they are in use, not because
         // they are high.
         let settled = heartbeat.settled.iter().copied().filter(|id| self.is_in_use(id));
         self.current.settled.extend(settled.collect::<Vec<_>>());
-        self.hear_of_clean(now, from, epoch, heartbeat);
-        if went_on {
-            self.forget();
+        self.handle_clean_reports(now, from, epoch, heartbeat);
+        if has_new_view {
+            self.prune_bodies();
         }
-        self.note_longest(now);
+        self.update_longest_lease(now);
         self.renew_lease(now);
         if heartbeat.flags.contains(Flags::MULTICAST) {
-            self.hear_in_burst(now, from, heartbeat.flags.contains(Flags::BEAT));
-            self.keep_distance(now, from);
+            self.follow_multicast(now, from, heartbeat.flags.contains(Flags::BEAT));
         } else if heartbeat.flags.contains(Flags::BEAT) {
             self.follow_beat(now, from);
         }
-        if is_back || is_first {
-            self.try_group(now, !is_back);
+        if is_back {
+            self.schedule.restart_probes(now);
+        } else if is_first_multicast {
+            self.schedule.join_probes(now, self.timing.heartbeat);
         }
         Ok(())
     }
 
-    /// Learns voters of a higher configuration from a node that may be unknown: the cluster went on under other names while
+    /// Learns voters of a higher configuration from a node that may be unknown: the cluster continued under other names while
     /// this node was away, or this node is to replace one of them.
-    pub(super) fn meet(&mut self, from: &NodeName, heartbeat: &Heartbeat) {
+    pub(super) fn learn_later_voters(&mut self, from: &NodeName, heartbeat: &Heartbeat) {
         let Some(configuration) = &heartbeat.configuration else { return };
         let known = self.newest_configuration().map(|newest| newest.number);
         if Some(configuration.number) > known
             && configuration.is_sound()
             && (configuration.contains(from) || self.peers.contains_key(from))
         {
-            self.led_by = Some(configuration.clone());
+            self.later_voters = Some(configuration.clone());
             self.track_peers();
         }
     }
 
     /// Applies the peer's last report on this node: acknowledgements, round trips, later incarnations.
-    pub(super) fn hear_of_me(&mut self, from: &NodeName, now: Instant) {
+    pub(super) fn handle_report_on_me(&mut self, from: &NodeName, now: Instant) {
         let are_on_disk = self.keeps(Rule::LeasesAreOnDisk);
         let Some(peer) = self.peers.get_mut(from) else { return };
         let Some(report) = peer.report_of(&self.me) else { return };
-        let (epoch, counter, acked) = (report.epoch, report.counter, report.says.contains(Says::ACK));
+        let epoch = report.epoch;
+        let counter = report.counter;
+        let acked = report.says.contains(Says::ACK);
         let is_gone = report.says.contains(Says::GONE);
         if epoch > self.incarnation.epoch {
             return self.hear_of_later_epoch(now, epoch, is_gone);
@@ -140,38 +140,46 @@ impl Protocol {
         if is_gone && peer.ack_until > Some(now) && !self.own.goodbye {
             return self.wake_from_freeze(now);
         }
-        let sent = self.pace.sent_at(counter);
+        let sent = self.sent_log.sent_at(counter);
         peer.round_trips.echoed(now, counter, sent.map(|(at, _)| at));
         let Some((at, lease)) = sent else { return };
         let until =
             at + if are_on_disk { lease.min(Duration::from_micros(peer.reported.longest.into())) } else { lease };
         peer.echo_until = peer.echo_until.max(Some(until));
         if acked && until > now {
-            (peer.ack_until, peer.acked_at) = (peer.ack_until.max(Some(until)), peer.acked_at.max(at));
+            peer.ack_until = peer.ack_until.max(Some(until));
+            peer.acked_at = peer.acked_at.max(at);
         }
-        if std::mem::replace(&mut peer.echoed_at, at) < at {
+        let is_newer_echo = at > peer.echoed_at;
+        peer.echoed_at = at;
+        if is_newer_echo {
             self.note_confirmation(now);
         }
     }
 
     /// Returns the peers that have just become silent.
     pub(super) fn notice_silence(&mut self, now: Instant) -> Vec<NodeName> {
-        let (mut lost, mut news) = (Vec::new(), false);
+        let mut lost = Vec::new();
+        let mut news = false;
         let mut wake = Instant::NEVER;
         let heard_first = self.incarnation.boot + self.timing.silence;
         for (name, peer) in &mut self.peers {
             let at = peer.contact.counts_until.max(heard_first);
             peer.replaced = peer.replaced.filter(|(_, until)| now < *until);
-            // From then on, this node accepts a view without the earlier incarnation.
-            wake = peer.replaced.map_or(wake, |(_, until)| wake.min(until));
+            if let Some((_, until)) = peer.replaced {
+                // From then on, this node accepts a view without the earlier incarnation.
+                wake = wake.min(until);
+            }
             if now < at {
                 wake = wake.min(at);
-                // Heard again after silence is noted in `Peer::hear`.
+                // `Peer::hear` clears `silent_since` when the peer returns.
                 continue;
             }
             if peer.contact.silent_since.is_none() {
                 peer.contact.silent_since = Some(now);
-                lost.extend(peer.contact.heard_at.map(|_| name.clone()));
+                if peer.contact.heard_at.is_some() {
+                    lost.push(name.clone());
+                }
                 news |= self.current.view.as_ref().is_some_and(|view| view.members().contains_key(name));
             }
         }
@@ -182,33 +190,34 @@ impl Protocol {
         lost
     }
 
-    /// This node stood still. Silence of its peers meanwhile means nothing, so it does not count. As a node may stand
-    /// still again and again, a peer that is about to count as silent is asked first, but only once. The same goes for
-    /// the lease, unless the node may go on without one.
-    pub(super) fn make_up_for(&mut self, now: Instant, stood: Duration) {
-        let asked = now + self.timing.retry * 3;
-        // After a longer stall, a peer may serve this node's VIPs alone, or a person may have formed the cluster anew.
+    /// Extends deadlines after this node has stalled, because the silence of peers during the stall means nothing.
+    ///
+    /// A peer that is about to count as silent also gets time to reply to a request. It gets that time only once, as stalls may recur.
+    /// The lease gets the same time before it lapses, unless the node may continue without one.
+    pub(super) fn compensate_stall(&mut self, now: Instant, stall: Duration) {
+        let replies_due = now + self.timing.retry * 3;
+        // After a longer stall, a peer may serve this node's VIPs alone, or an operator may have formed the cluster again.
         let longest = if self.alone.may_serve { self.timing.lease } else { self.timing.join };
-        if self.lease >= Some(self.pace.due) && stood <= longest && !self.is_needed_by_all() {
-            self.lapses_at = self.lapses_at.max(asked);
+        if self.lease >= Some(self.due) && stall <= longest && !self.is_needed_by_all() {
+            self.lapses_at = self.lapses_at.max(replies_due);
         }
         for peer in self.peers.values_mut().filter(|peer| peer.contact.silent_since.is_none()) {
-            let least = if std::mem::replace(&mut peer.contact.spared, true) { now } else { asked };
-            peer.contact.counts_until = (peer.contact.counts_until + stood).max(least);
+            let earliest = if peer.contact.spared { now } else { replies_due };
+            peer.contact.spared = true;
+            peer.contact.counts_until = (peer.contact.counts_until + stall).max(earliest);
         }
     }
 
     /// Keeps the longest lease in use on disk. After a restart, nobody else knows for how long earlier
     /// acknowledgements count.
-    pub(super) fn note_longest(&mut self, now: Instant) {
-        // One change after the other, so that the reported value is on disk whichever of two writes a crash leaves
-        // there.
+    pub(super) fn update_longest_lease(&mut self, now: Instant) {
+        // Only one write is in flight at a time. The reported value is then safe whether or not a crash undoes the write.
         if self.disk.stored.longest != self.disk.longest {
             return;
         }
         let told = self.peers.values().filter(|peer| peer.contact.counts_until > now).map(|peer| peer.contact.lease);
         let longest = told.fold(self.timing.lease, Duration::max);
-        if longest > self.disk.longest || (longest < self.disk.longest && self.up_for_silence(now)) {
+        if longest > self.disk.longest || (longest < self.disk.longest && self.has_outwaited_old_acks(now)) {
             self.disk.longest = longest;
             self.disk.changed = true;
         }
@@ -218,8 +227,7 @@ impl Protocol {
         now >= peer.contact.counts_until.max(self.incarnation.boot + self.timing.silence)
     }
 
-    /// Heard, and not silent. A stall of this node makes no peer silent, but it brings none back either: a peer that
-    /// was silent before has to be heard.
+    /// Whether the peer has been heard and is not silent. A stall of this node extends deadlines, but revives no peer that was silent.
     pub(super) fn is_heard(&self, now: Instant, peer: &Peer) -> bool {
         peer.contact.heard_at.is_some() && peer.contact.silent_since.is_none() && !self.is_silent(now, peer)
     }
@@ -240,16 +248,21 @@ impl Protocol {
         higher.filter_map(|id| self.bodies.views.get(&id?))
     }
 
-    /// Reachable peers that had a lease by their last report.
+    /// Reachable peers that had a lease under their last report.
     pub(super) fn leased(&self, now: Instant) -> impl Iterator<Item = &Peer> {
         self.heard(now).filter(|peer| peer.is_leased())
     }
 
     /// The generation that the cluster runs, as far as nodes with a lease report it.
     pub fn generation_of_leased(&self, now: Instant) -> Option<Digest> {
+        if self.lease.is_some()
+            && let Some(view) = self.accepted()
+        {
+            return Some(view.body().generation);
+        }
         let of_peers = self.leased(now).filter_map(|peer| self.bodies.views.get(&peer.reported.accepted?));
-        let view = self.accepted().filter(|_| self.lease.is_some()).or_else(|| of_peers.max_by_key(|view| view.id()));
-        view.map(|view| view.body().generation)
+        let highest = of_peers.max_by_key(|view| view.id())?;
+        Some(highest.body().generation)
     }
 
     /// Is this incarnation silent, or has it said goodbye? A later epoch of the same name does not prove that it ended: the later
@@ -263,15 +276,15 @@ impl Protocol {
         if peer.epoch > epoch {
             return peer.replaced.is_none_or(|(replaced, until)| replaced != epoch || now >= until);
         }
-        // This node has not heard it since it booted. A host that lost its disk may go on with an earlier epoch.
+        // This node has not heard the incarnation since it booted. A host that lost its disk may continue with an earlier epoch.
         if peer.epoch < epoch && peer.contact.heard_at.is_some() {
-            return self.up_for_silence(now);
+            return self.has_outwaited_old_acks(now);
         }
         (peer.epoch == epoch && peer.goodbye) || self.is_silent(now, peer)
     }
 
-    /// Reachable, and not leaving.
-    pub(super) fn is_there(&self, now: Instant, name: &NodeName) -> bool {
+    /// Whether `name` is this node, or a reachable peer that has not said goodbye.
+    pub(super) fn is_present(&self, now: Instant, name: &NodeName) -> bool {
         *name == self.me || self.reachable(now, name).is_some_and(|peer| !peer.goodbye)
     }
 
@@ -280,16 +293,49 @@ impl Protocol {
         if *name == self.me { self.incarnation.epoch } else { self.peers.get(name).map_or(0, |peer| peer.epoch) }
     }
 
-    pub(super) fn up_for_silence(&self, now: Instant) -> bool {
-        !self.keeps(Rule::WaitAfterBoot) || now >= self.incarnation.boot + self.outlasting(self.disk.longest)
+    /// Whether all acknowledgements that this node may have sent before it booted have expired.
+    pub(super) fn has_outwaited_old_acks(&self, now: Instant) -> bool {
+        !self.keeps(Rule::WaitAfterBoot) || now >= self.incarnation.boot + self.silence_outlasting(self.disk.longest)
     }
 
-    /// D for a peer with this lease. The peer's lease may differ from this node's own, as it comes with the desired
+    /// The silence timeout (D) that outlasts a peer's lease. That lease may differ from this node's own, as it comes with the desired
     /// state, which nodes load at different times.
-    pub(super) fn outlasting(&self, lease: Duration) -> Duration {
+    pub(super) fn silence_outlasting(&self, lease: Duration) -> Duration {
         if !self.keeps(Rule::SilenceOutlastsLease) || !self.keeps(Rule::LeasesAreTold) {
             return self.timing.silence;
         }
         self.timing.silence.max(lease + lease / 50)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::protocol::fixture::{at, name, names, node};
+    use crate::membership::view::Configuration;
+
+    /// A heartbeat of a broken node must not keep others from noticing its death for an hour.
+    #[test]
+    fn absurd_lease_is_ignored() {
+        let mut here = node("a", None, "a b");
+        let b = name("b");
+        let heartbeat = here.common_heartbeat(at(1));
+        here.hear(at(500), &b, 7, 1, &heartbeat).unwrap();
+        let absurd = Heartbeat { lease: u32::MAX, ..heartbeat };
+        assert_eq!(here.hear(at(510), &b, 7, 2, &absurd), Err(Unheard::Stale));
+        assert!(here.hears(at(600), &b) && !here.hears(at(700), &b));
+    }
+
+    /// A host lost its disk, and with it the epoch that its clock was behind. Peers that booted since heard only the earlier
+    /// epoch, and took the member of the view for alive as long as they heard the host (seed 0x422 with 4 nodes).
+    #[test]
+    fn later_epoch_that_nobody_heard_is_gone() {
+        let mut here = node("b", Some(&Configuration::first(names("a b c"))), "a b c");
+        for millis in (10..500).step_by(10) {
+            let heartbeat = here.common_heartbeat(at(millis));
+            here.step(millis, &[("c", 5, &heartbeat)]);
+        }
+        let is_gone = |epoch: u64| here.is_gone(at(500), &name("c"), epoch);
+        assert_eq!((is_gone(5), is_gone(9)), (false, true));
     }
 }

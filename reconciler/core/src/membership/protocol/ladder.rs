@@ -1,7 +1,5 @@
-//! The ladder: each node asks for the shortest lease that its recent stalls, losses and round trips allow.
-//!
-//! In: the age that a quorum's confirmation reached (`pauses`), round trips, the peers that multicast connects. Out: L for the next
-//! datagrams with its [`Cause`], D for a peer. Not here: the other durations (`timing`).
+//! Adapts the lease duration (L). Each node asks for the shortest lease that its recent stalls, losses and round trips allow. The
+//! possible durations are the rungs of a ladder. The file also derives the time after which a peer is silent (D) from the peer's lease.
 //!
 //! Each datagram names the L that counts for it, and D for a peer outlasts every L that the peer named. So each node
 //! changes its own L from one datagram to the next, and needs no vote. Nodes of earlier builds follow, too.
@@ -18,28 +16,28 @@ use crate::membership::rule::Rule;
 use crate::membership::timing::Timing;
 use crate::time::Instant;
 
-/// The leases, in per cent of a heartbeat. The patience cuts off the upper ones.
+/// The lease durations, in per cent of a heartbeat. The cluster's `patience` cuts off the upper ones.
 const RUNGS: [u32; 12] = [107, 165, 270, 400, 650, 1_000, 1_600, 2_500, 4_000, 7_000, 15_000, 30_000];
 /// The rung of a node that multicast connects with all others.
-const CLOSE: usize = 0;
+const MULTICAST_RUNG: usize = 0;
 /// The lowest rung without multicast.
-const PAIRS: usize = 1;
+const UNICAST_RUNG: usize = 1;
 /// The highest rung to which a single event leads. Short stalls come from a busy host and recur; long ones are snapshots and migrations.
-const AT_ONCE: usize = 3;
+const SINGLE_EVENT_RUNG: usize = 3;
 
-/// How long the view must stay the same before a node goes below [`PAIRS`]. Faults rarely come alone.
-const CALM: Duration = Duration::from_secs(10);
+/// How long the view must stay the same before a node goes below [`UNICAST_RUNG`]. Faults rarely come alone.
+const STABLE_VIEW: Duration = Duration::from_secs(10);
 
 /// A series of events that the next lower rung would not have survived.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Strain {
     /// Number of events.
     pub count: u32,
-    /// Time from the first to the last.
+    /// The time from the first event to the last.
     pub span: Duration,
-    /// An event before then continues the series.
+    /// An event before this time continues the series.
     pub ends: Instant,
-    /// The node stays on this rung, or above it, until then.
+    /// The node stays on this rung, or above it, until this time.
     pub held_until: Instant,
 }
 
@@ -48,15 +46,23 @@ impl Strain {
     const GAP: Duration = Duration::from_secs(2 * 3_600);
     /// Events that are closer together are one.
     const SAME: Duration = Duration::from_secs(1);
-    /// A backup pauses a guest twice: for the snapshot, and for its removal.
+    /// The number of events that counts as frequent. One backup pauses a guest twice: for the snapshot, and for its removal.
     const FREQUENT: u32 = 3;
+    /// The shortest time for which a rung is held.
     const SHORTEST: Duration = Duration::from_secs(15 * 60);
+    /// The longest time for which a rung is held.
     const LONGEST: Duration = Duration::from_secs(2 * 24 * 3_600);
 
-    /// The same with the instants of another clock.
+    /// Converts the instants to another clock.
     #[must_use]
     pub fn with_clock(self, convert: impl Fn(Instant) -> Instant) -> Self {
         Self { ends: convert(self.ends), held_until: convert(self.held_until), ..self }
+    }
+
+    /// The part of the series that is worth a write to disk: a capped count, and the minute of `ends`. A lossy network has an event
+    /// every second.
+    fn trend(&self) -> (u32, u64) {
+        (self.count.min(Self::FREQUENT), self.ends.as_micros() / 60_000_000)
     }
 
     /// Counts an event. A frequent one holds the rung for four times as long as the series has lasted.
@@ -66,8 +72,9 @@ impl Strain {
         }
         let since_last = (now + Self::GAP).since(self.ends);
         if since_last >= Self::SAME {
-            (self.count, self.span, self.ends) =
-                (self.count.saturating_add(1), self.span + since_last, now + Self::GAP);
+            self.count = self.count.saturating_add(1);
+            self.span += since_last;
+            self.ends = now + Self::GAP;
         }
         let hold = match self.count {
             Self::FREQUENT.. => self.span.saturating_mul(4).clamp(Self::SHORTEST, Self::LONGEST),
@@ -86,7 +93,7 @@ pub enum Tuning {
     Declared,
     /// `profile: fast`: only multicast decides.
     Fast,
-    /// By the ladder, up to this lease.
+    /// The node adapts its lease, up to this duration.
     UpTo(Duration),
 }
 
@@ -97,13 +104,13 @@ pub enum Cause {
     Declared,
     /// Nothing speaks against the shortest lease.
     Calm,
-    /// Heartbeats travel in pairs.
+    /// Heartbeats use unicast.
     NoMulticast,
     /// A voter that the node needs after one failure is far away.
     RoundTrip,
     /// The host stalled, or packets were lost, once or twice.
     Recent,
-    /// That happens again and again.
+    /// The host stalls, or packets are lost, again and again.
     Frequent,
     /// The lease of a pair outlasts a push to the git server.
     Push,
@@ -129,11 +136,11 @@ pub(super) struct Ladder {
     pub tuning: Tuning,
     /// The lease in the next datagrams, if it is not that of the timing.
     asked: Option<Duration>,
-    /// The round trip that this lease allows for.
+    /// The round trip that the requested lease allows for.
     round_trip: Duration,
     strains: [Strain; RUNGS.len()],
     is_unsaved: bool,
-    /// A node that returns is acknowledged only after the longest lease in use, so no lease grows while nodes return.
+    /// The lease does not grow before this time, because a returning node is acknowledged only after the longest lease in use.
     rises_at: Instant,
     /// Since when multicast connects this node with all that it hears.
     connected_since: Option<Instant>,
@@ -148,20 +155,26 @@ impl Protocol {
 
     /// Sets how this node chooses its lease.
     pub fn set_tuning(&mut self, now: Instant, tuning: Tuning) {
-        if std::mem::replace(&mut self.ladder.tuning, tuning) != tuning {
-            self.climb(now);
+        if self.ladder.tuning != tuning {
+            self.ladder.tuning = tuning;
+            self.adapt_lease(now);
         }
     }
 
     /// The strain of each rung, if it changed.
     pub fn take_strains(&mut self) -> Option<Vec<Strain>> {
-        std::mem::take(&mut self.ladder.is_unsaved).then(|| self.ladder.strains.to_vec())
+        if !self.ladder.is_unsaved {
+            return None;
+        }
+        self.ladder.is_unsaved = false;
+        Some(self.ladder.strains.to_vec())
     }
 
     /// Restores the strains that an earlier run of the daemon saved. A clock that was set since then extends none beyond its limit.
     pub fn restore_strains(&mut self, now: Instant, strains: &[Strain]) {
         for (own, saved) in self.ladder.strains.iter_mut().zip(strains) {
-            let (ends, held_until) = (saved.ends.min(now + Strain::GAP), saved.held_until.min(now + Strain::LONGEST));
+            let ends = saved.ends.min(now + Strain::GAP);
+            let held_until = saved.held_until.min(now + Strain::LONGEST);
             *own = Strain { ends, held_until, span: saved.span.min(Strain::LONGEST), count: saved.count };
         }
     }
@@ -171,7 +184,7 @@ impl Protocol {
         self.ladder.asked.unwrap_or(self.timing.lease)
     }
 
-    /// The time after which peers call this node dead once the view is calm, and the reason.
+    /// The time after which peers declare this node dead once the view is stable, and the reason.
     pub fn failover_time(&self, now: Instant) -> (Duration, Cause) {
         let (lease, cause) = self.choose_lease(now, true);
         (self.silence_of(lease), cause)
@@ -194,47 +207,69 @@ impl Protocol {
         RUNGS.iter().position(|percent| self.timing.heartbeat * *percent / 100 >= lease).unwrap_or(RUNGS.len() - 1)
     }
 
-    fn choose_lease(&self, now: Instant, is_calm: bool) -> (Duration, Cause) {
-        let rung = self.choose_rung(now, is_calm);
-        self.tie_lease(rung.0).filter(|lease| *lease > rung.0).map_or(rung, |lease| (lease, Cause::Push))
+    /// The lease to ask for: the ladder's rung, or a longer one if the tie-breaker needs time for a push.
+    fn choose_lease(&self, now: Instant, is_view_stable: bool) -> (Duration, Cause) {
+        let (lease, cause) = self.choose_rung(now, is_view_stable);
+        match self.tie_lease(lease) {
+            Some(for_push) if for_push > lease => (for_push, Cause::Push),
+            _ => (lease, cause),
+        }
     }
 
-    pub(super) fn choose_rung(&self, now: Instant, is_calm: bool) -> (Duration, Cause) {
-        let (ladder, is_connected) = (&self.ladder, self.ladder.connected_since.is_some());
-        let most = match ladder.tuning {
+    /// The lowest rung that the transport, the round trips and the recent stalls all allow.
+    pub(super) fn choose_rung(&self, now: Instant, is_view_stable: bool) -> (Duration, Cause) {
+        let ladder = &self.ladder;
+        let is_connected = ladder.connected_since.is_some();
+        let longest = match ladder.tuning {
             Tuning::Fast if is_connected => return (self.timing.close().lease, Cause::Declared),
             Tuning::Declared | Tuning::Fast => return (self.timing.lease, Cause::Declared),
-            Tuning::UpTo(most) => most,
+            Tuning::UpTo(longest) => longest.max(self.timing.lease),
         };
-        let floor = if is_connected && is_calm { (CLOSE, Cause::Calm) } else { (PAIRS, Cause::NoMulticast) };
-        let needed = self.timing.risk + ladder.round_trip + self.timing.stall * 2;
-        let far = (!ladder.round_trip.is_zero()).then(|| (self.rung_for(needed), Cause::RoundTrip));
-        let held = ladder.strains.iter().enumerate().rfind(|(_, strain)| now < strain.held_until);
-        let held =
-            held.map(|(rung, it)| (rung, if it.count < Strain::FREQUENT { Cause::Recent } else { Cause::Frequent }));
-        let (rung, cause) =
-            far.into_iter().chain(held).fold(floor, |one, other| if other.0 > one.0 { other } else { one });
-        ((self.timing.heartbeat * RUNGS[rung] / 100).min(most.max(self.timing.lease)), cause)
+        let mut rung = UNICAST_RUNG;
+        let mut cause = Cause::NoMulticast;
+        if is_connected && is_view_stable {
+            rung = MULTICAST_RUNG;
+            cause = Cause::Calm;
+        }
+        if !ladder.round_trip.is_zero() {
+            let needed = self.rung_for(self.timing.risk + ladder.round_trip + self.timing.stall * 2);
+            if needed > rung {
+                rung = needed;
+                cause = Cause::RoundTrip;
+            }
+        }
+        if let Some(held) = ladder.strains.iter().rposition(|strain| now < strain.held_until)
+            && held > rung
+        {
+            rung = held;
+            cause = if ladder.strains[held].count < Strain::FREQUENT { Cause::Recent } else { Cause::Frequent };
+        }
+        let lease = self.timing.heartbeat * RUNGS[rung] / 100;
+        (lease.min(longest), cause)
     }
 
     /// Chooses the lease for the next datagrams. No datagram of this step may be composed yet.
-    pub(super) fn climb(&mut self, now: Instant) {
-        let connected = |peer: &Peer| peer.goodbye || !self.is_heard(now, peer) || self.is_reached(now, peer);
-        let is_connected = self.pace.group.is_used && self.peers.values().all(connected);
-        self.ladder.connected_since = is_connected.then(|| self.ladder.connected_since.unwrap_or(now));
+    pub(super) fn adapt_lease(&mut self, now: Instant) {
+        let connected =
+            |peer: &Peer| peer.goodbye || !self.is_heard(now, peer) || self.is_served_by_multicast(now, peer);
+        if self.schedule.uses_multicast() && self.peers.values().all(connected) {
+            self.ladder.connected_since.get_or_insert(now);
+        } else {
+            self.ladder.connected_since = None;
+        }
         self.ladder.round_trip = self.needed_round_trip(now);
         let before = self.asked_lease();
-        let (mut lease, _) = self.choose_lease(now, now >= self.current.accepted_at + CALM);
+        let (mut lease, _) = self.choose_lease(now, now >= self.current.accepted_at + STABLE_VIEW);
         if now < self.ladder.rises_at {
             lease = lease.min(before.max(self.timing.lease));
         }
         if lease < before && before > self.timing.lease {
             self.shorten_to(now, lease.max(self.timing.lease));
         }
-        self.ladder.asked = Some(lease).filter(|lease| *lease != self.timing.lease);
+        self.ladder.asked = if lease == self.timing.lease { None } else { Some(lease) };
     }
 
-    /// Peers learn of a shorter lease now, and may then forget the longer one. So earlier acknowledgements count for the shorter one.
+    /// Limits earlier acknowledgements to a shorter lease. Peers learn of that lease now, and may then forget the longer one.
     pub(super) fn shorten_to(&mut self, now: Instant, lease: Duration) {
         self.ladder.asked = None;
         if !self.keeps(Rule::ShorterFromNowOn) {
@@ -244,7 +279,7 @@ impl Protocol {
             peer.ack_until = peer.ack_until.map(|until| until.min(now + lease));
             peer.echo_until = peer.echo_until.map(|until| until.min(now + lease));
         }
-        self.pace.shorten(lease);
+        self.sent_log.shorten(lease);
     }
 
     /// The round trip to the furthest voter that this node needs if the nearest one fails.
@@ -259,8 +294,8 @@ impl Protocol {
         needed.copied().filter(|time| *time > NEAR).unwrap_or_default()
     }
 
-    /// A quorum has confirmed this node again, when its last confirmation had this age.
-    pub(super) fn note_age(&mut self, now: Instant, age: Duration) {
+    /// Lengthens the lease if a quorum's confirmation came late. `age` is how old the previous confirmation had become.
+    pub(super) fn note_confirmation_age(&mut self, now: Instant, age: Duration) {
         let Tuning::UpTo(most) = self.ladder.tuning else { return };
         let Timing { heartbeat, retry, risk, settle, .. } = self.timing;
         let is_connected = self.ladder.connected_since.is_some_and(|since| now >= since + settle);
@@ -276,35 +311,34 @@ impl Protocol {
         let has_expired = age >= self.asked_lease();
         let wanted = if has_expired { age + interval } else { age + age / 8 };
         let rung = self.rung_for(wanted);
-        if rung > AT_ONCE && wanted > most {
+        if rung > SINGLE_EVENT_RUNG && wanted > most {
             return;
         }
         if (has_expired || self.is_unsure(now)) && now >= self.ladder.rises_at + settle {
             self.ladder.rises_at = now + settle;
         }
-        let before = self.ladder.strains;
-        self.ladder.strains[..=rung].iter_mut().for_each(|strain| strain.note(now, rung <= AT_ONCE));
-        // A lossy network has an event every second, and the disk needs only the trend.
-        let minute = |at: Instant| at.as_micros() / 60_000_000;
-        let trend = |strain: &Strain| (strain.count.min(Strain::FREQUENT), minute(strain.ends));
-        self.ladder.is_unsaved |= !before.iter().map(trend).eq(self.ladder.strains.iter().map(trend));
-        self.climb(now);
+        for strain in &mut self.ladder.strains[..=rung] {
+            let before = strain.trend();
+            strain.note(now, rung <= SINGLE_EVENT_RUNG);
+            self.ladder.is_unsaved |= strain.trend() != before;
+        }
+        self.adapt_lease(now);
     }
 
-    fn is_close_lease(&self, lease: Duration) -> bool {
+    fn is_multicast_lease(&self, lease: Duration) -> bool {
         self.ladder.tuning != Tuning::Declared && !lease.is_zero() && lease <= self.timing.close().lease
     }
 
-    /// D for a peer that names this lease.
+    /// The time after which a peer that asks for this lease is silent (D).
     pub(super) fn silence_of(&self, lease: Duration) -> Duration {
         let close = self.timing.close();
-        let is_close = self.is_close_lease(lease) && self.keeps(Rule::LeasesAreTold);
-        if is_close { lease + (close.silence - close.lease) } else { self.outlasting(lease) }
+        let is_close = self.is_multicast_lease(lease) && self.keeps(Rule::LeasesAreTold);
+        if is_close { lease + (close.silence - close.lease) } else { self.silence_outlasting(lease) }
     }
 
     /// Time without a datagram after which this node asks the peer.
-    pub(super) fn late_of(&self, peer: &Peer) -> Duration {
-        let is_close = self.is_close_lease(peer.contact.lease);
+    pub(super) fn late_after(&self, peer: &Peer) -> Duration {
+        let is_close = self.is_multicast_lease(peer.contact.lease);
         if is_close { self.multicast_interval() + self.timing.heartbeat * 12 / 100 } else { self.timing.late }
     }
 }
@@ -343,7 +377,9 @@ mod tests {
     #[test]
     fn one_bad_minute_holds_briefly() {
         let mut strain = Strain::default();
-        (0..60).for_each(|second| strain.note(minutes(1) + Duration::from_secs(second), false));
+        for second in 0..60 {
+            strain.note(minutes(1) + Duration::from_secs(second), false);
+        }
         assert!((minutes(16)..=minutes(17)).contains(&strain.held_until), "{strain:?}");
     }
 }

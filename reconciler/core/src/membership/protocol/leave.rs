@@ -1,13 +1,11 @@
-//! Leaving: a node gives its VIPs away, says goodbye once it serves nothing, and may come back.
-//!
-//! In: orders of the engine. Out: the eligibility that counts in views, the goodbye. Not here: stopping VIPs (`engine`).
+//! Handles draining and leaving: a node gives its VIPs away, says goodbye once it serves nothing, and may rejoin later.
 
 use super::Protocol;
 use crate::membership::rule::Rule;
 use crate::time::Instant;
 
 impl Protocol {
-    /// Gives away all VIPs as soon as others may start them, and takes no new ones; or stops doing so.
+    /// Starts or ends a drain. A draining node takes no new VIPs, and gives its own away as soon as peers may start them.
     pub fn set_draining(&mut self, now: Instant, draining: bool) {
         if self.own.draining != draining {
             self.own.draining = draining;
@@ -15,18 +13,18 @@ impl Protocol {
             self.tell_all();
         }
         self.own.gives_away &= draining;
-        self.give_away_if_taken(now);
+        self.give_away_when_ready(now);
     }
 
-    /// Could other nodes soon start VIPs that a member gives away? Not before the view is settled, nor while new
-    /// voters are on their way to the disks: the next view counts by those, and waits for all of them.
+    /// Whether peers could soon start the VIPs that this node gives away. They cannot before the view is settled, nor
+    /// while new voters are being written, because the next view waits for all disks.
     pub fn may_hand_over(&self) -> bool {
-        self.is_settled() && !self.accepted().is_some_and(|view| self.is_outgrown(view))
+        self.is_settled() && !self.accepted().is_some_and(|view| self.has_later_voters_than(view))
     }
 
-    /// A member keeps VIPs that nobody could start. `engine::lag` deals with members that keep a view from being
-    /// settled.
-    pub(super) fn give_away_if_taken(&mut self, now: Instant) {
+    /// Gives the VIPs of a draining node away, unless no peer could start them yet. The engine deals with members that keep a view from
+    /// settling.
+    pub(super) fn give_away_when_ready(&mut self, now: Instant) {
         if self.own.draining && !self.own.gives_away && (self.lease.is_none() || self.may_hand_over()) {
             self.give_away(now);
         }
@@ -44,7 +42,7 @@ impl Protocol {
         self.set_draining(now, true);
     }
 
-    /// The same, but gives its VIPs away at once, because others wait for this node.
+    /// Leaves without waiting until peers can start the VIPs, because the peers are waiting for this node.
     pub fn leave_at_once(&mut self, now: Instant) {
         self.leave(now);
         self.give_away(now);
@@ -66,8 +64,8 @@ impl Protocol {
 
     /// A leaving node says goodbye once the engine serves nothing.
     pub fn say_goodbye_if_leaving(&mut self, holds_nothing: bool) {
-        let may = holds_nothing || !self.keeps(Rule::GoodbyeHoldsNothing);
-        if self.own.leaving && may && !self.own.goodbye {
+        let may_say_goodbye = holds_nothing || !self.keeps(Rule::GoodbyeHoldsNothing);
+        if self.own.leaving && may_say_goodbye && !self.own.goodbye {
             self.own.goodbye = true;
             self.tell_all();
         }

@@ -1,8 +1,18 @@
 //! The view protocol: how nodes agree on the members, and when a node may start a VIP that another one had.
 //!
-//! In: heartbeats, loaded generations, the node's eligibility, time. Out: heartbeats to send, the lease, the accepted
-//! view, whether it is established and settled, and which VIPs may start. Not here: VIPs (`engine`), foca (`list`),
-//! bytes and encryption (`wire`).
+//! | term | meaning |
+//! | --- | --- |
+//! | generation | one desired state, identified by its digest |
+//! | eligibility | a node's report of the VIPs that it can serve |
+//! | view | the members with their eligibilities, the generation and the voters |
+//! | lease, L | the right to serve, renewed by a majority's acknowledgements; its duration |
+//! | silent, D | not heard for longer than the peer's lease; that timeout |
+//! | lapse | the final loss of a lease |
+//! | incarnation, epoch | a node from one start or lapse to the next; its number |
+//! | established | a majority has accepted the view |
+//! | clean | a member has stopped all VIPs that it does not own in the view |
+//! | settled | all members are clean |
+//! | alone | without a lease, and hearing no node that has one |
 //!
 //! | file | decides |
 //! | --- | --- |
@@ -13,10 +23,11 @@
 //! | `voters`, `crossed` | who the next voters are |
 //! | `recorded` | whether later voters run out of reach |
 //! | `reunion`, `second_cluster` | whether this node yields to a second cluster |
-//! | `incarnation`, `leave` | when this node begins anew, and how it leaves |
-//! | `pace`, `multicast`, `bursts` | when to send, and what |
+//! | `incarnation`, `leave` | when this node begins a new incarnation, and how it leaves |
+//! | `schedule`, `bursts` | when regular heartbeats are due |
+//! | `unicast`, `multicast`, `compose` | which peers get a datagram, and its content |
 //! | `pauses` | what follows a time without a quorum |
-//! | `calm` | whether a step has nothing to decide |
+//! | `routine` | whether a step has nothing to decide |
 //! | `ladder` | how long the next leases are |
 //! | `alone` | what a node may do while it is alone |
 //! | `tie` | when one of two nodes claims the ticket on the git server, and when its win ends |
@@ -28,25 +39,29 @@
 mod accept;
 mod alone;
 mod bursts;
-mod calm;
+mod compose;
 mod crossed;
+#[cfg(test)]
+pub(super) mod fixture;
 mod hear;
 mod incarnation;
 mod ladder;
 mod leave;
 mod multicast;
-mod pace;
 mod pauses;
 mod propose;
 mod recorded;
 mod reunion;
+mod routine;
+mod schedule;
 mod second_cluster;
+mod sent_log;
 mod start;
 mod state;
 mod successors;
-#[cfg(test)]
-pub(super) mod tests;
+mod tag;
 mod tie;
+mod unicast;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +82,6 @@ use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::time::Instant;
 
-use crossed::differs;
 use ladder::Ladder;
 pub use ladder::{Cause, Strain, Tuning};
 pub use multicast::{MULTICAST_FROM, Multicast};
@@ -76,15 +90,18 @@ use pauses::Pauses;
 pub use recorded::Recorded;
 use recorded::RecordedVoters;
 use reunion::Request;
+use schedule::SendSchedule;
 pub use second_cluster::Outcome;
 use second_cluster::SecondCluster;
+use sent_log::SentLog;
 pub use start::Start;
-use state::{Alone, Bodies, Current, Disk, Incarnation, Loaded, OwnEligibility, Pace, Waits};
+use state::{Alone, Bodies, Current, Disk, Incarnation, Loaded, OwnEligibility, Waits};
+use tag::{are_rivals, tag_of};
 use tie::Tie;
 pub use tie::{Bid, Unarmed};
 pub use voters::NoVote;
 
-/// A new incarnation of a node.
+/// The values with which a daemon starts its protocol.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Birth {
     /// The node's name.
@@ -95,7 +112,7 @@ pub struct Birth {
     pub on_disk: OnDisk,
     /// When the node booted.
     pub at: Instant,
-    /// Rules that a mutant lacks. A running node lacks none.
+    /// Safety rules that a test has switched off. The list is empty in a real node.
     pub without: Vec<Rule>,
 }
 
@@ -133,7 +150,7 @@ pub enum Forming {
     Majority,
     /// All declared nodes.
     All,
-    /// A person decides: earlier nodes have a majority without the present ones, and may still run.
+    /// An operator decides: earlier nodes have a majority without the present ones, and may still run.
     ByHand,
 }
 
@@ -177,19 +194,26 @@ pub struct Protocol {
     peers: BTreeMap<NodeName, Peer>,
     disk: Disk,
     /// Voters of a higher configuration than those on disk, as reported by others.
-    led_by: Option<Configuration>,
+    later_voters: Option<Configuration>,
     recorded: RecordedVoters,
     loaded: Loaded,
     current: Current,
     bodies: Bodies,
     /// This node forgot a view of a configuration that others have left behind, and has accepted none since.
     started_over: bool,
+    /// When the lease ends. `None` before the first lease and after a lapse.
     lease: Option<Instant>,
-    /// A lease that has ended may be renewed until then. The node answers for no VIP meanwhile.
+    /// A lease that has ended may be renewed until this time. The node answers for no VIP meanwhile.
     lapses_at: Instant,
     own: OwnEligibility,
     waits: Waits,
-    pace: Pace,
+    schedule: SendSchedule,
+    sent_log: SentLog,
+    /// When the protocol must be stepped next.
+    due: Instant,
+    /// Until this time no peer is late, and the lease is not at risk. The value follows from the other state.
+    #[serde(skip)]
+    on_time_until: Instant,
     record: Arc<NodeRecord>,
     gossip: BTreeMap<NodeName, Vec<Vec<u8>>>,
     alone: Alone,
@@ -214,7 +238,7 @@ impl Protocol {
             incarnation: Incarnation { epoch: birth.epoch, boot: birth.at, ..Incarnation::default() },
             peers: BTreeMap::new(),
             disk: Disk::new(birth.on_disk),
-            led_by: None,
+            later_voters: None,
             recorded: RecordedVoters::default(),
             loaded: Loaded::default(),
             current: Current { accepted_at: birth.at, ..Current::default() },
@@ -224,7 +248,10 @@ impl Protocol {
             lapses_at: Instant::ZERO,
             own: OwnEligibility::new(birth.at),
             waits: Waits::default(),
-            pace: Pace::new(birth.at),
+            schedule: SendSchedule::new(birth.at),
+            sent_log: SentLog::default(),
+            due: birth.at,
+            on_time_until: Instant::ZERO,
             record: Arc::new(NodeRecord::default()),
             gossip: BTreeMap::new(),
             alone: Alone { company_at: birth.at, ..Alone::default() },
@@ -267,7 +294,7 @@ impl Protocol {
         self.accepted().map(|view| view.id())
     }
 
-    /// The view that was accepted before that one.
+    /// The view that this node accepted before the current one.
     pub const fn before(&self) -> Option<&Arc<View>> {
         self.current.before.as_ref()
     }
@@ -296,7 +323,7 @@ impl Protocol {
         self.bodies.eligibilities.get(digest)
     }
 
-    /// An eligibility arrived that was too long for one heartbeat.
+    /// Stores an eligibility that arrived in parts, because it was too long for one heartbeat.
     pub fn learn_eligibility(&mut self, eligibility: NodeEligibility) {
         self.bodies.eligibilities.insert(eligibility.digest(), Arc::new(eligibility));
     }
@@ -313,7 +340,7 @@ impl Protocol {
 
     /// The voters of the highest configuration that this node knows.
     pub fn newest_configuration(&self) -> Option<&Configuration> {
-        self.disk.configuration.iter().chain(&self.led_by).max_by_key(|configuration| configuration.number)
+        self.disk.configuration.iter().chain(&self.later_voters).max_by_key(|configuration| configuration.number)
     }
 
     /// The voters on disk, or on their way there.
@@ -321,22 +348,24 @@ impl Protocol {
         self.disk.configuration.as_ref()
     }
 
-    /// Can a majority of these voters accept a view that counts by them?
+    /// Whether a majority of these voters is present and can still accept a view with them.
     fn can_have_majority(&self, now: Instant, configuration: &Configuration) -> bool {
-        let tag = pace::named(configuration);
-        let takes_it =
-            |name: &NodeName| self.has_come(now, name) && self.takes(name, tag.0) && !self.has_rival_voters(name, tag);
-        self.majority(configuration, takes_it)
+        let tag = tag_of(configuration);
+        self.majority(configuration, |name| {
+            self.can_vote(now, name)
+                && self.can_accept_configuration(name, configuration.number)
+                && !self.has_rival_voters(name, tag)
+        })
     }
 
-    /// Can this node still accept a view of this configuration, as far as its disk is known?
-    fn takes(&self, name: &NodeName, number: u64) -> bool {
+    /// Whether the node `name` can still accept a view of configuration `number`, as far as its disk is known.
+    fn can_accept_configuration(&self, name: &NodeName, number: u64) -> bool {
         self.disk_of(name).is_none_or(|(on_disk, _)| on_disk <= number)
     }
 
     /// Is this peer reachable, with voters of a later configuration than the view's on its disk?
     fn is_ahead(&self, now: Instant, view: &View, name: &NodeName) -> bool {
-        self.hears(now, name) && !self.takes(name, view.configuration().number)
+        self.hears(now, name) && !self.can_accept_configuration(name, view.configuration().number)
     }
 
     /// Has the present incarnation said goodbye?
@@ -346,7 +375,7 @@ impl Protocol {
 
     /// When the protocol must be stepped next.
     pub const fn due(&self) -> Instant {
-        self.pace.due
+        self.due
     }
 
     /// The peers that this node exchanges heartbeats with.
@@ -402,7 +431,8 @@ impl Protocol {
         self.reachable(now, name).is_some()
     }
 
-    /// The generation of the last view; before the first view the one that was loaded first, as the disk keeps that.
+    /// The generation of the last accepted view. Before the first view, it is the generation that was loaded first,
+    /// which came from the disk.
     pub const fn last_in_force(&self) -> Option<&Digest> {
         self.loaded.in_force.as_ref()
     }
@@ -412,11 +442,16 @@ impl Protocol {
         self.peers.get(name).is_some_and(|peer| peer.is_leased())
     }
 
-    /// If this node hears no majority of these voters: how many it hears that can vote, itself included, and how many there are.
+    /// The number of reachable voters, including this node, and the number of all voters. `None` if the reachable ones
+    /// are a majority.
     pub fn hears_too_few(&self, now: Instant, configuration: &Configuration) -> Option<(usize, usize)> {
         let hears = |name: &NodeName| (*name == self.me || self.hears(now, name)) && self.disk_of(name).is_some();
+        if self.majority(configuration, hears) {
+            return None;
+        }
         let names = configuration.names();
-        (!self.majority(configuration, hears)).then(|| (names.iter().filter(|name| hears(name)).count(), names.len()))
+        let heard = names.iter().filter(|name| hears(name)).count();
+        Some((heard, names.len()))
     }
 
     /// The eligibility of this node in views: none without a lease, once it gives its VIPs away, or after a
@@ -434,34 +469,38 @@ impl Protocol {
         if peer.is_leased() { peer.reported.eligibility } else { self.bodies.empty_eligibility }
     }
 
+    /// Whether a safety rule is in force. Only tests switch rules off.
     fn keeps(&self, rule: Rule) -> bool {
         !self.without.contains(&rule)
     }
 
-    /// The protocol must be stepped again at `at`, or earlier.
+    /// Asks for another step at `at`, or earlier.
     fn wake(&mut self, at: Instant) {
-        self.pace.due = self.pace.due.min(at);
+        self.due = self.due.min(at);
     }
 
-    /// Has this time come? If not, the protocol is stepped then.
+    /// Returns whether `at` has come. If not, it asks for a step at that time.
     fn waited_until(&mut self, now: Instant, at: Instant) -> bool {
-        self.wake(if now < at { at } else { Instant::NEVER });
+        if now < at {
+            self.wake(at);
+        }
         now >= at
     }
 
-    /// Comes first in each step: did this node stand still, and is its lease over? True if the lease lapsed.
+    /// Begins a step by checking for a stall of this node and for the end of its lease. Returns whether the lease lapsed.
     pub fn begin(&mut self, now: Instant) -> bool {
-        let late = now.since(self.pace.due);
+        let late = now.since(self.due);
         if late > self.timing.stall {
-            self.make_up_for(now, late);
+            self.compensate_stall(now, late);
         }
         self.pauses.stall = self.pauses.stall.max(late);
         self.notice_overdue_quorum(now);
-        // The lease that this node granted itself is over, too. Peers that came meanwhile must be heard first.
-        if now.since(self.pace.due) > self.timing.lease {
-            (self.alone.company_at, self.alone.stalled_at) = (now, now);
+        // After such a stall, the lease of a node that serves alone is over too. Peers that came meanwhile must be heard first.
+        if late > self.timing.lease {
+            self.alone.company_at = now;
+            self.alone.stalled_at = now;
         }
-        self.pace.due = Instant::NEVER;
+        self.due = Instant::NEVER;
         let over = self.is_expired(now) && self.waited_until(now, self.lapses_at);
         if over && self.keeps(Rule::LapseIsFinal) {
             self.begin_incarnation(now);
@@ -474,10 +513,10 @@ impl Protocol {
         false
     }
 
-    /// A generation was loaded. It is the newest now.
+    /// Records a newly loaded generation, which declares the nodes `names`, as the newest one.
     pub fn load(&mut self, generation: Digest, names: BTreeSet<NodeName>) {
         let in_force = self.accepted().map(|view| view.body().generation);
-        // If others die, this node may have to go on with a peer that cannot fetch, by the generation of that peer.
+        // If others die, this node may have to continue with a peer that cannot fetch, by the generation of that peer.
         let live = self.peers.values().filter(|peer| peer.contact.silent_since.is_none());
         let of_peers: BTreeSet<Digest> = live.filter_map(|peer| peer.reported.loaded.first().copied()).collect();
         self.loaded.load(generation, names, in_force, &of_peers);
@@ -485,12 +524,12 @@ impl Protocol {
         self.tell_all();
     }
 
-    /// The content of a loaded generation. The voters change once other nodes can own the VIPs of those that leave.
+    /// Stores the content of a loaded generation. The voters change only once other nodes can own the VIPs of those that leave.
     pub fn set_generation(&mut self, name: Digest, generation: Arc<Generation>) {
         self.loaded.generations.insert(name, generation);
     }
 
-    /// The declared times changed.
+    /// Applies the declared times.
     pub fn set_timing(&mut self, now: Instant, mut timing: Timing) {
         if !self.keeps(Rule::SilenceOutlastsLease) {
             timing.silence = timing.lease * 4 / 5;
@@ -502,13 +541,13 @@ impl Protocol {
         self.timing = timing;
     }
 
-    /// The nodes that must be reachable before these declared nodes form their first cluster.
+    /// Sets which of the declared nodes `names` must be reachable before they form their first cluster.
     pub fn allow_forming(&mut self, names: BTreeSet<NodeName>, forming: Forming) {
         self.loaded.forming = Some((names, forming));
     }
 
-    /// A person forms the cluster anew with these nodes, in an even configuration above all known ones, and vouches that no
-    /// other node goes on. Nothing that was agreed before counts any more.
+    /// Forms a new cluster of the nodes `names`, with a configuration above all known ones. The operator vouches that
+    /// no other node still runs. All earlier agreements are discarded.
     pub fn form_anew(&mut self, now: Instant, names: BTreeSet<NodeName>) {
         let told = self.peers.values().filter_map(|peer| peer.reported.disk).map(|(number, _)| number);
         let known = self.disk.configuration.iter().chain(&self.recorded.voters).map(|known| known.number);
@@ -518,18 +557,17 @@ impl Protocol {
         self.start_over(now);
     }
 
-    /// Are the voters by which this node goes on disk?
+    /// Whether the disk has confirmed the write of this node's latest voters.
     pub fn is_written(&self) -> bool {
         self.disk.tag == self.disk.stored_tag
     }
 
-    /// Has a majority gone on to a view that this node cannot accept because its disk has not written the voters?
+    /// Whether a majority has accepted a view that this node cannot accept until its disk has written the voters.
     pub fn waits_for_disk(&self, now: Instant) -> bool {
-        let stands = |view: &Arc<View>| {
-            let has_it = |name: &NodeName| self.reachable(now, name).is_some_and(|peer| peer.has_reached(view));
-            view.configuration().majority(has_it)
-        };
-        !self.is_written() && self.higher_views(now).any(stands)
+        if self.is_written() {
+            return false;
+        }
+        self.higher_views(now).any(|view| view.configuration().majority(|name| self.peer_has_reached(now, name, view)))
     }
 
     /// The state to write to disk, if it changed. [`Protocol::persisted`] confirms it.
@@ -537,14 +575,14 @@ impl Protocol {
         self.disk.take(self.epoch())
     }
 
-    /// This state is on disk.
+    /// Confirms that this state has reached the disk.
     pub fn persisted(&mut self, on_disk: OnDisk) {
         if self.disk.confirm(on_disk) {
             self.tell_all();
         }
     }
 
-    /// The eligibility of this node changed.
+    /// Sets the eligibility of this node, and tells all peers if it changed.
     pub fn set_eligibility(&mut self, now: Instant, eligibility: NodeEligibility) {
         if eligibility == *self.own.body {
             return;
@@ -554,39 +592,41 @@ impl Protocol {
         self.tell_all();
     }
 
-    /// A peer's record, from an extension of a heartbeat that was heard.
+    /// Stores a peer's record, which came in an extension of its heartbeat.
     pub fn learn_record(&mut self, from: &NodeName, record: NodeRecord) {
         if let Some(peer) = self.peers.get_mut(from) {
             peer.record = Some(Arc::new(record));
         }
     }
 
-    /// The record that the status shows of this node. It travels without hurry.
+    /// Sets this node's record for the status. Peers get it with the next heartbeat.
     pub fn set_record(&mut self, record: NodeRecord) {
         self.record = Arc::new(record);
-        self.peers.values_mut().for_each(|peer| peer.owed.record = true);
+        for peer in self.peers.values_mut() {
+            peer.owed.record = true;
+        }
     }
 
-    /// A message of foca to a peer. It travels with the next heartbeat.
+    /// Queues a message of foca for the next heartbeat to a peer.
     pub fn carry_gossip(&mut self, to: &NodeName, message: Vec<u8>) {
         // Messages must not pile up for a peer that nothing is sent to.
-        const MOST: usize = 8;
+        const MAX_QUEUED: usize = 8;
         let waiting = self.gossip.entry(to.clone()).or_default();
-        if waiting.len() == MOST {
+        if waiting.len() == MAX_QUEUED {
             waiting.remove(0);
         }
         waiting.push(message);
     }
 
-    /// Everything that follows from the present knowledge: accept a view, or propose one. True if the view changed.
+    /// Acts on all that this node knows now, by accepting a view or proposing one. Returns whether the accepted view changed.
     pub fn advance(&mut self, now: Instant) -> bool {
         let lost = self.notice_silence(now);
         self.break_tie(now);
         self.learn_voters(now);
-        self.give_away_if_taken(now);
-        self.give_way(now);
+        self.give_away_when_ready(now);
+        self.resolve_crossed_change(now);
         self.join_both_versions(now);
-        if self.is_in_the_way(now) || self.is_cut_off(now, &lost) {
+        if self.blocks_peers(now) || self.is_cut_off(now, &lost) {
             self.begin_incarnation(now);
         }
         self.start_over_if_outlived(now);
@@ -604,7 +644,7 @@ impl Protocol {
             changed = true;
         }
         self.renew_lease(now);
-        self.notice_company(now);
+        self.update_alone(now);
         changed
     }
 
@@ -619,8 +659,8 @@ impl Protocol {
         if own.as_ref().is_some_and(|view| !self.costs_the_lease(now, view) && !self.lacks_new_majority(now, view)) {
             return own;
         }
-        // Otherwise two nodes that propose the same view to each other would not notice that the new member wrote
-        // other voters meanwhile.
+        // A peer's view is dropped once a member can no longer accept it. Otherwise two nodes that propose it to each other would not
+        // notice that the new member has written other voters.
         self.waits.held_back = theirs.filter(|view| self.suits_members(view)).or(own);
         if self.waits.held_back.is_none() {
             self.waits.held_back_since = None;
@@ -634,23 +674,27 @@ impl Protocol {
     /// Can every member still accept this view? A node that restarted, left, or wrote other voters for this configuration
     /// cannot.
     fn suits_members(&self, view: &View) -> bool {
-        let tag = pace::named(view.configuration());
+        let tag = tag_of(view.configuration());
         view.members().iter().all(|(name, member)| {
             let Some(peer) = self.peers.get(name) else { return true };
-            peer.epoch <= member.epoch && !peer.goodbye && !peer.reported.disk.is_some_and(|disk| differs(disk, tag))
+            peer.epoch <= member.epoch && !peer.goodbye && !peer.reported.disk.is_some_and(|disk| are_rivals(disk, tag))
         })
     }
 
-    /// Peers are all nodes that are declared, voters by any version, recorded voters, or members of the accepted view.
+    /// Updates the set of peers: all nodes that are declared, voters in any version, recorded voters, or members of the accepted view.
     fn track_peers(&mut self) {
-        let known = self.disk.configuration.iter().chain(&self.led_by).chain(&self.recorded.voters);
+        let known = self.disk.configuration.iter().chain(&self.later_voters).chain(&self.recorded.voters);
         let newest = self.newest_configuration().map(|newest| newest.number);
         let reported = self.peers.values().filter_map(|peer| peer.reported.configuration.as_ref());
         let known = known.chain(reported.filter(|rival| Some(rival.number) == newest));
         let voters = known.chain(self.accepted().map(|view| view.configuration())).flat_map(Configuration::sets);
         let mut names: BTreeSet<NodeName> = voters.flatten().cloned().collect();
-        names.extend(self.loaded.newest_names().into_iter().flat_map(|names| names.iter().cloned()));
-        names.extend(self.accepted().into_iter().flat_map(|view| view.members().keys().cloned()));
+        if let Some(declared) = self.loaded.newest_names() {
+            names.extend(declared.iter().cloned());
+        }
+        if let Some(view) = self.accepted() {
+            names.extend(view.members().keys().cloned());
+        }
         names.remove(&self.me);
         self.peers.retain(|name, _| names.contains(name));
         self.gossip.retain(|name, _| names.contains(name));
@@ -659,13 +703,36 @@ impl Protocol {
         }
     }
 
+    /// Makes every peer get a heartbeat at the end of this step.
     fn tell_all(&mut self) {
-        self.peers.values_mut().for_each(|peer| peer.owed.tell = true);
+        for peer in self.peers.values_mut() {
+            peer.owed.tell = true;
+        }
     }
 
     /// The number of present voters that come before this node by name. The first one proposes first.
     fn rank(&self, now: Instant, configuration: &Configuration) -> u32 {
-        let before = configuration.names().range(..self.me.clone()).filter(|name| self.is_there(now, name)).count();
+        let before = configuration.names().range(..self.me.clone()).filter(|name| self.is_present(now, name)).count();
         u32::try_from(before).unwrap_or(u32::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::protocol::fixture::{at, name, names, node, view};
+
+    /// Two nodes that waited for a new member proposed to each other, for ever, a view that named its earlier
+    /// incarnation (seed 0x4692682).
+    #[test]
+    fn view_of_earlier_incarnation_is_dropped() {
+        let mut here = node("a", None, "a b");
+        let view = view(48, &Configuration::first(names("a b")), "one", "b");
+        let mut suits_after = |epoch: u64| {
+            let heartbeat = here.common_heartbeat(at(500));
+            here.hear(at(500), &name("b"), epoch, 1, &heartbeat).unwrap();
+            here.suits_members(&view)
+        };
+        assert!(suits_after(7) && !suits_after(8));
     }
 }

@@ -1,8 +1,5 @@
-//! One heartbeat for all: a multicast datagram takes the place of the pairs.
-//!
-//! In: the peers whose multicast arrives, time. Out: [`Multicast`] datagrams, and the pairs that need no heartbeat of
-//! their own. Not here: the content of a heartbeat (`pace`), the leases that it allows (`ladder`), groups and sockets
-//! (`agent`).
+//! Replaces the unicast heartbeats of each pair of nodes by one multicast datagram, where the network allows it. This file decides which
+//! peers multicast reaches, and passes those facts to the send schedule.
 //!
 //! Each node sends one datagram to all others every half heartbeat, and nobody answers it: a peer's next one acknowledges
 //! it. That replaces the pairs of a node once it reaches two peers, and costs no more datagrams. The nodes take turns at
@@ -12,12 +9,14 @@
 //!
 //! Switches may drop multicast, some only after minutes (IGMP snooping without a querier, RFC 4541), and earlier builds
 //! listen for it only from nine nodes on. So each node reports whose multicast it receives, and two nodes that it does not
-//! connect in both directions go on as a pair. Where it connects too few, it is tried ever more seldom.
+//! connect in both directions continue with unicast. Where it connects too few, the node probes it with exponential backoff.
+
+use std::time::Duration;
 
 use serde::Serialize;
 
-use super::pace::drawn;
-use super::state::GroupPace;
+use super::bursts::{self, Round};
+use super::schedule::Turn;
 use super::{Protocol, Tuning};
 use crate::membership::heartbeat::{Flags, Heartbeat, Says};
 use crate::membership::peer::Peer;
@@ -26,16 +25,12 @@ use crate::time::Instant;
 
 /// Number of nodes from which multicast saves datagrams.
 pub const MULTICAST_FROM: usize = 3;
-/// The same if the repository declares a heartbeat, which is then the interval between the datagrams of each pair.
+/// Replaces [`MULTICAST_FROM`] if the repository declares a heartbeat, which is then the interval between the datagrams of each pair.
 const DECLARED_FROM: usize = 9;
 /// Number of connected peers from which multicast costs no more datagrams than pairs.
-const PAYS_FROM: usize = 2;
-/// The longest interval between two tries is this power of two, in heartbeats.
-const SELDOM: u32 = 8;
-/// Minimum number of heartbeats between two times that a node joins in the tries of others.
-const AGAIN: u32 = 200;
+const MIN_CONNECTED_PEERS: usize = 2;
 /// Maximum size of all messages of foca in one datagram, so that it stays in one frame.
-const GOSSIP: usize = 900;
+const MAX_GOSSIP_BYTES: usize = 900;
 
 /// A datagram for all peers at once.
 #[derive(Debug, Clone, Serialize)]
@@ -49,61 +44,65 @@ pub struct Multicast {
 }
 
 impl Protocol {
-    /// Comes before [`Protocol::flush`]: the datagram for all peers that is due now. Peers that it reaches get no
-    /// other one for the same news.
+    /// Returns the multicast datagram that is due now. Call this before [`Protocol::flush`], which then skips the peers that it reaches.
     pub fn multicast(&mut self, now: Instant) -> Option<Multicast> {
-        let from = if self.ladder.tuning == Tuning::Declared { DECLARED_FROM } else { MULTICAST_FROM };
-        if self.peers.len() + 1 < from {
-            (self.pace.group.due, self.pace.group.is_used) = (Instant::NEVER, false);
-            self.climb(now);
+        let min_nodes = if self.ladder.tuning == Tuning::Declared { DECLARED_FROM } else { MULTICAST_FROM };
+        if self.peers.len() + 1 < min_nodes {
+            self.schedule.disable_multicast();
+            self.adapt_lease(now);
             return None;
         }
-        if self.pace.group.due == Instant::NEVER {
-            self.pace.group.due = now;
+        self.schedule.enable_multicast(now);
+        if self.schedule.is_multicast_due(now) || !self.schedule.uses_multicast() {
+            let connected =
+                self.peers.values().filter(|peer| self.is_connected(now, peer)).take(MIN_CONNECTED_PEERS).count();
+            self.schedule.set_multicast_works(now, connected == MIN_CONNECTED_PEERS);
+            self.adapt_lease(now);
         }
-        if now >= self.pace.group.due || !self.pace.group.is_used {
-            let connected = self.peers.values().filter(|peer| self.is_connected(now, peer)).take(PAYS_FROM).count();
-            self.use_group(now, connected == PAYS_FROM);
-            self.climb(now);
+        let mut turn = None;
+        if self.schedule.is_multicast_due(now) {
+            let are_peers_near = self.peers.values().all(|peer| peer.round_trips.typical() <= bursts::MAX_ROUND_TRIP);
+            turn = Some(self.schedule.take_turn(now, self.round(), self.position_of(&self.me), are_peers_near));
         }
-        let beats = now >= self.pace.group.due;
-        let in_burst = beats.then(|| self.send_in_burst(now)).flatten();
-        if let Some((due, _)) = in_burst {
-            self.pace.group.due = due.max(now + self.timing.retry);
-        } else if beats {
-            let group = &mut self.pace.group;
-            let interval =
-                if group.is_used { self.timing.heartbeat / 2 } else { self.timing.heartbeat * (1 << group.tries) };
-            group.tries = if group.is_used { 0 } else { SELDOM.min(group.tries + 1) };
-            group.due = if now.since(group.due) < interval { group.due + interval } else { now + interval };
+        if let Some(due) = self.schedule.next_multicast() {
+            self.wake(due);
         }
-        self.wake(self.pace.group.due);
         // `flush` says goodbye for the last incarnation first. A datagram of the next one must not overtake it.
         if self.incarnation.ended.is_some() {
             return None;
         }
-        if !beats && !self.peers.values().any(|peer| peer.owed.tell && self.is_reached(now, peer)) {
+        if turn.is_none() && !self.peers.values().any(|peer| peer.owed.tell && self.is_served_by_multicast(now, peer)) {
             return None;
         }
         let mut datagram = self.compose_for_all(now);
-        if in_burst.is_some_and(|(_, opens)| opens) {
-            self.open_burst(now, &mut datagram);
+        if turn == Some(Turn::OpensBurst) {
+            datagram.heartbeat.flags |= Flags::BEAT;
+            // The peers reply at once, so their replies measure the round trips.
+            for peer in self.peers.values_mut() {
+                peer.round_trips.asked(now, datagram.counter);
+            }
         }
         Some(datagram)
     }
 
     fn compose_for_all(&mut self, now: Instant) -> Multicast {
-        let reached: Vec<NodeName> =
-            self.peers.iter().filter(|(_, peer)| self.is_reached(now, peer)).map(|(name, _)| name.clone()).collect();
-        let mut heartbeat = self.common(now);
+        let reached: Vec<NodeName> = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| self.is_served_by_multicast(now, peer))
+            .map(|(name, _)| name.clone())
+            .collect();
+        let mut heartbeat = self.common_heartbeat(now);
         heartbeat.flags |= Flags::MULTICAST;
         let spreading = self.timing.heartbeat * 3;
-        heartbeat.views.extend(self.current.view.clone().filter(|_| now < self.current.accepted_at + spreading));
+        if now < self.current.accepted_at + spreading {
+            heartbeat.views.extend(self.current.view.clone());
+        }
         heartbeat.views.extend(self.waits.held_back.clone());
         if now < self.own.changed_at + spreading {
             heartbeat.eligibilities.extend(self.bodies.eligibilities.get(&heartbeat.eligibility).cloned());
         }
-        let mut room = GOSSIP;
+        let mut room = MAX_GOSSIP_BYTES;
         for name in &reached {
             // foca drops messages to other nodes.
             if let Some(waiting) = self.gossip.get_mut(name) {
@@ -122,24 +121,28 @@ impl Protocol {
                 peer.asked_at = Some(now);
             }
         }
-        Multicast { epoch: self.incarnation.epoch, counter: self.count(now), heartbeat }
+        Multicast { epoch: self.incarnation.epoch, counter: self.next_counter(now), heartbeat }
     }
 
-    fn use_group(&mut self, now: Instant, pays: bool) {
-        if pays != self.pace.group.is_used {
-            // The others learn at once that this node takes part.
-            self.pace.group = GroupPace { is_used: pays, due: now, tried_since: now, ..GroupPace::default() };
-        }
+    /// Sets whether all peers support bursts. Earlier builds would not reply to one.
+    pub const fn allow_bursts(&mut self, are_supported: bool) {
+        self.schedule.allow_bursts(are_supported);
     }
 
-    /// There is a reason to try multicast again. Each node has to hear the others within the same heartbeats, so whoever hears a try
-    /// after a while joins in.
-    pub(super) fn try_group(&mut self, now: Instant, is_asked: bool) {
-        let group = &mut self.pace.group;
-        let is_new = !is_asked || now >= group.tried_since + self.timing.heartbeat * AGAIN;
-        if !group.is_used && group.due != Instant::NEVER && is_new {
-            (group.due, group.tried_since, group.tries) = (now, now, 0);
-        }
+    /// Whether this cluster may send in bursts.
+    pub(super) fn has_bursts(&self) -> bool {
+        self.schedule.allows_bursts()
+            && self.peers.len() + 1 == bursts::NODES
+            && matches!(self.ladder.tuning, Tuning::UpTo(_))
+    }
+
+    fn round(&self) -> Round {
+        Round { heartbeat: self.timing.heartbeat, retry: self.timing.retry, has_bursts: self.has_bursts() }
+    }
+
+    /// The longest regular interval between two multicast datagrams of a node.
+    pub(super) fn multicast_interval(&self) -> Duration {
+        self.round().interval()
     }
 
     /// Does the peer's multicast arrive?
@@ -147,9 +150,11 @@ impl Protocol {
         now >= peer.unicast_until && peer.contact.multicast_at.is_some_and(|at| now < at + self.timing.heartbeat * 3)
     }
 
-    /// The peer's multicast arrives only in part, so both nodes go on as a pair until then.
+    /// Uses unicast with a peer until `until`, because its multicast arrives only in part.
     pub fn prefer_unicast(&mut self, name: &NodeName, until: Instant) {
-        self.peers.get_mut(name).into_iter().for_each(|peer| peer.unicast_until = until);
+        if let Some(peer) = self.peers.get_mut(name) {
+            peer.unicast_until = until;
+        }
     }
 
     /// Tries multicast with all peers now, despite earlier losses.
@@ -157,7 +162,7 @@ impl Protocol {
         for peer in self.peers.values_mut() {
             peer.unicast_until = Instant::ZERO;
         }
-        self.try_group(now, false);
+        self.schedule.restart_probes(now);
     }
 
     /// Does multicast connect both nodes in both directions?
@@ -167,34 +172,38 @@ impl Protocol {
             && peer.says(&self.me, self.incarnation.epoch, Says::MULTICAST)
     }
 
-    /// Does the pair need no heartbeat of its own?
-    pub(super) fn is_reached(&self, now: Instant, peer: &Peer) -> bool {
-        self.pace.group.is_used && self.is_connected(now, peer)
+    /// Whether multicast replaces the unicast heartbeats to this peer.
+    pub(super) fn is_served_by_multicast(&self, now: Instant, peer: &Peer) -> bool {
+        self.schedule.uses_multicast() && self.is_connected(now, peer)
     }
 
-    /// The same for the peer of this name.
+    /// Whether multicast replaces the unicast heartbeats to the peer `name`.
     pub fn receives_multicast(&self, now: Instant, name: &NodeName) -> bool {
-        self.peers.get(name).is_some_and(|peer| self.is_reached(now, peer))
+        self.peers.get(name).is_some_and(|peer| self.is_served_by_multicast(now, peer))
     }
 
     /// Whether this node's heartbeats use multicast. `None` if the cluster is too small for it.
     pub fn uses_multicast(&self) -> Option<bool> {
-        (self.pace.group.due != Instant::NEVER).then_some(self.pace.group.is_used)
+        self.schedule.next_multicast()?;
+        Some(self.schedule.uses_multicast())
     }
 
-    /// Moves this node's multicast towards its place in the round, which the first node by name begins.
-    pub(super) fn keep_distance(&mut self, now: Instant, from: &NodeName) {
-        if self.follows_bursts(now) {
-            return;
+    /// Adjusts the send schedule to a peer's multicast heartbeat.
+    pub(super) fn follow_multicast(&mut self, now: Instant, from: &NodeName, opens_burst: bool) {
+        let round = self.round();
+        if round.has_bursts {
+            if opens_burst {
+                self.schedule.handle_burst_opening(now, round, self.position_of(from));
+            } else if let Some(echoed_at) = self.peers.values().map(|peer| peer.echoed_at).min() {
+                self.schedule.handle_burst_reply(now, round, echoed_at);
+            }
         }
-        let lower: Vec<&NodeName> = self.peers.range(..self.me.clone()).map(|(name, _)| name).collect();
-        let first = lower.iter().position(|name| self.hears_multicast(now, &self.peers[*name]));
-        let Some(first) = first.filter(|first| lower[*first] == from && self.pace.group.is_used) else {
-            return;
-        };
-        let round = self.timing.heartbeat / 2;
-        let [behind, nodes] =
-            [lower.len() - first, self.peers.len() + 1].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
-        self.pace.group.due = drawn(self.pace.group.due, now, round * behind / nodes, round);
+        // Outside of bursts the nodes take turns, beginning with the first node by name whose multicast arrives.
+        let mut earlier = self.peers.iter().take_while(|(name, _)| **name < self.me);
+        let leader = earlier.find(|(_, peer)| self.hears_multicast(now, peer));
+        if leader.is_some_and(|(name, _)| name == from) {
+            let turns_behind = self.position_of(&self.me) - self.position_of(from);
+            self.schedule.align_turn(now, round, turns_behind, self.peers.len() + 1);
+        }
     }
 }

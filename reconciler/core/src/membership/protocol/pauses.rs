@@ -1,7 +1,5 @@
-//! Pauses: times in which no quorum confirmed this node, and the care that follows them.
-//!
-//! In: echoes of peers, stalls, time. Out: each [`Pause`], whether the silence of a peer may be the network's fault, and peers that may
-//! return at once. Not here: the lease that follows (`ladder`), VIPs that wait for their owner (`engine`).
+//! Detects pauses, which are times in which no quorum confirmed this node. After a pause the node is slower to exclude silent peers,
+//! because the same fault may have hit them, and quicker to readmit peers that return.
 //!
 //! Safety does not depend on this file. It delays or advances proposals, and ends leases early.
 
@@ -16,17 +14,17 @@ use crate::membership::view::View;
 use crate::name::NodeName;
 use crate::time::Instant;
 
-/// For so long after it last heard a member, a node without a quorum asks it more often than once in a heartbeat.
+/// How long a node without a quorum keeps sending extra requests to a member that it no longer hears.
 const SEARCH: Duration = Duration::from_secs(30);
-/// Maximum number of peers for that. With more, heartbeats are frequent enough.
-const SEARCHED: usize = 8;
+/// The maximum number of peers for those extra requests ([`SEARCH`]). With more peers, regular heartbeats are frequent enough.
+const MAX_SEARCHED_PEERS: usize = 8;
 
 /// A time without a quorum's confirmation that a short lease does not survive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Pause {
-    /// Its end.
+    /// When the pause ended.
     pub ended: Instant,
-    /// Its length, to within half a heartbeat. Zero while only the peers know it, because the clock stopped too.
+    /// The length of the pause, to within half a heartbeat. It is zero while only the peers know it, because this host's clock stopped too.
     pub length: Duration,
     /// Whether this host stalled. Otherwise it reached no quorum.
     pub is_own: bool,
@@ -39,9 +37,9 @@ pub(super) struct Pauses {
     pub patience: Duration,
     /// When the newest datagram left that a quorum echoed, and when the echo arrived. `None` after a planned change.
     confirmed: Option<(Instant, Instant)>,
-    /// The longest stall since then.
+    /// The longest stall since the last confirmation.
     pub stall: Duration,
-    /// Until then, a silent member may have been hit by the same fault that kept the quorum from this node.
+    /// Until this time, a silent member may have been hit by the same fault that kept the quorum from this node.
     unsure_until: Instant,
     /// When the datagram left on which the last lease rested.
     pub leased_at: Instant,
@@ -61,7 +59,7 @@ impl Protocol {
         (self.pauses.last, self.pauses.count, self.pauses.total)
     }
 
-    /// No later than this, a quorum last heard the incarnation that lapsed last.
+    /// When the datagram left on which this node's last lost lease rested.
     pub const fn last_leased_at(&self) -> Instant {
         self.pauses.leased_at
     }
@@ -94,13 +92,14 @@ impl Protocol {
             .is_some_and(|peer| peer.goodbye && peer.reported.eligibility == self.bodies.empty_eligibility)
     }
 
-    /// Does this node exchange heartbeats with a later incarnation of the peer? After a lost quorum it is enough to hear that.
+    /// Whether this node exchanges heartbeats with an incarnation of the peer after `epoch`. Just after a lost quorum,
+    /// hearing the peer is enough.
     pub fn is_back(&self, now: Instant, name: &NodeName, epoch: u64) -> bool {
         self.present_epoch(name) > epoch
             && self.does_hear(now, name, &self.me).is_some_and(|hears| hears || self.is_unsure(now))
     }
 
-    /// Reachable peers that have gone on from this view to one without this node's incarnation in it.
+    /// The reachable peers that have moved from `view` to a later view without this node's incarnation.
     pub fn gone_on_from<'a>(&'a self, now: Instant, view: &'a View) -> impl Iterator<Item = &'a NodeName> {
         let epoch = view.members().get(&self.me).map_or(0, |member| member.epoch);
         let has_gone_on = move |peer: &Peer| {
@@ -110,16 +109,21 @@ impl Protocol {
         self.peers.iter().filter(move |(_, peer)| has_gone_on(peer)).map(|(name, _)| name)
     }
 
-    /// Has this node been without a quorum until a moment ago?
+    /// Whether this node has lacked a quorum until a moment ago. Silent peers may then be victims of the same fault.
     pub fn is_unsure(&self, now: Instant) -> bool {
         now < self.pauses.unsure_until
     }
 
-    /// Comes before the events of a step. The longer a quorum was overdue, the longer its last members may take to return.
+    /// Extends `unsure_until` while a quorum is overdue: the longer it is, the longer its last members may take to return. Call this
+    /// before the events of a step.
     pub(super) fn notice_overdue_quorum(&mut self, now: Instant) {
-        let Some(view) = self.accepted().filter(|_| !self.pauses.patience.is_zero()) else { return };
+        if self.pauses.patience.is_zero() {
+            return;
+        }
+        let Some(view) = self.accepted() else { return };
         let Timing { retry, settle, .. } = self.timing;
-        let due = |peer: &Peer| peer.contact.heard_at.map_or(Instant::ZERO, |at| at + self.late_of(peer) + retry * 2);
+        let due =
+            |peer: &Peer| peer.contact.heard_at.map_or(Instant::ZERO, |at| at + self.late_after(peer) + retry * 2);
         let overdue = now.since(self.majority_until(view.configuration(), due));
         if !overdue.is_zero() {
             let wait = retry * 3 + overdue.min(settle) * 4;
@@ -127,29 +131,34 @@ impl Protocol {
         }
     }
 
-    /// After a pause, the datagrams in the socket tell an old story, until a quorum answers a new one.
-    pub(super) fn may_know_old_news(&mut self, now: Instant) -> bool {
-        let Some(view) = self.accepted().filter(|_| self.is_unsure(now)) else { return false };
+    /// Whether the peers' reports may be stale. After a pause, old datagrams wait in the socket, so a quorum must first echo a new one.
+    pub(super) fn may_have_stale_reports(&mut self, now: Instant) -> bool {
+        if !self.is_unsure(now) {
+            return false;
+        }
+        let Some(view) = self.accepted() else { return false };
         let is_old = self.majority_until(view.configuration(), |peer| peer.echo_until.unwrap_or_default()) <= now;
         // Proposals that wait for silent members are due then, too.
         self.wake(self.pauses.unsure_until);
         is_old
     }
 
-    /// Should this node ask a silent peer out of turn?
-    pub(super) fn searches(&self, now: Instant, peer: &Peer) -> bool {
-        self.is_unsure(now) && self.peers.len() <= SEARCHED && !peer.goodbye && now < peer.serving_at + SEARCH
+    /// Should this node ask a silent peer between regular heartbeats?
+    pub(super) fn searches_for(&self, now: Instant, peer: &Peer) -> bool {
+        self.is_unsure(now) && self.peers.len() <= MAX_SEARCHED_PEERS && !peer.goodbye && now < peer.serving_at + SEARCH
     }
 
-    /// A peer is heard again. If it was steady before and has only paused, its next incarnation need not prove that again.
-    pub(super) fn welcome(&mut self, now: Instant, name: &NodeName) {
-        let (patience, join) = (self.pauses.patience, self.timing.join);
+    /// Handles the return of a peer. If it was steady before and has only paused, its next incarnation need not prove that again.
+    pub(super) fn handle_peer_return(&mut self, now: Instant, name: &NodeName) {
+        let patience = self.pauses.patience;
+        let join = self.timing.join;
         if patience.is_zero() || self.has_stopped(name) {
             return;
         }
         let is_unsure = self.is_unsure(now);
         let Some(peer) = self.peers.get_mut(name) else { return };
-        let Some((since, last)) = peer.contact.steady_since.zip(peer.contact.heard_at) else { return };
+        let Some(since) = peer.contact.steady_since else { return };
+        let Some(last) = peer.contact.heard_at else { return };
         if last >= since + join && (is_unsure || now <= last + patience) {
             peer.trusted = Some((peer.epoch, now + join));
         }
@@ -158,7 +167,7 @@ impl Protocol {
         }
     }
 
-    /// A peer's echo has arrived.
+    /// Handles a peer's echo. If it completes a quorum after a long gap, the gap is recorded as a pause.
     pub(super) fn note_confirmation(&mut self, now: Instant) {
         let Some(view) = self.accepted() else { return };
         let sent = self.majority_until(view.configuration(), |peer| peer.echoed_at);
@@ -170,24 +179,25 @@ impl Protocol {
         self.pauses.confirmed = has_lease.then_some((sent, now));
         let stall = std::mem::take(&mut self.pauses.stall);
         let Some((sent, arrived)) = before else { return };
-        let (age, gap) = (now.since(sent), now.since(arrived));
+        let age = now.since(sent);
+        let gap = now.since(arrived);
         let is_new = self.pauses.last.is_none_or(|last| sent >= last.ended);
         if is_new && age >= self.asked_lease().min(self.timing.lease) + self.needed_round_trip(now) {
             // A stall began before the deadline that it missed, and after the last echo.
             let is_own = stall > (gap / 3).min(gap.saturating_sub(self.multicast_interval()) / 2);
             self.add_pause(Pause { ended: now, length: if is_own { (gap + stall) / 2 } else { gap }, is_own });
         }
-        self.note_age(now, age);
+        self.note_confirmation_age(now, age);
     }
 
-    /// This node has won a tie. It reaches the git server, so the silence of its peer is no fault of the whole network.
+    /// Stops waiting for a silent peer after this node has won a tie. The node reaches the git server, so the network works.
     pub(super) fn trust_silence(&mut self) {
         self.pauses.unsure_until = Instant::ZERO;
         self.forget_confirmation();
         self.tell_all();
     }
 
-    /// The next gap between two confirmations is planned.
+    /// Keeps the next gap between two confirmations from counting as a pause, because it is planned.
     pub(super) const fn forget_confirmation(&mut self) {
         self.pauses.confirmed = None;
     }
@@ -200,24 +210,28 @@ impl Protocol {
         }
     }
 
-    /// A peer calls this node gone while its acknowledgement still counts here. So this host's clock has stopped for a while, and no
-    /// acknowledgement is as young as it seems.
+    /// Ends the lease after this host's clock has stopped for a while, which makes acknowledgements seem younger than they are. The sign
+    /// is a peer that declares this node gone while its acknowledgement still counts here.
     pub(super) fn wake_from_freeze(&mut self, now: Instant) {
-        self.peers.values_mut().for_each(|peer| (peer.ack_until, peer.echo_until) = (None, None));
-        self.pace.shorten(Duration::ZERO);
+        for peer in self.peers.values_mut() {
+            peer.ack_until = None;
+            peer.echo_until = None;
+        }
+        self.sent_log.shorten(Duration::ZERO);
         if self.lease.is_some() {
-            (self.lease, self.lapses_at) = (self.lease.min(Some(now)), now);
+            self.lease = self.lease.min(Some(now));
+            self.lapses_at = now;
             self.add_pause(Pause { ended: now, length: Duration::ZERO, is_own: true });
             self.forget_confirmation();
             self.wake(now);
         }
     }
 
-    /// A peer missed this node for so long. That is news if the clock of this host stopped.
+    /// Takes the length of the last pause from a peer's report, if this host could not measure it because its clock stopped.
     pub fn was_missed_for(&mut self, now: Instant, length: Duration) {
         if let Some(last) = self.pauses.last.filter(|last| last.length.is_zero() && !length.is_zero()) {
             self.add_pause(Pause { length, ..last });
-            self.note_age(now, length + self.multicast_interval());
+            self.note_confirmation_age(now, length + self.multicast_interval());
         }
     }
 }

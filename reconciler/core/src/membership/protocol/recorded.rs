@@ -1,10 +1,7 @@
-//! Recorded voters: the status branch names the latest ones, whichever nodes and disks are left.
+//! Keeps a node from reviving an outdated cluster, using the voters that the status branch records.
 //!
-//! In: the voters that the agent read there. Out: whether these may run where this node does not hear them. Not here: the
-//! branch (`agent`), the file in it (`status`).
-//!
-//! After a person has formed the cluster from the nodes that were left, the others remember voters that no longer count,
-//! and an empty disk remembers none. Behind a cut they would go on by the old voters, or found a second cluster.
+//! After an operator has formed the cluster from the nodes that were left, the others remember voters that no longer count,
+//! and an empty disk remembers none. Behind a partition they would continue with the old voters, or form a second cluster.
 //!
 //! Recorded voters only ever keep a node from reviving a cluster, never from joining one that runs, and a node with a lease
 //! forgets them. So wrong ones cost a running cluster nothing.
@@ -14,14 +11,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Protocol;
-use super::crossed::Tag;
-use super::pace::named;
+use super::tag::{Tag, tag_of};
 use crate::membership::rule::Rule;
 use crate::membership::view::Configuration;
 use crate::name::NodeName;
 use crate::time::Instant;
 
-/// How long the first view waits for them. With an empty disk, it waits until the agent has read them, or failed to.
+/// How long the first view waits for the recorded voters. With an empty disk, it waits until the agent has read them, or failed to.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The voters according to the status branch.
@@ -43,12 +39,12 @@ pub(super) struct RecordedVoters {
 }
 
 impl Protocol {
-    /// The agent reads the status branch, or has done so.
+    /// Sets what the agent has read from the status branch.
     pub fn set_recorded(&mut self, recorded: Recorded) {
         self.recorded.is_awaited = recorded == Recorded::Awaited;
         if let Recorded::Voters(voters) = recorded {
-            self.recorded.voters = voters.filter(|it| it.is_sound() && self.lease.is_none());
-            // The others take this node in once it hears a majority of them.
+            self.recorded.voters = voters.filter(|voters| voters.is_sound() && self.lease.is_none());
+            // The recorded voters admit this node once it hears a majority of them.
             self.track_peers();
         }
     }
@@ -61,7 +57,7 @@ impl Protocol {
     }
 
     /// Is a node without a lease still reading the recorded voters?
-    pub(super) const fn awaits_record(&self) -> bool {
+    pub(super) const fn is_reading_recorded(&self) -> bool {
         self.recorded.is_awaited && self.lease.is_none()
     }
 
@@ -70,24 +66,29 @@ impl Protocol {
         self.incarnation.boot + PATIENCE
     }
 
-    /// Later voters on the status branch that keep this node from going on by its own, or from founding a cluster.
+    /// Later voters on the status branch that keep this node from continuing with its own, or from forming a cluster.
     pub fn superseded_by(&self, now: Instant) -> Option<&Configuration> {
         let is_superseded = match &self.disk.configuration {
             Some(disk) => self.is_superseded(now, disk),
             None => self.is_run_elsewhere(now),
         };
-        self.recorded.voters.as_ref().filter(|_| is_superseded)
+        if is_superseded { self.recorded.voters.as_ref() } else { None }
     }
 
-    /// The voters that this node reports to have on disk. While others supersede these, it names the others, so that no peer
-    /// counts on its vote for a view by earlier ones.
+    /// The tag of the voters that this node reports to have on disk. If the recorded voters supersede its own, it
+    /// reports the recorded ones, so that no peer counts on its vote for an outdated view.
     pub(super) fn reported_disk(&self, now: Instant) -> Option<Tag> {
-        let later = self.superseded_by(now).filter(|_| self.disk.configuration.is_some());
-        later.map(named).or(self.disk.stored_tag).or(self.on_its_way())
+        if self.disk.configuration.is_some()
+            && let Some(later) = self.superseded_by(now)
+        {
+            return Some(tag_of(later));
+        }
+        self.disk.stored_tag.or(self.provisional_tag())
     }
 
-    /// May later voters than these run? They may unless peers have a lease by older voters. Empty disks of recorded voters prove
-    /// nothing: a single node could bring them back, or they had successors that the branch does not name yet.
+    /// Whether the status branch records later voters than `configuration` that may still run. Only a peer with a lease
+    /// under earlier voters disproves that. Empty disks of recorded voters prove nothing: a single node could bring
+    /// them back, or they had successors that the branch does not name yet.
     pub(super) fn is_superseded(&self, now: Instant, configuration: &Configuration) -> bool {
         let recorded = self.recorded.voters.as_ref().filter(|voters| voters.number > configuration.number);
         let Some(recorded) = recorded else { return false };
@@ -95,19 +96,24 @@ impl Protocol {
         self.keeps(Rule::RecordedVotersGoOn) && !disks.any(|(number, _)| number < recorded.number)
     }
 
-    /// May the recorded voters run where this node does not hear them? Then its empty disk learns no others, and founds no cluster.
+    /// Whether the recorded voters may run where this node does not hear them. A node with an empty disk then adopts no
+    /// other voters, and forms no cluster.
     pub(super) fn is_run_elsewhere(&self, now: Instant) -> bool {
-        let is_run = self.recorded.voters.as_ref().is_some_and(|it| !it.majority(|name| self.answers(now, name)));
+        let is_run = self
+            .recorded
+            .voters
+            .as_ref()
+            .is_some_and(|voters| !voters.majority(|name| self.has_fresh_report(now, name)));
         is_run && self.disks_with_a_lease(now).next().is_none() && self.keeps(Rule::RecordedVotersGoOn)
     }
 
     fn disks_with_a_lease(&self, now: Instant) -> impl Iterator<Item = Tag> {
-        let leased = self.peers.iter().filter(move |(name, peer)| peer.is_leased() && self.answers(now, name));
+        let leased = self.peers.iter().filter(move |(name, peer)| peer.is_leased() && self.has_fresh_report(now, name));
         leased.filter_map(|(_, peer)| peer.reported.disk)
     }
 
     /// Whether the node's last report describes its present disk. A late datagram does not, nor the goodbye of a dead daemon.
-    fn answers(&self, now: Instant, name: &NodeName) -> bool {
-        self.is_there(now, name) && self.peers.get(name).is_none_or(|peer| peer.echo_until > Some(now))
+    fn has_fresh_report(&self, now: Instant, name: &NodeName) -> bool {
+        self.is_present(now, name) && self.peers.get(name).is_none_or(|peer| peer.echo_until > Some(now))
     }
 }

@@ -1,13 +1,11 @@
-//! The protocol's part in ending a split brain after `rendezvip form`: it tells whether a heartbeat comes from a second cluster, replies
-//! to removed nodes, and adopts the other cluster's voters. `second_cluster` decides when a node does that.
-//!
-//! In: heartbeats. Out: evidence, replies, voters to write. Not here: stopping and announcing VIPs (`engine`).
+//! Ends a split brain after `rendezvip form`. This file recognises the heartbeats of a second cluster, replies to removed nodes, and
+//! adopts the other cluster's voters. `second_cluster` decides when the evidence is sufficient.
 //!
 //! In one cluster, a node that an established view leaves out has no lease. So a lease outside that view, by other voters, belongs to a
 //! second cluster. Both sides order their voters in the same way, and only the side with the earlier ones stops.
 
-use super::pace::named;
 use super::second_cluster::{Evidence, Outcome};
+use super::tag::tag_of;
 use super::{Outgoing, Protocol};
 use crate::membership::heartbeat::{Flags, Heartbeat, PeerReport, Says};
 use crate::membership::rule::Rule;
@@ -45,7 +43,8 @@ impl Protocol {
         if self.own_view().is_some_and(|view| view.has(from, epoch)) {
             return if self.is_settled() { Evidence::Harmless } else { Evidence::Unclear };
         }
-        let (Some(own), Some(theirs)) = (self.disk.tag, heartbeat.disk) else { return Evidence::Unclear };
+        let Some(own) = self.disk.tag else { return Evidence::Unclear };
+        let Some(theirs) = heartbeat.disk else { return Evidence::Unclear };
         if own == theirs {
             return Evidence::Unclear;
         }
@@ -54,9 +53,9 @@ impl Protocol {
             return Evidence::Unclear;
         };
         let echo = if report.epoch == self.epoch() { report.counter } else { 0 };
-        let voters = heartbeat.configuration.as_ref().filter(|voters| voters.is_sound() && named(voters) == theirs);
+        let voters = heartbeat.configuration.as_ref().filter(|voters| voters.is_sound() && tag_of(voters) == theirs);
         if self.lease.is_some() {
-            let later = voters.filter(|_| theirs > own);
+            let later = if theirs > own { voters } else { None };
             return if self.is_established(now) { Evidence::SecondLease { later, echo } } else { Evidence::Unclear };
         }
         match voters {
@@ -91,7 +90,7 @@ impl Protocol {
         heartbeat: &Heartbeat,
     ) -> bool {
         let evidence = self.evidence(now, from, epoch, heartbeat);
-        let Some(voters) = self.second_cluster.observe(now, from, epoch, evidence, self.pace.counter) else {
+        let Some(voters) = self.second_cluster.observe(now, from, epoch, evidence, self.sent_log.last_counter()) else {
             return matches!(evidence, Evidence::SecondLease { .. });
         };
         self.disk.write(voters.clone());
@@ -117,7 +116,8 @@ impl Protocol {
     /// Plans a reply to a node whose heartbeats do not count, if it runs a second cluster or could revive one. Without the reply, a
     /// removed node would never learn of this cluster.
     pub(super) fn note_stranger(&mut self, from: &NodeName, epoch: u64, counter: u64, heartbeat: &Heartbeat) {
-        let (Some(own), Some(theirs)) = (self.disk.stored_tag, heartbeat.disk) else { return };
+        let Some(own) = self.disk.stored_tag else { return };
+        let Some(theirs) = heartbeat.disk else { return };
         if own == theirs || self.lease.is_none() || !heartbeat.flags.contains(Flags::ANSWER_ME) {
             return;
         }
@@ -145,7 +145,7 @@ impl Protocol {
             peers: vec![PeerReport { name: from.clone(), epoch, counter, says: Says::empty() }],
             ..Heartbeat::default()
         };
-        Outgoing { to: from, epoch: self.epoch(), counter: self.count(now), heartbeat }
+        Outgoing { to: from, epoch: self.epoch(), counter: self.next_counter(now), heartbeat }
     }
 
     /// Whether this node has just got its lease beside a second cluster. One of the two is about to stop.

@@ -1,6 +1,5 @@
 //! Watches nodes that seem to run a second cluster, as after a mistaken `rendezvip form`, and decides when this node yields to them.
-//!
-//! In: the [`Evidence`] of each heartbeat. Out: the [`Outcome`]. Not here: reading heartbeats (`reunion`).
+//! `reunion` extracts the [`Evidence`] from heartbeats.
 //!
 //! One heartbeat is no proof: it may be late or replayed, or its sender may just have woken from a pause.
 
@@ -24,7 +23,7 @@ pub(super) enum Evidence<'h> {
     Harmless,
     /// The heartbeat proves nothing.
     Unclear,
-    /// The sender reports a lease by other voters, outside this node's established view.
+    /// The sender reports a lease under other voters, outside this node's established view.
     SecondLease {
         /// The sender's voters, if they are the later ones and the heartbeat contains them.
         later: Option<&'h Configuration>,
@@ -108,7 +107,7 @@ impl SecondCluster {
         (!self.sightings.is_empty()).then_some(self.heard_at)
     }
 
-    /// This node has got a lease, and serves no VIP by it yet.
+    /// Starts the [`START_DELAY`], because this node has just got a lease.
     pub fn note_new_lease(&mut self, now: Instant) {
         self.delays_until = now + START_DELAY;
     }
@@ -118,7 +117,7 @@ impl SecondCluster {
         now < self.delays_until
     }
 
-    /// The last outcome, once.
+    /// Returns the last outcome, and forgets it.
     pub const fn take_outcome(&mut self) -> Option<Outcome> {
         self.outcome.take()
     }
@@ -128,7 +127,7 @@ impl SecondCluster {
         self.yielded_to.as_ref()
     }
 
-    /// This node has accepted a view, or an operator has formed the cluster here.
+    /// Forgets to whom this node yielded, because it has accepted a view or an operator has formed the cluster here.
     pub fn end_yield(&mut self) {
         self.yielded_to = None;
     }

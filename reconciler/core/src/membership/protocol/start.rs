@@ -1,6 +1,7 @@
-//! Knowledge about the accepted view: established, clean, settled, and which VIPs may start in it.
+//! Decides which VIPs may start in the accepted view.
 //!
-//! In: reports of peers. Out: [`Start`]. Not here: accepting (`accept`), VIPs (`engine`).
+//! A view is *established* once a majority has accepted it. A member is *clean* once it has stopped all VIPs that it does not own in
+//! the view. The view is *settled* once all members are clean.
 
 use std::sync::Arc;
 
@@ -15,16 +16,16 @@ use crate::time::Instant;
 /// The VIPs that may start in the accepted view.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
-    /// None yet.
+    /// No VIP may start yet.
     Nothing,
-    /// All that this node owns: every member is clean, so no other node serves them.
+    /// All VIPs of this node may start: every member is clean, so no other node serves them.
     All,
-    /// Those whose owner in this earlier settled view is nobody, is out, or is clean.
+    /// A VIP may start if it had no owner in this earlier settled view, or if that owner is excluded or clean.
     After(Arc<View>),
 }
 
 impl Protocol {
-    /// Has a majority accepted the view, by answers to questions of the last L?
+    /// Whether a majority has accepted the view, according to replies to datagrams of the last lease duration.
     pub fn is_established(&self, now: Instant) -> bool {
         self.is_accepted_by(|peer| {
             peer.echo_until.is_some_and(|until| now < until) || !self.keeps(Rule::EvidenceIsFresh)
@@ -34,10 +35,12 @@ impl Protocol {
     /// Do this node and the members that satisfy `holds` make up a majority that has accepted the view?
     fn is_accepted_by(&self, holds: impl Fn(&Peer) -> bool) -> bool {
         let Some(view) = self.own_view() else { return false };
-        let accepts =
-            |name: &NodeName, peer: &Peer| view.has(name, peer.epoch) && peer.reported.accepted == Some(view.id());
         self.majority(view.configuration(), |name| {
-            *name == self.me || self.peers.get(name).is_some_and(|peer| accepts(name, peer) && holds(peer))
+            if *name == self.me {
+                return true;
+            }
+            let Some(peer) = self.peers.get(name) else { return false };
+            view.has(name, peer.epoch) && peer.reported.accepted == Some(view.id()) && holds(peer)
         })
     }
 
@@ -46,7 +49,7 @@ impl Protocol {
         self.accepted().is_some_and(|view| self.current.clean == Some(view.id()))
     }
 
-    /// The view is established, and this node has stopped all VIPs that it does not own in it.
+    /// Records that this node has stopped all VIPs that it does not own in the established view.
     pub fn mark_clean(&mut self) {
         let Some(view) = &self.current.view else { return };
         if self.current.clean == Some(view.id()) {
@@ -70,7 +73,7 @@ impl Protocol {
         self.current.known_clean.contains(name)
     }
 
-    pub(super) fn hear_of_clean(&mut self, now: Instant, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) {
+    pub(super) fn handle_clean_reports(&mut self, now: Instant, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) {
         let Some(view) = &self.current.view else { return };
         let is_news =
             heartbeat.clean == Some(view.id()) && view.has(from, epoch) && !self.current.known_clean.contains(from);
@@ -81,7 +84,7 @@ impl Protocol {
             let lacks_it = |peer: &Peer| {
                 peer.reported.accepted == Some(view.id())
                     && !peer.says_heard(from, epoch)
-                    && !self.is_reached(now, peer)
+                    && !self.is_served_by_multicast(now, peer)
             };
             let others = self.peers.iter().filter(|(name, peer)| *name != from && lacks_it(peer));
             for name in others.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
@@ -96,7 +99,7 @@ impl Protocol {
     }
 
     /// Applies earlier reports of peers on the view that this node has just accepted.
-    pub(super) fn hear_of_clean_again(&mut self) {
+    pub(super) fn replay_clean_reports(&mut self) {
         let Some(view) = &self.current.view else { return };
         for (name, peer) in &self.peers {
             if peer.reported.clean == Some(view.id()) && view.has(name, peer.epoch) {
@@ -134,7 +137,7 @@ impl Protocol {
         {
             return Start::Nothing;
         }
-        let came = |peer: &Peer| peer.reported.before == Some(before.id()) || !self.keeps(Rule::StraightAfter);
-        if self.is_accepted_by(came) { Start::After(before.clone()) } else { Start::Nothing }
+        let came_directly = |peer: &Peer| peer.reported.before == Some(before.id()) || !self.keeps(Rule::StraightAfter);
+        if self.is_accepted_by(came_directly) { Start::After(before.clone()) } else { Start::Nothing }
     }
 }

@@ -1,16 +1,12 @@
-//! The parts of the protocol's state, each with what keeps it consistent.
-//!
-//! In: events of the protocol. Out: values. Not here: decisions (the other files of this module).
+//! Groups the fields of the protocol's state by what changes together. The other files of this module take the decisions.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 
-use super::bursts::Burst;
-use super::crossed::Tag;
-use super::pace::named;
+use super::tag::{Tag, tag_of};
 use super::{Forming, OnDisk};
 use crate::digest::Digest;
 use crate::membership::heartbeat::Heartbeat;
@@ -36,20 +32,22 @@ pub(super) struct Incarnation {
     pub lapses: u64,
     /// Has this node had a lease since it booted?
     pub had_lease: bool,
-    /// Until then this node leaves its name to another machine that uses it, and for how long it did so last.
+    /// Until this time, the node leaves its name to another machine that uses it.
     pub yields_until: Instant,
+    /// The length of the last such wait for the name. It doubles each time.
     pub yields_for: Duration,
 }
 
 /// The state on disk, and the state that is to be there.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Disk {
-    /// The content for certain. Only this is reported to peers.
+    /// The content that the disk has confirmed. Only this is reported to peers.
     pub stored: OnDisk,
-    /// The voters that are there or on their way.
+    /// The voters that are on disk or being written.
     pub configuration: Option<Configuration>,
     /// The longest lease in use, as far as it is known.
     pub longest: Duration,
+    /// A write still has to be requested.
     pub changed: bool,
     /// Tag of `configuration`.
     pub tag: Option<Tag>,
@@ -59,25 +57,30 @@ pub(super) struct Disk {
 
 impl Disk {
     pub fn new(stored: OnDisk) -> Self {
-        let (configuration, tag) = (stored.configuration.clone(), stored.configuration.as_ref().map(named));
+        let configuration = stored.configuration.clone();
+        let tag = stored.configuration.as_ref().map(tag_of);
         Self { configuration, longest: stored.longest, stored, changed: true, tag, stored_tag: tag }
     }
 
     pub fn write(&mut self, configuration: Configuration) {
-        self.tag = Some(named(&configuration));
+        self.tag = Some(tag_of(&configuration));
         self.configuration = Some(configuration);
         self.changed = true;
     }
 
+    /// The state to write, if it changed since the last call.
     pub fn take(&mut self, epoch: u64) -> Option<OnDisk> {
-        let changed = std::mem::take(&mut self.changed);
-        changed.then(|| OnDisk { epoch, configuration: self.configuration.clone(), longest: self.longest })
+        if !self.changed {
+            return None;
+        }
+        self.changed = false;
+        Some(OnDisk { epoch, configuration: self.configuration.clone(), longest: self.longest })
     }
 
-    /// True if peers have to learn the new content.
+    /// Records a completed write. Returns whether peers have to learn the new content.
     pub fn confirm(&mut self, stored: OnDisk) -> bool {
-        let news = (&stored.configuration, stored.longest) != (&self.stored.configuration, self.stored.longest);
-        self.stored_tag = stored.configuration.as_ref().map(named);
+        let news = stored.configuration != self.stored.configuration || stored.longest != self.stored.longest;
+        self.stored_tag = stored.configuration.as_ref().map(tag_of);
         self.stored = stored;
         news
     }
@@ -86,8 +89,9 @@ impl Disk {
 /// Loaded generations, and which of them are in force.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Loaded {
-    /// Newest first.
+    /// The loaded generations, newest first.
     pub order: Vec<Digest>,
+    /// The nodes that each generation declares.
     pub declared: BTreeMap<Digest, Arc<BTreeSet<NodeName>>>,
     pub generations: BTreeMap<Digest, Arc<Generation>>,
     /// See [`Protocol::last_in_force`](super::Protocol::last_in_force).
@@ -187,7 +191,7 @@ pub(super) struct OwnEligibility {
     pub digest: Digest,
     pub changed_at: Instant,
     pub draining: bool,
-    /// It is eligible for nothing any more because it drains.
+    /// The drain has taken effect, so the node reports that it can serve nothing.
     pub gives_away: bool,
     pub leaving: bool,
     pub goodbye: bool,
@@ -227,66 +231,6 @@ pub(super) struct Waits {
     pub lacking_since: Option<Instant>,
 }
 
-/// The datagrams that were sent, and when to send next.
-#[derive(Debug, Clone, Default, Serialize)]
-pub(super) struct Pace {
-    pub counter: u64,
-    /// Counters of recent datagrams, when each was sent, and for how long an answer counts.
-    sent: VecDeque<(u64, Instant, Duration)>,
-    pub beat_at: Instant,
-    pub group: GroupPace,
-    /// All peers reply in bursts.
-    pub knows_bursts: bool,
-    pub due: Instant,
-    /// Until then no peer is late, and the lease is not at risk. It follows from the other state.
-    #[serde(skip)]
-    pub calm_until: Instant,
-}
-
-/// When to send to all nodes at once.
-#[derive(Debug, Clone, Default, Serialize)]
-pub(super) struct GroupPace {
-    /// Multicast replaces at least two pairs.
-    pub is_used: bool,
-    /// When the next datagram is due; never in a small cluster.
-    pub due: Instant,
-    /// When this node last had a reason to expect that they arrive, and how many it has sent in vain since.
-    pub tried_since: Instant,
-    pub tries: u32,
-    pub burst: Burst,
-}
-
-impl Pace {
-    pub fn new(now: Instant) -> Self {
-        let group = GroupPace { due: Instant::NEVER, ..GroupPace::default() };
-        Self { beat_at: now, group, due: now, ..Self::default() }
-    }
-
-    /// The counter of a datagram that is sent now. Its acknowledgement counts from now on.
-    pub fn count(&mut self, now: Instant, lease: Duration) -> u64 {
-        self.counter += 1;
-        self.sent.push_back((self.counter, now, lease));
-        while self.sent.front().is_some_and(|(_, at, lease)| now > *at + *lease) {
-            self.sent.pop_front();
-        }
-        self.counter
-    }
-
-    /// When the datagram was sent, and for how long an answer counts.
-    pub fn sent_at(&self, counter: u64) -> Option<(Instant, Duration)> {
-        let place = self.sent.binary_search_by_key(&counter, |(counter, ..)| *counter).ok()?;
-        let (_, at, lease) = self.sent[place];
-        Some((at, lease))
-    }
-
-    /// Answers to earlier datagrams count for this lease at most.
-    pub fn shorten(&mut self, most: Duration) {
-        for (_, _, lease) in &mut self.sent {
-            *lease = most.min(*lease);
-        }
-    }
-}
-
 /// Whether this node is without a view, and may serve VIPs of `available` pools.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Alone {
@@ -294,9 +238,9 @@ pub(super) struct Alone {
     pub may_serve: bool,
     /// When this node last had a lease, or heard a node with one.
     pub company_at: Instant,
-    /// When its last stall ended that outlasted a lease.
+    /// The end of this node's last stall that was longer than a lease.
     pub stalled_at: Instant,
-    /// Was there such a time since boot?
+    /// Whether this node has had a lease, or heard a node with one, since it booted.
     pub had_company: bool,
     pub is_alone: bool,
     /// Since when `is_alone` has its value.

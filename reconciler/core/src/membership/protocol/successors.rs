@@ -1,12 +1,7 @@
-//! A commit that replaces all possible owners of a pool takes effect once a new one can own it. Until then the pool
-//! stays where it is.
-//!
-//! In: the generation in force and the next one, eligibilities of members, reports of new nodes. Out: pools that have
-//! no successor yet, and whether the new nodes are successors. Not here: proposing a view with them (`propose`), who
-//! owns which VIP (`placement`).
+//! Delays a commit that replaces all possible owners of a pool until a new node, a *successor*, can own the pool. Until then the VIPs stay
+//! where they are.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -17,12 +12,22 @@ use crate::manifest::desired::Pool;
 use crate::membership::view::{Configuration, Member, View};
 use crate::name::{NodeName, PoolName};
 use crate::placement::generation::Generation;
+use crate::placement::node_eligibility::NodeEligibility;
 use crate::placement::{eligibility, is_able};
 use crate::time::Instant;
 use crate::vip::Vip;
 
-/// How long a commit without them waits for nodes that could own a pool until a moment ago.
-const BLINK: Duration = Duration::from_secs(60);
+/// How long a pool still counts as owned after its last possible owner has failed.
+const OWNER_GRACE: Duration = Duration::from_secs(60);
+
+/// A change from the generation in force to one that declares other nodes.
+struct Transition<'a> {
+    view: &'a View,
+    /// The members of the next view.
+    members: &'a BTreeMap<NodeName, Member>,
+    in_force: &'a Generation,
+    next: &'a Generation,
+}
 
 impl Protocol {
     /// For a generation that declares other nodes: the pools that had a possible owner until now, and that no
@@ -34,69 +39,115 @@ impl Protocol {
         members: &BTreeMap<NodeName, Member>,
         generation: &Digest,
     ) -> BTreeMap<&PoolName, Vec<&NodeName>> {
-        let both = self.loaded.generations.get(generation).zip(self.loaded.generations.get(&view.body().generation));
-        let changes = |(next, in_force): &(&Arc<Generation>, &Arc<Generation>)| {
-            !next.desired.nodes.keys().eq(in_force.desired.nodes.keys())
-        };
-        let Some((next, in_force)) = both.filter(changes) else { return BTreeMap::new() };
-        let stays = |name: &&NodeName| view.configuration().next.as_ref().is_none_or(|next| next.contains(*name));
+        let mut missing = BTreeMap::new();
+        let Some(next) = self.loaded.generations.get(generation) else { return missing };
+        let Some(in_force) = self.loaded.generations.get(&view.body().generation) else { return missing };
+        if next.desired.nodes.keys().eq(in_force.desired.nodes.keys()) {
+            return missing;
+        }
+        let transition = Transition { view, members, in_force, next };
+        let all_subnets = members.keys().flat_map(|node| self.subnets_of(members, node)).collect();
+        for (name, pool) in &next.desired.pools {
+            if self.has_successors(&transition, name, pool, &all_subnets) || !self.loses_owner(now, &transition, pool) {
+                continue;
+            }
+            let carriers: Vec<&NodeName> = next.carriers(pool).collect();
+            if !carriers.is_empty() {
+                missing.insert(name, carriers);
+            }
+        }
+        missing
+    }
+
+    /// Whether the members that remain voters can take over a pool of the next generation. `all_subnets` are those of all members.
+    fn has_successors(
+        &self,
+        transition: &Transition<'_>,
+        name: &PoolName,
+        pool: &Pool,
+        all_subnets: &BTreeSet<&IpNet>,
+    ) -> bool {
+        let Transition { view, members, in_force, next } = *transition;
+        let mut successors = Vec::new();
+        for node in members.keys() {
+            let stays = view.configuration().next.as_ref().is_none_or(|voters| voters.contains(node));
+            if !stays || !self.is_able(members, next, name, node) {
+                continue;
+            }
+            if self.subnets_of(members, node) == *all_subnets {
+                return true;
+            }
+            successors.push(node);
+        }
+        if successors.is_empty() {
+            return false;
+        }
+        // A node without the link of one interface can take only some VIPs. Each VIP that can be served now needs a successor.
+        pool.addresses.iter().all(|vip| {
+            successors.iter().any(|node| self.can_serve(members, next, node, *vip))
+                || !members.keys().any(|node| self.can_serve(members, in_force, node, *vip))
+        })
+    }
+
+    /// Whether the transition takes a possible owner from VIPs of `pool` that are in service. They may be in other pools so far.
+    fn loses_owner(&self, now: Instant, transition: &Transition<'_>, pool: &Pool) -> bool {
+        let Transition { in_force, next, .. } = *transition;
+        let old_pools: BTreeSet<&PoolName> =
+            pool.addresses.iter().filter_map(|vip| in_force.ranking.declaring(*vip)).collect();
+        old_pools.into_iter().any(|old| {
+            let loses_carrier =
+                in_force.carriers(&in_force.desired.pools[old]).any(|node| !next.has_carrier(pool, node));
+            loses_carrier && self.is_in_service(now, transition, old, pool)
+        })
+    }
+
+    /// Whether the pool `old`, whose VIPs go to the pool `new`, has a possible owner or should get one back.
+    fn is_in_service(&self, now: Instant, transition: &Transition<'_>, old: &PoolName, new: &Pool) -> bool {
+        let Transition { view, members, in_force, next } = *transition;
         // A node that has just lost its cable should find its VIPs again. Nobody knows the owners before a restart.
-        let was_owned =
-            |pool: &PoolName| now < self.loaded.owned_at.get(pool).copied().unwrap_or(self.incarnation.boot) + BLINK;
+        let owned_at = self.loaded.owned_at.get(old).copied();
+        if now < owned_at.unwrap_or(self.incarnation.boot) + OWNER_GRACE {
+            return true;
+        }
+        if self.has_able_member(members, in_force, old) || self.has_able_member(view.members(), in_force, old) {
+            return true;
+        }
         // If a commit replaces all possible owners, they may be away for longer, for example drained by hand.
-        let is_there = |name: &NodeName| members.contains_key(name);
-        let is_replaced = |old: &PoolName, new: &Pool| {
-            self.loaded.owned_at.contains_key(old)
-                && in_force.carriers(&in_force.desired.pools[old]).any(is_there)
-                && !next.carriers(new).any(is_there)
-        };
-        let has = |pool: &PoolName| {
-            [members, view.members()].iter().any(|it| it.keys().any(|name| self.is_able(it, in_force, pool, name)))
-        };
-        // A change that takes no possible owner away need not wait. The pool may have had other names.
-        let has_owner = |pool: &Pool| {
-            let loses_one = |name: &PoolName| {
-                in_force.carriers(&in_force.desired.pools[name]).any(|name| !next.has_carrier(pool, name))
-            };
-            let mut last = None;
-            let names = pool.addresses.iter().filter_map(|vip| in_force.ranking.declaring(*vip));
-            let mut names = names.filter(|name| last.replace(*name) != Some(*name));
-            names.any(|name| loses_one(name) && (was_owned(name) || has(name) || is_replaced(name, pool)))
-        };
-        let report =
-            |name: &NodeName| members.get(name).and_then(|it| self.eligibility_body(&it.eligibility)).map(|it| &**it);
-        let can = |by: &Generation, node: &NodeName, vip: Vip| {
-            by.ranking
-                .declaring(vip)
-                .is_some_and(|pool| eligibility(&by.desired, report(node), node, pool, vip).is_able())
-        };
-        let subnets = |name: &NodeName| -> BTreeSet<&IpNet> {
-            report(name).into_iter().flat_map(|report| report.interfaces.values().flatten()).collect()
-        };
-        let all_subnets: BTreeSet<&IpNet> = members.keys().flat_map(subnets).collect();
-        let has_successors = |name: &PoolName, pool: &Pool| {
-            let able = || members.keys().filter(stays).filter(|it| self.is_able(members, next, name, it));
-            // A node without the link of one interface can take only the other VIPs of the pool.
-            let is_lost =
-                |vip: &Vip| !able().any(|it| can(next, it, *vip)) && members.keys().any(|it| can(in_force, it, *vip));
-            able().any(|it| subnets(it) == all_subnets)
-                || (able().next().is_some() && !pool.addresses.iter().any(is_lost))
-        };
-        let lacking = next.desired.pools.iter().filter(|(name, pool)| !has_successors(name, pool) && has_owner(pool));
-        let carriers = lacking.map(|(name, pool)| (name, next.carriers(pool).collect()));
-        carriers.filter(|(_, carriers): &(_, Vec<_>)| !carriers.is_empty()).collect()
+        owned_at.is_some()
+            && in_force.carriers(&in_force.desired.pools[old]).any(|node| members.contains_key(node))
+            && !next.carriers(new).any(|node| members.contains_key(node))
+    }
+
+    fn has_able_member(&self, members: &BTreeMap<NodeName, Member>, by: &Generation, pool: &PoolName) -> bool {
+        members.keys().any(|node| self.is_able(members, by, pool, node))
+    }
+
+    fn member_eligibility(&self, members: &BTreeMap<NodeName, Member>, node: &NodeName) -> Option<&NodeEligibility> {
+        let member = members.get(node)?;
+        self.eligibility_body(&member.eligibility).map(AsRef::as_ref)
+    }
+
+    fn subnets_of(&self, members: &BTreeMap<NodeName, Member>, node: &NodeName) -> BTreeSet<&IpNet> {
+        match self.member_eligibility(members, node) {
+            Some(report) => report.interfaces.values().flatten().collect(),
+            None => BTreeSet::new(),
+        }
+    }
+
+    fn can_serve(&self, members: &BTreeMap<NodeName, Member>, by: &Generation, node: &NodeName, vip: Vip) -> bool {
+        let Some(pool) = by.ranking.declaring(vip) else { return false };
+        eligibility(&by.desired, self.member_eligibility(members, node), node, pool, vip).is_able()
     }
 
     /// Would a pool lose its possible owners because none of them exchanges heartbeats with a majority of these voters?
     pub(super) fn strands_a_pool(&self, now: Instant, view: &View, next: &Configuration, by: &Digest) -> bool {
         let Some(generation) = self.loaded.generations.get(by) else { return false };
-        let there = next.sets().flatten().filter(|name| self.is_there(now, name));
+        let there = next.sets().flatten().filter(|name| self.is_present(now, name));
         let (stay, drop_out): (Vec<_>, Vec<_>) = there.partition(|name| self.hears_majority(now, name, next, by));
-        let strands = |pool: &PoolName| {
-            drop_out.iter().any(|it| self.is_able(view.members(), generation, pool, it))
-                && !stay.iter().any(|it| self.could_own(generation, pool, it))
-        };
-        generation.desired.pools.keys().any(strands)
+        generation.desired.pools.keys().any(|pool| {
+            drop_out.iter().any(|node| self.is_able(view.members(), generation, pool, node))
+                && !stay.iter().any(|node| self.could_own(generation, pool, node))
+        })
     }
 
     /// Could this node own VIPs of the pool once it is a member, by the eligibility that it reports?
@@ -105,13 +156,13 @@ impl Protocol {
         self.eligibility_body(&reported).is_some_and(|eligibility| is_able(&by.desired, eligibility, name, pool))
     }
 
-    /// Before another view is accepted: notes the pools that had a possible owner until now.
+    /// Records the pools that have had a possible owner until now. Call this before accepting another view.
     pub(super) fn note_owned(&mut self, now: Instant) {
         let Some(view) = self.current.view.clone() else { return };
         let Some(in_force) = self.loaded.generations.get(&view.body().generation).cloned() else { return };
-        let has = |pool: &PoolName| view.members().keys().any(|it| self.is_able(view.members(), &in_force, pool, it));
         let pools = &in_force.desired.pools;
-        let owned: Vec<PoolName> = pools.keys().filter(|pool| has(pool)).cloned().collect();
+        let owned: Vec<PoolName> =
+            pools.keys().filter(|pool| self.has_able_member(view.members(), &in_force, pool)).cloned().collect();
         self.loaded.owned_at.retain(|pool, _| pools.contains_key(pool));
         self.loaded.owned_at.extend(owned.into_iter().map(|pool| (pool, now)));
     }
@@ -119,9 +170,8 @@ impl Protocol {
     /// Pools that keep the newest generation from taking effect, because no member could own them by it, each with
     /// the nodes that could.
     pub fn waits_for(&self, now: Instant) -> BTreeMap<&PoolName, Vec<&NodeName>> {
-        let Some((view, newest)) = self.accepted().zip(self.loaded.order.first()) else {
-            return BTreeMap::new();
-        };
+        let Some(view) = self.accepted() else { return BTreeMap::new() };
+        let Some(newest) = self.loaded.order.first() else { return BTreeMap::new() };
         self.missing_successors(now, view, view.members(), newest)
     }
 
@@ -133,7 +183,7 @@ impl Protocol {
         pool: &PoolName,
         name: &NodeName,
     ) -> bool {
-        let eligibility = members.get(name).and_then(|member| self.eligibility_body(&member.eligibility));
+        let eligibility = self.member_eligibility(members, name);
         eligibility.is_some_and(|eligibility| is_able(&by.desired, eligibility, name, pool))
     }
 
@@ -153,11 +203,16 @@ impl Protocol {
         if missing.is_empty() || !self.is_settled() || !self.present_have(now, members, newest) {
             return None;
         }
-        let mut with = members.clone();
-        self.let_join(now, view, configuration, &mut with, false, newest);
-        // This commit takes effect as soon as they are members. It may be the only one that they know.
-        let is_new = |name: &NodeName| with.contains_key(name) && !members.contains_key(name);
-        let mut missing = missing.iter();
-        missing.all(|(pool, names)| names.iter().any(|it| is_new(it) && self.could_own(by, pool, it))).then_some(with)
+        let mut joined = members.clone();
+        self.admit_members(now, view, configuration, &mut joined, false, newest);
+        // The commit takes effect as soon as the new nodes are members, so they must cover every pool.
+        for (pool, carriers) in missing {
+            let mut newcomers =
+                carriers.into_iter().filter(|node| joined.contains_key(*node) && !members.contains_key(*node));
+            if !newcomers.any(|node| self.could_own(by, pool, node)) {
+                return None;
+            }
+        }
+        Some(joined)
     }
 }

@@ -1,7 +1,5 @@
-//! The tie of a pair: a node that its peer does not acknowledge claims the ticket, and the win counts as a third vote.
-//!
-//! In: acknowledgements, the latest ticket (`ticket`), this node's [`Bid`]. Out: requests to the git server, and the win, which
-//! `accept` counts. Not here: the bid (`engine`), git (`agent`).
+//! Breaks the tie of a two-node cluster. A node that its peer does not acknowledge claims the ticket on the git server, and a successful
+//! claim counts as a third vote.
 //!
 //! `docs/internals/ties.md` has the rules and the argument for their safety.
 
@@ -13,7 +11,7 @@ use super::Protocol;
 use crate::membership::heartbeat::{Flags, Heartbeat, Says};
 use crate::membership::peer::Peer;
 use crate::membership::rule::Rule;
-use crate::membership::ticket::{Branch, Found, Purpose, Request, Ticket, TicketTimes};
+use crate::membership::ticket::{Branch, Found, Purpose, Request, StaleTip, Ticket, TicketTimes};
 use crate::membership::view::{Configuration, View};
 use crate::name::NodeName;
 use crate::revision::CommitHash;
@@ -22,15 +20,15 @@ use crate::time::Instant;
 /// How soon this node claims the ticket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum Bid {
-    /// It has more VIPs than its peer.
+    /// The node has more VIPs than its peer, and claims first.
     First,
-    /// It has fewer.
+    /// The node has fewer VIPs than its peer.
     Second,
-    /// Its peer may be the better owner. The lease still outlasts the push.
+    /// The peer may be the better owner. The lease still outlasts the push.
     Third,
-    /// Only after its peer could have won.
+    /// The node claims only after its peer could have won.
     Late,
-    /// It can serve nothing.
+    /// The node can serve nothing.
     #[default]
     Never,
 }
@@ -44,7 +42,7 @@ pub enum Unarmed {
     NoTicket,
     /// The ticket is for other voters.
     OtherVoters,
-    /// This node holds it.
+    /// The named peer holds the ticket.
     HeldBy(NodeName),
     /// No push has succeeded since the daemon started.
     Untried,
@@ -59,8 +57,9 @@ pub(super) struct Tie {
     bid: Bid,
     /// Since when no acknowledgement is fresh.
     doubt_since: Option<Instant>,
-    /// Whether this node wants the ticket, and its present claim.
+    /// Whether this node wants the ticket.
     is_claiming: bool,
+    /// The claim that this node is trying to push.
     attempt: Option<Ticket>,
     /// The claim that the server took.
     win: Option<(CommitHash, Ticket)>,
@@ -77,7 +76,9 @@ impl Tie {
 impl Protocol {
     /// Sets whether the git server breaks ties, and how soon this node claims the ticket.
     pub fn set_bid(&mut self, times: Option<TicketTimes>, bid: Bid) {
-        (self.tie.is_declared, self.tie.times, self.tie.bid) = (times.is_some(), times.unwrap_or(self.tie.times), bid);
+        self.tie.is_declared = times.is_some();
+        self.tie.times = times.unwrap_or(self.tie.times);
+        self.tie.bid = bid;
     }
 
     /// The commit with which this node has won.
@@ -97,7 +98,7 @@ impl Protocol {
 
     /// The other voter, if the voters on disk are a pair with this node.
     pub fn partner(&self) -> Option<&NodeName> {
-        let voters = self.disk().filter(|it| it.is_pair() && it.contains(&self.me) && self.is_written())?;
+        let voters = self.disk().filter(|voters| voters.is_pair() && voters.contains(&self.me) && self.is_written())?;
         voters.current.iter().find(|name| **name != self.me)
     }
 
@@ -116,14 +117,24 @@ impl Protocol {
         let branch = &self.tie.branch;
         // A trial of the peer replaces the ticket, and this node reads the next one within a moment.
         let holder = self.ticket().and_then(|(_, ticket)| ticket.holder());
-        match (holder, branch.failure()) {
-            (Some(holder), _) if *holder != self.me => Err(Unarmed::HeldBy(holder.clone())),
-            (_, Some(failure)) => Err(Unarmed::Failure(failure.clone())),
-            _ if branch.is_overdue(now) => Err(Unarmed::Failure("the git server is slow to answer".to_owned())),
-            _ if branch.behind.is_some() => Err(Unarmed::NoTicket),
-            _ if branch.current().is_some() && self.ticket().is_none() => Err(Unarmed::OtherVoters),
-            _ => branch.push.ok_or(Unarmed::Untried),
+        if let Some(holder) = holder
+            && *holder != self.me
+        {
+            return Err(Unarmed::HeldBy(holder.clone()));
         }
+        if let Some(failure) = branch.failure() {
+            return Err(Unarmed::Failure(failure.clone()));
+        }
+        if branch.is_overdue(now) {
+            return Err(Unarmed::Failure("the git server is slow to answer".to_owned()));
+        }
+        if branch.behind.is_some() {
+            return Err(Unarmed::NoTicket);
+        }
+        if branch.current().is_some() && self.ticket().is_none() {
+            return Err(Unarmed::OtherVoters);
+        }
+        branch.push.ok_or(Unarmed::Untried)
     }
 
     /// Whether the peer may have to wait for this node after a stop, because it holds the ticket or its claim may have arrived.
@@ -137,7 +148,7 @@ impl Protocol {
         (self.tie.branch.highest(), self.tie.branch.current().map(|(commit, _)| commit))
     }
 
-    /// The peer or an earlier run has seen this. Two commits with one number come from two repositories, so neither counts.
+    /// Records a ticket that the peer or an earlier run has seen. Two commits with one number come from two repositories, so neither counts.
     pub fn hear_of_ticket(&mut self, serial: u64, commit: Option<CommitHash>) {
         let (highest, own) = self.ticket_seen();
         // A winner may push its claim twice.
@@ -162,22 +173,24 @@ impl Protocol {
         self.tie.branch.hurry();
     }
 
-    /// The cluster has another name, and so has the branch.
+    /// Switches to a new ticket branch, because the cluster was renamed.
     pub const fn move_ticket(&mut self) {
         self.tie.branch.start_over();
     }
 
-    /// The git server has answered a request.
+    /// Handles the git server's reply to a request.
     pub fn ticket_answered(&mut self, now: Instant, request: Request, found: Result<Found, String>) {
         let Tie { branch, times, is_claiming, .. } = &mut self.tie;
-        branch.answered(now, (request, found), times, *is_claiming);
-        // A clone of this machine or an operator has replaced the ticket.
-        let is_replaced =
-            self.tie.win.as_ref().zip(self.tie.branch.current()).is_some_and(|((_, win), (_, now))| win != now);
-        if is_replaced && self.keeps(Rule::WinnerKeepsReading) {
+        branch.answered(now, request, found, times, *is_claiming);
+        // A clone of this machine or an operator may have replaced the ticket.
+        if let Some((_, win)) = &self.tie.win
+            && let Some((_, latest)) = self.tie.branch.current()
+            && win != latest
+            && self.keeps(Rule::WinnerKeepsReading)
+        {
             self.give_up_win(now);
         }
-        self.climb(now);
+        self.adapt_lease(now);
         self.tell_all();
     }
 
@@ -196,35 +209,39 @@ impl Protocol {
     /// The shortest lease that outlasts a claim, which leaves when a lease of this rung would end.
     pub(super) fn tie_lease(&self, rung: Duration) -> Option<Duration> {
         let Tie { is_declared, times, branch, .. } = &self.tie;
-        let push = branch.push.filter(|_| *is_declared && self.partner().is_some())?;
+        if !is_declared || self.partner().is_none() {
+            return None;
+        }
+        let push = branch.push?;
         let needed = rung + self.timing.heartbeat + push * 3 / 2 + times.margin;
         let step = self.timing.heartbeat / 2;
         let steps = u32::try_from(needed.as_micros().div_ceil(step.as_micros().max(1))).unwrap_or(u32::MAX);
         Some(step.saturating_mul(steps).min(times.longest))
     }
 
-    /// Whether a winner takes in this datagram. It ignores a peer that does not hear it, which then falls silent and is no longer
+    /// Whether this node handles the datagram. The winner of a tie ignores a peer that does not hear it, which then falls silent and is no longer
     /// acknowledged.
     pub(super) fn listens_to(&self, heartbeat: &Heartbeat) -> bool {
-        let hears_me = || {
-            let report = heartbeat.peers.iter().find(|report| report.name == self.me);
-            let is_echo = |counter: u64| self.pace.sent_at(counter).is_some();
-            report.is_none_or(|it| it.epoch > self.epoch() || (it.epoch == self.epoch() && is_echo(it.counter)))
-        };
-        self.tie.win.is_none() || heartbeat.flags.contains(Flags::GOODBYE) || hears_me()
+        if self.tie.win.is_none() || heartbeat.flags.contains(Flags::GOODBYE) {
+            return true;
+        }
+        let Some(report) = heartbeat.peers.iter().find(|report| report.name == self.me) else { return true };
+        let is_recent_echo = report.epoch == self.epoch() && self.sent_log.sent_at(report.counter).is_some();
+        is_recent_echo || report.epoch > self.epoch()
     }
 
     /// Is this the view in which the peer of a pair serves alone?
-    pub(super) fn is_winners(&self, now: Instant, view: &View) -> bool {
+    pub(super) fn is_view_of_tie_winner(&self, now: Instant, view: &View) -> bool {
         let serves = |name: &NodeName| {
             self.reachable(now, name).is_some_and(|peer| peer.is_leased() && peer.reported.accepted == Some(view.id()))
         };
         view.configuration().is_pair() && view.members().len() == 1 && view.members().keys().all(serves)
     }
 
-    /// Do both nodes have a lease by one settled view, and is the peer's acknowledgement fresh?
+    /// Do both nodes have a lease under one settled view, and is the peer's acknowledgement fresh?
     fn is_paired(&self, now: Instant) -> bool {
-        let Some((view, (name, peer))) = self.own_view().zip(self.partner_state()) else { return false };
+        let Some(view) = self.own_view() else { return false };
+        let Some((name, peer)) = self.partner_state() else { return false };
         let agrees = view.has(name, peer.epoch) && peer.is_leased() && peer.reported.accepted == Some(view.id());
         let is_settled = (agrees && self.is_settled()) || !self.keeps(Rule::WinLastsUntilSettled);
         is_settled && !peer.goodbye && self.lease.is_some() && now < peer.acked_at + self.times().risk
@@ -233,47 +250,59 @@ impl Protocol {
     /// Ends the win, claims the ticket, or notices a win.
     pub(super) fn break_tie(&mut self, now: Instant) {
         if let Some((_, win)) = &self.tie.win {
-            let counts = self.accepted().map(|view| view.configuration()).into_iter().chain(self.disk());
-            let is_outdated = counts.into_iter().all(|voters| *voters != win.voters);
-            if !is_outdated && !self.is_paired(now) {
+            let still_counts = self.disk() == Some(&win.voters)
+                || self.accepted().is_some_and(|view| *view.configuration() == win.voters);
+            if still_counts && !self.is_paired(now) {
                 return;
             }
             self.tie.win = None;
             // The peer was only slow. The ladder delays later claims, so that a busy pair does not push all the time.
             if let Some(since) = self.tie.doubt_since.take().filter(|since| self.current.accepted_at < *since) {
-                self.note_age(now, now.since(since) + self.timing.risk);
+                self.note_confirmation_age(now, now.since(since) + self.timing.risk);
             }
             self.renew_lease(now);
         }
-        let purpose = self.reason_to_claim(now);
-        if !std::mem::replace(&mut self.tie.is_claiming, purpose.is_some()) && purpose.is_some() {
-            self.tie.branch.hurry();
-        }
-        let Some(purpose) = purpose else {
-            self.tie.attempt.take_if(|_| !self.without.contains(&Rule::ReleaseEndsAttempt));
+        let Some(purpose) = self.reason_to_claim(now) else {
+            self.stop_claiming();
             return;
         };
+        if !self.tie.is_claiming {
+            self.tie.is_claiming = true;
+            self.tie.branch.hurry();
+        }
         let Some((commit, ticket)) = self.ticket() else { return };
         let is_own = ticket.holder() == Some(&self.me);
         if self.tie.attempt.as_ref() == Some(ticket) || (is_own && !self.keeps(Rule::WinNeedsThisAttempt)) {
-            let win = Some((commit, ticket.clone()));
-            self.tie.attempt.take_if(|_| !self.without.contains(&Rule::ReleaseEndsAttempt));
-            (self.tie.win, self.tie.is_claiming) = (win, false);
-            return self.trust_silence();
+            self.tie.win = Some((commit, ticket.clone()));
+            self.stop_claiming();
+            self.trust_silence();
+            return;
         }
         let may_claim = ticket.holder().is_none() || is_own || !self.keeps(Rule::ClaimOnlyFreeOrOwn);
         let serial = ticket.serial.saturating_add(1);
-        let attempt = self.tie.attempt.take().filter(|attempt| attempt.serial == serial);
-        self.tie.attempt = attempt.or_else(|| self.next_ticket(purpose)).filter(|_| may_claim);
+        if !may_claim {
+            self.tie.attempt = None;
+        } else if self.tie.attempt.as_ref().is_none_or(|attempt| attempt.serial != serial) {
+            self.tie.attempt = self.next_ticket(purpose);
+        }
+    }
+
+    fn stop_claiming(&mut self) {
+        self.tie.is_claiming = false;
+        if self.keeps(Rule::ReleaseEndsAttempt) {
+            self.tie.attempt = None;
+        }
     }
 
     /// Why this node wants the ticket now, if it does.
     fn reason_to_claim(&mut self, now: Instant) -> Option<Purpose> {
-        let Some((name, peer)) = self.partner_state().filter(|_| self.tie.is_declared) else {
+        let partner = if self.tie.is_declared { self.partner_state() } else { None };
+        let Some((name, peer)) = partner else {
             self.tie.doubt_since = None;
             return None;
         };
-        let (has_stopped, fresh_until) = (self.has_stopped(name), peer.acked_at + self.times().risk);
+        let has_stopped = self.has_stopped(name);
+        let fresh_until = peer.acked_at + self.times().risk;
         let is_heard = peer.contact.heard_at.is_some_and(|at| now < at + self.timing.late);
         let is_echoed = peer.echo_until.is_some_and(|until| now < until) && now < peer.echoed_at + self.timing.lease;
         if self.lease.is_some() && !has_stopped && !self.waited_until(now, fresh_until) {
@@ -285,7 +314,7 @@ impl Protocol {
         // A node that still hears its peer would have to wait for its silence after the win.
         let delay = match self.tie.bid.max(if is_heard { Bid::Third } else { Bid::First }) {
             Bid::Never => return None,
-            _ if self.superseded_by(now).is_some() || self.awaits_record() => return None,
+            _ if self.superseded_by(now).is_some() || self.is_reading_recorded() => return None,
             _ if has_stopped => return Some(Purpose::PeerStops),
             // The two are about to agree on a view.
             _ if self.lease.is_none() && is_echoed => self.timing.join * 2,
@@ -307,7 +336,8 @@ impl Protocol {
     }
 
     fn next_ticket(&self, purpose: Purpose) -> Option<Ticket> {
-        let (serial, voters) = (self.tie.branch.highest().saturating_add(1), self.disk()?.clone());
+        let serial = self.tie.branch.highest().saturating_add(1);
+        let voters = self.disk()?.clone();
         Some(Ticket { serial, voters, writer: self.me.clone(), epoch: self.epoch(), purpose })
     }
 
@@ -315,7 +345,8 @@ impl Protocol {
     /// repositories never have a ticket each.
     fn renews_tickets(&self, now: Instant) -> bool {
         let Some(view) = self.own_view().filter(|view| Some(view.configuration()) == self.disk()) else { return false };
-        let contends = |peer: &Peer| peer.report_of(&self.me).is_some_and(|it| it.says.contains(Says::CONTENDS));
+        let contends =
+            |peer: &Peer| peer.report_of(&self.me).is_some_and(|report| report.says.contains(Says::CONTENDS));
         let agrees = match self.partner_state() {
             Some((_, peer)) => self.is_paired(now) && !contends(peer),
             None => view.configuration().next.is_none() && self.is_settled() && self.is_established(now),
@@ -331,31 +362,55 @@ impl Protocol {
             if !self.keeps(Rule::ReleaseAfterWin) && self.partner().is_some_and(|peer| self.hears(now, peer)) {
                 return write(Purpose::Release, Some(*commit));
             }
-            // The server has lost the claim, and the peer might read a free ticket.
-            return Some(branch.behind.map_or(Request::Read, |over| Request::Write(win.clone(), over)));
+            // If the server has lost the claim, the winner pushes it again. Otherwise the peer might read a free ticket.
+            return Some(match branch.behind {
+                Some(tip) => Request::Write(win.clone(), tip.commit()),
+                None => Request::Read,
+            });
         }
-        let ticket = self.ticket();
-        if let Some((attempt, (over, _))) = attempt.as_ref().zip(ticket).filter(|_| self.tie.is_claiming) {
-            return Some(Request::Write(attempt.clone(), Some(over)));
+        if let Some((commit, ticket)) = self.ticket() {
+            if self.tie.is_claiming
+                && let Some(attempt) = attempt
+            {
+                return Some(Request::Write(attempt.clone(), Some(commit)));
+            }
+            if ticket.holder() == Some(&self.me) && branch.behind.is_none() {
+                return write(Purpose::Release, Some(commit));
+            }
         }
-        if let Some((over, _)) = ticket.filter(|(_, it)| it.holder() == Some(&self.me) && branch.behind.is_none()) {
-            return write(Purpose::Release, Some(over));
+        // An existing ticket is kept up to date, because a former winner may return with a commit that still declares the tie-breaker.
+        if !is_declared && branch.highest() == 0 {
+            return None;
         }
-        // A former winner may come back with a commit that still declares the tie-breaker.
-        let voters = self.disk().filter(|_| *is_declared || branch.highest() > 0)?;
+        let voters = self.disk()?;
         let is_pair = *is_declared && self.partner().is_some();
-        let is_outdated = |ticket: &Ticket| ticket.voters != *voters && ticket.voters.number <= voters.number;
-        let outdated = branch.current().filter(|(_, ticket)| is_outdated(ticket)).map(|(commit, _)| Some(commit));
-        let replaced = branch.behind.or(outdated).filter(|over| is_pair || over.is_some());
-        if let Some(over) = replaced.filter(|_| self.renews_tickets(now)) {
-            return write(Purpose::Renewal, over);
+        if let Some(tip) = self.tip_to_renew(voters)
+            && (is_pair || tip != StaleTip::Missing)
+            && self.renews_tickets(now)
+        {
+            return write(Purpose::Renewal, tip.commit());
         }
-        let is_due = is_pair && (now >= branch.trial_at || branch.refused.is_some()) && branch.behind.is_none();
-        if let Some((over, _)) = ticket.filter(|(_, it)| it.holder().is_none() && is_due && self.is_paired(now)) {
-            return write(Purpose::Trial, Some(over));
+        let is_trial_due = is_pair && (now >= branch.trial_at || branch.refused.is_some()) && branch.behind.is_none();
+        if is_trial_due
+            && let Some((commit, ticket)) = self.ticket()
+            && ticket.holder().is_none()
+            && self.is_paired(now)
+        {
+            return write(Purpose::Trial, Some(commit));
         }
-        // Other voters read once, to find the ticket of an earlier pair.
-        (is_pair || (branch.current().is_none() && branch.behind.is_none())).then_some(Request::Read)
+        // Voters that are no pair read once, to find the ticket of an earlier pair.
+        let is_unread = branch.current().is_none() && branch.behind.is_none();
+        if is_pair || is_unread { Some(Request::Read) } else { None }
+    }
+
+    /// The tip of the branch, if it lacks the latest ticket or has one for earlier voters than `voters`.
+    fn tip_to_renew(&self, voters: &Configuration) -> Option<StaleTip> {
+        if let Some(tip) = self.tie.branch.behind {
+            return Some(tip);
+        }
+        let (commit, ticket) = self.tie.branch.current()?;
+        let is_outdated = ticket.voters != *voters && ticket.voters.number <= voters.number;
+        is_outdated.then_some(StaleTip::Commit(commit))
     }
 
     /// The request to make now. Call this after [`Protocol::advance`]. The kernel must have the present lease before it leaves.

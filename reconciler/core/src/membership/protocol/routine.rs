@@ -1,0 +1,35 @@
+//! Recognises routine steps, in which nothing is to be agreed and every heartbeat arrives on time. The engine may then call the cheap
+//! [`Protocol::keep_up`] instead of [`Protocol::advance`].
+
+use super::Protocol;
+use crate::membership::heartbeat::Heartbeat;
+use crate::name::NodeName;
+use crate::time::{Instant, micros};
+
+impl Protocol {
+    /// Whether this node has a lease, and its view needs no change. Only new information or a delay ends this state.
+    pub fn is_idle(&self, now: Instant) -> bool {
+        self.lease > Some(now)
+            && !(self.own.draining || self.own.leaving || self.is_unsure(now) || self.tie.is_in_use())
+            && self.own_view().is_some_and(|view| self.needs_no_change(now, view))
+    }
+
+    /// Whether all heartbeats, all acknowledgements and this node's own steps are on time.
+    pub fn is_calm(&self, now: Instant) -> bool {
+        now < self.on_time_until && now <= self.due + self.timing.stall && self.lease > Some(now)
+    }
+
+    /// Does the heartbeat say the same as the peer's last one, apart from counters and the messages of the engine?
+    pub fn is_repeat(&self, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) -> bool {
+        let Some(peer) = self.peers.get(from).filter(|peer| peer.contact.silent_since.is_none()) else { return false };
+        peer.epoch == epoch
+            && micros(peer.contact.lease) == u64::from(heartbeat.lease)
+            && peer.is_repeated_by(heartbeat)
+    }
+
+    /// Does what remains of [`Protocol::advance`] while [`Protocol::is_idle`] and [`Protocol::is_calm`] hold.
+    pub fn keep_up(&mut self, now: Instant) {
+        self.renew_lease(now);
+        self.update_alone(now);
+    }
+}

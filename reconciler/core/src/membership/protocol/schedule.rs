@@ -1,0 +1,306 @@
+//! Decides when this node's regular heartbeats are due, by unicast and by multicast.
+//!
+//! The schedule sees only times and positions. It has no access to peers, views or the lease, so a mistake here can delay a heartbeat
+//! but cannot give a VIP two owners.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::bursts::{Burst, Round};
+use crate::time::Instant;
+
+/// How often the interval between two multicast probes doubles, starting from one heartbeat.
+const MAX_DOUBLINGS: u32 = 8;
+/// The number of heartbeats before a peer's probe may restart this node's probes again.
+const REJOIN_HEARTBEATS: u32 = 200;
+
+/// The state of multicast, with the time of the next multicast datagram.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+enum MulticastState {
+    /// The cluster is too small for multicast.
+    Disabled,
+    /// Multicast connects too few peers. The node probes it with exponential backoff.
+    Probing { due: Instant },
+    /// Multicast replaces the unicast heartbeats to the peers that it connects.
+    InUse { due: Instant },
+}
+
+/// The role of a scheduled multicast datagram.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Turn {
+    /// The datagram asks for no reply.
+    Plain,
+    /// The datagram opens a burst, so the peers reply at once.
+    OpensBurst,
+}
+
+/// The times of this node's next heartbeats.
+#[derive(Debug, Clone, Serialize)]
+pub(super) struct SendSchedule {
+    /// When the next unicast heartbeat is due.
+    beat_at: Instant,
+    multicast: MulticastState,
+    /// When the backoff of the probes was last reset.
+    tried_since: Instant,
+    /// The number of probes since `tried_since`, up to [`MAX_DOUBLINGS`].
+    tries: u32,
+    burst: Burst,
+    /// All peers support bursts.
+    allows_bursts: bool,
+}
+
+impl SendSchedule {
+    /// Creates a schedule whose first unicast heartbeat is due now.
+    pub fn new(now: Instant) -> Self {
+        Self {
+            beat_at: now,
+            multicast: MulticastState::Disabled,
+            tried_since: Instant::ZERO,
+            tries: 0,
+            burst: Burst::default(),
+            allows_bursts: false,
+        }
+    }
+
+    /// When the next unicast heartbeat is due.
+    pub const fn next_heartbeat(&self) -> Instant {
+        self.beat_at
+    }
+
+    /// Returns whether the unicast heartbeat is due, and schedules the next one if so.
+    pub fn take_heartbeat(&mut self, now: Instant, interval: Duration) -> bool {
+        if now < self.beat_at {
+            return false;
+        }
+        self.beat_at = next_period(self.beat_at, now, interval);
+        true
+    }
+
+    /// Moves the unicast heartbeat towards that of the leading peer, which has just arrived.
+    pub fn align_heartbeat(&mut self, now: Instant, interval: Duration) {
+        let next = shift_phase(self.beat_at, now, Duration::ZERO, interval);
+        self.beat_at = if next > self.beat_at { next } else { next.max(now) };
+    }
+
+    /// When the next multicast datagram is due. `None` while multicast is disabled.
+    pub const fn next_multicast(&self) -> Option<Instant> {
+        match self.multicast {
+            MulticastState::Disabled => None,
+            MulticastState::Probing { due } | MulticastState::InUse { due } => Some(due),
+        }
+    }
+
+    pub fn is_multicast_due(&self, now: Instant) -> bool {
+        self.next_multicast().is_some_and(|due| now >= due)
+    }
+
+    pub const fn uses_multicast(&self) -> bool {
+        matches!(self.multicast, MulticastState::InUse { .. })
+    }
+
+    /// Starts probing, unless multicast is enabled already.
+    pub fn enable_multicast(&mut self, now: Instant) {
+        if self.multicast == MulticastState::Disabled {
+            self.multicast = MulticastState::Probing { due: now };
+        }
+    }
+
+    pub const fn disable_multicast(&mut self) {
+        self.multicast = MulticastState::Disabled;
+    }
+
+    /// Switches between using multicast and probing it. After a switch a datagram is due at once, so that the peers learn of it.
+    pub fn set_multicast_works(&mut self, now: Instant, works: bool) {
+        debug_assert_ne!(self.multicast, MulticastState::Disabled);
+        if works == self.uses_multicast() {
+            return;
+        }
+        self.multicast = if works { MulticastState::InUse { due: now } } else { MulticastState::Probing { due: now } };
+        self.tried_since = now;
+        self.tries = 0;
+        self.burst = Burst::default();
+    }
+
+    /// Resets the backoff of the probes, because multicast may work now.
+    pub const fn restart_probes(&mut self, now: Instant) {
+        if let MulticastState::Probing { due } = &mut self.multicast {
+            *due = now;
+            self.tried_since = now;
+            self.tries = 0;
+        }
+    }
+
+    /// Restarts the probes after a peer's probe, unless they began recently. All nodes have to hear each other within a few heartbeats.
+    pub fn join_probes(&mut self, now: Instant, heartbeat: Duration) {
+        if now >= self.tried_since + heartbeat * REJOIN_HEARTBEATS {
+            self.restart_probes(now);
+        }
+    }
+
+    pub const fn allow_bursts(&mut self, are_supported: bool) {
+        self.allows_bursts = are_supported;
+    }
+
+    pub const fn allows_bursts(&self) -> bool {
+        self.allows_bursts
+    }
+
+    /// Returns the role of the multicast datagram that is due now, and schedules the next one. `own_position` is this node's
+    /// position among the sorted names.
+    pub fn take_turn(&mut self, now: Instant, round: Round, own_position: usize, are_peers_near: bool) -> Turn {
+        debug_assert!(self.is_multicast_due(now));
+        let is_in_use = self.uses_multicast();
+        let due = match &mut self.multicast {
+            MulticastState::Disabled => return Turn::Plain,
+            MulticastState::Probing { due } | MulticastState::InUse { due } => due,
+        };
+        if let Some(next_burst) = self.burst.finish(now, round, own_position) {
+            *due = next_burst.max(now + round.retry);
+            return Turn::Plain;
+        }
+        if !is_in_use {
+            *due = next_period(*due, now, round.heartbeat * (1 << self.tries));
+            self.tries = MAX_DOUBLINGS.min(self.tries + 1);
+            return Turn::Plain;
+        }
+        if round.has_bursts && are_peers_near {
+            *due = self.burst.open(now, round, own_position);
+            return Turn::OpensBurst;
+        }
+        *due = next_period(*due, now, round.heartbeat / 2);
+        Turn::Plain
+    }
+
+    /// Schedules an immediate reply to the burst that the peer at position `opener` has opened.
+    pub fn handle_burst_opening(&mut self, now: Instant, round: Round, opener: usize) {
+        if let MulticastState::InUse { due } = &mut self.multicast {
+            self.burst.join(now, round, opener);
+            *due = now;
+        }
+    }
+
+    /// Schedules the closing datagram once all peers have replied. They have all echoed what this node sent at `echoed_at`.
+    pub fn handle_burst_reply(&mut self, now: Instant, round: Round, echoed_at: Instant) {
+        if let MulticastState::InUse { due } = &mut self.multicast
+            && self.burst.can_close(now, round, echoed_at)
+        {
+            *due = now;
+        }
+    }
+
+    /// Moves this node's multicast towards its turn, which is `turns_behind` turns after the leader's datagram that has just arrived.
+    pub fn align_turn(&mut self, now: Instant, round: Round, turns_behind: usize, nodes: usize) {
+        debug_assert!(turns_behind < nodes);
+        let MulticastState::InUse { due } = &mut self.multicast else { return };
+        if self.burst.is_recent(now, round) {
+            return;
+        }
+        let period = round.heartbeat / 2;
+        let turns_behind = u32::try_from(turns_behind).unwrap_or(u32::MAX);
+        let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
+        *due = shift_phase(*due, now, period * turns_behind / nodes, period);
+    }
+}
+
+/// The deadline after `due`. A short delay keeps the phase, and a missed period is not made up for.
+fn next_period(due: Instant, now: Instant, period: Duration) -> Instant {
+    if now.since(due) < period { due + period } else { now + period }
+}
+
+/// Moves the periodic deadline `due` by at most a tenth of `period` towards the phase `now + offset`. The result may be in the past:
+/// the datagram then leaves now, and the one after it comes earlier.
+fn shift_phase(due: Instant, now: Instant, offset: Duration, period: Duration) -> Instant {
+    let max_step = period / 10;
+    let lag_micros = (due.since(now).as_micros() + (period - offset).as_micros()) % period.as_micros();
+    let lag = Duration::from_micros(lag_micros as u64);
+    if lag > period / 2 { due + (period - lag).min(max_step) } else { due.before(lag.min(max_step)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::membership::protocol::fixture::at;
+
+    const HEARTBEAT: Duration = Duration::from_millis(120);
+    const TURNS: Round = Round { heartbeat: HEARTBEAT, retry: Duration::from_millis(6), has_bursts: false };
+    const BURSTS: Round = Round { has_bursts: true, ..TURNS };
+
+    fn with_multicast(works: bool) -> SendSchedule {
+        let mut schedule = SendSchedule::new(at(0));
+        schedule.enable_multicast(at(0));
+        schedule.set_multicast_works(at(0), works);
+        schedule
+    }
+
+    #[test]
+    fn only_long_stalls_shift_heartbeats() {
+        let mut schedule = SendSchedule::new(at(0));
+        assert!(schedule.take_heartbeat(at(30), HEARTBEAT));
+        assert!(!schedule.take_heartbeat(at(119), HEARTBEAT));
+        assert_eq!(schedule.next_heartbeat(), at(120));
+        assert!(schedule.take_heartbeat(at(1_000), HEARTBEAT));
+        assert_eq!(schedule.next_heartbeat(), at(1_120));
+    }
+
+    #[test]
+    fn heartbeat_approaches_the_leader_gradually() {
+        for (leader_at, expected) in [(5, 125), (40, 132), (80, 108), (115, 115)] {
+            let mut schedule = SendSchedule::new(at(120));
+            schedule.align_heartbeat(at(leader_at), HEARTBEAT);
+            assert_eq!(schedule.next_heartbeat(), at(expected));
+        }
+    }
+
+    #[test]
+    fn probes_back_off_to_a_limit() {
+        let mut schedule = with_multicast(false);
+        let mut now = at(0);
+        for heartbeats in [1, 2, 4, 8, 16, 32, 64, 128, 256, 256] {
+            assert_eq!(schedule.take_turn(now, BURSTS, 0, true), Turn::Plain);
+            let next = schedule.next_multicast().unwrap();
+            assert_eq!(next.since(now), HEARTBEAT * heartbeats);
+            now = next;
+        }
+    }
+
+    #[test]
+    fn peers_restart_probes_only_rarely() {
+        let mut schedule = with_multicast(false);
+        schedule.take_turn(at(23_990), TURNS, 0, true);
+        schedule.join_probes(at(23_999), HEARTBEAT);
+        assert!(!schedule.is_multicast_due(at(24_000)));
+        schedule.join_probes(at(24_000), HEARTBEAT);
+        assert!(schedule.is_multicast_due(at(24_000)));
+    }
+
+    #[test]
+    fn disabled_multicast_is_never_due() {
+        let mut schedule = with_multicast(true);
+        schedule.disable_multicast();
+        schedule.restart_probes(at(1));
+        schedule.handle_burst_opening(at(1), BURSTS, 0);
+        assert_eq!(schedule.next_multicast(), None);
+    }
+
+    #[test]
+    fn burst_closes_after_all_replies() {
+        let mut schedule = with_multicast(true);
+        assert_eq!(schedule.take_turn(at(100), BURSTS, 0, true), Turn::OpensBurst);
+        schedule.handle_burst_reply(at(101), BURSTS, at(20));
+        assert_eq!(schedule.next_multicast(), Some(at(112)), "one reply is missing");
+        schedule.handle_burst_reply(at(102), BURSTS, at(100));
+        assert_eq!(schedule.next_multicast(), Some(at(102)));
+        assert_eq!(schedule.take_turn(at(102), BURSTS, 0, true), Turn::Plain);
+        assert_eq!(schedule.next_multicast(), Some(at(186)));
+    }
+
+    #[test]
+    fn distant_peers_take_even_turns() {
+        let mut schedule = with_multicast(true);
+        assert_eq!(schedule.take_turn(at(0), BURSTS, 1, false), Turn::Plain);
+        assert_eq!(schedule.next_multicast(), Some(at(60)));
+        schedule.align_turn(at(43), BURSTS, 1, 3);
+        assert_eq!(schedule.next_multicast(), Some(at(63)), "a third of a round after the leader");
+    }
+}
