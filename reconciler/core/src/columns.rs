@@ -1,6 +1,4 @@
-//! Tables for a terminal in the style of `kubectl get`: no borders, two spaces between columns, no trailing spaces.
-//!
-//! In: a header and rows. Out: lines. Not here: the content of the cells.
+//! Formats tables for a terminal in the style of `kubectl get`: no borders, two spaces between columns, no trailing spaces.
 
 /// The width of a text on the terminal. Colours (SGR sequences) have no width.
 fn width(text: &str) -> usize {
@@ -17,7 +15,7 @@ pub fn columns<const N: usize>(indent: &str, header: [&str; N], rows: &[[String;
     lines(indent, &header, &rows)
 }
 
-/// The same, without the column `optional` if all its cells are empty.
+/// Like [`columns`], but leaves out the column `optional` if all its cells are empty.
 pub fn columns_but<const N: usize>(indent: &str, optional: &str, header: [&str; N], rows: &[[String; N]]) -> String {
     let is_used = |at: &usize| header[*at] != optional || rows.iter().any(|row| !row[*at].is_empty());
     let used: Vec<usize> = (0..N).filter(is_used).collect();
@@ -37,7 +35,7 @@ fn lines(indent: &str, header: &[&str], rows: &[Vec<&str>]) -> String {
         }
     }
     let mut lines = String::new();
-    let mut line = |row: &[&str]| {
+    for row in std::iter::once(header).chain(rows.iter().map(Vec::as_slice)) {
         lines.push_str(indent);
         for (at, (text, widest)) in row.iter().zip(&widths).enumerate() {
             lines.push_str(text);
@@ -46,9 +44,7 @@ fn lines(indent: &str, header: &[&str], rows: &[Vec<&str>]) -> String {
             }
         }
         lines.push('\n');
-    };
-    line(header);
-    rows.iter().for_each(|row| line(row));
+    }
     lines
 }
 

@@ -1,6 +1,4 @@
-//! A SHA-256 value and its text: `sha256:` and 64 hexadecimal digits.
-//!
-//! In: bytes. Out: [`Digest`], ordered and printable. Not here: the hashed bytes (each module defines its own).
+//! Defines a SHA-256 value and its text, which is `sha256:` and 64 hexadecimal digits.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,6 +1,4 @@
-//! The error of a command that failed: a code, a sentence and a remedy, on stderr.
-//!
-//! In: the cause. Out: lines for a person. Not here: problems in manifests (`manifest::diagnostic`).
+//! Defines the error that a failed command prints: a code, a message and a remedy.
 
 use thiserror::Error;
 

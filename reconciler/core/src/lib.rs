@@ -1,7 +1,7 @@
-//! The decisions of `rendezvip`: virtual IP addresses on a layer-2 segment, declared in git.
+//! Takes all decisions of `rendezvip`, which serves virtual IP addresses that are declared in git.
 //!
-//! In: files, datagrams and frames as bytes, and the time. Out: actions. Not here: clocks, sockets, files on disk,
-//! threads. Each module imports only from those below it in the list of `ARCHITECTURE.md`.
+//! The crate does no I/O and reads no clock. Callers pass in bytes and the time, and carry out the returned actions. Each module imports
+//! only from those below it in the list of `ARCHITECTURE.md`.
 
 pub mod announce;
 pub mod columns;

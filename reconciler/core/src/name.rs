@@ -1,7 +1,4 @@
-//! Names of nodes, pools, clusters, interfaces, checks and hosts.
-//!
-//! In: text. Out: types that hold only valid names, cheap to clone and ordered by bytes.
-//! Not here: the place of a name in a file (`manifest`).
+//! Defines validated names of nodes, pools, clusters, interfaces, checks and hosts. They are cheap to clone, and ordered by their bytes.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -51,11 +48,13 @@ fn subdomain(text: &str) -> Result<(), NameError> {
     if text.len() > 253 {
         return Err(NameError::Long);
     }
-    let label = |label: &[u8]| {
-        let inner = |b: &u8| b.is_ascii_lowercase() || b.is_ascii_digit() || *b == b'-';
-        label.len() <= 63 && label.iter().all(inner) && !matches!(label, [] | [b'-', ..] | [.., b'-'])
-    };
-    if text.as_bytes().split(|b| *b == b'.').all(label) { Ok(()) } else { Err(NameError::NotSubdomain) }
+    for label in text.split('.') {
+        let has_valid_bytes = label.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
+        if !has_valid_bytes || !(1..=63).contains(&label.len()) || label.starts_with('-') || label.ends_with('-') {
+            return Err(NameError::NotSubdomain);
+        }
+    }
+    Ok(())
 }
 
 fn host(text: &str) -> Result<(), NameError> {
@@ -68,7 +67,7 @@ fn host(text: &str) -> Result<(), NameError> {
 }
 
 fn interface(text: &str) -> Result<(), NameError> {
-    // `all` and `default` are folders of its settings, and `%` makes a name a template.
+    // `all` and `default` are directories of the kernel's interface settings, and `%` makes a name a template.
     let fits = (1..=15).contains(&text.len()) && ![".", "..", "all", "default"].contains(&text);
     let refused = |b: u8| b"/:%\0\xa0\x0b".contains(&b) || b.is_ascii_whitespace();
     if fits && !text.bytes().any(refused) { Ok(()) } else { Err(NameError::NotInterface) }
@@ -77,7 +76,9 @@ fn interface(text: &str) -> Result<(), NameError> {
 /// The first bytes of a name as a number, in the same order. No name contains a zero byte, so shorter names differ too.
 fn start_of(text: &str) -> u64 {
     let mut start = [0; 8];
-    start.iter_mut().zip(text.bytes()).for_each(|(to, from)| *to = from);
+    for (to, from) in start.iter_mut().zip(text.bytes()) {
+        *to = from;
+    }
     u64::from_be_bytes(start)
 }
 
@@ -108,10 +109,14 @@ macro_rules! names {
 
         impl Ord for $name {
             fn cmp(&self, other: &Self) -> Ordering {
-                let is_short = self.text.len() < size_of::<u64>();
-                let is_same = || is_short || Arc::ptr_eq(&self.text, &other.text);
-                let rest = || if is_same() { Ordering::Equal } else { self.text.cmp(&other.text) };
-                self.start.cmp(&other.start).then_with(rest)
+                if self.start != other.start {
+                    return self.start.cmp(&other.start);
+                }
+                let is_all_in_start = self.text.len() < size_of::<u64>();
+                if is_all_in_start || Arc::ptr_eq(&self.text, &other.text) {
+                    return Ordering::Equal;
+                }
+                self.text.cmp(&other.text)
             }
         }
 

@@ -1,7 +1,4 @@
-//! Problems of a node or a VIP: a machine-readable reason and a message.
-//!
-//! In: facts of a node. Out: [`Note`]s. Not here: who finds them (`engine`, `agent`), what
-//! follows from them (`status`).
+//! Defines the notes that the status shows for a node or a VIP. Each has a machine-readable reason and a message.
 
 use serde::{Deserialize, Serialize};
 
@@ -63,9 +60,9 @@ words! {
 /// A problem, or a state that people should know.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Note {
-    /// Its kind.
+    /// The kind of the note.
     pub reason: Reason,
-    /// A sentence.
+    /// The explanation for operators.
     pub message: String,
 }
 

@@ -1,6 +1,4 @@
-//! Phrases that many sentences share: a number with its noun, and the first few of many.
-//!
-//! In: numbers and names. Out: text for people. Not here: the sentences (each module has its own).
+//! Formats phrases that many messages share: a number with its noun, and the first few items of a long list.
 
 use std::fmt::Display;
 

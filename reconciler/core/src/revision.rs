@@ -1,8 +1,5 @@
-//! The label of a state of the repository: a commit, or the content of a directory.
-//!
-//! In: text, or the findings of a source. Out: [`Revision`], printed `main@sha1:<40>` or
-//! `directory@sha256:<64>`, and matched by its short forms. Not here: which one is loaded (`source`),
-//! its content (`manifest`). A revision is only a label: the generation is the digest of `Desired`.
+//! Defines the label of a state of the repository: `main@sha1:…` for a commit, or `directory@sha256:…` for the content of a directory.
+//! A revision is only a label. Nodes compare desired states by their digests.
 
 use std::fmt;
 use std::str::FromStr;
@@ -54,7 +51,7 @@ impl<'de> Deserialize<'de> for CommitHash {
 pub enum Revision {
     /// A commit, seen on a branch.
     Git {
-        /// The branch it was seen on.
+        /// The branch on which the commit was seen.
         branch: Arc<str>,
         /// The commit.
         commit: CommitHash,

@@ -1,7 +1,5 @@
-//! Time for code that may not read a clock: an integer instant that the caller passes in.
-//!
-//! In: microseconds of one machine's `CLOCK_BOOTTIME` (or of the simulated clock). Out: [`Instant`].
-//! Not here: reading a clock (`agent`). The clocks of two machines are never compared.
+//! Defines the monotonic time that callers pass to the core, which may not read a clock. It counts microseconds of one machine's
+//! `CLOCK_BOOTTIME`, or of the simulated clock.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -31,7 +29,7 @@ impl Instant {
         self.0
     }
 
-    /// The time since `earlier`; zero if that lies in the future.
+    /// The time since `earlier`; zero if that is in the future.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }

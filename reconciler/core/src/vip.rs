@@ -1,7 +1,4 @@
-//! A virtual IP address, and the check whether an address can be one.
-//!
-//! In: an `IpAddr`. Out: [`Vip`], which holds only unicast addresses that are valid on a segment.
-//! Not here: ranges and CIDRs of a pool (`manifest`), who owns it (`placement`).
+//! Defines a virtual IP address. A [`Vip`] holds only unicast addresses that are valid on a segment.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -60,12 +57,12 @@ impl Vip {
         self.0
     }
 
-    /// Whether it is in fe80::/10. Other segments may have the same address.
+    /// Whether the VIP is in fe80::/10. Other segments may have the same address.
     pub const fn is_link_local(self) -> bool {
         matches!(self.0, IpAddr::V6(v6) if v6.is_unicast_link_local())
     }
 
-    /// Whether it is an IPv4 address.
+    /// Whether the VIP is an IPv4 address.
     pub const fn is_ipv4(self) -> bool {
         self.0.is_ipv4()
     }

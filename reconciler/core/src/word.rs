@@ -1,9 +1,6 @@
-//! Enums whose variants have a fixed word in files, in JSON and between nodes.
-//!
-//! In: variants with their words. Out: an enum that is read and written by these words. Not here: sentences for people, which may
-//! change with each build.
+//! Provides a macro for enums whose variants have a fixed spelling in files, in JSON and between nodes.
 
-/// Declares such an enum. Files and peers of another build may contain words that this one does not know: they are kept.
+/// Declares an enum with a fixed word for each variant. Words of other builds that this one does not know are kept as `Unknown`.
 macro_rules! words {
     ($(#[$about:meta])* pub enum $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)* }) => {
         $(#[$about])*

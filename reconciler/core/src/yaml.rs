@@ -1,6 +1,5 @@
-//! YAML in which a text is a text for every parser. Those of YAML 1.1 (PyYAML, Ansible) read `no` as a boolean, and `1:30` as a number.
-//!
-//! In: texts and serializable values. Out: YAML. Not here: reading it (`manifest::tree`).
+//! Writes YAML in which every parser reads a string as a string. Parsers of YAML 1.1 (PyYAML, Ansible) would read an unquoted `no` as a
+//! boolean, and `1:30` as a number.
 
 use std::fmt::Write as _;
 use std::net::Ipv6Addr;
@@ -26,18 +25,21 @@ pub fn document(value: &impl Serialize) -> String {
 
 /// Writes a value at the end of `out`, and its further lines with `indent`.
 fn write(out: &mut String, value: &Value, indent: usize) {
-    let begin = |out: &mut String, at: usize| out.extend(std::iter::repeat_n(' ', if at > 0 { indent } else { 0 }));
     match value {
         Value::Sequence(items) if !items.is_empty() => {
             for (at, item) in items.iter().enumerate() {
-                begin(out, at);
+                if at > 0 {
+                    out.extend(std::iter::repeat_n(' ', indent));
+                }
                 out.push_str("- ");
                 write(out, item, indent + 2);
             }
         }
         Value::Mapping(entries) if !entries.is_empty() => {
             for (at, (key, value)) in entries.iter().enumerate() {
-                begin(out, at);
+                if at > 0 {
+                    out.extend(std::iter::repeat_n(' ', indent));
+                }
                 let _ = write!(out, "{}:", inline(key));
                 let below = match value {
                     Value::Sequence(items) if !items.is_empty() => Some(indent),
@@ -68,9 +70,9 @@ fn inline(value: &Value) -> String {
 
 /// A name, a path or an IPv4 address.
 fn is_simple(text: &str) -> bool {
-    let starts = text.starts_with(|sign: char| sign.is_ascii_alphabetic() || sign == '/');
+    let starts = text.starts_with(|character: char| character.is_ascii_alphabetic() || character == '/');
     // An IPv4 address, range or CIDR is no number: it has more than one dot.
-    let is_address = text.starts_with(|sign: char| sign.is_ascii_digit()) && text.matches('.').count() > 1;
+    let is_address = text.starts_with(|character: char| character.is_ascii_digit()) && text.matches('.').count() > 1;
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte));
     is_plain && (starts || is_address) && !is_word(text)
 }
@@ -81,24 +83,24 @@ fn is_word(text: &str) -> bool {
 
 /// Whether a parser may read a boolean, a number in any base, or a time. All IPv6 addresses count, so that they look alike.
 fn may_be_other_type(text: &str) -> bool {
-    let is_numeric = text.starts_with(|sign: char| sign.is_ascii_digit() || "+-.".contains(sign))
+    let is_numeric = text.starts_with(|character: char| character.is_ascii_digit() || "+-.".contains(character))
         && text.bytes().all(|byte| byte.is_ascii_hexdigit() || b"xXoOtTzZ_,:.+- ".contains(&byte));
     is_word(text.strip_prefix('+').unwrap_or(text)) || is_numeric || text.parse::<Ipv6Addr>().is_ok()
 }
 
 /// Control characters, and others that YAML 1.1 takes for line breaks or refuses.
-fn needs_escape(sign: char) -> bool {
-    sign.is_control() || matches!(sign, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+fn needs_escape(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
 fn double_quoted(text: &str) -> String {
     let mut quoted = String::from("\"");
-    for sign in text.chars() {
-        match sign {
-            '"' | '\\' => quoted.extend(['\\', sign]),
-            sign if sign.is_control() => _ = write!(quoted, "\\x{:02x}", u32::from(sign)),
-            sign if needs_escape(sign) => _ = write!(quoted, "\\u{:04x}", u32::from(sign)),
-            sign => quoted.push(sign),
+    for character in text.chars() {
+        match character {
+            '"' | '\\' => quoted.extend(['\\', character]),
+            character if character.is_control() => _ = write!(quoted, "\\x{:02x}", u32::from(character)),
+            character if needs_escape(character) => _ = write!(quoted, "\\u{:04x}", u32::from(character)),
+            character => quoted.push(character),
         }
     }
     quoted + "\""

@@ -1,6 +1,4 @@
-//! Frames from the node's own addresses that wait for room within the limits of their interface.
-//!
-//! In: frames. Out: those that may leave now. Not here: the limits (`schedule`).
+//! Queues frames from the node's own addresses until the rate limits of their interface, which `schedule` keeps, let them leave.
 //!
 //! Decisions wait for the replies to these frames, so they leave before announcements.
 
@@ -14,7 +12,7 @@ use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::frame::Frame;
 
-/// Interval between two looks for room.
+/// The interval between two attempts to send the waiting frames.
 const RETRY: Duration = Duration::from_millis(20);
 
 /// The frames that have not left yet.
@@ -82,8 +80,10 @@ impl Backlog {
 
     /// When to poll next.
     pub fn next_deadline(&self) -> Option<Instant> {
-        let is_empty = self.urgent.is_empty() && self.requests.is_empty();
-        (!is_empty).then(|| self.polled_at + RETRY)
+        if self.urgent.is_empty() && self.requests.is_empty() {
+            return None;
+        }
+        Some(self.polled_at + RETRY)
     }
 }
 

@@ -1,8 +1,4 @@
-//! Address conflicts: foreign hosts that claim a VIP, and the defence against them.
-//!
-//! In: claims received, and the MAC addresses of this node and its peers. Out: [`Verdict`]s, and the claim on each VIP for
-//! the status. Not here: which VIPs matter (the engine passes claims on declared VIPs only), the frames of a
-//! defence (`schedule`, `frames`).
+//! Tracks foreign hosts that claim a VIP, and decides when to defend the VIP. The engine passes only claims on declared VIPs.
 //!
 //! A held VIP is defended by RFC 5227, section 2.4, case (c): without end, and at most once in ten seconds. The defence
 //! against a claim that comes sooner waits until the ten seconds are over, so the defender speaks last.
@@ -33,20 +29,20 @@ pub const FORGET: Duration = Duration::from_secs(30);
 pub enum ClaimKind {
     /// An announcement: gratuitous ARP, or an unsolicited advertisement.
     Announced,
-    /// An answer: an ARP reply, or a solicited advertisement.
+    /// An ARP reply, or a solicited advertisement.
     Answered,
-    /// A question. An ARP request and a solicitation name their sender, and receivers learn its address.
+    /// An ARP request or a solicitation. Both name their sender, and receivers learn its address.
     Asked,
 }
 
 /// A host claims an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// Interface that received it.
+    /// The interface that received the claim.
     pub iface: InterfaceName,
     /// The address.
     pub vip: Vip,
-    /// MAC address that is claimed to have it.
+    /// The MAC address that the frame gives for the VIP.
     pub mac: MacAddr,
     /// Kind of frame.
     pub kind: ClaimKind,
@@ -65,12 +61,12 @@ impl Claim {
                 };
                 (IpAddr::V4(repr.sender_ip), repr.sender_mac, kind)
             }
-            Body::Ndp(Repr::Solicitation(it)) => {
-                (IpAddr::V6(it.source), it.source_mac.unwrap_or(frame.source), ClaimKind::Asked)
+            Body::Ndp(Repr::Solicitation(solicitation)) => {
+                (IpAddr::V6(solicitation.source), solicitation.source_mac.unwrap_or(frame.source), ClaimKind::Asked)
             }
-            Body::Ndp(Repr::Advertisement(it)) => {
-                let kind = if it.solicited { ClaimKind::Answered } else { ClaimKind::Announced };
-                (IpAddr::V6(it.target), it.target_mac.unwrap_or(frame.source), kind)
+            Body::Ndp(Repr::Advertisement(advertisement)) => {
+                let kind = if advertisement.solicited { ClaimKind::Answered } else { ClaimKind::Announced };
+                (IpAddr::V6(advertisement.target), advertisement.target_mac.unwrap_or(frame.source), kind)
             }
             Body::Echo(_) => return None,
         };
@@ -110,7 +106,7 @@ pub enum Verdict {
 /// The claim of a foreign host, for the status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignClaim {
-    /// Interface that received it.
+    /// The interface that received the claim.
     pub iface: InterfaceName,
     /// MAC address in the latest claim.
     pub mac: MacAddr,
@@ -138,15 +134,18 @@ impl Record {
             _ => gone,
         }
     }
-}
 
-impl Record {
     fn foreign(&self, iface: &InterfaceName) -> ForeignClaim {
         ForeignClaim { iface: iface.clone(), mac: self.mac, since: self.since, last: self.last }
     }
 }
 
-type At = (Vip, InterfaceName);
+/// A VIP on one interface.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    vip: Vip,
+    iface: InterfaceName,
+}
 
 /// The claims of foreign hosts. A VIP and interface have one record, however many hosts claim it.
 #[derive(Debug, Default)]
@@ -154,11 +153,11 @@ pub struct Conflicts {
     ours: BTreeSet<MacAddr>,
     peers: BTreeSet<MacAddr>,
     records: BTreeMap<Vip, BTreeMap<InterfaceName, Record>>,
-    deadlines: BTreeSet<(Instant, At)>,
+    deadlines: BTreeSet<(Instant, Key)>,
 }
 
 impl Conflicts {
-    /// No claims. Every host is foreign until [`set_ours`](Self::set_ours) and [`set_peers`](Self::set_peers) say otherwise.
+    /// Starts without claims. Every host is foreign until [`set_ours`](Self::set_ours) and [`set_peers`](Self::set_peers) say otherwise.
     pub fn new() -> Self {
         Self::default()
     }
@@ -192,33 +191,36 @@ impl Conflicts {
     }
 
     fn all(&self) -> impl Iterator<Item = (Vip, &InterfaceName, &Record)> + '_ {
-        self.records.iter().flat_map(|(vip, there)| there.iter().map(|(iface, record)| (*vip, iface, record)))
+        self.records
+            .iter()
+            .flat_map(|(vip, by_interface)| by_interface.iter().map(|(iface, record)| (*vip, iface, record)))
     }
 
-    fn record(&self, at: &At) -> Option<&Record> {
-        self.records.get(&at.0)?.get(&at.1)
+    fn record(&self, at: &Key) -> Option<&Record> {
+        self.records.get(&at.vip)?.get(&at.iface)
     }
 
     fn drop_claims(&mut self, of: &BTreeSet<MacAddr>, except: &BTreeSet<Vip>) -> Vec<Verdict> {
         let claims = self.all().filter(|(vip, _, record)| of.contains(&record.mac) && !except.contains(vip));
-        let dropped: Vec<At> = claims.map(|(vip, iface, _)| (vip, iface.clone())).collect();
+        let dropped: Vec<Key> = claims.map(|(vip, iface, _)| Key { vip, iface: iface.clone() }).collect();
         dropped.into_iter().map(|at| self.end(at)).collect()
     }
 
-    fn end(&mut self, at: At) -> Verdict {
-        if let Some(there) = self.records.get_mut(&at.0) {
-            if let Some(record) = there.remove(&at.1) {
+    fn end(&mut self, at: Key) -> Verdict {
+        if let Some(by_interface) = self.records.get_mut(&at.vip) {
+            if let Some(record) = by_interface.remove(&at.iface) {
                 self.deadlines.remove(&(record.deadline(), at.clone()));
             }
-            if there.is_empty() {
-                self.records.remove(&at.0);
+            if by_interface.is_empty() {
+                self.records.remove(&at.vip);
             }
         }
-        Verdict::Gone { vip: at.0, iface: at.1 }
+        Verdict::Gone { vip: at.vip, iface: at.iface }
     }
 
-    fn change(&mut self, at: &At, change: impl FnOnce(&mut Record)) {
-        if let Some(record) = self.records.get_mut(&at.0).and_then(|there| there.get_mut(&at.1)) {
+    /// Changes a record, and keeps its entry in `deadlines` up to date.
+    fn change(&mut self, at: &Key, change: impl FnOnce(&mut Record)) {
+        if let Some(record) = self.records.get_mut(&at.vip).and_then(|by_interface| by_interface.get_mut(&at.iface)) {
             self.deadlines.remove(&(record.deadline(), at.clone()));
             change(record);
             self.deadlines.insert((record.deadline(), at.clone()));
@@ -232,7 +234,7 @@ impl Conflicts {
             return Vec::new();
         }
         let mut verdicts = Vec::new();
-        let at = (claim.vip, claim.iface.clone());
+        let at = Key { vip: claim.vip, iface: claim.iface.clone() };
         if self.record(&at).is_none() {
             let record = Record { mac: claim.mac, since: now, last: now, defended: None, defence_due: false };
             self.deadlines.insert((record.deadline(), at.clone()));
@@ -248,7 +250,7 @@ impl Conflicts {
         verdicts
     }
 
-    fn defence(&mut self, now: Instant, at: &At) -> Option<Verdict> {
+    fn defence(&mut self, now: Instant, at: &Key) -> Option<Verdict> {
         let record = self.record(at)?;
         if !record.defence_due || record.defended.is_some_and(|defended| now < defended + DEFEND_INTERVAL) {
             return None;
@@ -257,25 +259,26 @@ impl Conflicts {
             record.defended = Some(now);
             record.defence_due = false;
         });
-        Some(Verdict::Defend { iface: at.1.clone(), vip: at.0 })
+        Some(Verdict::Defend { iface: at.iface.clone(), vip: at.vip })
     }
 
-    /// This node released the VIP and no longer defends it.
+    /// Stops defending a VIP that this node has released.
     pub fn released(&mut self, vip: Vip) {
-        for at in self.of(vip) {
+        for at in self.keys_of(vip) {
             self.change(&at, |record| record.defence_due = false);
         }
     }
 
-    /// The VIP is no longer declared, so its claims do not matter.
+    /// Forgets the claims on a VIP that is no longer declared.
     pub fn withdrawn(&mut self, vip: Vip) {
-        for at in self.of(vip) {
+        for at in self.keys_of(vip) {
             self.end(at);
         }
     }
 
-    fn of(&self, vip: Vip) -> Vec<At> {
-        self.records.get(&vip).into_iter().flat_map(BTreeMap::keys).map(|iface| (vip, iface.clone())).collect()
+    fn keys_of(&self, vip: Vip) -> Vec<Key> {
+        let Some(by_interface) = self.records.get(&vip) else { return Vec::new() };
+        by_interface.keys().map(|iface| Key { vip, iface: iface.clone() }).collect()
     }
 
     /// Defences that are due, and claims that ended.

@@ -1,7 +1,4 @@
-//! The frames of announcements, probes and questions.
-//!
-//! In: an address, and the interface that sends. Out: [`Frame`]s. Not here: when to send them (`schedule`), replies
-//! (`responder`), bytes (`wire`).
+//! Builds the ARP and neighbour discovery frames of announcements, probes and requests. `schedule` decides when they leave.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -20,13 +17,13 @@ use crate::wire::ndp::{self, ALL_NODES, Advertisement, Solicitation, multicast_m
 /// An interface of this node, as it is now.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LocalInterface {
-    /// Up, with carrier.
+    /// The interface is up and has a carrier.
     pub usable: bool,
-    /// Its MAC address.
+    /// The interface's MAC address.
     pub mac: MacAddr,
-    /// The subnets of its own addresses.
+    /// The subnets of the addresses in `own`.
     pub subnets: BTreeSet<IpNet>,
-    /// The node's own addresses on it, without VIPs. The first one of a family is the source of questions.
+    /// The node's own addresses on the interface, without VIPs. The first one of a family is the source of requests.
     pub own: Vec<IpAddr>,
     /// The node forwards IPv6 here. Hosts remove a router whose advertisement denies it (RFC 4861, section 7.2.5).
     pub router: bool,
@@ -47,13 +44,15 @@ impl LocalInterface {
 
     /// The first IPv6 address, a global one before a link-local one.
     fn v6(&self) -> Option<Ipv6Addr> {
-        let v6 = || {
-            self.own.iter().filter_map(|own| match own {
-                IpAddr::V4(_) => None,
-                IpAddr::V6(own) => Some(*own),
-            })
-        };
-        v6().find(|own| !own.is_unicast_link_local()).or_else(|| v6().next())
+        let mut link_local = None;
+        for own in &self.own {
+            let IpAddr::V6(address) = *own else { continue };
+            if !address.is_unicast_link_local() {
+                return Some(address);
+            }
+            link_local.get_or_insert(address);
+        }
+        link_local
     }
 
     /// Whether an address is on the segment, as far as the interface's own addresses show.
@@ -61,13 +60,12 @@ impl LocalInterface {
         is_link_local(address) || self.subnets.iter().any(|subnet| subnet.contains(&address))
     }
 
-    /// An own address in the subnet of this one. Routers treat the two alike.
+    /// One of the node's own addresses in the same subnet as `address`. Routers treat the two alike.
     pub fn own_beside(&self, address: IpAddr) -> Option<IpAddr> {
-        let is_beside = |own: &IpAddr| {
-            let shares = |subnet: &IpNet| subnet.contains(own) && subnet.contains(&address);
-            (is_link_local(*own) && is_link_local(address)) || self.subnets.iter().any(shares)
-        };
-        self.own.iter().copied().find(is_beside)
+        self.own.iter().copied().find(|own| {
+            let are_link_local = is_link_local(*own) && is_link_local(address);
+            are_link_local || self.subnets.iter().any(|subnet| subnet.contains(own) && subnet.contains(&address))
+        })
     }
 
     pub(super) fn arp(&self, destination: MacAddr, repr: arp::Repr) -> Frame {
@@ -97,7 +95,7 @@ impl LocalInterface {
         }
     }
 
-    /// The source is the target itself, as in the kernel's own advertisements: the node may have no other address on the segment.
+    /// Builds a neighbour advertisement. Its source is the target itself, as in the kernel's: the node may have no other address on the segment.
     pub(super) fn advertisement(&self, target: Ipv6Addr, destination: Ipv6Addr, solicited: bool) -> ndp::Repr {
         ndp::Repr::Advertisement(Advertisement {
             source: target,
@@ -166,44 +164,57 @@ pub fn echo(source: IpAddr, neighbour: IpAddr, mac: MacAddr, port: &LocalInterfa
 pub struct Exchange {
     /// The host that asks or answers.
     pub sender: IpAddr,
-    /// Its MAC address.
+    /// The sender's MAC address.
     pub mac: MacAddr,
-    /// The address that it asks for, or the one that it answers.
+    /// The address that a request asks for, or the recipient of a reply.
     pub target: IpAddr,
-    /// Whether it asks.
+    /// Whether the frame is a request.
     pub is_request: bool,
 }
 
 impl Exchange {
     /// The exchange in a frame, if it has one.
     pub fn of(frame: &Frame) -> Option<Self> {
-        let (sender, mac, target, is_request): (IpAddr, _, IpAddr, _) = match frame.body {
-            Body::Arp(it) => {
-                (it.sender_ip.into(), it.sender_mac, it.target_ip.into(), it.operation == Operation::Request)
-            }
-            Body::Ndp(ndp::Repr::Solicitation(it)) => {
-                (it.source.into(), it.source_mac.unwrap_or(frame.source), it.target.into(), true)
-            }
-            Body::Ndp(ndp::Repr::Advertisement(it)) if it.solicited => {
-                (it.target.into(), it.target_mac.unwrap_or(frame.source), it.destination.into(), false)
-            }
+        let exchange = match frame.body {
+            Body::Arp(arp) => Self {
+                sender: arp.sender_ip.into(),
+                mac: arp.sender_mac,
+                target: arp.target_ip.into(),
+                is_request: arp.operation == Operation::Request,
+            },
+            Body::Ndp(ndp::Repr::Solicitation(request)) => Self {
+                sender: request.source.into(),
+                mac: request.source_mac.unwrap_or(frame.source),
+                target: request.target.into(),
+                is_request: true,
+            },
+            Body::Ndp(ndp::Repr::Advertisement(reply)) if reply.solicited => Self {
+                sender: reply.target.into(),
+                mac: reply.target_mac.unwrap_or(frame.source),
+                target: reply.destination.into(),
+                is_request: false,
+            },
             Body::Ndp(ndp::Repr::Advertisement(_)) | Body::Echo(_) => return None,
         };
-        let is_host = !sender.is_unspecified() && !sender.is_multicast() && mac.is_unicast();
-        (is_host && sender != target).then_some(Self { sender, mac, target, is_request })
+        let is_host = !exchange.sender.is_unspecified() && !exchange.sender.is_multicast() && exchange.mac.is_unicast();
+        if !is_host || exchange.sender == exchange.target {
+            return None;
+        }
+        Some(exchange)
     }
 }
 
 /// Announces the node's own addresses after a change of its MAC address, so that peers do not send heartbeats to the old one until
 /// their neighbour entries expire. IPv4 addresses are announced in both forms.
 pub fn own_addresses(port: &LocalInterface) -> Vec<Frame> {
-    port.own
-        .iter()
-        .flat_map(|own| {
-            let forms: &[Form] = if own.is_ipv4() { &[Form::Request, Form::Reply] } else { &[Form::Request] };
-            forms.iter().map(|form| port.claim(*own, *form))
-        })
-        .collect()
+    let mut frames = Vec::new();
+    for own in &port.own {
+        frames.push(port.claim(*own, Form::Request));
+        if own.is_ipv4() {
+            frames.push(port.claim(*own, Form::Reply));
+        }
+    }
+    frames
 }
 
 fn ask_v4(port: &LocalInterface, sender_ip: Ipv4Addr, target_ip: Ipv4Addr) -> Frame {
@@ -280,7 +291,7 @@ mod tests {
         assert!(frame.to_string().ends_with(" router override"), "{frame}");
     }
 
-    /// A question has the node's own address as its source, as a client's has.
+    /// A request has the node's own address as its source, as a client's has.
     #[test]
     fn probes_claim_no_address() {
         let [v4, v6] = ["10.99.0.100", "fd99::100"].map(|vip| vip.parse().unwrap());

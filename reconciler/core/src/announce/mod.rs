@@ -1,7 +1,4 @@
-//! Announcements of VIPs, replies for them, and claims of other hosts.
-//!
-//! In: VIPs that the node acquires and releases, frames received. Out: frames to send, and when.
-//! Not here: bytes (`wire`), sockets (`agent`), who owns a VIP (`placement`).
+//! Decides which ARP and neighbour discovery frames this node sends for its VIPs, and interprets the frames of other hosts.
 
 pub mod backlog;
 pub mod conflict;

@@ -1,7 +1,4 @@
-//! Which VIPs does nobody on the segment answer for?
-//!
-//! In: VIPs to ask for, time, and when all frames that had arrived were read. Out: probes to send, and the VIPs that stayed
-//! unanswered. Not here: the probe's bytes (`frames`), who answered (`conflict`), when a VIP has to be asked for (`engine`).
+//! Schedules the probes that show whether another host uses a VIP, and reports the VIPs that got no reply. `conflict` handles replies.
 //!
 //! RFC 5227 asks for several probes, since a single lost frame must not turn a VIP that somebody serves into a free one. Its
 //! pauses of 1 to 2 s are made for hosts that nobody waits for; on one segment an answer takes microseconds to milliseconds.
@@ -29,72 +26,72 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(15);
 const VERDICT_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
-struct Question {
+struct Probing {
     interface: InterfaceName,
     /// Probes that are still to be sent.
     left: u32,
-    /// Time between two of them, and after the last.
+    /// The time between two probes, and the wait after the last.
     interval: Duration,
-    /// When the next one leaves; once none is left, when an answer would have arrived.
+    /// When the next probe leaves. After the last probe, the deadline for a reply.
     due: Instant,
 }
 
-/// VIPs that are being asked for.
+/// The VIPs that are being probed.
 #[derive(Debug, Default)]
 pub struct Prober {
-    questions: BTreeMap<Vip, Question>,
+    probed: BTreeMap<Vip, Probing>,
     /// VIPs with another probe, by the time at which it leaves.
     probes: BTreeSet<(Instant, Vip)>,
     /// VIPs whose last probe has left, by the time at which an answer would have arrived.
     answers: BTreeSet<(Instant, Vip)>,
-    /// No probe leaves before then.
+    /// No probe leaves before this time.
     next_batch: Instant,
-    /// The largest number of questions since there was none.
-    most: usize,
-    /// No VIP counts as unanswered before then.
+    /// The largest number of VIPs that were probed together since the prober was last empty.
+    peak: usize,
+    /// No VIP counts as unanswered before this time.
     next_verdict: Instant,
-    /// All frames that arrived before then were read. A probe waits for that, so that no earlier frame looks like a reply to it.
+    /// All frames that arrived before this time were read. A probe waits for that, so that no earlier frame looks like a reply to it.
     read_at: Instant,
 }
 
 impl Prober {
-    /// Asks for a VIP from `due` on, with [`PROBES`] probes that are `interval` apart. One that is being asked for already goes on.
+    /// Schedules [`PROBES`] probes for a VIP, from `due` on and `interval` apart. Does nothing if the VIP is being probed already.
     pub fn ask(&mut self, due: Instant, interface: &InterfaceName, vip: Vip, interval: Duration) {
-        if !self.questions.contains_key(&vip) {
-            self.most = if self.questions.is_empty() { 1 } else { self.most.max(self.questions.len() + 1) };
-            self.questions.insert(vip, Question { interface: interface.clone(), left: PROBES, interval, due });
+        if !self.probed.contains_key(&vip) {
+            self.peak = if self.probed.is_empty() { 1 } else { self.peak.max(self.probed.len() + 1) };
+            self.probed.insert(vip, Probing { interface: interface.clone(), left: PROBES, interval, due });
             self.probes.insert((due, vip));
         }
     }
 
     /// Whether a probe for the VIP has left, and a reply still matters.
     pub fn awaits_reply(&self, vip: Vip) -> bool {
-        self.questions.get(&vip).is_some_and(|question| question.left < PROBES)
+        self.probed.get(&vip).is_some_and(|probing| probing.left < PROBES)
     }
 
     /// Whether any VIP is being probed before its start, and not because a foreign host claims it.
     pub fn delays_a_start(&self) -> bool {
-        self.questions.values().any(|question| question.interval == PROBE_INTERVAL)
+        self.probed.values().any(|probing| probing.interval == PROBE_INTERVAL)
     }
 
-    /// The answer no longer matters.
+    /// Stops probing a VIP.
     pub fn forget(&mut self, vip: Vip) {
-        if let Some(question) = self.questions.remove(&vip) {
-            let deadlines = if question.left > 0 { &mut self.probes } else { &mut self.answers };
-            deadlines.remove(&(question.due, vip));
+        if let Some(probing) = self.probed.remove(&vip) {
+            let deadlines = if probing.left > 0 { &mut self.probes } else { &mut self.answers };
+            deadlines.remove(&(probing.due, vip));
         }
     }
 
-    /// Only these are still to be asked for.
+    /// Stops probing all VIPs except `vips`.
     pub fn retain(&mut self, vips: &BTreeSet<Vip>) {
-        self.questions.retain(|vip, _| vips.contains(vip));
+        self.probed.retain(|vip, _| vips.contains(vip));
         self.probes.retain(|(_, vip)| vips.contains(vip));
         self.answers.retain(|(_, vip)| vips.contains(vip));
     }
 
-    /// No answer matters any more.
+    /// Stops probing all VIPs.
     pub fn clear(&mut self) {
-        self.questions.clear();
+        self.probed.clear();
         self.probes.clear();
         self.answers.clear();
     }
@@ -109,40 +106,46 @@ impl Prober {
         if due.len() == BATCH {
             self.next_batch = now + BATCH_INTERVAL;
         }
-        due.into_iter()
-            .map(|(due, vip)| {
-                self.probes.remove(&(due, vip));
-                let question = self.questions.get_mut(&vip).expect("each deadline has its question");
-                question.left -= 1;
-                question.due = now + question.interval;
-                let deadlines = if question.left > 0 { &mut self.probes } else { &mut self.answers };
-                deadlines.insert((question.due, vip));
-                (question.interface.clone(), vip)
-            })
-            .collect()
+        let mut sent = Vec::new();
+        for (due, vip) in due {
+            self.probes.remove(&(due, vip));
+            let probing = self.probed.get_mut(&vip).expect("each probed VIP has a deadline");
+            probing.left -= 1;
+            probing.due = now + probing.interval;
+            let deadlines = if probing.left > 0 { &mut self.probes } else { &mut self.answers };
+            deadlines.insert((probing.due, vip));
+            sent.push((probing.interface.clone(), vip));
+        }
+        debug_assert_eq!(self.probes.len() + self.answers.len(), self.probed.len(), "each VIP has one deadline");
+        sent
     }
 
-    /// All frames that had arrived by `now` were read: ends the questions whose time for an answer is over.
+    /// Returns the VIPs whose deadline for a reply has passed. The caller must have read all frames that had arrived by `now`.
     pub fn unanswered(&mut self, now: Instant) -> Vec<(InterfaceName, Vip)> {
         self.read_at = now;
         let mut over = Vec::new();
         if now < self.next_verdict {
             return over;
         }
-        while self.answers.first().is_some_and(|(due, _)| *due <= now) {
-            let vip = self.answers.pop_first().map(|(_, vip)| vip);
-            over.extend(vip.and_then(|vip| Some((self.questions.remove(&vip)?.interface, vip))));
+        while let Some(&(due, vip)) = self.answers.first()
+            && due <= now
+        {
+            self.answers.pop_first();
+            if let Some(probing) = self.probed.remove(&vip) {
+                over.push((probing.interface, vip));
+            }
         }
         if !over.is_empty() {
-            self.next_verdict = now + VERDICT_INTERVAL * u32::try_from(self.most / 1_000).unwrap_or_default();
+            self.next_verdict = now + VERDICT_INTERVAL * u32::try_from(self.peak / 1_000).unwrap_or_default();
         }
         over
     }
 
-    /// When to look again, if there is no room for another probe before `has_room_at`.
+    /// When to poll next, given that the rate limit allows no probe before `has_room_at`.
     pub fn next_deadline(&self, has_room_at: Instant) -> Option<Instant> {
         let probe = self.probes.first().map(|(due, _)| (*due).max(self.next_batch).max(has_room_at));
-        probe.into_iter().chain(self.answers.first().map(|(due, _)| (*due).max(self.next_verdict))).min()
+        let verdict = self.answers.first().map(|(due, _)| (*due).max(self.next_verdict));
+        [probe, verdict].into_iter().flatten().min()
     }
 }
 
@@ -162,8 +165,11 @@ mod tests {
     fn asked(vips: usize) -> (Vec<(u64, Vip)>, BTreeMap<Vip, u64>) {
         let eth0 = InterfaceName::new("eth0").unwrap();
         let mut prober = Prober::default();
-        (0..vips).for_each(|number| prober.ask(at(0), &eth0, vip(number), PROBE_INTERVAL));
-        let (mut sent, mut free) = (Vec::new(), BTreeMap::new());
+        for number in 0..vips {
+            prober.ask(at(0), &eth0, vip(number), PROBE_INTERVAL);
+        }
+        let mut sent = Vec::new();
+        let mut free = BTreeMap::new();
         while let Some(now) = prober.next_deadline(Instant::ZERO) {
             let millis = now.as_micros() / 1_000;
             free.extend(prober.unanswered(now).into_iter().map(|(_, vip)| (vip, millis)));
@@ -195,7 +201,8 @@ mod tests {
             assert_eq!(free.len(), vips);
             free.into_values().collect::<BTreeSet<u64>>().len()
         };
-        let (few, many) = (starts(3_333), starts(21_845));
+        let few = starts(3_333);
+        let many = starts(21_845);
         assert!(many <= few + 2, "{few} and {many}");
     }
 

@@ -1,7 +1,5 @@
 //! Decides when an owner announces a VIP again, because neighbours or switches may have learnt another way to it.
 //!
-//! In: acquired VIPs, heartbeats, claims of peers, port changes. Out: VIPs to announce. Not here: the rounds (`schedule`).
-//!
 //! A hypervisor can stop a guest with all its clocks. The woken guest believes that its lease is valid, and answers the requests that
 //! waited for it. These replies are unicast, so the new owner sees none of them. The owner therefore announces again when a silent peer
 //! returns, and when a peer claims a VIP.

@@ -1,6 +1,4 @@
-//! Separate queues of requests for each interface and kind of neighbour, so that a limit on one queue delays no other.
-//!
-//! In: neighbours to ask, room on each interface. Out: the next request. Not here: the pace within a queue (`requests`).
+//! Keeps a queue of requests for each interface and kind of neighbour, so that the rate limit of one queue delays no other.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,7 @@
-//! The schedule of ordinary requests from VIPs, for neighbours that ignore announcements.
+//! Schedules ordinary ARP requests and neighbour solicitations with a VIP as their source. They update neighbours that ignore
+//! announcements, and are repeated until the neighbour replies.
 //!
-//! In: neighbours to ask, their replies. Out: requests that are due, neighbours that never reply. Not here: the choice of neighbours
-//! (the engine), the frames (`frames`), the limit of an interface (`schedule`).
-//!
-//! Each request adds the VIP to the neighbour's table and costs a router's processor time. So one neighbour gets a burst, and the rest
+//! Each request adds the VIP to the neighbour's table and costs a router's CPU time. So one neighbour gets a burst, and the rest
 //! at a slow pace.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,9 +21,9 @@ const WAITS: [Duration; 4] =
 /// Number of requests that go to the known MAC address. The others go to all hosts, as the neighbour may have another by now.
 const UNICAST: usize = 2;
 
-/// Number of requests that one neighbour gets at once, and the time between further ones. Linux keeps a new entry for 5 s and has
-/// room for 1,024.
+/// The number of requests that one neighbour gets at once. Linux keeps a new entry for 5 s and has room for 1,024.
 const BURST: u32 = 128;
+/// The time between two requests to one neighbour after the first [`BURST`].
 const GAP: Duration = Duration::from_millis(10);
 
 /// Work that is due.
@@ -69,7 +67,7 @@ impl Requests {
         }
     }
 
-    /// Books the next request to a neighbour.
+    /// Reserves the next slot for a request to a neighbour, and returns its time.
     fn turn(&mut self, now: Instant, neighbour: IpAddr) -> Instant {
         let until = self.busy_until.entry(neighbour).or_default();
         *until = now.max(*until) + GAP;
@@ -81,7 +79,7 @@ impl Requests {
         self.pending.insert(pair, pending);
     }
 
-    /// The neighbour replied. An earlier reply is no reason to omit the first request. Returns whether a request awaited it.
+    /// Handles a neighbour's reply, and returns whether a request awaited it. A reply before the first request does not count.
     pub fn answered(&mut self, pair: Pair) -> bool {
         let is_awaited = self.pending.get(&pair).is_some_and(|pending| pending.sent > 0);
         if is_awaited {
@@ -96,10 +94,12 @@ impl Requests {
         }
     }
 
-    /// The node released the VIP.
+    /// Cancels the requests from a VIP that the node has released.
     pub fn released(&mut self, vip: Vip) {
         let pairs: Vec<Pair> = self.pending.range(pairs_of(vip)).map(|(pair, _)| *pair).collect();
-        pairs.into_iter().for_each(|pair| self.end(pair));
+        for pair in pairs {
+            self.end(pair);
+        }
     }
 
     /// Removes the first request that is due and whose neighbour has room. The requests before it get a later turn.
@@ -127,7 +127,8 @@ impl Requests {
         // Most first requests get a reply, so only later ones book another turn.
         let from = if sent > 0 { self.turn(now, pair.1) } else { now };
         self.wait(pair, Pending { mac, due: from + *wait, sent: sent + 1 });
-        Some(Due::Request(pair, mac.filter(|_| sent < UNICAST)))
+        let destination = if sent < UNICAST { mac } else { None };
+        Some(Due::Request(pair, destination))
     }
 
     /// When to poll next.
@@ -163,7 +164,9 @@ mod tests {
 
     #[test]
     fn silent_neighbour_is_asked_four_times() {
-        let (mut requests, pair, mac) = (Requests::default(), pair(1, 1), Some(MacAddr([2; 6])));
+        let mut requests = Requests::default();
+        let pair = pair(1, 1);
+        let mac = Some(MacAddr([2; 6]));
         requests.ask(Instant::ZERO, pair, mac);
         let sent = [(0, mac), (250, mac), (1_250, None), (3_250, None)].map(|(at, mac)| (at, Due::Request(pair, mac)));
         assert_eq!(run(&mut requests, false), [&sent[..], &[(4_250, Due::Unanswered(pair))]].concat());
@@ -172,7 +175,9 @@ mod tests {
     #[test]
     fn busy_neighbour_delays_no_other() {
         let mut requests = Requests::default();
-        (0..1_000).for_each(|vip| requests.ask(Instant::ZERO, pair(vip, 1), None));
+        for vip in 0..1_000 {
+            requests.ask(Instant::ZERO, pair(vip, 1), None);
+        }
         requests.ask(Instant::ZERO, pair(999, 2), None);
         let done = run(&mut requests, true);
         assert!(done.contains(&(0, Due::Request(pair(999, 2), None))));

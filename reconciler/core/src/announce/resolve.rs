@@ -1,10 +1,6 @@
-//! Checks on the wire that VIPs of other nodes are answered by their owners.
+//! Checks that the VIPs of other nodes resolve to their owners' MAC addresses, by asking for them as a client would.
 //!
-//! In: VIPs to check, with the MAC addresses of their owners; claims received. Out: VIPs to ask for now, and
-//! contradictions between the wire and the owner's report. Not here: which node checks which VIP (the engine), the frame of a question
-//! (`frames`), claims that nobody asked for (`conflict`).
-//!
-//! A node asks for a VIP soon after a change and every 30 s after that, with a few questions a second for all VIPs
+//! A node asks for a VIP soon after a change and every 30 s after that, with a few requests a second for all VIPs
 //! together. One wrong answer proves nothing, because a hand-over may be in progress or a frame lost. Three in a row do.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,15 +12,15 @@ use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 
-/// Delay of the first question after a change. The announcements of a hand-over come first.
+/// Delay of the first request after a change. The announcements of a hand-over come first.
 const SETTLE: Duration = Duration::from_secs(1);
-/// How long a question waits for answers. After a wrong one the next question follows at once.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// How long a request waits for answers. After a wrong one the next request follows at once.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// Number of wrong answers in a row that make a contradiction.
 const MISSES: u8 = 3;
-/// Time until the next question after a contradiction.
+/// Time until the next request after a contradiction.
 const WRONG_AGAIN: Duration = Duration::from_secs(10);
-/// Time until the next question after a right answer.
+/// Time until the next request after a right answer.
 const RIGHT_AGAIN: Duration = Duration::from_secs(30);
 
 /// The expected answer for a VIP.
@@ -48,7 +44,7 @@ pub enum Contradiction {
 #[derive(Debug)]
 struct Watch {
     expected: Expected,
-    /// Time of the next question, or the end of the wait for answers.
+    /// Time of the next request, or the end of the wait for answers.
     due: Instant,
     awaiting: bool,
     owner_answered: bool,
@@ -59,27 +55,28 @@ struct Watch {
 /// Checks the VIPs of other nodes.
 #[derive(Debug)]
 pub struct Resolver {
-    /// Maximum number of questions in a second. They leave in one batch, which saves CPU time.
+    /// Maximum number of requests in a second. They leave in one batch, which saves CPU time.
     rate: u32,
+    /// The next batch of requests leaves no earlier than this.
     free_at: Instant,
     watched: BTreeMap<Vip, Watch>,
-    /// Questions by the time at which they are due. Overdue ones stay in that order.
-    questions: BTreeSet<(Instant, Vip)>,
+    /// Requests by the time at which they are due. Overdue ones stay in that order.
+    requests: BTreeSet<(Instant, Vip)>,
     /// Ends of the waits for answers.
-    answers: BTreeSet<(Instant, Vip)>,
+    replies: BTreeSet<(Instant, Vip)>,
     /// Current contradictions. The engine reads them at each step, and usually there are none.
     contradicted: BTreeMap<Vip, Contradiction>,
 }
 
 impl Resolver {
-    /// Checks nothing yet, and asks at most `rate` questions a second.
+    /// Creates a resolver that sends at most `rate` requests a second.
     pub fn new(rate: u32) -> Self {
         Self {
             rate: rate.max(1),
             free_at: Instant::ZERO,
             watched: BTreeMap::new(),
-            questions: BTreeSet::new(),
-            answers: BTreeSet::new(),
+            requests: BTreeSet::new(),
+            replies: BTreeSet::new(),
             contradicted: BTreeMap::new(),
         }
     }
@@ -96,7 +93,7 @@ impl Resolver {
             }
             self.forget(vip);
             let due = now + SETTLE;
-            self.questions.insert((due, vip));
+            self.requests.insert((due, vip));
             let watch =
                 Watch { expected, due, awaiting: false, owner_answered: false, other_answered: None, misses: 0 };
             self.watched.insert(vip, watch);
@@ -110,7 +107,7 @@ impl Resolver {
 
     fn forget(&mut self, vip: Vip) {
         if let Some(watch) = self.watched.remove(&vip) {
-            let queue = if watch.awaiting { &mut self.answers } else { &mut self.questions };
+            let queue = if watch.awaiting { &mut self.replies } else { &mut self.requests };
             queue.remove(&(watch.due, vip));
             self.contradicted.remove(&vip);
         }
@@ -131,7 +128,7 @@ impl Resolver {
 
     /// The VIPs to ask for now, each with its interface, and `room` at most.
     pub fn poll(&mut self, now: Instant, room: usize) -> Vec<(InterfaceName, Vip)> {
-        while let Some(vip) = take_due(&mut self.answers, now) {
+        while let Some(vip) = take_due(&mut self.replies, now) {
             if let Some(watch) = self.watched.get_mut(&vip) {
                 let again = match watch.judge() {
                     None => {
@@ -145,18 +142,20 @@ impl Resolver {
                     }
                 };
                 watch.due = now + again;
-                self.questions.insert((watch.due, vip));
+                self.requests.insert((watch.due, vip));
             }
         }
         let mut asked = Vec::new();
         while self.free_at <= now
             && asked.len() < room.min(self.rate as usize)
-            && let Some(vip) = take_due(&mut self.questions, now)
+            && let Some(vip) = take_due(&mut self.requests, now)
         {
             if let Some(watch) = self.watched.get_mut(&vip) {
-                (watch.awaiting, watch.owner_answered, watch.other_answered) = (true, false, None);
-                watch.due = now + PATIENCE;
-                self.answers.insert((watch.due, vip));
+                watch.awaiting = true;
+                watch.owner_answered = false;
+                watch.other_answered = None;
+                watch.due = now + REPLY_TIMEOUT;
+                self.replies.insert((watch.due, vip));
                 asked.push((watch.expected.iface.clone(), vip));
             }
         }
@@ -168,9 +167,9 @@ impl Resolver {
 
     /// When to poll next.
     pub fn next_deadline(&self) -> Option<Instant> {
-        let question = self.questions.first().map(|(due, _)| (*due).max(self.free_at));
-        let answer = self.answers.first().map(|(until, _)| *until);
-        question.into_iter().chain(answer).min()
+        let request = self.requests.first().map(|(due, _)| (*due).max(self.free_at));
+        let answer = self.replies.first().map(|(until, _)| *until);
+        request.into_iter().chain(answer).min()
     }
 
     /// Current contradictions.
@@ -179,7 +178,7 @@ impl Resolver {
     }
 }
 
-/// The first of a queue, if its time has come.
+/// Removes and returns the first VIP of a queue, if it is due.
 fn take_due(queue: &mut BTreeSet<(Instant, Vip)>, now: Instant) -> Option<Vip> {
     if queue.first()?.0 > now {
         return None;
@@ -222,7 +221,7 @@ mod tests {
         resolver
     }
 
-    /// Runs until `seconds` have passed. `answers` gives the claims that answer each question.
+    /// Runs until `seconds` have passed. `answers` gives the claims that answer each request.
     fn run(
         resolver: &mut Resolver,
         seconds: u64,

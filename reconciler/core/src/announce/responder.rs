@@ -1,8 +1,5 @@
 //! Replies to ARP requests and neighbour solicitations where the kernel sends none: with `attach: loopback` and `none`,
-//! and for VIPs with a virtual MAC address.
-//!
-//! In: a frame, the interface that received it, and whether the node holds the VIP. Out: the reply, if there is one.
-//! Not here: whether the lease is valid (the fence drops the reply if not), claims of other hosts (`conflict`).
+//! and for VIPs with a virtual MAC address. This file does not check the lease, because the fence drops replies without one.
 //!
 //! A reply goes to the host that asked and to no group, so no request can make this node send to many. The exception is
 //! duplicate address detection, whose answer goes to all nodes (RFC 4861, section 7.2.4).
@@ -19,7 +16,7 @@ use crate::wire::ndp::{self, ALL_NODES, Solicitation, multicast_mac};
 pub fn asked_for(frame: &Frame) -> Option<Vip> {
     match &frame.body {
         Body::Arp(repr) => Vip::new(repr.target_ip.into()).ok(),
-        Body::Ndp(ndp::Repr::Solicitation(it)) => Vip::new(it.target.into()).ok(),
+        Body::Ndp(ndp::Repr::Solicitation(solicitation)) => Vip::new(solicitation.target.into()).ok(),
         Body::Ndp(ndp::Repr::Advertisement(_)) | Body::Echo(_) => None,
     }
 }
@@ -32,7 +29,7 @@ pub fn answer(received: &Frame, port: &LocalInterface, holds: impl Fn(Vip) -> bo
     }
     match &received.body {
         Body::Arp(repr) => answer_arp(repr, port, holds),
-        Body::Ndp(ndp::Repr::Solicitation(it)) => answer_solicitation(received, it, port, holds),
+        Body::Ndp(ndp::Repr::Solicitation(solicitation)) => answer_solicitation(received, solicitation, port, holds),
         Body::Ndp(ndp::Repr::Advertisement(_)) | Body::Echo(_) => None,
     }
 }
@@ -71,7 +68,10 @@ fn answer_solicitation(
         return Some(port.ndp(multicast_mac(ALL_NODES), port.advertisement(asked.target, ALL_NODES, false)));
     }
     let mac = asked.source_mac.unwrap_or(received.source);
-    mac.is_unicast().then(|| port.ndp(mac, port.advertisement(asked.target, asked.source, true)))
+    if !mac.is_unicast() {
+        return None;
+    }
+    Some(port.ndp(mac, port.advertisement(asked.target, asked.source, true)))
 }
 
 #[cfg(test)]

@@ -1,8 +1,5 @@
 //! Checks whether routers send the packets of a VIP to its new owner.
 //!
-//! In: routers to check for each VIP, their echo replies. Out: echo requests to send, routers that lag behind. Not here: which
-//! hosts are routers (the engine), the frames (`frames`).
-//!
 //! A router sends an ARP reply to whoever asks, but an echo reply by its table. So each try has two echo requests: one from the VIP,
 //! and one from an own address in the same subnet.
 //!
@@ -29,10 +26,12 @@ const SETTLE: Duration = Duration::from_millis(200);
 /// Minimum time between two tries of any check.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a try waits for replies. Frames may wait 100 ms in the socket.
-const PATIENCE: Duration = Duration::from_millis(300);
-/// Bounds of the time until the next try of a check. Between them it is a quarter of the lag so far.
-const AGAIN: (Duration, Duration) = (Duration::from_millis(700), Duration::from_secs(30));
-/// Number of equal results that count.
+const REPLY_TIMEOUT: Duration = Duration::from_millis(300);
+/// The minimum time until the next try after a miss. While a router lags, the time is a quarter of the lag so far.
+const MIN_RETRY: Duration = Duration::from_millis(700);
+/// The maximum time until the next try after a miss.
+const MAX_RETRY: Duration = Duration::from_secs(30);
+/// The number of tries with the same result that decides a check.
 const TRIES: u8 = 3;
 /// Maximum number of lags. A node's record has no room for more.
 const MAX_LAGS: usize = 32;
@@ -65,9 +64,11 @@ pub struct Try {
 struct Check {
     since: Instant,
     own: IpAddr,
-    /// The place in the queue.
+    /// The time of the next try, which is the check's key in its queue.
     due: Instant,
+    /// The number of tries in which the router replied only to the node's own address.
     misses: u8,
+    /// The number of consecutive tries without any reply.
     silences: u8,
 }
 
@@ -82,28 +83,32 @@ struct Running {
 #[derive(Debug, Default)]
 pub struct RouterChecks {
     checks: BTreeMap<Pair, Check>,
-    /// The first has checks that await a result. They go before the thousands that may not have begun.
-    queues: [BTreeSet<(Instant, Pair)>; 2],
+    /// Checks that have begun and await a result. They go before the thousands that may not have begun.
+    urgent: BTreeSet<(Instant, Pair)>,
+    /// Checks that have not begun, or whose router is known to lag.
+    background: BTreeSet<(Instant, Pair)>,
     running: Option<Running>,
+    /// The next try begins no earlier than this.
     free_at: Instant,
-    /// The MAC address of each router, by the own address beside it.
+    /// The MAC address of each router. The key is the router's address and this node's address in the same subnet.
     macs: BTreeMap<(IpAddr, IpAddr), MacAddr>,
     lags: BTreeMap<Pair, Lag>,
 }
 
 impl RouterChecks {
-    /// The node announced the VIP. A check that is under way continues.
+    /// Begins a check, because the node has announced the VIP. A check that is under way continues.
     pub fn begin(&mut self, now: Instant, pair: Pair, own: IpAddr) {
         if let Entry::Vacant(entry) = self.checks.entry(pair) {
             entry.insert(Check { since: now, own, due: now + SETTLE, misses: 0, silences: 0 });
-            self.queues[1].insert((now + SETTLE, pair));
+            self.background.insert((now + SETTLE, pair));
         }
     }
 
     /// Ends a check without a result.
     pub fn end(&mut self, pair: Pair) {
         if let Some(check) = self.checks.remove(&pair) {
-            self.queues.iter_mut().for_each(|queue| _ = queue.remove(&(check.due, pair)));
+            self.urgent.remove(&(check.due, pair));
+            self.background.remove(&(check.due, pair));
             self.running.take_if(|running| running.pair == pair);
             if self.lags.get(&pair).is_some_and(|lag| lag.until.is_none()) {
                 self.lags.remove(&pair);
@@ -111,13 +116,15 @@ impl RouterChecks {
         }
     }
 
-    /// The node released the VIP.
+    /// Ends all checks of a VIP that the node has released.
     pub fn released(&mut self, vip: Vip) {
         let pairs: Vec<Pair> = self.checks.range(pairs_of(vip)).map(|(pair, _)| *pair).collect();
-        pairs.into_iter().for_each(|pair| self.end(pair));
+        for pair in pairs {
+            self.end(pair);
+        }
     }
 
-    /// A neighbour answered a request from this address: a VIP, or an own one.
+    /// Learns a router's MAC address from its reply to `asker`, which is a VIP or one of the node's own addresses.
     pub fn resolved(&mut self, neighbour: IpAddr, mac: MacAddr, asker: IpAddr) {
         let of_vip = Vip::new(asker).ok().and_then(|vip| self.checks.get(&(vip, neighbour)));
         if let Some(own) = of_vip.or_else(|| self.running_for(neighbour, asker)).map(|check| check.own) {
@@ -130,12 +137,16 @@ impl RouterChecks {
         self.checks.get(&running.pair).filter(|check| check.own == own)
     }
 
-    /// An echo reply of a router arrived at this host's MAC address.
+    /// Handles a router's echo reply that arrived at this host's MAC address.
     pub fn replied(&mut self, now: Instant, router: IpAddr, destination: IpAddr) {
-        if self.running_for(router, destination).is_some() {
-            self.running.iter_mut().for_each(|running| running.is_miss = true);
+        if self.running_for(router, destination).is_some()
+            && let Some(running) = &mut self.running
+        {
+            // The try is a miss unless the reply to the VIP arrives too, which ends the check.
+            running.is_miss = true;
         }
-        let Some(pair) = Vip::new(destination).ok().map(|vip| (vip, router)) else { return };
+        let Ok(vip) = Vip::new(destination) else { return };
+        let pair = (vip, router);
         let Some(&Check { since, misses, .. }) = self.checks.get(&pair) else { return };
         self.end(pair);
         if misses > 0 && self.lags.len() < MAX_LAGS {
@@ -151,10 +162,13 @@ impl RouterChecks {
         if self.running.is_some() || now < self.free_at {
             return None;
         }
-        let queue = self.queues.iter_mut().find(|queue| queue.first().is_some_and(|(due, _)| *due <= now))?;
+        let queue = [&mut self.urgent, &mut self.background]
+            .into_iter()
+            .find(|queue| queue.first().is_some_and(|(due, _)| *due <= now))?;
         let (_, pair) = queue.pop_first()?;
         let check = self.checks.get(&pair)?;
-        (self.running, self.free_at) = (Some(Running { pair, until: now + PATIENCE, is_miss: false }), now + PAUSE);
+        self.running = Some(Running { pair, until: now + REPLY_TIMEOUT, is_miss: false });
+        self.free_at = now + PAUSE;
         Some(Try {
             pair,
             own: check.own,
@@ -163,25 +177,35 @@ impl RouterChecks {
         })
     }
 
-    fn judge(&mut self, now: Instant, &Running { pair, is_miss, .. }: &Running) {
+    /// Evaluates a try that got no reply to the VIP, and schedules the next one.
+    fn judge(&mut self, now: Instant, running: &Running) {
+        let Running { pair, is_miss, .. } = *running;
+        let (_, router) = pair;
         let Some(check) = self.checks.get_mut(&pair) else { return };
-        let (own, since) = (check.own, check.since);
+        let own = check.own;
+        let since = check.since;
         if is_miss {
-            (check.misses, check.silences) = (check.misses.saturating_add(1), 0);
+            check.misses = check.misses.saturating_add(1);
+            check.silences = 0;
         } else {
             check.silences += 1;
         }
-        let (has_lag, silences) = (check.misses >= TRIES, check.silences);
-        let wait = if has_lag { (now.since(since) / 4).clamp(AGAIN.0, AGAIN.1) } else { AGAIN.0 };
+        let has_lag = check.misses >= TRIES;
+        let silences = check.silences;
+        let wait = if has_lag { (now.since(since) / 4).clamp(MIN_RETRY, MAX_RETRY) } else { MIN_RETRY };
         check.due = if is_miss { now + wait } else { now };
-        self.queues[usize::from(has_lag)].insert((check.due, pair));
+        let queue = if has_lag { &mut self.background } else { &mut self.urgent };
+        queue.insert((check.due, pair));
         if silences == 2 {
             // The router may have another MAC address by now.
-            self.macs.remove(&(pair.1, own));
+            self.macs.remove(&(router, own));
         } else if silences > TRIES {
-            let is_alike = |(other, check): &(&Pair, &Check)| other.1 == pair.1 && check.own == own;
-            let alike: Vec<Pair> = self.checks.iter().filter(is_alike).map(|(pair, _)| *pair).collect();
-            alike.into_iter().for_each(|pair| self.end(pair));
+            // The router ignores echo requests, so its other checks cannot succeed either.
+            let of_router = self.checks.iter().filter(|((_, other), check)| *other == router && check.own == own);
+            let alike: Vec<Pair> = of_router.map(|(pair, _)| *pair).collect();
+            for pair in alike {
+                self.end(pair);
+            }
         } else if has_lag && (self.lags.len() < MAX_LAGS || self.lags.contains_key(&pair)) {
             self.lags.insert(pair, Lag { since, until: None });
         } else if has_lag {
@@ -201,9 +225,13 @@ impl RouterChecks {
 
     /// When to poll next.
     pub fn next_deadline(&self) -> Instant {
-        let due = self.queues.iter().filter_map(|queue| Some(queue.first()?.0)).min();
-        let next = due.map_or(Instant::NEVER, |due| due.max(self.free_at));
-        self.running.as_ref().map_or(next, |running| running.until)
+        if let Some(running) = &self.running {
+            return running.until;
+        }
+        match [self.urgent.first(), self.background.first()].into_iter().flatten().min() {
+            Some((due, _)) => self.free_at.max(*due),
+            None => Instant::NEVER,
+        }
     }
 }
 

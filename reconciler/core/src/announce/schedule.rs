@@ -1,7 +1,4 @@
-//! The schedule of announcements on each interface.
-//!
-//! In: VIPs that the node acquires and releases, and `now`. Out: announcements that are due, and the next deadline.
-//! Not here: their bytes ([`frames`](super::frames)), who owns a VIP (`placement`), how to send (`agent`).
+//! Decides when each VIP is announced, and keeps the rate limits of each interface.
 //!
 //! - An IPv4 VIP is announced four times: at once, and 0.1, 1.1 and 3 s later, each time as ARP request and as ARP reply.
 //! - An IPv6 VIP is announced three times, a second apart (RFC 4861, section 7.2.6: MAX_NEIGHBOR_ADVERTISEMENT and
@@ -17,6 +14,7 @@
 //! - At rest, an interface sends one frame in 30 s, for each VIP in turn. It keeps the MAC address in the switches' tables.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
 use super::window::Window;
@@ -50,7 +48,7 @@ pub struct Announcement {
 pub const REST: Duration = Duration::from_secs(30);
 
 /// If all waiting frames in both forms take longer than this, later rounds have one form.
-const PATIENCE: Duration = Duration::from_secs(40);
+const MAX_BACKLOG: Duration = Duration::from_secs(40);
 
 /// The default limit of Cisco's dynamic ARP inspection, in frames a second.
 const INSPECTION_LIMIT: u32 = 15;
@@ -58,13 +56,19 @@ const INSPECTION_LIMIT: u32 = 15;
 /// Maximum number of IPv4 VIPs on an interface with a quiet limit.
 const FEW: usize = 3;
 
-type Step = (Duration, Form);
-
-const fn step(millis: u64, form: Form) -> Step {
-    (Duration::from_millis(millis), form)
+/// One announcement after the first round.
+#[derive(Debug, Clone, Copy)]
+struct Step {
+    /// The time since the VIP was acquired.
+    after: Duration,
+    form: Form,
 }
 
-/// The frames after the first round, with their time after the VIP was acquired.
+const fn step(millis: u64, form: Form) -> Step {
+    Step { after: Duration::from_millis(millis), form }
+}
+
+/// The later rounds of an IPv4 VIP, each in both forms.
 const V4: [Step; 6] = [
     step(100, Form::Request),
     step(100, Form::Reply),
@@ -73,7 +77,9 @@ const V4: [Step; 6] = [
     step(3_000, Form::Request),
     step(3_000, Form::Reply),
 ];
+/// The later rounds if there are too many VIPs for both forms.
 const V4_LEAN: [Step; 3] = [step(100, Form::Request), step(1_100, Form::Reply), step(3_000, Form::Request)];
+/// The later rounds of two or three VIPs, whose first round is a request only.
 const V4_FEW: [Step; 3] = [step(100, Form::Reply), step(1_100, Form::Request), step(3_000, Form::Reply)];
 const V6: [Step; 2] = [step(1_000, Form::Request), step(2_000, Form::Request)];
 
@@ -86,7 +92,7 @@ struct Progress {
 
 impl Progress {
     fn due(&self) -> Option<Instant> {
-        self.steps.first().map(|(after, _)| self.started + *after)
+        self.steps.first().map(|step| self.started + step.after)
     }
 }
 
@@ -101,7 +107,7 @@ pub struct Schedule {
     begun: Vec<Vip>,
 }
 
-/// One interface.
+/// The announcements and rate counters of one interface.
 #[derive(Debug, Default)]
 struct Lane {
     held: BTreeMap<Vip, Progress>,
@@ -109,7 +115,7 @@ struct Lane {
     /// First announcements: one form of all VIPs goes before the other form of any.
     urgent: BTreeSet<(Form, Vip)>,
     urgent_since: Instant,
-    /// ARP replies of the first round wait.
+    /// The ARP replies of the first round wait for the probes of other VIPs.
     yields: bool,
     /// Time of each VIP's next frame.
     later: BTreeSet<(Instant, Vip)>,
@@ -121,7 +127,7 @@ struct Lane {
     /// The ARP frames of the last second, without replies to requests.
     arp_window: Window,
     last_sent: Instant,
-    last_at_rest: Option<Vip>,
+    last_keepalive: Option<Vip>,
 }
 
 impl Schedule {
@@ -136,7 +142,7 @@ impl Schedule {
         Self { rate: rate.max(1) as usize, quiet_limit, spacing, lanes: BTreeMap::new(), begun: Vec::new() }
     }
 
-    /// The node acquired these VIPs on this interface.
+    /// Schedules all rounds for VIPs that the node has acquired on this interface.
     pub fn acquired(&mut self, now: Instant, iface: &InterfaceName, vips: impl IntoIterator<Item = Vip>) {
         let lane = self.lanes.entry(iface.clone()).or_default();
         if lane.held.is_empty() {
@@ -146,9 +152,11 @@ impl Schedule {
         lane.start(now, &vips, self.spacing);
     }
 
-    /// The node released this VIP on all interfaces.
+    /// Cancels the announcements of a released VIP on all interfaces.
     pub fn released(&mut self, vip: Vip) {
-        self.lanes.values_mut().for_each(|lane| lane.forget(vip));
+        for lane in self.lanes.values_mut() {
+            lane.forget(vip);
+        }
     }
 
     /// Repeats all rounds for those of these VIPs that are held, after a conflict or a partition.
@@ -172,7 +180,7 @@ impl Schedule {
         if let Some(lane) = self.lanes.get_mut(iface)
             && lane.held.contains_key(&vip)
         {
-            lane.hurry(now, vip, alternates(lane.held_ipv4));
+            lane.queue_first_round(now, vip, alternates(lane.held_ipv4));
         }
     }
 
@@ -224,7 +232,8 @@ impl Schedule {
         self.lanes.values().map(|lane| lane.has_quiet_room_at(self.quiet_limit)).max().unwrap_or(Instant::ZERO)
     }
 
-    /// Call before [`Schedule::poll`]. `are_probing` reports whether probes delay any VIP's start.
+    /// Lets probes go before ARP replies on interfaces near their limit. Call this before [`Schedule::poll`]. `are_probing` reports
+    /// whether probes delay any VIP's start.
     pub fn yield_to_probes(&mut self, are_probing: impl Fn() -> bool) {
         for lane in self.lanes.values_mut() {
             lane.yields = !lane.urgent.is_empty() && lane.window.frames() * 2 > self.rate && are_probing();
@@ -262,7 +271,7 @@ impl Schedule {
         for (iface, lane) in &mut self.lanes {
             due.extend(lane.first_round(now, self.rate).into_iter().map(|(form, vip)| announcement(iface, vip, form)));
         }
-        self.begun = due.iter().filter(|it| it.form == Form::Request).map(|it| it.vip).collect();
+        self.begun = due.iter().filter(|frame| frame.form == Form::Request).map(|frame| frame.vip).collect();
         for (iface, lane) in &mut self.lanes {
             if lane.quiet_room(now, self.quiet_limit) == 0 {
                 continue;
@@ -294,22 +303,25 @@ impl Lane {
             self.forget(vip);
         }
         let both: usize = vips.iter().map(|vip| if vip.is_ipv4() { V4.len() } else { V6.len() }).sum();
-        let lean = spacing.saturating_mul(u32::try_from(self.waiting + both).unwrap_or(u32::MAX)) > PATIENCE;
+        let lean = spacing.saturating_mul(u32::try_from(self.waiting + both).unwrap_or(u32::MAX)) > MAX_BACKLOG;
         let alternated = alternates(self.held_ipv4);
         let alternates = alternates(self.held_ipv4 + vips.iter().filter(|vip| vip.is_ipv4()).count());
         if alternated && !alternates {
             // The first VIPs of a large takeover get both forms too.
             let unsent: Vec<Vip> = self.urgent.iter().map(|(_, vip)| *vip).collect();
             for vip in unsent {
-                self.hurry(now, vip, false);
+                self.queue_first_round(now, vip, false);
             }
         }
         for &vip in vips {
-            let steps: &[Step] = match (vip.is_ipv4(), lean) {
-                (true, _) if alternates => &V4_FEW,
-                (true, false) => &V4,
-                (true, true) => &V4_LEAN,
-                (false, _) => &V6,
+            let steps: &[Step] = if !vip.is_ipv4() {
+                &V6
+            } else if alternates {
+                &V4_FEW
+            } else if lean {
+                &V4_LEAN
+            } else {
+                &V4
             };
             // The list may name a VIP twice.
             self.forget(vip);
@@ -318,11 +330,12 @@ impl Lane {
             self.waiting += steps.len();
             self.held.insert(vip, progress);
             self.held_ipv4 += usize::from(vip.is_ipv4());
-            self.hurry(now, vip, alternates);
+            self.queue_first_round(now, vip, alternates);
         }
+        debug_assert!(self.later.len() <= self.held.len(), "each held VIP has at most one next frame");
     }
 
-    fn hurry(&mut self, now: Instant, vip: Vip, alternates: bool) {
+    fn queue_first_round(&mut self, now: Instant, vip: Vip, alternates: bool) {
         if self.urgent.is_empty() {
             self.urgent_since = now;
         }
@@ -353,10 +366,13 @@ impl Lane {
             return Vec::new();
         }
         let room = self.window.room(now, rate);
-        let due: Vec<_> =
-            std::iter::from_fn(|| self.has_urgent().then(|| self.urgent.pop_first())?).take(room).collect();
-        for (_, vip) in &due {
-            self.count(now, *vip);
+        let mut due = Vec::new();
+        while due.len() < room
+            && self.has_urgent()
+            && let Some((form, vip)) = self.urgent.pop_first()
+        {
+            self.count(now, vip);
+            due.push((form, vip));
         }
         due
     }
@@ -386,7 +402,7 @@ impl Lane {
         if now < self.later_not_before || self.window.room(now, rate) == 0 {
             return None;
         }
-        let (form, vip) = self.later_round(now).or_else(|| self.at_rest(now))?;
+        let (form, vip) = self.later_round(now).or_else(|| self.keepalive(now))?;
         self.count(now, vip);
         self.later_not_before = now + spacing;
         Some((form, vip))
@@ -399,30 +415,36 @@ impl Lane {
         }
         self.later.pop_first();
         let progress = self.held.get_mut(&vip)?;
-        let ((_, form), steps) = progress.steps.split_first()?;
+        let (step, steps) = progress.steps.split_first()?;
         progress.steps = steps;
         self.waiting -= 1;
         self.later.extend(progress.due().map(|due| (due, vip)));
-        Some((*form, vip))
+        Some((step.form, vip))
     }
 
-    fn at_rest(&mut self, now: Instant) -> Option<(Form, Vip)> {
+    fn keepalive(&mut self, now: Instant) -> Option<(Form, Vip)> {
         if now < self.last_sent + REST {
             return None;
         }
-        use std::ops::Bound::{Excluded, Unbounded};
-        let after = self.last_at_rest.and_then(|last| self.held.range((Excluded(last), Unbounded)).next());
+        let after = self.last_keepalive.and_then(|last| self.held.range((Excluded(last), Unbounded)).next());
         let (vip, _) = after.or_else(|| self.held.first_key_value())?;
-        self.last_at_rest = Some(*vip);
+        self.last_keepalive = Some(*vip);
         Some((Form::Request, *vip))
     }
 
     fn deadline(&self, rate: usize, quiet_limit: usize) -> Option<Instant> {
-        let not_before = self.later_not_before.max(self.has_quiet_room_at(quiet_limit));
-        let urgent = self.has_urgent().then_some(self.urgent_since);
-        let later = self.later.first().map(|(due, _)| (*due).max(not_before));
-        let rest = (!self.held.is_empty()).then(|| (self.last_sent + REST).max(not_before));
-        let due = [urgent, later, rest].into_iter().flatten().min()?;
+        if self.held.is_empty() {
+            debug_assert!(self.urgent.is_empty() && self.later.is_empty(), "only held VIPs are announced");
+            return None;
+        }
+        let mut due = self.last_sent + REST;
+        if let Some((later, _)) = self.later.first() {
+            due = due.min(*later);
+        }
+        due = due.max(self.later_not_before).max(self.has_quiet_room_at(quiet_limit));
+        if self.has_urgent() {
+            due = due.min(self.urgent_since);
+        }
         Some(due.max(self.window.has_room_at(rate)))
     }
 }
@@ -539,7 +561,9 @@ mod tests {
     #[test]
     fn no_second_exceeds_the_limit() {
         let mut schedule = Schedule::new(10, 15);
-        (0..4).for_each(|_| schedule.sent(at(0), &eth0()));
+        for _ in 0..4 {
+            schedule.sent(at(0), &eth0());
+        }
         schedule.acquired(at(0), &eth0(), v4(30));
         assert_eq!(schedule.room(at(0)), 6);
         let sent = play(&mut schedule, at(60_000));
@@ -562,7 +586,9 @@ mod tests {
             if together {
                 schedule.acquired(at(0), &eth0(), v4(167));
             } else {
-                v4(167).into_iter().for_each(|vip| schedule.acquired(at(0), &eth0(), [vip]));
+                for vip in v4(167) {
+                    schedule.acquired(at(0), &eth0(), [vip]);
+                }
             }
             let sent = play(&mut schedule, at(120_000));
             let later: Vec<u64> = sent.iter().map(|(when, _)| *when).skip(2 * 167).collect();
@@ -655,7 +681,9 @@ mod tests {
         assert_eq!(schedule.poll(at(0)).len(), 8_000);
         assert_eq!(schedule.next_deadline(), Some(at(100)));
         schedule.poll(at(100));
-        v4(4_000).into_iter().for_each(|vip| schedule.released(vip));
+        for vip in v4(4_000) {
+            schedule.released(vip);
+        }
         let lane = &schedule.lanes[&eth0()];
         assert_eq!((lane.waiting, lane.later.len(), lane.urgent.len(), lane.held.len()), (0, 0, 0, 0));
     }

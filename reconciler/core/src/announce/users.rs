@@ -1,7 +1,4 @@
-//! The neighbours that use each VIP, as their requests show.
-//!
-//! In: requests for VIPs, messages of peers. Out: the users of a VIP, and messages for peers. Not here: requests to the users
-//! (`requests`), when a message leaves (the engine).
+//! Remembers which neighbours have asked for each VIP, so that the next owner can update them directly.
 //!
 //! Only the owner sees unicast requests, and on most segments IPv6 solicitations. So it tells its peers, one of which is the next
 //! owner. An entry does not expire: a client with an open connection may never ask again.
@@ -22,7 +19,7 @@ const MAX_ENTRIES: usize = 8_192;
 const MAX_MESSAGE: usize = 200;
 
 /// Requests of a known user count once in this time.
-const QUIET: Duration = Duration::from_secs(10);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A VIP and a neighbour.
 pub type Pair = (Vip, IpAddr);
@@ -43,25 +40,30 @@ pub struct Users {
 }
 
 impl Users {
-    /// A neighbour asked for a VIP. `is_owner`: this node serves it.
+    /// Records that a neighbour asked for a VIP. If this node owns the VIP, it tells its peers.
     pub fn saw(&mut self, now: Instant, pair: Pair, mac: MacAddr, is_owner: bool) {
-        if self.entries.get(&pair).is_some_and(|(known, at)| *known == mac && now < *at + QUIET) {
+        if self.entries.get(&pair).is_some_and(|(known, at)| *known == mac && now < *at + REFRESH_INTERVAL) {
             return;
         }
         self.insert(now, pair, mac);
-        self.untold.extend(is_owner.then_some(pair));
+        if is_owner {
+            self.untold.insert(pair);
+        }
     }
 
     fn insert(&mut self, now: Instant, pair: Pair, mac: MacAddr) {
         self.forget(pair);
-        if let Some((_, oldest)) = self.by_age.first().filter(|_| self.entries.len() >= MAX_ENTRIES) {
+        if self.entries.len() >= MAX_ENTRIES
+            && let Some((_, oldest)) = self.by_age.first()
+        {
             self.forget(*oldest);
         }
         self.entries.insert(pair, (mac, now));
         self.by_age.insert((now, pair));
+        debug_assert_eq!(self.entries.len(), self.by_age.len());
     }
 
-    /// The neighbour is gone.
+    /// Forgets that a neighbour uses a VIP.
     pub fn forget(&mut self, pair: Pair) {
         if let Some((_, at)) = self.entries.remove(&pair) {
             self.by_age.remove(&(at, pair));
@@ -79,7 +81,7 @@ impl Users {
         self.entries.keys().map(|(vip, _)| *vip)
     }
 
-    /// The next messages name all users of these VIPs.
+    /// Queues all users of these VIPs for the next messages to peers.
     pub fn tell_all(&mut self, vips: &BTreeSet<Vip>) {
         self.untold.extend(self.entries.keys().filter(|(vip, _)| vips.contains(vip)));
     }
@@ -100,7 +102,8 @@ impl Users {
 
     /// Reads a peer's message. Returns the entries that are new to this node.
     pub fn receive(&mut self, now: Instant, message: &[u8], declares: impl Fn(Vip) -> bool) -> Vec<(Pair, MacAddr)> {
-        let (mut rest, mut new) = (message, Vec::new());
+        let mut rest = message;
+        let mut new = Vec::new();
         while let Ok(((pair, mac), after)) = postcard::take_from_bytes::<(Pair, MacAddr)>(rest) {
             if declares(pair.0) && mac.is_unicast() && self.entries.get(&pair).is_none_or(|(known, _)| *known != mac) {
                 self.insert(now, pair, mac);
@@ -124,8 +127,11 @@ mod tests {
 
     #[test]
     fn peers_learn_users_in_short_messages() {
-        let (mut owner, mut peer) = (Users::default(), Users::default());
-        (0..100).for_each(|number| owner.saw(Instant::ZERO, pair(number), MAC, true));
+        let mut owner = Users::default();
+        let mut peer = Users::default();
+        for number in 0..100 {
+            owner.saw(Instant::ZERO, pair(number), MAC, true);
+        }
         while let Some(message) = owner.next_message() {
             assert!(message.len() <= MAX_MESSAGE);
             assert!(!peer.receive(Instant::ZERO, &message, |_| true).is_empty());
@@ -133,7 +139,7 @@ mod tests {
         }
         assert_eq!(peer.of(pair(0).0).count(), 100);
         assert_eq!(peer.next_message(), None);
-        owner.saw(Instant::ZERO + QUIET / 2, pair(0), MAC, true);
+        owner.saw(Instant::ZERO + REFRESH_INTERVAL / 2, pair(0), MAC, true);
         assert_eq!(owner.next_message(), None, "a busy client does not fill heartbeats");
     }
 

@@ -1,6 +1,4 @@
-//! Counts the frames of the last second, for limits that hold in any second.
-//!
-//! In: frames that leave. Out: room below a limit. Not here: the limits (`schedule`).
+//! Counts frames in a sliding window, for rate limits that must hold in any second.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,7 +16,7 @@ pub struct Window {
 }
 
 impl Window {
-    /// This number of frames leaves now.
+    /// Counts frames that leave now.
     pub fn count(&mut self, now: Instant, frames: usize) {
         self.expire(now);
         self.frames += frames;

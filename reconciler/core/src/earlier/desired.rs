@@ -1,6 +1,4 @@
-//! A desired state in the state directory and in recordings, in the layout that version 0.1.0 reads after a downgrade.
-//!
-//! In: [`Desired`] and [`Pool`], or their stored form. Out: the other one. Not here: the file (`agent`), manifests (`manifest`).
+//! Serializes the desired state for the state directory and for recordings, in the layout that version 0.1.0 reads after a downgrade.
 //!
 //! A field that an earlier build does not know is left out while it has its default.
 
@@ -21,7 +19,7 @@ use crate::manifest::virtual_mac::Macs;
 use crate::name::{CheckName, HostName, InterfaceName, NodeName, PoolName};
 use crate::vip::Vip;
 
-/// `linger` of a pool that does not set it. No manifest can name the nanosecond.
+/// The stored `linger` of a pool that does not set it. A manifest cannot express the extra nanosecond, so no real value equals this.
 const NO_LINGER: Duration = Duration::new(10 * 3600, 1);
 
 #[derive(Serialize, Deserialize)]
@@ -265,7 +263,7 @@ impl From<FirstFields> for Pool {
             spread,
             together: pool.together,
             failback: pool.failback,
-            linger: Some(pool.linger).filter(|linger| *linger != NO_LINGER),
+            linger: if pool.linger == NO_LINGER { None } else { Some(pool.linger) },
             partition: pool.partition,
             health: pool.health,
             suspend: pool.suspend,

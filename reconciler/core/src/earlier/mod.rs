@@ -1,7 +1,4 @@
-//! Formats of earlier builds that this build still reads or writes.
-//!
-//! In: today's values, or bytes of an earlier build. Out: the other one. Not here: today's formats (`wire`, `membership`,
-//! `engine::recording`).
+//! Converts between today's types and the formats of earlier builds that this build still reads or writes.
 //!
 //! The modules below this one have plain types. Where a type must still travel in an earlier layout, its `Serialize` and
 //! `Deserialize` are here.

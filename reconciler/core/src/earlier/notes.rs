@@ -1,15 +1,13 @@
-//! Notes as texts, for fields that hold one sentence in earlier builds.
-//!
-//! In: [`Note`]s, or their texts. Out: the other one. Not here: the kinds of notes (`note`).
+//! Converts notes to and from text, for fields that hold a single sentence in earlier builds.
 
 use serde::{Deserialize, Deserializer, Serializer};
 
 use crate::note::{Note, Reason};
 
-/// Between the sentences of two notes.
+/// The separator between the sentences of two notes.
 const BETWEEN: &str = "; ";
 
-/// The beginnings of the sentences of an earlier build, which sends no words.
+/// The beginnings by which the reason of a sentence is recognised. Earlier builds send no reasons.
 const SENTENCES: [(&str, Reason); 7] = [
     ("all checks fail everywhere", Reason::AllChecksFailing),
     ("drained by hand", Reason::Drained),
@@ -36,11 +34,13 @@ pub(super) fn to_texts(notes: &[Note]) -> (String, String) {
 
 /// The notes in these texts. `words` is empty if an earlier build wrote them.
 pub(super) fn from_texts(sentences: &str, words: &str) -> Vec<Note> {
-    let (mut notes, mut at) = (Vec::new(), 0_usize);
+    let mut notes = Vec::new();
+    let mut at = 0_usize;
     let mut words = words.split(' ');
     while let (Some(word), Some(length)) = (words.next(), words.next()) {
-        let end = length.parse().ok().and_then(|length: usize| at.checked_add(length));
-        let Some((end, message)) = end.and_then(|end| Some((end, sentences.get(at..end)?))) else { break };
+        let Ok(length) = length.parse() else { break };
+        let Some(end) = at.checked_add(length) else { break };
+        let Some(message) = sentences.get(at..end) else { break };
         notes.push(Note::new(word.into(), message));
         at = end.saturating_add(BETWEEN.len());
     }

@@ -1,6 +1,4 @@
-//! A node's record in the fixed fields of a heartbeat, where it travels at level 1.
-//!
-//! In: a [`NodeRecord`], or that layout. Out: the other one. Not here: the record as an extension (`membership::record`).
+//! Serializes a node's record for the fixed fields of a heartbeat, where it travels at level 1. Later levels use an extension.
 //!
 //! The layout has one sentence for all notes. Their reasons are an entry of `contradicted`, because builds look up only declared
 //! VIPs there.
@@ -42,7 +40,9 @@ impl Serialize for NodeRecord {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut record = self.clone();
         let (sentences, reasons) = notes::to_texts(&record.notes);
-        record.contradicted.extend((!reasons.is_empty()).then(|| (reasons_key(), reasons)));
+        if !reasons.is_empty() {
+            record.contradicted.insert(reasons_key(), reasons);
+        }
         let first = FirstRecord {
             version: record.version,
             build: record.build,

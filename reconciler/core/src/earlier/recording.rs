@@ -1,6 +1,4 @@
-//! A desired state in recordings of format 1. It is no JSON there, and has only the fields of the first builds.
-//!
-//! In: its bytes, through serde. Out: a [`Generation`]. Not here: the frames of a recording (`engine::recording`).
+//! Reads the desired state in recordings of format 1. It is not JSON there, and has only the fields of the first builds.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -40,8 +38,14 @@ impl From<FirstGeneration> for Generation {
     fn from(first: FirstGeneration) -> Self {
         let FirstGeneration { name, placement, heartbeat, profile, nodes, pools, digest, revision } = first;
         let failover = Failover::declared(heartbeat, profile);
-        let (tie_breaker, rollout) = Default::default();
-        let cluster = Cluster { name, placement, failover, tie_breaker, allow_empty: false, rollout };
+        let cluster = Cluster {
+            name,
+            placement,
+            failover,
+            tie_breaker: Default::default(),
+            allow_empty: false,
+            rollout: Default::default(),
+        };
         let node = |FirstNode { labels, address, weight, cordon }| Node { labels, weight, cordon, ..Node::at(address) };
         let nodes = nodes.into_iter().map(|(name, first)| (name, node(first))).collect();
         let pools = pools.into_iter().map(|(name, pool)| (name, pool.into())).collect();

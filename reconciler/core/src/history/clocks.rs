@@ -1,10 +1,7 @@
-//! How far the wall clocks of the nodes are apart, so that the history has one order.
+//! Estimates how far the wall clocks of the nodes are apart, so that the history has one order.
 //!
-//! In: the times that peers send with their digests. Out: the time of the cluster, and the nodes whose clock differs from it.
-//! Not here: reading a clock (`agent`), the messages ([`super::exchange`]).
-//!
-//! The clock in the middle counts, and of two clocks the earlier one. A node whose own clock differs writes its records by that
-//! clock, so a clock that was never set leaves the history as it is.
+//! The median clock counts, and of two clocks the earlier one. A node whose own clock differs dates its records by the median, so a clock
+//! that was never set does not disturb the history.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +21,7 @@ pub struct Clocks(BTreeMap<NodeName, Peer>);
 
 #[derive(Debug)]
 struct Peer {
-    /// By how many milliseconds its clock is ahead of this node's.
+    /// By how many milliseconds the peer's clock is ahead of this node's.
     ahead: i64,
     at: Instant,
 }

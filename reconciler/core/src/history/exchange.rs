@@ -1,6 +1,4 @@
-//! How records reach all nodes: each node sends its new ones at once, and asks a peer for what it lacks.
-//!
-//! In: the journal, messages of peers, time. Out: [`Mail`]. Not here: which datagrams carry it (`agent`).
+//! Replicates the history: each node sends its new records at once, and asks a peer for the records that it lacks.
 //!
 //! The messages are an extension of heartbeats, so they cost no datagram.
 //!
@@ -46,7 +44,7 @@ pub struct Mail {
     pub to: Option<NodeName>,
     /// The message.
     pub bytes: Vec<u8>,
-    /// Its kind, if only the latest report of the kind counts. It replaces an earlier one that still waits.
+    /// The kind of the message, if only the latest of that kind counts. The message then replaces an earlier one that still waits.
     pub report: Option<Report>,
 }
 
@@ -85,6 +83,18 @@ fn mail_part(to: Option<&NodeName>, part: &Part) -> Mail {
     mail
 }
 
+/// How far this node has got in fetching the history of its peers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum CatchUp {
+    /// No peer has sent a digest yet.
+    #[default]
+    AwaitingDigest,
+    /// All digests of peers since this time have differed from this node's.
+    Differing(Instant),
+    /// A peer has had the same digest as this node.
+    Done,
+}
+
 /// The exchange of one node with its peers.
 #[derive(Debug, Default)]
 pub struct Exchange {
@@ -93,10 +103,9 @@ pub struct Exchange {
     digest_at: Instant,
     /// The peer that this node asked last, and until when it waits for the answer.
     asked: Option<(NodeName, Instant)>,
-    /// The message that lists the next logs.
+    /// The index of the chunk of logs with which the next [`Message::Extent`] begins.
     next_extent: usize,
-    /// When the first digest of a peer arrived, and whether one was that of this node's own logs.
-    compared: Option<(Instant, bool)>,
+    catch_up: CatchUp,
     /// The wall clocks of the peers.
     clocks: Clocks,
 }
@@ -125,10 +134,10 @@ impl Exchange {
 
     /// Whether this node has the records of its peers, as far as it can tell. `began`: when it first looked for peers.
     pub fn has_history(&self, now: Instant, began: Instant) -> bool {
-        match self.compared {
-            Some((_, true)) => true,
-            Some((since, false)) => now >= since + CATCH_UP_TIMEOUT,
-            None => now >= began + DIGEST_TIMEOUT,
+        match self.catch_up {
+            CatchUp::Done => true,
+            CatchUp::Differing(since) => now >= since + CATCH_UP_TIMEOUT,
+            CatchUp::AwaitingDigest => now >= began + DIGEST_TIMEOUT,
         }
     }
 
@@ -145,7 +154,9 @@ impl Exchange {
         let Ok(((to, message), rest)) = postcard::take_from_bytes::<(Option<NodeName>, Message)>(rest) else {
             return Vec::new();
         };
-        if let (Message::Digest(_), Ok(theirs)) = (&message, rest.try_into()) {
+        if matches!(message, Message::Digest(_))
+            && let Ok(theirs) = rest.try_into()
+        {
             // A node that has just started learns the time of the cluster at once.
             if !self.clocks.knows(from) {
                 self.digest_at = now;
@@ -153,43 +164,22 @@ impl Exchange {
             self.clocks.received(now, from, WallTime::from_millis(u64::from_be_bytes(theirs)), wall);
         }
         if let Message::Digest(digest) = message
-            && self.compared.is_none_or(|(_, same)| !same)
+            && self.catch_up != CatchUp::Done
         {
-            let (since, _) = self.compared.unwrap_or((now, false));
-            self.compared = Some((since, digest == journal.digest()));
+            if digest == journal.digest() {
+                self.catch_up = CatchUp::Done;
+            } else if self.catch_up == CatchUp::AwaitingDigest {
+                self.catch_up = CatchUp::Differing(now);
+            }
         }
         let is_for_me = to.is_none_or(|to| to == journal.own().node);
         match message {
             Message::Digest(digest) if rank < ANSWERING_PEERS && digest != journal.digest() => {
-                let extent = journal.extent();
-                let count = extent.len().div_ceil(LOGS_AT_ONCE);
-                let (first, sent) = (self.next_extent, count.min(EXTENTS_AT_ONCE));
-                self.next_extent = (first + sent) % count.max(1);
-                let logs = extent.chunks(LOGS_AT_ONCE).cycle().skip(first % count.max(1)).take(sent);
-                logs.map(|logs| mail(Some(from), &Message::Extent(logs.to_vec()))).collect()
+                self.list_logs(from, journal)
             }
-            Message::Extent(logs) if is_for_me => {
-                let is_busy = |(peer, until): &(NodeName, Instant)| peer != from && now < *until;
-                let lacks = |(log, upto): &(LogId, u32)| {
-                    let here = journal.upto(log);
-                    (*upto > here).then(|| (log.clone(), here))
-                };
-                let wanted: Vec<(LogId, u32)> = logs.iter().filter_map(lacks).collect();
-                if wanted.is_empty() || self.asked.as_ref().is_some_and(is_busy) {
-                    return Vec::new();
-                }
-                self.asked = Some((from.clone(), now + ANSWER_TIMEOUT));
-                vec![mail(Some(from), &Message::Want(wanted))]
-            }
-            Message::Want(logs) if is_for_me => {
-                let parts = logs.iter().flat_map(|(log, after)| {
-                    std::iter::successors(journal.part(log, *after, PART_BYTES), |last| {
-                        journal.part(log, last.upto, PART_BYTES)
-                    })
-                });
-                parts.take(PARTS_AT_ONCE).map(|part| mail_part(Some(from), &part)).collect()
-            }
-            // Also one for somebody else: by multicast all of them arrive here.
+            Message::Extent(logs) if is_for_me => self.request_missing(now, from, logs, journal),
+            Message::Want(logs) if is_for_me => requested_parts(from, logs, journal),
+            // Parts for other nodes arrive here too, by multicast, and are just as useful.
             Message::Part => {
                 if let Some((part, [])) = Part::unpack(rest)
                     && part.log != *journal.own()
@@ -201,6 +191,54 @@ impl Exchange {
             Message::Digest(_) | Message::Extent(_) | Message::Want(_) => Vec::new(),
         }
     }
+
+    /// Tells a peer the extent of this node's logs. If there are too many, the next call continues where this one stops.
+    fn list_logs(&mut self, to: &NodeName, journal: &Journal) -> Vec<Mail> {
+        let extent = journal.extent();
+        let count = extent.len().div_ceil(LOGS_AT_ONCE);
+        let first = self.next_extent % count.max(1);
+        let sent = count.min(EXTENTS_AT_ONCE);
+        self.next_extent = (first + sent) % count.max(1);
+        let chunks = extent.chunks(LOGS_AT_ONCE).cycle().skip(first).take(sent);
+        chunks.map(|logs| mail(Some(to), &Message::Extent(logs.to_vec()))).collect()
+    }
+
+    /// Asks a peer for the records of its `logs` that this node lacks, unless another peer's reply is still awaited.
+    fn request_missing(
+        &mut self,
+        now: Instant,
+        peer: &NodeName,
+        logs: Vec<(LogId, u32)>,
+        journal: &Journal,
+    ) -> Vec<Mail> {
+        let mut wanted = Vec::new();
+        for (log, theirs) in logs {
+            let ours = journal.upto(&log);
+            if theirs > ours {
+                wanted.push((log, ours));
+            }
+        }
+        let awaits_other_peer = self.asked.as_ref().is_some_and(|(asked, until)| asked != peer && now < *until);
+        if wanted.is_empty() || awaits_other_peer {
+            return Vec::new();
+        }
+        self.asked = Some((peer.clone(), now + ANSWER_TIMEOUT));
+        vec![mail(Some(peer), &Message::Want(wanted))]
+    }
+}
+
+/// The replies to a [`Message::Want`].
+fn requested_parts(to: &NodeName, logs: Vec<(LogId, u32)>, journal: &Journal) -> Vec<Mail> {
+    let mut mails = Vec::new();
+    for (log, mut after) in logs {
+        while mails.len() < PARTS_AT_ONCE
+            && let Some(part) = journal.part(&log, after, PART_BYTES)
+        {
+            after = part.upto;
+            mails.push(mail_part(Some(to), &part));
+        }
+    }
+    mails
 }
 
 #[cfg(test)]
@@ -267,7 +305,8 @@ mod tests {
             full.take(Part { log, after: 0, upto: 1, records: vec![(1, night().remove(0))] });
         }
         let mut empty = Journal::new(LogId { node: node("edge-c"), epoch: 7 });
-        let (mut there, mut here) = (Exchange::default(), Exchange::default());
+        let mut there = Exchange::default();
+        let mut here = Exchange::default();
         for second in (0..200).step_by(2) {
             let now = Instant::from_micros(second * 1_000_000);
             let digest = mail(None, &Message::Digest(empty.digest()));
@@ -294,7 +333,9 @@ mod tests {
         let mut list = crate::membership::list::MemberList::new(&node("edge-b"), 1, Duration::from_millis(100));
         let mails = Exchange::default().poll(Instant::ZERO, WallTime::default(), &journal);
         assert!(mails.len() > 2 && mails.iter().all(|mail| mail.bytes.len() < 700));
-        mails.iter().for_each(|mail| list.hear(Instant::ZERO, &mail.bytes));
+        for mail in mails.iter() {
+            list.hear(Instant::ZERO, &mail.bytes);
+        }
         assert!(!list.has_timers(), "foca took something for a message");
     }
 

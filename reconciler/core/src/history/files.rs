@@ -1,7 +1,4 @@
-//! The history on the status branch, for a clone of the repository: a file of JSON lines for each day.
-//!
-//! In: a [`Journal`], the previous files. Out: the new files, or a journal parsed from files. Not here: the other files of
-//! the branch (`status::files`), git (`agent`).
+//! Reads and writes the history on the status branch, as one file of JSON lines for each day.
 //!
 //! A commit changes the files of the days on which something happened, so a month of history costs little. The node that
 //! writes may have been reinstalled a moment ago: what others wrote before stays.
@@ -20,11 +17,11 @@ use crate::status::markdown::Markdown;
 use crate::status::{AddressBook, WallTime};
 use crate::vip::Vip;
 
-/// The folder below `status/`.
+/// The directory below `status/`.
 pub const FOLDER: &str = "history";
 /// The file with the latest incidents.
 const SUMMARY: &str = "SUMMARY.md";
-/// Number of incidents there.
+/// The number of incidents in the summary.
 const INCIDENTS: usize = 5;
 /// Maximum size of all files. The oldest days go first.
 const MAX_BYTES: usize = 8 << 20;
@@ -32,7 +29,7 @@ const MAX_BYTES: usize = 8 << 20;
 /// A line of a file.
 #[derive(Serialize, Deserialize)]
 struct Line {
-    /// The node that wrote it, its epoch, and the number in that log.
+    /// The node that wrote the record, the node's epoch, and the record's number in that log.
     log: (NodeName, u64, u32),
     #[serde(flatten)]
     record: Record,
@@ -59,7 +56,7 @@ pub fn render(journal: &Journal) -> Files {
     files
 }
 
-/// The files of `ours` with what only `previous` contains.
+/// Merges the history files of `ours` and `previous`, and drops the oldest days above the size limit.
 pub fn merge(previous: &Files, ours: &Files) -> Files {
     let before = previous.iter().filter(|(path, _)| path.starts_with(FOLDER));
     let mut files: Files = before.map(|(path, text)| (path.clone(), text.clone())).collect();
@@ -107,7 +104,7 @@ fn latest(history: &Files, book: &AddressBook) -> Vec<Summary> {
     }
 }
 
-/// The status files with those of the history, and with the latest incidents at the top of the summary.
+/// Adds the history to the status files, and the latest incidents to the top of the summary.
 pub fn add(files: &mut Files, history: Files, book: &AddressBook) {
     if let Some(summary) = files.get_mut(SUMMARY) {
         add_incidents(summary, &latest(&history, book));
@@ -115,21 +112,21 @@ pub fn add(files: &mut Files, history: Files, book: &AddressBook) {
     files.extend(history);
 }
 
-/// The new events of a commit that changes nothing but the history, those first on which somebody may have to act. Empty for
-/// any other commit.
+/// The new events of a commit that changes nothing but the history, with incidents first. Empty for any other commit.
 pub fn news(previous: &Files, files: &Files, book: &AddressBook) -> Vec<String> {
-    let is_history = |path: &str| path == SUMMARY || path.starts_with(FOLDER);
-    let changed = || files.iter().filter(|(path, text)| previous.get(*path) != Some(*text));
+    let mut changed: Vec<&String> = files.keys().filter(|path| previous.get(*path) != files.get(*path)).collect();
     let removed = previous.keys().filter(|path| !files.contains_key(*path));
-    if !changed().map(|(path, _)| path).chain(removed).all(|path| is_history(path)) {
+    if !changed.iter().copied().chain(removed).all(|path| path == SUMMARY || path.starts_with(FOLDER)) {
         return Vec::new();
     }
-    let days = || changed().map(|(path, _)| path).filter(|path| *path != SUMMARY);
+    changed.retain(|path| *path != SUMMARY);
     let events = |files: &Files| {
         let brief = Filter { vips: Some(0), ..Filter::default() };
-        Timeline::new(&parse(days().filter_map(|day| files.get(day))), &brief, WallTime::default(), None, book).events
+        let journal = parse(changed.iter().filter_map(|day| files.get(*day)));
+        Timeline::new(&journal, &brief, WallTime::default(), None, book).events
     };
-    let known: BTreeSet<(WallTime, String)> = events(previous).into_iter().map(|it| (it.time, it.message)).collect();
+    let known: BTreeSet<(WallTime, String)> =
+        events(previous).into_iter().map(|event| (event.time, event.message)).collect();
     let new = events(files).into_iter().filter(|event| !known.contains(&(event.time, event.message.clone())));
     let (incidents, notices): (Vec<_>, Vec<_>) = new.partition(|event| event.level == Level::Incident);
     incidents.into_iter().chain(notices).map(|event| event.message).collect()
@@ -143,13 +140,18 @@ pub fn causes(files: &Files) -> impl Fn(&NodeName, Option<&NodeName>, Vip) -> Op
         let is_about =
             |record: &&Record| matches!(record.kind, Kind::Moved | Kind::Unserved) && record.vips.contains(vip);
         let latest = journal.newest().find(is_about)?;
-        let is_it = latest.from.as_ref() == Some(from) && latest.node.as_ref() == to && !latest.reason.is_empty();
-        is_it.then(|| latest.reason.clone())
+        if latest.from.as_ref() != Some(from) || latest.node.as_ref() != to || latest.reason.is_empty() {
+            return None;
+        }
+        Some(latest.reason.clone())
     }
 }
 
 fn add_incidents(summary: &mut String, incidents: &[Summary]) {
-    let Some(title) = summary.find('\n').filter(|_| !incidents.is_empty()) else { return };
+    if incidents.is_empty() {
+        return;
+    }
+    let Some(title) = summary.find('\n') else { return };
     let mut lines = Markdown::new("\n", &[]);
     for Summary { at, text, .. } in incidents {
         lines.add("- {} {}\n", &[&at.whole_second(), text]);
@@ -177,7 +179,8 @@ mod tests {
 
     #[test]
     fn reinstalled_writer_keeps_the_files() {
-        let (old, new) = (journal("edge-a", night()), journal("edge-b", night()[3..].to_vec()));
+        let old = journal("edge-a", night());
+        let new = journal("edge-b", night()[3..].to_vec());
         let both = merge(&render(&old), &render(&new));
         assert_eq!(parse(both.values()).records().count(), night().len() * 2 - 3);
         assert_eq!(merge(&both, &render(&new)), both, "an unchanged history gives identical bytes");
@@ -225,8 +228,10 @@ mod tests {
             add(&mut files, render(&journal("edge-b", records.to_vec())), &AddressBook::default());
             files
         };
-        let (before, night) = (status("# lab\n"), night());
-        let (old, new) = (files(&before, &night[..2]), files(&before, &night));
+        let before = status("# lab\n");
+        let night = night();
+        let old = files(&before, &night[..2]);
+        let new = files(&before, &night);
         let news_of = |files: &Files| news(&old, files, &AddressBook::default());
         assert_eq!(news_of(&old), [""; 0]);
         assert_eq!(news_of(&new)[0], "edge-a died: it sent no heartbeat");

@@ -1,7 +1,4 @@
-//! Which events to show.
-//!
-//! In: names and values as people write them, the same for the command and for the HTTP route. Out: [`Filter`], or why a
-//! value is wrong. Not here: the events ([`super::timeline`]).
+//! Parses and applies the filters of the history. The command line and the HTTP route share them.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -13,18 +10,18 @@ use crate::name::{NodeName, PoolName};
 use crate::status::WallTime;
 use crate::vip::Vip;
 
-/// All conditions hold for an event that is shown. The default shows everything.
+/// The conditions that an event must all meet to be shown. The default shows everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Filter {
-    /// Not before.
+    /// The earliest time of an event.
     pub since: Option<WallTime>,
-    /// Not after.
+    /// The latest time of an event.
     pub until: Option<WallTime>,
     /// Events of this node, and moves from and to it.
     pub node: Option<NodeName>,
     /// Events of this pool.
     pub pool: Option<PoolName>,
-    /// The VIPs that it has now. What happened to them under an earlier name of the pool counts, too.
+    /// The current VIPs of `pool`. Their events under an earlier name of the pool count, too.
     pub vips_of_pool: BTreeSet<Vip>,
     /// Events of this VIP.
     pub vip: Option<Vip>,
@@ -38,21 +35,24 @@ pub struct Filter {
     pub vips: Option<usize>,
 }
 
-/// A time, or an age such as `12h`.
-fn time(text: &str, now: WallTime) -> Result<WallTime, String> {
-    let unit = |unit: char| match unit {
-        's' => Some(1_000),
-        'm' => Some(60_000),
-        'h' => Some(3_600_000),
-        'd' => Some(86_400_000),
-        'w' => Some(604_800_000),
-        _ => None,
+/// Parses an age such as `12h` into milliseconds.
+fn age_in_millis(text: &str) -> Option<u64> {
+    let mut chars = text.chars();
+    let unit = match chars.next_back()? {
+        's' => 1_000,
+        'm' => 60_000,
+        'h' => 3_600_000,
+        'd' => 86_400_000,
+        'w' => 604_800_000,
+        _ => return None,
     };
-    let age = text.chars().last().and_then(unit).and_then(|unit: u64| {
-        let number: u64 = text[..text.len() - 1].parse().ok()?;
-        Some(number.saturating_mul(unit))
-    });
-    match age {
+    let number: u64 = chars.as_str().parse().ok()?;
+    Some(number.saturating_mul(unit))
+}
+
+/// Parses a time, or an age such as `12h`.
+fn time(text: &str, now: WallTime) -> Result<WallTime, String> {
+    match age_in_millis(text) {
         Some(age) => Ok(WallTime::from_millis(now.as_millis().saturating_sub(age))),
         None => text
             .parse()
@@ -102,11 +102,16 @@ impl Filter {
 
     /// Whether a record is about the wanted node, pool and VIP.
     pub(super) fn subject_matches<'v>(&self, record: &Record, vips: impl Iterator<Item = &'v VipList> + Clone) -> bool {
-        let concerns = |node: &NodeName| [&record.node, &record.from].into_iter().flatten().any(|one| one == node);
-        let has_its_vip = || vips.clone().flat_map(VipList::iter).any(|vip| self.vips_of_pool.contains(&vip));
-        self.node.as_ref().is_none_or(concerns)
-            && self.pool.as_ref().is_none_or(|pool| record.pool.as_ref() == Some(pool) || has_its_vip())
-            && self.vip.is_none_or(|vip| vips.clone().any(|vips| vips.contains(vip)))
+        if self.node.is_some() && record.node != self.node && record.from != self.node {
+            return false;
+        }
+        if self.pool.is_some() && record.pool != self.pool {
+            let has_vip_of_pool = vips.clone().flat_map(VipList::iter).any(|vip| self.vips_of_pool.contains(&vip));
+            if !has_vip_of_pool {
+                return false;
+            }
+        }
+        self.vip.is_none_or(|vip| vips.clone().any(|list| list.contains(vip)))
     }
 }
 

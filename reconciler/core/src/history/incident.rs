@@ -1,8 +1,6 @@
-//! Which records are one event, and which events have one cause.
+//! Merges the records that describe one event into a [`Line`], and groups the events with one cause into an [`Incident`].
 //!
-//! In: a [`Journal`]. Out: [`Incident`]s, oldest first, each with its lines. Not here: filters and words ([`super::timeline`]).
-//!
-//! Events with one cause form an incident and stand together, the cause first. Clocks of hosts differ, so without that a
+//! The events of an incident are listed together, the cause first. Clocks of hosts differ, so otherwise a
 //! VIP could move before its owner died.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,14 +20,29 @@ const INCIDENT_PAUSE_MS: u64 = 600_000;
 /// Number of VIPs of a move whose last owners are looked up: a month has many records, and a move may have thousands of VIPs.
 const SOME_VIPS: usize = 8;
 
-/// A record in its place.
-type Entry<'j> = (WallTime, &'j LogId, u32, &'j Record);
+/// The position of a record in the timeline. All nodes sort by these fields, in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Position<'j> {
+    at: WallTime,
+    log: &'j LogId,
+    number: u32,
+}
 
-/// Records that are one line.
+/// A record with its position.
+#[derive(Clone, Copy)]
+struct Entry<'j> {
+    position: Position<'j>,
+    record: &'j Record,
+}
+
+/// For each value of [`Record::cause`], the times in milliseconds and the indices of the incidents that have it, oldest first.
+type Causes<'j> = BTreeMap<&'j str, Vec<(u64, usize)>>;
+
+/// One line of the timeline, which may combine several records.
 pub(super) struct Line<'j> {
-    /// The first of them.
+    /// The first record of the line.
     pub record: &'j Record,
-    /// The VIPs of the others.
+    /// The VIPs of the line's other records.
     more: Vec<&'j VipList>,
     /// Upper bound of the time without an answer, for the VIP with the longest one.
     pub unanswered_ms: Option<u32>,
@@ -41,10 +54,10 @@ pub(super) struct Line<'j> {
 
 /// Lines with one cause, the cause first.
 pub(super) struct Incident<'j> {
-    /// The key or the place of its first record.
+    /// The key or the position of the incident's first record.
     pub id: Id<'j>,
-    begins: (WallTime, &'j LogId, u32),
-    /// In the order in which they are shown.
+    begins: Position<'j>,
+    /// The lines, in the order in which they are shown.
     pub lines: Vec<Line<'j>>,
 }
 
@@ -58,7 +71,7 @@ const fn is_consequence(kind: &Kind) -> bool {
 pub(super) enum Id<'j> {
     /// The key that all nodes give the record.
     Shared(&'j str),
-    /// Its place, as only one node wrote it.
+    /// The log and the number of a record that only one node wrote.
     Own(&'j LogId, u32),
 }
 
@@ -83,26 +96,31 @@ enum State<'j> {
     Gone,
 }
 
-impl<'j> State<'j> {
-    /// The state that a record begins, or the one that it ends.
-    fn of(record: &'j Record) -> Option<(Self, bool)> {
+/// The effect of a record on a [`State`].
+enum Transition<'j> {
+    Begins(State<'j>),
+    Ends(State<'j>),
+}
+
+impl<'j> Transition<'j> {
+    fn of(record: &'j Record) -> Option<Self> {
         Some(match record.kind {
-            Kind::CheckFailed => (Self::Failing(&record.reason), true),
-            Kind::CheckPassed => (Self::Failing(&record.reason), false),
-            Kind::InterfaceDown => (Self::InterfaceDown(&record.reason), true),
-            Kind::InterfaceUp => (Self::InterfaceDown(&record.reason), false),
-            Kind::LinkBad => (Self::BadLink, true),
-            Kind::LinkSound => (Self::BadLink, false),
-            Kind::Claimed => (Self::Claimed(record.vips.first()), true),
-            Kind::ClaimOver => (Self::Claimed(record.vips.first()), false),
-            Kind::NoMajority => (Self::WithoutMajority, true),
-            Kind::Majority => (Self::WithoutMajority, false),
-            Kind::Drained => (Self::Drained, true),
-            Kind::Resumed => (Self::Drained, false),
-            Kind::Died | Kind::Left | Kind::Lapsed => (Self::Gone, true),
+            Kind::CheckFailed => Self::Begins(State::Failing(&record.reason)),
+            Kind::CheckPassed => Self::Ends(State::Failing(&record.reason)),
+            Kind::InterfaceDown => Self::Begins(State::InterfaceDown(&record.reason)),
+            Kind::InterfaceUp => Self::Ends(State::InterfaceDown(&record.reason)),
+            Kind::LinkBad => Self::Begins(State::BadLink),
+            Kind::LinkSound => Self::Ends(State::BadLink),
+            Kind::Claimed => Self::Begins(State::Claimed(record.vips.first())),
+            Kind::ClaimOver => Self::Ends(State::Claimed(record.vips.first())),
+            Kind::NoMajority => Self::Begins(State::WithoutMajority),
+            Kind::Majority => Self::Ends(State::WithoutMajority),
+            Kind::Drained => Self::Begins(State::Drained),
+            Kind::Resumed => Self::Ends(State::Drained),
+            Kind::Died | Kind::Left | Kind::Lapsed => Self::Begins(State::Gone),
             // Only a pause that cost the lease has a key.
-            Kind::Paused if !record.key.is_empty() => (Self::Gone, true),
-            Kind::Joined => (Self::Gone, false),
+            Kind::Paused if !record.key.is_empty() => Self::Begins(State::Gone),
+            Kind::Joined => Self::Ends(State::Gone),
             _ => return None,
         })
     }
@@ -110,10 +128,14 @@ impl<'j> State<'j> {
 
 impl<'j> Line<'j> {
     fn new(record: &'j Record) -> Self {
-        // The time of a failed check is part of the moves that it causes.
-        let unanswered_ms = record.unanswered_ms.filter(|_| !matches!(record.kind, Kind::CheckFailed | Kind::Paused));
-        let lasted_ms = record.unanswered_ms.filter(|_| record.kind == Kind::Paused).map(u64::from);
-        Self { record, more: Vec::new(), unanswered_ms, lasted_ms, router: None }
+        let mut line = Self { record, more: Vec::new(), unanswered_ms: None, lasted_ms: None, router: None };
+        match record.kind {
+            // The time of a failed check is added to the moves that it causes.
+            Kind::CheckFailed => {}
+            Kind::Paused => line.lasted_ms = record.unanswered_ms.map(u64::from),
+            _ => line.unanswered_ms = record.unanswered_ms,
+        }
+        line
     }
 
     /// The VIPs, each list in order.
@@ -140,14 +162,14 @@ impl<'j> Line<'j> {
 
 impl<'j> Incident<'j> {
     /// An incident that begins with this record.
-    fn new((at, log, number, record): Entry<'j>) -> Self {
-        let id = if record.key.is_empty() { Id::Own(log, number) } else { Id::Shared(&record.key) };
-        Self { id, begins: (at, log, number), lines: Vec::new() }
+    fn new(Entry { position, record }: Entry<'j>) -> Self {
+        let id = if record.key.is_empty() { Id::Own(position.log, position.number) } else { Id::Shared(&record.key) };
+        Self { id, begins: position, lines: Vec::new() }
     }
 
     /// Adds consequences, the oldest first. A takeover of many VIPs is in several records, and one line.
     fn add(&mut self, records: impl Iterator<Item = &'j Record>) {
-        // A node that was drained or stopped in order went on accepting traffic. One whose interface failed did not.
+        // A node that was drained or stopped in order continued accepting traffic. One whose interface failed did not.
         let was_planned = self.root().is_some_and(|root| matches!(root.kind, Kind::Drained | Kind::Left));
         // A service may have failed right after its check passed for the last time.
         let failing = self.root().filter(|root| root.kind == Kind::CheckFailed).and_then(|root| root.unanswered_ms);
@@ -166,14 +188,14 @@ impl<'j> Incident<'j> {
         }
     }
 
-    /// When it began.
+    /// When the incident began.
     pub const fn at(&self) -> WallTime {
-        self.begins.0
+        self.begins.at
     }
 
-    /// When a node recorded it, or later.
+    /// The earliest time at which a node can have recorded the incident.
     pub fn noticed(&self, journal: &Journal) -> WallTime {
-        journal.written_at(self.begins.1, self.begins.2)
+        journal.written_at(self.begins.log, self.begins.number)
     }
 
     /// The record that caused the others, if it is known.
@@ -184,26 +206,36 @@ impl<'j> Incident<'j> {
 
 /// The records in the order of their times, each shared event once.
 fn entries(journal: &Journal) -> Vec<Entry<'_>> {
-    // To its peers, a node that lost its lease and is back looks like one that was restarted. Its own record is right.
-    let lapsed = journal.records().filter(|(.., record)| record.kind == Kind::Lapsed && !record.key.is_empty());
-    let lapsed: BTreeSet<&str> = lapsed.map(|(.., record)| record.key.as_str()).collect();
-    // The same holds for a daemon that crashed: its cleanup helper said goodbye.
-    let crashed = journal.records().filter(|(.., record)| record.kind == Kind::Died && record.end() == End::Crashed);
-    let crashed: BTreeSet<&str> = crashed.map(|(.., record)| record.key.as_str()).collect();
-    let paused = journal.records().filter(|(.., record)| record.kind == Kind::Paused && !record.key.is_empty());
-    let paused: BTreeSet<&str> = paused.map(|(.., record)| record.key.as_str()).collect();
-    let is_shown = |record: &Record| match record.kind {
-        Kind::Died | Kind::Left if paused.contains(record.key.as_str()) => false,
-        Kind::Left if crashed.contains(record.key.as_str()) => false,
-        Kind::Died | Kind::Left => record.end() == End::Silent || !lapsed.contains(record.key.as_str()),
-        _ => record.kind != Kind::Told,
-    };
-    let records = journal.records().filter(|(.., record)| is_shown(record));
-    let mut entries: Vec<Entry<'_>> = records.map(|(log, number, record)| (record.at, log, number, record)).collect();
-    entries.sort_by_key(|(at, log, number, _)| (*at, *log, *number));
+    let mut lapsed = BTreeSet::new();
+    let mut crashed = BTreeSet::new();
+    let mut paused = BTreeSet::new();
+    for (_, _, record) in journal.records() {
+        let keys = match record.kind {
+            Kind::Lapsed if !record.key.is_empty() => &mut lapsed,
+            Kind::Paused if !record.key.is_empty() => &mut paused,
+            Kind::Died if record.end() == End::Crashed => &mut crashed,
+            _ => continue,
+        };
+        keys.insert(&record.key);
+    }
+    let mut entries = Vec::new();
+    for (log, number, record) in journal.records() {
+        // To its peers, a node that lost its lease looks restarted, and a crashed daemon looks stopped because its cleanup helper says
+        // goodbye. The node's own record is right, and hides theirs.
+        let is_shown = match record.kind {
+            Kind::Died | Kind::Left if paused.contains(&record.key) => false,
+            Kind::Left if crashed.contains(&record.key) => false,
+            Kind::Died | Kind::Left => record.end() == End::Silent || !lapsed.contains(&record.key),
+            _ => record.kind != Kind::Told,
+        };
+        if is_shown {
+            entries.push(Entry { position: Position { at: record.at, log, number }, record });
+        }
+    }
+    entries.sort_by_key(|entry| entry.position);
     // Several nodes may have recorded the same event. All readers choose the first record.
     let mut shared: BTreeSet<(&Kind, &str)> = BTreeSet::new();
-    entries.retain(|(.., record)| record.key.is_empty() || shared.insert((&record.kind, &record.key)));
+    entries.retain(|Entry { record, .. }| record.key.is_empty() || shared.insert((&record.kind, &record.key)));
     entries
 }
 
@@ -211,21 +243,24 @@ fn entries(journal: &Journal) -> Vec<Entry<'_>> {
 ///
 /// A month has tens of thousands of records. This reads each one once, and searches only by key and by cause.
 pub(super) fn incidents(journal: &Journal) -> Vec<Incident<'_>> {
-    let mut incidents: Vec<Incident<'_>> = Vec::new();
+    let (consequences, roots): (Vec<_>, Vec<_>) =
+        entries(journal).into_iter().partition(|entry| is_consequence(&entry.record.kind));
+    let (mut incidents, causes) = open_incidents(&roots);
+    add_consequences(&mut incidents, &causes, &consequences);
+    add_outages(&mut incidents, &roots, consequences);
+    incidents.sort_by_key(|incident| incident.begins);
+    incidents
+}
+
+/// Opens an incident for each event that can cause others. Records with the same key share an incident.
+fn open_incidents<'j>(roots: &[Entry<'j>]) -> (Vec<Incident<'j>>, Causes<'j>) {
+    let mut incidents = Vec::new();
     let mut shared: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut causes: BTreeMap<&str, Vec<(u64, usize)>> = BTreeMap::new();
-    let mut states: BTreeMap<(&Option<NodeName>, State<'_>), u64> = BTreeMap::new();
-    let mut consequences: Vec<Entry<'_>> = Vec::new();
-    let mut ends: Vec<(u64, &NodeName)> = Vec::new();
-    for entry in entries(journal) {
-        let (at, _, _, record) = entry;
-        if is_consequence(&record.kind) {
-            consequences.push(entry);
-            continue;
-        }
-        if let (Kind::Died | Kind::Left | Kind::Lapsed | Kind::Paused, Some(name)) = (&record.kind, &record.node) {
-            ends.push((at.as_millis(), name));
-        }
+    let mut causes = Causes::new();
+    let mut began_at: BTreeMap<(&Option<NodeName>, State<'_>), u64> = BTreeMap::new();
+    for &entry in roots {
+        let record = entry.record;
+        let at = record.at.as_millis();
         let mut incident = incidents.len();
         if !record.key.is_empty() {
             incident = *shared.entry(&record.key).or_insert(incident);
@@ -234,36 +269,43 @@ pub(super) fn incidents(journal: &Journal) -> Vec<Incident<'_>> {
             incidents.push(Incident::new(entry));
         }
         if !record.cause.is_empty() {
-            causes.entry(&record.cause).or_default().push((at.as_millis(), incident));
+            causes.entry(&record.cause).or_default().push((at, incident));
         }
         let mut line = Line::new(record);
-        match State::of(record) {
-            Some((state, true)) => _ = states.insert((&record.node, state), at.as_millis()),
-            Some((state, false)) => {
-                line.lasted_ms =
-                    states.remove(&(&record.node, state)).map(|since| at.as_millis().saturating_sub(since));
+        match Transition::of(record) {
+            Some(Transition::Begins(state)) => {
+                began_at.insert((&record.node, state), at);
+            }
+            Some(Transition::Ends(state)) => {
+                line.lasted_ms = began_at.remove(&(&record.node, state)).map(|since| at.saturating_sub(since));
             }
             None => {}
         }
         incidents[incident].lines.push(line);
     }
 
-    // A node can be drained every day of one incarnation, so the nearest cause counts.
-    let nearest = |record: &Record| {
-        let causes = causes.get(record.cause.as_str())?;
-        // The consequence began when nobody answered any more.
-        let began = record.at.as_millis().saturating_sub(record.unanswered_ms.unwrap_or_default().into());
-        let next = causes.partition_point(|(at, _)| *at <= began);
-        let near = causes[next.saturating_sub(1)..].iter().take(2);
-        let (distance, incident) = near.map(|(at, incident)| (at.abs_diff(began), *incident)).min()?;
-        (distance < INCIDENT_PAUSE_MS).then_some(incident)
-    };
-    let mut caused: Vec<(usize, &Record)> = Vec::new();
+    (incidents, causes)
+}
+
+/// The index of the incident that caused `record`. A node can be drained every day of one incarnation, so the nearest cause counts.
+fn nearest_cause(causes: &Causes<'_>, record: &Record) -> Option<usize> {
+    let causes = causes.get(record.cause.as_str())?;
+    // The consequence began when nobody answered any more.
+    let began = record.at.as_millis().saturating_sub(record.unanswered_ms.unwrap_or_default().into());
+    let next = causes.partition_point(|(at, _)| *at <= began);
+    let near = causes[next.saturating_sub(1)..].iter().take(2);
+    let (distance, incident) = near.map(|(at, incident)| (at.abs_diff(began), *incident)).min()?;
+    (distance < INCIDENT_PAUSE_MS).then_some(incident)
+}
+
+/// Adds each consequence to the incident of its cause. Consequences without a recorded cause become incidents of their own.
+fn add_consequences<'j>(incidents: &mut Vec<Incident<'j>>, causes: &Causes<'j>, consequences: &[Entry<'j>]) {
+    let mut by_incident: BTreeMap<usize, Vec<&Record>> = BTreeMap::new();
     let mut orphans: BTreeMap<&str, Vec<Entry<'_>>> = BTreeMap::new();
-    for entry in consequences.iter().copied() {
-        let record = entry.3;
-        if let Some(incident) = nearest(record) {
-            caused.push((incident, record));
+    for &entry in consequences {
+        let record = entry.record;
+        if let Some(incident) = nearest_cause(causes, record) {
+            by_incident.entry(incident).or_default().push(record);
         } else if record.cause.is_empty() {
             let mut incident = Incident::new(entry);
             incident.add(std::iter::once(record));
@@ -272,18 +314,32 @@ pub(super) fn incidents(journal: &Journal) -> Vec<Incident<'_>> {
             orphans.entry(&record.cause).or_default().push(entry);
         }
     }
-    caused.sort_by_key(|(incident, _)| *incident);
-    for caused in caused.chunk_by(|a, b| a.0 == b.0) {
-        incidents[caused[0].0].add(caused.iter().map(|(_, record)| *record));
+    for (incident, records) in by_incident {
+        incidents[incident].add(records.into_iter());
     }
-    let is_near = |a: &Entry<'_>, b: &Entry<'_>| b.0.as_millis() - a.0.as_millis() < INCIDENT_PAUSE_MS;
-    for entries in orphans.values().flat_map(|entries| entries.chunk_by(is_near)) {
-        let mut incident = Incident::new(entries[0]);
-        incident.add(entries.iter().map(|entry| entry.3));
-        incidents.push(incident);
+    for same_cause in orphans.values() {
+        for entries in same_cause.chunk_by(|a, b| b.record.at.as_millis() - a.record.at.as_millis() < INCIDENT_PAUSE_MS)
+        {
+            let mut incident = Incident::new(entries[0]);
+            incident.add(entries.iter().map(|entry| entry.record));
+            incidents.push(incident);
+        }
     }
-    let is_lag = |(.., record): &mut Entry<'_>| matches!(record.kind, Kind::NotFollowed | Kind::Followed);
-    let lags = Lags::new(consequences.extract_if(.., is_lag).map(|(.., record)| record));
+}
+
+/// Adds to each move the lag of routers, and the time for which its VIPs had no owner.
+fn add_outages<'j>(incidents: &mut [Incident<'j>], roots: &[Entry<'j>], mut consequences: Vec<Entry<'j>>) {
+    let mut ends: Vec<(u64, &NodeName)> = Vec::new();
+    for Entry { record, .. } in roots {
+        if matches!(record.kind, Kind::Died | Kind::Left | Kind::Lapsed | Kind::Paused)
+            && let Some(node) = &record.node
+        {
+            ends.push((record.at.as_millis(), node));
+        }
+    }
+    let of_routers =
+        consequences.extract_if(.., |entry| matches!(entry.record.kind, Kind::NotFollowed | Kind::Followed));
+    let lags = Lags::new(of_routers.map(|entry| entry.record));
     for line in incidents.iter_mut().flat_map(|incident| &mut incident.lines) {
         if let Some((router, lag_ms)) = lags.after(line.record, line.lists()) {
             line.router = Some(router);
@@ -293,20 +349,19 @@ pub(super) fn incidents(journal: &Journal) -> Vec<Incident<'_>> {
             line.lasted_ms = without_owner(line.record, &consequences, &ends);
         }
     }
-    incidents.sort_by(|a, b| a.begins.cmp(&b.begins));
-    incidents
 }
 
 /// For how long the VIPs of a move had no owner, at most. They may have had different owners, so several of them count.
 fn without_owner(taken: &Record, consequences: &[Entry<'_>], ends: &[(u64, &NodeName)]) -> Option<u64> {
-    let before = &consequences[..consequences.partition_point(|(at, ..)| *at < taken.at)];
+    let before = &consequences[..consequences.partition_point(|entry| entry.record.at < taken.at)];
     let some = taken.vips.iter().step_by(taken.vips.len().div_ceil(SOME_VIPS).max(1));
     some.filter_map(|vip| vip_without_owner(vip, taken, before, ends)).max()
 }
 
-/// The same for one VIP. If nobody recorded that it had no owner, that began with the end of its last owner.
+/// For how long one VIP had no owner. If no record says when that began, it began with the end of the last owner.
 fn vip_without_owner(vip: Vip, taken: &Record, before: &[Entry<'_>], ends: &[(u64, &NodeName)]) -> Option<u64> {
-    let (at, .., last) = before.iter().rev().find(|(.., record)| record.vips.contains(vip))?;
+    let last = before.iter().rev().find(|entry| entry.record.vips.contains(vip))?.record;
+    let at = last.at;
     let since = match last.kind {
         Kind::Unserved => at.as_millis(),
         Kind::Moved => {

@@ -1,7 +1,4 @@
-//! The records that a node keeps: a log for each incarnation of each node, all within a fixed size.
-//!
-//! In: own records, parts of other logs, the bytes of an earlier run. Out: parts for peers, bytes for the disk, the records
-//! for the timeline. Not here: who gets which part, and when ([`super::exchange`]).
+//! Stores the history on one node: an append-only log for each run of each node's daemon, all within a fixed size.
 //!
 //! A node appends to one log and never changes a record, so the number up to which it has a log says everything. When the
 //! journal is full, the records that are oldest by their own time go first, on every node the same.
@@ -24,10 +21,10 @@ const NEAR_RECORDS: usize = 16;
 /// The version of the format on disk.
 const FORMAT: u8 = 1;
 
-/// A log: that of one incarnation of a node.
+/// Identifies the log that one run of a node's daemon writes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogId {
-    /// The node that writes it.
+    /// The node that writes the log.
     pub node: NodeName,
     /// The node's epoch when the daemon started: at least the milliseconds of its wall clock.
     pub epoch: u64,
@@ -38,7 +35,7 @@ pub struct LogId {
 struct Log {
     /// Every record up to this number arrived here.
     upto: u32,
-    /// Those that are still kept, by number, each with its size.
+    /// The records that are still kept, by number, each with its size.
     records: BTreeMap<u32, (Record, usize)>,
 }
 
@@ -49,7 +46,7 @@ pub struct Part {
     pub log: LogId,
     /// The records follow this number.
     pub after: u32,
-    /// There are no others up to this number.
+    /// The part contains all records up to this number that the sender still has.
     pub upto: u32,
     /// Numbers and records.
     pub records: Vec<(u32, Record)>,
@@ -88,7 +85,7 @@ impl Journal {
         }
     }
 
-    /// The same without a limit, for a reader that keeps nothing.
+    /// Removes the size limit, for a reader that stores nothing.
     #[must_use]
     pub const fn unbounded(mut self) -> Self {
         self.max_bytes = usize::MAX;
@@ -118,7 +115,7 @@ impl Journal {
         bytes
     }
 
-    /// Grows with each new record.
+    /// A counter that grows whenever records are added.
     pub const fn changes(&self) -> u64 {
         self.changes
     }
@@ -155,7 +152,8 @@ impl Journal {
 
     /// Writes a record of this node.
     pub fn append(&mut self, record: Record) {
-        let (log, after) = (self.own.clone(), self.upto(&self.own));
+        let log = self.own.clone();
+        let after = self.upto(&self.own);
         self.take(Part { log, after, upto: after + 1, records: vec![(after + 1, record)] });
     }
 
@@ -210,7 +208,7 @@ impl Journal {
         extent
     }
 
-    /// The same for two nodes that have the same logs.
+    /// A hash that is equal on two nodes that have the same logs.
     pub fn digest(&self) -> u64 {
         let extent = postcard::to_allocvec(&self.extent()).expect("names and numbers serialize");
         let digest = Digest::of(&extent).0;
@@ -220,9 +218,10 @@ impl Journal {
     /// The part of a log that follows a number, with about `bytes` of records. `None` if nothing follows.
     pub fn part(&self, id: &LogId, after: u32, bytes: usize) -> Option<Part> {
         let log = self.logs.get(id).filter(|log| log.upto > after)?;
-        let (mut size, mut records) = (0, Vec::new());
-        for (number, (record, bytes_of_it)) in log.records.range(after + 1..) {
-            size += bytes_of_it;
+        let mut size = 0;
+        let mut records = Vec::new();
+        for (number, (record, record_size)) in log.records.range(after + 1..) {
+            size += record_size;
             if size > bytes && !records.is_empty() {
                 return Some(Part { log: id.clone(), after, upto: number - 1, records });
             }
@@ -321,7 +320,9 @@ mod tests {
         let logs: Vec<Journal> = ["edge-a", "edge-b", "edge-c"].map(|name| journal(name, night())).into();
         let parts = |at: usize| logs[at].part(logs[at].own(), 0, usize::MAX).unwrap();
         for (journal, order) in journals.iter_mut().zip([[0, 1, 2], [2, 0, 1]]) {
-            order.iter().for_each(|at| _ = journal.take(parts(*at)));
+            for at in order.iter() {
+                journal.take(parts(*at));
+            }
             assert!(journal.size <= 1_500 && journal.size > 1_000, "{}", journal.size);
         }
         assert_eq!(texts(&journals[0]), texts(&journals[1]));

@@ -1,7 +1,4 @@
-//! The part of an outage that a router adds, because it follows a move late.
-//!
-//! In: records about routers, a move. Out: the router that followed it last, and its lag. Not here: finding such routers (`announce`),
-//! words ([`super::timeline`]).
+//! Computes the part of an outage that a router adds by following a move late.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +13,8 @@ pub(super) struct Lags<'j>(Vec<(u64, &'j Record)>);
 
 impl<'j> Lags<'j> {
     pub fn new(records: impl Iterator<Item = &'j Record>) -> Self {
-        let began = |it: &Record| it.at.as_millis().saturating_sub(it.unanswered_ms.unwrap_or_default().into());
+        let began =
+            |record: &Record| record.at.as_millis().saturating_sub(record.unanswered_ms.unwrap_or_default().into());
         let mut lags: Vec<_> = records.map(|record| (began(record), record)).collect();
         lags.sort_by_key(|(began, _)| *began);
         Self(lags)
@@ -29,16 +27,22 @@ impl<'j> Lags<'j> {
         moved: &Record,
         vips: impl Iterator<Item = &'l VipList> + Clone,
     ) -> Option<(&'j str, Option<u32>)> {
+        if moved.kind != Kind::Moved {
+            return None;
+        }
         let at = moved.at.as_millis();
-        let near = self.0[self.0.partition_point(|(began, _)| began.saturating_add(SAME_MOVE_MS) < at)..].iter();
-        let near = near.take_while(|(began, _)| moved.kind == Kind::Moved && *began <= at.saturating_add(SAME_MOVE_MS));
+        let first = self.0.partition_point(|(began, _)| began.saturating_add(SAME_MOVE_MS) < at);
+        let near = self.0[first..].iter().take_while(|(began, _)| *began <= at.saturating_add(SAME_MOVE_MS));
+        // For each router and VIP, the record that ended the lag.
         let mut ends: BTreeMap<_, Option<&Record>> = BTreeMap::new();
         for (_, record) in near.filter(|(_, record)| record.node == moved.node) {
             let Some(vip) = record.vips.first().filter(|vip| vips.clone().any(|vips| vips.contains(*vip))) else {
                 continue;
             };
             let end = ends.entry((record.reason.as_str(), vip)).or_default();
-            *end = end.or((record.kind == Kind::Followed).then_some(*record));
+            if end.is_none() && record.kind == Kind::Followed {
+                *end = Some(*record);
+            }
         }
         // The former owner accepted the router's packets meanwhile.
         ends.retain(|_, end| !end.is_some_and(|end| end.lingered && moved.lingered));

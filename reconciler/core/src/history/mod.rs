@@ -1,7 +1,4 @@
-//! The history of a cluster: records of what happened, kept by every node, and the timeline that all nodes show.
-//!
-//! In: records of this node and of its peers. Out: messages that spread them, and events in one order on every node.
-//! Not here: noticing what happens, disks and clocks (`agent`).
+//! Keeps the history of a cluster. The agent writes records of what happens, and this module replicates them and builds the timeline.
 //!
 //! Each node writes a log of its own and keeps a copy of all others. Records never change, and the timeline follows from
 //! their set alone, so nodes with the same records show the same lines, whatever order the records arrived in.

@@ -1,7 +1,4 @@
-//! One record: something that happened, as the node that noticed it wrote it down.
-//!
-//! In: facts. Out: [`Record`], compact between nodes and readable in files. Not here: the sentences for people
-//! ([`super::timeline`]).
+//! Defines a record of the history: one event, as the node that noticed it wrote it down. `timeline` turns records into sentences.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +11,7 @@ use crate::word::words;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
-    /// Planned, or over again.
+    /// The event was planned, or ends a problem.
     Notice,
     /// Something broke.
     Incident,
@@ -53,19 +50,19 @@ words! {
         CheckPassed = "check_passed",
         /// An interface that can carry VIPs is down.
         InterfaceDown = "interface_down",
-        /// It is up again.
+        /// An interface is up again.
         InterfaceUp = "interface_up",
         /// A node loses datagrams.
         LinkBad = "link_bad",
-        /// It no longer does.
+        /// A node no longer loses datagrams.
         LinkSound = "link_sound",
         /// A foreign host claims VIPs.
         Claimed = "claimed",
-        /// It no longer does.
+        /// A foreign host no longer claims VIPs.
         ClaimOver = "claim_over",
         /// The router in `reason` sends the packets of VIPs to another host than their owner.
         NotFollowed = "not_followed",
-        /// It sends them to the owner, but later than that announced them.
+        /// The router in `reason` sends the packets of VIPs to their owner, but began to do so late.
         Followed = "followed",
         /// A node lost its lease.
         Lapsed = "lapsed",
@@ -73,7 +70,7 @@ words! {
         Paused = "paused",
         /// A node has no quorum.
         NoMajority = "no_majority",
-        /// It hears one again.
+        /// A node has a quorum again.
         Majority = "majority",
         /// A hook was told of the incident in `key`. No timeline shows it.
         Told = "told",
@@ -102,18 +99,18 @@ impl Kind {
 /// Something that happened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// When, by the clock of the node that wrote it.
+    /// The time of the event, by the clock of the node that recorded it.
     pub at: WallTime,
-    /// Its kind.
+    /// The kind of the event.
     pub kind: Kind,
-    /// The same for every node that notices the same event: the timeline shows it once. Empty if only one node can notice it.
+    /// Identifies an event that several nodes notice, so that the timeline shows it once. Empty if only one node can notice it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
-    /// The same for records with one cause, such as a death and the moves after it: the incarnation that ended or gave its
+    /// Links records with one cause, such as a death and the moves after it. It names the incarnation that ended or gave its
     /// VIPs away, or the generation that came into force. Empty for a record of its own.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cause: String,
-    /// The node that it is about.
+    /// The node that the event is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeName>,
     /// The former owner of the VIPs.
@@ -131,11 +128,11 @@ pub struct Record {
     /// Why, as a part of a sentence.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// For at most so long nobody answered for the VIPs, in milliseconds. For a check, the time since it last passed. For a pause,
+    /// An upper bound of the time in which nobody answered for the VIPs, in milliseconds. For a check, the time since it last passed. For a pause,
     /// its length.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unanswered_ms: Option<u32>,
-    /// The former owner still accepted traffic all that time, unless its interface was down.
+    /// The former owner still accepted traffic during `unanswered_ms`, unless its interface was down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lingered: bool,
 }
@@ -160,19 +157,19 @@ pub const MARGIN_MS: u32 = 15;
 words! {
     /// How an incarnation ended. The words are those that people read, as earlier builds have no others.
     pub enum End {
-        /// The others no longer hear it.
+        /// The peers no longer hear the node.
         Silent = "it sends no heartbeats",
-        /// It was silent for a while, and is heard again.
+        /// The node was silent for a while, and is heard again.
         WasSilent = "it sent no heartbeats",
-        /// It handed over its VIPs and said goodbye.
+        /// The node handed over its VIPs and said goodbye.
         Stopped = "it was stopped",
-        /// It said goodbye while it had VIPs.
+        /// The node said goodbye while it had VIPs.
         WithoutHandover = "its daemon ended without a handover",
-        /// It said goodbye and was not stopped. Its peers cannot tell that from an orderly stop.
+        /// The daemon crashed, and its cleanup helper said goodbye. Peers cannot tell that from an orderly stop.
         Crashed = "its daemon ended unexpectedly",
-        /// Its lease ended while its daemon kept running.
+        /// The node's lease ended while its daemon kept running.
         LostLease = "it stalled, or the heartbeats of a quorum did not reach it",
-        /// No other node was there to see it.
+        /// No other node was there to see the end.
         Unseen = "no other node saw it, so all of them may have failed",
     }
 }
@@ -199,7 +196,7 @@ impl Record {
         }
     }
 
-    /// The same with a reason, in one line and cut to [`MAX_TEXT`].
+    /// Sets the reason to the first line of `reason`, cut to [`MAX_TEXT`].
     #[must_use]
     pub fn because(mut self, reason: &str) -> Self {
         let line = reason.lines().next().unwrap_or_default();

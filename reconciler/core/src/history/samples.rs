@@ -50,7 +50,9 @@ pub fn night() -> Vec<Record> {
 /// A journal in which a node wrote these records.
 pub fn journal(name: &str, records: Vec<Record>) -> Journal {
     let mut journal = Journal::new(LogId { node: node(name), epoch: START });
-    records.into_iter().for_each(|record| journal.append(record));
+    for record in records {
+        journal.append(record);
+    }
     journal
 }
 

@@ -1,7 +1,5 @@
-//! How the running content fares: since when it runs, and for how long the cluster was ready with it and had no incident.
-//!
-//! In: the journal, the published status, time. Out: a [`Soak`]. Not here: who waits for it (`source::rollout`), the file in which
-//! others read it (`status::rollout`).
+//! Measures the soak of the running desired state: for how long the cluster has been ready with it and had no incident. Other clusters
+//! wait for this before they load the same commit.
 //!
 //! A node counts only time that it has watched itself, on its monotonic clock. The journal does not say when the cluster was off or
 //! not ready.
@@ -20,17 +18,24 @@ use crate::time::Instant;
 /// A cluster that is not ready for less than this is moving a VIP. The count pauses, and does not start again.
 const MOVE: Duration = Duration::from_secs(2);
 
-/// An idle daemon publishes a status about every 2.5 s. After a longer gap than this it was frozen, and has seen nothing.
+/// A daemon publishes a status at least every few seconds. After a longer gap than this it was frozen, and has seen nothing.
 const MAX_GAP: Duration = Duration::from_secs(10);
 
-/// Follows the running content.
+/// Measures the soak of the running desired state.
 #[derive(Debug, Default)]
 pub struct SoakWatch {
-    /// The current run by the journal, with the state of the journal and the content from which it follows.
-    known: Option<(u64, Digest, Option<Run>)>,
+    cached: Option<CachedRun>,
     count: Option<Count>,
-    /// A pause of a node may keep the cluster from being ready for so much longer than a move.
+    /// The additional time for which a paused node may keep the cluster from being ready, before the count starts again.
     pub patience: Duration,
+}
+
+/// The result of [`Run::of`], with the inputs for which it is valid.
+#[derive(Debug)]
+struct CachedRun {
+    journal_changes: u64,
+    digest: Digest,
+    run: Option<Run>,
 }
 
 /// The time for which the cluster was ready with one content.
@@ -50,59 +55,71 @@ struct Count {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Run {
     since: WallTime,
-    /// The first incident in it.
+    /// The first incident during the run.
     incident: Option<String>,
 }
 
 impl Run {
-    /// `None` until some node has recorded that the content runs.
+    /// Finds the current run in the journal. `None` until some node has recorded that the content runs.
     fn of(journal: &Journal, digest: &Digest) -> Option<Self> {
         let mut activated = journal.newest().filter(|record| record.kind == Kind::Activated).peekable();
         let since = if activated.peek().is_some() {
             // Two nodes may have recorded the same event.
             activated.take_while(|record| record.cause == digest.short()).last()?.at
         } else {
-            // The journal forgot it, so the content has run for longer than that.
+            // The journal has dropped the activation, so the content has run at least since the oldest record.
             journal.newest().last()?.at
         };
         // A refused commit says nothing about the one that runs.
         let concerns = |record: &&Record| record.kind.level() == Level::Incident && record.kind != Kind::Refused;
         let first = journal.newest().take_while(|record| record.at >= since).filter(concerns).last();
-        let incident = first.map(|first| {
-            let summaries = incidents_since(journal, since, 0, &AddressBook::default()).into_iter();
-            let is_it = |at: WallTime| at.as_millis().abs_diff(first.at.as_millis()) < 1_000;
-            let text = summaries.map(|(summary, _)| summary).find(|summary| is_it(summary.at));
-            text.map_or_else(|| format!("an incident ({})", first.kind), |summary| summary.text)
-        });
-        Some(Self { since, incident })
+        let Some(first) = first else { return Some(Self { since, incident: None }) };
+        for (summary, _) in incidents_since(journal, since, 0, &AddressBook::default()) {
+            if summary.at.as_millis().abs_diff(first.at.as_millis()) < 1_000 {
+                return Some(Self { since, incident: Some(summary.text) });
+            }
+        }
+        Some(Self { since, incident: Some(format!("an incident ({})", first.kind)) })
     }
 }
 
 impl SoakWatch {
-    /// Takes the current status, including the conditions of its VIPs. `wall` is the time of the cluster.
+    /// Handles the current status, including the conditions of its VIPs. `wall` is the time of the cluster.
     pub fn observe(&mut self, now: Instant, wall: WallTime, snapshot: &Snapshot, journal: &Journal) -> Option<Soak> {
         let digest = snapshot.digest?;
-        let is_current = |known: &&(u64, Digest, Option<Run>)| known.0 == journal.changes() && known.1 == digest;
-        if self.known.as_ref().filter(is_current).is_none() {
-            self.known = Some((journal.changes(), digest, Run::of(journal, &digest)));
+        let journal_changes = journal.changes();
+        if self
+            .cached
+            .as_ref()
+            .is_none_or(|cached| cached.journal_changes != journal_changes || cached.digest != digest)
+        {
+            self.cached = Some(CachedRun { journal_changes, digest, run: Run::of(journal, &digest) });
         }
-        let run = self.known.as_ref()?.2.clone();
+        let run = self.cached.as_ref()?.run.clone();
         let has_incident = run.as_ref().is_some_and(|run| run.incident.is_some());
-        let not_ready =
-            snapshot.conditions.iter().find(|it| it.kind == ConditionType::Ready && it.status != Truth::True);
+        let not_ready = snapshot
+            .conditions
+            .iter()
+            .find(|condition| condition.kind == ConditionType::Ready && condition.status != Truth::True);
 
         let is_unbroken = |count: &Count| {
             count.digest == digest
                 && now.since(count.seen_at) < MAX_GAP
                 && count.paused_at.is_none_or(|at| now.since(at) < MOVE + self.patience)
         };
-        let new = Count { digest, since: wall, ready_for: Duration::ZERO, seen_at: now, paused_at: None };
-        self.count = self.count.filter(is_unbroken).or(not_ready.is_none().then_some(new));
+        self.count = self.count.filter(is_unbroken);
+        if self.count.is_none() && not_ready.is_none() {
+            self.count = Some(Count { digest, since: wall, ready_for: Duration::ZERO, seen_at: now, paused_at: None });
+        }
         if let Some(count) = &mut self.count {
             if count.paused_at.is_none() && not_ready.is_none() && !has_incident {
                 count.ready_for += now.since(count.seen_at);
             }
-            count.paused_at = not_ready.map(|_| count.paused_at.unwrap_or(now));
+            if not_ready.is_some() {
+                count.paused_at.get_or_insert(now);
+            } else {
+                count.paused_at = None;
+            }
             count.seen_at = now;
         }
 

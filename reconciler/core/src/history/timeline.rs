@@ -1,8 +1,5 @@
-//! The timeline: the records of a journal as events in one order, each a line for people and an object for programs.
-//!
-//! In: a [`Journal`], a [`Filter`]. Out: a [`Timeline`]. Its JSON is the output of `rendezvip history --format json`, so the
-//! field names are an interface. Not here: which events belong together ([`super::incident`]), the arguments of the command
-//! (`cli`).
+//! Turns the records of a journal into a [`Timeline`] of events, each with a sentence. Its JSON is the output of
+//! `rendezvip history --format json`, so the field names are an interface.
 
 use std::collections::BTreeSet;
 
@@ -22,20 +19,20 @@ use crate::vip::Vip;
 /// Something that happened, for people and programs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// When.
+    /// The time of the event.
     pub time: WallTime,
-    /// Its kind.
+    /// The kind of the event.
     pub kind: Kind,
     /// Whether somebody may have to act.
     pub level: Level,
-    /// The same for all events with one cause.
+    /// The identifier that all events with one cause share.
     pub incident: String,
-    /// The node that it is about.
+    /// The node that the event is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeName>,
     /// The event in words.
     pub message: String,
-    /// Its cause in words.
+    /// The cause in words.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
     /// The label of a revision.
@@ -56,7 +53,7 @@ pub struct Event {
     /// The new owner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<NodeName>,
-    /// For at most so long nobody answered, in milliseconds.
+    /// An upper bound of the time in which nobody answered, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unanswered_ms: Option<u32>,
     /// Duration of the state that this event ends, such as a drain or a failed check, in milliseconds.
@@ -73,7 +70,7 @@ pub struct Timeline {
     pub node: Option<NodeName>,
     /// The number of earlier events that the limit left out.
     pub omitted: usize,
-    /// Oldest first.
+    /// The events, oldest first.
     pub events: Vec<Event>,
     /// The names of the VIPs, and the texts about the pools, of these events.
     #[serde(flatten)]
@@ -107,9 +104,31 @@ fn outage(line: &Line<'_>) -> Option<String> {
     }
 }
 
+/// The sentence for a move of VIPs to the node `name`.
+fn move_in_words(line: &Line<'_>, name: &str, says_why: bool, book: &AddressBook) -> String {
+    let Record { node, from, reason, .. } = line.record;
+    let vips = vips_in_words(line, book);
+    let Some(from) = from else {
+        let how_long = line.lasted_ms.map_or_else(String::new, |millis| format!(" for {}", roughly(millis)));
+        return format!("{name} took {vips}, which had no owner{how_long}");
+    };
+    // The sentence already names the former owner.
+    let reason = reason.strip_prefix(&format!("{from}: ")).unwrap_or(reason);
+    let mut details = Vec::new();
+    if says_why && !reason.is_empty() {
+        details.push(reason.to_owned());
+    }
+    details.extend(outage(line));
+    let details = if details.is_empty() { String::new() } else { format!(": {}", details.join("; ")) };
+    if node.as_ref() == Some(from) {
+        return format!("{name} serves {vips} again{details}");
+    }
+    format!("{name} took {vips} from {from}{details}")
+}
+
 /// The event as a sentence without a full stop. `says_why` is set if no other event of the incident names the cause.
 fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
-    let Record { kind, node, from, revision, reason, .. } = line.record;
+    let Record { kind, node, revision, reason, .. } = line.record;
     let name = node.as_ref().map_or("a node", NodeName::as_str);
     let vips = || vips_in_words(line, book);
     let revision = || revision.parse::<Revision>().map_or_else(|_| revision.clone(), |revision| revision.short());
@@ -121,21 +140,7 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
         Kind::Left => format!("{name} left{}", why()),
         Kind::Joined if line.lasted_ms.is_some() => format!("{name} is a member again{}", after()),
         Kind::Joined => format!("{name} is a member{}{reason}", if reason.is_empty() { "" } else { " " }),
-        Kind::Moved => {
-            let Some(from) = from else {
-                let how_long = line.lasted_ms.map_or_else(String::new, |millis| format!(" for {}", roughly(millis)));
-                return format!("{name} took {}, which had no owner{how_long}", vips());
-            };
-            // The sentence already names the former owner.
-            let reason = reason.strip_prefix(&format!("{from}: ")).unwrap_or(reason);
-            let why = Some(reason.to_owned()).filter(|reason| says_why && !reason.is_empty());
-            let more: Vec<String> = why.into_iter().chain(outage(line)).collect();
-            let more = if more.is_empty() { String::new() } else { format!(": {}", more.join("; ")) };
-            if node.as_ref() == Some(from) {
-                return format!("{name} serves {} again{more}", vips());
-            }
-            format!("{name} took {} from {from}{more}", vips())
-        }
+        Kind::Moved => move_in_words(line, name, says_why, book),
         Kind::Unserved => format!("no node serves {}{}", vips(), why()),
         Kind::Undeclared => format!("no longer declared: {}", vips()),
         Kind::Activated => format!("{} runs", revision()),
@@ -197,7 +202,7 @@ impl Event {
             count: record.pool.as_ref().map(|_| line.count()),
             vips: line.vips(max_vips.unwrap_or(usize::MAX)),
             from: record.from.clone(),
-            to: record.node.clone().filter(|_| moved),
+            to: if moved { record.node.clone() } else { None },
             unanswered_ms: line.unanswered_ms,
             lasted_ms: line.lasted_ms,
         }
@@ -253,33 +258,34 @@ impl Timeline {
 /// An incident in one line, for somebody who is told of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
-    /// Its id.
+    /// The incident's identifier.
     pub id: String,
-    /// When it began.
+    /// When the incident began.
     pub at: WallTime,
-    /// When a node recorded it, or later: after a total outage, that is much later than it began.
+    /// The earliest time at which a node can have recorded the incident. After a total outage, that is much later than `at`.
     pub noticed: WallTime,
     /// The event, and the time for which nobody answered.
     pub text: String,
 }
 
 impl Summary {
-    /// `None` if nobody has to act.
+    /// Sums up an incident. `None` if nobody has to act on it.
     fn new(journal: &Journal, incident: &Incident<'_>, book: &AddressBook) -> Option<Self> {
         let worst = incident.lines.iter().find(|line| line.record.kind.level() == Level::Incident)?;
         // The VIPs of all pools are one incident.
-        let unserved = || incident.lines.iter().filter(|line| line.record.kind == Kind::Unserved);
-        let mut text = match unserved().map(Line::count).sum::<usize>() {
-            all if worst.record.kind == Kind::Unserved && all > worst.count() => {
-                format!("no node serves {}: {}", crate::vip::count(all), worst.record.reason)
-            }
-            _ => words(worst, true, book),
+        let unserved: usize =
+            incident.lines.iter().filter(|line| line.record.kind == Kind::Unserved).map(Line::count).sum();
+        let mut text = if worst.record.kind == Kind::Unserved && unserved > worst.count() {
+            format!("no node serves {}: {}", crate::vip::count(unserved), worst.record.reason)
+        } else {
+            words(worst, true, book)
         };
         let moves = || incident.lines.iter().filter(|line| line.record.kind == Kind::Moved);
         let moved: usize = moves().filter(|line| line.record.from != line.record.node).map(Line::count).sum();
         if moved > 0 {
             text += &format!("; {} moved", crate::vip::count(moved));
         }
+        // A router that never followed counts as the longest outage.
         let length = |line: &&Line<'_>| line.unanswered_ms.or(line.router.map(|_| u32::MAX));
         if let Some(longest) = moves().max_by_key(length).and_then(outage) {
             text += &format!(", {longest}");
@@ -293,7 +299,7 @@ pub fn latest_incidents(journal: &Journal, count: usize, book: &AddressBook) -> 
     incidents(journal).iter().rev().filter_map(|incident| Summary::new(journal, incident, book)).take(count).collect()
 }
 
-/// Such incidents that began after `since`, oldest first, each with its events and up to `max_vips` addresses in each.
+/// The incidents from `since` on that somebody may have to act on, oldest first. Each of their events lists up to `max_vips` addresses.
 pub fn incidents_since(
     journal: &Journal,
     since: WallTime,
@@ -306,15 +312,321 @@ pub fn incidents_since(
     }
     let incidents = incidents(journal);
     let first = incidents.partition_point(|incident| incident.at() < since);
-    let events = |it: &Incident<'_>| {
-        it.lines.iter().map(|line| Event::new(it, line, Some(max_vips), it.root().is_none(), book)).collect()
-    };
-    incidents[first..]
-        .iter()
-        .filter_map(|incident| Some((Summary::new(journal, incident, book)?, events(incident))))
-        .collect()
+    let mut found = Vec::new();
+    for incident in &incidents[first..] {
+        let Some(summary) = Summary::new(journal, incident, book) else { continue };
+        let says_why = incident.root().is_none();
+        let events = incident.lines.iter().map(|line| Event::new(incident, line, Some(max_vips), says_why, book));
+        found.push((summary, events.collect()));
+    }
+    found
 }
 
 #[cfg(test)]
-#[path = "timeline_tests.rs"]
-mod tests;
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::history::LogId;
+    use crate::history::record::MARGIN_MS;
+    use crate::history::samples::{cluster, journal, moved, night, node, record};
+
+    /// No VIP has a name.
+    fn nobody() -> AddressBook {
+        AddressBook::default()
+    }
+
+    fn show(journal: &Journal, conditions: &[(&str, &str)]) -> Vec<Event> {
+        let now = WallTime::from_millis(1_777_946_400_000);
+        let mut filter = Filter::default();
+        for (name, value) in conditions.iter() {
+            filter.set(now, name, value).unwrap();
+        }
+        Timeline::new(journal, &filter, now, None, &nobody()).events
+    }
+
+    /// Somebody reads at night what broke, and whom to call.
+    #[test]
+    fn events_tell_names_and_teams() {
+        let book: AddressBook = serde_json::from_str(
+            r#"{"names": {"10.99.0.100": ["shop.example.com", "www.example.com"], "10.99.0.250": ["other.example.com"]},
+                "pools": {"web": {"annotations": {"team": "shop"}}, "other": {"description": "x"}}}"#,
+        )
+        .unwrap();
+        let journal = journal("edge-b", night());
+        let timeline = Timeline::new(&journal, &Filter::default(), WallTime::default(), None, &book);
+        let lines = messages(&timeline.events);
+        for name in ["10.99.0.100 (shop.example.com) of web", "(10.99.0.100 shop.example.com and 2 more)"] {
+            assert!(lines.contains(name), "{lines}");
+        }
+        let json: serde_json::Value = serde_json::from_str(&timeline.to_json()).unwrap();
+        assert_eq!(json["names"], serde_json::json!({"10.99.0.100": ["shop.example.com", "www.example.com"]}));
+        assert_eq!(json["pools"], serde_json::json!({"web": {"annotations": {"team": "shop"}}}));
+    }
+
+    fn messages(events: &[Event]) -> String {
+        events.iter().map(|event| format!("{} {}\n", event.time, event.message)).collect()
+    }
+
+    #[test]
+    fn shared_events_are_one_line() {
+        insta::assert_snapshot!(messages(&show(&cluster(), &[])));
+    }
+
+    #[test]
+    fn json_is_an_interface() {
+        let of_vip = show(&cluster(), &[("vip", "10.99.0.102")]);
+        insta::assert_snapshot!(serde_json::to_string_pretty(&of_vip).unwrap());
+    }
+
+    #[test]
+    fn filters_keep_the_cause() {
+        let journal = cluster();
+        let count = |conditions: &[(&str, &str)]| show(&cluster(), conditions).len();
+        assert_eq!(show(&journal, &[]).len(), 9);
+        assert_eq!(count(&[("since", "12h")]), 4);
+        assert_eq!(count(&[("since", "12h"), ("kind", "moved")]), 1);
+        // The death, and the move from edge-a.
+        assert_eq!(count(&[("vip", "10.99.0.103")]), 2);
+        assert_eq!(count(&[("node", "edge-c")]), 2);
+        assert_eq!(count(&[("pool", "db")]), 0);
+        let newest = show(&journal, &[("limit", "1"), ("vips", "0")]);
+        assert_eq!((newest.len(), newest[0].kind.clone()), (1, Kind::CheckFailed));
+        let serious = show(&journal, &[("level", "incident")]);
+        assert!(serious.iter().all(|event| event.level == Level::Incident) && (1..9).contains(&serious.len()));
+        // Without the line above it, a move says why.
+        let reason = |event: &Event| event.message.contains(&event.reason);
+        assert!(show(&journal, &[("kind", "moved")]).iter().all(reason));
+    }
+
+    #[test]
+    fn move_names_the_former_owner_once() {
+        let record = moved(0, "edge-b", "edge-a", &["10.99.0.100"], 18).because("edge-a: cordoned");
+        let events = show(&journal("edge-b", vec![record]), &[]);
+        assert_eq!(
+            events[0].message,
+            "edge-b took 10.99.0.100 of web from edge-a: cordoned; nobody answered for at most 18 ms"
+        );
+        assert_eq!(events[0].reason, "edge-a: cordoned");
+    }
+
+    /// The pool `shop` was `web` when its VIPs moved.
+    #[test]
+    fn renamed_pool_keeps_its_past() {
+        // Another pool has the first VIP now.
+        let vips_of_pool = ["10.99.0.101".parse().unwrap()].into();
+        let filter = Filter { pool: Some("shop".parse().unwrap()), vips_of_pool, ..Filter::default() };
+        let journal = journal("edge-b", vec![moved(0, "edge-b", "edge-a", &["10.99.0.100", "10.99.0.101"], 18)]);
+        assert_eq!(Timeline::new(&journal, &filter, WallTime::from_millis(0), None, &nobody()).events.len(), 1);
+    }
+
+    /// nginx hangs, and its check fails after two more runs.
+    #[test]
+    fn moves_include_the_time_until_a_check_fails() {
+        let of_life = |record: Record| Record { cause: "edge-a@1".to_owned(), ..record };
+        let failed =
+            Record { unanswered_ms: Some(2_400), ..record(5_000, Kind::CheckFailed, "edge-a").because("nginx") };
+        let events = vec![of_life(failed), of_life(moved(5_100, "edge-b", "edge-a", &["10.99.0.100"], 90))];
+        let journal = journal("edge-b", events);
+        let bounds: Vec<Option<u32>> = show(&journal, &[]).iter().map(|event| event.unanswered_ms).collect();
+        assert_eq!(bounds, [None, Some(2_490)]);
+        let text = latest_incidents(&journal, 1, &nobody()).remove(0).text;
+        assert_eq!(text, "the check nginx fails on edge-a; 1 VIP moved, nobody answered for at most 2490 ms");
+    }
+
+    /// To its peers, a standby whose daemon crashes looks like one that was stopped.
+    #[test]
+    fn crash_replaces_the_stop_that_peers_recorded() {
+        let of_life = |record: Record| Record { key: "edge-a@1".to_owned(), cause: "edge-a@1".to_owned(), ..record };
+        let left = of_life(record(0, Kind::Left, "edge-a").because("it was stopped"));
+        let died = of_life(record(0, Kind::Died, "edge-a").because(crate::history::record::End::Crashed.as_str()));
+        let events = show(&journal("edge-b", vec![left, died]), &[]);
+        let messages: Vec<&str> = events.iter().map(|event| &*event.message).collect();
+        assert_eq!(messages, ["edge-a died: its daemon ended unexpectedly"]);
+    }
+
+    /// All nodes lost their power, and nobody saw it.
+    #[test]
+    fn time_without_an_owner_is_named() {
+        let taken =
+            |at| Record { from: None, unanswered_ms: None, ..moved(at, "edge-b", "edge-a", &["10.99.0.100"], 0) };
+        let owner = moved(0, "edge-a", "edge-b", &["10.99.0.100"], 18);
+        let died = record(3_600_000, Kind::Died, "edge-a");
+        let unserved = Record { node: None, kind: Kind::Unserved, ..taken(9_000_000) };
+        let events = vec![owner, died, taken(6_000_000), unserved, taken(9_030_000)];
+        let events = show(&journal("edge-b", events), &[("kind", "moved")]);
+        let words: Vec<&str> =
+            events.iter().filter_map(|event| event.message.split_once("had no owner")).map(|it| it.1).collect();
+        assert_eq!(words, [" for 40 min", " for 30 s"]);
+
+        // The last owner of the first VIP is unknown.
+        let both = Record { vips: moved(0, "x", "", &["10.99.0.99", "10.99.0.100"], 0).vips, ..taken(6_000_000) };
+        let events = vec![moved(0, "edge-a", "", &["10.99.0.100"], 0), record(3_600_000, Kind::Died, "edge-a"), both];
+        let lasted = show(&journal("edge-b", events), &[]).last().unwrap().lasted_ms;
+        assert_eq!(lasted, Some(2_400_000));
+    }
+
+    #[test]
+    fn incidents_are_summed_up() {
+        let text: String = latest_incidents(&cluster(), 9, &nobody())
+            .iter()
+            .map(|it| format!("{} {} {}\n", it.id, it.at, it.text))
+            .collect();
+        insta::assert_snapshot!(text);
+    }
+
+    /// A node is drained each morning in the same incarnation.
+    #[test]
+    fn repeated_causes_are_separate_incidents() {
+        let day = 86_400_000;
+        let drained = |at| Record { cause: "edge-a@1".to_owned(), ..record(at, Kind::Drained, "edge-a") };
+        let moved = |at| Record {
+            lingered: true,
+            cause: "edge-a@1".to_owned(),
+            ..moved(at, "edge-b", "edge-a", &["10.99.0.100"], 18)
+        };
+        let events = show(&journal("edge-a", vec![drained(0), drained(day), moved(90), moved(day + 90)]), &[]);
+        let kinds: Vec<&str> = events.iter().map(|event| event.kind.as_str()).collect();
+        assert_eq!(kinds, ["drained", "moved", "drained", "moved"]);
+        assert!(events[0].incident == events[1].incident && events[1].incident != events[2].incident);
+        // The bound of 18 ms would hold if the interface had failed.
+        assert_eq!(events[1].unanswered_ms, Some(MARGIN_MS));
+    }
+
+    /// A switch restarts: for 40 s no node hears another.
+    #[test]
+    fn interruptions_name_their_duration() {
+        let of_life = |record: Record| Record { key: "edge-b@1".to_owned(), cause: "edge-b@1".to_owned(), ..record };
+        let claim =
+            |at, kind| Record { vips: moved(0, "x", "", &["10.99.0.107"], 0).vips, ..record(at, kind, "edge-b") };
+        let again =
+            Record { cause: "edge-b@1".to_owned(), ..moved(41_500, "edge-b", "edge-b", &["10.99.0.100"], 41_400) };
+        let events = vec![
+            of_life(record(0, Kind::Lapsed, "edge-b")),
+            of_life(record(1_000, Kind::NoMajority, "edge-b").because("1 of 3 nodes, itself included")),
+            record(41_000, Kind::Majority, "edge-b"),
+            record(41_200, Kind::Joined, "edge-b"),
+            again,
+            record(50_000, Kind::CheckFailed, "edge-b").because("nginx"),
+            record(51_000, Kind::CheckFailed, "edge-b").because("php"),
+            record(52_500, Kind::CheckPassed, "edge-b").because("nginx"),
+            claim(60_000, Kind::Claimed).because("02:00:00:00:00:77 claims it on eth0"),
+            claim(86_460_000, Kind::ClaimOver),
+            record(86_470_000, Kind::Drained, "edge-b"),
+            record(261_870_001, Kind::Resumed, "edge-b"),
+        ];
+        let journal = journal("edge-b", events);
+        insta::assert_snapshot!(messages(&show(&journal, &[])), @"
+        2026-05-04T12:00:00Z edge-b lost its lease
+        2026-05-04T12:00:01Z edge-b has no quorum: 1 of 3 nodes, itself included
+        2026-05-04T12:00:41.500Z edge-b serves 10.99.0.100 of web again: nobody answered for at most 42 s
+        2026-05-04T12:00:41Z edge-b has a quorum again, after 40 s
+        2026-05-04T12:00:41.200Z edge-b is a member again, after 42 s
+        2026-05-04T12:00:50Z the check nginx fails on edge-b
+        2026-05-04T12:00:51Z the check php fails on edge-b
+        2026-05-04T12:00:52.500Z the check nginx passes on edge-b again, after 3 s
+        2026-05-04T12:01:00Z a foreign host claims 10.99.0.107: 02:00:00:00:00:77 claims it on eth0
+        2026-05-05T12:01:00Z no foreign host claims 10.99.0.107 any more, after 24 h
+        2026-05-05T12:01:10Z edge-b is drained
+        2026-05-07T12:44:30.001Z edge-b takes VIPs again, after 2 days 1 h
+        ");
+        let incidents: Vec<String> =
+            latest_incidents(&journal, 9, &nobody()).into_iter().rev().map(|it| it.text).collect();
+        assert_eq!(incidents.len(), 4, "{incidents:?}");
+        assert_eq!(incidents[0], "edge-b lost its lease, nobody answered for at most 42 s");
+    }
+
+    #[test]
+    fn recent_incidents_have_their_events() {
+        let journal = cluster();
+        let hour = 3_600_000;
+        let since = |millis| incidents_since(&journal, record(millis, Kind::Died, "x").at, 1, &nobody());
+        // The death and the moves after it, the refused commit, the failed check.
+        let sizes = |millis| -> Vec<usize> { since(millis).iter().map(|(_, events)| events.len()).collect() };
+        assert_eq!((sizes(0), sizes(2 * hour), sizes(14 * hour)), (vec![3, 1, 1], vec![1, 1], Vec::new()));
+        let (death, events) = since(0).remove(0);
+        assert!(death.text.starts_with("edge-a died") && events.iter().all(|event| event.incident == death.id));
+        assert_eq!((events[1].count, events[1].vips.len()), (Some(3), 1));
+    }
+
+    /// 900 events and a death on each of 30 days. The dead node had a third of 10,000 VIPs. A check fails and passes all the time,
+    /// and a VIP moves each time.
+    #[test]
+    fn busy_month_is_kept_whole() {
+        let vips =
+            |day: u32| (0..10_000_u32).filter(move |at| at.wrapping_mul(2_654_435_761).wrapping_add(day) % 3 == 0);
+        let address = |at: u32| Vip::new(std::net::Ipv4Addr::from(0x0a63_0001 + at).into()).unwrap();
+        let mut records = Vec::new();
+        for day in 0..30 {
+            let start = u64::from(day) * 86_400_000;
+            let of_check = |record: Record| Record { cause: "b@1".to_owned(), ..record };
+            records.extend((0..300).flat_map(|number| {
+                let at = start + number * 280_000;
+                let moved = Record { lingered: true, ..moved(at + 50, "edge-c", "edge-b", &["10.98.0.1"], 30) };
+                [record(at, Kind::CheckFailed, "edge-b"), moved, record(at + 99_000, Kind::CheckPassed, "edge-b")]
+                    .map(of_check)
+            }));
+            let life = format!("edge-a@{day}");
+            let died = record(start, Kind::Died, "edge-a");
+            records.push(Record { key: life.clone(), cause: life.clone(), ..died });
+            let all: VipList = vips(day).map(address).collect();
+            let part = |vips| Record { vips, cause: life.clone(), ..moved(start + 200, "edge-b", "edge-a", &[], 259) };
+            records.extend(all.split(300).into_iter().map(part));
+        }
+        let count = records.len();
+        let journal = journal("edge-b", records);
+        assert_eq!(journal.records().count(), count);
+        let moves = show(&journal, &[("vip", "10.99.3.7"), ("kind", "moved"), ("vips", "1")]);
+        assert_eq!(
+            moves.len(),
+            (0..30).filter(|day| vips(*day).any(|at| address(at).to_string() == "10.99.3.7")).count()
+        );
+        assert!(moves.len() > 5 && moves.iter().all(|event| event.count > Some(3_000)));
+        // Each failure is followed by its own move.
+        let events = show(&journal, &[("vip", "10.98.0.1"), ("vips", "0")]);
+        assert!(events.len() == 30 * 600 && events.chunks(2).all(|pair| pair[0].incident == pair[1].incident));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
+
+        /// The records of three nodes arrive in any order, in parts of any size, on nodes that also write their own.
+        #[test]
+        fn order_of_arrival_does_not_matter(order in Just(vec![0, 1, 2]).prop_shuffle(), size in 60..600_usize) {
+            let logs = ["edge-a", "edge-b", "edge-c"].map(|name| journal(name, night()));
+            let mut reader = Journal::new(LogId { node: node("edge-d"), epoch: 1 });
+            for log in order.iter().map(|at| &logs[*at]) {
+                let mut after = 0;
+                while let Some(part) = log.part(log.own(), after, size) {
+                    after = part.upto;
+                    prop_assert!(reader.take(part));
+                }
+            }
+            let mut whole = Journal::new(LogId { node: node("edge-e"), epoch: 2 });
+            for log in logs.iter() { whole.take(log.part(log.own(), 0, usize::MAX).unwrap()); }
+            prop_assert_eq!(show(&reader, &[]), show(&whole, &[]));
+        }
+    }
+
+    #[test]
+    fn outage_includes_a_late_router() {
+        let about_router = |millis: u64, kind: Kind, lag: Option<u32>, lingered: bool| {
+            let record = moved(millis, "edge-b", "", &["10.99.0.100"], 0).because("10.99.0.1");
+            Record { kind, unanswered_ms: lag, lingered, cause: "a move".to_owned(), ..record }
+        };
+        let line = |lingered: bool, more: &[Record]| {
+            let took = Record { lingered, ..moved(1_000, "edge-b", "edge-a", &["10.99.0.100"], 200) };
+            let event = show(&journal("edge-b", [&[took], more].concat()), &[("kind", "moved")]).remove(0);
+            (event.unanswered_ms, event.message.split_once(": ").unwrap().1.to_owned())
+        };
+        let lags = about_router(1_001, Kind::NotFollowed, None, false);
+        assert_eq!(line(false, std::slice::from_ref(&lags)), (None, "the router 10.99.0.1 did not follow".to_owned()));
+        let late = [lags, about_router(6_001, Kind::Followed, Some(5_000), true)];
+        assert_eq!(
+            line(false, &late),
+            (Some(5_200), "clients behind 10.99.0.1 had no answer for at most 5200 ms".to_owned())
+        );
+        assert_eq!(line(true, &late).0, Some(200), "the former owner accepted the router's packets");
+        assert_eq!(line(false, &[about_router(60_000, Kind::NotFollowed, None, false)]).0, Some(200));
+    }
+}

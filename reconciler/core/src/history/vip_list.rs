@@ -1,7 +1,5 @@
-//! A list of VIPs in little space: a takeover may name thousands, and each node keeps them for a month.
-//!
-//! In: VIPs. Out: [`VipList`], about 1.5 bytes for each VIP of a pool that several nodes share. Not here: the ranges in
-//! manifests (`manifest`).
+//! Compresses lists of VIPs, because a takeover may name thousands and each node keeps them for a month. A pool that several nodes share
+//! takes about 1.5 bytes for each VIP.
 //!
 //! The bytes hold runs of consecutive addresses: the gap since the last run and the length, each as LEB128.
 
@@ -23,7 +21,7 @@ pub struct VipList {
     runs: Arc<[u8]>,
 }
 
-/// IPv4 addresses come first, as in the order of [`Vip`].
+/// Maps a VIP to a number. IPv4 addresses come first, as in the order of [`Vip`].
 fn number(vip: Vip) -> u128 {
     match vip.address() {
         IpAddr::V4(address) => u32::from(address).into(),
@@ -69,7 +67,8 @@ fn read(bytes: &mut &[u8]) -> Option<u128> {
 fn runs(mut bytes: &[u8]) -> impl Iterator<Item = (u128, u128)> + '_ {
     let mut next = 0_u128;
     std::iter::from_fn(move || {
-        let (gap, length) = (read(&mut bytes)?, read(&mut bytes)?);
+        let gap = read(&mut bytes)?;
+        let length = read(&mut bytes)?;
         let first = next.checked_add(gap)?;
         next = first.checked_add(length)?;
         Some((first, length))
@@ -96,7 +95,10 @@ impl VipList {
             write(&mut canonical, length);
             next = first + length;
         }
-        (canonical == bytes).then_some(Self { count: u32::try_from(count).ok()?, runs: bytes.into() })
+        if canonical != bytes {
+            return None;
+        }
+        Some(Self { count: u32::try_from(count).ok()?, runs: bytes.into() })
     }
 
     /// The number of VIPs.
@@ -104,7 +106,7 @@ impl VipList {
         self.count as usize
     }
 
-    /// Whether it has no VIP.
+    /// Whether the list has no VIP.
     pub const fn is_empty(&self) -> bool {
         self.count == 0
     }
@@ -130,9 +132,10 @@ impl VipList {
         runs(&self.runs).take_while(|(first, _)| *first <= wanted).any(|(first, length)| wanted - first < length)
     }
 
-    /// The same VIPs in lists of at most `size` bytes, or of one run.
+    /// Splits the list into lists of at most `size` bytes. A single run is never split.
     pub fn split(&self, size: usize) -> Vec<Self> {
-        let (mut parts, mut part) = (Vec::new(), Vec::new());
+        let mut parts = Vec::new();
+        let mut part = Vec::new();
         for (first, length) in runs(&self.runs) {
             part.push((first, length));
             // A first run takes up to 19 bytes for its address, and each one up to 3 for its length.
@@ -156,7 +159,8 @@ impl VipList {
 }
 
 fn encoded(runs: &[(u128, u128)]) -> Vec<u8> {
-    let (mut bytes, mut next) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut next = 0;
     for (first, length) in runs {
         write(&mut bytes, first - next);
         write(&mut bytes, *length);
@@ -190,7 +194,8 @@ impl Serialize for VipList {
             return serializer.serialize_bytes(&self.runs);
         }
         serializer.collect_seq(runs(&self.runs).filter_map(|(first, length)| {
-            let (from, to) = (vip(first)?, vip(first + length - 1)?);
+            let from = vip(first)?;
+            let to = vip(first + length - 1)?;
             Some(if from == to { from.to_string() } else { format!("{from}-{to}") })
         }))
     }
@@ -205,8 +210,8 @@ impl<'de> Deserialize<'de> for VipList {
         let mut found: Vec<(u128, u128)> = Vec::new();
         for text in Vec::<String>::deserialize(deserializer)? {
             let (from, to) = text.split_once('-').unwrap_or((&text, &text));
-            let [from, to] = [from, to].map(|address| address.parse().map(number));
-            let (from, to) = (from.map_err(|_| invalid())?, to.map_err(|_| invalid())?);
+            let from = number(from.parse().map_err(|_| invalid())?);
+            let to = number(to.parse().map_err(|_| invalid())?);
             if to < from || to - from >= MAX_VIPS || found.last().is_some_and(|(first, length)| first + length > from) {
                 return Err(invalid());
             }

@@ -1,7 +1,4 @@
-//! Which node has a bad cable, by the losses that all nodes count.
-//!
-//! In: the loss on each link. Out: the [`Fault`] of a node. Not here: how the nodes learn of each other's counts (`membership::list`), what a node
-//! at fault does (`engine`).
+//! Finds the node with a bad cable, from the packet loss that all nodes report.
 //!
 //! Whatever a node sends or receives passes its own cable and port. If these are bad, all its links lose datagrams, while the others
 //! hear each other well. One good link acquits a node: then the fault is further away, such as between two switches. Of two nodes,
@@ -14,16 +11,19 @@ use serde::{Deserialize, Serialize};
 use super::Loss;
 use crate::name::NodeName;
 
-/// Maximum number of links in a report, those with most losses first, and maximum length of their names. The report fits in a message of foca.
-const MOST_LINKS: usize = 32;
-const MOST_BYTES: usize = 600;
+/// The maximum number of links in a report. Those with the most losses come first.
+const MAX_LINKS: usize = 32;
+/// The maximum size of a report's links, so that the report fits in a message of foca.
+const MAX_BYTES: usize = 600;
+/// The size allowed for one link in addition to its name.
+const LINK_BYTES: usize = 14;
 
 /// The losses that one node counts, for all others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LossReport {
     /// The node that counts.
     pub node: NodeName,
-    /// Its incarnation, and the number of the report. The highest is the newest.
+    /// The node's epoch, and the number of the report. The highest version is the newest.
     pub version: (u64, u64),
     /// The node found that it is at fault itself, so its links say nothing about others.
     pub is_at_fault: bool,
@@ -37,43 +37,57 @@ impl LossReport {
         let mut links: Vec<(&NodeName, &Loss)> = losses.iter().filter(|(_, loss)| loss.is_noticed()).collect();
         links.sort_by_key(|(_, loss)| std::cmp::Reverse(loss.lost));
         let mut bytes = 0;
-        let fits = |(name, _): &(&NodeName, &Loss)| {
-            bytes += name.as_str().len() + 14;
-            bytes <= MOST_BYTES
-        };
-        let links = links.into_iter().take(MOST_LINKS).take_while(fits);
-        Self { node, version, is_at_fault, links: links.map(|(name, loss)| (name.clone(), *loss)).collect() }
+        let mut fitting = BTreeMap::new();
+        for (name, loss) in links.into_iter().take(MAX_LINKS) {
+            bytes += name.as_str().len() + LINK_BYTES;
+            if bytes > MAX_BYTES {
+                break;
+            }
+            fitting.insert(name.clone(), *loss);
+        }
+        Self { node, version, is_at_fault, links: fitting }
     }
 }
 
 /// Packet loss on a node's cable, in per cent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Fault {
-    /// Of the datagrams that it sends.
+    /// The loss among the datagrams that the node sends.
     pub sent: u32,
-    /// Of the datagrams to it.
+    /// The loss among the datagrams to the node.
     pub received: u32,
 }
 
-/// Whether a node is at fault. `others`: all nodes whose links count. `loss`: from the first node to the second.
+/// The fault of `node`, if its cable is to blame. `others` are the nodes whose links count, and `loss` returns the loss from its first
+/// argument to its second.
 pub fn fault_of(node: &NodeName, others: &[&NodeName], loss: impl Fn(&NodeName, &NodeName) -> Loss) -> Option<Fault> {
     if others.len() < 2 {
         return None;
     }
     let sent: Vec<Loss> = others.iter().map(|other| loss(node, other)).collect();
     let received: Vec<Loss> = others.iter().map(|other| loss(other, node)).collect();
-    let total = |links: &[Loss]| Loss::of_all(links.iter().copied());
-    let is_bad = |links: &[Loss]| links.iter().all(|link| link.lost > 0) && total(links).is_bad();
-    if !is_bad(&sent) && !is_bad(&received) {
+    if !are_all_lossy(&sent) && !are_all_lossy(&received) {
         return None;
     }
-    let fault = Fault { sent: total(&sent).percent(), received: total(&received).percent() };
-    let pairs =
-        others.iter().flat_map(|from| others.iter().map(move |to| (*from, *to))).filter(|(from, to)| from != to);
-    let between: Vec<u64> = pairs.map(|(from, to)| loss(from, to).most()).collect();
-    let average = between.iter().sum::<u64>() / between.len() as u64;
-    // If all links lose something, one of them is always the worst for a moment.
-    (average * 16 <= u64::from(fault.sent.max(fault.received)) * 10).then_some(fault)
+    let fault = Fault {
+        sent: Loss::of_all(sent.into_iter()).percent(),
+        received: Loss::of_all(received.into_iter()).percent(),
+    };
+    let mut between_others = Vec::new();
+    for from in others {
+        for to in others.iter().filter(|to| *to != from) {
+            between_others.push(loss(from, to).most());
+        }
+    }
+    let others_per_mille = between_others.iter().sum::<u64>() / between_others.len() as u64;
+    let own_per_mille = u64::from(fault.sent.max(fault.received)) * 10;
+    // If all links lose something, one node is always the worst for a moment. So it has to be far worse than the others.
+    if own_per_mille >= others_per_mille * 16 { Some(fault) } else { None }
+}
+
+/// Whether each link loses datagrams, and their total loss is bad.
+fn are_all_lossy(links: &[Loss]) -> bool {
+    links.iter().all(|link| link.lost > 0) && Loss::of_all(links.iter().copied()).is_bad()
 }
 
 #[cfg(test)]

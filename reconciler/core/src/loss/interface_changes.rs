@@ -1,7 +1,5 @@
 //! Notices when a node's interfaces change, as when its address moves to a bridge. Such a change interrupts multicast for a moment,
 //! which says nothing about the switch.
-//!
-//! In: the interfaces of each node. Out: whether they changed recently. Not here: the choice between multicast and unicast (`engine`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,41 +1,39 @@
-//! Whether packet loss follows the load. A full port drops packets although its cable is sound, and moving the VIPs would only fill
-//! the next port.
-//!
-//! In: the traffic of the interface, whether its links lose anything, whether a peer was at fault until now. Out: whether the load explains
-//! a loss. Not here: which node is at fault (`blame`).
+//! Decides whether congestion explains packet loss. A full port drops packets although its cable is sound, and moving the VIPs would only
+//! fill the next port.
 
 use std::time::Duration;
 
 use crate::time::Instant;
 
-/// Less traffic fills no port, in bytes a second.
+/// Traffic below this rate, in bytes a second, fills no port.
 const LIGHT: u64 = 125_000;
-/// For so long a link must carry a load without a loss, and an excuse outlasts the last loss.
+/// How long a link must carry a load without loss to prove its capacity. Congestion also excuses losses for this long.
 const STEADY: Duration = Duration::from_secs(10);
-/// A load that a link carried without a loss counts for so long.
+/// How long a proven capacity is remembered.
 const REMEMBERED: Duration = Duration::from_secs(600);
 
 /// The traffic of this node, in bytes a second.
 #[derive(Debug, Default)]
 pub struct Load {
-    /// The latest figure.
+    /// The latest measured rate.
     pub now: u64,
-    /// Its average over the last seconds.
+    /// The moving average of the rate over the last seconds.
     recent: u64,
     /// Since when the links have lost nothing.
     clean_since: Instant,
     /// The load at the end of the last time without a loss.
     carried: u64,
-    /// The highest load that they carried without a loss, and when.
-    proven: (u64, Instant),
+    /// The highest load that the links carried without loss.
+    proven: u64,
+    proven_at: Instant,
     /// When a peer was last at fault.
     pub peer_at_fault: Option<Instant>,
-    /// The load explains the losses until then.
+    /// The load explains the losses until this time.
     excused_until: Instant,
 }
 
 impl Load {
-    /// Takes in whether this node's links lose anything, and whether they are bad. Returns whether the load explains that.
+    /// Records whether this node's links lose anything, and whether the loss is bad. Returns whether the load explains the loss.
     pub fn explains(&mut self, now: Instant, loses: bool, is_bad: bool) -> bool {
         let before = self.recent;
         self.recent = before - before / 4 + self.now / 4;
@@ -44,15 +42,23 @@ impl Load {
         } else if now >= self.clean_since + STEADY {
             self.clean_since = now;
             // The loss that a new load causes is counted a moment later, so the figure from before this window counts too.
-            let carried = std::mem::replace(&mut self.carried, before).min(before);
-            if carried >= self.proven.0 || now >= self.proven.1 + REMEMBERED {
-                self.proven = (carried, now);
+            let carried = self.carried.min(before);
+            self.carried = before;
+            if carried >= self.proven || now >= self.proven_at + REMEMBERED {
+                self.proven = carried;
+                self.proven_at = now;
             }
         }
-        // The loss of a peer ended when its VIPs left, and began here.
-        self.peer_at_fault = self.peer_at_fault.filter(|at| now < *at + STEADY).map(|at| if is_bad { now } else { at });
+        // A loss that begins here just after a peer was at fault has moved with the peer's VIPs.
+        if let Some(at) = self.peer_at_fault {
+            if now >= at + STEADY {
+                self.peer_at_fault = None;
+            } else if is_bad {
+                self.peer_at_fault = Some(now);
+            }
+        }
         // A bad cable slows TCP down, so it comes with less traffic than before, not with more.
-        let has_grown = self.recent > self.proven.0.saturating_add(self.proven.0 / 4);
+        let has_grown = self.recent > self.proven.saturating_add(self.proven / 4);
         if is_bad && self.recent > LIGHT && (has_grown || self.peer_at_fault.is_some()) {
             self.excused_until = now + STEADY;
         }
@@ -68,8 +74,11 @@ mod tests {
     fn explains(before: u64, after: u64, peer_was_at_fault: bool) -> bool {
         let at = |seconds: u64| Instant::from_micros(seconds * 1_000_000);
         let mut load = Load { now: before, ..Load::default() };
-        (1..60).for_each(|second| assert!(!load.explains(at(second), false, false)));
-        (load.now, load.peer_at_fault) = (after, peer_was_at_fault.then_some(at(59)));
+        for second in 1..60 {
+            assert!(!load.explains(at(second), false, false));
+        }
+        load.now = after;
+        load.peer_at_fault = peer_was_at_fault.then_some(at(59));
         (60..200).all(|second| load.explains(at(second), true, true))
     }
 

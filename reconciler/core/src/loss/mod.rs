@@ -1,7 +1,4 @@
-//! Datagrams that get lost between two nodes, as the receiver counts them.
-//!
-//! In: the messages in heartbeats, time. Out: a number for each heartbeat, and the [`Loss`] of each link to this node over the last seconds.
-//! Not here: which node is at fault (`blame`), links on which nothing arrives (`membership`).
+//! Counts the heartbeats that get lost on each link to this node. `blame` locates a bad cable from these counts.
 //!
 //! The counter of the seal grows with each datagram, whoever gets it, so no receiver can tell which ones it missed. So each heartbeat
 //! carries a second number, which grows with the datagrams to its receiver. Multicast ones have a series of their own, because a switch
@@ -35,7 +32,7 @@ pub fn span(heartbeat: Duration) -> Duration {
 pub struct Loss {
     /// Datagrams that did not arrive.
     pub lost: u32,
-    /// All that were sent.
+    /// All datagrams that the peer sent.
     pub sent: u32,
     /// Number of spans in which any got lost. After an outage it is one.
     pub spans: u32,
@@ -50,12 +47,12 @@ impl Loss {
         u32::try_from((u64::from(self.lost) * 100 + sent / 2) / sent).unwrap_or(100)
     }
 
-    /// The larger part of both times, in per mille.
+    /// The higher of the recent and the usual loss rate, in per mille.
     pub fn most(self) -> u64 {
         (u64::from(self.lost) * 1_000 / u64::from(self.sent.max(1))).max(self.usual.into())
     }
 
-    /// Whether the link is bad: it goes on losing datagrams, and not just a few.
+    /// Whether the link is bad: it continues losing datagrams, and not just a few.
     pub const fn is_bad(self) -> bool {
         self.lost >= 5 && self.spans >= 3 && self.lost >= self.sent / 20
     }
@@ -70,18 +67,42 @@ impl Loss {
         })
     }
 
-    /// Whether others have to know of it.
+    /// Whether the loss is worth reporting to the other nodes.
     pub const fn is_noticed(self) -> bool {
         self.lost > 0 || self.usual > 1
     }
 }
 
+/// The number of datagrams that were lost and that arrived.
+#[derive(Debug, Clone, Copy, Default)]
+struct Counts {
+    lost: u32,
+    arrived: u32,
+}
+
+/// The counts of one link during one [`span`].
 #[derive(Debug)]
 struct Span {
     began: Instant,
-    /// Of datagrams to this node alone, and of multicast ones.
-    lost: [u32; 2],
-    arrived: [u32; 2],
+    unicast: Counts,
+    multicast: Counts,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Transport {
+    Unicast,
+    Multicast,
+}
+
+/// How a datagram fits into its series.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Arrival {
+    /// The datagram is the newest, and `skipped` datagrams before it are missing.
+    Newest { skipped: u32 },
+    /// The datagram was overtaken, and has been counted as lost.
+    Late,
+    /// The datagram has arrived before, or is too old to tell.
+    Duplicate,
 }
 
 /// A series of numbered datagrams.
@@ -98,28 +119,40 @@ struct Series {
 #[derive(Debug, Default)]
 struct Link {
     epoch: u64,
-    /// Those to this node alone, and multicast ones.
-    series: [Option<Series>; 2],
+    unicast: Option<Series>,
+    multicast: Option<Series>,
     spans: VecDeque<Span>,
 }
 
-const UNICAST: usize = 0;
-const MULTICAST: usize = 1;
-
 impl Link {
-    /// The loss of these kinds of datagrams.
-    fn loss(&self, now: Instant, span: Duration, kinds: &[usize]) -> Loss {
-        let sum = |counts: &[u32; 2]| kinds.iter().map(|kind| u64::from(counts[*kind])).sum::<u64>();
-        let within = |spans: u32| self.spans.iter().rev().take_while(move |it| now.since(it.began) < span * spans);
-        let count = |spans: u32| {
-            within(spans)
-                .fold((0, 0), |(lost, sent), it| (lost + sum(&it.lost), sent + sum(&it.lost) + sum(&it.arrived)))
-        };
-        let ((lost, sent), (usually_lost, usually_sent)) = (count(SPANS), count(USUAL_SPANS));
-        let spans = within(SPANS).filter(|it| sum(&it.lost) > 0).count() as u64;
-        let [lost, sent, spans, usual] = [lost, sent, spans, usually_lost * 1_000 / usually_sent.max(1)]
-            .map(|count| u32::try_from(count).unwrap_or(u32::MAX));
-        Loss { lost, sent, spans, usual }
+    /// The loss of the datagrams that use these transports.
+    fn loss(&self, now: Instant, span: Duration, transports: &[Transport]) -> Loss {
+        let mut loss = Loss::default();
+        let mut usually_lost = 0;
+        let mut usually_sent = 0;
+        for counted in self.spans.iter().rev() {
+            let age = now.since(counted.began);
+            if age >= span * USUAL_SPANS {
+                break;
+            }
+            let mut has_recent_loss = false;
+            for transport in transports {
+                let Counts { lost, arrived } = match transport {
+                    Transport::Unicast => counted.unicast,
+                    Transport::Multicast => counted.multicast,
+                };
+                usually_lost += u64::from(lost);
+                usually_sent += u64::from(lost) + u64::from(arrived);
+                if age < span * SPANS {
+                    loss.lost = loss.lost.saturating_add(lost);
+                    loss.sent = loss.sent.saturating_add(lost).saturating_add(arrived);
+                    has_recent_loss |= lost > 0;
+                }
+            }
+            loss.spans += u32::from(has_recent_loss);
+        }
+        loss.usual = u32::try_from(usually_lost * 1_000 / usually_sent.max(1)).unwrap_or(u32::MAX);
+        loss
     }
 }
 
@@ -128,23 +161,25 @@ impl Series {
         Self { last, at, arrived: 1 }
     }
 
-    /// A datagram arrived. Returns the number of datagrams that are missing before it, and whether it was missing itself.
-    fn take(&mut self, now: Instant, span: Duration, number: u64) -> Option<(u64, bool)> {
+    /// Records the arrival of the datagram with this number.
+    fn record(&mut self, now: Instant, span: Duration, number: u64) -> Arrival {
         if let Some(behind) = self.last.checked_sub(number) {
-            let bit = 1_u64.checked_shl(u32::try_from(behind).ok()?)?;
-            let is_new = self.arrived & bit == 0;
-            self.arrived |= bit;
-            return is_new.then_some((0, true));
+            if behind >= u64::from(u64::BITS) || self.arrived & (1 << behind) != 0 {
+                return Arrival::Duplicate;
+            }
+            self.arrived |= 1 << behind;
+            return Arrival::Late;
         }
-        let ahead = number - self.last;
-        // Nothing arrived for long: that is an outage, for which the view protocol is there.
+        // A long gap is an outage, which the view protocol handles. It does not count as loss.
         if now.since(self.at) >= span {
             *self = Self::new(number, now);
-            return Some((0, false));
+            return Arrival::Newest { skipped: 0 };
         }
-        let shifted = u32::try_from(ahead).ok().and_then(|ahead| self.arrived.checked_shl(ahead)).unwrap_or_default();
-        (self.last, self.at, self.arrived) = (number, now, shifted | 1);
-        Some((ahead - 1, false))
+        let ahead = number - self.last;
+        self.last = number;
+        self.at = now;
+        self.arrived = if ahead < u64::from(u64::BITS) { (self.arrived << ahead) | 1 } else { 1 };
+        Arrival::Newest { skipped: u32::try_from(ahead - 1).unwrap_or(u32::MAX) }
     }
 }
 
@@ -167,7 +202,7 @@ impl LossCounts {
         Kind::Number.message(&postcard::to_allocvec(last).unwrap_or_default())
     }
 
-    /// A heartbeat with these messages arrived. It may have been overtaken by others.
+    /// Counts a heartbeat with these messages. It may have been overtaken by later ones.
     pub fn receive(
         &mut self,
         now: Instant,
@@ -185,48 +220,58 @@ impl LossCounts {
         }
         let Some(link) = self.links.get_mut(from).filter(|link| link.epoch <= epoch) else { return };
         if link.epoch < epoch {
-            (link.epoch, link.series) = (epoch, [None; 2]);
+            link.epoch = epoch;
+            link.unicast = None;
+            link.multicast = None;
         }
-        let series = &mut link.series[usize::from(is_multicast)];
-        // A full datagram has no number, and was counted.
-        let Some(number) = number.or_else(|| series.map(|series| series.last.saturating_add(1))) else { return };
-        let taken = match series {
-            Some(series) => series.take(now, span, number),
+        let series = if is_multicast { &mut link.multicast } else { &mut link.unicast };
+        let arrival = match series {
+            // A full datagram has no room for its number, but the sender has counted it.
+            Some(series) => series.record(now, span, number.unwrap_or(series.last.saturating_add(1))),
             None => {
+                let Some(number) = number else { return };
                 *series = Some(Series::new(number, now));
-                Some((0, false))
+                Arrival::Newest { skipped: 0 }
             }
         };
-        let Some((missing, was_missing)) = taken else { return };
-        if link.spans.back().is_none_or(|last| now.since(last.began) >= span) {
-            link.spans.push_back(Span { began: now, lost: [0; 2], arrived: [0; 2] });
-            link.spans.retain(|it| now.since(it.began) < span * USUAL_SPANS);
+        if arrival == Arrival::Duplicate {
+            return;
         }
-        if let Some(current) = link.spans.back_mut() {
-            let missing = u32::try_from(missing).unwrap_or(u32::MAX);
-            let kind = usize::from(is_multicast);
-            current.lost[kind] = current.lost[kind].saturating_add(missing).saturating_sub(was_missing.into());
-            current.arrived[kind] += 1;
+        if link.spans.back().is_none_or(|last| now.since(last.began) >= span) {
+            link.spans.push_back(Span { began: now, unicast: Counts::default(), multicast: Counts::default() });
+            link.spans.retain(|counted| now.since(counted.began) < span * USUAL_SPANS);
+        }
+        let Some(current) = link.spans.back_mut() else { return };
+        let counts = if is_multicast { &mut current.multicast } else { &mut current.unicast };
+        counts.arrived += 1;
+        if let Arrival::Newest { skipped } = arrival {
+            counts.lost = counts.lost.saturating_add(skipped);
+        } else {
+            counts.lost = counts.lost.saturating_sub(1);
         }
     }
 
     /// The losses on each link to this node on which something arrived lately.
     pub fn losses(&self, now: Instant, span: Duration) -> BTreeMap<NodeName, Loss> {
-        let of_link = |(name, link): (&NodeName, &Link)| {
-            let unicast = link.loss(now, span, &[UNICAST]);
-            // Two lost datagrams and half the rate of a bad link are no chance.
+        let mut losses = BTreeMap::new();
+        for (name, link) in &self.links {
+            let all = link.loss(now, span, &[Transport::Unicast, Transport::Multicast]);
+            if all.sent == 0 {
+                continue;
+            }
+            // Lost multicast counts only if unicast confirms it, with two lost datagrams and half the rate of a bad link.
+            let unicast = link.loss(now, span, &[Transport::Unicast]);
             let is_confirmed = unicast.lost >= 2 && unicast.lost >= unicast.sent / 40;
-            let all = link.loss(now, span, &[UNICAST, MULTICAST]);
-            (all.sent > 0)
-                .then(|| (name.clone(), if is_confirmed { all } else { Loss { usual: all.usual, ..unicast } }))
-        };
-        self.links.iter().filter_map(of_link).collect()
+            let loss = if is_confirmed { all } else { Loss { usual: all.usual, ..unicast } };
+            losses.insert(name.clone(), loss);
+        }
+        losses
     }
 
     /// Peers whose multicast gets lost again and again.
     pub fn losing_multicast(&self, now: Instant, span: Duration) -> impl Iterator<Item = &NodeName> {
         let loses = move |link: &Link| {
-            let loss = link.loss(now, span, &[MULTICAST]);
+            let loss = link.loss(now, span, &[Transport::Multicast]);
             loss.spans >= 2 && loss.lost >= 3
         };
         self.links.iter().filter(move |(_, link)| loses(link)).map(|(name, _)| name)
@@ -255,8 +300,10 @@ mod tests {
 
     /// The loss after a datagram each 50 ms for ten seconds, of which `arrives` chooses some.
     fn loss(arrives: impl Fn(u64) -> bool) -> Option<Loss> {
-        let (me, peer) = (NodeName::new("a").unwrap(), NodeName::new("b").unwrap());
-        let (mut here, mut there) = (LossCounts::default(), LossCounts::default());
+        let me = NodeName::new("a").unwrap();
+        let peer = NodeName::new("b").unwrap();
+        let mut here = LossCounts::default();
+        let mut there = LossCounts::default();
         for number in 0..200 {
             let message = there.number(Some(&me));
             // Datagrams for other nodes do not count as lost here.
@@ -286,8 +333,10 @@ mod tests {
 
     #[test]
     fn overtaken_and_doubled_datagrams_are_not_lost() {
-        let (me, peer) = (NodeName::new("a").unwrap(), NodeName::new("b").unwrap());
-        let (mut here, mut there) = (LossCounts::default(), LossCounts::default());
+        let me = NodeName::new("a").unwrap();
+        let peer = NodeName::new("b").unwrap();
+        let mut here = LossCounts::default();
+        let mut there = LossCounts::default();
         let messages: Vec<Vec<u8>> = std::iter::repeat_with(|| there.number(Some(&me))).take(6).collect();
         for number in [0, 2, 1, 1, 5, 5, 3] {
             here.receive(at(1), SPAN, (&peer, 1), false, &messages[number..=number]);
@@ -298,7 +347,8 @@ mod tests {
 
     #[test]
     fn any_number_is_harmless() {
-        let (peer, mut here) = (NodeName::new("b").unwrap(), LossCounts::default());
+        let peer = NodeName::new("b").unwrap();
+        let mut here = LossCounts::default();
         for bytes in
             [&[0xff][..], &[0xff, 0xff], &[0xff, 5], &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1]]
         {

@@ -1,7 +1,4 @@
-//! Determines whether a node is eligible for a VIP, and the reason if not.
-//!
-//! In: `Desired`, a member's [`NodeEligibility`]. Out: [`Eligibility`], and the interface that would carry the VIP.
-//! Not here: which eligible node becomes the owner (`place`).
+//! Determines whether a node is eligible for a VIP, the reason if it is not, and the interface that would carry the VIP.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,13 +14,13 @@ use crate::vip::Vip;
 /// Whether a node is eligible for a VIP.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Eligibility {
-    /// Yes.
+    /// The node can own the VIP.
     Eligible,
-    /// Only while no other node is fully eligible.
+    /// The node owns the VIP only while no other node is fully eligible.
     Spare,
-    /// Only while the pool's checks pass on no node (`ifAllFail: takeOver`). This one fails here.
+    /// The named check fails on the node. It owns the VIP only while the pool's checks pass nowhere (`ifAllFail: takeOver`).
     LastResort(CheckName),
-    /// No.
+    /// The node cannot own the VIP.
     No(Reason),
 }
 
@@ -39,7 +36,7 @@ impl Eligibility {
 pub enum Reason {
     /// The repository declares no such node, pool or VIP in this pool.
     NotDeclared,
-    /// Weight 0.
+    /// The node has weight 0.
     Witness,
     /// The node lacks a label of the pool's selector, or has it with another value.
     NotSelected {
@@ -50,13 +47,13 @@ pub enum Reason {
         /// The value that the node has.
         has: Option<String>,
     },
-    /// `cordon: true`.
+    /// The node has `cordon: true`.
     Cordoned,
-    /// Dead, left, or not yet joined.
+    /// The node is dead, has left, or has not joined yet.
     NotMember,
     /// The member is eligible for nothing: it drains, or has just joined.
     EligibleForNothing,
-    /// A check of the pool's `health` fails there.
+    /// A check of the pool's `health` fails on the node.
     CheckFails(CheckName),
     /// The node reports that it cannot have this address.
     Refused(Vip),
@@ -68,7 +65,7 @@ pub enum Reason {
     NoInterface(Vec<InterfaceName>),
     /// The usable interfaces that the pool names have no address of the VIP's family.
     NoFamily {
-        /// The first of them.
+        /// The first usable interface that the pool names.
         interface: InterfaceName,
         /// The VIP.
         vip: Vip,
@@ -117,12 +114,12 @@ impl fmt::Display for Reason {
     }
 }
 
-/// How readily a node takes a pool. The owner is of the lowest level that any node has.
+/// How readily a node takes a pool. The owner comes from the first tier that has any node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Level {
+pub(super) enum Tier {
     Full,
     Spare,
-    /// Number of the pool's checks that fail there.
+    /// The number of the pool's checks that fail on the node.
     LastResort(usize),
 }
 
@@ -145,44 +142,47 @@ pub fn eligibility(
     pool: &PoolName,
     vip: Vip,
 ) -> Eligibility {
-    let (Some(declared), Some(declared_pool)) = (desired.nodes.get(node), desired.pools.get(pool)) else {
-        return Eligibility::No(Reason::NotDeclared);
-    };
+    let Some(declared) = desired.nodes.get(node) else { return Eligibility::No(Reason::NotDeclared) };
+    let Some(declared_pool) = desired.pools.get(pool) else { return Eligibility::No(Reason::NotDeclared) };
     if declared_pool.addresses.binary_search(&vip).is_err() {
         return Eligibility::No(Reason::NotDeclared);
     }
-    match standing(declared, declared_pool, pool, member) {
-        Ok((member, level)) => match (carries(declared_pool, member, vip), level) {
-            (Err(reason), _) => Eligibility::No(reason),
-            (Ok(()), Level::Full) => Eligibility::Eligible,
-            (Ok(()), Level::Spare) => Eligibility::Spare,
-            (Ok(()), Level::LastResort(_)) => {
-                let failing = failing(declared_pool, pool, member).next().cloned();
-                failing.map_or(Eligibility::Eligible, Eligibility::LastResort)
-            }
-        },
-        Err(reason) => Eligibility::No(reason),
+    let (member, tier) = match admit(declared, declared_pool, pool, member) {
+        Ok(admitted) => admitted,
+        Err(reason) => return Eligibility::No(reason),
+    };
+    if let Err(reason) = carries(declared_pool, member, vip) {
+        return Eligibility::No(reason);
+    }
+    match tier {
+        Tier::Full => Eligibility::Eligible,
+        Tier::Spare => Eligibility::Spare,
+        Tier::LastResort(_) => {
+            let failing = failing(declared_pool, pool, member).next().cloned();
+            failing.map_or(Eligibility::Eligible, Eligibility::LastResort)
+        }
     }
 }
 
 /// Could `node` own any VIP of `pool`, at least as a spare? All checks of the pool pass there.
 pub fn is_able(desired: &Desired, member: &NodeEligibility, node: &NodeName, pool: &PoolName) -> bool {
-    let (Some(declared), Some(declared_pool)) = (desired.nodes.get(node), desired.pools.get(pool)) else {
-        return false;
-    };
-    standing(declared, declared_pool, pool, Some(member)).is_ok_and(|(member, level)| {
-        level <= Level::Spare && declared_pool.addresses.iter().any(|vip| carries(declared_pool, member, *vip).is_ok())
+    let Some(declared) = desired.nodes.get(node) else { return false };
+    let Some(declared_pool) = desired.pools.get(pool) else { return false };
+    admit(declared, declared_pool, pool, Some(member)).is_ok_and(|(member, tier)| {
+        tier <= Tier::Spare && declared_pool.addresses.iter().any(|vip| carries(declared_pool, member, *vip).is_ok())
     })
 }
 
 /// The number of the pool's checks that fail on `node`, whether it keeps the pool or not. `None` if it could own no VIP of the pool
 /// even with all checks passing.
 pub fn failing_count(desired: &Desired, member: &NodeEligibility, node: &NodeName, pool: &PoolName) -> Option<usize> {
-    let (declared, declared_pool) = desired.nodes.get(node).zip(desired.pools.get(pool))?;
-    let is_admitted =
-        matches!(standing(declared, declared_pool, pool, Some(member)), Ok(_) | Err(Reason::CheckFails(_)));
-    (is_admitted && declared_pool.addresses.iter().any(|vip| carries(declared_pool, member, *vip).is_ok()))
-        .then(|| declared_pool.health.iter().filter(|check| member.failing.contains(*check)).count())
+    let declared = desired.nodes.get(node)?;
+    let declared_pool = desired.pools.get(pool)?;
+    let is_admitted = matches!(admit(declared, declared_pool, pool, Some(member)), Ok(_) | Err(Reason::CheckFails(_)));
+    if !is_admitted || declared_pool.addresses.iter().all(|vip| carries(declared_pool, member, *vip).is_err()) {
+        return None;
+    }
+    Some(declared_pool.health.iter().filter(|check| member.failing.contains(*check)).count())
 }
 
 /// Whether a node with `failing` checks displaces a last owner on which `at_owner` checks of the pool fail.
@@ -196,20 +196,21 @@ fn failing<'a>(pool: &'a Pool, name: &PoolName, member: &'a NodeEligibility) -> 
     pool.health.iter().filter(move |check| !keeps && member.failing.contains(*check))
 }
 
-/// The checks that are the same for all VIPs of a pool. Returns the report of the node, and how readily it takes the pool.
-pub(super) fn standing<'a>(
+/// Tests the conditions that are the same for all VIPs of a pool. Returns the node's report, and how readily the node takes the pool.
+pub(super) fn admit<'a>(
     node: &Node,
     pool: &Pool,
     name: &PoolName,
     member: Option<&'a NodeEligibility>,
-) -> Result<(&'a NodeEligibility, Level), Reason> {
+) -> Result<(&'a NodeEligibility, Tier), Reason> {
     if node.weight == 0 {
         return Err(Reason::Witness);
     }
-    let wanted = |(key, value): &(&String, &String)| node.labels.get(*key) != Some(*value);
-    if let Some((key, value)) = pool.selector.iter().find(wanted) {
-        let has = node.labels.get(key).cloned();
-        return Err(Reason::NotSelected { key: key.clone(), wanted: value.clone(), has });
+    for (key, wanted) in &pool.selector {
+        let has = node.labels.get(key);
+        if has != Some(wanted) {
+            return Err(Reason::NotSelected { key: key.clone(), wanted: wanted.clone(), has: has.cloned() });
+        }
     }
     if node.cordon {
         return Err(Reason::Cordoned);
@@ -222,16 +223,16 @@ pub(super) fn standing<'a>(
         return Err(Reason::LeftOut);
     }
     match failing(pool, name, member).next() {
-        None if member.spare.contains(name) => Ok((member, Level::Spare)),
-        None => Ok((member, Level::Full)),
+        None if member.spare.contains(name) => Ok((member, Tier::Spare)),
+        None => Ok((member, Tier::Full)),
         Some(_) if pool.if_all_fail == IfAllFail::TakeOver => {
-            Ok((member, Level::LastResort(failing(pool, name, member).count())))
+            Ok((member, Tier::LastResort(failing(pool, name, member).count())))
         }
         Some(check) => Err(Reason::CheckFails(check.clone())),
     }
 }
 
-/// The checks that differ from VIP to VIP: can this node carry it?
+/// Tests the conditions that differ from VIP to VIP: whether the node may have the address, and has an interface for it.
 pub(super) fn carries(pool: &Pool, member: &NodeEligibility, vip: Vip) -> Result<(), Reason> {
     if member.refused.contains(&vip) {
         return Err(Reason::Refused(vip));
@@ -273,7 +274,8 @@ fn belongs_elsewhere(pool: &Pool, member: &NodeEligibility, vip: Vip) -> bool {
 ///
 /// If the pool names none: the interface with the longest prefix that holds the VIP, and of equals the first by name.
 ///
-/// A VIP of the pool's uplink is there. A link-local one is on the first named interface that the node has, and never on a later one.
+/// A VIP of the pool's uplink goes to the uplink's interface. A link-local VIP goes to the first named interface that the node has, and
+/// never to a later one.
 pub fn interface_for<'a>(pool: &Pool, member: &'a NodeEligibility, vip: Vip) -> Option<&'a InterfaceName> {
     let holds = |net: &IpNet| net.contains(&vip.address());
     let usable = |name: &InterfaceName| member.interfaces.get_key_value(name).map(|(name, _)| name);
@@ -281,7 +283,11 @@ pub fn interface_for<'a>(pool: &Pool, member: &'a NodeEligibility, vip: Vip) -> 
         return usable(&uplink.interface);
     }
     if vip.is_link_local() {
-        return usable(pool.interfaces.iter().find(|name| usable(name).is_some() || member.down.contains_key(*name))?);
+        let first = pool
+            .interfaces
+            .iter()
+            .find(|name| member.interfaces.contains_key(*name) || member.down.contains_key(*name))?;
+        return usable(first);
     }
     if pool.interfaces.is_empty() {
         let mut best: Option<(u8, &InterfaceName)> = None;
@@ -294,9 +300,13 @@ pub fn interface_for<'a>(pool: &Pool, member: &'a NodeEligibility, vip: Vip) -> 
         }
         return best.map(|(_, name)| name);
     }
-    let usable = || pool.interfaces.iter().filter_map(|name| member.interfaces.get_key_value(name));
-    let family = |net: &IpNet| net.addr().is_ipv4() == vip.is_ipv4();
-    let inside = usable().find(|(_, nets)| nets.iter().any(holds));
-    let any = || usable().find(|(_, nets)| !belongs_elsewhere(pool, member, vip) && nets.iter().any(family));
-    inside.or_else(any).map(|(name, _)| name)
+    let mut named = pool.interfaces.iter().filter_map(|name| member.interfaces.get_key_value(name));
+    if let Some((name, _)) = named.clone().find(|(_, nets)| nets.iter().any(holds)) {
+        return Some(name);
+    }
+    if belongs_elsewhere(pool, member, vip) {
+        return None;
+    }
+    let (name, _) = named.find(|(_, nets)| nets.iter().any(|net| net.addr().is_ipv4() == vip.is_ipv4()))?;
+    Some(name)
 }

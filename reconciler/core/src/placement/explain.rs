@@ -1,7 +1,4 @@
-//! Explains why one node owns a VIP and not another.
-//!
-//! In: `Desired`, [`Ranking`], the members and their eligibility. Out: a [`Candidate`] for each declared node.
-//! Not here: the real state of the VIP (`status`), the output (`cli`).
+//! Explains why one node owns a VIP and not another, by listing each declared node with its rank and eligibility.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,18 +15,18 @@ use crate::placement::ranking::Ranking;
 pub struct Candidate {
     /// The node.
     pub node: NodeName,
-    /// Whether it is eligible for the VIP.
+    /// Whether the node is eligible for the VIP.
     pub eligibility: Eligibility,
     /// The node has the VIP and keeps it, because the pool is suspended.
     pub keeps: bool,
-    /// Its place in the order for the VIP; `None` for a node that can never own it.
+    /// The node's place in the order for the VIP; `None` for a node that can never own it.
     pub standing: Option<Standing>,
 }
 
 /// The place of a node in the order for a VIP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Standing {
-    /// Its position by `prefer` and rank, from 1.
+    /// The node's position by `prefer` and rank, from 1.
     pub rank: usize,
     /// The pool's `prefer` names the node.
     pub preferred: bool,
@@ -40,7 +37,7 @@ pub struct Standing {
 }
 
 impl Candidate {
-    /// Whether it is eligible for the VIP, at least as a spare.
+    /// Whether the node is eligible for the VIP, at least as a spare.
     pub fn is_eligible(&self) -> bool {
         self.eligibility.is_able()
     }
@@ -51,29 +48,37 @@ impl fmt::Display for Candidate {
         if self.keeps {
             f.write_str("keeps it, as the pool is suspended; ")?;
         }
-        match (&self.eligibility, self.standing) {
-            (other @ (Eligibility::No(_) | Eligibility::LastResort(_)), _) | (other, None) => other.fmt(f),
-            (other, Some(standing)) => {
-                match standing.rank {
-                    1 => f.write_str("first")?,
-                    2 => f.write_str("second")?,
-                    3 => f.write_str("third")?,
-                    rank => write!(f, "number {rank}")?,
-                }
-                f.write_str(if standing.preferred { " by prefer" } else { " by rank" })?;
-                if standing.base && standing.rank > 1 {
-                    f.write_str(", those before it have their cap of the pool")?;
-                }
-                if standing.full {
-                    f.write_str(", but has its cap of the pool already")?;
-                }
-                if *other == Eligibility::Spare {
-                    write!(f, "; {other}")?;
-                }
-                Ok(())
-            }
+        let Some(standing) = self.standing else { return self.eligibility.fmt(f) };
+        if !self.is_eligible() {
+            return self.eligibility.fmt(f);
         }
+        match standing.rank {
+            1 => f.write_str("first")?,
+            2 => f.write_str("second")?,
+            3 => f.write_str("third")?,
+            rank => write!(f, "number {rank}")?,
+        }
+        f.write_str(if standing.preferred { " by prefer" } else { " by rank" })?;
+        if standing.base && standing.rank > 1 {
+            f.write_str(", those before it have their cap of the pool")?;
+        }
+        if standing.full {
+            f.write_str(", but has its cap of the pool already")?;
+        }
+        if self.eligibility == Eligibility::Spare {
+            write!(f, "; {}", self.eligibility)?;
+        }
+        Ok(())
     }
+}
+
+/// The order in which candidates take a VIP.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Precedence {
+    Keeper,
+    BaseOwner,
+    Ranked(usize),
+    Never,
 }
 
 /// All declared nodes, in the order in which they would take the VIP. Nodes that can never own it come last.
@@ -86,33 +91,31 @@ pub fn explain(
 ) -> Vec<Candidate> {
     let Some(ranked) = ranking.vips().get(vip) else { return Vec::new() };
     let suspended = desired.pools.get(&ranked.pool).is_some_and(|pool| pool.suspend);
-    let has_it = |node: &NodeName| members.get(node).is_some_and(|member| member.kept.contains(ranked.vip));
     let prefer = desired.pools.get(&ranked.pool).map_or(&[][..], |pool| &pool.prefer);
     let order = ranking.order(vip);
     let base = ranking.base(vip);
-    let at = |node: &NodeName| order.iter().position(|other| ranking.nodes().get(usize::from(*other)) == Some(node));
-    let base_at = base.and_then(at);
-    let mut candidates: Vec<Candidate> = desired
-        .nodes
-        .keys()
-        .map(|node| Candidate {
-            eligibility: eligibility(desired, members.get(node).map(Arc::as_ref), node, &ranked.pool, ranked.vip),
-            keeps: suspended && has_it(node),
-            standing: at(node).map(|at| Standing {
-                rank: at + 1,
-                preferred: prefer.contains(node),
-                base: base == Some(node),
-                full: base_at.is_some_and(|base| at < base),
-            }),
-            node: node.clone(),
-        })
-        .collect();
-    candidates.iter_mut().for_each(|candidate| candidate.keeps &= candidate.is_eligible());
+    let position_of =
+        |node: &NodeName| order.iter().position(|other| ranking.nodes().get(usize::from(*other)) == Some(node));
+    let base_position = base.and_then(position_of);
+    let mut candidates = Vec::new();
+    for node in desired.nodes.keys() {
+        let member = members.get(node).map(Arc::as_ref);
+        let eligibility = eligibility(desired, member, node, &ranked.pool, ranked.vip);
+        let keeps = suspended && eligibility.is_able() && member.is_some_and(|member| member.kept.contains(ranked.vip));
+        let standing = position_of(node).map(|position| Standing {
+            rank: position + 1,
+            preferred: prefer.contains(node),
+            base: base == Some(node),
+            full: base_position.is_some_and(|base| position < base),
+        });
+        candidates.push(Candidate { node: node.clone(), eligibility, keeps, standing });
+    }
     // The sort is stable: nodes with equal keys stay in order of their names.
     candidates.sort_by_key(|candidate| match candidate.standing {
-        _ if candidate.keeps => (false, false, 0),
-        Some(standing) => (false, !standing.base, standing.rank),
-        None => (true, true, 0),
+        _ if candidate.keeps => Precedence::Keeper,
+        Some(standing) if standing.base => Precedence::BaseOwner,
+        Some(standing) => Precedence::Ranked(standing.rank),
+        None => Precedence::Never,
     });
     candidates
 }
@@ -132,7 +135,8 @@ mod tests {
         desired.pools.insert("web".parse().unwrap(), web);
         desired.pools.insert("db".parse().unwrap(), pool("10.0.3.1", 4));
         desired.nodes.get_mut("a").unwrap().cordon = true;
-        let (ranking, members) = (Ranking::new(&desired), everybody(&desired));
+        let ranking = Ranking::new(&desired);
+        let members = everybody(&desired);
         let placement = place(&desired, &ranking, &members);
         for vip in 0..ranking.vips().len() {
             let line = explain(&desired, &ranking, &members, vip);

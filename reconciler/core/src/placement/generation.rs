@@ -1,6 +1,4 @@
-//! A generation: a desired state with the results that are computed once from it.
-//!
-//! In: `Desired` and the label of its revision. Out: [`Generation`]. Not here: which one is in force (`membership`).
+//! Defines a generation: one desired state, with the rankings that are computed once from it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +18,7 @@ use crate::vip::Vip;
 pub struct Generation {
     /// The desired state.
     pub desired: Arc<Desired>,
-    /// `main@sha1:…`, for people; the digest decides.
+    /// A label such as `main@sha1:…`, for display only. The digest identifies the generation.
     pub revision: String,
     /// The order of the nodes for each VIP.
     pub ranking: Ranking,
@@ -42,7 +40,7 @@ impl Generation {
         self.buckets.as_ref()
     }
 
-    /// The digest of its desired state.
+    /// The digest of the desired state.
     pub fn digest(&self) -> Digest {
         self.desired.digest
     }
@@ -52,12 +50,12 @@ impl Generation {
         self.desired.nodes.keys().cloned().collect()
     }
 
-    /// The nodes that could have something of a pool, if nothing ails them.
+    /// The nodes that the declarations allow to own VIPs of a pool, whatever their health.
     pub fn carriers(&self, pool: &Pool) -> impl Iterator<Item = &NodeName> {
         self.desired.nodes.iter().filter(|(_, node)| is_carrier(pool, node)).map(|(name, _)| name)
     }
 
-    /// Whether this node is one of them.
+    /// Whether the node `name` is one of the pool's [`Self::carriers`].
     pub fn has_carrier(&self, pool: &Pool, name: &NodeName) -> bool {
         self.desired.nodes.get(name).is_some_and(|node| is_carrier(pool, node))
     }
@@ -77,13 +75,14 @@ fn is_carrier(pool: &Pool, node: &Node) -> bool {
     node.weight > 0 && !node.cordon && pool.selects(node)
 }
 
-/// The desired state travels as JSON, so that a new field needs no new format of recordings. The texts of people stay at home: no
-/// decision depends on them.
+/// The desired state is encoded as JSON, so that a new field needs no new format of recordings. Descriptions and DNS names are left out,
+/// because no decision depends on them.
 impl Serialize for Generation {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut desired = Desired::clone(&self.desired);
         for pool in desired.pools.values_mut() {
-            (pool.about, pool.names) = Default::default();
+            pool.about = Default::default();
+            pool.names.clear();
         }
         let desired = serde_json::to_string(&desired).map_err(S::Error::custom)?;
         (desired, &self.revision).serialize(serializer)

@@ -1,6 +1,4 @@
-//! The VIPs of suspended pools that a node owns, small enough for a heartbeat.
-//!
-//! In: addresses. Out: [`Kept`]. Not here: collecting them (`engine`), the owners that follow (`place`).
+//! Stores the VIPs of suspended pools that a node owns, as a bitmap that is small enough for a heartbeat.
 //!
 //! Most addresses are neighbours, so 256 of them share an entry: the first address of their block, and one bit each.
 
@@ -44,19 +42,18 @@ impl Kept {
         bits[bit / 8] |= 1 << (bit % 8);
     }
 
-    /// Whether it contains this VIP.
+    /// Whether the set contains this VIP.
     pub fn contains(&self, vip: Vip) -> bool {
         let (block, bit) = place(vip);
         self.0.get(&block).and_then(|bits| bits.get(bit / 8)).is_some_and(|byte| byte & (1 << (bit % 8)) != 0)
     }
 
-    /// Whether `other` contains all of these.
+    /// Whether `other` contains every VIP of this set.
     pub fn is_subset(&self, other: &Self) -> bool {
-        let within = |(block, bits): (&IpAddr, &Vec<u8>)| {
+        self.0.iter().all(|(block, bits)| {
             let theirs = other.0.get(block).map_or(&[][..], Vec::as_slice);
-            bits.iter().enumerate().all(|(at, byte)| byte & !theirs.get(at).copied().unwrap_or(0) == 0)
-        };
-        self.0.iter().all(within)
+            bits.iter().enumerate().all(|(index, byte)| byte & !theirs.get(index).copied().unwrap_or(0) == 0)
+        })
     }
 }
 
@@ -66,7 +63,9 @@ mod tests {
 
     fn kept(vips: &[&str]) -> Kept {
         let mut kept = Kept::default();
-        vips.iter().for_each(|vip| kept.insert(vip.parse().unwrap()));
+        for vip in vips.iter() {
+            kept.insert(vip.parse().unwrap());
+        }
         kept
     }
 
@@ -82,7 +81,8 @@ mod tests {
 
     #[test]
     fn subset_compares_every_vip() {
-        let (few, many) = (kept(&["10.99.0.1"]), kept(&["10.99.0.1", "10.99.0.200", "fd99::1"]));
+        let few = kept(&["10.99.0.1"]);
+        let many = kept(&["10.99.0.1", "10.99.0.200", "fd99::1"]);
         assert!(few.is_subset(&many) && Kept::default().is_subset(&few) && many.is_subset(&many));
         assert!(!many.is_subset(&few));
     }
@@ -92,10 +92,15 @@ mod tests {
     fn scattered_vips_stay_within_limit() {
         let vip = |number: u32| Vip::new(Ipv4Addr::from_bits(0x0a63_0000 + number).into()).unwrap();
         let size = |kept: &Kept| postcard::to_allocvec(kept).unwrap().len();
-        let (mut dense, mut scattered) = (Kept::default(), Kept::default());
-        (0..3_000).for_each(|number| dense.insert(vip(number)));
+        let mut dense = Kept::default();
+        let mut scattered = Kept::default();
+        for number in 0..3_000 {
+            dense.insert(vip(number));
+        }
         assert!((0..3_000).all(|number| dense.contains(vip(number))) && size(&dense) < 500);
-        (0..100).for_each(|number| scattered.insert(vip(number * 256 + 255)));
+        for number in 0..100 {
+            scattered.insert(vip(number * 256 + 255));
+        }
         assert!(scattered.contains(vip(255)) && !scattered.contains(vip(99 * 256 + 255)) && size(&scattered) < 620);
     }
 }

@@ -1,8 +1,5 @@
 //! Finds the VIPs that move between two states, and the change that causes each move.
 //!
-//! In: two [`State`]s. Out: a [`Move`] for each VIP whose owner differs, with its [`Cause`].
-//! Not here: how long a move interrupts (`cli`), carrying it out (`engine`).
-//!
 //! The search for the cause begins at the two owners. Is the old one no longer eligible? Did the new one become eligible? If
 //! both were eligible all along, a changed declaration put them in another order.
 
@@ -23,11 +20,11 @@ use crate::vip::Vip;
 pub struct State<'a> {
     /// The desired state.
     pub desired: &'a Desired,
-    /// Its ranking.
+    /// The ranking of `desired`.
     pub ranking: &'a Ranking,
     /// The members and their eligibility.
     pub members: &'a BTreeMap<NodeName, Arc<NodeEligibility>>,
-    /// The result of `place` for these.
+    /// The placement that follows from the other fields.
     pub placement: &'a Placement,
 }
 
@@ -36,7 +33,7 @@ pub struct State<'a> {
 pub struct Move {
     /// The address.
     pub vip: Vip,
-    /// Its pool: the new one, or the old one if the VIP is gone.
+    /// The VIP's pool: the new one, or the old one if the VIP was removed.
     pub pool: PoolName,
     /// The owner before.
     pub from: Option<NodeName>,
@@ -83,13 +80,13 @@ pub enum Cause {
     Gained(NodeName, Reason),
     /// The new owner is no longer a spare.
     NoLongerSpare(NodeName),
-    /// `prefer` of the pool.
+    /// The pool's `prefer` changed.
     PreferChanged(PoolName),
-    /// `together` of the pool.
+    /// The pool's `together` changed to this value.
     TogetherChanged(PoolName, bool),
-    /// `spec.placement` of the Cluster.
+    /// The Cluster's `spec.placement` changed to this mode.
     PlacementChanged(PlacementMode),
-    /// The weight of a node: from, to.
+    /// The weight of a node changed from the first value to the second.
     WeightChanged(NodeName, u8, u8),
     /// The pool has other candidates, which changed the share of each.
     ShareChanged(PoolName),
@@ -97,7 +94,7 @@ pub enum Cause {
     CapChanged(PoolName),
     /// The pool is no longer suspended.
     Resumed(PoolName),
-    /// `failback` of the pool.
+    /// The pool's `failback` changed.
     FailbackChanged(PoolName),
     /// The live nodes are no majority.
     NoMajority,
@@ -146,11 +143,12 @@ impl fmt::Display for Cause {
     }
 }
 
-/// Every VIP whose owner differs, and every VIP that begins or ends, in order of pool and address.
+/// Every VIP whose owner differs, including added and removed VIPs, in order of pool and address.
 pub fn moves(before: State<'_>, after: State<'_>) -> Vec<Move> {
     let mut moves: Vec<Move> = Vec::new();
     for (index, ranked) in after.ranking.vips().iter().enumerate() {
-        let (vip, pool) = (ranked.vip, &ranked.pool);
+        let vip = ranked.vip;
+        let pool = &ranked.pool;
         let to = after.placement.owner(index);
         let old = before.ranking.index_of(vip);
         let from = old.and_then(|old| before.placement.owner(old));
@@ -177,6 +175,16 @@ pub fn moves(before: State<'_>, after: State<'_>) -> Vec<Move> {
     moves
 }
 
+/// A node's eligibility in one state. A last resort counts as not eligible, so that the failing check becomes the cause.
+fn eligibility_in(state: State<'_>, pool: &PoolName, node: &NodeName, vip: Vip) -> Eligibility {
+    let member = state.members.get(node).map(Arc::as_ref);
+    match eligibility(state.desired, member, node, pool, vip) {
+        Eligibility::LastResort(check) => Eligibility::No(Reason::CheckFails(check)),
+        other => other,
+    }
+}
+
+/// The cause of the move of a VIP that both states declare.
 fn changed_hands(
     before: State<'_>,
     after: State<'_>,
@@ -186,38 +194,28 @@ fn changed_hands(
     from: Option<&NodeName>,
     to: Option<&NodeName>,
 ) -> Cause {
-    let may = |state: State<'_>, pool: &PoolName, node: &NodeName| match eligibility(
-        state.desired,
-        state.members.get(node).map(Arc::as_ref),
-        node,
-        pool,
-        vip,
-    ) {
-        Eligibility::LastResort(check) => Eligibility::No(Reason::CheckFails(check)),
-        other => other,
-    };
-    let mut left = None;
+    let mut spare_cause = None;
     if let Some(node) = from {
-        match may(after, pool, node) {
+        match eligibility_in(after, pool, node, vip) {
             Eligibility::No(_) if !after.desired.nodes.contains_key(node) => {
                 return Cause::NodeRemoved(node.clone());
             }
             Eligibility::No(Reason::NotMember) => return Cause::NodeGone(node.clone()),
             Eligibility::No(reason) => return Cause::Lost(node.clone(), reason),
-            Eligibility::Spare => left = Some(Cause::Spare(node.clone())),
+            Eligibility::Spare => spare_cause = Some(Cause::Spare(node.clone())),
             Eligibility::Eligible | Eligibility::LastResort(_) => {}
         }
     }
     if let Some(node) = to {
-        match may(before, old_pool, node) {
+        match eligibility_in(before, old_pool, node, vip) {
             Eligibility::No(_) if !before.desired.nodes.contains_key(node) => return Cause::NodeAdded(node.clone()),
             Eligibility::No(Reason::NotMember | Reason::EligibleForNothing) => return Cause::NodeCame(node.clone()),
             Eligibility::No(reason) => return Cause::Gained(node.clone(), reason),
-            Eligibility::Spare if left.is_none() => left = Some(Cause::NoLongerSpare(node.clone())),
+            Eligibility::Spare if spare_cause.is_none() => spare_cause = Some(Cause::NoLongerSpare(node.clone())),
             Eligibility::Spare | Eligibility::Eligible | Eligibility::LastResort(_) => {}
         }
     }
-    if let Some(cause) = left {
+    if let Some(cause) = spare_cause {
         return cause;
     }
     let is_renamed = !before.desired.pools.contains_key(pool) && !after.desired.pools.contains_key(old_pool);
@@ -257,26 +255,30 @@ fn order_changed(
     if before.cluster.placement != after.cluster.placement {
         return Cause::PlacementChanged(after.cluster.placement);
     }
-    // A changed weight of one of the two comes first. If both changed, the larger change counts.
-    let weight = |node: &NodeName| {
-        let (was, is) = (before.nodes.get(node)?.weight, after.nodes.get(node)?.weight);
-        (was != is).then(|| Cause::WeightChanged(node.clone(), was, is))
-    };
-    let candidates = |desired: &Desired, pool: &Pool| -> Vec<NodeName> {
-        let able = desired.nodes.iter().filter(|(_, node)| node.weight > 0 && pool.selects(node));
-        able.map(|(name, _)| name.clone()).collect()
-    };
-    let (could, can) = (candidates(before, was), candidates(after, is));
-    if let Some(cause) = concerned.into_iter().flatten().find_map(weight) {
+    // A changed weight of the old or the new owner is the most direct cause.
+    if let Some(cause) = concerned.into_iter().flatten().find_map(|node| weight_change(before, after, node)) {
         return cause;
     }
-    if could != can {
+    let selected = selected_nodes(after, is);
+    if selected_nodes(before, was) != selected {
         return Cause::ShareChanged(pool.clone());
     }
-    if let Some(cause) = can.iter().find_map(weight) {
+    if let Some(cause) = selected.into_iter().find_map(|node| weight_change(before, after, node)) {
         return cause;
     }
     if was.addresses != is.addresses { Cause::CapChanged(pool.clone()) } else { Cause::OrderChanged(pool.clone()) }
+}
+
+fn weight_change(before: &Desired, after: &Desired, node: &NodeName) -> Option<Cause> {
+    let old = before.nodes.get(node)?.weight;
+    let new = after.nodes.get(node)?.weight;
+    if old == new { None } else { Some(Cause::WeightChanged(node.clone(), old, new)) }
+}
+
+/// The nodes among which a pool is shared.
+fn selected_nodes<'a>(desired: &'a Desired, pool: &Pool) -> Vec<&'a NodeName> {
+    let selected = desired.nodes.iter().filter(|(_, node)| node.weight > 0 && pool.selects(node));
+    selected.map(|(name, _)| name).collect()
 }
 
 #[cfg(test)]

@@ -1,7 +1,4 @@
-//! Owner and backups of each VIP in a view.
-//!
-//! In: `Desired`, [`Ranking`], the members and their eligibility. Out: [`Placement`].
-//! Not here: the order and the base owner (`ranking`), the eligibility for a VIP (`eligibility`).
+//! Chooses the owner and the backups of each VIP among the members of a view.
 //!
 //! Each VIP has a succession: its base owner, then all others by rank, without a cap. The owner is the first node of the succession
 //! that is fully eligible, or else the first spare. So a node that dies loses only its own VIPs, and gets the same ones back. If the
@@ -18,7 +15,7 @@ use std::sync::Arc;
 
 use crate::manifest::desired::{Desired, Pool};
 use crate::name::NodeName;
-use crate::placement::eligibility::{Level, carries, standing};
+use crate::placement::eligibility::{Tier, admit, carries};
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::placement::ranking::{NOBODY, RankedPool, Ranking};
 use crate::vip::Vip;
@@ -33,6 +30,7 @@ pub type Owners = Arc<BTreeMap<Vip, NodeName>>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placement {
     nodes: Arc<[NodeName]>,
+    /// For each VIP, the owner and the backups as indices into `nodes`. An empty slot is [`NOBODY`].
     slots: Vec<[u16; SLOTS]>,
 }
 
@@ -50,9 +48,10 @@ impl Placement {
 
     /// Makes `node` the owner of a VIP. Plans use it for a VIP that runs on another node than the computed one.
     pub fn keep(&mut self, vip: usize, node: &NodeName) {
-        let found = self.nodes.binary_search(node).ok().map(|node| node as u16);
-        if let (Some(node), Some(slots)) = (found, self.slots.get_mut(vip)) {
-            put_first(slots, node);
+        if let Ok(index) = self.nodes.binary_search(node)
+            && let Some(slots) = self.slots.get_mut(vip)
+        {
+            put_first(slots, index as u16);
         }
     }
 
@@ -74,14 +73,14 @@ impl Placement {
         self.slots.len()
     }
 
-    /// Whether it has no VIP.
+    /// Whether the placement has no VIP.
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 }
 
-/// A node that is eligible for a pool, and how readily it takes it.
-type Standing<'a> = Option<(&'a NodeEligibility, Level)>;
+/// A node's report and its tier for one pool. `None` if the node is not eligible for the pool.
+type Admission<'a> = Option<(&'a NodeEligibility, Tier)>;
 
 /// Places every VIP of `ranking` on the members. `ranking` belongs to `desired`.
 pub fn place(desired: &Desired, ranking: &Ranking, members: &BTreeMap<NodeName, Arc<NodeEligibility>>) -> Placement {
@@ -90,22 +89,22 @@ pub fn place(desired: &Desired, ranking: &Ranking, members: &BTreeMap<NodeName, 
         ranking.nodes().iter().map(|node| members.get(node).map(Arc::as_ref)).collect();
     for ranked in ranking.pools() {
         let Some(pool) = desired.pools.get(&ranked.name) else { continue };
-        let standings: Vec<Standing> = desired
+        let admissions: Vec<Admission> = desired
             .nodes
             .values()
             .zip(&members)
-            .map(|(node, member)| standing(node, pool, &ranked.name, *member).ok())
+            .map(|(node, member)| admit(node, pool, &ranked.name, *member).ok())
             .collect();
         if ranked.together {
-            place_together(pool, ranked, ranking, &standings, &mut slots);
+            place_together(pool, ranked, ranking, &admissions, &mut slots);
         } else {
             for vip in ranked.vips.clone() {
-                slots[vip] = place_one(pool, ranking, vip, &standings);
+                slots[vip] = place_one(pool, ranking, vip, &admissions);
             }
         }
         if pool.suspend && !ranked.together {
             for vip in ranked.vips.clone() {
-                if let Some(owner) = current_owner(pool, ranking.vips()[vip].vip, &standings) {
+                if let Some(owner) = current_owner(pool, ranking.vips()[vip].vip, &admissions) {
                     put_first(&mut slots[vip], owner);
                 }
             }
@@ -115,13 +114,13 @@ pub fn place(desired: &Desired, ranking: &Ranking, members: &BTreeMap<NodeName, 
 }
 
 /// The node that has a VIP of a suspended pool and can still carry it. After a partition two nodes may have it: the first by name counts.
-fn current_owner(pool: &Pool, vip: Vip, standings: &[Standing]) -> Option<u16> {
-    let keeps = |standing: &Standing| {
-        standing.is_some_and(|(member, level)| {
-            level <= Level::Spare && member.kept.contains(vip) && carries(pool, member, vip).is_ok()
+fn current_owner(pool: &Pool, vip: Vip, admissions: &[Admission]) -> Option<u16> {
+    let keeps = |admission: &Admission| {
+        admission.is_some_and(|(member, tier)| {
+            tier <= Tier::Spare && member.kept.contains(vip) && carries(pool, member, vip).is_ok()
         })
     };
-    standings.iter().position(keeps).and_then(|node| u16::try_from(node).ok())
+    admissions.iter().position(keeps).and_then(|node| u16::try_from(node).ok())
 }
 
 /// Makes a node the owner, and the nodes before it its backups.
@@ -131,68 +130,97 @@ fn put_first(slots: &mut [u16; SLOTS], node: u16) {
     slots[0] = node;
 }
 
-fn place_one(pool: &Pool, ranking: &Ranking, vip: usize, standings: &[Standing]) -> [u16; SLOTS] {
-    let (mut full, mut spare, mut last) = (Slots::default(), Slots::default(), Vec::new());
+fn place_one(pool: &Pool, ranking: &Ranking, vip: usize, admissions: &[Admission]) -> [u16; SLOTS] {
+    let mut full = Slots::default();
+    let mut spare = Slots::default();
+    let mut last_resorts = Vec::new();
     let address = ranking.vips()[vip].vip;
     for node in ranking.succession(vip) {
-        let Some((member, level)) = standings.get(usize::from(node)).copied().flatten() else { continue };
-        let slots = match level {
-            Level::Full => &mut full,
-            Level::Spare => &mut spare,
-            Level::LastResort(failing) => {
-                last.extend(carries(pool, member, address).is_ok().then_some((failing, node)));
+        let Some((member, tier)) = admissions.get(usize::from(node)).copied().flatten() else { continue };
+        let slots = match tier {
+            Tier::Full => &mut full,
+            Tier::Spare => &mut spare,
+            Tier::LastResort(failing) => {
+                if carries(pool, member, address).is_ok() {
+                    last_resorts.push((failing, node));
+                }
                 continue;
             }
         };
-        if slots.free() && carries(pool, member, address).is_ok() {
+        if slots.has_room() && carries(pool, member, address).is_ok() {
             slots.push(node);
         }
-        if !full.free() {
+        if !full.has_room() {
             break;
         }
     }
     // The sort is stable: of equals, the first of the succession wins.
-    last.sort_by_key(|(failing, _)| *failing);
-    spare.nodes.into_iter().chain(last.into_iter().map(|(_, node)| node)).for_each(|node| full.push(node));
+    last_resorts.sort_by_key(|(failing, _)| *failing);
+    for node in spare.nodes {
+        full.push(node);
+    }
+    for (_, node) in last_resorts {
+        full.push(node);
+    }
     full.nodes
+}
+
+/// A possible owner of a pool with `together: true`. The fields are compared in this order, and the lowest contender wins.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Contender {
+    failing_checks: usize,
+    /// The number of the pool's addresses that the node cannot carry.
+    missing_addresses: usize,
+    /// False only for a node that already has VIPs of the suspended pool.
+    is_newcomer: bool,
+    is_spare: bool,
+    /// The node's position in the succession.
+    position: usize,
+    node: u16,
 }
 
 fn place_together(
     pool: &Pool,
     ranked: &RankedPool,
     ranking: &Ranking,
-    standings: &[Standing],
+    admissions: &[Admission],
     slots: &mut [[u16; SLOTS]],
 ) {
-    // (failing checks, number of addresses that it cannot carry, does not have the suspended pool, spare, place in the succession, node):
-    // the lowest wins.
-    let mut able: Vec<(usize, usize, bool, bool, usize, u16)> = Vec::new();
+    let mut contenders = Vec::new();
     let mut complete = 0;
-    for (at, node) in ranking.succession(ranked.vips.start).enumerate() {
-        let Some((member, level)) = standings.get(usize::from(node)).copied().flatten() else { continue };
-        let failing = if let Level::LastResort(failing) = level { failing } else { 0 };
+    for (position, node) in ranking.succession(ranked.vips.start).enumerate() {
+        let Some((member, tier)) = admissions.get(usize::from(node)).copied().flatten() else { continue };
+        let failing = if let Tier::LastResort(failing) = tier { failing } else { 0 };
         let lacks = pool.addresses.iter().filter(|vip| carries(pool, member, **vip).is_err()).count();
         if lacks < pool.addresses.len() {
             let keeps = pool.suspend && pool.addresses.iter().any(|vip| member.kept.contains(*vip));
-            able.push((failing, lacks, !keeps, level != Level::Full, at, node));
+            contenders.push(Contender {
+                failing_checks: failing,
+                missing_addresses: lacks,
+                is_newcomer: !keeps,
+                is_spare: tier != Tier::Full,
+                position,
+                node,
+            });
         }
-        complete += usize::from(lacks == 0 && level == Level::Full);
+        complete += usize::from(lacks == 0 && tier == Tier::Full);
         if complete == SLOTS && !pool.suspend {
             break;
         }
     }
-    able.sort_unstable();
-    let carries = |node: u16, vip: usize| {
-        let member = standings.get(usize::from(node)).copied().flatten();
-        member.is_some_and(|(member, _)| carries(pool, member, ranking.vips()[vip].vip).is_ok())
-    };
+    contenders.sort_unstable();
+    contenders.truncate(SLOTS);
+    let Some((owner, backups)) = contenders.split_first() else { return };
     for vip in ranked.vips.clone() {
-        let mut line = able.iter().take(SLOTS).map(|(_, lacks, .., node)| (*lacks == 0 || carries(*node, vip), *node));
-        if let Some((can, owner)) = line.next() {
-            slots[vip][0] = if can { owner } else { NOBODY };
+        let can_carry = |contender: &Contender| {
+            let member = admissions[usize::from(contender.node)];
+            contender.missing_addresses == 0
+                || member.is_some_and(|(member, _)| carries(pool, member, ranking.vips()[vip].vip).is_ok())
+        };
+        slots[vip][0] = if can_carry(owner) { owner.node } else { NOBODY };
+        for (index, backup) in backups.iter().filter(|backup| can_carry(backup)).enumerate() {
+            slots[vip][1 + index] = backup.node;
         }
-        let backups = line.filter(|(can, _)| *can).map(|(_, node)| node);
-        slots[vip][1..].iter_mut().zip(backups).for_each(|(slot, node)| *slot = node);
     }
 }
 
@@ -209,12 +237,12 @@ impl Default for Slots {
 }
 
 impl Slots {
-    fn free(&self) -> bool {
+    fn has_room(&self) -> bool {
         self.used < SLOTS
     }
 
     fn push(&mut self, node: u16) {
-        if node != NOBODY && self.free() {
+        if node != NOBODY && self.has_room() {
             self.nodes[self.used] = node;
             self.used += 1;
         }

@@ -1,6 +1,4 @@
-//! The VIP that a host sends from: the source address of new connections that its own programs open.
-//!
-//! In: the desired state, the VIPs that the host has. Out: [`Senders`]. Not here: the routes that make the kernel choose it (`agent`).
+//! Chooses the VIPs that a host uses as source addresses for its own outgoing connections. The agent installs the routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,16 +19,16 @@ pub struct Senders {
 }
 
 impl Senders {
-    /// Those of a host with these VIPs.
+    /// The source addresses of a host that has the VIPs for which `has` is true.
     pub fn of(desired: &Desired, has: impl Fn(Vip) -> bool) -> Self {
         let mut networks = BTreeMap::new();
         for pool in desired.pools.values().filter(|pool| !pool.sends_to.is_empty()) {
             let senders = sending(pool, &has);
-            networks.extend(
-                pool.sends_to
-                    .iter()
-                    .filter_map(|net| Some((*net, *senders.iter().find(|vip| vip.is_ipv4() == net.addr().is_ipv4())?))),
-            );
+            for network in &pool.sends_to {
+                if let Some(vip) = senders.iter().find(|vip| vip.is_ipv4() == network.addr().is_ipv4()) {
+                    networks.insert(*network, *vip);
+                }
+            }
         }
         if networks.is_empty() {
             return Self::default();
@@ -39,10 +37,12 @@ impl Senders {
     }
 }
 
-/// The networks to which a host with these VIPs sends from this one, if any.
+/// The networks for which `vip` is the source address, on a host that has the VIPs for which `has` is true.
 pub fn destinations(pool: &Pool, vip: Vip, has: impl Fn(Vip) -> bool) -> Vec<IpNet> {
-    let is_sender = sending(pool, has).contains(&vip);
-    pool.sends_to.iter().copied().filter(|net| is_sender && net.addr().is_ipv4() == vip.is_ipv4()).collect()
+    if !sending(pool, has).contains(&vip) {
+        return Vec::new();
+    }
+    pool.sends_to.iter().copied().filter(|net| net.addr().is_ipv4() == vip.is_ipv4()).collect()
 }
 
 /// `any network`, or `198.51.100.0/24, 203.0.113.7/32`.
@@ -55,9 +55,16 @@ pub fn in_words(networks: &[IpNet]) -> String {
 
 /// The VIPs that a host with these VIPs sends from, if the pool has a `source`: the lowest address of each family.
 pub fn sending(pool: &Pool, has: impl Fn(Vip) -> bool) -> Vec<Vip> {
-    let lowest = |ipv4: bool| {
-        pool.addresses.iter().copied().find(|vip| vip.is_ipv4() == ipv4 && !vip.is_link_local() && has(*vip))
-    };
-    let families = pool.sends_to.iter().map(|net| net.addr().is_ipv4()).collect::<BTreeSet<bool>>();
-    families.into_iter().rev().filter_map(lowest).collect()
+    let mut senders = Vec::new();
+    for is_ipv4 in [true, false] {
+        if pool.sends_to.iter().any(|net| net.addr().is_ipv4() == is_ipv4) {
+            let lowest = pool
+                .addresses
+                .iter()
+                .copied()
+                .find(|vip| vip.is_ipv4() == is_ipv4 && !vip.is_link_local() && has(*vip));
+            senders.extend(lowest);
+        }
+    }
+    senders
 }

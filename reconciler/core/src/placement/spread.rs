@@ -1,7 +1,5 @@
-//! The node for each group of clients of a VIP whose pool has `spread`.
-//!
-//! In: the declared nodes and their weights, the eligibility of each member. Out: for each of 1,024 buckets the node that serves it, the
-//! shares of all nodes, and the node of one client. Not here: the owner, who answers ARP (`place`), the packets (`agent`).
+//! Distributes the clients of a pool with `spread` over the nodes. Clients are hashed into 1,024 buckets, and one node serves each
+//! bucket. The VIP's owner still answers ARP.
 //!
 //! A node's place in the order of a bucket is its rank for the bucket's number, as for a VIP (`ranking`). So a node that dies moves only
 //! the buckets that it served, and every node computes the same table. The kernel finds the bucket by jhash (`include/linux/jhash.h`).
@@ -37,18 +35,19 @@ impl Buckets {
         let nodes = desired.nodes.iter().zip(0..u16::MAX).filter(|((_, node), _)| node.weight > 0);
         let nodes: Vec<(&str, u8, u16)> = nodes.map(|((name, node), at)| (name.as_str(), node.weight, at)).collect();
         let weighted = nodes.windows(2).any(|pair| pair[0].1 != pair[1].1);
-        let order = |bucket: usize| {
+        let mut orders = Vec::with_capacity(BUCKETS);
+        for bucket in 0..BUCKETS {
             let text = bucket.to_string();
-            let score = |name: &str, weight: u8| {
+            let mut scores = Vec::with_capacity(nodes.len());
+            for &(name, weight, index) in &nodes {
                 let hash = Hash::of(name, &text);
-                if weighted { Score::new(hash, weight) } else { Score::unweighted(hash) }
-            };
-            let mut scores: Vec<(Score, u16)> =
-                nodes.iter().map(|(name, weight, at)| (score(name, *weight), *at)).collect();
+                let score = if weighted { Score::new(hash, weight) } else { Score::unweighted(hash) };
+                scores.push((score, index));
+            }
             scores.sort_unstable();
-            scores.into_iter().map(|(_, at)| at).collect()
-        };
-        Self { names: desired.nodes.keys().cloned().collect(), orders: (0..BUCKETS).map(order).collect() }
+            orders.push(scores.into_iter().map(|(_, index)| index).collect());
+        }
+        Self { names: desired.nodes.keys().cloned().collect(), orders }
     }
 
     /// The order of the nodes for each bucket.
@@ -70,16 +69,19 @@ pub fn servers<'a>(
 ) -> BTreeSet<NodeName> {
     let declared = desired.pools.get(pool).filter(|pool| pool.spread != Spread::None);
     let Some(vip) = declared.and_then(|pool| pool.addresses.first()) else { return BTreeSet::new() };
-    let all = |is_wanted: fn(&Eligibility) -> bool| -> BTreeSet<NodeName> {
-        let serves = |node: &&NodeName| is_wanted(&eligibility(desired, member(node), node, pool, *vip));
-        desired.nodes.keys().filter(serves).cloned().collect()
-    };
-    let levels: [fn(&Eligibility) -> bool; 3] = [
-        |it| *it == Eligibility::Eligible,
-        |it| *it == Eligibility::Spare,
-        |it| matches!(it, Eligibility::LastResort(_)),
-    ];
-    levels.into_iter().map(all).find(|nodes| !nodes.is_empty()).unwrap_or_default()
+    let mut eligible = BTreeSet::new();
+    let mut spares = BTreeSet::new();
+    let mut last_resorts = BTreeSet::new();
+    for node in desired.nodes.keys() {
+        let tier = match eligibility(desired, member(node), node, pool, *vip) {
+            Eligibility::Eligible => &mut eligible,
+            Eligibility::Spare => &mut spares,
+            Eligibility::LastResort(_) => &mut last_resorts,
+            Eligibility::No(_) => continue,
+        };
+        tier.insert(node.clone());
+    }
+    [eligible, spares, last_resorts].into_iter().find(|tier| !tier.is_empty()).unwrap_or_default()
 }
 
 /// The share of each node that serves clients of a VIP, in per cent; empty without `spread`.
@@ -95,10 +97,11 @@ impl Shares {
 
 impl fmt::Display for Shares {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0
-            .iter()
-            .enumerate()
-            .try_for_each(|(at, (node, percent))| write!(f, "{}{node} {percent} %", if at == 0 { "" } else { ", " }))
+        for (index, (node, percent)) in self.0.iter().enumerate() {
+            let separator = if index == 0 { "" } else { ", " };
+            write!(f, "{separator}{node} {percent} %")?;
+        }
+        Ok(())
     }
 }
 
@@ -114,11 +117,13 @@ impl FromStr for Client {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let with_port = text.parse::<SocketAddr>().map(|client| (client.ip(), Some(client.port())));
-        let (address, port) = with_port.or_else(|_| text.parse().map(|address| (address, None))).map_err(|_| {
-            format!("`{text}` is not of the form 198.51.100.7, 198.51.100.7:40312 or [2001:db8::7]:40312")
-        })?;
-        Ok(Self { address: address.to_canonical(), port })
+        if let Ok(socket) = text.parse::<SocketAddr>() {
+            return Ok(Self { address: socket.ip().to_canonical(), port: Some(socket.port()) });
+        }
+        if let Ok(address) = text.parse::<IpAddr>() {
+            return Ok(Self { address: address.to_canonical(), port: None });
+        }
+        Err(format!("`{text}` is not of the form 198.51.100.7, 198.51.100.7:40312 or [2001:db8::7]:40312"))
     }
 }
 
@@ -151,7 +156,7 @@ impl TryFrom<String> for Client {
 pub struct Served {
     /// The client.
     pub client: Client,
-    /// The node that serves it; `None` while no node does.
+    /// The node that serves the client; `None` while no node does.
     pub server: Option<NodeName>,
     /// The client's TCP connections are spread by their ports, and none was named: `server` gets everything else.
     pub tcp_by_port: bool,
@@ -184,8 +189,8 @@ impl<'a> Service<'a> {
 
     /// The node of each bucket; nothing without `spread`.
     fn by_bucket(&self) -> impl Iterator<Item = Option<&NodeName>> {
-        let buckets = self.buckets.filter(|_| self.spread != Spread::None).into_iter();
-        buckets.flat_map(move |buckets| buckets.servers(move |node: &NodeName| self.nodes.contains(node)))
+        let buckets = if self.spread == Spread::None { None } else { self.buckets };
+        buckets.into_iter().flat_map(move |buckets| buckets.servers(move |node: &NodeName| self.nodes.contains(node)))
     }
 
     /// The share of each node.
@@ -204,10 +209,9 @@ impl<'a> Service<'a> {
         let server = match self.spread {
             Spread::None => self.owner,
             // Without an owner no packet reaches any node.
-            Spread::Clients | Spread::Flows => self.owner.and_then(|_| {
-                let bucket = bucket_of(client.address, client.port.filter(|_| by_port));
-                self.by_bucket().nth(bucket).flatten()
-            }),
+            _ if self.owner.is_none() => None,
+            Spread::Clients => self.by_bucket().nth(bucket_of(client.address, None)).flatten(),
+            Spread::Flows => self.by_bucket().nth(bucket_of(client.address, client.port)).flatten(),
         };
         Served { client, server: server.cloned(), tcp_by_port: by_port && client.port.is_none() }
     }
@@ -231,22 +235,28 @@ fn jhash(key: &[u8], seed: u32) -> u32 {
     let word =
         |at: usize| key.get(at..at + 4).map_or(0, |bytes| u32::from_ne_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]));
     let begin = 0xdead_beef_u32.wrapping_add(key.len() as u32).wrapping_add(seed);
-    let (mut a, mut b, mut c) = (begin, begin, begin);
+    let mut a = begin;
+    let mut b = begin;
+    let mut c = begin;
     let mut at = 0;
     while key.len() - at > 12 {
-        (a, b, c) = (a.wrapping_add(word(at)), b.wrapping_add(word(at + 4)), c.wrapping_add(word(at + 8)));
-        for (x, y, z, turn) in [(0, 2, 1, 4), (1, 0, 2, 6), (2, 1, 0, 8), (0, 2, 1, 16), (1, 0, 2, 19), (2, 1, 0, 4)] {
-            let mut state = [a, b, c];
-            state[x] = state[x].wrapping_sub(state[y]) ^ state[y].rotate_left(turn);
-            state[y] = state[y].wrapping_add(state[z]);
-            [a, b, c] = state;
-        }
+        a = a.wrapping_add(word(at));
+        b = b.wrapping_add(word(at + 4));
+        c = c.wrapping_add(word(at + 8));
+        mix_step(&mut a, &mut c, b, 4);
+        mix_step(&mut b, &mut a, c, 6);
+        mix_step(&mut c, &mut b, a, 8);
+        mix_step(&mut a, &mut c, b, 16);
+        mix_step(&mut b, &mut a, c, 19);
+        mix_step(&mut c, &mut b, a, 4);
         at += 12;
     }
     if at == key.len() {
         return c;
     }
-    (a, b, c) = (a.wrapping_add(word(at)), b.wrapping_add(word(at + 4)), c.wrapping_add(word(at + 8)));
+    a = a.wrapping_add(word(at));
+    b = b.wrapping_add(word(at + 4));
+    c = c.wrapping_add(word(at + 8));
     let mix = |x: u32, y: u32, turn: u32| (x ^ y).wrapping_sub(y.rotate_left(turn));
     c = mix(c, b, 14);
     a = mix(a, c, 11);
@@ -255,6 +265,12 @@ fn jhash(key: &[u8], seed: u32) -> u32 {
     a = mix(a, c, 4);
     b = mix(b, a, 14);
     mix(c, b, 24)
+}
+
+/// One of the six steps with which lookup3 mixes a block of twelve bytes.
+const fn mix_step(x: &mut u32, y: &mut u32, z: u32, rotation: u32) {
+    *x = x.wrapping_sub(*y) ^ y.rotate_left(rotation);
+    *y = y.wrapping_add(z);
 }
 
 #[cfg(test)]
@@ -293,7 +309,9 @@ mod tests {
         let mut desired = cluster(&["n1", "n2", "n3"]);
         let web: PoolName = "web".parse().unwrap();
         desired.pools.insert(web.clone(), Pool { spread: Spread::Flows, ..pool("10.0.0.1", 1) });
-        let (buckets, members, owner) = (Buckets::new(&desired), everybody(&desired), "n2".parse().unwrap());
+        let buckets = Buckets::new(&desired);
+        let members = everybody(&desired);
+        let owner = "n2".parse().unwrap();
         let service = |desired: &Desired, owner: Option<&NodeName>| {
             let service = Service::new(desired, Some(&buckets), &web, owner, |node| members.get(node).map(|it| &**it));
             let served = |client: &str| {

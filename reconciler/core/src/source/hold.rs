@@ -1,7 +1,4 @@
-//! The revision that a node loads while an operator holds new commits: the one that its cluster runs.
-//!
-//! In: the order, the generation that the cluster runs, the revisions that peers have loaded. Out: a revision to load, or one to read
-//! from the source. Not here: whether a new commit has to wait (`rollout`), how the order travels (`history`).
+//! Chooses the revision that a node loads while an operator holds new commits: the one that its cluster runs.
 //!
 //! A node that was off or is reinstalled fetches before it learns of the order. So a peer's loaded revision proves nothing during a hold,
 //! and neither does this node's own. No view activates a generation before all members have loaded it last, so the node can still go back.
@@ -15,14 +12,20 @@ use crate::revision::Revision;
 use crate::time::Instant;
 
 impl Source {
-    /// Takes the generation that the cluster runs, with this node or without it.
+    /// Records the generation that the cluster runs, with this node or without it.
     pub fn cluster_runs(&mut self, name: Digest) {
         self.pending.in_force = Some(self.digest_of(name, None));
     }
 
     /// Whether this node may load a generation because a peer has it. A node with an empty disk knows no better than its peers.
     pub(super) fn may_follow(&self, digest: Digest) -> bool {
-        !self.is_held() || self.pending.in_force.map_or(self.activated.is_none(), |in_force| in_force == digest)
+        if !self.is_held() {
+            return true;
+        }
+        match self.pending.in_force {
+            Some(in_force) => in_force == digest,
+            None => self.activated.is_none(),
+        }
     }
 
     /// Whether this node has loaded a generation that the hold keeps from running.
@@ -41,7 +44,8 @@ impl Source {
         self.pending.candidate = waiting.map(|waiting| Candidate { load, proofs, waiting });
     }
 
-    /// A node with an empty disk has nothing to go back to. It keeps its first revision, to reach its peers, until it has theirs.
+    /// Marks the first revision of a node with an empty disk as provisional. The node has nothing to go back to, and needs that revision
+    /// to reach its peers until it has theirs.
     pub(super) fn hold_first_revision(&mut self) {
         if self.activated.is_none() && !self.waits() && self.is_past_hold() {
             self.let_loaded_wait();
@@ -51,7 +55,10 @@ impl Source {
 
     /// Loads the running revision again. A view may have activated the held one just before the order arrived: then that one runs.
     pub(super) fn return_to_running(&mut self) -> Option<Load> {
-        let running = self.activated.clone().filter(|_| self.is_past_hold())?;
+        if !self.is_past_hold() {
+            return None;
+        }
+        let running = self.activated.clone()?;
         self.let_loaded_wait();
         self.pending.candidate.take_if(|candidate| candidate.load.revision == running.revision);
         Some(self.accept(running))
@@ -60,8 +67,7 @@ impl Source {
     /// Gets the revision that the cluster runs, if peers name it and this node lacks it.
     pub(super) fn catch_up(&mut self, now: Instant, peers: &[(&Revision, Digest)]) -> Option<Load> {
         let peers: Vec<_> = peers.iter().filter(|(_, digest)| self.may_follow(*digest)).collect();
-        let loaded = self.loaded.as_ref().filter(|_| !self.pending.is_provisional);
-        if peers.iter().any(|(_, digest)| loaded.is_some_and(|(_, ours)| ours == digest)) {
+        if !self.pending.is_provisional && peers.iter().any(|(_, digest)| self.loaded_digest() == Some(*digest)) {
             return None;
         }
         let is_named = |candidate: &Candidate| peers.iter().any(|(revision, _)| **revision == candidate.load.revision);
@@ -71,7 +77,7 @@ impl Source {
         // A directory has no earlier revisions.
         for (revision, _) in peers.into_iter().filter(|(revision, _)| revision.commit().is_some()) {
             if self.pending.want(revision) {
-                self.look_now(now);
+                self.fetch_now(now);
             }
         }
         None

@@ -1,16 +1,13 @@
-//! Which revision becomes the desired state: fast-forward only, digests, back-off.
-//!
-//! In: observations of the source ([`Seen`]), reports of peers, orders of people, `now`.
-//! Out: attempts to fetch ([`Attempt`]), revisions to load ([`Load`]), and conditions for the status.
-//! Not here: git and files (`agent`), YAML (`manifest`), activating a generation (`engine`).
+//! Decides when to fetch, and which revision becomes the desired state. The agent does the fetching, and the engine activates what this
+//! module loads.
 //!
 //! Order of calls: the agent calls [`Source::poll`] at [`Source::next_deadline`], carries the returned attempt out, and reports with
 //! [`Source::observe`] under its number. It watches a directory instead, and reports each change with the number [`UNASKED`].
 //!
-//! I20: a loaded revision descends from the last activated one, or from one that a person accepted.
+//! I20: a loaded revision descends from the last activated one, or from one that an operator accepted.
 //! I21: a fetch that fails, hangs or brings an invalid revision changes nothing that runs.
 //!
-//! A valid revision may have to wait for other clusters or for a person (`rollout`). The nodes of a cluster load it together: what one
+//! A valid revision may have to wait for other clusters or for an operator (`rollout`). The nodes of a cluster load it together: what one
 //! of them has loaded, the others follow. During a hold they follow only what the cluster runs (`hold`).
 
 mod hold;
@@ -44,10 +41,10 @@ pub const UNASKED: u64 = 0;
 
 /// Maximum delay after a failed attempt, unless the poll interval is longer. Together with the limit of an attempt, a node follows
 /// within 30 s after the server is back.
-const BACKOFF_MOST: Duration = Duration::from_secs(15);
+const MAX_BACKOFF: Duration = Duration::from_secs(15);
 
 /// Delay after the first failure.
-const BACKOFF_FIRST: Duration = Duration::from_secs(1);
+const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Clusters with more nodes than this share one rate of fetches. GitLab refuses a user more than 600 fetches a minute over ssh
 /// by default, which 140 nodes exceed if each fetches every 15 s.
@@ -61,7 +58,7 @@ const SHARED_POLL: Duration = Duration::from_millis(400);
 const LABELS: usize = 16;
 
 /// How long a contradiction has to last before it is reported: a peer may report a new digest a moment before its revision.
-const SETTLED: Duration = Duration::from_secs(1);
+const MISMATCH_GRACE: Duration = Duration::from_secs(1);
 
 /// How long a server may show an older commit. Forges keep several copies of a repository, and some lag behind for seconds.
 const REPLICA_LAG: Duration = Duration::from_secs(300);
@@ -88,8 +85,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// A git repository that is fetched each `poll`. The shell ends an attempt without progress, and any after an hour;
-    /// `limit` is for a shell that does not answer.
+    /// A git repository that is fetched each `poll`. The agent ends an attempt that makes no progress, and any attempt after an hour.
+    /// `limit` applies only if the agent never reports.
     pub const fn git(poll: Duration) -> Self {
         Self { poll: Some(poll), limit: Duration::from_secs(3660) }
     }
@@ -103,13 +100,13 @@ impl Config {
 /// A request to the agent: fetch, and read the tree unless the commit is known.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Attempt {
-    /// The number for the answer.
+    /// The number under which the agent reports the result.
     pub id: u64,
     /// The tree of this commit need not be read again.
     pub known: Option<CommitHash>,
     /// The last activated commit.
     pub activated: Option<CommitHash>,
-    /// Histories that a person accepted: hashes, or their first digits; see [`IN_FORCE`].
+    /// Histories that an operator accepted: hashes, or their first digits; see [`IN_FORCE`].
     pub accepted: Vec<String>,
     /// Read this commit of the branch instead of the newest one: the peers have loaded it.
     pub at: Option<CommitHash>,
@@ -124,9 +121,9 @@ pub enum Seen {
     Unchanged,
     /// A revision.
     Revision {
-        /// Its label.
+        /// The revision's label.
         revision: Revision,
-        /// Whether it descends from the running revision.
+        /// Whether the revision descends from the running one.
         lineage: Lineage,
         /// The desired state, or the reason why it is not valid.
         parsed: Result<Arc<Desired>, Problem>,
@@ -142,9 +139,9 @@ pub enum Seen {
 /// Does a revision descend from those in an [`Attempt`]? A revision descends from itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lineage {
-    /// From the last activated one; true if there is none.
+    /// The revision descends from the last activated one, or none was activated yet.
     pub activated: bool,
-    /// From one that a person accepted; false if there is none.
+    /// The revision descends from one that an operator accepted.
     pub accepted: bool,
 }
 
@@ -156,11 +153,11 @@ impl Lineage {
 /// A revision that may be activated.
 #[derive(Debug, Clone)]
 pub struct Load {
-    /// Its label.
+    /// The revision's label.
     pub revision: Revision,
     /// The desired state.
     pub desired: Arc<Desired>,
-    /// A person accepted its history. This belongs into the log.
+    /// An operator accepted the revision's rewritten history. The agent logs that.
     pub by_hand: bool,
 }
 
@@ -185,6 +182,7 @@ pub struct Source {
     older_since: Option<Instant>,
     /// A peer has another digest for a revision that this node knows.
     contradiction: Option<Problem>,
+    /// Since when a peer has reported another digest.
     contradicted: Option<Instant>,
     loaded: Option<(Revision, Digest)>,
     /// The number of VIPs in `loaded`.
@@ -192,12 +190,13 @@ pub struct Source {
     /// The number of nodes in `loaded`.
     nodes: usize,
     activated: Option<Load>,
-    /// The last revision whose history a person accepted.
+    /// The last revision whose history an operator accepted.
     rewritten_to: Option<Revision>,
     /// The latest loaded revision of each generation, the newest first.
     labels: VecDeque<Load>,
+    /// Revisions of peers that have already caused a fetch.
     hints: VecDeque<Revision>,
-    /// Histories that a person accepted, here or at a peer, the latest last. One of them may be a mistake.
+    /// Histories that an operator accepted, here or at a peer, the latest last. One of them may be a mistake.
     accepted: VecDeque<String>,
     pending: Pending,
 }
@@ -257,10 +256,10 @@ impl Source {
         self.under_way = Some((id, now + self.config.limit));
         self.again = false;
         let at = self.pending.begin(id, self.lacks_newest());
-        let is_settled = at.is_none() && !self.may_change_its_mind();
+        let must_read_tree = at.is_some() || self.may_pass_on_retry();
         Some(Attempt {
             id,
-            known: self.attempted.as_ref().and_then(Revision::commit).filter(|_| is_settled),
+            known: if must_read_tree { None } else { self.attempted.as_ref().and_then(Revision::commit) },
             activated: self.running().and_then(Revision::commit),
             accepted: self.accepted.iter().cloned().collect(),
             at,
@@ -268,9 +267,9 @@ impl Source {
         })
     }
 
-    /// Can the same commit pass the next time? The files with the trusted keys may change, and a person may have accepted a
+    /// Can the same commit pass the next time? The files with the trusted keys may change, and an operator may have accepted a
     /// rewritten history during the last attempt.
-    fn may_change_its_mind(&self) -> bool {
+    fn may_pass_on_retry(&self) -> bool {
         self.refusal.as_ref().is_some_and(|refusal| match refusal.code {
             Code::NotVerified => true,
             Code::HistoryRewritten | Code::OlderCommit => !self.accepted.is_empty(),
@@ -278,7 +277,7 @@ impl Source {
         })
     }
 
-    /// Takes the result of an attempt. `id` is its number, or [`UNASKED`]. A late answer is ignored.
+    /// Handles the result of an attempt. `id` is its number, or [`UNASKED`]. A late answer is ignored.
     pub fn observe(&mut self, now: Instant, id: u64, seen: Seen) -> Option<Load> {
         if id != UNASKED {
             match self.under_way {
@@ -298,23 +297,23 @@ impl Source {
                 None
             }
             Seen::Older(revision) => {
-                self.older(now, revision);
+                self.handle_older(now, revision);
                 None
             }
             Seen::Unchanged => {
-                self.reached(now);
+                self.succeeded(now);
                 None
             }
             Seen::Proofs(proofs) => {
                 if let Some(candidate) = &mut self.pending.candidate {
                     candidate.proofs = proofs;
                 }
-                self.reached(now);
+                self.succeeded(now);
                 self.decide()
             }
             Seen::Revision { revision, lineage, parsed } => {
                 let load = self.judge(revision, lineage, parsed);
-                self.reached(now);
+                self.succeeded(now);
                 load
             }
         }
@@ -330,7 +329,7 @@ impl Source {
                     && (self.may_follow(desired.digest) || self.may_follow(desired.first_digest()))
                     && change::refusal(self.vips, &desired).is_none() =>
             {
-                self.reached(now);
+                self.succeeded(now);
                 self.pending.is_provisional = false;
                 Some(self.accept(Load { revision, desired, by_hand: false }))
             }
@@ -339,25 +338,25 @@ impl Source {
                 self.failed(now, problem);
                 None
             }
-            // Another branch, an older commit, or one that this node may not load: this node goes its own way.
+            // The peer has another branch, an older commit, or one that this node may not load. This node does not follow it.
             _ => {
                 // An operator who accepted a history waits for the newest commit to be read again.
                 self.again |= !self.accepted.is_empty();
-                self.reached(now);
+                self.succeeded(now);
                 None
             }
         }
     }
 
-    /// A copy of the repository may lag behind the one that had the running revision. If it does not catch up, somebody reset the branch.
-    fn older(&mut self, now: Instant, revision: Revision) {
+    /// Handles a server that shows an older revision than the running one. A replica may lag. If it does not catch up, the branch was reset.
+    fn handle_older(&mut self, now: Instant, revision: Revision) {
         let runs = self.running().map_or_else(String::new, Revision::short);
         let shown = format!("the server shows {}, which is older than {runs}, which runs", revision.short());
         if now.since(*self.older_since.get_or_insert(now)) < REPLICA_LAG {
             self.failed(now, Problem::new(Code::OlderCommit, shown));
             return;
         }
-        self.reached(now);
+        self.succeeded(now);
         let message = format!(
             "{shown}: push the newer commits again, or run `rendezvip reconcile --accept-history {}` on a node to undo them",
             &revision.hex()[..12]
@@ -366,19 +365,25 @@ impl Source {
         self.refusal = Some(Problem::new(Code::OlderCommit, message));
     }
 
-    /// The source answered: the next attempt is due after the poll interval.
-    fn reached(&mut self, now: Instant) {
+    /// Schedules the next attempt after the source has replied.
+    fn succeeded(&mut self, now: Instant) {
         self.trouble = None;
         self.failures = 0;
-        // A commit that waits costs two fetches, and its poll interval may be that of a webhook.
-        let waits = self.waits();
-        let poll = |poll: Duration| if waits { poll.min(PROOF_INTERVAL).max(self.shared_poll() * 2) } else { poll };
-        self.due = match self.config.poll.map(|it| poll(it).max(self.shared_poll())) {
-            None => Instant::NEVER,
-            Some(_) if self.again || self.pending.has_question(self.lacks_newest()) => now,
-            // Up to a tenth early, so that nodes that started together do not keep fetching together.
-            Some(poll) => now + (poll - self.up_to(poll / 10)),
+        let Some(mut interval) = self.config.poll else {
+            self.due = Instant::NEVER;
+            return;
         };
+        if self.again || self.pending.needs_fetch(self.lacks_newest()) {
+            self.due = now;
+            return;
+        }
+        if self.waits() {
+            // The configured interval may be long because of a webhook. Each poll for a waiting commit costs two fetches.
+            interval = interval.min(PROOF_INTERVAL).max(self.shared_poll() * 2);
+        }
+        interval = interval.max(self.shared_poll());
+        // The poll comes up to a tenth early, so that nodes that started together do not keep fetching together.
+        self.due = now + (interval - self.jitter(interval / 10));
     }
 
     /// Minimum poll interval of each node in a large cluster. The cluster as a whole still finds a commit within a second,
@@ -394,25 +399,27 @@ impl Source {
     fn failed(&mut self, now: Instant, problem: Problem) {
         self.under_way = None;
         self.failures = self.failures.saturating_add(1);
-        let most = self.config.poll.unwrap_or(BACKOFF_MOST).max(BACKOFF_MOST);
-        let step = BACKOFF_FIRST.saturating_mul(1 << (self.failures - 1).min(16)).min(most);
+        let most = self.config.poll.unwrap_or(MAX_BACKOFF).max(MAX_BACKOFF);
+        let step = FIRST_BACKOFF.saturating_mul(1 << (self.failures - 1).min(16)).min(most);
         self.due = match self.config.poll {
             None => Instant::NEVER,
             Some(_) if self.again => now,
-            Some(_) => now + (step - self.up_to(step / 2)),
+            Some(_) => now + (step - self.jitter(step / 2)),
         };
         self.again = false;
         self.trouble = Some(problem);
     }
 
     /// A random duration below `most`.
-    fn up_to(&mut self, most: Duration) -> Duration {
+    fn jitter(&mut self, most: Duration) -> Duration {
         Duration::from_micros(self.rng.next_u64() % micros(most).max(1))
     }
 
+    /// Checks a fetched revision, and loads it unless it is refused or has to wait.
     fn judge(&mut self, revision: Revision, lineage: Lineage, parsed: Result<Arc<Desired>, Problem>) -> Option<Load> {
         self.attempted = Some(revision.clone());
-        (self.pending.candidate, self.pending.is_asked) = (None, false);
+        self.pending.candidate = None;
+        self.pending.is_asked = false;
         let by_hand = !lineage.activated;
         if by_hand && !lineage.accepted {
             let runs = self.running().map_or_else(String::new, Revision::short);
@@ -457,29 +464,34 @@ impl Source {
             let unreadable = || Proof::Unreadable("this node reads a directory".to_owned());
             proofs.extend(self.pending.rollout.after.iter().map(|cluster| (cluster.clone(), unreadable())));
         }
-        let is_loaded =
-            !self.pending.is_provisional && self.loaded.as_ref().is_some_and(|(known, _)| *known == load.revision);
-        let waiting = rollout::waiting(&load.revision, &self.pending.rollout, self.pending.order.as_ref(), &proofs);
-        let Some(waiting) = waiting.filter(|_| !is_loaded) else {
+        let is_loaded = self.loaded.as_ref().is_some_and(|(known, _)| *known == load.revision);
+        let waiting = if is_loaded && !self.pending.is_provisional {
+            None
+        } else {
+            rollout::waiting(&load.revision, &self.pending.rollout, self.pending.order.as_ref(), &proofs)
+        };
+        let Some(waiting) = waiting else {
             self.pending.clear();
             return Some(self.accept(load));
         };
-        // Without any desired state, the node has no VIPs and knows no peers. It takes the newest one, as others in its place do.
-        let has_other = self.loaded.as_ref().is_none_or(|(known, _)| *known != load.revision);
-        let first = (has_other && (self.loaded.is_none() || self.pending.is_provisional)).then(|| load.clone());
-        self.pending.candidate = Some(Candidate { load, proofs, waiting });
-        let load = self.accept(first?);
+        self.pending.candidate = Some(Candidate { load: load.clone(), proofs, waiting });
+        let has_desired_state = self.loaded.is_some() && !self.pending.is_provisional;
+        if has_desired_state || is_loaded {
+            return None;
+        }
+        // Without any desired state, the node has no VIPs and knows no peers. So it loads the newest one provisionally.
+        let load = self.accept(load);
         self.pending.is_provisional = true;
         Some(load)
     }
 
-    /// Decides anew about the revision that waits.
+    /// Decides again about the revision that waits.
     fn decide(&mut self) -> Option<Load> {
         let Candidate { load, proofs, .. } = self.pending.candidate.take()?;
         self.consider(load, proofs)
     }
 
-    /// Takes the latest order of an operator.
+    /// Handles the latest order of an operator.
     pub fn order(&mut self, order: Option<Order>) -> Option<Load> {
         let was_held = self.is_held();
         self.pending.order = order;
@@ -502,7 +514,8 @@ impl Source {
         self.labels.truncate(LABELS);
         self.loaded = Some((revision.clone(), desired.digest));
         self.pending.wanted.clear();
-        (self.vips, self.nodes) = (desired.vips(), desired.nodes.len());
+        self.vips = desired.vips();
+        self.nodes = desired.nodes.len();
         // Another commit with the same digest only gives the running generation a newer label.
         if self.running_digest() == Some(desired.digest) {
             self.activate(load.clone());
@@ -523,13 +536,16 @@ impl Source {
         let loaded = self.loaded.as_ref().map(|(known, digest)| (known, *digest));
         let known = loaded.into_iter().chain(self.running().zip(self.running_digest()));
         let known: Vec<Digest> = known.filter(|(known, _)| *known == revision).map(|(_, known)| known).collect();
-        known.first().copied().filter(|_| !known.contains(&digest))
+        if known.contains(&digest) {
+            return None;
+        }
+        known.first().copied()
     }
 
     fn activate(&mut self, load: Load) {
         // An acceptance ends when another revision runs, so that it cannot allow a later rewrite.
         self.accepted.clear();
-        // The whole cluster had no other desired state.
+        // A provisional revision runs only if the whole cluster had no other desired state. It then waits no longer.
         if std::mem::take(&mut self.pending.is_provisional) {
             self.pending.candidate = None;
         }
@@ -550,7 +566,7 @@ impl Source {
         self.running().cloned()
     }
 
-    /// Takes the loaded revisions and digests of all peers. An unknown revision causes one fetch at once, unless it changes no manifest
+    /// Handles the loaded revisions and digests of all peers. An unknown revision causes one fetch at once, unless it changes no manifest
     /// and the cluster is large. A known one with another digest is reported for as long as a peer has it. If a peer has loaded the
     /// revision that waits here, this node loads it too.
     pub fn peers_name<'a>(
@@ -560,24 +576,37 @@ impl Source {
     ) -> Option<Load> {
         let loaded: Vec<(&Revision, Digest)> =
             loaded.map(|(revision, name)| (revision, self.digest_of(name, Some(revision)))).collect();
-        let (mut found, mut is_passed) = (None, false);
+        let mut found = None;
+        let mut is_passed = false;
         for &(revision, digest) in &loaded {
-            is_passed |= self.pending.candidate.as_ref().is_some_and(|candidate| {
-                let is_news = self.loaded.as_ref().is_none_or(|(_, ours)| *ours != digest);
-                candidate.load.revision == *revision || is_news && candidate.load.desired.digest == digest
-            });
+            let is_same_content = self.loaded_digest() == Some(digest);
+            if let Some(Candidate { load, .. }) = &self.pending.candidate {
+                is_passed |= load.revision == *revision || (!is_same_content && load.desired.digest == digest);
+            }
             match self.other_digest(revision, digest) {
                 Some(ours) => found = Some(mismatch(revision, ours, digest, "at a peer")),
-                None if self.nodes > MANY_NODES && self.loaded.as_ref().is_some_and(|(_, ours)| *ours == digest) => {}
-                None => self.peer_names(now, revision),
+                None if self.nodes > MANY_NODES && is_same_content => {}
+                None => self.fetch_if_unknown(now, revision),
             }
         }
-        self.contradicted = found.as_ref().map(|_| self.contradicted.unwrap_or(now));
-        self.contradiction = found.filter(|_| self.contradicted.is_some_and(|since| now.since(since) >= SETTLED));
+        self.update_contradiction(now, found);
         if self.is_held() {
             return self.return_to_running().or_else(|| self.catch_up(now, &loaded));
         }
-        is_passed.then(|| self.pass_candidate()).flatten()
+        if is_passed { self.pass_candidate() } else { None }
+    }
+
+    /// Reports a digest mismatch with a peer once it has lasted for [`MISMATCH_GRACE`].
+    fn update_contradiction(&mut self, now: Instant, found: Option<Problem>) {
+        self.contradiction = None;
+        if found.is_none() {
+            self.contradicted = None;
+            return;
+        }
+        let since = *self.contradicted.get_or_insert(now);
+        if now.since(since) >= MISMATCH_GRACE {
+            self.contradiction = found;
+        }
     }
 
     /// Loads the revision that waits, because peers have it.
@@ -587,7 +616,7 @@ impl Source {
         Some(self.accept(candidate.load))
     }
 
-    fn peer_names(&mut self, now: Instant, revision: &Revision) {
+    fn fetch_if_unknown(&mut self, now: Instant, revision: &Revision) {
         let known = self.activated.iter().chain(&self.labels).map(|known| &known.revision);
         if known.chain(&self.attempted).chain(&self.hints).any(|known| known == revision) {
             return;
@@ -597,26 +626,26 @@ impl Source {
         if !self.is_held() {
             self.pending.peer_has(revision.clone());
         }
-        self.look_now(now);
+        self.fetch_now(now);
     }
 
-    /// Fetches at once, as a person asks for it.
+    /// Fetches at once, as an operator asks for it.
     pub fn reconcile(&mut self, now: Instant) {
         self.failures = 0;
-        self.look_now(now);
+        self.fetch_now(now);
     }
 
-    /// A person, here or at a peer, accepts a rewritten branch whose head is `revision` or descends from it. `revision` is a hash, its first
+    /// An operator, here or at a peer, accepts a rewritten branch whose head is `revision` or descends from it. `revision` is a hash, its first
     /// digits, or a label with either.
     pub fn accept_history(&mut self, now: Instant, revision: &str) -> Result<(), Problem> {
-        let (settled, label) = revision.strip_prefix(IN_FORCE).map_or(("", revision), |label| (&revision[..1], label));
+        let label = revision.strip_prefix(IN_FORCE).unwrap_or(revision);
         let hash = label.rsplit_once('@').map_or(label, |(_, hash)| hash);
         let hash = hash.strip_prefix("sha1:").unwrap_or(hash).to_ascii_lowercase();
         if !(7..=40).contains(&hash.len()) || !hash.bytes().all(|b| b.is_ascii_hexdigit()) {
             let message = format!("`{revision}` is not a commit: give at least the first 7 digits of its hash");
             return Err(Problem::new(Code::Unsupported, message));
         }
-        let accepted = format!("{settled}{hash}");
+        let accepted = if revision.starts_with(IN_FORCE) { format!("{IN_FORCE}{hash}") } else { hash };
         self.accepted.retain(|known| *known != accepted);
         self.accepted.push_back(accepted);
         if self.accepted.len() > ACCEPTED {
@@ -626,7 +655,7 @@ impl Source {
         Ok(())
     }
 
-    fn look_now(&mut self, now: Instant) {
+    fn fetch_now(&mut self, now: Instant) {
         if self.under_way.is_some() {
             self.again = true;
         } else if self.config.poll.is_some() {
@@ -643,14 +672,21 @@ impl Source {
         self.activated.as_ref().map(|load| load.desired.digest)
     }
 
+    fn loaded_digest(&self) -> Option<Digest> {
+        self.loaded.as_ref().map(|(_, digest)| *digest)
+    }
+
     /// The newest revision that may be activated, and its generation.
     pub fn loaded(&self) -> Option<&(Revision, Digest)> {
         self.loaded.as_ref()
     }
 
-    /// The revision to report to peers as loaded. They load what one of them has loaded, so one that has to wait is not among them.
+    /// The revision to report to peers as loaded. Peers load what this node reports, so a provisional revision is not reported.
     pub fn reported(&self) -> Option<&Revision> {
-        self.loaded.as_ref().map(|(revision, _)| revision).filter(|_| !self.pending.is_provisional)
+        if self.pending.is_provisional {
+            return None;
+        }
+        self.loaded.as_ref().map(|(revision, _)| revision)
     }
 
     /// The clusters that the newest revision follows, and what it waits for.
@@ -658,7 +694,7 @@ impl Source {
         self.pending.status()
     }
 
-    /// Whether the newest revision waits for other clusters or for a person.
+    /// Whether the newest revision waits for other clusters or for an operator.
     pub const fn waits(&self) -> bool {
         self.pending.candidate.is_some()
     }
@@ -680,8 +716,10 @@ impl Source {
 
     /// The accepted history to report to peers: the latest that did not run yet, or else the latest that did, as a peer may have missed it.
     pub fn accepted(&self) -> Option<String> {
-        let settled = || self.rewritten_to.as_ref().map(|revision| format!("{IN_FORCE}{}", revision.hex()));
-        self.accepted.back().cloned().or_else(settled)
+        if let Some(latest) = self.accepted.back() {
+            return Some(latest.clone());
+        }
+        self.rewritten_to.as_ref().map(|revision| format!("{IN_FORCE}{}", revision.hex()))
     }
 
     /// Whether this history is already accepted here. `reported` has the form of [`Self::accepted`].
@@ -698,46 +736,63 @@ impl Source {
         self.refusal.as_ref().or(self.contradiction.as_ref())
     }
 
-    /// Ready, Reconciling and Stalled, as new at `wall` (see [`crate::status::condition::carry_over`]).
+    /// The conditions Ready, Reconciling and Stalled, each with `wall` as its transition time (see [`crate::status::condition::carry_over`]).
     pub fn conditions(&self, wall: WallTime) -> Vec<Condition> {
         let runs = match self.running() {
             Some(revision) => format!("{revision} runs"),
             None => "nothing was activated yet".to_owned(),
         };
-        let accepted = match &self.rewritten_to {
-            Some(revision) if Some(revision) == self.running() => "; its rewritten history was accepted by hand",
-            _ => "",
-        };
-        let ready = match (self.refused_for(), &self.activated) {
-            (Some(refusal), _) => (Truth::False, refusal.code.reason(), format!("{runs}; {}", self.refused(refusal))),
-            (None, None) => (Truth::False, NOTHING_ACTIVATED, runs.clone()),
-            (None, Some(_)) => (Truth::True, "Running", format!("{runs}{accepted}")),
-        };
-        let reconciling = match (&self.trouble, &self.loaded) {
-            (Some(trouble), _) => (Truth::True, trouble.code.reason(), format!("{trouble}; it is tried again")),
-            (None, None) if self.refused_for().is_some() => {
-                (Truth::False, "Waiting", "for a valid revision".to_owned())
+        vec![self.ready(&runs, wall), self.reconciling(&runs, wall), self.stalled(wall)]
+    }
+
+    /// The condition Ready. `runs` is the sentence that names the running revision.
+    fn ready(&self, runs: &str, wall: WallTime) -> Condition {
+        let ready = |status, reason, message: &str| Condition::new(ConditionType::Ready, status, reason, message, wall);
+        if let Some(refusal) = self.refused_for() {
+            return ready(Truth::False, refusal.code.reason(), &format!("{runs}; {}", self.refused(refusal)));
+        }
+        let Some(running) = self.running() else { return ready(Truth::False, NOTHING_ACTIVATED, runs) };
+        if self.rewritten_to.as_ref() == Some(running) {
+            return ready(Truth::True, "Running", &format!("{runs}; its rewritten history was accepted by hand"));
+        }
+        ready(Truth::True, "Running", runs)
+    }
+
+    /// The condition Reconciling. `runs` is the sentence that names the running revision.
+    fn reconciling(&self, runs: &str, wall: WallTime) -> Condition {
+        let reconciling =
+            |status, reason, message: &str| Condition::new(ConditionType::Reconciling, status, reason, message, wall);
+        if let Some(trouble) = &self.trouble {
+            return reconciling(Truth::True, trouble.code.reason(), &format!("{trouble}; it is tried again"));
+        }
+        let Some((loaded, digest)) = &self.loaded else {
+            if self.refused_for().is_some() {
+                return reconciling(Truth::False, "Waiting", "for a valid revision");
             }
-            (None, None) => (Truth::True, "Fetching", "nothing was read from the source yet".to_owned()),
-            (None, Some((loaded, digest))) => match self.running_digest() {
-                Some(running) if running == *digest => match self.pending.candidate.as_ref().zip(self.rollout()) {
-                    Some((candidate, rollout)) => {
-                        let waits = rollout.sentence(None).unwrap_or_default();
-                        (Truth::False, "RolloutWaits", format!("{runs}; {} {waits}", candidate.load.revision))
-                    }
-                    None => (Truth::False, "UpToDate", runs),
-                },
-                _ => (Truth::True, "Activating", format!("{loaded} is loaded; it runs once every member has it")),
-            },
+            return reconciling(Truth::True, "Fetching", "nothing was read from the source yet");
         };
-        let stalled = match self.refused_for() {
-            Some(refusal) => (Truth::True, refusal.code.reason(), self.refused(refusal)),
-            None => (Truth::False, "NotStalled", "nothing is refused".to_owned()),
-        };
-        [(ConditionType::Ready, ready), (ConditionType::Reconciling, reconciling), (ConditionType::Stalled, stalled)]
-            .into_iter()
-            .map(|(kind, (status, reason, message))| Condition::new(kind, status, reason, message, wall))
-            .collect()
+        if self.running_digest() != Some(*digest) {
+            return reconciling(
+                Truth::True,
+                "Activating",
+                &format!("{loaded} is loaded; it runs once every member has it"),
+            );
+        }
+        if let Some(candidate) = &self.pending.candidate
+            && let Some(rollout) = self.rollout()
+        {
+            let waits = rollout.sentence(None).unwrap_or_default();
+            return reconciling(Truth::False, "RolloutWaits", &format!("{runs}; {} {waits}", candidate.load.revision));
+        }
+        reconciling(Truth::False, "UpToDate", runs)
+    }
+
+    fn stalled(&self, wall: WallTime) -> Condition {
+        let kind = ConditionType::Stalled;
+        match self.refused_for() {
+            Some(refusal) => Condition::new(kind, Truth::True, refusal.code.reason(), self.refused(refusal), wall),
+            None => Condition::new(kind, Truth::False, "NotStalled", "nothing is refused", wall),
+        }
     }
 
     fn refused(&self, refusal: &Problem) -> String {
@@ -773,4 +828,665 @@ fn mismatch(revision: &Revision, ours: Digest, theirs: Digest, place: &str) -> P
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::manifest::desired::{Cluster, Failover, Node, PlacementMode, Pool};
+    use crate::name::ClusterName;
+    use crate::vip::Vip;
+
+    const POLL: Duration = Duration::from_secs(15);
+
+    fn at(seconds: u64) -> Instant {
+        Instant::ZERO + Duration::from_secs(seconds)
+    }
+
+    fn commit(n: u8) -> Revision {
+        Revision::git("main", CommitHash([n; 20]))
+    }
+
+    fn desired(content: &str) -> Arc<Desired> {
+        let failover = Failover::default();
+        let name = ClusterName::new("lab").unwrap();
+        let cluster = Cluster {
+            name,
+            placement: PlacementMode::Balanced,
+            failover,
+            tie_breaker: Default::default(),
+            allow_empty: false,
+            rollout: Default::default(),
+        };
+        let digest = Digest::of(content.as_bytes());
+        Arc::new(Desired { cluster, nodes: BTreeMap::new(), pools: BTreeMap::new(), digest, incomplete_digest: None })
+    }
+
+    fn good(n: u8, content: &str) -> Seen {
+        Seen::Revision { revision: commit(n), lineage: Lineage::NONE, parsed: Ok(desired(content)) }
+    }
+
+    fn rewritten(n: u8, accepted: bool) -> Seen {
+        let lineage = Lineage { activated: false, accepted };
+        Seen::Revision { revision: commit(n), lineage, parsed: Ok(desired("rewritten")) }
+    }
+
+    fn failed() -> Seen {
+        Seen::Failed(Problem::new(Code::FetchFailed, "connection refused"))
+    }
+
+    /// A source that runs commit 1.
+    fn running() -> Source {
+        let mut source = Source::new(Config::git(POLL), 7, None, at(0));
+        let attempt = source.poll(at(0)).unwrap();
+        assert!(source.observe(at(0), attempt.id, good(1, "one")).is_some());
+        assert_eq!(source.activated(Digest::of(b"one")), Some(commit(1)));
+        source
+    }
+
+    /// Makes the next attempt, with this result.
+    fn look(source: &mut Source, seen: Seen) -> Option<Load> {
+        let now = source.next_deadline();
+        let attempt = source.poll(now).expect("due");
+        source.observe(now, attempt.id, seen)
+    }
+
+    fn conditions(source: &Source) -> Vec<String> {
+        let line = |c: &Condition| format!("{:?}={} {}: {}", c.kind, c.status, c.reason, c.message);
+        source.conditions(WallTime::default()).iter().map(line).collect()
+    }
+
+    #[test]
+    fn revision_loads_once_and_activates_later() {
+        let mut source = running();
+        let load = look(&mut source, good(2, "two")).unwrap();
+        assert_eq!((load.revision, load.by_hand), (commit(2), false));
+        assert_eq!(source.running(), Some(&commit(1)));
+        assert_eq!(conditions(&source)[1].split(':').next(), Some("Reconciling=True Activating"));
+        let attempt = source.poll(source.next_deadline()).unwrap();
+        assert_eq!(attempt.known, commit(2).commit());
+        assert_eq!(attempt.activated, commit(1).commit());
+        assert_eq!(source.activated(Digest::of(b"two")), Some(commit(2)));
+        assert_eq!(source.activated(Digest::of(b"two")), None, "said once");
+        insta::assert_snapshot!(conditions(&source).join("\n"), @"
+        Ready=True Running: main@sha1:0202020202020202020202020202020202020202 runs
+        Reconciling=False UpToDate: main@sha1:0202020202020202020202020202020202020202 runs
+        Stalled=False NotStalled: nothing is refused
+        ");
+    }
+
+    #[test]
+    fn equal_commit_only_renames_the_running_state() {
+        let mut source = running();
+        assert!(look(&mut source, good(2, "one")).is_some());
+        assert_eq!(source.running(), Some(&commit(2)));
+        assert_eq!(conditions(&source)[1].split(':').next(), Some("Reconciling=False UpToDate"));
+    }
+
+    #[test]
+    fn bad_commit_keeps_running_state() {
+        let mut source = running();
+        let problem = Problem::new(Code::InvalidManifests, "pools/db.yaml:7:15: error[RV0214]: claimed twice");
+        let bad = Seen::Revision { revision: commit(2), lineage: Lineage::NONE, parsed: Err(problem) };
+        assert!(look(&mut source, bad).is_none());
+        assert_eq!((source.running(), source.attempted()), (Some(&commit(1)), Some(&commit(2))));
+        insta::assert_snapshot!(conditions(&source).join("\n"), @"
+        Ready=False InvalidManifests: main@sha1:0101010101010101010101010101010101010101 runs; main@sha1:0202020202020202020202020202020202020202 is refused: RV0410: pools/db.yaml:7:15: error[RV0214]: claimed twice
+        Reconciling=False UpToDate: main@sha1:0101010101010101010101010101010101010101 runs
+        Stalled=True InvalidManifests: main@sha1:0202020202020202020202020202020202020202 is refused: RV0410: pools/db.yaml:7:15: error[RV0214]: claimed twice
+        ");
+        assert!(look(&mut source, Seen::Unchanged).is_none());
+        assert!(conditions(&source)[2].starts_with("Stalled=True"), "an unchanged branch does not make it good");
+        assert!(look(&mut source, good(3, "three")).is_some());
+        assert!(conditions(&source)[2].starts_with("Stalled=False"));
+    }
+
+    /// The files that say who may sign belong to the node and may change while the branch stands still.
+    #[test]
+    fn unsigned_commit_is_checked_again() {
+        let mut source = running();
+        let unsigned = || {
+            let problem = Problem::new(Code::NotVerified, "commit 020202020202 is not trusted: it is not signed");
+            Seen::Revision { revision: commit(2), lineage: Lineage::NONE, parsed: Err(problem) }
+        };
+        assert!(look(&mut source, unsigned()).is_none());
+        let now = source.next_deadline();
+        let attempt = source.poll(now).unwrap();
+        assert_eq!(attempt.known, None, "what is known is not read again");
+        assert!(source.observe(now, attempt.id, unsigned()).is_none());
+        assert!(look(&mut source, good(2, "two")).is_some(), "the signer was added to the file");
+        let now = source.next_deadline();
+        assert_eq!(source.poll(now).unwrap().known, Some(CommitHash([2; 20])));
+    }
+
+    /// The newest commit passes while an attempt reads the earlier one of a peer.
+    #[test]
+    fn late_revision_of_a_peer_is_dropped() {
+        let mut source = running();
+        let mut held = Desired::clone(&desired("three"));
+        held.cluster.rollout.hold = true;
+        let seen = Seen::Revision { revision: commit(3), lineage: Lineage::NONE, parsed: Ok(Arc::new(held)) };
+        assert!(look(&mut source, seen).is_none());
+        source.peers_name(at(20), [(&commit(2), Digest::of(b"two"))].into_iter());
+        let attempt = source.poll(at(20)).unwrap();
+        assert_eq!(attempt.at, commit(2).commit());
+        assert!(source.order(Some(Order::Pass(commit(3)))).is_some());
+        assert!(source.observe(at(20), attempt.id, good(2, "two")).is_none());
+        assert_eq!(source.loaded().map(|(revision, _)| revision), Some(&commit(3)));
+    }
+
+    /// The attempt after the acceptance reads the revision of a peer, which belongs to the new history too.
+    #[test]
+    fn accepted_history_is_read_at_once() {
+        let mut source = running();
+        assert!(look(&mut source, rewritten(9, false)).is_none());
+        source.peers_name(at(20), [(&commit(8), Digest::of(b"eight"))].into_iter());
+        source.accept_history(at(20), "0909090909").unwrap();
+        let attempt = source.poll(at(20)).unwrap();
+        assert_eq!(attempt.at, commit(8).commit());
+        assert!(source.observe(at(20), attempt.id, rewritten(8, false)).is_none());
+        assert_eq!(source.poll(at(20)).map(|attempt| attempt.at), Some(None));
+    }
+
+    #[test]
+    fn rewritten_history_needs_manual_acceptance() {
+        let mut source = running();
+        assert!(look(&mut source, rewritten(9, false)).is_none());
+        assert!(conditions(&source)[2].contains("RV0402"), "{:?}", conditions(&source));
+        assert!(conditions(&source)[2].contains("reconcile --accept-history 090909090909"));
+        assert!(source.accept_history(at(20), "0909").is_err(), "too short to be sure");
+        source.accept_history(at(20), "main@sha1:0909090909").unwrap();
+        let attempt = source.poll(at(20)).expect("at once");
+        assert_eq!((attempt.known, attempt.accepted), (None, vec!["0909090909".to_owned()]));
+        let load = source.observe(at(20), attempt.id, rewritten(9, true)).unwrap();
+        assert!(load.by_hand);
+        assert_eq!(source.accepted().as_deref(), Some("0909090909"), "peers need it until it runs");
+        source.activated(Digest::of(b"rewritten"));
+        let settled = format!("~{}", "09".repeat(20));
+        assert_eq!(source.accepted(), Some(settled.clone()), "a peer may have been off meanwhile");
+        assert_eq!(source.poll(source.next_deadline()).unwrap().accepted, [""; 0], "it binds nobody here");
+        let mut peer = running();
+        assert!(look(&mut peer, rewritten(9, false)).is_none());
+        peer.accept_history(at(20), &settled).unwrap();
+        assert!(peer.accepts(&settled));
+        assert_eq!(peer.poll(at(20)).unwrap().accepted, [settled]);
+        assert!(conditions(&source)[0].contains("accepted by hand"), "{:?}", conditions(&source));
+    }
+
+    /// A forge keeps several copies of a repository. Who accepted the older commit as a rewritten history lost the newest VIP.
+    #[test]
+    fn late_replica_is_no_rewrite() {
+        let older = || Seen::Older(commit(1));
+        let mut source = running();
+        assert!(look(&mut source, good(2, "two")).is_some());
+        source.activated(Digest::of(b"two"));
+        let since = source.next_deadline();
+        assert!(look(&mut source, older()).is_none());
+        insta::assert_snapshot!(conditions(&source).join("\n"), @"
+        Ready=True Running: main@sha1:0202020202020202020202020202020202020202 runs
+        Reconciling=True OlderCommit: RV0415: the server shows main@sha1:010101010101, which is older than main@sha1:020202020202, which runs; it is tried again
+        Stalled=False NotStalled: nothing is refused
+        ");
+        assert!(source.next_deadline() <= since + Duration::from_secs(1), "it is asked again soon");
+        look(&mut source, Seen::Unchanged);
+        assert!(conditions(&source)[1].starts_with("Reconciling=False"), "{:?}", conditions(&source));
+
+        // Somebody reset the branch: no copy catches up.
+        let since = source.next_deadline();
+        while source.next_deadline() < since + REPLICA_LAG {
+            look(&mut source, older());
+            assert!(conditions(&source)[2].starts_with("Stalled=False"), "{:?}", conditions(&source));
+        }
+        look(&mut source, older());
+        insta::assert_snapshot!(conditions(&source)[2], @"Stalled=True OlderCommit: main@sha1:0101010101010101010101010101010101010101 is refused: RV0415: the server shows main@sha1:010101010101, which is older than main@sha1:020202020202, which runs: push the newer commits again, or run `rendezvip reconcile --accept-history 010101010101` on a node to undo them");
+        source.accept_history(source.next_deadline(), "0101010").unwrap();
+        assert_eq!(source.poll(source.next_deadline()).unwrap().known, None, "a person may still want it");
+    }
+
+    /// The first acceptance may be a typo. Peers that heard of the second must not stay with the first.
+    #[test]
+    fn later_acceptance_does_not_replace_earlier() {
+        let mut source = running();
+        assert!(look(&mut source, rewritten(9, false)).is_none());
+        source.accept_history(at(20), "deadbeef").unwrap();
+        source.accept_history(at(20), "0909090").unwrap();
+        assert_eq!(source.accepted().as_deref(), Some("0909090"), "the last one is reported");
+        assert!(source.accepts("deadbeef") && source.accepts("0909090") && !source.accepts("0808080"));
+        assert_eq!(source.poll(at(20)).unwrap().accepted, ["deadbeef", "0909090"]);
+        for n in 0..100 {
+            source.accept_history(at(20), &format!("{n:07}")).unwrap();
+        }
+        assert!(source.accepts("0000099") && !source.accepts("0909090"), "as many as are kept");
+    }
+
+    /// An acceptance that arrives during a fetch counts for the next one. One that was not needed must not allow a later rewrite.
+    #[test]
+    fn acceptance_lasts_until_next_activation() {
+        let mut source = running();
+        assert!(look(&mut source, rewritten(9, false)).is_none());
+        source.reconcile(at(20));
+        let attempt = source.poll(at(20)).unwrap();
+        source.accept_history(at(20), "0909090").unwrap();
+        assert!(source.observe(at(21), attempt.id, rewritten(9, false)).is_none());
+        let attempt = source.poll(at(21)).expect("at once");
+        assert_eq!((attempt.known, attempt.accepted.len()), (None, 1));
+        assert!(source.observe(at(22), attempt.id, rewritten(9, true)).is_some());
+
+        let mut source = running();
+        source.accept_history(at(20), "0101010").unwrap();
+        assert!(look(&mut source, good(2, "two")).is_some());
+        source.activated(Digest::of(b"two"));
+        assert_eq!(source.accepted(), None);
+    }
+
+    #[test]
+    fn fetched_but_inactive_revision_binds_nobody() {
+        let mut source = running();
+        assert!(look(&mut source, good(2, "two")).is_some());
+        let attempt = source.poll(source.next_deadline()).unwrap();
+        assert_eq!(attempt.activated, commit(1).commit());
+        assert!(source.observe(at(40), attempt.id, good(3, "other")).is_some());
+    }
+
+    #[test]
+    fn revision_with_two_digests_is_refused() {
+        let mut source = running();
+        assert!(look(&mut source, good(1, "not the same")).is_none());
+        assert!(conditions(&source)[2].starts_with("Stalled=True DigestMismatch"), "{:?}", conditions(&source));
+        let mut source = running();
+        peer_names(&mut source, at(1), 1, "not the same");
+        assert!(
+            conditions(&source)[2].starts_with("Stalled=False"),
+            "its record may be half new: {:?}",
+            conditions(&source)
+        );
+        peer_names(&mut source, at(2), 1, "not the same");
+        assert!(conditions(&source)[2].starts_with("Stalled=True DigestMismatch"), "{:?}", conditions(&source));
+        peer_names(&mut source, at(3), 1, "one");
+        assert!(
+            conditions(&source)[2].starts_with("Stalled=False"),
+            "the peer was set right: {:?}",
+            conditions(&source)
+        );
+    }
+
+    fn peer_names(source: &mut Source, now: Instant, number: u8, digest: &str) {
+        source.peers_name(now, [(&commit(number), Digest::of(digest.as_bytes()))].into_iter());
+    }
+
+    #[test]
+    fn unknown_peer_revision_triggers_one_fetch() {
+        let mut source = running();
+        let hint = |source: &mut Source, now| peer_names(source, now, 2, "two");
+        hint(&mut source, at(1));
+        assert_eq!(source.next_deadline(), at(1));
+        let attempt = source.poll(at(1)).unwrap();
+        source.observe(at(1), attempt.id, Seen::Unchanged);
+        hint(&mut source, at(2));
+        assert!(source.next_deadline() > at(10), "one each");
+        peer_names(&mut source, at(3), 1, "one");
+        assert!(source.next_deadline() > at(10), "a known one makes none");
+    }
+
+    #[test]
+    fn hint_during_fetch_triggers_another() {
+        let mut source = running();
+        let now = source.next_deadline();
+        let attempt = source.poll(now).unwrap();
+        peer_names(&mut source, now, 2, "two");
+        source.observe(now, attempt.id, Seen::Unchanged);
+        assert_eq!(source.next_deadline(), now);
+    }
+
+    #[test]
+    fn unanswered_attempt_is_dropped_in_the_end() {
+        let mut source = running();
+        let start = source.next_deadline();
+        let attempt = source.poll(start).unwrap();
+        let end = start + Duration::from_secs(3660);
+        assert_eq!(source.next_deadline(), end);
+        assert!(source.poll(end).is_none());
+        assert_eq!(
+            conditions(&source)[1],
+            "Reconciling=True TimedOut: RV0404: the source did not answer within 3660 s; it is tried again"
+        );
+        assert!(source.observe(end, attempt.id, good(2, "two")).is_none());
+        assert_eq!(source.attempted(), Some(&commit(1)));
+    }
+
+    #[test]
+    fn failures_back_off_up_to_15_s() {
+        let waits = |seed| {
+            let mut source = Source::new(Config::git(POLL), seed, None, at(0));
+            (0..8)
+                .map(|_| {
+                    let now = source.next_deadline();
+                    let attempt = source.poll(now).unwrap();
+                    source.observe(now, attempt.id, failed());
+                    source.next_deadline() - now
+                })
+                .collect::<Vec<_>>()
+        };
+        let some = waits(1);
+        for (n, wait) in some.iter().enumerate() {
+            let most = Duration::from_secs((1 << n).min(15));
+            assert!(*wait <= most && *wait >= most / 2, "{n}: {wait:?}");
+        }
+        assert_ne!(some, waits(2), "two nodes do not come back together");
+    }
+
+    #[test]
+    fn recovered_server_clears_the_problem() {
+        let mut source = running();
+        look(&mut source, failed());
+        assert!(conditions(&source)[1].starts_with("Reconciling=True FetchFailed: RV0401: connection refused"));
+        assert!(conditions(&source)[0].starts_with("Ready=True"), "what runs goes on");
+        look(&mut source, Seen::Unchanged);
+        assert!(conditions(&source)[1].starts_with("Reconciling=False"));
+    }
+
+    #[test]
+    fn directory_is_never_polled() {
+        let mut source = Source::new(Config::directory(), 1, None, at(0));
+        assert_eq!((source.next_deadline(), source.poll(at(100)).is_none()), (Instant::NEVER, true));
+        let revision = Revision::Directory(Digest::of(b"one"));
+        let seen = Seen::Revision { revision, lineage: Lineage::NONE, parsed: Ok(desired("one")) };
+        assert!(source.observe(at(1), UNASKED, seen).is_some());
+        assert!(source.observe(at(2), UNASKED, failed()).is_none());
+        assert_eq!(source.next_deadline(), Instant::NEVER);
+        source.reconcile(at(3));
+        assert_eq!(source.next_deadline(), Instant::NEVER);
+    }
+
+    /// A failed export empties the repository, and a pipeline commits it.
+    #[test]
+    fn emptied_repository_keeps_last_good_state() {
+        let state = |vips: u8, allow_empty: bool| {
+            let mut desired = Desired::clone(&desired(&format!("{vips} {allow_empty}")));
+            let vip = |last| Vip::new(std::net::Ipv4Addr::new(10, 0, 0, last).into()).unwrap();
+            let pool = Pool { addresses: (1..=vips).map(vip).collect(), ..Pool::default() };
+            desired.pools.insert("web".parse().unwrap(), pool);
+            desired.cluster.allow_empty = allow_empty;
+            desired
+        };
+        let seen = |n: u8, vips: u8, allow_empty: bool| {
+            let parsed = Ok(Arc::new(state(vips, allow_empty)));
+            Seen::Revision { revision: commit(n), lineage: Lineage::NONE, parsed }
+        };
+        let mut source = Source::new(Config::git(POLL), 7, None, at(0));
+        assert!(look(&mut source, seen(1, 0, false)).is_some(), "a cluster may begin without a VIP");
+        assert!(look(&mut source, seen(2, 6, false)).is_some());
+        assert!(look(&mut source, seen(3, 0, false)).is_none());
+        assert_eq!(source.loaded().map(|(revision, _)| revision), Some(&commit(2)));
+        let problem = source.problem().unwrap().to_string();
+        insta::assert_snapshot!(problem, @"RV0410: error[RV0218]: no VIP is declared, and 6 VIPs would be taken away; bring the pools back; if the cluster is to have no VIP, set `spec.allowEmpty: true` in the Cluster");
+
+        // The same after a restart, when all that is known comes from the disk.
+        let six = state(6, false);
+        let mut restarted = Source::new(Config::git(POLL), 7, Some((commit(2), &six)), at(0));
+        assert!(look(&mut restarted, seen(3, 0, false)).is_none());
+
+        assert!(look(&mut source, seen(4, 0, true)).is_some(), "it is meant");
+        assert_eq!(source.problem(), None);
+        assert!(look(&mut source, seen(5, 0, false)).is_some(), "nothing is lost any more");
+    }
+
+    /// GitLab refuses more than 600 fetches a minute over ssh.
+    #[test]
+    fn large_cluster_fetches_less_often() {
+        let per_minute = |nodes: usize| {
+            let address = "10.99.0.10:7847".parse().unwrap();
+            let node = Node::at(address);
+            let node = |number| (NodeName::new(&format!("edge-{number}")).unwrap(), node.clone());
+            let mut large = Desired::clone(&desired("one"));
+            large.nodes = (0..nodes).map(node).collect();
+            let mut source = Source::new(Config::git(POLL), 7, Some((commit(1), &large)), at(0));
+            for _ in 0..100 {
+                look(&mut source, Seen::Unchanged);
+            }
+            let interval = source.next_deadline().since(at(0)).as_secs_f64() / 100.0;
+            (nodes as f64 * 60.0 / interval) as u64
+        };
+        assert!((10..15).contains(&per_minute(3)), "{}", per_minute(3));
+        for nodes in [41, 140, 450] {
+            assert!((140..170).contains(&per_minute(nodes)), "{nodes} nodes: {}", per_minute(nodes));
+        }
+    }
+
+    /// A valid commit that follows `staging`.
+    fn careful(n: u8, content: &str) -> Seen {
+        let mut desired = Desired::clone(&desired(content));
+        desired.cluster.rollout.after = vec![ClusterName::new("staging").unwrap()];
+        Seen::Revision { revision: commit(n), lineage: Lineage::NONE, parsed: Ok(Arc::new(desired)) }
+    }
+
+    /// Staging's report about the content that it runs.
+    fn proof(calm_seconds: u64) -> Seen {
+        let soak = status::rollout::Soak { since: WallTime::default(), ready_since: None, calm_seconds, problem: None };
+        let proof = Proof::Runs(status::rollout::Proven { revision: commit(2), soak });
+        Seen::Proofs([(ClusterName::new("staging").unwrap(), proof)].into())
+    }
+
+    fn waits(source: &Source) -> Option<String> {
+        source.rollout()?.sentence(None)
+    }
+
+    #[test]
+    fn commit_waits_for_another_cluster() {
+        let mut source = running();
+        assert!(look(&mut source, careful(2, "two")).is_none());
+        let now = source.next_deadline();
+        let attempt = source.poll(now).unwrap();
+        assert_eq!((attempt.known, !attempt.after.is_empty()), (commit(2).commit(), true), "it asks at once");
+        assert!(source.observe(now, attempt.id, proof(600)).is_none());
+        assert!(source.next_deadline() > now, "and then with patience");
+        assert_eq!((source.loaded().unwrap().0.clone(), source.problem()), (commit(1), None));
+        insta::assert_snapshot!(conditions(&source).join("\n"), @"
+        Ready=True Running: main@sha1:0101010101010101010101010101010101010101 runs
+        Reconciling=False RolloutWaits: main@sha1:0101010101010101010101010101010101010101 runs; main@sha1:0202020202020202020202020202020202020202 waits for staging: 30 min without an incident from 1970-01-01T00:00:00Z on
+        Stalled=False NotStalled: nothing is refused
+        ");
+        assert_eq!(look(&mut source, proof(1_800)).unwrap().revision, commit(2));
+        assert_eq!((waits(&source), source.loaded().unwrap().0.clone()), (None, commit(2)));
+    }
+
+    /// Two commits in a row are one request, and an urgent one does not wait.
+    #[test]
+    fn latest_commit_decides_about_the_wait() {
+        let mut source = running();
+        look(&mut source, careful(2, "two"));
+        assert!(look(&mut source, careful(3, "three")).is_none());
+        assert_eq!(source.rollout().unwrap().waiting.unwrap().revision, commit(3));
+        assert_eq!(look(&mut source, good(4, "four")).unwrap().revision, commit(4));
+        assert_eq!(waits(&source), None);
+    }
+
+    /// The nodes of a cluster go on together, although one of them asked first.
+    #[test]
+    fn node_follows_what_a_peer_loaded() {
+        let name = |source: &mut Source, n: u8, content: &[u8]| {
+            source.peers_name(at(30), [(&commit(n), Digest::of(content))].into_iter())
+        };
+        let mut source = running();
+        look(&mut source, careful(2, "two"));
+        assert!(name(&mut source, 1, b"one").is_none());
+        assert_eq!(name(&mut source, 2, b"two").unwrap().revision, commit(2));
+        // The next commit arrived before this node heard that the peers passed the last one.
+        let mut late = running();
+        look(&mut late, careful(3, "three"));
+        assert!(name(&mut late, 2, b"two").is_none());
+        let now = late.next_deadline();
+        let attempt = late.poll(now).unwrap();
+        assert_eq!((attempt.at, attempt.known), (commit(2).commit(), None));
+        assert_eq!(late.observe(now, attempt.id, careful(2, "two")).unwrap().revision, commit(2));
+        assert_eq!(late.rollout().unwrap().waiting.unwrap().revision, commit(3));
+        // A peer that comes back with an older one takes nobody back.
+        assert!(name(&mut late, 9, b"nine").is_none());
+        let now = late.next_deadline();
+        let attempt = late.poll(now).unwrap();
+        assert_eq!(attempt.at, commit(9).commit());
+        assert!(late.observe(now, attempt.id, rewritten(9, false)).is_none());
+        assert_eq!((late.problem(), late.loaded().unwrap().0.clone()), (None, commit(2)));
+    }
+
+    /// All nodes of a site restart while a commit waits: each has the last one on its disk.
+    #[test]
+    fn restarted_node_keeps_the_last_commit() {
+        let last = desired("one");
+        let mut source = Source::new(Config::git(POLL), 7, Some((commit(1), &*last)), at(0));
+        assert!(look(&mut source, careful(2, "two")).is_none());
+        assert_eq!((source.reported(), waits(&source).is_some()), (Some(&commit(1)), true));
+    }
+
+    /// It joins while a commit waits. It needs some desired state to know its peers, and then takes theirs.
+    #[test]
+    fn new_node_takes_the_commit_of_its_peers() {
+        let fresh = || {
+            let mut source = Source::new(Config::git(POLL), 7, None, at(0));
+            assert_eq!(look(&mut source, careful(2, "two")).unwrap().revision, commit(2));
+            assert_eq!(source.reported(), None, "the peers must not follow it");
+            source
+        };
+        let mut joins = fresh();
+        assert!(joins.peers_name(at(1), [(&commit(1), Digest::of(b"one"))].into_iter()).is_none());
+        let attempt = joins.poll(at(1)).unwrap();
+        assert_eq!(attempt.at, commit(1).commit());
+        assert_eq!(joins.observe(at(1), attempt.id, good(1, "one")).unwrap().revision, commit(1));
+        assert_eq!((joins.reported(), waits(&joins).is_some()), (Some(&commit(1)), true));
+        // A new cluster has nobody to ask, and serves its VIPs.
+        let mut founds = fresh();
+        assert!(look(&mut founds, careful(3, "three")).is_some(), "all of them take the newest one");
+        assert_eq!(founds.activated(Digest::of(b"three")), Some(commit(3)));
+        assert_eq!((founds.reported(), waits(&founds)), (Some(&commit(3)), None));
+    }
+
+    #[test]
+    fn operator_holds_and_passes() {
+        let mut source = running();
+        assert!(source.order(Some(Order::Hold(String::new()))).is_none());
+        assert!(look(&mut source, good(2, "two")).is_none());
+        assert!(waits(&source).unwrap().starts_with("is held until"));
+        let late = [(&commit(2), Digest::of(b"two"))];
+        assert!(
+            source.peers_name(at(9), late.into_iter()).is_none(),
+            "the peer was off, and does not know of the order"
+        );
+        assert_eq!(source.order(Some(Order::Pass(commit(2)))).unwrap().revision, commit(2));
+        assert!(look(&mut source, careful(3, "three")).is_none(), "the order was about the other one");
+        let mut directory = Source::new(Config::directory(), 7, Some((commit(1), &*desired("one"))), at(0));
+        assert!(directory.observe(at(1), UNASKED, careful(2, "two")).is_none());
+        assert!(waits(&directory).unwrap().ends_with("this node reads a directory"));
+    }
+
+    const CONTENTS: [&str; 4] = ["", "one", "two", "three"];
+
+    fn hold() -> Option<Order> {
+        Some(Order::Hold(String::new()))
+    }
+
+    /// Peers name commit `named` while the branch is at `tip`, for five fetches. Returns the commits that the node loads.
+    fn beside_peers(source: &mut Source, named: u8, tip: u8) -> Vec<Revision> {
+        let mut loads = Vec::new();
+        for _ in 0..5 {
+            let peer = (&commit(named), desired(CONTENTS[usize::from(named)]).digest);
+            loads.extend(source.peers_name(source.next_deadline(), [peer].into_iter()));
+            let now = source.next_deadline();
+            let attempt = source.poll(now).unwrap();
+            let read = attempt.at.map_or(tip, |at| at.0[0]);
+            let seen = match CONTENTS.get(usize::from(read)) {
+                _ if attempt.known == commit(read).commit() => Seen::Unchanged,
+                Some(content) => good(read, content),
+                None => {
+                    let parsed = Err(Problem::new(Code::InvalidManifests, "a typing mistake"));
+                    Seen::Revision { revision: commit(read), lineage: Lineage::NONE, parsed }
+                }
+            };
+            loads.extend(source.observe(now, attempt.id, seen));
+        }
+        loads.into_iter().map(|load| load.revision).collect()
+    }
+
+    fn waiting(source: &Source) -> Option<Revision> {
+        Some(source.rollout()?.waiting?.revision)
+    }
+
+    /// A peer was off when the order came, and loaded commit 2 at its start.
+    #[test]
+    fn hold_outlasts_a_second_commit() {
+        for is_member in [false, true] {
+            let mut source = running();
+            if is_member {
+                source.cluster_runs(Digest::of(b"one"));
+            }
+            source.order(hold());
+            assert_eq!([2, 3].map(|tip| beside_peers(&mut source, 2, tip)), [[], []]);
+            assert_eq!(waiting(&source), Some(commit(3)));
+        }
+    }
+
+    /// This node is that peer.
+    #[test]
+    fn late_order_takes_a_node_back() {
+        let mut source = running();
+        assert!(look(&mut source, good(2, "two")).is_some());
+        assert_eq!(source.order(hold()).unwrap().revision, commit(1));
+        assert_eq!((source.reported(), waiting(&source)), (Some(&commit(1)), Some(commit(2))));
+        assert_eq!(source.order(Some(Order::Pass(commit(2)))).unwrap().revision, commit(2));
+    }
+
+    /// The node went back, but a view had already activated the commit.
+    #[test]
+    fn hold_undoes_no_running_commit() {
+        let mut source = running();
+        look(&mut source, good(2, "two"));
+        source.order(hold());
+        assert_eq!(source.activated(Digest::of(b"two")), Some(commit(2)));
+        source.cluster_runs(Digest::of(b"two"));
+        assert_eq!(beside_peers(&mut source, 1, 2), [commit(2)]);
+        assert_eq!(waiting(&source), None);
+    }
+
+    /// The node fetches before it knows any peer, and hears them before it learns of the order.
+    #[test]
+    fn reinstalled_node_takes_the_held_commit() {
+        for tip in [2, 3] {
+            let mut source = Source::new(Config::git(POLL), 7, None, at(0));
+            assert!(look(&mut source, good(2, "two")).is_some());
+            beside_peers(&mut source, 1, tip);
+            assert!(source.order(hold()).is_none());
+            assert_eq!(source.reported(), None, "the peers must not follow it");
+            assert_eq!(beside_peers(&mut source, 1, tip), [commit(1)]);
+            assert_eq!((source.reported(), waiting(&source)), (Some(&commit(1)), Some(commit(tip))));
+        }
+    }
+
+    /// While the node was off, the cluster went on to commit 2 and was held there.
+    #[test]
+    fn returning_node_takes_the_held_commit() {
+        for tip in [2, 3] {
+            let mut source = running();
+            source.order(hold());
+            assert_eq!(beside_peers(&mut source, 2, tip), []);
+            source.cluster_runs(Digest::of(b"two"));
+            assert_eq!(beside_peers(&mut source, 2, tip), [commit(2)]);
+        }
+    }
+
+    /// While the node was off, the cluster went on to commit 2, and somebody pushed an invalid one.
+    #[test]
+    fn invalid_commit_keeps_no_node_out() {
+        let mut source = running();
+        assert_eq!(beside_peers(&mut source, 2, 9), [commit(2)]);
+        assert_eq!(source.problem().map(|problem| problem.code), Some(Code::InvalidManifests));
+    }
+
+    /// A reinstalled peer has no VIP to lose, so it loads a commit that removes all of them.
+    #[test]
+    fn peer_passes_no_empty_commit() {
+        let mut served = Desired::clone(&desired("one"));
+        let pool = Pool { addresses: ["10.0.0.1".parse::<Vip>().unwrap()].into(), ..Pool::default() };
+        served.pools.insert("web".parse().unwrap(), pool);
+        let mut source = Source::new(Config::git(POLL), 7, Some((commit(1), &served)), at(0));
+        assert_eq!(beside_peers(&mut source, 2, 2), []);
+        assert!(source.problem().is_some_and(|problem| problem.to_string().contains("RV0218")));
+    }
+}

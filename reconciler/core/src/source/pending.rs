@@ -1,7 +1,5 @@
-//! Commits that are not loaded yet: the newest one while it waits, and those that the peers have loaded before it.
-//!
-//! In: valid revisions, the settings in them, orders of people, what peers have loaded. Out: what the node asks the source next. Not here:
-//! whether a commit has to wait (`rollout`), when to fetch (`source`).
+//! Tracks commits that are not loaded yet: the newest one while it waits for a rollout, and earlier ones that peers have loaded. They
+//! determine what the node reads from the source next.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,11 +11,11 @@ use crate::name::ClusterName;
 use crate::revision::{CommitHash, Revision};
 use crate::status;
 
-/// A valid revision that waits for other clusters or for a person.
+/// A valid revision that waits for other clusters or for an operator.
 #[derive(Debug, Clone)]
 pub struct Candidate {
     pub load: Load,
-    /// The answers of the clusters that it waits for.
+    /// The reports of the clusters that the revision waits for.
     pub proofs: BTreeMap<ClusterName, Proof>,
     pub waiting: status::rollout::Waiting,
 }
@@ -27,27 +25,27 @@ pub struct Candidate {
 pub struct Pending {
     /// The newest valid revision, while it waits.
     pub candidate: Option<Candidate>,
-    /// Whether the clusters were asked that it waits for.
+    /// Whether this node has requested the reports of the clusters that `candidate` waits for.
     pub is_asked: bool,
     /// The settings in the newest valid revision.
     pub rollout: Rollout,
     pub order: Option<Order>,
-    /// The loaded revision is one that has to wait. Without it the node had none, and could not reach its peers.
+    /// The loaded revision should still wait. The node loaded it only because it had none, and could not reach its peers without one.
     pub is_provisional: bool,
     /// The generation that the cluster runs, by the latest evidence.
     pub in_force: Option<Digest>,
-    /// Revisions of that generation that were requested during a hold, since the last load. Each is read once.
+    /// Revisions of the generation `in_force` that were requested during a hold, since the last load. Each is read once.
     pub wanted: Vec<Revision>,
     /// Revisions that peers have loaded, and this node has not.
     ahead: VecDeque<Revision>,
-    /// The attempt that reads one of them.
+    /// The number of the attempt that is reading a peer's revision, and that revision.
     following: Option<(u64, Revision)>,
 }
 
 impl Pending {
     /// Chooses what the attempt `id` reads: a revision of a peer if the newest one waits or is refused, or else the newest one.
     pub fn begin(&mut self, id: u64, lacks_newest: bool) -> Option<CommitHash> {
-        let ahead = lacks_newest.then(|| self.ahead.pop_front()).flatten();
+        let ahead = if lacks_newest { self.ahead.pop_front() } else { None };
         self.is_asked |= ahead.is_none() && self.candidate.is_some();
         self.following = ahead.map(|revision| (id, revision));
         self.following.as_ref().and_then(|(_, revision)| revision.commit())
@@ -58,7 +56,7 @@ impl Pending {
         self.following.take_if(|(following, _)| *following == id).map(|(_, revision)| revision)
     }
 
-    /// Takes a revision that a peer has loaded.
+    /// Queues a revision that a peer has loaded.
     pub fn peer_has(&mut self, revision: Revision) {
         self.ahead.push_back(revision);
         self.ahead.truncate(HINTS);
@@ -80,7 +78,7 @@ impl Pending {
         self.wanted.clear();
     }
 
-    /// The newest revision is loaded, so nothing lies before it.
+    /// Forgets the peers' revisions and the provisional state, because the newest revision is loaded.
     pub fn clear(&mut self) {
         self.forget_peers();
         self.is_provisional = false;
@@ -92,7 +90,7 @@ impl Pending {
     }
 
     /// Whether to ask the source again at once.
-    pub fn has_question(&self, lacks_newest: bool) -> bool {
+    pub fn needs_fetch(&self, lacks_newest: bool) -> bool {
         let is_open = |candidate: &Candidate| !self.is_asked && !candidate.waiting.clusters.is_empty();
         self.candidate.as_ref().is_some_and(is_open) || (lacks_newest && !self.ahead.is_empty())
     }
@@ -108,7 +106,9 @@ impl Pending {
         let waiting = self.candidate.as_ref().map(|candidate| candidate.waiting.clone());
         let Rollout { after, soak, .. } = &self.rollout;
         let soak_seconds = u64::try_from(soak.as_millis().div_ceil(1_000)).unwrap_or(u64::MAX);
-        let has_content = waiting.is_some() || !after.is_empty();
-        has_content.then(|| status::rollout::Rollout { after: after.clone(), soak_seconds, waiting })
+        if waiting.is_none() && after.is_empty() {
+            return None;
+        }
+        Some(status::rollout::Rollout { after: after.clone(), soak_seconds, waiting })
     }
 }

@@ -1,7 +1,5 @@
-//! Problems with the source of the desired state, or with reporting to it, each with its code.
-//!
-//! In: the findings of the agent. Out: [`Problem`], for logs, conditions and `docs/errors.md`.
-//! Not here: problems in the files of the repository (`manifest`).
+//! Defines the errors of fetching the desired state and of pushing the status. `docs/errors.md` explains each code. Errors inside the
+//! repository's files belong to `manifest`.
 
 use std::fmt;
 

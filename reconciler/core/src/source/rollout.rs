@@ -1,10 +1,6 @@
-//! Whether a valid commit may be loaded: other clusters may have to run it first, and people may hold it or let it pass.
+//! Decides whether a valid commit may be loaded. Other clusters may have to run it first, and an operator may hold it or let it pass.
 //!
-//! In: the settings of the commit itself, what the other clusters report, the latest order of an operator. Out: what the commit waits
-//! for, if it does. Not here: reading the reports (`agent`), when they are read again (`source`), what counts as an incident
-//! (`history::soak`).
-//!
-//! Only a new commit waits. Whatever runs goes on, and a node without any desired state takes the newest one.
+//! Only a new commit waits. Whatever runs continues, and a node without any desired state takes the newest one.
 
 use std::collections::BTreeMap;
 
@@ -18,13 +14,13 @@ use crate::status::rollout::{Awaited, Proven, Waiting};
 /// The evidence of another cluster about a commit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Proof {
-    /// The commit gives it the same content as the commit that runs here, so there is nothing to prove.
+    /// The commit changes nothing for the other cluster, compared with the commit that runs here. So there is nothing to prove.
     Unchanged,
-    /// It runs the content of the commit.
+    /// The other cluster runs the content of the commit.
     Runs(Proven),
-    /// It runs this revision, with another content.
+    /// The other cluster runs this revision, whose content differs.
     Differs(Revision),
-    /// It reports on the status branch, but does not say yet how its content fares.
+    /// The other cluster reports on the status branch, but has no soak result yet.
     Silent,
     /// No cluster of this name reports on the status branch.
     Unknown,
@@ -59,10 +55,14 @@ pub fn waiting(
     };
     let soak = rollout.soak.as_millis().div_ceil(1_000);
     let soak = u64::try_from(soak).unwrap_or(u64::MAX);
-    let open = |cluster: &ClusterName| awaited(cluster, soak, proofs.get(cluster));
-    let clusters: Vec<Awaited> = rollout.after.iter().filter(|_| soak > 0 && held.is_none()).filter_map(open).collect();
-    let waits = held.is_some() || !clusters.is_empty();
-    waits.then(|| Waiting { revision: revision.clone(), held, clusters })
+    let mut clusters = Vec::new();
+    if held.is_none() && soak > 0 {
+        clusters.extend(rollout.after.iter().filter_map(|cluster| awaited(cluster, soak, proofs.get(cluster))));
+    }
+    if held.is_none() && clusters.is_empty() {
+        return None;
+    }
+    Some(Waiting { revision: revision.clone(), held, clusters })
 }
 
 /// The evidence that is still missing from a cluster.

@@ -1,6 +1,4 @@
-//! Whom an address belongs to: the names of VIPs and the texts about their pools, for every output that names a VIP.
-//!
-//! In: a [`Snapshot`]. Out: an [`AddressBook`]. Not here: what people may write (`manifest::about`).
+//! Looks up the DNS names of VIPs and the descriptions of pools, for every output that mentions a VIP.
 
 use std::collections::BTreeMap;
 
@@ -31,12 +29,14 @@ impl AddressBook {
 
     /// The entries for these VIPs and pools.
     pub fn about<'a>(&self, vips: impl Iterator<Item = &'a Vip>, pools: impl Iterator<Item = &'a PoolName>) -> Self {
-        let name = |vip: &Vip| Some((*vip, self.names.get(vip)?.clone()));
-        let about = |pool: &PoolName| Some((pool.clone(), self.pools.get(pool)?.clone()));
-        Self {
-            names: vips.filter(|_| !self.names.is_empty()).filter_map(name).collect(),
-            pools: pools.filter(|_| !self.pools.is_empty()).filter_map(about).collect(),
+        let mut book = Self::default();
+        if !self.names.is_empty() {
+            book.names = vips.filter_map(|vip| Some((*vip, self.names.get(vip)?.clone()))).collect();
         }
+        if !self.pools.is_empty() {
+            book.pools = pools.filter_map(|pool| Some((pool.clone(), self.pools.get(pool)?.clone()))).collect();
+        }
+        book
     }
 
     /// The name that stands for a VIP in a sentence.

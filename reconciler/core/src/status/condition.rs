@@ -1,7 +1,4 @@
-//! Conditions in the style of Kubernetes' kstatus: Ready, Reconciling, Stalled.
-//!
-//! In: a status, a reason, a message. Out: [`Condition`]s in a fixed order, with the time at which their status changed.
-//! Not here: the reasons (`source`, `engine`, [`super::files`]).
+//! Defines the conditions Ready, Reconciling and Stalled, in the style of Kubernetes' kstatus.
 
 use std::fmt;
 
@@ -19,7 +16,7 @@ pub enum ConditionType {
     Ready,
     /// The cluster is changing towards the declared state, without a need to act.
     Reconciling,
-    /// The cluster cannot reach the declared state until a person acts.
+    /// The cluster cannot reach the declared state until an operator acts.
     Stalled,
 }
 
@@ -49,10 +46,10 @@ impl fmt::Display for Truth {
 /// One condition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// Its type.
+    /// The type of the condition.
     #[serde(rename = "type")]
     pub kind: ConditionType,
-    /// Its status.
+    /// Whether the condition holds.
     pub status: Truth,
     /// The reason for programs: one CamelCase word.
     pub reason: String,
@@ -71,15 +68,21 @@ impl Condition {
 
     /// Whether the condition reports a problem or a change: not ready, reconciling or stalled.
     pub fn is_bad(&self) -> bool {
-        self.status == if self.kind == ConditionType::Ready { Truth::False } else { Truth::True }
+        match self.kind {
+            ConditionType::Ready => self.status == Truth::False,
+            ConditionType::Reconciling | ConditionType::Stalled => self.status == Truth::True,
+        }
     }
 }
 
 /// Sets `Ready` to false with this reason, unless it already has a more serious one.
 pub fn say_not_ready(conditions: &mut [Condition], reason: &str, message: &str) {
-    let fine = |it: &&mut Condition| it.status == Truth::True || it.reason == NOTHING_ACTIVATED;
-    for ready in conditions.iter_mut().filter(|it| it.kind == ConditionType::Ready).filter(fine) {
-        (ready.status, ready.reason, ready.message) = (Truth::False, reason.to_owned(), message.to_owned());
+    for ready in conditions.iter_mut().filter(|condition| condition.kind == ConditionType::Ready) {
+        if ready.status == Truth::True || ready.reason == NOTHING_ACTIVATED {
+            ready.status = Truth::False;
+            ready.reason = reason.to_owned();
+            ready.message = message.to_owned();
+        }
     }
 }
 
@@ -100,7 +103,8 @@ mod tests {
 
     #[test]
     fn transition_time_changes_only_with_the_status() {
-        let (old, new) = (WallTime::from_millis(1000), WallTime::from_millis(2000));
+        let old = WallTime::from_millis(1000);
+        let new = WallTime::from_millis(2000);
         let before = [
             Condition::new(ConditionType::Ready, Truth::True, "Running", "a", old),
             Condition::new(ConditionType::Stalled, Truth::False, "Fine", "", old),

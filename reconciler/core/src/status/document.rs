@@ -1,6 +1,4 @@
-//! The frame that all YAML files of the status branch share.
-//!
-//! In: a kind, a name, a status. Out: the text of a file. Not here: which files there are (`files`, `voters`, `rollout`).
+//! Defines the envelope that all YAML files of the status branch share: `apiVersion`, `kind`, `metadata` and `status`.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,6 @@
-//! The messages of status commits, so that `git log --first-parent` reads as a list of events.
-//!
-//! In: the previous files, the new snapshot, new events of the history and the causes in it. Out: a subject, a list of the moves, trailers.
-//! Not here: the files ([`super::files`]), the commit itself (`agent`).
+//! Writes the messages of status commits, so that `git log --first-parent` reads as a list of events, and parses their trailers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use super::address_book::AddressBook;
@@ -44,9 +41,9 @@ pub type Why<'a> = &'a dyn Fn(&NodeName, Option<&NodeName>, Vip) -> Option<Strin
 /// The message for the commit that replaces the files `previous` with those of `snapshot`. If it only adds to the history,
 /// `news` has the new events. `prefix` is the user's text in front of it.
 pub fn message(prefix: &str, previous: &Files, snapshot: &Snapshot, news: &[String], why: Why<'_>) -> String {
-    let (title, sentences) =
-        if news.is_empty() { ("", sentences(previous, snapshot, why)) } else { ("History: ", news.to_vec()) };
-    // A sentence may quote a person. With a line break it could add a trailer, and `git log` passes escape sequences on.
+    let title = if news.is_empty() { "" } else { "History: " };
+    let sentences = if news.is_empty() { sentences(previous, snapshot, why) } else { news.to_vec() };
+    // A sentence may quote an operator. With a line break it could add a trailer, and `git log` passes escape sequences on.
     let sentences: Vec<String> = sentences.iter().map(|sentence| printable(sentence).into_owned()).collect();
     let first = sentences.first().map_or("Conditions changed", String::as_str);
     let space = if prefix.is_empty() { "" } else { " " };
@@ -79,52 +76,36 @@ pub fn message(prefix: &str, previous: &Files, snapshot: &Snapshot, news: &[Stri
     text
 }
 
-/// The node that wrote the commit with this message; `None` for the commit of a person.
+/// The node that wrote the commit with this message; `None` for the commit of an operator.
 pub fn scribe_of(message: &str) -> Option<NodeName> {
     message.lines().rev().find_map(|line| line.strip_prefix(SCRIBE)?.parse().ok())
 }
 
-/// The cluster that the commit with this message is about; `None` for earlier releases, and for the commit of a person.
+/// The cluster that the commit with this message is about; `None` for earlier releases, and for the commit of an operator.
 pub fn cluster_of(message: &str) -> Option<ClusterName> {
     message.lines().rev().find_map(|line| line.strip_prefix(CLUSTER)?.parse().ok())
 }
 
-/// The running revision in the message of a commit; `None` for the commit of a person.
+/// The running revision in the message of a commit; `None` for the commit of an operator.
 pub fn revision_of(message: &str) -> Option<Revision> {
     message.lines().rev().find_map(|line| line.strip_prefix(REVISION)?.parse().ok())
 }
 
+/// Describes what has changed since the files `previous`, the most important change first.
 fn sentences(previous: &Files, snapshot: &Snapshot, why: Why<'_>) -> Vec<String> {
     if snapshot.is_stopped() {
         return vec!["The cluster is stopped: no VIP is served".to_owned()];
     }
-    let (mut sentences, snapshot) = (Vec::new(), &files::after(previous, snapshot));
+    let mut sentences = Vec::new();
+    let snapshot = &files::after(previous, snapshot);
     let book = AddressBook::of(snapshot);
     let before = files::owners(previous);
-    let observed = files::observed(previous);
     if previous.is_empty() {
         let held = snapshot.vips.iter().filter(|vip| vip.actual.is_some()).count();
         let members = snapshot.members.iter().filter(|m| m.state == MemberState::Alive).count();
         sentences.push(format!("First report: {held} of {} VIPs held by {members} nodes", snapshot.vips.len()));
     }
-    if let (Some(revision), false) = (&snapshot.revision, observed == snapshot.revision) {
-        sentences.push(format!("{} runs", revision.short()));
-    }
-    let was_refused = |refusal| {
-        let before = files::parse(previous, snapshot.node.clone(), snapshot.at);
-        before.is_ok_and(|before| refusal_in(&before) == Some(refusal))
-    };
-    if let Some((attempted, reason)) = refusal_in(snapshot).filter(|refusal| !was_refused(*refusal)) {
-        sentences.push(format!("{} is refused: {reason}", attempted.short()));
-    }
-
-    let waits = |rollout: Option<&rollout::Rollout>| rollout.and_then(|rollout| rollout.sentence(None));
-    let known = previous.get(rollout::FILE).and_then(|text| rollout::parse(text));
-    if let Some(waits) = waits(snapshot.rollout.as_ref()).filter(|now| waits(known.as_ref()).as_ref() != Some(now))
-        && let Some(attempted) = &snapshot.attempted
-    {
-        sentences.push(format!("{} {waits}", attempted.short()));
-    }
+    sentences.extend(revision_sentences(previous, snapshot));
 
     let mut moves = Moves::new();
     let mut removed: Vec<Vip> = Vec::new();
@@ -135,7 +116,7 @@ fn sentences(previous: &Files, snapshot: &Snapshot, why: Why<'_>) -> Vec<String>
                 moves.entry((from, vip.actual.clone())).or_default().push(vip.vip);
             }
         }
-        let present: std::collections::BTreeSet<Vip> = snapshot.vips.iter().map(|vip| vip.vip).collect();
+        let present: BTreeSet<Vip> = snapshot.vips.iter().map(|vip| vip.vip).collect();
         removed.extend(before.keys().filter(|vip| !present.contains(vip)));
     }
     let mut moves: Vec<_> = moves.into_iter().collect();
@@ -165,9 +146,11 @@ fn sentences(previous: &Files, snapshot: &Snapshot, why: Why<'_>) -> Vec<String>
         let change = before.get(member.node.as_str()).and_then(|earlier| change_of(member, earlier));
         sentences.extend(change.map(|change| format!("{} {change}", member.node)));
     }
-    let ready = snapshot.conditions.iter().find(|it| it.kind == ConditionType::Ready && it.is_bad());
-    let was_reported = |reason: &str| previous.get(files::SUMMARY).is_some_and(|page| page.contains(reason));
-    if let Some(ready) = ready.filter(|ready| !was_reported(&ready.reason)) {
+    let ready =
+        snapshot.conditions.iter().find(|condition| condition.kind == ConditionType::Ready && condition.is_bad());
+    if let Some(ready) = ready
+        && previous.get(files::SUMMARY).is_none_or(|page| !page.contains(&ready.reason))
+    {
         sentences.push(format!("Not ready: {}", ready.message.split(';').next().unwrap_or_default()));
     }
     if sentences.is_empty()
@@ -176,10 +159,11 @@ fn sentences(previous: &Files, snapshot: &Snapshot, why: Why<'_>) -> Vec<String>
     {
         sentences.push(format!("{}: {}", book.name(vip.vip), note.message));
     }
-    // Others wait for this, and nothing else has changed.
+    // If nothing else has changed, the commit reports the soak to the clusters that wait for it.
     if sentences.is_empty()
-        && let (Some(soak), Some(revision), true) =
-            (&snapshot.soak, &snapshot.revision, previous.contains_key(rollout::FILE))
+        && previous.contains_key(rollout::FILE)
+        && let Some(soak) = &snapshot.soak
+        && let Some(revision) = &snapshot.revision
     {
         sentences.push(match &soak.problem {
             Some(problem) => format!("Since {} runs: {problem}", revision.short()),
@@ -189,16 +173,50 @@ fn sentences(previous: &Files, snapshot: &Snapshot, why: Why<'_>) -> Vec<String>
     sentences
 }
 
+/// Describes the revisions that have begun to run, to be refused or to wait since the files `previous`.
+fn revision_sentences(previous: &Files, snapshot: &Snapshot) -> Vec<String> {
+    let mut sentences = Vec::new();
+    if let Some(revision) = &snapshot.revision
+        && files::observed(previous) != snapshot.revision
+    {
+        sentences.push(format!("{} runs", revision.short()));
+    }
+    if let Some((attempted, reason)) = refusal_in(snapshot) {
+        let before = files::parse(previous, snapshot.node.clone(), snapshot.at);
+        let was_refused = before.is_ok_and(|before| refusal_in(&before) == refusal_in(snapshot));
+        if !was_refused {
+            sentences.push(format!("{} is refused: {reason}", attempted.short()));
+        }
+    }
+    let waits = snapshot.rollout.as_ref().and_then(|rollout| rollout.sentence(None));
+    let waited = previous.get(rollout::FILE).and_then(|text| rollout::parse(text)?.sentence(None));
+    if waits != waited
+        && let Some(waits) = waits
+        && let Some(attempted) = &snapshot.attempted
+    {
+        sentences.push(format!("{} {waits}", attempted.short()));
+    }
+    sentences
+}
+
 /// The change of a node, as the end of a sentence.
 fn change_of(member: &MemberStatus, earlier: &EarlierNode) -> Option<String> {
-    let version = member.version.as_ref().filter(|now| earlier.version.as_ref().is_some_and(|was| was != *now));
+    let is_alive = member.state == MemberState::Alive;
+    if is_alive
+        && let Some(version) = &member.version
+        && earlier.version.as_ref().is_some_and(|earlier| earlier != version)
+    {
+        return Some(format!("is back with version {version}"));
+    }
+    if earlier.state != member.state {
+        return Some(in_words(member.state).to_owned());
+    }
     let is_drained = member.drained().is_some();
-    Some(match version {
-        Some(version) if member.state == MemberState::Alive => format!("is back with version {version}"),
-        _ if earlier.state != member.state => in_words(member.state).to_owned(),
-        _ if earlier.is_drained == is_drained || member.state != MemberState::Alive => return None,
-        _ => if is_drained { "is drained" } else { "is no longer drained" }.to_owned(),
-    })
+    if !is_alive || earlier.is_drained == is_drained {
+        return None;
+    }
+    let change = if is_drained { "is drained" } else { "is no longer drained" };
+    Some(change.to_owned())
 }
 
 /// The newest revision and the reason, if the cluster is stalled.
@@ -226,9 +244,169 @@ const fn in_words(state: MemberState) -> &'static str {
 /// The state of a node that lost its VIPs, unless it is alive.
 fn end_of(snapshot: &Snapshot, node: &NodeName) -> Option<String> {
     let member = snapshot.members.iter().find(|member| member.node == *node)?;
-    (member.state != MemberState::Alive).then(|| format!("{node} {}", in_words(member.state)))
+    if member.state == MemberState::Alive {
+        return None;
+    }
+    Some(format!("{node} {}", in_words(member.state)))
 }
 
 #[cfg(test)]
-#[path = "message_tests.rs"]
-mod tests;
+mod tests {
+    use std::sync::Arc;
+
+    use super::super::samples::*;
+    use super::*;
+    use crate::note::{Note, Reason};
+
+    fn first() -> Files {
+        files::render(&snapshot(), &Files::new())
+    }
+
+    #[test]
+    fn moves_after_a_death_name_the_cause() {
+        insta::assert_snapshot!(message("", &first(), &after_a_death(), &[], &|_, _, _| None), @"
+        edge-c took 10.99.0.100 and 1 more from edge-a: edge-a is dead [skip ci]
+
+        Rendezvip-Scribe: edge-b
+        Rendezvip-Revision: main@sha1:0101010101010101010101010101010101010101
+        Rendezvip-Cluster: lab
+        ");
+    }
+
+    #[test]
+    fn first_report_counts_vips() {
+        insta::assert_snapshot!(message("", &Files::new(), &snapshot(), &[], &|_, _, _| None).lines().next().unwrap(), @"First report: 4 of 4 VIPs held by 3 nodes; main@sha1:010101010101 runs [skip ci]");
+    }
+
+    #[test]
+    fn several_events_are_listed() {
+        let mut next = after_a_death();
+        next.revision = Some(revision(2));
+        Arc::make_mut(&mut next.vips)[1].actual = None;
+        Arc::make_mut(&mut next.vips)[3].actual = node("edge-b");
+        insta::assert_snapshot!(message("", &first(), &next, &[], &|_, _, _| None), @"
+        main@sha1:020202020202 runs [skip ci]
+
+        - main@sha1:020202020202 runs
+        - edge-c took 10.99.0.100 and 1 more from edge-a: edge-a is dead
+        - edge-b lost 10.99.0.101
+        - edge-b took fd99::1 from edge-c
+
+        Rendezvip-Scribe: edge-b
+        Rendezvip-Revision: main@sha1:0202020202020202020202020202020202020202
+        Rendezvip-Cluster: lab
+        ");
+    }
+
+    #[test]
+    fn every_change_has_a_subject() {
+        let subject = |snapshot: &Snapshot| {
+            message("", &first(), snapshot, &[], &|_, _, _| None).lines().next().unwrap().to_owned()
+        };
+        let mut next = snapshot();
+        Arc::make_mut(&mut next.vips)[0].note = Some(Note::new(Reason::ForeignClaim, "claimed by 02:00:00:00:00:66"));
+        assert_eq!(subject(&next), "10.99.0.100: claimed by 02:00:00:00:00:66 [skip ci]");
+        let mut next = snapshot();
+        Arc::make_mut(&mut next.vips).truncate(3);
+        assert_eq!(subject(&next), "fd99::1 is no longer declared [skip ci]");
+        let mut next = snapshot();
+        next.members[2].state = MemberState::Suspect;
+        assert_eq!(subject(&next), "edge-c is unreachable [skip ci]");
+        let mut next = snapshot();
+        next.members[2].note = Some(Note::new(Reason::Drained, "drained by hand"));
+        assert_eq!(subject(&next), "edge-c is drained [skip ci]");
+        let mut next = snapshot();
+        crate::status::condition::say_not_ready(
+            &mut next.conditions,
+            "UndefinedCheck",
+            "no node defines it; correct it",
+        );
+        assert_eq!(subject(&next), "Not ready: no node defines it [skip ci]");
+        assert_eq!(subject(&snapshot()), "Conditions changed [skip ci]");
+    }
+
+    /// Between its start and its first view, a node is heard and is no member.
+    #[test]
+    fn planned_restart_is_no_death() {
+        let mut previous = first();
+        let mut subject = |state, version: &str| {
+            let mut next = snapshot();
+            next.members[2].state = state;
+            next.members[2].version = Some(version.to_owned());
+            let text = message("", &previous, &next, &[], &|_, _, _| None);
+            previous = files::render(&next, &previous);
+            text.lines().next().unwrap().to_owned()
+        };
+        assert_eq!(subject(MemberState::Left, "0.1.0"), "edge-c left [skip ci]");
+        assert_eq!(subject(MemberState::Dead, "0.1.0"), "Conditions changed [skip ci]");
+        assert_eq!(subject(MemberState::Alive, "0.2.0"), "edge-c is back with version 0.2.0 [skip ci]");
+        assert_eq!(subject(MemberState::Dead, "0.2.0"), "edge-c is dead [skip ci]");
+    }
+
+    /// Events reach the history a moment after the status.
+    #[test]
+    fn later_history_is_named() {
+        let news = ["edge-a died: it sends no heartbeats", "edge-a is a member again, after 12 s"].map(str::to_owned);
+        insta::assert_snapshot!(message("", &first(), &snapshot(), &news, &|_, _, _| None), @"
+        History: edge-a died: it sends no heartbeats [skip ci]
+
+        - edge-a died: it sends no heartbeats
+        - edge-a is a member again, after 12 s
+
+        Rendezvip-Scribe: edge-b
+        Rendezvip-Revision: main@sha1:0101010101010101010101010101010101010101
+        Rendezvip-Cluster: lab
+        ");
+    }
+
+    #[test]
+    fn trailers_are_parsed() {
+        let text = message("", &first(), &after_a_death(), &[], &|_, _, _| None);
+        assert_eq!((scribe_of(&text), revision_of(&text)), (node("edge-b"), Some(revision(1))));
+        assert_eq!((scribe_of("Fix a typo"), revision_of("Rendezvip-Revision: rubbish")), (None, None));
+    }
+
+    /// The former owner has a problem that did not move the VIP.
+    #[test]
+    fn move_has_the_recorded_cause() {
+        let mut next = snapshot();
+        next.members[0].note = Some(Note::new(Reason::HostSetting, "host setting: RV0322"));
+        Arc::make_mut(&mut next.vips)[0].actual = node("edge-b");
+        let subject = |why: Why<'_>| message("", &first(), &next, &[], why).lines().next().unwrap().to_owned();
+        assert_eq!(subject(&|_, _, _| None), "edge-b took 10.99.0.100 from edge-a [skip ci]");
+        let recorded: Why<'_> = &|from, to, vip| Some(format!("{from} {} {vip}", to.unwrap()));
+        assert_eq!(subject(recorded), "edge-b took 10.99.0.100 from edge-a: edge-a edge-b 10.99.0.100 [skip ci]");
+    }
+
+    /// Some forges refuse a commit whose message names no ticket.
+    #[test]
+    fn prefix_comes_first() {
+        let text = message("OPS-17:", &first(), &after_a_death(), &[], &|_, _, _| None);
+        insta::assert_snapshot!(text, @"
+        OPS-17: edge-c took 10.99.0.100 and 1 more from edge-a: edge-a is dead [skip ci]
+
+        - edge-c took 10.99.0.100 and 1 more from edge-a: edge-a is dead
+
+        Rendezvip-Scribe: edge-b
+        Rendezvip-Revision: main@sha1:0101010101010101010101010101010101010101
+        Rendezvip-Cluster: lab
+        ");
+    }
+
+    #[test]
+    fn each_refused_commit_is_named_once() {
+        let refusing = |number: u8| {
+            let mut next = Snapshot { attempted: Some(revision(number)), ..snapshot() };
+            let stalled = next.conditions.iter_mut().find(|it| it.kind == ConditionType::Stalled).unwrap();
+            stalled.status = Truth::True;
+            stalled.reason = "InvalidManifests".to_owned();
+            next
+        };
+        let previous = files::render(&refusing(2), &first());
+        let subjects = [2, 3].map(|number| message("", &previous, &refusing(number), &[], &|_, _, _| None));
+        assert_eq!(
+            subjects.each_ref().map(|message| message.lines().next().unwrap()),
+            ["Conditions changed [skip ci]", "main@sha1:030303030303 is refused: InvalidManifests [skip ci]"]
+        );
+    }
+}

@@ -1,7 +1,4 @@
-//! The status of a cluster for people and programs: a snapshot, the files of the status branch, the time to write them.
-//!
-//! In: reports of the engine. Out: a [`snapshot::Snapshot`], file contents, commit messages. Not here: git and HTTP
-//! (`agent`).
+//! Describes the status of a cluster: the [`Snapshot`], the files of the status branch, and who commits them when.
 
 pub mod address_book;
 pub mod condition;

@@ -1,7 +1,5 @@
-//! `status/rollout.yaml`: the commit that waits for other clusters, and how the running one fares, for clusters that wait for this one.
-//!
-//! In: the state of this cluster, what others wait for, the previous file. Out: the new file, the state in a file, sentences for
-//! people. Not here: whether a commit has to wait (`source::rollout`), what counts as an incident (`history::soak`).
+//! Reads and writes `status/rollout.yaml`. The file names the commit that waits for other clusters. It also tells the clusters that
+//! follow this one for how long the running commit has had no incident.
 //!
 //! A cluster tells its followers that a soak time is over, by its own clock. So a cluster that is switched off proves nothing, and no
 //! clocks of two sites are compared.
@@ -29,7 +27,7 @@ const CONFIRMATION: Duration = Duration::from_secs(120);
 pub struct Rollout {
     /// The clusters that run a revision first.
     pub after: Vec<ClusterName>,
-    /// For how long they have to run it without an incident.
+    /// For how long the clusters in `after` have to run a revision without an incident.
     pub soak_seconds: u64,
     /// The newest revision, while it waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -39,12 +37,12 @@ pub struct Rollout {
 /// A valid revision that the nodes do not load yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waiting {
-    /// Its label.
+    /// The revision's label.
     pub revision: Revision,
-    /// If a person holds it: how that ends, as the rest of a sentence.
+    /// If an operator holds the revision, the text that follows "is held".
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<String>,
-    /// The clusters that it waits for.
+    /// The clusters that the revision waits for.
     #[serde(default, rename = "for", skip_serializing_if = "Vec::is_empty")]
     pub clusters: Vec<Awaited>,
 }
@@ -52,12 +50,12 @@ pub struct Waiting {
 /// A cluster that has not run the revision for long enough.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Awaited {
-    /// Its name.
+    /// The cluster's name.
     pub cluster: ClusterName,
-    /// Since when it is ready with the content of the revision, by its own clock.
+    /// Since when the cluster is ready with the content of the revision, by its own clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<WallTime>,
-    /// Why time alone does not help.
+    /// The obstacle, if waiting is not enough.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
@@ -71,9 +69,9 @@ pub struct Soak {
     /// When `calm_seconds` was last zero. Earlier builds count from `since`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready_since: Option<WallTime>,
-    /// For how long from then on it was ready and had no incident.
+    /// For how long since `ready_since` the cluster was ready and had no incident.
     pub calm_seconds: u64,
-    /// Why it is not ready, or else the incident.
+    /// Why the cluster is not ready, or else the incident.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
@@ -81,9 +79,9 @@ pub struct Soak {
 /// The report of a cluster to those that wait for it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proven {
-    /// The revision that it runs.
+    /// The revision that the cluster runs.
     pub revision: Revision,
-    /// How that fares. `calm_seconds` is the longest of the awaited times that is over, so that the file rarely changes.
+    /// The soak of the revision. `calm_seconds` is the longest of the awaited times that is over, so that the file rarely changes.
     #[serde(flatten)]
     pub soak: Soak,
 }
@@ -97,19 +95,19 @@ struct Body {
     runs: Option<Proven>,
 }
 
-fn read(text: &str) -> Option<(String, Body)> {
+fn read(text: &str) -> Option<Body> {
     let document: Document<Body> = serde_yaml::from_str(text).ok()?;
-    (document.api_version == API_VERSION).then_some((document.metadata.name, document.status))
+    (document.api_version == API_VERSION).then_some(document.status)
 }
 
 /// The `rollout` of a cluster, from its file.
 pub fn parse(text: &str) -> Option<Rollout> {
-    read(text)?.1.rollout
+    read(text)?.rollout
 }
 
 /// The report of a cluster to those that wait for it, from its file.
 pub fn proven(text: &str) -> Option<Proven> {
-    read(text)?.1.runs
+    read(text)?.runs
 }
 
 /// The soak time in seconds for which the cluster with this file waits for `cluster`.
@@ -120,20 +118,32 @@ pub fn asks(text: &str, cluster: &ClusterName) -> Option<u64> {
 /// The new file. `asked` has the soak times in seconds for which others wait for this cluster.
 pub fn render(snapshot: &Snapshot, asked: &[u64], previous: &Files) -> Option<String> {
     let cluster = snapshot.cluster.as_ref()?;
-    let runs = snapshot.revision.clone().zip(snapshot.soak.clone()).filter(|_| !asked.is_empty());
-    let runs = runs.map(|(revision, soak)| {
-        let since = soak.since.whole_second();
-        // A confirmed time stays confirmed, whatever happens later.
-        let before = previous.get(FILE).and_then(|text| proven(text)).filter(|before| before.soak.since == since);
-        let before = before.map_or(0, |before| before.soak.calm_seconds);
-        let calm = asked.iter().copied().filter(|asked| *asked <= soak.calm_seconds).max().unwrap_or_default();
-        let calm_seconds = calm.max(before);
-        let is_open = asked.iter().any(|asked| *asked > calm_seconds);
-        let ready_since = soak.ready_since.filter(|_| is_open).map(WallTime::whole_second);
-        Proven { revision, soak: Soak { since, ready_since, calm_seconds, problem: soak.problem.filter(|_| is_open) } }
-    });
-    let body = Body { rollout: snapshot.rollout.clone(), runs };
-    (body != Body::default()).then(|| document("RolloutStatus", cluster.as_str(), body))
+    let body = Body { rollout: snapshot.rollout.clone(), runs: report_to_followers(snapshot, asked, previous) };
+    if body == Body::default() {
+        return None;
+    }
+    Some(document("RolloutStatus", cluster.as_str(), body))
+}
+
+/// The report for the clusters that wait for the soak times `asked`. `None` if no cluster waits.
+fn report_to_followers(snapshot: &Snapshot, asked: &[u64], previous: &Files) -> Option<Proven> {
+    let longest_asked = *asked.iter().max()?;
+    let revision = snapshot.revision.clone()?;
+    let soak = snapshot.soak.as_ref()?;
+    let since = soak.since.whole_second();
+    let mut calm_seconds = asked.iter().copied().filter(|asked| *asked <= soak.calm_seconds).max().unwrap_or_default();
+    // A confirmed time stays confirmed, whatever happens later.
+    if let Some(before) = previous.get(FILE).and_then(|text| proven(text))
+        && before.soak.since == since
+    {
+        calm_seconds = calm_seconds.max(before.soak.calm_seconds);
+    }
+    let mut reported = Soak { since, ready_since: None, calm_seconds, problem: None };
+    if calm_seconds < longest_asked {
+        reported.ready_since = soak.ready_since.map(WallTime::whole_second);
+        reported.problem.clone_from(&soak.problem);
+    }
+    Some(Proven { revision, soak: reported })
 }
 
 impl Rollout {
@@ -151,21 +161,19 @@ impl Rollout {
     fn awaited(&self, awaited: &Awaited, now: Option<WallTime>) -> String {
         let Awaited { cluster, since, problem } = awaited;
         let soak = self.soak_seconds;
-        match (since, problem, now) {
-            (_, Some(problem), _) => format!("{cluster}: {problem}"),
-            (Some(since), None, Some(now)) => {
-                let elapsed = now.as_millis().saturating_sub(since.as_millis()) / 1_000;
-                let (done, unit) = in_unit(elapsed.min(soak), soak);
-                let (all, _) = in_unit(soak, soak);
-                let is_late = elapsed > soak + CONFIRMATION.as_secs();
-                let late = if is_late { "; it does not confirm that: are its nodes on?" } else { "" };
-                format!("{cluster}: {done} of {all} {unit} without an incident{late}")
-            }
-            (Some(since), None, None) => {
-                format!("{cluster}: {} without an incident from {since} on", in_words(soak))
-            }
-            (None, None, _) => format!("{cluster}: {} without an incident", in_words(soak)),
+        if let Some(problem) = problem {
+            return format!("{cluster}: {problem}");
         }
+        let Some(since) = since else { return format!("{cluster}: {} without an incident", in_words(soak)) };
+        let Some(now) = now else {
+            return format!("{cluster}: {} without an incident from {since} on", in_words(soak));
+        };
+        let elapsed = now.as_millis().saturating_sub(since.as_millis()) / 1_000;
+        let (done, unit) = in_unit(elapsed.min(soak), soak);
+        let (all, _) = in_unit(soak, soak);
+        let is_late = elapsed > soak + CONFIRMATION.as_secs();
+        let late = if is_late { "; it does not confirm that: are its nodes on?" } else { "" };
+        format!("{cluster}: {done} of {all} {unit} without an incident{late}")
     }
 }
 
@@ -204,7 +212,8 @@ mod tests {
     /// The file changes when an awaited time is over, not with each second.
     #[test]
     fn file_confirms_awaited_times_alone() {
-        let (mut files, mut written) = (Files::new(), Vec::new());
+        let mut files = Files::new();
+        let mut written = Vec::new();
         let mut report = |calm_seconds, asked: &[u64]| {
             let soak = Soak { since: at(0), ready_since: None, calm_seconds, problem: None };
             let text = render(&Snapshot { soak: Some(soak), ..snapshot() }, asked, &files);

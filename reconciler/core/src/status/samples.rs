@@ -1,6 +1,4 @@
 //! A snapshot for tests: three nodes, a pool of three VIPs and one of one.
-//!
-//! In: names and numbers. Out: parts of a snapshot, and a whole one. Not here: records of the history (`history`).
 
 use super::snapshot::*;
 use super::{Condition, ConditionType, Truth, WallTime};
@@ -88,14 +86,16 @@ pub fn snapshot() -> Snapshot {
     }
 }
 
-/// The same after the death of edge-a, whose VIPs moved to edge-c.
+/// The snapshot after the death of edge-a, whose VIPs moved to edge-c.
 pub fn after_a_death() -> Snapshot {
     let mut snapshot = snapshot();
     snapshot.at = WallTime::from_millis(START + 60_000);
     snapshot.members[0].state = MemberState::Dead;
     for vip in Arc::make_mut(&mut snapshot.vips) {
         if vip.actual == node("edge-a") {
-            (vip.desired, vip.actual, vip.since) = (node("edge-c"), node("edge-c"), snapshot.at);
+            vip.desired = node("edge-c");
+            vip.actual = node("edge-c");
+            vip.since = snapshot.at;
         }
     }
     snapshot

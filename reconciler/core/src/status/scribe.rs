@@ -1,7 +1,4 @@
-//! The scribe: the node that writes the status branch, and the time of its commits.
-//!
-//! In: snapshots, the nodes that can push, the result of the last write. Out: the time to write. Not here: the files
-//! ([`super::files`]), git (`agent`).
+//! Elects the scribe, which is the one node that writes the status branch, and decides when it commits.
 //!
 //! A change is written once it has settled for a second, or after five seconds. The [`rate_limit`] counts the commits on the
 //! branch itself, so it holds for the whole cluster, also when the scribe changes or a partition creates a second one.
@@ -25,7 +22,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// Maximum delay of a change that does not settle.
 const MAX_DELAY: Duration = Duration::from_secs(5);
 
-/// Interval at which the scribe compares the branch with the status: a person or a second scribe may have changed it.
+/// Interval at which the scribe compares the branch with the status: an operator or a second scribe may have changed it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The interval between checks once [`CHECKS_UNTIL_IDLE`] in a row have found no difference. Each check is a login at the git server.
@@ -49,8 +46,10 @@ pub fn elect<'a>(
     established: bool,
     candidates: impl IntoIterator<Item = &'a NodeName>,
 ) -> Option<&'a NodeName> {
-    let rank = |node: &&NodeName| (Digest::of(format!("{node}#status of {cluster}").as_bytes()), (*node).clone());
-    candidates.into_iter().filter(|_| established).min_by_key(rank)
+    if !established {
+        return None;
+    }
+    candidates.into_iter().min_by_key(|node| (Digest::of(format!("{node}#status of {cluster}").as_bytes()), *node))
 }
 
 /// Whether the cluster may commit at `now`, given the times of earlier commits. The error is the time to wait.
@@ -63,7 +62,8 @@ pub fn rate_limit(commits: impl IntoIterator<Item = WallTime>, now: WallTime) ->
     times.sort_unstable();
     // The content of the bucket, in milliseconds of refill.
     let full = BURST * REFILL_MS;
-    let (mut level, mut last) = (full, 0);
+    let mut level = full;
+    let mut last = 0;
     for at in times {
         level = (level + (at - last)).min(full).saturating_sub(REFILL_MS);
         last = at;
@@ -91,8 +91,9 @@ pub struct Scribe {
     rng: ChaCha8Rng,
     /// The digest of the latest snapshot.
     latest: Option<Digest>,
-    /// The VIPs of the latest snapshot, and their digest.
-    vips: (Arc<Vec<VipStatus>>, Digest),
+    /// The VIPs of the latest snapshot. They are hashed again only if they are replaced.
+    vips: Arc<Vec<VipStatus>>,
+    vips_digest: Digest,
     /// The time of the latest change.
     changed: Instant,
     /// The time of the first change that is not written yet.
@@ -113,7 +114,8 @@ impl Scribe {
         Self {
             rng: ChaCha8Rng::seed_from_u64(seed),
             latest: None,
-            vips: Default::default(),
+            vips: Arc::default(),
+            vips_digest: Digest::default(),
             changed: Instant::ZERO,
             first_change: Instant::ZERO,
             has_changes: false,
@@ -126,12 +128,13 @@ impl Scribe {
         }
     }
 
-    /// Takes the current snapshot, and whether this node is the scribe.
+    /// Handles the current snapshot, and whether this node is the scribe.
     pub fn observe(&mut self, now: Instant, snapshot: &Snapshot, is_elected: bool) {
-        if !Arc::ptr_eq(&self.vips.0, &snapshot.vips) {
-            self.vips = (snapshot.vips.clone(), digest_of_vips(&snapshot.vips));
+        if !Arc::ptr_eq(&self.vips, &snapshot.vips) {
+            self.vips = snapshot.vips.clone();
+            self.vips_digest = digest_of_vips(&snapshot.vips);
         }
-        let digest = content_digest(snapshot, self.vips.1);
+        let digest = content_digest(snapshot, self.vips_digest);
         let starts = is_elected && !self.is_elected;
         self.is_elected = is_elected;
         if self.latest != Some(digest) || starts {
@@ -164,9 +167,11 @@ impl Scribe {
         is_due
     }
 
-    /// Takes the result of a write.
+    /// Handles the result of a write.
     pub fn done(&mut self, now: Instant, written: Written) {
-        let Some(_) = self.writing.take() else { return };
+        if self.writing.take().is_none() {
+            return;
+        }
         match written {
             Written::Committed | Written::Unchanged => {
                 self.failures = 0;
@@ -198,38 +203,157 @@ fn content_digest(snapshot: &Snapshot, vips: Digest) -> Digest {
     let members: Vec<_> = snapshot
         .members
         .iter()
-        .map(|m| {
+        .map(|member| {
             (
-                &m.node,
-                m.state,
-                &m.version,
-                &m.revision,
-                &m.attempted,
-                m.digest,
-                (&m.note, &m.more_notes, &m.failing_checks),
-                (&m.subnets, &m.allowed_prefixes, &m.defined_checks, &m.refused_vips),
-                (&m.spare_for, &m.kept_pools, &m.last_owner_of, m.failover.as_ref().filter(|it| it.is_long())),
-                &m.tie,
+                &member.node,
+                member.state,
+                &member.version,
+                &member.revision,
+                &member.attempted,
+                member.digest,
+                (&member.note, &member.more_notes, &member.failing_checks),
+                (&member.subnets, &member.allowed_prefixes, &member.defined_checks, &member.refused_vips),
+                (
+                    &member.spare_for,
+                    &member.kept_pools,
+                    &member.last_owner_of,
+                    member.failover.as_ref().filter(|time| time.is_long()),
+                ),
+                &member.tie,
             )
         })
         .collect();
     let pools: Vec<_> =
         snapshot.pools.iter().map(|(pool, about)| (pool, &about.description, &about.annotations)).collect();
-    let conditions: BTreeSet<_> =
-        snapshot.conditions.iter().map(|c| (c.kind, c.status, &c.reason, &c.message)).collect();
+    let conditions: BTreeSet<_> = snapshot
+        .conditions
+        .iter()
+        .map(|condition| (condition.kind, condition.status, &condition.reason, &condition.message))
+        .collect();
     let whole = (&snapshot.cluster, &snapshot.revision, &snapshot.attempted, snapshot.digest, &snapshot.settled_voters);
-    // postcard needs every field, and this lacks the optional ones.
+    // postcard needs every field, but a rollout skips its empty ones when it is serialized.
     let rollout = snapshot.rollout.as_ref().map(|rollout| format!("{rollout:?}"));
     let whole = (whole, rollout);
     Digest::of(&postcard::to_allocvec(&(whole, members, vips, pools, conditions)).expect("a snapshot serializes"))
 }
 
 fn digest_of_vips(vips: &[VipStatus]) -> Digest {
-    let vips: Vec<_> =
-        vips.iter().map(|v| (v.vip, &v.pool, &v.desired, &v.actual, v.state, (&v.note, &v.names))).collect();
+    let vips: Vec<_> = vips
+        .iter()
+        .map(|status| {
+            (status.vip, &status.pool, &status.desired, &status.actual, status.state, (&status.note, &status.names))
+        })
+        .collect();
     Digest::of(&postcard::to_allocvec(&vips).expect("a snapshot serializes"))
 }
 
 #[cfg(test)]
-#[path = "scribe_tests.rs"]
-mod tests;
+mod tests {
+    use super::super::samples::{after_a_death, snapshot};
+    use super::*;
+
+    fn at(millis: u64) -> Instant {
+        Instant::ZERO + Duration::from_millis(millis)
+    }
+
+    #[test]
+    fn settled_change_is_written_once() {
+        let mut scribe = Scribe::new(1);
+        scribe.observe(at(0), &snapshot(), true);
+        assert!(!scribe.poll(at(999)));
+        assert!(scribe.poll(at(1000)));
+        assert_eq!(scribe.next_deadline(), Instant::NEVER, "one write at a time");
+        scribe.done(at(1100), Written::Committed);
+        let mut later = snapshot();
+        later.at = WallTime::from_millis(1);
+        scribe.observe(at(2000), &later, true);
+        assert_eq!(scribe.next_deadline(), at(31_100), "time alone changes nothing");
+    }
+
+    #[test]
+    fn delay_is_limited() {
+        let mut scribe = Scribe::new(1);
+        let mut writes = Vec::new();
+        for step in 0..60 {
+            let now = at(step * 100);
+            scribe.observe(now, &if step % 2 == 0 { snapshot() } else { after_a_death() }, true);
+            if scribe.poll(now) {
+                writes.push(now);
+            }
+        }
+        assert_eq!(writes, [at(5000)]);
+    }
+
+    #[test]
+    fn change_during_a_write_is_not_lost() {
+        let mut scribe = Scribe::new(1);
+        scribe.observe(at(0), &snapshot(), true);
+        assert!(scribe.poll(at(1000)));
+        scribe.observe(at(1500), &after_a_death(), true);
+        scribe.done(at(1600), Written::Committed);
+        assert_eq!(scribe.next_deadline(), at(2500));
+    }
+
+    #[test]
+    fn only_the_elected_node_writes() {
+        let mut scribe = Scribe::new(1);
+        scribe.observe(at(0), &snapshot(), false);
+        assert_eq!((scribe.next_deadline(), scribe.poll(at(9000))), (Instant::NEVER, false));
+        scribe.observe(at(10_000), &snapshot(), true);
+        assert!(scribe.poll(at(11_000)));
+    }
+
+    #[test]
+    fn failed_write_is_repeated_after_a_random_delay() {
+        let wait = |seed| {
+            let mut scribe = Scribe::new(seed);
+            scribe.observe(at(0), &snapshot(), true);
+            assert!(scribe.poll(at(1000)));
+            scribe.done(at(1000), Written::Failed);
+            scribe.next_deadline() - at(1000)
+        };
+        assert_ne!(wait(1), wait(2));
+        assert!(wait(1) >= Duration::from_millis(500) && wait(1) <= Duration::from_secs(3), "{:?}", wait(1));
+        let mut scribe = Scribe::new(3);
+        scribe.observe(at(0), &snapshot(), true);
+        assert!(scribe.poll(at(1000)));
+        scribe.done(at(1000), Written::Paced(Duration::from_secs(9)));
+        assert!(!scribe.poll(at(9_999)));
+        assert!(scribe.poll(at(20_000)));
+    }
+
+    #[test]
+    fn rate_limit_allows_four_commits_and_one_each_15_s() {
+        let wall = |seconds: u64| WallTime::from_millis(1_777_896_000_000 + seconds * 1000);
+        let mut commits = Vec::new();
+        for second in 0..240 {
+            if rate_limit(commits.iter().copied(), wall(second)).is_ok() {
+                commits.push(wall(second));
+            }
+        }
+        let times: Vec<u64> = commits.iter().map(|c| (c.as_millis() - wall(0).as_millis()) / 1000).collect();
+        assert_eq!(times[..7], [0, 1, 2, 3, 15, 30, 45]);
+        for start in 0..180 {
+            assert!(times.iter().filter(|t| (start..=start + 60).contains(*t)).count() <= 8);
+        }
+        assert_eq!(rate_limit([wall(0); 4], wall(5)), Err(Duration::from_secs(10)));
+        assert_eq!(
+            rate_limit([wall(900); 4], wall(5)),
+            Err(Duration::from_secs(15)),
+            "a clock ahead blocks for 15 s at most"
+        );
+        assert_eq!(rate_limit([wall(5); 900], wall(5)), Err(Duration::from_secs(15)));
+    }
+
+    #[test]
+    fn one_node_is_elected_in_an_established_view() {
+        let nodes: Vec<NodeName> = ["edge-a", "edge-b", "edge-c"].iter().map(|n| NodeName::new(n).unwrap()).collect();
+        let cluster = ClusterName::new("lab").unwrap();
+        let first = elect(&cluster, true, &nodes).unwrap().clone();
+        assert_eq!(elect(&cluster, false, &nodes), None);
+        let rest: Vec<NodeName> = nodes.iter().filter(|n| **n != first).cloned().collect();
+        let second = elect(&cluster, true, &rest).unwrap();
+        assert!(rest.contains(second));
+        assert_eq!(elect(&cluster, true, nodes.iter().rev()), Some(&first), "whatever the order");
+    }
+}

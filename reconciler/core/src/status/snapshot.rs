@@ -1,7 +1,5 @@
-//! The status of the cluster, as one node sees it.
-//!
-//! In: the engine's report. Out: [`Snapshot`]. Its JSON is the output of `rendezvip status --format json`, so the field
-//! names are an interface. Not here: the files in git ([`super::files`]), tables for a terminal (`cli`).
+//! Defines the status of the cluster as one node sees it. The JSON of a [`Snapshot`] is the output of `rendezvip status --format json`, so
+//! the field names are an interface.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +25,7 @@ use crate::wire::level::Level;
 /// The status of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Snapshot {
-    /// The node that reports it.
+    /// The node that reports the status.
     pub node: NodeName,
     /// The cluster's name; `None` before the first revision is loaded.
     pub cluster: Option<ClusterName>,
@@ -72,7 +70,7 @@ pub struct Snapshot {
 /// The view that the node has accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewStatus {
-    /// Its number.
+    /// The view's number.
     pub number: u64,
     /// The number of the voters' configuration. It is odd while the voters change.
     pub phase: u64,
@@ -124,17 +122,17 @@ impl std::fmt::Display for MemberState {
 /// The status of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
-    /// Its name.
+    /// The node's name.
     pub node: NodeName,
-    /// Its state.
+    /// Whether the node is alive.
     pub state: MemberState,
     /// The time of the latest change of `state`.
     pub since: WallTime,
-    /// The version of rendezvip on it.
+    /// The version of rendezvip on the node.
     pub version: Option<String>,
-    /// The newest revision that it has loaded.
+    /// The newest revision that the node has loaded.
     pub revision: Option<Revision>,
-    /// The newest revision that it has found in its source, valid or not.
+    /// The newest revision that the node has found in its source, valid or not.
     #[serde(rename = "attemptedRevision")]
     pub attempted: Option<Revision>,
     /// The digest of the declared state in `revision`.
@@ -144,46 +142,46 @@ pub struct MemberStatus {
     /// The other notes.
     #[serde(default, rename = "moreNotes", skip_serializing_if = "Vec::is_empty")]
     pub more_notes: Vec<Note>,
-    /// Checks that fail on it.
+    /// Checks that fail on the node.
     #[serde(default, rename = "failingChecks", skip_serializing_if = "BTreeSet::is_empty")]
     pub failing_checks: BTreeSet<CheckName>,
-    /// The subnets of its interfaces that can carry VIPs. Empty while it takes none.
+    /// The subnets of the node's interfaces that can carry VIPs. Empty while the node takes no VIPs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub subnets: BTreeMap<InterfaceName, BTreeSet<IpNet>>,
-    /// `allow.prefixes` of its configuration, if that has any.
+    /// `allow.prefixes` of the node configuration, if it has any.
     #[serde(default, rename = "allowedPrefixes", skip_serializing_if = "Option::is_none")]
     pub allowed_prefixes: Option<BTreeSet<IpNet>>,
-    /// The checks that its configuration defines. `None` for earlier builds, and if they are too many for a heartbeat.
+    /// The checks that the node configuration defines. `None` for earlier builds, and if they are too many for a heartbeat.
     #[serde(default, rename = "definedChecks", skip_serializing_if = "Option::is_none")]
     pub defined_checks: Option<BTreeSet<CheckName>>,
-    /// Pools with `failback: manual` or `suspend` that it takes only if no other node can. Other pools return by themselves.
+    /// Pools with `failback: manual` or `suspend` that the node takes only if no other node can. Other pools return by themselves.
     #[serde(default, rename = "spareFor", skip_serializing_if = "BTreeSet::is_empty")]
     pub spare_for: BTreeSet<PoolName>,
-    /// Pools that it takes although a check fails, because they fail everywhere.
+    /// Pools that the node takes although a check fails, because their checks fail everywhere.
     #[serde(default, rename = "keptPools", skip_serializing_if = "BTreeSet::is_empty")]
     pub kept_pools: BTreeSet<PoolName>,
-    /// VIPs without an owner that it owned last, if their pools stick to their owners.
+    /// VIPs without an owner that the node owned last, if their pools stick to their owners.
     #[serde(default, rename = "lastOwnerOf", skip_serializing_if = "BTreeSet::is_empty")]
     pub last_owner_of: BTreeSet<Vip>,
-    /// VIPs that it cannot have, such as the address of its gateway.
+    /// VIPs that the node cannot have, such as the address of its gateway.
     #[serde(default, rename = "refusedVips", skip_serializing_if = "BTreeSet::is_empty")]
     pub refused_vips: BTreeSet<Vip>,
-    /// Whether the running revision cordons it.
+    /// Whether the running revision cordons the node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cordoned: bool,
-    /// Open TCP connections to VIPs on its host, if it reported them lately.
+    /// Open TCP connections to VIPs on the node, if it reported them lately.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connections: Option<usize>,
-    /// The time after which its peers take over if it falls silent. The status branch has only long ones.
+    /// The time after which peers take over if the node falls silent. The status branch has only long times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover: Option<FailoverTime>,
-    /// Whether it can take over from the other node of a pair with `tieBreaker: git`.
+    /// Whether the node can take over from the other node of a pair with `tieBreaker: git`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tie: Option<TieRecord>,
 }
 
 impl MemberStatus {
-    /// The feature level of its version.
+    /// The feature level of the node's version.
     pub fn level(&self) -> Option<Level> {
         self.version.as_deref().map(Level::of_version)
     }
@@ -198,7 +196,8 @@ impl MemberStatus {
         let mut all: Vec<Note> = self.note.take().into_iter().chain(self.more_notes.drain(..)).chain(notes).collect();
         all.sort();
         let mut all = all.into_iter();
-        (self.note, self.more_notes) = (all.next(), all.collect());
+        self.note = all.next();
+        self.more_notes = all.collect();
     }
 
     /// The note of an operator's drain, if the node is drained.
@@ -206,7 +205,7 @@ impl MemberStatus {
         self.notes().find(|note| note.reason == Reason::Drained)
     }
 
-    /// Whether it is alive and not drained.
+    /// Whether the node is alive and not drained.
     pub fn takes_vips(&self) -> bool {
         self.state == MemberState::Alive && self.drained().is_none()
     }
@@ -245,19 +244,19 @@ impl std::fmt::Display for VipState {
 pub struct VipStatus {
     /// The address.
     pub vip: Vip,
-    /// Its pool.
+    /// The VIP's pool.
     pub pool: PoolName,
     /// The planned owner.
     pub desired: Option<NodeName>,
-    /// The node that serves it.
+    /// The node that serves the VIP.
     pub actual: Option<NodeName>,
-    /// Its state.
+    /// The VIP's state.
     pub state: VipState,
     /// The time of the latest change of `actual`.
     pub since: WallTime,
     /// A problem of the VIP, if there is one.
     pub note: Option<Note>,
-    /// Its names in DNS.
+    /// The VIP's names in DNS.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<HostName>,
 }

@@ -1,7 +1,4 @@
-//! Checks that a pool names and that the configuration of some node does not define.
-//!
-//! In: `Desired`, and the checks that each node has published. Out: [`UndefinedCheck`]s, for plans and for the status. Not here:
-//! the effect on owners (`placement`): such a check counts as failing.
+//! Finds health checks that a pool names and that some node's configuration does not define. Such a check counts as failing there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,19 +20,21 @@ pub struct UndefinedCheck<'a> {
     pub pool: &'a PoolName,
     /// The check.
     pub check: &'a CheckName,
-    /// The nodes of the pool that lack it.
+    /// The nodes of the pool that lack the check.
     pub lacking: Vec<&'a NodeName>,
-    /// Whether all nodes of the pool lack it.
+    /// Whether all nodes of the pool lack the check.
     pub is_everywhere: bool,
 }
 
 /// The undefined checks, by pool.
 pub fn find<'a>(desired: &'a Desired, defined: &Defined<'_>) -> Vec<UndefinedCheck<'a>> {
-    let lacks = |checks: &Option<BTreeSet<CheckName>>, check| checks.as_ref().is_some_and(|it| !it.contains(check));
-    let (mut found, mut is_lacking) = (Vec::new(), BTreeMap::new());
+    let lacks =
+        |checks: &Option<BTreeSet<CheckName>>, check| checks.as_ref().is_some_and(|checks| !checks.contains(check));
+    let mut found = Vec::new();
+    let mut is_lacking = BTreeMap::new();
     for (name, pool) in &desired.pools {
         for check in pool.health.iter().filter(|check| !pool.checks.contains_key(*check)) {
-            // Each status looks here, and as a rule all nodes define all checks.
+            // This runs for every status, and usually all nodes define all checks. So the result is cached across pools.
             if !*is_lacking.entry(check).or_insert_with(|| defined.values().any(|checks| lacks(checks, check))) {
                 continue;
             }

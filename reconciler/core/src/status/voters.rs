@@ -1,7 +1,5 @@
-//! `status/cluster.yaml`: the latest voters. Nodes that missed a change of them, or lost their disk, read it at their start.
-//!
-//! In: the voters that all members agree on, the previous file. Out: the new file, and the voters in a file. Not here: what a node
-//! makes of them (`membership::protocol`).
+//! Reads and writes `status/cluster.yaml`, which records the latest voters. A node reads it at its start, in case it has missed a change
+//! or lost its disk.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,13 +13,13 @@ use crate::name::{ClusterName, NodeName};
 /// The path of the file below `status/`.
 pub const FILE: &str = "cluster.yaml";
 
-/// No configuration gets as far: its number grows by two a second, from 1970 on.
+/// An upper bound for configuration numbers, which grow by two a second from 1970 on.
 const MAX_NUMBER: u64 = 1 << 40;
 
 /// The voters, and the number of their configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Voters {
-    /// The number.
+    /// The number of the configuration.
     pub configuration: u64,
     /// The nodes that a majority is counted over.
     pub voters: BTreeSet<NodeName>,
@@ -30,8 +28,10 @@ pub struct Voters {
 impl Voters {
     /// The voters of a configuration; `None` while they change.
     pub fn of(configuration: &Configuration) -> Option<Self> {
-        let is_complete = configuration.next.is_none();
-        is_complete.then(|| Self { configuration: configuration.number, voters: (*configuration.current).clone() })
+        if configuration.next.is_some() {
+            return None;
+        }
+        Some(Self { configuration: configuration.number, voters: (*configuration.current).clone() })
     }
 }
 
@@ -41,17 +41,21 @@ pub fn parse(text: &str, cluster: &ClusterName) -> Option<Configuration> {
     let is_ours = document.api_version == API_VERSION && document.metadata.name == cluster.as_str();
     let Voters { configuration: number, voters } = document.status;
     let configuration = Configuration { number, current: Arc::new(voters), next: None };
-    Some(configuration).filter(|it| is_ours && it.is_sound() && it.number <= MAX_NUMBER)
+    if !is_ours || !configuration.is_sound() || number > MAX_NUMBER {
+        return None;
+    }
+    Some(configuration)
 }
 
 /// The new file. Later voters in the previous one stay: a part of the cluster that does not know them may write the status, too.
 pub(super) fn render(cluster: &ClusterName, voters: Option<&Voters>, previous: &Files) -> Option<String> {
-    let kept = previous.get(FILE).zip(previous.get(FILE).and_then(|text| parse(text, cluster)));
-    match (kept, voters) {
-        (Some((text, kept)), Some(voters)) if kept.number > voters.configuration => Some(text.clone()),
-        (_, Some(voters)) => Some(document("ClusterStatus", cluster.as_str(), voters)),
-        (kept, None) => kept.map(|(text, _)| text.clone()),
+    if let Some(text) = previous.get(FILE)
+        && let Some(recorded) = parse(text, cluster)
+        && voters.is_none_or(|voters| recorded.number > voters.configuration)
+    {
+        return Some(text.clone());
     }
+    Some(document("ClusterStatus", cluster.as_str(), voters?))
 }
 
 #[cfg(test)]

@@ -1,7 +1,4 @@
-//! A time of the wall clock, for people and files. No decision depends on it, because wall clocks jump.
-//!
-//! In: milliseconds since 1970. Out: [`WallTime`] and its text (RFC 3339). Not here: reading the clock (`agent`), the
-//! monotonic time of decisions (`time`).
+//! Defines wall-clock times and their RFC 3339 text. Wall clocks jump, so decisions use the monotonic time of `crate::time` instead.
 
 use std::fmt;
 use std::str::FromStr;
@@ -32,7 +29,7 @@ impl WallTime {
         self.0
     }
 
-    /// The same without milliseconds, as in the status files.
+    /// Rounds down to a whole second, as in the status files.
     pub const fn whole_second(self) -> Self {
         Self(self.0 / 1000 * 1000)
     }

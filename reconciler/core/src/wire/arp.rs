@@ -1,7 +1,4 @@
-//! ARP for IPv4 on Ethernet (RFC 826), on the codec of `pnet_packet`.
-//!
-//! In: what follows an Ethernet header of type ARP. Out: [`Repr`], or the reason why the packet is dropped.
-//! Not here: what to answer, and what counts as a claim (`announce`).
+//! Parses and writes ARP packets for IPv4 on Ethernet (RFC 826).
 //!
 //! `pnet_packet` knows where each field is. It accepts any value in any field, so the checks of RFC 826, "Packet Reception",
 //! are here. Bytes after the packet are the padding of short frames (IEEE 802.3) and are ignored.
@@ -71,9 +68,8 @@ impl Repr {
         if packet.get_protocol_type() != EtherTypes::Ipv4 {
             return Err(DropReason::Protocol(packet.get_protocol_type().0));
         }
-        let lengths = (packet.get_hw_addr_len(), packet.get_proto_addr_len());
-        if lengths != (HARDWARE_LENGTH, PROTOCOL_LENGTH) {
-            return Err(DropReason::Lengths(lengths.0, lengths.1));
+        if packet.get_hw_addr_len() != HARDWARE_LENGTH || packet.get_proto_addr_len() != PROTOCOL_LENGTH {
+            return Err(DropReason::Lengths(packet.get_hw_addr_len(), packet.get_proto_addr_len()));
         }
         Ok(Self {
             operation: match packet.get_operation() {
@@ -179,7 +175,8 @@ mod tests {
     #[test]
     fn packet_displays_as_one_line() {
         let all = Ipv4Addr::UNSPECIFIED;
-        let (a, b) = (Ipv4Addr::new(10, 0, 0, 1), Ipv4Addr::new(10, 0, 0, 2));
+        let a = Ipv4Addr::new(10, 0, 0, 1);
+        let b = Ipv4Addr::new(10, 0, 0, 2);
         let line = |operation, sender_ip, target_ip| {
             Repr { operation, sender_mac: mac(1), sender_ip, target_mac: MacAddr::ZERO, target_ip }.to_string()
         };

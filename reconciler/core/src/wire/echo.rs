@@ -1,7 +1,4 @@
-//! ICMP echo (RFC 792, RFC 4443) as the daemon sends it to routers, and their replies.
-//!
-//! In: what follows an Ethernet header of type IPv4 or IPv6. Out: [`Repr`], for the daemon's own echoes alone. Not here: what a
-//! reply shows (`announce`).
+//! Parses and writes the ICMP echoes (RFC 792, RFC 4443) with which the daemon checks routers. Other echoes do not parse.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -24,6 +21,10 @@ const CHECKSUM: usize = 1;
 const IPV4: usize = Ipv4Packet::minimum_packet_size();
 const IPV6: usize = Ipv6Packet::minimum_packet_size();
 const HOP_LIMIT: u8 = 64;
+const ICMP_ECHO_REQUEST: u8 = 8;
+const ICMP_ECHO_REPLY: u8 = 0;
+const ICMPV6_ECHO_REQUEST: u8 = 128;
+const ICMPV6_ECHO_REPLY: u8 = 129;
 
 /// The source and the destination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -60,7 +61,7 @@ impl Repr {
         Self { ends, is_reply: true }
     }
 
-    /// Whether it is a reply.
+    /// Whether the echo is a reply.
     pub const fn is_reply(self) -> bool {
         self.is_reply
     }
@@ -73,7 +74,7 @@ impl Repr {
         }
     }
 
-    /// Whether it is ICMP for IPv4.
+    /// Whether the echo uses IPv4.
     pub const fn is_ipv4(self) -> bool {
         matches!(self.ends, Ends::V4(..))
     }
@@ -81,25 +82,35 @@ impl Repr {
     /// Reads an IPv4 packet without options.
     pub fn parse_v4(packet: &[u8]) -> Option<Self> {
         let ip = Ipv4Packet::new(packet)?;
-        let is_icmp = (ip.get_version(), ip.get_header_length(), ip.get_next_level_protocol()) == (4, 5, Icmp);
-        Self::parse(Ends::V4(ip.get_source(), ip.get_destination()), packet.get(IPV4..).filter(|_| is_icmp)?)
+        if ip.get_version() != 4 || ip.get_header_length() != 5 || ip.get_next_level_protocol() != Icmp {
+            return None;
+        }
+        Self::parse(Ends::V4(ip.get_source(), ip.get_destination()), packet.get(IPV4..)?)
     }
 
     /// Reads an IPv6 packet without extension headers.
     pub fn parse_v6(packet: &[u8]) -> Option<Self> {
         let ip = Ipv6Packet::new(packet)?;
-        let is_icmp = (ip.get_version(), ip.get_next_header()) == (6, Icmpv6);
-        Self::parse(Ends::V6(ip.get_source(), ip.get_destination()), packet.get(IPV6..).filter(|_| is_icmp)?)
+        if ip.get_version() != 6 || ip.get_next_header() != Icmpv6 {
+            return None;
+        }
+        Self::parse(Ends::V6(ip.get_source(), ip.get_destination()), packet.get(IPV6..)?)
     }
 
     fn parse(ends: Ends, message: &[u8]) -> Option<Self> {
-        let mut both = [false, true].into_iter().map(|is_reply| Self { ends, is_reply });
-        both.find(|echo| message.starts_with(&echo.message()))
+        let request = Self { ends, is_reply: false };
+        let reply = Self { ends, is_reply: true };
+        [request, reply].into_iter().find(|echo| message.starts_with(&echo.message()))
     }
 
     fn message(self) -> [u8; MESSAGE] {
         let mut message = [0; MESSAGE];
-        message[0] = if self.is_ipv4() { [8, 0] } else { [128, 129] }[usize::from(self.is_reply)];
+        message[0] = match self.ends {
+            Ends::V4(..) if self.is_reply => ICMP_ECHO_REPLY,
+            Ends::V4(..) => ICMP_ECHO_REQUEST,
+            Ends::V6(..) if self.is_reply => ICMPV6_ECHO_REPLY,
+            Ends::V6(..) => ICMPV6_ECHO_REQUEST,
+        };
         message[4..6].copy_from_slice(&IDENTIFIER.to_be_bytes());
         message[6..].copy_from_slice(CONTENT);
         let sum = match self.ends {

@@ -1,7 +1,7 @@
-//! The Ethernet header, on the codec of `pnet_packet`: destination, source and type of a frame.
+//! Parses and writes Ethernet headers and MAC addresses.
 //!
-//! In: a frame's bytes. Out: [`Header`] and what follows it. Not here: VLAN tags. The kernel removes them
-//! before a packet socket receives the frame, and the socket's filter refuses frames of other VLANs.
+//! There are no VLAN tags here. The kernel removes them before a packet socket receives the frame, and the socket's filter refuses
+//! frames of other VLANs.
 
 use std::fmt;
 
@@ -20,9 +20,14 @@ impl MacAddr {
 
     /// Reads six pairs of hexadecimal digits with colons between them.
     pub fn parse(text: &str) -> Option<Self> {
-        let is_pair = |pair: &str| pair.len() == 2 && pair.bytes().all(|digit| digit.is_ascii_hexdigit());
-        let bytes = text.split(':').map(|pair| u8::from_str_radix(pair, 16).ok().filter(|_| is_pair(pair)));
-        bytes.collect::<Option<Vec<u8>>>()?.try_into().ok().map(Self)
+        let mut bytes = Vec::new();
+        for pair in text.split(':') {
+            if pair.len() != 2 || !pair.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+                return None;
+            }
+            bytes.push(u8::from_str_radix(pair, 16).ok()?);
+        }
+        bytes.try_into().ok().map(Self)
     }
 
     /// The address of a group (IEEE 802, the I/G bit). Broadcast is one.

@@ -1,7 +1,4 @@
-//! Extensions: the table of all messages that a heartbeat carries beside its fixed fields.
-//!
-//! In: the bytes of a message, or a kind and its content. Out: [`Message`], or the bytes. Not here: the content of each kind
-//! (the module that the table names), passing a message to its reader (`engine`).
+//! Lists the extensions, which are the messages that a heartbeat carries beside its fixed fields.
 //!
 //! The layout of a heartbeat is frozen, so each new fact between nodes gets a row here. A node skips kinds that it does
 //! not know.
@@ -113,7 +110,12 @@ impl<'a> Message<'a> {
         if bytes.first().is_some_and(|first| !MARKS.contains(first)) {
             return Self::Gossip(bytes);
         }
-        Kind::ALL.iter().find_map(|kind| Some(Self::Known(*kind, kind.content(bytes)?))).unwrap_or(Self::Unknown)
+        for kind in Kind::ALL {
+            if let Some(content) = kind.content(bytes) {
+                return Self::Known(*kind, content);
+            }
+        }
+        Self::Unknown
     }
 }
 

@@ -1,7 +1,4 @@
-//! An Ethernet frame that carries ARP, neighbour discovery, or an echo of the daemon.
-//!
-//! In: bytes from a packet socket. Out: [`Frame`], or the reason why it is dropped; and back.
-//! Not here: the payloads ([`arp`], [`ndp`], [`echo`]), the response to them (`announce`).
+//! Parses and writes whole Ethernet frames that carry ARP, neighbour discovery, or an echo of the daemon.
 
 use std::fmt;
 
@@ -33,7 +30,7 @@ pub struct Frame {
 /// Why a frame is dropped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DropReason {
-    /// It ends within the Ethernet header.
+    /// The frame ends within the Ethernet header.
     TooShort,
     /// Neither ARP, IPv6 nor an echo of the daemon.
     EtherType(u16),

@@ -1,7 +1,4 @@
-//! The keys of a node, and the format of its key file.
-//!
-//! In: 32 random bytes, or the text of a key file. Out: [`Key`], [`KeyRing`], or the line with the error.
-//! Not here: reading the file (`agent`), drawing random bytes (`cli`), the use of a key ([`seal`](super::seal)).
+//! Defines the shared keys with which nodes encrypt their datagrams, and parses the key file.
 //!
 //! A key is one line, `rvkey1:ID:SECRET`. The id has eight hexadecimal digits and is derived from the secret, which exposes
 //! a truncated or mistyped line. The secret has 64. The node seals with the first key of the file and accepts all
@@ -141,14 +138,12 @@ impl FromStr for Key {
 
     /// Reads one key line.
     fn from_str(line: &str) -> Result<Self, KeyFault> {
-        let mut fields = line.split(':');
-        let (Some(PREFIX), Some(id), Some(digits), None) = (fields.next(), fields.next(), fields.next(), fields.next())
-        else {
+        let fields: Vec<&str> = line.split(':').collect();
+        let [PREFIX, id, digits] = fields[..] else {
             return Err(KeyFault::NotAKey);
         };
-        let (Ok(id), Ok(secret)) = (hex::FromHex::from_hex(id), hex::FromHex::from_hex(digits)) else {
-            return Err(KeyFault::NotAKey);
-        };
+        let id = hex::FromHex::from_hex(id).map_err(|_| KeyFault::NotAKey)?;
+        let secret = hex::FromHex::from_hex(digits).map_err(|_| KeyFault::NotAKey)?;
         let key = Self::new(secret);
         if u32::from_be_bytes(id) == key.id.0 { Ok(key) } else { Err(KeyFault::Damaged) }
     }

@@ -1,7 +1,4 @@
-//! Feature levels: the list of what each one added.
-//!
-//! In: nothing. Out: [`Level`]. Not here: the level of a running cluster (`engine`), the version of a heartbeat's layout
-//! ([`version`](super::version)).
+//! Lists the feature levels, and what each one added.
 //!
 //! A build has all features up to its level. A node uses a feature only while every node that it reaches has that level,
 //! so a cluster needs no switch after an upgrade, and a node can return to an earlier build at any time.
@@ -53,7 +50,7 @@ impl Level {
     /// The level of a version, up to that of this build.
     pub fn of_version(version: &str) -> Self {
         let numbers = |version: &str| -> Vec<u32> {
-            version.split(['.', '-', '+', ' ']).map_while(|it| it.parse().ok()).collect()
+            version.split(['.', '-', '+', ' ']).map_while(|part| part.parse().ok()).collect()
         };
         let reached = Self::VERSIONS.iter().rfind(|(_, first)| numbers(first) <= numbers(version));
         reached.map_or(Self::FIRST, |(level, _)| *level)

@@ -1,7 +1,5 @@
-//! Codecs: Ethernet, ARP, neighbour discovery and ICMP echo on `pnet_packet`, and the sealed datagram between nodes.
-//!
-//! In: bytes or values. Out: values or bytes. Whatever parses can be emitted again.
-//! Not here: sockets (`agent`), when to send what (`announce`).
+//! Encodes and decodes Ethernet, ARP, neighbour discovery, ICMP echo, and the encrypted datagrams between nodes. Whatever parses can be
+//! written again.
 
 pub mod arp;
 pub mod echo;

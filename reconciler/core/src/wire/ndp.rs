@@ -1,8 +1,5 @@
-//! IPv6 neighbour discovery (RFC 4861): solicitations and advertisements, on the codecs of `pnet_packet`.
-//!
-//! In: what follows an Ethernet header of type IPv6. Out: [`Repr`], or the reason why the packet is dropped.
-//! Not here: what to answer, and what counts as a claim (`announce`); router and redirect messages; multicast listener
-//! reports, which the kernel sends.
+//! Parses and writes the solicitations and advertisements of IPv6 neighbour discovery (RFC 4861). The kernel handles router messages,
+//! redirects and multicast listener reports.
 //!
 //! `pnet_packet` knows where the fields of the IPv6 header, the messages and an option are, and computes the checksum. The
 //! rules of RFC 4861, section 7.1, are here, and so is the walk over the options ([`link_layer`]): pnet's own
@@ -141,7 +138,9 @@ impl Repr {
         let message = packet[IP..].get(..ip.get_payload_length().into()).ok_or(DropReason::TooShort)?;
         // Both messages have type, code and target in the same place.
         let common = NeighborSolicitPacket::new(message).ok_or(DropReason::TooShort)?;
-        let (source, destination, target) = (ip.get_source(), ip.get_destination(), common.get_target_addr());
+        let source = ip.get_source();
+        let destination = ip.get_destination();
+        let target = common.get_target_addr();
         if checksum(message, source, destination) != 0 {
             return Err(DropReason::Checksum);
         }
@@ -192,10 +191,10 @@ impl Repr {
     /// Number of bytes that [`Repr::emit`] writes.
     pub fn size(&self) -> usize {
         let mac = match self {
-            Self::Solicitation(it) => it.source_mac,
-            Self::Advertisement(it) => it.target_mac,
+            Self::Solicitation(solicitation) => solicitation.source_mac,
+            Self::Advertisement(advertisement) => advertisement.target_mac,
         };
-        IP + MESSAGE + mac.map_or(0, |_| OPTION)
+        if mac.is_some() { IP + MESSAGE + OPTION } else { IP + MESSAGE }
     }
 
     /// Writes the IPv6 packet with its checksum over the first [`size`](Self::size) bytes.
@@ -205,8 +204,8 @@ impl Repr {
     pub fn emit(&self, buffer: &mut [u8]) {
         let (ip, message) = buffer[..self.size()].split_at_mut(IP);
         let (source, destination) = match self {
-            Self::Solicitation(it) => (it.source, it.destination),
-            Self::Advertisement(it) => (it.source, it.destination),
+            Self::Solicitation(solicitation) => (solicitation.source, solicitation.destination),
+            Self::Advertisement(advertisement) => (advertisement.source, advertisement.destination),
         };
         MutableIpv6Packet::new(ip).expect("IP bytes").populate(&Ipv6 {
             version: 6,
@@ -220,32 +219,32 @@ impl Repr {
             payload: Vec::new(),
         });
         match self {
-            Self::Solicitation(it) => {
+            Self::Solicitation(solicitation) => {
                 let solicit = NeighborSolicit {
                     icmpv6_type: Icmpv6Types::NeighborSolicit,
                     icmpv6_code: Icmpv6Codes::NoCode,
                     checksum: 0,
                     reserved: 0,
-                    target_addr: it.target,
-                    options: option(NdpOptionTypes::SourceLLAddr, it.source_mac),
+                    target_addr: solicitation.target,
+                    options: option(NdpOptionTypes::SourceLLAddr, solicitation.source_mac),
                     payload: Vec::new(),
                 };
                 let mut packet = MutableNeighborSolicitPacket::new(message).expect("at least MESSAGE bytes");
                 packet.populate(&solicit);
                 packet.set_checksum(checksum(packet.packet(), source, destination));
             }
-            Self::Advertisement(it) => {
+            Self::Advertisement(advertisement) => {
                 let flag = |set: bool, flag: u8| if set { flag } else { 0 };
                 let advert = NeighborAdvert {
                     icmpv6_type: Icmpv6Types::NeighborAdvert,
                     icmpv6_code: Icmpv6Codes::NoCode,
                     checksum: 0,
-                    flags: flag(it.router, NeighborAdvertFlags::Router)
-                        | flag(it.solicited, NeighborAdvertFlags::Solicited)
-                        | flag(it.overrides, NeighborAdvertFlags::Override),
+                    flags: flag(advertisement.router, NeighborAdvertFlags::Router)
+                        | flag(advertisement.solicited, NeighborAdvertFlags::Solicited)
+                        | flag(advertisement.overrides, NeighborAdvertFlags::Override),
                     reserved: 0,
-                    target_addr: it.target,
-                    options: option(NdpOptionTypes::TargetLLAddr, it.target_mac),
+                    target_addr: advertisement.target,
+                    options: option(NdpOptionTypes::TargetLLAddr, advertisement.target_mac),
                     payload: Vec::new(),
                 };
                 let mut packet = MutableNeighborAdvertPacket::new(message).expect("at least MESSAGE bytes");
@@ -261,16 +260,25 @@ impl fmt::Display for Repr {
         match self {
             Self::Solicitation(Solicitation { source, destination, target, source_mac }) => {
                 write!(f, "ndp {source} > {destination}: who has {target}")?;
-                source_mac.map_or(Ok(()), |mac| write!(f, " tell {mac}"))
+                if let Some(mac) = source_mac {
+                    write!(f, " tell {mac}")?;
+                }
+                Ok(())
             }
-            Self::Advertisement(it) => {
-                write!(f, "ndp {} > {}: {} is", it.source, it.destination, it.target)?;
-                match it.target_mac {
+            Self::Advertisement(advertisement) => {
+                write!(f, "ndp {} > {}: {} is", advertisement.source, advertisement.destination, advertisement.target)?;
+                match advertisement.target_mac {
                     Some(mac) => write!(f, " at {mac}")?,
                     None => f.write_str(" mine")?,
                 }
-                for (set, flag) in [(it.router, " router"), (it.solicited, " solicited"), (it.overrides, " override")] {
-                    f.write_str(if set { flag } else { "" })?;
+                for (set, flag) in [
+                    (advertisement.router, " router"),
+                    (advertisement.solicited, " solicited"),
+                    (advertisement.overrides, " override"),
+                ] {
+                    if set {
+                        f.write_str(flag)?;
+                    }
                 }
                 Ok(())
             }
@@ -377,7 +385,8 @@ mod tests {
     /// RFC 4861, section 7.1.
     #[test]
     fn invalid_messages_are_dropped() {
-        let (ns, na) = (Repr::Solicitation(solicitation()), Repr::Advertisement(advertisement()));
+        let ns = Repr::Solicitation(solicitation());
+        let na = Repr::Advertisement(advertisement());
         let drop = |bytes: &[u8]| Repr::parse(bytes).unwrap_err();
         for repr in [ns, na] {
             let good = emitted(repr);

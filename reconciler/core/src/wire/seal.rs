@@ -1,8 +1,5 @@
-//! Authenticated encryption of the datagrams between the nodes of a cluster.
-//!
-//! In: a payload and its sender, or bytes from the network. Out: a sealed datagram, or its payload and sender,
-//! or the reason why it is dropped. Not here: keys and their file ([`key`](super::key)); whether the sender is
-//! declared; replays, which the engine detects by the last epoch and counter of each peer.
+//! Encrypts and authenticates (*seals*) the datagrams between the nodes of a cluster. The membership protocol, not this file, rejects
+//! undeclared senders and replays.
 //!
 //! ```text
 //!  0       4    5    6     7        11             19      27        35           51         51+n
@@ -93,7 +90,7 @@ pub struct Opened {
     pub epoch: u64,
     /// The sender's counter. [`GOODBYE`] ends its epoch.
     pub counter: u64,
-    /// Key with which it was sealed.
+    /// The key with which the datagram was sealed.
     pub key: KeyId,
     /// The payload.
     pub payload: Vec<u8>,
@@ -106,7 +103,7 @@ fn cluster_tag(cluster: &ClusterName) -> ClusterTag {
     std::array::from_fn(|at| digest[at])
 }
 
-/// The length of each name comes before it, so that no two pairs of names give the same info.
+/// Derives the cipher of one datagram. The length of each name comes before it, so that no two pairs of names give the same info.
 fn derive(
     secret: &[u8; 32],
     salt: &[u8; 16],
@@ -115,7 +112,8 @@ fn derive(
     epoch: u64,
     version: u8,
 ) -> ChaCha20Poly1305 {
-    let (cluster, sender) = (cluster.as_str().as_bytes(), sender.as_str().as_bytes());
+    let cluster = cluster.as_str().as_bytes();
+    let sender = sender.as_str().as_bytes();
     let mut key = [0; 32];
     Hkdf::<Sha256>::new(Some(salt), secret)
         .expand_multi_info(
@@ -296,7 +294,8 @@ impl Opener {
         let key = self.ring.accepted(id).ok_or(DropReason::UnknownKey(id))?;
         let name = std::str::from_utf8(name).map_err(|_| DropReason::BadName)?;
         let sender = NodeName::new(name).map_err(|_| DropReason::BadName)?;
-        let (version, newest) = (header[field::VERSION], header[field::NEWEST]);
+        let version = header[field::VERSION];
+        let newest = header[field::NEWEST];
         let salt: [u8; 16] = array(&header[field::SALT]);
         let epoch = u64::from_be_bytes(array(&header[field::EPOCH]));
         let counter = u64::from_be_bytes(array(&header[field::COUNTER]));
@@ -441,7 +440,8 @@ mod tests {
     #[test]
     fn each_version_has_its_key_stream() {
         let mut here = sealer().speaking(7);
-        let (six, seven) = (here.seal_as(6, 1, GOODBYE, &[0; 32]), here.seal_as(7, 1, GOODBYE, &[0; 32]));
+        let six = here.seal_as(6, 1, GOODBYE, &[0; 32]);
+        let seven = here.seal_as(7, 1, GOODBYE, &[0; 32]);
         assert_ne!(six[HEADER + 6..], seven[HEADER + 6..]);
         for (version, datagram) in [(6, six), (7, seven)] {
             let opened = opener().open(&datagram).unwrap();
@@ -483,8 +483,10 @@ mod tests {
 
     #[test]
     fn key_rotation_drops_no_datagram() {
-        let (old, new) = (Key::new([7; 32]), Key::new([8; 32]));
-        let (mut sealer, mut opener) = (sealer(), opener());
+        let old = Key::new([7; 32]);
+        let new = Key::new([8; 32]);
+        let mut sealer = sealer();
+        let mut opener = opener();
         let ring = |keys: &[&Key]| {
             let lines: Vec<String> = keys.iter().map(|key| key.line()).collect();
             KeyRing::parse(&lines.join("\n")).unwrap()

@@ -1,7 +1,4 @@
-//! Protocol versions: those of this build, and the one to use with each peer.
-//!
-//! In: the newest version of a build, and those that peers report. Out: the version of the next datagram to a peer, or the reason why
-//! two builds are incompatible. Not here: the envelope that carries both numbers ([`seal`](super::seal)).
+//! Chooses the protocol version for each peer, and detects builds that are too far apart.
 //!
 //! A build supports its newest version and the one before it. Of two successive builds the newer one uses the older
 //! version with the other, so a cluster can be upgraded node by node. A node uses its newest version with peers from which it has received
@@ -51,9 +48,10 @@ impl Versions {
 
 impl fmt::Display for Versions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.oldest(), self.newest) {
-            (oldest, newest) if oldest == newest => write!(f, "version {newest}"),
-            (oldest, newest) => write!(f, "versions {oldest} and {newest}"),
+        if self.oldest() == self.newest {
+            write!(f, "version {}", self.newest)
+        } else {
+            write!(f, "versions {} and {}", self.oldest(), self.newest)
         }
     }
 }
@@ -63,7 +61,7 @@ impl fmt::Display for Versions {
 pub struct Skew {
     /// The other node.
     pub peer: NodeName,
-    /// Its versions.
+    /// The versions of the other node.
     pub theirs: Versions,
     /// The versions of this node.
     pub ours: Versions,
@@ -151,8 +149,10 @@ mod tests {
         let mut builds = [PeerVersions::new(Versions::up_to(a)), PeerVersions::new(Versions::up_to(b))];
         let mut understood = [None; 2];
         for turn in 0..4 {
-            let (from, to) = (turn % 2, 1 - turn % 2);
-            let (version, newest) = (builds[from].version_for(&names[to]), builds[from].newest());
+            let from = turn % 2;
+            let to = 1 - turn % 2;
+            let version = builds[from].version_for(&names[to]);
+            let newest = builds[from].newest();
             understood[from] = builds[to].received(&names[from], version, newest).then_some(version);
         }
         understood
@@ -169,8 +169,10 @@ mod tests {
 
     #[test]
     fn upgraded_peer_gets_the_new_version() {
-        let (old, new) = (Versions::up_to(4), Versions::up_to(5));
-        let (peer, mut here) = (node("b"), PeerVersions::new(new));
+        let old = Versions::up_to(4);
+        let new = Versions::up_to(5);
+        let peer = node("b");
+        let mut here = PeerVersions::new(new);
         here.received(&peer, 4, old.newest());
         assert_eq!(here.version_for(&peer), 4);
         here.received(&peer, 5, new.newest());
@@ -182,7 +184,8 @@ mod tests {
     #[test]
     fn incompatible_versions_are_reported_once() {
         assert_eq!(talk(1, 3), [None; 2].map(|_: Option<u8>| None));
-        let (peer, mut here) = (node("edge-c"), PeerVersions::new(Versions::up_to(1)));
+        let peer = node("edge-c");
+        let mut here = PeerVersions::new(Versions::up_to(1));
         assert!(!here.received(&peer, 2, 3));
         let skewed = here.changed_skews().expect("news").clone();
         insta::assert_snapshot!(

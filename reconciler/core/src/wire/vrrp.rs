@@ -1,6 +1,4 @@
-//! Recognises the advertisements of VRRP routers, which may use the virtual MAC address of a VIP.
-//!
-//! In: a frame. Out: its source. Not here: the content of an advertisement, which no decision needs.
+//! Recognises the advertisements of VRRP routers, which may use the virtual MAC address of a VIP. Only their source matters.
 
 use super::ethernet::MacAddr;
 
