@@ -27,7 +27,7 @@ use rendezvip_core::time::Instant;
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum interval between two updates. A new status usually comes earlier, and saves this wake-up.
-const IDLE_INTERVAL: Duration = Duration::from_secs(3);
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Interval between two updates while something changes without a new status: the preparation of the host, services that hand over.
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);

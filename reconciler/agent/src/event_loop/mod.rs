@@ -66,8 +66,6 @@ const REPORT_EVERY: Duration = Duration::from_millis(100);
 const REPORT_EVERY_VIP: Duration = Duration::from_micros(10);
 /// Maximum time between two reports, for values that change with time alone.
 const REPORT_AT_LEAST_EVERY: Duration = Duration::from_secs(1);
-/// The same while the engine is quiet and no audit is due. Half the shortest audit interval, so audits need no extra report.
-const REPORT_IF_QUIET_EVERY: Duration = Duration::from_millis(2_500);
 /// Threshold for logging work that blocks the event loop. The shortest leases survive a stall of 25 to 40 ms.
 const BLOCKED: Duration = Duration::from_millis(20);
 /// Minimum time between two attempts to resolve a peer. A neighbour on the segment answers sooner.
@@ -588,14 +586,11 @@ impl EventLoop {
     fn report(&mut self, host: &mut Host) {
         let now = clock::now();
         let in_force = self.engine.in_force().map(|generation| generation.digest());
-        let age = now.since(host.reported_at);
-        let may_wait =
-            || age < REPORT_IF_QUIET_EVERY && self.engine.is_quiet(now) && !self.shared.audit.is_any_due(now);
         // Report a new generation at once, so that it gets to disk. A node that stops right afterwards starts again
         // with it.
         let due = in_force != host.reported
             || (host.report_pending && now >= host.report_at)
-            || (age >= REPORT_AT_LEAST_EVERY && !may_wait());
+            || now.since(host.reported_at) >= REPORT_AT_LEAST_EVERY;
         if due {
             host.reported = in_force;
             host.report_pending = false;
