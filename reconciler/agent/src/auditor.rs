@@ -1,7 +1,5 @@
-//! Audits the parts of the host that belong to the event loop, which has no time for that: the fence and multicast.
-//!
-//! In: what the event loop wants, while a comparison is due. Out: results for the audit, and repairs for the event loop to start. Not here:
-//! the other parts (`system::audit` lists them).
+//! Audits the fence and the multicast group. The event loop sets both up and starts their repairs, but must not wait for
+//! a comparison. `system::audit` lists the other parts of the host.
 
 use std::time::Duration;
 
@@ -46,7 +44,6 @@ impl Auditor {
     /// Audits the parts that are due.
     pub fn audit(&mut self, wanted: Wanted) {
         self.audit.ledger().age(clock::now());
-        self.audit.ledger().set_vips(wanted.vips);
         self.audit.check(Part::Multicast, || {
             let comparison = match &wanted.multicast {
                 None => Ok(()),

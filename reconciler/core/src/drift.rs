@@ -1,7 +1,5 @@
-//! Drift: differences between what a node sets up on its host and what the host has.
-//!
-//! In: the result of each comparison, with its cost. Out: when to compare again, and notes about differences that last. Not here:
-//! the comparisons and their repairs (`agent`).
+//! Tracks drift: differences between what a node sets up on its host and what the host has. The agent compares and
+//! repairs. This module schedules the comparisons, and turns lasting differences into notes.
 //!
 //! A part that nobody compares counts as drifted. So a new [`Part`] keeps every node from being ready until it has a comparison.
 
@@ -17,8 +15,7 @@ pub const CODE: &str = "RV0360";
 /// Bounds of the interval between two comparisons of a part.
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
-/// Between these bounds, the comparisons of a part take a thousandth of a CPU. With more than a thousand VIPs, a part without
-/// differences gets proportionally less, so that a large idle node costs about as much as a small one.
+/// The interval is this multiple of a comparison's CPU time, so each part takes about a thousandth of a CPU.
 const INTERVAL_PER_COST: u32 = 1_000;
 /// Delay of the comparison that verifies a repair.
 const VERIFY_AFTER: Duration = Duration::from_secs(1);
@@ -105,29 +102,18 @@ struct Entry {
 pub struct Ledger {
     entries: BTreeMap<Part, Entry>,
     aged_at: Option<Instant>,
-    vips: u32,
 }
 
 impl Default for Ledger {
     fn default() -> Self {
-        Self { entries: Part::ALL.iter().map(|part| (*part, Entry::default())).collect(), aged_at: None, vips: 0 }
+        Self { entries: Part::ALL.iter().map(|part| (*part, Entry::default())).collect(), aged_at: None }
     }
 }
 
 impl Ledger {
-    /// Sets the number of declared VIPs.
-    pub fn set_vips(&mut self, vips: usize) {
-        self.vips = u32::try_from(vips).unwrap_or(u32::MAX);
-    }
-
     /// Whether the part should be compared now.
     pub fn is_due(&self, now: Instant, part: Part) -> bool {
         now >= self.entries[&part].due
-    }
-
-    /// When the next comparison of any part is due.
-    pub fn next_due(&self) -> Instant {
-        self.entries.values().map(|entry| entry.due).fold(Instant::NEVER, Instant::min)
     }
 
     /// Records a comparison that took this much CPU time.
@@ -141,11 +127,11 @@ impl Ledger {
             (State::Differs { .. }, Err(difference)) => (State::Drifted(difference), Some(Change::Lasts)),
             (State::Drifted(_), Err(difference)) => (State::Drifted(difference), None),
         };
-        let paced = |factor| cost.saturating_mul(factor).clamp(MIN_INTERVAL, MAX_INTERVAL);
         let interval = match state {
             State::Differs { .. } => VERIFY_AFTER,
-            State::Drifted(_) => paced(INTERVAL_PER_COST),
-            State::InOrder => paced(INTERVAL_PER_COST.max(self.vips)),
+            State::InOrder | State::Drifted(_) => {
+                cost.saturating_mul(INTERVAL_PER_COST).clamp(MIN_INTERVAL, MAX_INTERVAL)
+            }
         };
         let found = entry.found + u64::from(change == Some(Change::Found));
         *entry = Entry { state, due: now + interval, unchecked: Duration::ZERO, found };
@@ -155,7 +141,9 @@ impl Ledger {
     /// Adds the time since the last call to the age of each result.
     pub fn age(&mut self, now: Instant) {
         let passed = self.aged_at.replace(now).map_or(Duration::ZERO, |at| now.since(at).min(MAX_PAUSE));
-        self.entries.values_mut().for_each(|entry| entry.unchecked += passed);
+        for entry in self.entries.values_mut() {
+            entry.unchecked += passed;
+        }
     }
 
     /// The lasting difference of a part, if it has one.
@@ -218,21 +206,6 @@ mod tests {
         }
         let drifted: Vec<&Part> = Part::ALL.iter().filter(|part| ledger.drift(**part).is_some()).collect();
         assert_eq!(drifted, [&Part::Targets]);
-    }
-
-    #[test]
-    fn many_vips_slow_only_costly_comparisons_of_parts_in_order() {
-        let lasting = [(0, Err("it is gone".to_owned())), (3, Err("it is gone".to_owned()))];
-        for (cost_us, comparisons, due) in
-            [(4_000, &[(0, Ok(()))][..], 40), (100, &[(0, Ok(()))], 5), (4_000, &lasting, 8)]
-        {
-            let mut ledger = Ledger::default();
-            ledger.set_vips(10_000);
-            for (second, comparison) in comparisons {
-                ledger.record(at(*second), Part::Fence, comparison.clone(), Duration::from_micros(cost_us));
-            }
-            assert_eq!((0..).find(|second| ledger.is_due(at(*second), Part::Fence)), Some(due));
-        }
     }
 
     #[test]

@@ -21,7 +21,7 @@ impl EventLoop {
     /// Offers the wanted state for comparison. The offers end with the event loop, so no repair undoes the work of a stopping daemon.
     pub(super) fn offer_audit(&mut self, host: &mut Host, at: Instant) {
         // A fence that is not placed yet would count as drift.
-        if at < host.audit_at || !self.shared.audit.is_any_due(at) || self.fence.is_placing() {
+        if at < host.audit_at || self.fence.is_placing() {
             return;
         }
         host.audit_at = at + OFFER_EVERY;
@@ -31,9 +31,8 @@ impl EventLoop {
         // A host that lacks the node's address has a note of its own.
         let has_interface = self.multicast_interface().is_some();
         let multicast = self.gossip.membership().filter(|_| has_interface);
-        let vips = host.state.guarded.as_ref().map_or(0, |guarded| guarded.len());
         let are_frames_failing = self.fence.are_frames_failing();
-        self.shared.send(Message::Audit(Box::new(Wanted { at, vips, fence, are_frames_failing, multicast })));
+        self.shared.send(Message::Audit(Box::new(Wanted { at, fence, are_frames_failing, multicast })));
     }
 
     pub(super) fn repair(&mut self, repair: Repair) {

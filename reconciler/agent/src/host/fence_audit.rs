@@ -82,7 +82,7 @@ impl WantedFence {
         for (names, wanted) in sets.iter().filter_map(|(names, wanted)| Some((names, (*wanted)?))) {
             for (name, ipv4) in names.iter().zip([true, false]).filter(|(_, ipv4)| has_sets_of(family, *ipv4)) {
                 let wanted: Vec<Vip> = wanted.iter().copied().filter(|vip| vip.is_ipv4() == ipv4).collect();
-                if !reader.vips_like(name, &wanted)?.iter().eq(&wanted) {
+                if !reader.vips(name)?.iter().eq(&wanted) {
                     return Ok(Some(format!("the set {name} of the nftables table {TABLE} has the wrong VIPs")));
                 }
             }

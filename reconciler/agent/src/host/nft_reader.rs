@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::nft_messages::{GETRULE, GETSET, GETSETELEM, GETTABLE, NEWRULE, Transaction, message_type, put_key};
+use super::nft_messages::{GETRULE, GETSETELEM, GETTABLE, NEWRULE, Transaction, message_type};
 use super::nfta;
 use super::tlv::{Channel, NLM_F_ACK, NLM_F_DUMP, Writer, address, attribute, attributes, messages, text};
 use rendezvip_core::vip::Vip;
@@ -18,9 +18,6 @@ use rendezvip_core::wire::ethernet::MacAddr;
 const DORMANT: u8 = 1;
 /// NFT_TABLE_F_OWNER: only one socket can change the table.
 const OWNER: u8 = 2;
-
-/// Maximum number of elements that are looked up one by one. Each has a reply of its own, and all must fit the socket's buffer.
-const MAX_LOOKUPS: usize = 16;
 
 /// The number of rules by family and chain.
 pub type Rules = BTreeMap<(u8, String), usize>;
@@ -93,25 +90,9 @@ impl Reader<'_> {
 
     /// The addresses in a set.
     pub fn vips(&mut self, set: &str) -> io::Result<BTreeSet<Vip>> {
-        self.vips_like(set, &[])
-    }
-
-    /// The addresses in a set. Avoids a dump if a small set has exactly the `expected` ones: a dump visits every bucket, even empty ones.
-    pub fn vips_like(&mut self, set: &str, expected: &[Vip]) -> io::Result<BTreeSet<Vip>> {
-        let mut vips = Vec::new();
-        if expected.len() <= MAX_LOOKUPS && self.count(set)? == Some(expected.len()) {
-            if !expected.is_empty() {
-                let keys = |writer: &mut Writer| put_keys(writer, expected);
-                self.ask_with(GETSETELEM, NLM_F_ACK, Some(set), keys, |body| {
-                    vips.extend(vips_in(attributes_of(body)))
-                })?;
-            }
-            if vips == expected {
-                return Ok(vips.into_iter().collect());
-            }
-        }
+        let mut vips = BTreeSet::new();
         self.ask(GETSETELEM, NLM_F_DUMP, Some(set), |body| vips.extend(vips_in(attributes_of(body))))?;
-        Ok(vips.into_iter().collect())
+        Ok(vips)
     }
 
     /// Whether a set has all of these few keys. False if the kernel does not tell.
@@ -126,16 +107,6 @@ impl Reader<'_> {
         let mut found = 0;
         let asked = self.ask_with(GETSETELEM, NLM_F_ACK, Some(set), elements, |_| found += 1);
         asked.is_ok() && found == keys.len()
-    }
-
-    /// The number of elements in a set. Only recent kernels tell it.
-    fn count(&mut self, set: &str) -> io::Result<Option<usize>> {
-        let mut count = None;
-        self.ask(GETSET, NLM_F_ACK, Some(set), |body| {
-            let bytes = attribute(attributes_of(body), nfta::SET_COUNT).and_then(|it| it.try_into().ok());
-            count = bytes.map(|bytes| u32::from_be_bytes(bytes) as usize);
-        })?;
-        Ok(count)
     }
 
     /// The MAC addresses in a set.
@@ -175,12 +146,6 @@ impl Reader<'_> {
 /// A message without its fixed part.
 fn attributes_of(body: &[u8]) -> &[u8] {
     body.get(4..).unwrap_or_default()
-}
-
-fn put_keys(writer: &mut Writer, vips: &[Vip]) {
-    writer.nest(nfta::SET_ELEM_LIST_ELEMENTS, |writer| {
-        vips.iter().for_each(|vip| writer.nest(nfta::LIST_ELEM, |writer| put_key(writer, vip.address())));
-    });
 }
 
 /// The keys in the attributes of a message about a set's elements.

@@ -94,7 +94,6 @@ pub const SET_ID: u16 = 10;
 pub const SET_TIMEOUT: u16 = 11;
 pub const SET_GC_INTERVAL: u16 = 12;
 pub const SET_USERDATA: u16 = 13;
-pub const SET_COUNT: u16 = 20;
 
 pub const SET_ELEM_KEY: u16 = 1;
 pub const SET_ELEM_FLAGS: u16 = 3;

@@ -75,8 +75,6 @@ pub enum Message {
 pub struct Wanted {
     /// The time at which this was true.
     pub at: Instant,
-    /// The number of declared VIPs.
-    pub vips: usize,
     /// `None` if the kernel can have no fence.
     pub fence: Option<WantedFence>,
     /// Whether the frames that extend the fence's leases keep failing.

@@ -1,7 +1,5 @@
-//! The audit: each thread compares the parts of the host that it sets up with what is there, and records the result here.
-//!
-//! In: comparisons. Out: log lines, and the [`Ledger`] for the status and the metrics. Not here: the pace, and which differences
-//! last (`drift` in the core), the comparisons themselves.
+//! Collects the results of the audit for the log, the status and the metrics. Each thread compares the parts of the host
+//! that it sets up. `drift` in the core decides when a comparison is due.
 //!
 //! | part | compared by |
 //! | --- | --- |
@@ -11,25 +9,21 @@
 //!
 //! The event loop never locks the ledger.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::clock;
 use rendezvip_core::drift::{CODE, Change, Comparison, Ledger, Part};
-use rendezvip_core::time::Instant;
 
 /// A handle to the ledger. Clones refer to the same one.
 #[derive(Debug, Clone, Default)]
 pub struct Audit {
     ledger: Arc<Mutex<Ledger>>,
-    /// [`Ledger::next_due`] in microseconds, for the event loop.
-    next_due: Arc<AtomicU64>,
 }
 
 impl Audit {
     /// Runs a comparison if the part is due. `compare` also repairs what it finds, and the next comparison verifies that. Call
-    /// this about once a second while any part is due.
+    /// this about once a second.
     pub fn check(&self, part: Part, compare: impl FnOnce() -> Comparison) {
         if self.is_due(part) {
             let (comparison, cost) = clock::cpu_time_of(compare);
@@ -42,18 +36,11 @@ impl Audit {
         self.ledger().is_due(clock::now(), part)
     }
 
-    /// Whether any part should be compared. Takes no lock.
-    pub fn is_any_due(&self, now: Instant) -> bool {
-        now.as_micros() >= self.next_due.load(Ordering::Relaxed)
-    }
-
     /// Records a comparison that took this much CPU time.
     pub fn record(&self, part: Part, comparison: Comparison, cost: Duration) {
-        let mut ledger = self.ledger();
-        let change = ledger.record(clock::now(), part, comparison.clone(), cost);
-        self.next_due.store(ledger.next_due().as_micros(), Ordering::Relaxed);
-        drop(ledger);
-        let (part, difference) = (part.as_str(), comparison.err());
+        let change = self.ledger().record(clock::now(), part, comparison.clone(), cost);
+        let part = part.as_str();
+        let difference = comparison.err();
         match change {
             Some(Change::Found) => {
                 tracing::warn!(part, difference, "the host differs from what this node set up; repairing it");
@@ -82,14 +69,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn audit_is_due_until_each_part_has_a_result() {
-        let (audit, now) = (Audit::default(), clock::now());
-        for part in Part::ALL {
-            assert!(audit.is_any_due(now), "{part:?}");
-            audit.check(*part, || Ok(()));
+    fn only_due_parts_are_compared() {
+        let audit = Audit::default();
+        let mut compared = Vec::new();
+        for part in [Part::Fence, Part::Fence, Part::Addresses] {
+            audit.check(part, || {
+                compared.push(part);
+                Ok(())
+            });
         }
-        assert!(!audit.is_any_due(now + Duration::from_secs(4)));
-        audit.record(Part::Fence, Err("it is gone".to_owned()), Duration::ZERO);
-        assert!(audit.is_any_due(clock::now() + Duration::from_secs(1)), "the repair is verified");
+        assert_eq!(compared, [Part::Fence, Part::Addresses]);
     }
 }
