@@ -3,13 +3,13 @@
 //! In: the kernel's counters (proc_net(5)). Out: bytes a second, when they change. Not here: the verdict (`loss::load`).
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Read as _, Seek as _};
 use std::time::Duration;
 
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::time::Instant;
 
+/// The kernel's counters for the interfaces of this network namespace.
+const COUNTERS: &str = "/proc/thread-self/net/dev";
 /// Minimum time between two readings.
 const INTERVAL: Duration = Duration::from_millis(900);
 /// A smaller change of the bytes a second is no news.
@@ -22,8 +22,6 @@ pub struct Traffic {
     /// Bytes received and sent, by interface.
     counters: BTreeMap<String, [u64; 2]>,
     told: u64,
-    /// Stays open, because opening the file costs as much as reading it.
-    file: Option<File>,
 }
 
 /// Reads the counters of these interfaces from the text of `/proc/net/dev`.
@@ -41,18 +39,8 @@ impl Traffic {
     pub fn measure(&mut self, now: Instant, report: &Report) -> Option<u64> {
         let elapsed = now.since(self.at);
         let own = report.nodes.get(&report.node)?.latest_eligibility.as_ref().filter(|_| elapsed >= INTERVAL)?;
-        let text = self.read().ok()?;
+        let text = std::fs::read_to_string(COUNTERS).ok()?;
         self.compare(now, counters(&text, |name| own.interfaces.keys().any(|own| own.as_str() == name)))
-    }
-
-    fn read(&mut self) -> io::Result<String> {
-        let mut file = self.file.take().map_or_else(|| File::open("/proc/thread-self/net/dev"), Ok)?;
-        let mut text = String::with_capacity(4_096);
-        file.rewind()?;
-        // `File` itself would first ask for a size that the kernel does not know.
-        (&file).take(u64::MAX).read_to_string(&mut text)?;
-        self.file = Some(file);
-        Ok(text)
     }
 
     fn compare(&mut self, now: Instant, counters: BTreeMap<String, [u64; 2]>) -> Option<u64> {
@@ -72,10 +60,8 @@ mod tests {
     #[test]
     fn busier_direction_counts() {
         let mut traffic = Traffic::default();
-        let mut loopback = || counters(&traffic.read().unwrap(), |_| true)["lo"];
-        let (before, socket) = (loopback(), std::net::UdpSocket::bind("127.0.0.1:0").unwrap());
-        socket.send_to(b"x", socket.local_addr().unwrap()).unwrap();
-        assert!(loopback() > before, "each reading is new");
+        let kernel = std::fs::read_to_string(COUNTERS).unwrap();
+        assert!(counters(&kernel, |_| true).contains_key("lo"), "{kernel}");
         let mut read = |second: u64, received: u64, sent: u64| {
             let text = format!("Inter-| Receive\n  eth0:{received} 1 0 0 0 0 0 0 {sent} 1 0\n    lo: 7 x\n");
             traffic.compare(Instant::from_micros(second * 1_000_000), counters(&text, |_| true))
