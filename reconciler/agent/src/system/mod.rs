@@ -10,6 +10,8 @@ pub mod error;
 pub mod log;
 #[cfg(target_env = "gnu")]
 pub mod name_service;
+#[cfg(test)]
+pub(crate) mod needs;
 pub mod packet_socket;
 pub mod poller;
 pub mod priority;
