@@ -16,7 +16,7 @@ use nix::sched::{CloneFlags, unshare};
 use serde::{Deserialize, Serialize};
 
 use super::{Refusal, Seen};
-use crate::host::connection_table::{ConnectionTable, Content, NextHop, Reached, Spread};
+use crate::host::connection_table::{ConnectionTable, Content, NextHop, PeerPath, Spread};
 use crate::host::device::Device;
 use crate::host::nft::{Coverage, Fence, Keeping};
 use crate::host::rewrites;
@@ -99,7 +99,7 @@ fn missing_modules() -> Vec<String> {
     let hop = NextHop { interface: 1, mac: MacAddr::ZERO, v4: Ipv4Addr::LOCALHOST, v6: Ipv6Addr::LOCALHOST };
     let vips = |text: &str| text.parse::<Vip>().into_iter().collect::<BTreeSet<Vip>>();
     let copies = |vips: BTreeSet<Vip>| {
-        let holder = Reached { hops: vec![hop], vips: vips.clone() };
+        let holder = PeerPath { hops: vec![hop], vips: vips.clone() };
         Content { vips, holders: vec![holder], ..Content::default() }
     };
     let spread =
@@ -114,10 +114,10 @@ fn missing_modules() -> Vec<String> {
     let mut lacks = |content: &Content| table.set(content).is_err_and(|error| error.errno == Some(libc::ENOENT));
     let mut missing: Vec<String> =
         tables.iter().filter(|(_, content)| lacks(content)).map(|(module, _)| (*module).to_owned()).collect();
-    if table.clear_times(&copies(BTreeSet::new())) == Err(libc::ENOENT) {
+    if table.clear_timestamps(&copies(BTreeSet::new())) == Err(libc::ENOENT) {
         missing.push("nft_fwd_netdev".to_owned());
     }
-    let _ = table.clear_times(&Content::default());
+    let _ = table.clear_timestamps(&Content::default());
     let _ = table.set(&Content::default());
     missing
 }

@@ -1,7 +1,5 @@
-//! The event loop's share of the audit: it tells other threads what the host should have, and starts repairs.
-//!
-//! In: the host as the engine wants it. Out: a task for the address worker, a message for the reconcile loop. Not here: the
-//! comparisons, which may wait for the kernel (`system::audit` lists them).
+//! Tells the threads that audit the host what it should have, and starts the repairs that they request. The comparisons
+//! may wait for the kernel, so they run elsewhere (`system::audit` lists them).
 
 use std::time::Duration;
 
@@ -21,16 +19,20 @@ impl EventLoop {
     /// Offers the wanted state for comparison. The offers end with the event loop, so no repair undoes the work of a stopping daemon.
     pub(super) fn offer_audit(&mut self, host: &mut Host, at: Instant) {
         // A fence that is not placed yet would count as drift.
-        if at < host.audit_at || self.fence.is_placing() {
+        if at < host.timers.audit || self.fence.is_placing() {
             return;
         }
-        host.audit_at = at + OFFER_EVERY;
+        host.timers.audit = at + OFFER_EVERY;
         self.address_worker.give(Task::Audit(host.state.clone(), self.shared.audit.clone()));
-        let fence = WantedFence::new(&host.state, host.fenced.clone(), self.fence.coverage());
-        let fence = self.no_fence.is_none().then_some(fence);
-        // A host that lacks the node's address has a note of its own.
+        let fence = match self.no_fence {
+            None => Some(WantedFence::new(&host.state, host.fenced.clone(), self.fence.coverage())),
+            Some(_) => None,
+        };
         let has_interface = self.multicast_interface().is_some();
-        let multicast = self.gossip.membership().filter(|_| has_interface);
+        // This call also completes a pending join, so it is needed even without an interface.
+        let membership = self.gossip.membership();
+        // A host that lacks the node's address has a note of its own.
+        let multicast = if has_interface { membership } else { None };
         let are_frames_failing = self.fence.are_frames_failing();
         self.shared.send(Message::Audit(Box::new(Wanted { at, fence, are_frames_failing, multicast })));
     }

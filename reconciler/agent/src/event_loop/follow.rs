@@ -1,93 +1,118 @@
-//! Takes the host from the state that the engine wanted to the one that it wants now.
-//!
-//! In: a step of the engine. Out: changes of the fence, tasks for the address worker, the step's actions. Not here: the state itself
-//! (`engine::host`), changes that other programs make (`host`).
+//! Carries out a step of the engine. It changes the fence and the addresses to the new host state, and performs the step's
+//! actions in an order that rules out a split brain.
 
 use std::time::Duration;
 
-use super::{EventLoop, Host, timed};
+use super::{ConnectionTables, EventLoop, Host, timed};
 use crate::system::clock;
 use rendezvip_core::engine::Step;
 use rendezvip_core::engine::action::Action;
 use rendezvip_core::engine::host::HostState;
 use rendezvip_core::vip::Vip;
 
-/// An extension of the lease by less is not worth waking the fence worker. Each burst of heartbeats brings one.
-const SLIGHT: Duration = Duration::from_millis(2);
+/// The smallest extension of the lease that is worth a renewal. Each burst of heartbeats brings a smaller one.
+const MIN_EXTENSION: Duration = Duration::from_millis(2);
 
 impl EventLoop {
-    /// Carries out a step. The node tells the truth in its datagrams, because the kernel allows nothing by then that the new state
-    /// forbids. Frames claim VIPs, so they leave once the kernel allows everything that the state allows.
-    pub(super) fn carry_out(&mut self, host: &mut Host, Step { host: wanted, actions }: Step) {
-        // Most steps at rest change nothing on the host but the end of the lease.
-        let lease = std::mem::replace(&mut host.state.lease, wanted.lease);
-        if lease <= wanted.lease && host.state == wanted {
-            if lease.zip(wanted.lease).is_some_and(|(old, new)| new < old + SLIGHT) {
-                host.state.lease = lease;
-            } else if lease != wanted.lease {
-                self.change_fence(host, &wanted);
-                self.choose_name();
-            }
-            return self.perform_all(host, actions);
+    /// Carries out a step. Datagrams leave after the kernel has stopped everything that the new state forbids, so they tell the
+    /// truth. Frames claim VIPs, so they leave after the kernel allows everything that the state allows.
+    pub(super) fn carry_out(&mut self, host: &mut Host, step: Step) {
+        let Step { host: wanted, actions } = step;
+        // Most steps of an idle node change nothing on the host but the end of the lease.
+        if changes_only_lease(&host.state, &wanted) && host.state.lease <= wanted.lease {
+            self.extend_lease(host, &wanted);
+            self.perform_all(host, actions);
+            return;
         }
-        host.state.lease = lease;
         let (frames, others) = actions.into_iter().partition(|action| matches!(action, Action::Transmit(_)));
         let changed = wanted.vips.changed_since(&host.state.vips);
         timed("forbid", || self.forbid(host, &wanted, &changed));
         let before = std::mem::replace(&mut host.state, wanted);
         if before.lease != host.state.lease {
-            self.choose_name();
+            self.choose_cluster_name();
         }
         self.perform_all(host, others);
         timed("allow", || self.allow(host, &before, &changed));
         self.perform_all(host, frames);
     }
 
-    /// Takes the fence to the new state, except for VIPs that start.
+    /// Applies a state that differs from the last one at most by a later end of the lease.
+    fn extend_lease(&mut self, host: &mut Host, wanted: &HostState) {
+        let Some(new_end) = wanted.lease else { return };
+        if host.state.lease.is_some_and(|old_end| new_end < old_end + MIN_EXTENSION) {
+            return;
+        }
+        host.state.lease = wanted.lease;
+        self.change_fence(host, wanted);
+        self.choose_cluster_name();
+    }
+
+    /// Applies the new state to the fence, except for VIPs that start.
     fn forbid(&mut self, host: &mut Host, wanted: &HostState, changed: &[Vip]) {
         let before = host.state.clone();
         let is_stopped = |vip: &Vip| before.vips.attachment(*vip).is_some() && !wanted.vips.stays(*vip, &before.vips);
         let stopped: Vec<Vip> = changed.iter().copied().filter(is_stopped).collect();
-        let mut without = HostState { vips: before.vips.clone(), ..wanted.clone() };
-        stopped.iter().for_each(|vip| without.vips.set(*vip, None));
-        self.change_fence(host, &without);
+        let mut without_starts = HostState { vips: before.vips.clone(), ..wanted.clone() };
+        for vip in &stopped {
+            without_starts.vips.set(*vip, None);
+        }
+        self.change_fence(host, &without_starts);
         if !stopped.is_empty() {
             host.takeovers.stopped(self.engine.protocol().me(), &stopped, before.lease);
             let given_up = stopped.into_iter().collect();
-            host.links.iter_mut().for_each(|(name, link)| link.outbox.gave_up(name, &given_up));
-            host.report_pending = true;
+            for (name, link) in &mut host.links {
+                link.outbox.gave_up(name, &given_up);
+            }
+            host.reports.request();
         }
     }
 
-    /// Lets VIPs start, and has their addresses changed.
+    /// Opens the fence for VIPs that start, and hands the new state to the address worker.
     fn allow(&mut self, host: &mut Host, before: &HostState, changed: &[Vip]) {
         let state = host.state.clone();
         self.change_fence(host, &state);
         let started: Vec<Vip> = changed.iter().copied().filter(|vip| state.vips.attachment(*vip).is_some()).collect();
         if !started.is_empty() {
-            let (now, alone) = (clock::now(), state.lease.is_none());
-            let new = started.into_iter().filter(|vip| !state.vips.stays(*vip, &before.vips));
-            new.for_each(|vip| host.takeovers.took(now, vip, alone));
-            host.report_pending = true;
+            let now = clock::now();
+            let is_alone = state.lease.is_none();
+            for vip in started {
+                if !state.vips.stays(vip, &before.vips) {
+                    host.takeovers.took(now, vip, is_alone);
+                }
+            }
+            host.reports.request();
         }
-        host.report_pending |= before.resting != state.resting;
-        let shares = (&before.connections, &before.macs) != (&state.connections, &state.macs);
-        if changed.is_empty()
-            && !shares
-            && before.uplinks == state.uplinks
-            && (&before.on_loopback, &before.senders, &before.resting)
-                == (&state.on_loopback, &state.senders, &state.resting)
-        {
+        if before.resting != state.resting {
+            host.reports.request();
+        }
+        let changes_tables = before.connections != state.connections || before.macs != state.macs;
+        let changes_addresses =
+            !changed.is_empty() || before.on_loopback != state.on_loopback || before.resting != state.resting;
+        let changes_routes = before.uplinks != state.uplinks || before.senders != state.senders;
+        if !changes_tables && !changes_addresses && !changes_routes {
             return;
         }
         // Change the settings before the first VIP is on `lo`. Otherwise the kernel answers ARP for it.
         if before.on_loopback.is_empty() && !state.on_loopback.is_empty() {
-            host.links.keys().for_each(|name| self.prepare(name, true));
+            for name in host.links.keys() {
+                self.prepare_settings(name, true);
+            }
         }
         // An address that another program put in place of ours stays.
-        let was_here = |vip: &Vip| before.vips.get(*vip).is_some() || before.on_loopback.contains(vip);
-        let is_ours = |vip: &Vip| self.monitor.snapshot().ours().any(|(_, one)| one.address == vip.address());
-        let gone = host.foreign.iter().filter(|vip| was_here(vip) && !is_ours(vip)).copied().collect();
-        self.change_addresses(host, gone, shares);
+        let mut gone = Vec::new();
+        for vip in &host.foreign {
+            let was_here = before.vips.get(*vip).is_some() || before.on_loopback.contains(vip);
+            if was_here && !self.monitor.snapshot().has_vip(*vip) {
+                gone.push(*vip);
+            }
+        }
+        let tables = if changes_tables { ConnectionTables::Update } else { ConnectionTables::Keep };
+        self.change_addresses(host, gone, tables);
     }
+}
+
+/// Whether two states are equal apart from the end of the quorum's lease.
+fn changes_only_lease(old: &HostState, new: &HostState) -> bool {
+    let renewed = HostState { lease: new.lease, ..old.clone() };
+    renewed == *new
 }

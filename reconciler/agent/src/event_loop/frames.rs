@@ -1,6 +1,4 @@
-//! Frames of the interfaces: ARP and neighbour discovery that arrive, and announcements that leave.
-//!
-//! In: packet sockets. Out: events for the engine, frames on the wire. Not here: which frames to send (`announce`).
+//! Moves ARP and neighbour discovery frames between the packet sockets and the engine.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -17,37 +15,46 @@ use rendezvip_core::wire::ethernet::MacAddr;
 /// Maximum number of MAC addresses remembered as neighbours. Segments are smaller.
 const MAX_SEEN: usize = 16_384;
 
+fn source_mac(frame: &[u8]) -> Option<MacAddr> {
+    let bytes = frame.get(6..12)?.try_into().ok()?;
+    Some(MacAddr(bytes))
+}
+
 impl EventLoop {
     /// Passes waiting frames to the engine. Returns false if there were none.
     pub(super) fn receive_frames(&mut self, host: &mut Host, now: Instant) -> bool {
-        let (mut received, mut replies) = (Vec::new(), Vec::new());
+        let mut received = Vec::new();
+        let mut replies = Vec::new();
         let mut greetings = Vec::new();
         for (name, link) in &mut host.links {
             for _ in 0..BATCH {
                 let Ok(Some(bytes)) = link.socket.receive() else { break };
-                let source = bytes.get(6..12).and_then(|mac| mac.try_into().ok()).map(MacAddr);
-                if host.seen.len() < MAX_SEEN {
-                    host.seen.extend(source.map(|mac| (link.index, mac)));
+                if host.seen.len() < MAX_SEEN
+                    && let Some(source) = source_mac(bytes)
+                {
+                    host.seen.insert((link.index, source));
                 }
                 if let Some(greeting) = Greeting::parse(bytes) {
                     greetings.push((name.clone(), greeting));
                     continue;
                 }
-                if link.is_silent
+                if link.ignores_arp
                     && let Some(interface) = host.interfaces.get(name)
                 {
-                    let is_here = |vip| host.state.vips.attachment(vip).is_some_and(|(on, _)| on == name);
-                    let serves =
-                        |vip| is_here(vip) && self.engine.has_announced(vip) && !host.state.macs.vips.contains(&vip);
-                    replies.extend(
-                        host_watch::reply_for_kernel(bytes, interface, serves).map(|reply| (name.clone(), reply)),
-                    );
+                    let serves = |vip| {
+                        let is_here = host.state.vips.attachment(vip).is_some_and(|(carrier, _)| carrier == name);
+                        is_here && self.engine.has_announced(vip) && !host.state.macs.vips.contains(&vip)
+                    };
+                    if let Some(reply) = host_watch::reply_for_kernel(bytes, interface, serves) {
+                        replies.push((name.clone(), reply));
+                    }
                 }
                 received.push(Event::Frame { interface: name.clone(), bytes: bytes.to_vec() });
             }
         }
-        let any = !received.is_empty() || !greetings.is_empty();
-        (host.has_more_frames, host.frames_read_at) = (received.len() >= BATCH, clock::now());
+        let has_received = !received.is_empty() || !greetings.is_empty();
+        host.has_more_frames = received.len() >= BATCH;
+        host.frames_read_at = clock::now();
         self.transmit(host, replies);
         for event in received {
             self.step_at(host, now, event);
@@ -55,7 +62,7 @@ impl EventLoop {
         for (interface, greeting) in greetings {
             self.receive_greeting(host, &interface, greeting);
         }
-        any
+        has_received
     }
 
     /// Passes all frames that arrived before `now` to the engine. This ends even while more arrive.
@@ -67,6 +74,7 @@ impl EventLoop {
         }
     }
 
+    /// Sends each frame on its interface. Frames that an interface cannot take now wait in its outbox.
     pub(super) fn transmit(&self, host: &mut Host, frames: Vec<(InterfaceName, Vec<u8>)>) {
         let mut by_interface: BTreeMap<InterfaceName, Vec<Vec<u8>>> = BTreeMap::new();
         for (interface, frame) in frames {

@@ -1,8 +1,6 @@
-//! Sends and receives the greetings of `segment::greetings`.
-//!
-//! In: greetings, interfaces and pools. Out: frames, and the MAC addresses of peers. Not here: next hops (`host::connections`).
+//! Sends and receives greetings (`segment::greetings`): frames by which nodes learn each other's MAC address on a segment.
 
-use super::{EventLoop, Host, Link};
+use super::{ConnectionTables, EventLoop, Host, Link};
 use crate::segment::greetings::{Greeter, Greeting};
 use rendezvip_core::manifest::desired::Spread;
 use rendezvip_core::name::InterfaceName;
@@ -54,17 +52,18 @@ impl EventLoop {
 
         let protocol = self.engine.protocol();
         let mut records = protocol.peers().filter_map(|name| protocol.record_of(name));
-        let place = (link.index, greeting.from);
+        let neighbour = (link.index, greeting.from);
         // The record of a node that has just started arrives after its greeting.
-        let is_news = records.find(|record| record.macs.contains(&greeting.from.0)).is_some_and(|sender| {
+        let mut has_new_mac = false;
+        if let Some(sender) = records.find(|record| record.macs.contains(&greeting.from.0)) {
             let latest = host.greeted.iter().find(|(index, mac)| *index == link.index && sender.macs.contains(&mac.0));
-            latest != Some(&place)
-        });
-        host.greeted.retain(|earlier| *earlier != place);
-        host.greeted.insert(0, place);
+            has_new_mac = latest != Some(&neighbour);
+        }
+        host.greeted.retain(|earlier| *earlier != neighbour);
+        host.greeted.insert(0, neighbour);
         host.greeted.truncate(MAX_GREETED);
-        if is_news && !self.engine.is_stopping() {
-            self.change_addresses(host, Vec::new(), true);
+        if has_new_mac && !self.engine.is_stopping() {
+            self.change_addresses(host, Vec::new(), ConnectionTables::Update);
         }
     }
 }

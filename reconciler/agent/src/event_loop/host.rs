@@ -1,19 +1,17 @@
-//! Changes of the host: interfaces, addresses, gateways, and settings of other programs.
-//!
-//! In: notices of the kernel. Out: events for the engine, sockets for interfaces that can carry VIPs. Not here: reading from the
-//! kernel (`netlink`).
+//! Follows the host's interfaces, addresses, gateways and kernel settings. It passes their changes to the engine, and keeps
+//! a packet socket and the fence on each interface that can carry VIPs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{EventLoop, Host, Link, timed};
+use super::{ConnectionTables, EventLoop, Host, Link, timed};
 use crate::host::address_worker::Task;
 use crate::host::device::Device;
 use crate::host::host_watch::{self, MissingAddress, is_link_local};
-use crate::host::netlink::{Address, Change, Interface, Snapshot, prepare_interface};
-use crate::host::rewrites;
+use crate::host::netlink::{Change, Interface, Snapshot, prepare_interface};
+use crate::host::{rewrites, subnet};
 use crate::segment::gossip::Gossip;
 use crate::segment::outbox::Outbox;
 use crate::segment::packet::PacketSocket;
@@ -30,14 +28,20 @@ use rendezvip_core::vip::Vip;
 
 /// Period after a link comes up in which an ARP request may get lost. The kernel repeats a lost request only after a
 /// second.
-const LINK_SETTLES: Duration = Duration::from_secs(1);
+const LINK_SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// Interval between checks of the default gateways and of settings that other programs may change. The event loop gets no
 /// notifications about these.
-const LIMITS_EVERY: Duration = Duration::from_secs(5);
+const POLL_HOST_EVERY: Duration = Duration::from_secs(5);
 
-/// Interval between two looks for connections that need a lost link.
+/// Interval between two checks for connections that need a lost link.
 const LOST_LINKS_EVERY: Duration = Duration::from_millis(100);
+
+/// The reason why the open connections of a VIP cannot continue on this host.
+enum CutBy {
+    LostLink(InterfaceName),
+    SilentNextHop,
+}
 
 impl Host {
     /// The problem of an owner that shares connections with other nodes, and cannot agree with them on resets.
@@ -45,7 +49,38 @@ impl Host {
         let shared = &self.state.connections;
         let has_live_holder = shared.holders.keys().any(|name| !shared.silent.contains(name));
         let needs_rewrites = has_live_holder || !shared.spread.is_empty();
-        (needs_rewrites && rewrites::are_denied()).then(|| host_watch::setting(rewrites::DENIED))
+        if needs_rewrites && rewrites::are_denied() {
+            return Some(host_watch::setting(rewrites::DENIED));
+        }
+        None
+    }
+
+    /// Whether an address is on a subnet of an interface that can carry VIPs.
+    fn is_on_link(&self, address: IpAddr) -> bool {
+        let mut subnets = self.interfaces.values().flat_map(|interface| &interface.subnets);
+        subnets.any(|subnet| subnet.contains(&address))
+    }
+
+    /// The interface that would carry a link-local VIP.
+    fn link_local_interface(&self, vip: Vip) -> Option<&InterfaceName> {
+        self.link_local.get(&vip)?.iter().find(|name| self.interfaces.contains_key(*name))
+    }
+
+    /// The addresses of this host that the agent did not add, and that could conflict with a VIP.
+    fn foreign_addresses(&self, snapshot: &Snapshot) -> BTreeSet<Vip> {
+        let mut foreign = BTreeSet::new();
+        // On a device without ARP an address only accepts traffic. kube-proxy, for example, puts the address of every
+        // service on `kube-ipvs0` of every node.
+        for interface in snapshot.interfaces.values().filter(|interface| interface.uses_arp()) {
+            for address in interface.host_addresses() {
+                let Ok(vip) = Vip::new(address.address) else { continue };
+                // Each container brings a link-local address, so only the declared ones count.
+                if !vip.is_link_local() || self.link_local.contains_key(&vip) {
+                    foreign.insert(vip);
+                }
+            }
+        }
+        foreign
     }
 
     /// Whether VIPs that moved away have connections here while a link is lost.
@@ -60,36 +95,51 @@ impl EventLoop {
     pub(super) fn end_cut_connections(&mut self, host: &mut Host) {
         let now = clock::now();
         let may_lack_next_hop = !host.state.connections.kept.is_empty() && self.engine.has_failing_checks();
-        if now < host.lost_links_at || !(may_lack_next_hop || host.may_have_cut_connections(now)) {
+        if now < host.timers.lost_links || !(may_lack_next_hop || host.may_have_cut_connections(now)) {
             return;
         }
-        host.lost_links_at = now + LOST_LINKS_EVERY;
-        let Some(generation) = self.engine.in_force().filter(|_| !self.engine.is_stopping()) else { return };
-        let is_gateway = |vip: Vip| generation.pool_of(vip).is_some_and(|pool| pool.gateway);
-        let needed = |vip: &Vip| host.lost_links.needed_by(now, *vip, is_gateway(*vip));
-        let kept = &host.state.connections.kept;
-        let is_cut = |vip: &Vip| needed(vip).is_some() || self.engine.lacks_next_hop(*vip);
-        let Some(iface) = kept.iter().find(|vip| is_cut(vip)).map(|vip| needed(vip).cloned()) else { return };
-        let before = kept.len();
-        let intact = kept.iter().filter(|vip| !is_cut(vip)).copied().chain(self.engine.held()).collect();
+        host.timers.lost_links = now + LOST_LINKS_EVERY;
+        if self.engine.is_stopping() {
+            return;
+        }
+        let Some(generation) = self.engine.in_force() else { return };
+        let mut intact = BTreeSet::new();
+        let mut first_cause = None;
+        for &vip in &host.state.connections.kept {
+            let is_gateway = generation.pool_of(vip).is_some_and(|pool| pool.gateway);
+            if let Some(interface) = host.lost_links.needed_by(now, vip, is_gateway) {
+                first_cause.get_or_insert_with(|| CutBy::LostLink(interface.clone()));
+            } else if self.engine.lacks_next_hop(vip) {
+                first_cause.get_or_insert(CutBy::SilentNextHop);
+            } else {
+                intact.insert(vip);
+            }
+        }
+        let Some(cause) = first_cause else { return };
+        intact.extend(self.engine.held());
+        let before = host.state.connections.kept.len();
         self.step(host, Event::Connected(intact));
         let vips = before.saturating_sub(host.state.connections.kept.len());
-        match iface {
-            _ if vips == 0 => {}
-            Some(iface) => {
+        if vips == 0 {
+            return;
+        }
+        match cause {
+            CutBy::LostLink(iface) => {
                 tracing::warn!(%iface, vips, "an interface lost its link: open connections of VIPs that moved away end here")
             }
-            None => {
+            CutBy::SilentNextHop => {
                 tracing::warn!(vips, "the next hop does not answer: open connections of VIPs that moved away end here")
             }
         }
     }
 
     /// Prepares for a generation that the engine is about to load.
-    pub(super) fn expect(&mut self, host: &mut Host, generation: &Arc<Generation>) {
+    pub(super) fn prepare_for_generation(&mut self, host: &mut Host, generation: &Arc<Generation>) {
         let mut is_new = false;
         for pool in generation.desired.pools.values() {
-            is_new |= pool.uplink.as_ref().is_some_and(|uplink| host.uplinks.insert(uplink.interface.clone()));
+            if let Some(uplink) = &pool.uplink {
+                is_new |= host.uplinks.insert(uplink.interface.clone());
+            }
             for vip in pool.addresses.iter().filter(|vip| vip.is_link_local()) {
                 is_new |= host.link_local.insert(*vip, pool.interfaces.clone()).is_none();
             }
@@ -100,50 +150,32 @@ impl EventLoop {
         self.set_limits(host, Some(generation));
     }
 
+    /// Reacts to changes of interfaces and addresses that the kernel has reported.
     pub(super) fn host_changed(&mut self, host: &mut Host, changes: &[Change]) {
-        // The kernel also tells of each VIP that this node adds.
+        // The kernel also reports each VIP that this node adds.
         if changes.iter().all(|change| matches!(change, Change::Address(_, address) if address.is_ours())) {
             return;
         }
-        // A bridge does not repeat this notice of its port, so the notice of any interface counts.
+        // A bridge does not repeat the failover notification of its port, so that of any interface counts.
         if changes.contains(&Change::Port) {
             self.step(host, Event::PortChanged);
         }
-        let is_own4 = |address: &Address| !address.is_ours() && address.address.is_ipv4();
-        let readdressed: BTreeSet<u32> = changes
-            .iter()
-            .filter_map(|change| match change {
-                Change::Address(index, address) | Change::AddressGone(index, address) => {
-                    is_own4(address).then_some(*index)
-                }
-                _ => None,
-            })
-            .collect();
-        for index in readdressed {
-            if self.monitor.snapshot().ours().any(|(on, address)| on == index && address.address.is_ipv4()) {
-                self.address_worker.give(Task::PutBehindOwn(index));
-            }
-        }
-        // VIPs that disappeared because another program removed them or their interface is gone.
+        self.reorder_addresses(changes);
+        // The engine restarts VIPs that another program removed or whose interface is gone. The address worker restores those on `lo`.
         let mut removed = Vec::new();
-        let mut gone = Vec::new();
+        let mut removed_from_loopback = Vec::new();
         for change in changes {
             match change {
                 Change::AddressGone(index, address) if address.is_ours() => {
                     let Ok(vip) = Vip::new(address.address) else { continue };
-                    let interface = self.monitor.snapshot().interfaces.get(index);
-                    let attachment = host.state.vips.attachment(vip);
-                    let on_loopback = interface.is_some_and(|it| it.loopback) && host.state.on_loopback.contains(&vip);
-                    let on_interface = interface
-                        .zip(attachment)
-                        .is_some_and(|(it, (name, attach))| attach == Attach::Interface && it.name == *name);
-                    let belongs_here = on_loopback || on_interface;
-                    let exists = self.monitor.snapshot().ours().any(|(_, ours)| ours.address == address.address);
-                    if belongs_here && !exists {
+                    let Some(interface) = self.monitor.snapshot().interfaces.get(index) else { continue };
+                    let on_loopback = interface.loopback && host.state.on_loopback.contains(&vip);
+                    let on_interface = host.state.vips.attachment(vip) == Some((&interface.name, Attach::Interface));
+                    if (on_loopback || on_interface) && !self.monitor.snapshot().has_vip(vip) {
                         tracing::warn!(%vip, "another program removed a VIP from this host; adding it again");
                         removed.push(vip);
                         if on_loopback {
-                            gone.push(vip);
+                            removed_from_loopback.push(vip);
                         }
                     }
                 }
@@ -156,15 +188,34 @@ impl EventLoop {
             }
         }
         if changes.iter().any(|change| matches!(change, Change::Link(_))) {
-            host.links_settle = clock::now() + LINK_SETTLES;
-            host.resolved_at.clear();
+            host.resolve_retries.until = clock::now() + LINK_SETTLE_TIME;
+            host.resolve_retries.last_attempt.clear();
         }
         self.join_group();
         timed("refresh host", || self.refresh_host(host));
         // The tables of open connections depend on interfaces and their addresses, and an interface that was down has lost its routes.
-        self.change_addresses(host, gone, true);
+        self.change_addresses(host, removed_from_loopback, ConnectionTables::Update);
         if !removed.is_empty() {
             self.step(host, Event::Removed(removed));
+        }
+    }
+
+    /// Moves the VIPs behind the host's own IPv4 address on each interface where that address has changed.
+    fn reorder_addresses(&self, changes: &[Change]) {
+        let mut readdressed = BTreeSet::new();
+        for change in changes {
+            if let Change::Address(index, address) | Change::AddressGone(index, address) = change
+                && !address.is_ours()
+                && address.address.is_ipv4()
+            {
+                readdressed.insert(*index);
+            }
+        }
+        for index in readdressed {
+            let mut vips = self.monitor.snapshot().ours();
+            if vips.any(|(interface, vip)| interface == index && vip.address.is_ipv4()) {
+                self.address_worker.give(Task::PutBehindOwn(index));
+            }
         }
     }
 
@@ -180,51 +231,15 @@ impl EventLoop {
             .map(|interface| (interface.name.clone(), Device::of(interface)))
             .collect();
         self.place_fence(host);
-        let is_gone = |(name, link): &(&InterfaceName, &Link)| {
-            devices.get(*name).is_none_or(|interface| interface.index != link.index) || !interfaces.contains_key(*name)
-        };
-        let gone: Vec<InterfaceName> = host.links.iter().filter(is_gone).map(|(name, _)| name.clone()).collect();
-        let closed: Vec<Link> = gone.iter().filter_map(|name| host.links.remove(name)).collect();
-        if !closed.is_empty() {
-            closed.iter().for_each(|link| self.poller.forget(&link.socket));
-            // The kernel takes some 16 ms for each socket. Without a thread they are closed here.
-            let _ = thread::start("close_sockets", move || drop(closed));
-        }
-        // Without a subnet only an uplink can carry a VIP, so others need no socket. Containers come and go, so a host may
-        // have hundreds of such interfaces, and closing one socket takes the kernel some 16 ms.
-        let carriers = interfaces.iter().filter(|(name, it)| !it.subnets.is_empty() || host.uplinks.contains(*name));
-        for name in carriers.map(|(name, _)| name) {
-            let Some(Device { index, .. }) = devices.get(name) else { continue };
-            if !host.links.contains_key(name) {
-                self.prepare(name, !host.state.on_loopback.is_empty());
-                match PacketSocket::open(name, *index, self.fence.coverage()) {
-                    Ok(socket) => {
-                        let is_silent = !host_watch::answers_arp(name);
-                        let link = Link { index: *index, socket, outbox: Outbox::default(), is_silent };
-                        host.links.insert(name.clone(), link);
-                    }
-                    Err(error) => {
-                        tracing::error!(%error, "cannot open a packet socket: this node announces no VIP on the interface")
-                    }
-                }
-            }
-        }
+        self.close_sockets(host, &interfaces, &devices);
+        self.open_sockets(host, &interfaces, &devices);
         self.address_worker.give(Task::Interfaces(devices));
         if interfaces != host.interfaces {
             host.interfaces = interfaces.clone();
             self.step(host, Event::Interfaces(interfaces));
         }
         self.set_limits(host, None);
-        // On a device without ARP an address only accepts traffic. kube-proxy, for example, puts the address of every
-        // service on `kube-ipvs0` of every node.
-        let speaking = snapshot.interfaces.values().filter(|interface| interface.flags & libc::IFF_NOARP == 0);
-        let foreign_addresses = speaking.flat_map(|interface| interface.addresses.values());
-        let foreign: BTreeSet<Vip> = foreign_addresses
-            .filter(|address| !address.is_ours())
-            .filter_map(|address| Vip::new(address.address).ok())
-            // Each container brings a link-local address.
-            .filter(|vip| !vip.is_link_local() || host.link_local.contains_key(vip))
-            .collect();
+        let foreign = host.foreign_addresses(&snapshot);
         if foreign != host.foreign {
             host.foreign = foreign.clone();
             self.step(host, Event::Foreign(foreign));
@@ -232,43 +247,96 @@ impl EventLoop {
         self.report_host(host);
     }
 
+    /// Closes the packet sockets of interfaces that are gone, were recreated, or can no longer carry VIPs.
+    fn close_sockets(
+        &mut self,
+        host: &mut Host,
+        interfaces: &BTreeMap<InterfaceName, LocalInterface>,
+        devices: &BTreeMap<InterfaceName, Device>,
+    ) {
+        let mut closed = Vec::new();
+        for (name, link) in std::mem::take(&mut host.links) {
+            let is_same_device = devices.get(&name).is_some_and(|device| device.index == link.index);
+            if is_same_device && interfaces.contains_key(&name) {
+                host.links.insert(name, link);
+            } else {
+                self.poller.forget(&link.socket);
+                closed.push(link);
+            }
+        }
+        if !closed.is_empty() {
+            // The kernel takes some 16 ms to close each socket. If no thread starts, the event loop has to wait for that.
+            let _ = thread::start("close_sockets", move || drop(closed));
+        }
+    }
+
+    /// Opens a packet socket on each interface that can carry VIPs and has none yet.
+    fn open_sockets(
+        &self,
+        host: &mut Host,
+        interfaces: &BTreeMap<InterfaceName, LocalInterface>,
+        devices: &BTreeMap<InterfaceName, Device>,
+    ) {
+        for (name, interface) in interfaces {
+            // Without a subnet only an uplink can carry a VIP, so others need no socket. Containers come and go, so a host may
+            // have hundreds of such interfaces, and closing one socket takes the kernel some 16 ms.
+            let needs_socket = !interface.subnets.is_empty() || host.uplinks.contains(name);
+            if !needs_socket || host.links.contains_key(name) {
+                continue;
+            }
+            let Some(device) = devices.get(name) else { continue };
+            self.prepare_settings(name, !host.state.on_loopback.is_empty());
+            match PacketSocket::open(name, device.index, self.fence.coverage()) {
+                Ok(socket) => {
+                    let ignores_arp = !host_watch::answers_arp(name);
+                    let link = Link { index: device.index, socket, outbox: Outbox::default(), ignores_arp };
+                    host.links.insert(name.clone(), link);
+                }
+                Err(error) => {
+                    tracing::error!(%error, "cannot open a packet socket: this node announces no VIP on the interface")
+                }
+            }
+        }
+    }
+
     /// Places the fence on each interface that may carry VIPs, except the ports of a bridge that has the fence itself.
     /// These ports carry the frames of guests, and the host's own frames leave through the bridge.
     pub(super) fn place_fence(&self, host: &mut Host) {
         let interfaces = &self.monitor.snapshot().interfaces;
-        let may_carry = |interface: &Interface| !interface.loopback && self.allowed(&interface.name);
-        let is_covered =
-            |interface: &Interface| interface.bridge.and_then(|bridge| interfaces.get(&bridge)).is_some_and(may_carry);
-        host.fenced = interfaces.values().filter(|it| may_carry(it) && !is_covered(it)).map(Device::of).collect();
+        host.fenced.clear();
+        for interface in interfaces.values() {
+            let bridge = interface.bridge.and_then(|index| interfaces.get(&index));
+            let has_fenced_bridge = bridge.is_some_and(|bridge| self.may_carry_vips(bridge));
+            if self.may_carry_vips(interface) && !has_fenced_bridge {
+                host.fenced.push(Device::of(interface));
+            }
+        }
         self.fence.place(host.fenced.clone());
     }
 
     /// Tells the engine which addresses cannot be VIPs: those that the segment needs for itself, those that the node needs to
     /// reach git, and those that the node configuration does not allow. `next` is a generation that the engine is about to load.
     pub(super) fn set_limits(&mut self, host: &mut Host, next: Option<&Arc<Generation>>) {
-        host.limits_at = clock::now() + LIMITS_EVERY;
-        let generations = || next.into_iter().chain(self.engine.newest()).chain(self.engine.in_force());
-        let is_probed = |address: IpAddr| {
-            let mut pools = generations().filter_map(|generation| generation.pool_of(Vip::new(address).ok()?));
-            let mut subnets = host.interfaces.values().flat_map(|interface| &interface.subnets);
-            subnets.any(|subnet| subnet.contains(&address)) && pools.all(|pool| pool.attach != Attach::Loopback)
-        };
+        host.timers.poll_host = clock::now() + POLL_HOST_EVERY;
+        let is_probed = |address| host.is_on_link(address) && !self.is_loopback_vip(address, next);
         let allowed = self.allow.prefixes.as_deref().unwrap_or_default();
         let mut reserved = BTreeMap::from_iter(host.lifelines.reserved(allowed, is_probed));
         for (name, interface) in &host.interfaces {
-            let of_subnets = interface.subnets.iter().flat_map(crate::host::subnet::reserved);
-            reserved.extend(of_subnets.map(|(address, what)| (address, format!("{what} on {name}"))));
+            for (address, role) in interface.subnets.iter().flat_map(subnet::reserved) {
+                reserved.insert(address, format!("{role} on {name}"));
+            }
         }
         let routers = self.monitor.gateways();
         for gateway in routers.values().flatten() {
             reserved.insert(*gateway, "the default gateway of this node".to_owned());
         }
         // A router on another segment may have the same link-local address as a VIP.
-        reserved.retain(|address, _| {
-            let Some(vip) = Vip::new(*address).ok().filter(|vip| vip.is_link_local()) else { return true };
-            let carrier =
-                host.link_local.get(&vip).and_then(|names| names.iter().find(|it| host.interfaces.contains_key(*it)));
-            carrier.and_then(|name| routers.get(name)).is_some_and(|routers| routers.contains(address))
+        reserved.retain(|address, _| match Vip::new(*address) {
+            Ok(vip) if vip.is_link_local() => {
+                let Some(interface) = host.link_local_interface(vip) else { return false };
+                routers.get(interface).is_some_and(|routers| routers.contains(address))
+            }
+            _ => true,
         });
         if routers != host.routers {
             host.routers.clone_from(&routers);
@@ -281,17 +349,24 @@ impl EventLoop {
         }
     }
 
+    /// Whether `next`, the newest generation or the one in force declares the address with `attach: loopback`.
+    fn is_loopback_vip(&self, address: IpAddr, next: Option<&Arc<Generation>>) -> bool {
+        let Ok(vip) = Vip::new(address) else { return false };
+        let mut generations = [next, self.engine.newest(), self.engine.in_force()].into_iter().flatten();
+        generations.any(|generation| generation.pool_of(vip).is_some_and(|pool| pool.attach == Attach::Loopback))
+    }
+
     /// Looks for settings that another program changed since the last time.
     pub(super) fn watch_settings(&self, host: &mut Host) {
         for (name, link) in &mut host.links {
-            link.is_silent = !host_watch::answers_arp(name);
+            link.ignores_arp = !host_watch::answers_arp(name);
         }
         self.report_host(host);
     }
 
     /// Reports why this host endangers its VIPs, if that changed.
     fn report_host(&self, host: &mut Host) {
-        let silent = host.links.iter().filter(|(_, link)| link.is_silent).map(|(name, _)| name);
+        let silent = host.links.iter().filter(|(_, link)| link.ignores_arp).map(|(name, _)| name);
         let missing = self.gossip.own_address().and_then(|own| MissingAddress::find(own, self.monitor.snapshot()));
         let mut notes = host_watch::notes(silent, missing.as_ref());
         notes.extend(self.missing_fence());
@@ -309,45 +384,43 @@ impl EventLoop {
     fn missing_fence(&self) -> Option<Note> {
         let error = self.no_fence.as_ref()?;
         let desired = &self.engine.newest()?.desired;
-        let serves = desired.nodes.get(self.engine.protocol().me()).is_some_and(|node| node.weight > 0);
-        let message = || format!("{}: {}, so this node serves no VIP", error.code.code(), error.message());
-        serves.then(|| host_watch::setting(&message()))
+        let node = desired.nodes.get(self.engine.protocol().me())?;
+        if node.weight == 0 {
+            return None;
+        }
+        let message = format!("{}: {}, so this node serves no VIP", error.code.code(), error.message());
+        Some(host_watch::setting(&message))
     }
 
-    pub(super) fn local_interfaces(&self, snapshot: &Snapshot) -> BTreeMap<InterfaceName, LocalInterface> {
-        let carries = |name: &InterfaceName| self.allowed(name);
-        snapshot
-            .interfaces
-            .values()
+    /// Describes the interfaces that can carry VIPs, for the engine.
+    fn local_interfaces(&self, snapshot: &Snapshot) -> BTreeMap<InterfaceName, LocalInterface> {
+        let mut interfaces = BTreeMap::new();
+        for interface in snapshot.interfaces.values() {
             // Nobody asks for a VIP on an interface without ARP, even if it has the address already.
-            .filter(|interface| {
-                !interface.loopback && interface.flags & libc::IFF_NOARP == 0 && carries(&interface.name)
-            })
-            .map(|interface| {
-                let own: Vec<_> = interface.addresses.values().filter(|address| !address.is_ours()).collect();
-                let subnets = own
-                    .iter()
-                    .filter(|address| !is_link_local(address.address))
-                    .filter_map(|address| ipnet::IpNet::new(address.address, address.prefix).ok())
-                    .map(|net| net.trunc())
-                    .collect();
-                let local = LocalInterface {
-                    usable: interface.up && interface.running && self.no_fence.is_none(),
-                    mac: interface.mac.unwrap_or_default(),
-                    subnets,
-                    own: own.iter().filter(|address| address.may_speak()).map(|address| address.address).collect(),
-                    router: forwards(&interface.name),
-                };
-                (interface.name.clone(), local)
-            })
-            .collect()
+            if !interface.uses_arp() || !self.may_carry_vips(interface) {
+                continue;
+            }
+            let routable = interface.host_addresses().filter(|address| !is_link_local(address.address));
+            let sources = interface.host_addresses().filter(|address| address.may_speak());
+            let local = LocalInterface {
+                usable: interface.up && interface.running && self.no_fence.is_none(),
+                mac: interface.mac.unwrap_or_default(),
+                subnets: routable.filter_map(|address| address.with_prefix()).map(|net| net.trunc()).collect(),
+                own: sources.map(|address| address.address).collect(),
+                router: forwards_ipv6(&interface.name),
+            };
+            interfaces.insert(interface.name.clone(), local);
+        }
+        interfaces
     }
 
-    pub(super) fn allowed(&self, name: &InterfaceName) -> bool {
-        self.allow.interfaces.as_ref().is_none_or(|allowed| allowed.contains(name))
+    /// Whether the node configuration allows VIPs on the interface. Always false for `lo`.
+    fn may_carry_vips(&self, interface: &Interface) -> bool {
+        !interface.loopback && self.allow.interfaces.as_ref().is_none_or(|allowed| allowed.contains(&interface.name))
     }
 
-    pub(super) fn prepare(&self, interface: &InterfaceName, vips_on_loopback: bool) {
+    /// Changes the kernel settings that VIPs need on an interface.
+    pub(super) fn prepare_settings(&self, interface: &InterfaceName, vips_on_loopback: bool) {
         match prepare_interface(interface, vips_on_loopback) {
             Ok(changed) if changed.is_empty() => {}
             // An orderly stop restores these settings.
@@ -363,20 +436,24 @@ impl EventLoop {
         }
     }
 
-    /// Makes a change that may close sockets of the gossip port. The next wait watches those that are there then.
+    /// Makes a change that may close sockets of the gossip port. The next wait registers the sockets with the poller again.
     pub(super) fn with_new_sockets(&mut self, change: impl FnOnce(&mut Gossip)) {
-        self.gossip.sockets().for_each(|socket| self.poller.forget(&socket));
+        for socket in self.gossip.sockets() {
+            self.poller.forget(&socket);
+        }
         change(&mut self.gossip);
     }
 
+    /// The index of the interface that has the node's own address, if the node uses multicast.
     pub(super) fn multicast_interface(&self) -> Option<u32> {
         let own = self.gossip.multicast_address()?;
-        let has_it = |it: &&Interface| it.addresses.range((own, 0)..=(own, u8::MAX)).next().is_some();
-        self.monitor.snapshot().interfaces.values().find(has_it).map(|interface| interface.index)
+        let mut interfaces = self.monitor.snapshot().interfaces.values();
+        let interface = interfaces.find(|interface| interface.has_address(own))?;
+        Some(interface.index)
     }
 }
 
-fn forwards(interface: &InterfaceName) -> bool {
+fn forwards_ipv6(interface: &InterfaceName) -> bool {
     let path = format!("/proc/sys/net/ipv6/conf/{interface}/forwarding");
     std::fs::read_to_string(path).is_ok_and(|text| text.trim() != "0")
 }

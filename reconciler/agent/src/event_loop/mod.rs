@@ -1,8 +1,7 @@
-//! The event loop: the one thread that steps the engine and performs its actions. It never waits for git, disks,
-//! addresses or people.
+//! The event loop is the one thread that steps the engine and performs its actions. It turns datagrams, frames, kernel
+//! notifications, deadlines and messages of other threads into events.
 //!
-//! In: datagrams, frames, kernel notifications, events from other threads, time. Out: the engine's steps, carried out.
-//! Not here: decisions (`engine`), addresses (`address_worker`), git, files and user commands (`reconcile_loop`).
+//! It never waits for git, disks, addresses or operators. `host::address_worker` and `reconcile_loop` do the slow work.
 
 mod audit;
 mod fence;
@@ -11,8 +10,11 @@ mod frames;
 mod greetings;
 mod host;
 pub mod recorder;
+mod report_schedule;
+mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, Sender};
 use std::time::Duration;
@@ -23,7 +25,6 @@ use crate::disk::durable_writer::DurableWriter;
 use crate::host::address_worker::{AddressWorker, Task};
 use crate::host::cleanup::CleanupHelper;
 use crate::host::connection_count::ConnectionWatch;
-use crate::host::connections::Sharing;
 use crate::host::device::Device;
 use crate::host::fence_worker::FenceWorker;
 use crate::host::lifelines::Lifelines;
@@ -45,44 +46,39 @@ use crate::system::error::HostError;
 use crate::system::poller::{Poller, Ready};
 use crate::system::processor_watch::ProcessorWatch;
 use recorder::Recorder;
-use rendezvip_core::digest::Digest;
 use rendezvip_core::engine::Engine;
 use rendezvip_core::engine::action::{Action, Note};
 use rendezvip_core::engine::event::{Event, Limits, LocalInterface};
 use rendezvip_core::engine::extensions::is_for_agent;
 use rendezvip_core::engine::host::{HostState, Shared};
 use rendezvip_core::manifest::agent_file::Allow;
-use rendezvip_core::manifest::desired::{Attach, Spread};
 use rendezvip_core::membership::heartbeat::Flags;
 use rendezvip_core::membership::protocol::Outgoing;
 use rendezvip_core::name::{InterfaceName, NodeName};
 use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::ethernet::MacAddr;
+use report_schedule::ReportSchedule;
 
-/// Minimum time between two reports of the engine's state.
-const REPORT_EVERY: Duration = Duration::from_millis(100);
-/// The same for each VIP. A report costs time for each of them, and more VIPs take longer to start.
-const REPORT_EVERY_VIP: Duration = Duration::from_micros(10);
-/// Maximum time between two reports, for values that change with time alone.
-const REPORT_AT_LEAST_EVERY: Duration = Duration::from_secs(1);
 /// Threshold for logging work that blocks the event loop. The shortest leases survive a stall of 25 to 40 ms.
 const BLOCKED: Duration = Duration::from_millis(20);
 /// Minimum time between two attempts to resolve a peer. A neighbour on the segment answers sooner.
-const ANSWER_PATIENCE: Duration = Duration::from_millis(10);
-/// How long frames may wait that need no answer of this node. Each question on the segment would wake it otherwise, and a busy one has
-/// hundreds a second.
-const FRAMES_WAIT: Duration = Duration::from_millis(100);
+const RESOLVE_INTERVAL: Duration = Duration::from_millis(10);
+/// Maximum delay of frames that need no reply from this node. Otherwise each request on the segment would wake the event
+/// loop, and a busy segment has hundreds a second.
+const MAX_FRAME_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of datagrams or frames read from one socket before the others have their turn.
 const BATCH: usize = 128;
 /// A round that begins within this time after its deadline was not held up.
 const ON_TIME: Duration = Duration::from_millis(1);
+/// A wake-up that is later than this counts as late in the metrics.
+const LATE_WAKE_UP: Duration = Duration::from_millis(5);
 /// Maximum number of batches of frames read before a due deadline. A socket's buffer holds fewer.
 const BATCHES_BEFORE_TICK: usize = 16;
 /// Maximum time spent on events from other threads in one round, so that heartbeats do not wait for all of them.
 const INLET_TIME: Duration = Duration::from_millis(5);
 /// Delay between two attempts to start a cleanup helper.
-const CLEANUP_PAUSE: Duration = Duration::from_secs(1);
+const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of VIPs that one takeover logs one by one. A node may take thousands from a dead peer, and must
 /// announce them first.
 const LOGGED_TAKEOVERS: usize = 64;
@@ -103,11 +99,19 @@ pub struct EventLoop {
     pub(super) shared: SharedState,
     pub(super) inlet: Inlet,
     pub(super) outlet: Receiver<Handed>,
-    /// Told once the host is prepared for the first generation: the VIPs of `attach: loopback` are there.
+    /// Receives a signal once the VIPs with `attach: loopback` of the first generation are on `lo`.
     pub(super) prepared: Option<Sender<()>>,
     pub(super) clock: WallClock,
     pub(super) poller: Poller,
     pub(super) recorder: Option<Recorder>,
+}
+
+/// Whether a change of the addresses also updates the tables of open connections.
+#[derive(Clone, Copy)]
+enum ConnectionTables {
+    Keep,
+    /// The connections at other nodes, or the paths to these nodes, may have changed.
+    Update,
 }
 
 /// The packet socket of an interface, and the frames that wait for it.
@@ -116,7 +120,35 @@ struct Link {
     socket: PacketSocket,
     outbox: Outbox,
     /// Another program told the kernel to answer no ARP request here.
-    is_silent: bool,
+    ignores_arp: bool,
+}
+
+/// The facts that the cleanup helper's goodbyes depend on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct GoodbyeVersion {
+    epoch: u64,
+    peers: usize,
+}
+
+/// The ARP requests for peers that the event loop repeats just after a link came up.
+#[derive(Default)]
+struct ResolveRetries {
+    /// The end of the period in which requests are repeated.
+    until: Instant,
+    last_attempt: BTreeMap<NodeName, Instant>,
+}
+
+/// The earliest times at which periodic tasks run again.
+#[derive(Default)]
+struct Timers {
+    /// Offers the wanted state to the threads that audit the host.
+    audit: Instant,
+    /// Looks for connections that need a lost link.
+    lost_links: Instant,
+    /// Checks the default gateways and the kernel's settings.
+    poll_host: Instant,
+    /// Tries again to start a cleanup helper.
+    cleanup_helper: Instant,
 }
 
 /// The event loop's knowledge of the host, kept between rounds.
@@ -124,6 +156,7 @@ struct Link {
 struct Host {
     links: BTreeMap<InterfaceName, Link>,
     interfaces: BTreeMap<InterfaceName, LocalInterface>,
+    /// Addresses of this host that the agent did not add.
     foreign: BTreeSet<Vip>,
     /// Interfaces that a loaded generation named as uplinks.
     uplinks: BTreeSet<InterfaceName>,
@@ -147,35 +180,25 @@ struct Host {
     has_unattached_spread: bool,
     /// The interfaces with the fence.
     fenced: Vec<Device>,
-    /// When to offer the state for the next audit.
-    audit_at: Instant,
+    timers: Timers,
     lost_links: LostLinks,
-    /// When to look again for connections that need a lost link.
-    lost_links_at: Instant,
-    watch: Option<FenceWatch>,
+    /// Reports changes of the fence by other programs. Only kernels without owned tables need it.
+    fence_watch: Option<FenceWatch>,
     limits: Limits,
     /// The default gateways, by interface.
     routers: BTreeMap<InterfaceName, BTreeSet<std::net::IpAddr>>,
     lifelines: Lifelines,
     /// The last report about this host's settings.
     notes: Vec<rendezvip_core::note::Note>,
-    /// When to check the default gateways and settings again.
-    limits_at: Instant,
-    goodbye_for: (u64, usize),
-    /// Earliest time for the next attempt to start a cleanup helper.
-    cleanup_at: Instant,
-    /// End of the period in which lost ARP requests for peers are repeated, and the last attempt for each peer.
-    links_settle: Instant,
-    resolved_at: BTreeMap<NodeName, Instant>,
-    report_at: Instant,
-    reported_at: Instant,
-    /// Generation in force at the last report. The reconcile loop has saved it, or is about to.
-    reported: Option<Digest>,
-    report_pending: bool,
-    left: bool,
+    /// The goodbyes that the cleanup helper has. `None` if it needs new ones.
+    goodbye: Option<GoodbyeVersion>,
+    resolve_retries: ResolveRetries,
+    reports: ReportSchedule,
+    /// Whether the engine has left the cluster, which ends the event loop.
+    has_left: bool,
     /// Messages of the history that wait for a heartbeat.
     mailbox: Mailbox,
-    /// For how long nobody answered for the VIPs that this node takes.
+    /// Measures the outage of each VIP that this node takes over.
     takeovers: TakeoverClock,
     processor_watch: ProcessorWatch,
 }
@@ -183,202 +206,244 @@ struct Host {
 impl EventLoop {
     /// Runs until the engine has left the cluster. Afterwards the node holds no VIP.
     pub fn run(mut self) -> Self {
-        // The kernel may still have what an earlier daemon left for its connections. Only a change of the state ends that.
+        // The kernel may still have VIPs that an earlier daemon kept for their connections. Starting from the engine's state
+        // makes sure that a later change removes them.
         let mut host = Host { state: self.engine.host(), ..Host::default() };
         let fence = self.fence.lock();
-        host.watch = (fence.keeping() == Keeping::Ordinary).then(|| fence.watch().ok()).flatten();
+        if fence.keeping() == Keeping::Ordinary {
+            host.fence_watch = fence.watch().ok();
+        }
         drop(fence);
         if let Err(error) = host.processor_watch.start() {
             tracing::warn!(%error, "cannot watch the event loop: long system calls of other programs may cost this node its lease");
         }
         self.refresh_host(&mut host);
-        while !host.left {
+        while !host.has_left {
             let ready = self.wait(&mut host);
             self.round(&mut host, &ready);
         }
         self
     }
 
-    fn wait(&mut self, host: &mut Host) -> Ready {
-        let now = clock::now();
+    /// The latest time at which the next round must begin.
+    fn next_wake_up(&self, host: &Host, now: Instant) -> Instant {
         let mut until = if host.owes_tick { now } else { self.engine.next_deadline() };
-        if host.report_pending {
-            until = until.min(host.report_at);
+        if let Some(deadline) = host.reports.next_deadline() {
+            until = until.min(deadline);
         }
         if host.may_have_cut_connections(now) {
-            until = until.min(host.lost_links_at);
+            until = until.min(host.timers.lost_links);
         }
-        until = host.links.values().filter_map(|link| link.outbox.next_deadline()).fold(until, Instant::min);
-        until = until.min(now + REPORT_AT_LEAST_EVERY);
+        for link in host.links.values() {
+            if let Some(deadline) = link.outbox.next_deadline() {
+                until = until.min(deadline);
+            }
+        }
+        until.min(now + report_schedule::MAX_INTERVAL)
+    }
+
+    /// Sleeps until a descriptor is ready or a deadline is due.
+    fn wait(&mut self, host: &mut Host) -> Ready {
+        let now = clock::now();
+        let until = self.next_wake_up(host, now);
         let poller = &mut self.poller;
         poller.watch_if(true, &self.inlet);
         poller.watch_if(true, &self.clock);
         poller.watch_if(!self.monitor.reads_again(), &self.monitor);
         // The descriptor of a dead helper stays readable. Polling it before the next attempt would make this loop spin.
-        poller.watch_if(now >= host.cleanup_at, &self.cleanup);
-        self.gossip.sockets().for_each(|socket| poller.watch_if(true, &socket));
-        host.watch.iter().for_each(|watch| poller.watch_if(true, watch));
-        let may_wait = self.engine.frames_may_wait() && !host.has_more_frames && until <= now + FRAMES_WAIT;
+        poller.watch_if(now >= host.timers.cleanup_helper, &self.cleanup);
+        for socket in self.gossip.sockets() {
+            poller.watch_if(true, &socket);
+        }
+        if let Some(watch) = &host.fence_watch {
+            poller.watch_if(true, watch);
+        }
+        let frames_may_wait = self.engine.frames_may_wait() && !host.has_more_frames && until <= now + MAX_FRAME_DELAY;
         for link in host.links.values() {
             let mut wanted = EpollFlags::empty();
-            wanted.set(EpollFlags::EPOLLIN, !may_wait || link.is_silent);
+            wanted.set(EpollFlags::EPOLLIN, !frames_may_wait || link.ignores_arp);
             wanted.set(EpollFlags::EPOLLOUT, link.outbox.wants_room());
             poller.watch(&link.socket, wanted);
         }
         let ready = host.processor_watch.during(until.max(now), || poller.wait(now, until));
         let late = clock::now().since(until);
-        if until > now && late > Duration::from_millis(5) {
+        if until > now && late > LATE_WAKE_UP {
             Counters::count(&self.shared.counters.late);
             self.shared.counters.latest.fetch_max(rendezvip_core::time::micros(late), Ordering::Relaxed);
         }
         ready
     }
 
+    /// Handles everything that is ready or due. The fence and heartbeats come first, because the lease depends on them.
     fn round(&mut self, host: &mut Host, ready: &Ready) {
         Counters::count(&self.shared.counters.rounds);
-        if ready.has(&self.clock) && self.clock.stepped() {
-            // The kernel compares the ends of both leases with the wall clock.
-            let renewed = self.fence.lock().renew();
-            renewed.unwrap_or_else(|error| self.close_fence(host, &error));
-        }
-        if let Some(error) = self.fence.failure() {
-            self.close_fence(host, &error);
-        }
-        self.repair_fence(host);
+        self.maintain_fence(host, ready);
         self.receive_datagrams(host, ready);
         self.tick(host);
+        if self.receive_messages(host, ready).is_break() {
+            return;
+        }
+        self.receive_notifications(host, ready);
+        let has_frames = host.links.values().any(|link| ready.has(&link.socket));
+        if has_frames || clock::now() >= host.frames_read_at + MAX_FRAME_DELAY {
+            self.receive_frames(host, clock::now());
+        }
+        self.resume_sending(host);
+        if let Some(watch) = &mut host.fence_watch
+            && ready.has(watch)
+            && watch.touched()
+        {
+            self.fence.rebuild();
+            self.address_worker.give(Task::RewriteConnectionTables);
+        }
+        if ready.has(&self.cleanup) && self.cleanup.is_gone() {
+            self.restart_cleanup_helper(host);
+        }
+        if clock::now() >= host.timers.poll_host {
+            self.poll_host(host);
+        }
+        self.end_cut_connections(host);
+        self.report_gossip_problems(host);
+        self.update_goodbye(host);
+        self.report(host);
+    }
+
+    /// Handles the messages of other threads for up to [`INLET_TIME`]. Breaks if the engine has left the cluster.
+    fn receive_messages(&mut self, host: &mut Host, ready: &Ready) -> ControlFlow<()> {
         if ready.has(&self.inlet) {
             self.inlet.clear_wake();
         }
         let end = clock::now() + INLET_TIME;
-        while let Ok(handed) = self.outlet.try_recv() {
-            let event = match handed {
-                Handed::Event(event) => event,
+        while let Ok(message) = self.outlet.try_recv() {
+            match message {
+                Handed::Event(event) => {
+                    self.handle_event(host, event);
+                    if host.has_left {
+                        return ControlFlow::Break(());
+                    }
+                    if clock::now() >= end {
+                        self.inlet.wake();
+                        break;
+                    }
+                }
                 Handed::Mail(mails) => {
                     for mail in mails {
                         host.mailbox.put(mail, self.engine.protocol().peers());
                     }
-                    continue;
                 }
-                Handed::ReportWanted => {
-                    host.report_pending = true;
-                    continue;
-                }
-                Handed::Repair(repair) => {
-                    self.repair(repair);
-                    continue;
-                }
+                Handed::ReportWanted => host.reports.request(),
+                Handed::Repair(repair) => self.repair(repair),
                 Handed::Lifelines(lifelines) => {
                     host.lifelines = lifelines;
                     self.set_limits(host, None);
                     if !host.state.senders.networks.is_empty() || !host.state.uplinks.is_empty() {
-                        self.change_addresses(host, Vec::new(), false);
+                        self.change_addresses(host, Vec::new(), ConnectionTables::Keep);
                     }
-                    continue;
                 }
                 Handed::Keys(ring) => {
                     self.gossip.change_keys(ring);
                     // The cleanup helper's goodbyes must be sealed with the new key, too.
-                    host.goodbye_for = (0, 0);
-                    continue;
+                    host.goodbye = None;
                 }
-            };
-            if let Event::Loaded(generation) = &event {
-                self.expect(host, generation);
-                self.gossip.learn(&generation.desired);
-                // A peer's address may have changed, so the cleanup helper needs new goodbyes.
-                host.goodbye_for = (0, 0);
-                self.join_group();
-            }
-            // The last owner has answered the requests that still wait here, and a second reply would look like a second owner.
-            if matches!(event, Event::Accepts(_) | Event::Attached(_)) {
-                self.read_earlier_frames(host, clock::now());
-            }
-            let is_loaded = matches!(event, Event::Loaded(_));
-            self.step(host, event);
-            if is_loaded {
-                self.greet_after_change(host);
-                self.choose_name();
-                // The first generation has put its VIPs on `lo`.
-                self.prepared.take().into_iter().for_each(|prepared| self.address_worker.give(Task::Finish(prepared)));
-            }
-            if host.left {
-                return;
-            }
-            if clock::now() >= end {
-                self.inlet.wake();
-                break;
             }
         }
+        ControlFlow::Continue(())
+    }
+
+    /// Passes an event of another thread to the engine.
+    fn handle_event(&mut self, host: &mut Host, event: Event) {
+        match &event {
+            Event::Loaded(generation) => {
+                self.prepare_for_generation(host, generation);
+                self.gossip.learn(&generation.desired);
+                // A peer's address may have changed, so the cleanup helper needs new goodbyes.
+                host.goodbye = None;
+                self.join_group();
+                self.step(host, event);
+                self.greet_after_change(host);
+                self.choose_cluster_name();
+                // The first generation has put its VIPs on `lo`.
+                if let Some(prepared) = self.prepared.take() {
+                    self.address_worker.give(Task::Finish(prepared));
+                }
+            }
+            Event::Accepts(_) | Event::Attached(_) => {
+                // The last owner has answered the requests that still wait here. A second reply would look like a split brain.
+                self.read_earlier_frames(host, clock::now());
+                self.step(host, event);
+            }
+            _ => self.step(host, event),
+        }
+    }
+
+    /// Handles the kernel's notifications about interfaces and addresses.
+    fn receive_notifications(&mut self, host: &mut Host, ready: &Ready) {
+        if !self.monitor.reads_again() && !ready.has(&self.monitor) {
+            return;
+        }
         let mut changes = Vec::new();
-        if (self.monitor.reads_again() || ready.has(&self.monitor))
-            && let Err(error) = self.monitor.read(&mut changes)
-        {
+        if let Err(error) = self.monitor.read(&mut changes) {
             tracing::error!(%error, "cannot read the kernel's notices about addresses and interfaces; retrying");
         }
         if !changes.is_empty() {
             self.host_changed(host, &changes);
             self.greet_after_change(host);
         }
-        if host.links.values().any(|link| ready.has(&link.socket)) || clock::now() >= host.frames_read_at + FRAMES_WAIT
-        {
-            self.receive_frames(host, clock::now());
-        }
-        self.resume_sending(host);
-        if host.watch.as_mut().is_some_and(|watch| ready.has(watch) && watch.touched()) {
-            self.fence.rebuild();
-            self.address_worker.give(Task::ShareAnew);
-        }
-        if ready.has(&self.cleanup) && self.cleanup.is_gone() {
-            match CleanupHelper::spawn() {
-                Ok(cleanup) => {
-                    tracing::warn!("the cleanup helper died; started another");
-                    self.poller.forget(&self.cleanup);
-                    self.cleanup = cleanup;
-                    host.goodbye_for = (0, 0);
-                }
-                Err(error) => {
-                    tracing::error!(%error, "the cleanup helper died, and no other can be started: should the daemon be killed, its VIPs stay until the lease ends; retrying in 1s");
-                    host.cleanup_at = clock::now() + CLEANUP_PAUSE;
-                }
+    }
+
+    fn restart_cleanup_helper(&mut self, host: &mut Host) {
+        match CleanupHelper::spawn() {
+            Ok(cleanup) => {
+                tracing::warn!("the cleanup helper died; started another");
+                self.poller.forget(&self.cleanup);
+                self.cleanup = cleanup;
+                host.goodbye = None;
+            }
+            Err(error) => {
+                tracing::error!(%error, "the cleanup helper died, and no other can be started: should the daemon be killed, its VIPs stay until the lease ends; retrying in 1s");
+                host.timers.cleanup_helper = clock::now() + CLEANUP_RETRY_DELAY;
             }
         }
-        if clock::now() >= host.limits_at {
-            self.set_limits(host, None);
-            self.watch_settings(host);
-            host.repeat_greetings();
-            // Another program may have removed routes to peers, and a peer may have another network card.
-            let Shared { holders, owners, spread, .. } = &*host.state.connections;
-            // A mere server of a pool with `spread` passes nothing on, but its rules against loops follow the pool and the routes.
-            let had_unattached_spread =
-                std::mem::replace(&mut host.has_unattached_spread, self.has_unattached_spread());
-            let guards_against_loops = had_unattached_spread || host.has_unattached_spread;
-            if !holders.is_empty() || !owners.is_empty() || !spread.is_empty() || guards_against_loops {
-                self.change_addresses(host, Vec::new(), true);
-            }
+    }
+
+    /// Looks for changes of the host about which the event loop gets no notification.
+    fn poll_host(&mut self, host: &mut Host) {
+        self.set_limits(host, None);
+        self.watch_settings(host);
+        host.repeat_greetings();
+        // Another program may have removed routes to peers, and a peer may have another network card.
+        let Shared { holders, owners, spread, .. } = &*host.state.connections;
+        let forwards_packets = !holders.is_empty() || !owners.is_empty() || !spread.is_empty();
+        // A node that only serves a pool with `spread` forwards nothing. But its rules against loops depend on the pool and the routes.
+        let had_unattached_spread = host.has_unattached_spread;
+        host.has_unattached_spread = sharing::has_unattached_spread(&self.engine);
+        if forwards_packets || had_unattached_spread || host.has_unattached_spread {
+            self.change_addresses(host, Vec::new(), ConnectionTables::Update);
         }
-        self.end_cut_connections(host);
+    }
+
+    /// Tells the reconcile loop if the problems that datagrams reveal about their senders have changed.
+    fn report_gossip_problems(&mut self, host: &mut Host) {
         if let Some(skewed) = self.gossip.skewed_anew() {
             self.shared.send(Message::Skewed(skewed));
-            host.report_pending = true;
+            host.reports.request();
         }
         if let Some(shared) = self.gossip.shared_names_anew() {
             self.shared.send(Message::SharedNames(shared));
-            host.report_pending = true;
+            host.reports.request();
         }
-        self.update_goodbye(host);
-        self.report(host);
     }
 
     /// Passes waiting datagrams to the engine. With three nodes there is one or none, and the next wait tells whether there are more. All are
     /// read before a deadline counts as passed, because the silence of a peer must not be this node's own delay.
     fn receive_datagrams(&mut self, host: &mut Host, ready: &Ready) {
         let is_ready = self.gossip.sockets().any(|socket| ready.has(&socket));
-        let (is_crowded, margin) =
-            (self.engine.protocol().peers().nth(2).is_some(), if is_ready { Duration::ZERO } else { ON_TIME });
+        let has_many_peers = self.engine.protocol().peers().nth(2).is_some();
+        let margin = if is_ready { Duration::ZERO } else { ON_TIME };
         for read in 0..BATCH {
             let is_late = host.owes_tick || clock::now() >= self.engine.next_deadline() + margin;
-            if !is_late && !(is_ready && (read == 0 || is_crowded)) {
+            let expects_datagram = is_ready && (read == 0 || has_many_peers);
+            if !is_late && !expects_datagram {
                 return;
             }
             match self.gossip.receive() {
@@ -405,7 +470,11 @@ impl EventLoop {
     }
 
     fn step_at(&mut self, host: &mut Host, now: Instant, event: Event) {
-        host.owes_tick = !matches!(event, Event::Tick) && (host.owes_tick || now >= self.engine.next_deadline());
+        if matches!(event, Event::Tick) {
+            host.owes_tick = false;
+        } else if !host.owes_tick {
+            host.owes_tick = now >= self.engine.next_deadline();
+        }
         host.takeovers.step(now, self.engine.protocol().lapse_delay());
         if let Event::Heartbeat { from, epoch, heartbeat, .. } = &event {
             host.takeovers.heard(now, from, *epoch, heartbeat);
@@ -422,24 +491,26 @@ impl EventLoop {
             Some(recorder) => recorder.step(&mut self.engine, now, event),
             None => self.engine.step(now, event),
         };
-        host.report_pending |= changes_status;
+        if changes_status {
+            host.reports.request();
+        }
         self.carry_out(host, step);
     }
 
     fn perform_all(&mut self, host: &mut Host, actions: Vec<Action>) {
-        let mut took = 0;
+        let mut takeovers = 0;
         for action in actions {
             if let Action::Note(Note::Took { .. }) = &action {
-                took += 1;
-                if took > LOGGED_TAKEOVERS {
-                    host.report_pending = true;
+                takeovers += 1;
+                if takeovers > LOGGED_TAKEOVERS {
+                    host.reports.request();
                     continue;
                 }
             }
             timed(name_of(&action), || self.perform(host, action));
         }
-        if took > LOGGED_TAKEOVERS {
-            tracing::info!(vips = took - LOGGED_TAKEOVERS, "took over more VIPs");
+        if takeovers > LOGGED_TAKEOVERS {
+            tracing::info!(vips = takeovers - LOGGED_TAKEOVERS, "took over more VIPs");
         }
     }
 
@@ -451,25 +522,26 @@ impl EventLoop {
                 self.gossip.send(&datagram);
             }
             Action::Multicast(mut datagram) => {
-                let (now, protocol) = (clock::now(), self.engine.protocol());
+                let now = clock::now();
+                let protocol = self.engine.protocol();
                 host.mailbox.fill_for_all(&mut datagram.heartbeat, |peer| protocol.receives_multicast(now, peer));
                 self.gossip.multicast(&datagram, self.engine.protocol().peers());
             }
             Action::Transmit(frames) => self.transmit(host, frames),
             Action::Persist(on_disk) => self.durable_writer.write(on_disk),
             Action::Damped(damped) => {
-                let wall = |until: Instant| clock::realtime_ns(until) / 1_000_000;
-                self.shared
-                    .send(Message::Damped(damped.into_iter().map(|(pool, until)| (pool, wall(until))).collect()));
+                let until_wall_ms =
+                    damped.into_iter().map(|(pool, until)| (pool, clock::realtime_ns(until) / 1_000_000));
+                self.shared.send(Message::Damped(until_wall_ms.collect()));
             }
             Action::Strains(strains) => self.shared.send(Message::Strains(strains)),
             Action::Owners(owners) => self.shared.send(Message::Owners(owners)),
             Action::Ticket(cluster, request) => self.shared.send(Message::Ticket(cluster, request)),
             Action::TicketSeen(serial) => self.shared.send(Message::TicketSeen(serial)),
             Action::Fetch(digest) => self.shared.send(Message::PeerHas(digest)),
-            Action::Left => host.left = true,
+            Action::Left => host.has_left = true,
             Action::Note(note) => {
-                host.report_pending = true;
+                host.reports.request();
                 if let Note::View(_) = &note
                     && let Some((view, owners)) = self.engine.owners()
                 {
@@ -480,131 +552,83 @@ impl EventLoop {
         }
     }
 
-    /// Chooses the cluster's name for datagrams, if a commit changes it. Members use the one in force: others may not have loaded
-    /// the commit.
-    fn choose_name(&mut self) {
+    /// Chooses the cluster name that datagrams carry, which a commit may change. A member uses the name in force, because its
+    /// peers may not have loaded the commit.
+    fn choose_cluster_name(&mut self) {
         let has_lease = self.engine.protocol().lease().is_some();
-        let in_force = self.engine.in_force().filter(|_| has_lease);
-        let generation = in_force.or_else(|| self.engine.newest());
-        let name = generation.map(|generation| &generation.desired.cluster.name);
-        if name.is_some_and(|name| self.gossip.use_name(name, !has_lease)) {
+        let generation = match self.engine.in_force() {
+            Some(in_force) if has_lease => Some(in_force),
+            _ => self.engine.newest(),
+        };
+        let Some(generation) = generation else { return };
+        if self.gossip.use_name(&generation.desired.cluster.name, !has_lease) {
             self.join_group();
         }
     }
 
-    /// Has the addresses and the tables of open connections changed. `gone`: VIPs that another program removed. `shares`: other
-    /// connections go on at other nodes, or these nodes are reached in another way.
-    fn change_addresses(&self, host: &Host, gone: Vec<Vip>, shares: bool) {
-        let sharing = shares.then(|| Box::new(self.sharing(host)));
-        let (senders, uplinks) =
-            (host.lifelines.exempt(&host.state.senders), host.lifelines.spare(&host.state.uplinks));
+    /// Hands the wanted state to the address worker. `gone` lists the VIPs that another program removed.
+    fn change_addresses(&self, host: &Host, gone: Vec<Vip>, tables: ConnectionTables) {
+        let sharing = match tables {
+            ConnectionTables::Keep => None,
+            ConnectionTables::Update => {
+                self.connection_watch.watch(host.state.connections.kept.iter().copied().collect());
+                Some(Box::new(sharing::collect(&self.engine, self.monitor.snapshot(), host)))
+            }
+        };
+        let senders = host.lifelines.exempt(&host.state.senders);
+        let uplinks = host.lifelines.safe_routes(&host.state.uplinks);
         let state = HostState { senders, uplinks, ..host.state.clone() };
         self.address_worker.give(Task::Follow { state, gone, sharing });
-    }
-
-    fn has_unattached_spread(&self) -> bool {
-        let mut pools = self.engine.in_force().into_iter().flat_map(|generation| generation.desired.pools.values());
-        pools.any(|pool| pool.attach == Attach::None && pool.spread != Spread::None)
-    }
-
-    /// The nodes that may know open connections, as this host reaches them.
-    fn sharing(&self, host: &Host) -> Sharing {
-        self.connection_watch.watch(host.state.connections.kept.iter().copied().collect());
-        let protocol = self.engine.protocol();
-        let macs_of = |name: &NodeName| -> Vec<MacAddr> {
-            let record = protocol.record_of(name);
-            record.map(|record| record.macs.iter().map(|mac| MacAddr(*mac)).collect()).unwrap_or_default()
-        };
-        let macs: BTreeMap<NodeName, Vec<MacAddr>> =
-            protocol.peers().map(|name| (name.clone(), macs_of(name))).collect();
-        let peers: BTreeSet<MacAddr> = macs.values().flatten().copied().collect();
-        let interfaces = &self.monitor.snapshot().interfaces;
-        let subnets = interfaces.values().filter_map(|it| Some((it.index, &host.interfaces.get(&it.name)?.subnets)));
-        let pools = || self.engine.in_force().into_iter().flat_map(|generation| generation.desired.pools.values());
-        let named: BTreeSet<&InterfaceName> = pools().flat_map(|pool| pool.named_interfaces()).collect();
-        // Tables that name all VIPs would slow a large takeover down.
-        let Shared { kept, owned, owners, .. } = &*host.state.connections;
-        let is_copied =
-            |vip: &Vip| kept.contains(vip) || owned.contains(vip) || owners.values().any(|vips| vips.contains(vip));
-        let mut unattached = Vec::new();
-        for pool in pools().filter(|pool| pool.attach == Attach::None) {
-            unattached
-                .extend(pool.addresses.iter().copied().filter(|vip| pool.spread != Spread::None || is_copied(vip)));
-        }
-        Sharing {
-            me: protocol.me().clone(),
-            macs,
-            gateways: pools().filter(|pool| pool.gateway).flat_map(|pool| pool.addresses.iter().copied()).collect(),
-            interfaces: host.links.values().map(|link| link.index).collect(),
-            seen: host.seen.iter().filter(|(_, mac)| peers.contains(mac)).copied().collect(),
-            own: interfaces
-                .values()
-                .filter(|it| it.has_own_address() || host.uplinks.contains(&it.name))
-                .filter_map(|it| it.mac)
-                .chain(host.state.macs.accepted.iter().map(|(_, mac)| *mac))
-                .collect(),
-            subnets: subnets.flat_map(|(index, nets)| nets.iter().map(move |net| (index, *net))).collect(),
-            named: interfaces.values().filter(|it| named.contains(&it.name)).map(|it| it.index).collect(),
-            greeted: host.greeted.clone(),
-            unattached,
-            default_gateways: host.routers.values().flatten().copied().collect(),
-        }
     }
 
     /// Makes the kernel repeat its ARP request for a peer just after a link came up. The first request may have been
     /// lost, and until the peer answers no heartbeat reaches it.
     fn resolve(&mut self, host: &mut Host, datagram: &Outgoing) {
         let now = clock::now();
-        let asked = host.resolved_at.get(&datagram.to).is_some_and(|at| now < *at + ANSWER_PATIENCE);
-        if now >= host.links_settle || asked || !datagram.heartbeat.flags.contains(Flags::ANSWER_ME) {
+        let has_just_tried =
+            host.resolve_retries.last_attempt.get(&datagram.to).is_some_and(|at| now < *at + RESOLVE_INTERVAL);
+        if now >= host.resolve_retries.until || has_just_tried || !datagram.heartbeat.flags.contains(Flags::ANSWER_ME) {
             return;
         }
-        if let Some(neighbour) = self.gossip.place_of(&datagram.to).map(|place| place.ip())
+        if let Some(neighbour) = self.gossip.place_of(&datagram.to).map(|address| address.ip())
             && let Some(interface) = self.monitor.snapshot().way_to(neighbour)
         {
-            host.resolved_at.insert(datagram.to.clone(), now);
-            self.address_worker.give(Task::ResolveAnew { interface, neighbour });
+            host.resolve_retries.last_attempt.insert(datagram.to.clone(), now);
+            self.address_worker.give(Task::ResolveAgain { interface, neighbour });
         }
     }
 
     /// Updates the goodbyes that the cleanup helper sends. They depend on the incarnation and on the peers.
     fn update_goodbye(&mut self, host: &mut Host) {
         let protocol = self.engine.protocol();
-        let now = (protocol.epoch(), protocol.peers().count());
-        if now == host.goodbye_for {
+        let version = GoodbyeVersion { epoch: protocol.epoch(), peers: protocol.peers().count() };
+        if host.goodbye == Some(version) {
             return;
         }
         let goodbye = protocol.last_words();
-        if let Some(state) = self.gossip.last_words(now.0, &goodbye, protocol.peers()) {
+        if let Some(state) = self.gossip.last_words(version.epoch, &goodbye, protocol.peers()) {
             match self.cleanup.update(&state) {
-                Ok(()) => host.goodbye_for = now,
+                Ok(()) => host.goodbye = Some(version),
                 Err(error) => tracing::warn!(%error, "cannot update the cleanup helper; retrying"),
             }
         }
     }
 
+    /// Sends the engine's state to the reconcile loop, if a report is due.
     fn report(&mut self, host: &mut Host) {
         let now = clock::now();
         let in_force = self.engine.in_force().map(|generation| generation.digest());
-        // Report a new generation at once, so that it gets to disk. A node that stops right afterwards starts again
-        // with it.
-        let due = in_force != host.reported
-            || (host.report_pending && now >= host.report_at)
-            || now.since(host.reported_at) >= REPORT_AT_LEAST_EVERY;
-        if due {
-            host.reported = in_force;
-            host.report_pending = false;
-            let vips = self.engine.in_force().map_or(0, |generation| generation.ranking.vips().len());
-            host.report_at = now + REPORT_EVERY.max(REPORT_EVERY_VIP * u32::try_from(vips).unwrap_or_default());
-            host.reported_at = now;
-            let takeovers = host.takeovers.take_done(now, self.engine.protocol().me());
-            if !takeovers.is_empty() {
-                self.shared.send(Message::Took(takeovers));
-            }
-            self.shared.send(Message::Report(Box::new(self.engine.report(now))));
-            // The reconcile loop is awake now.
-            self.offer_audit(host, now);
+        if !host.reports.is_due(now, in_force) {
+            return;
         }
+        let vips = self.engine.in_force().map_or(0, |generation| generation.ranking.vips().len());
+        host.reports.mark_sent(now, in_force, vips);
+        let takeovers = host.takeovers.take_done(now, self.engine.protocol().me());
+        if !takeovers.is_empty() {
+            self.shared.send(Message::Took(takeovers));
+        }
+        self.shared.send(Message::Report(Box::new(self.engine.report(now))));
+        self.offer_audit(host, now);
     }
 }
 

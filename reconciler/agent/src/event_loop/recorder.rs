@@ -1,7 +1,5 @@
-//! Records the engine's events to a file while the daemon runs: `rendezvip run --record FILE`.
-//!
-//! In: steps of the engine. Out: a recording, and its size for the metrics. Not here: the format (`engine::recording`), the
-//! replay (`cli`).
+//! Records the engine's events to a file while the daemon runs: `rendezvip run --record FILE`. `engine::recording` in the
+//! core defines the format.
 //!
 //! A thread writes the file, behind a queue of limited length, so that the event loop never waits for the disk. The recording
 //! ends with an error in the log if the queue is full, a write fails or the file reaches its maximum size. The daemon
@@ -76,11 +74,8 @@ impl RecordingFile {
     /// Starts to record an engine with these initial values.
     pub fn start(self, config: &EngineConfig, counters: Arc<Counters>) -> Result<(Recorder, Finished), CannotRun> {
         let Self { path, file } = self;
-        let begun = Writer::begin(BufWriter::new(file), config).and_then(|mut writer| {
-            writer.flush()?;
-            Ok(writer)
-        });
-        let writer = begun.map_err(|error| cannot_record(&path, &error))?;
+        let mut writer = Writer::begin(BufWriter::new(file), config).map_err(|error| cannot_record(&path, &error))?;
+        writer.flush().map_err(|error| cannot_record(&path, &error))?;
         let (queue, requests) = sync_channel(MAX_QUEUED);
         let (done, finished) = channel();
         let queue_was_full = Arc::new(AtomicBool::new(false));
@@ -175,7 +170,8 @@ impl WriterThread {
         let counters = self.counters.clone();
         counters.recording.store(true, Ordering::Relaxed);
         counters.recorded.store(self.writer.length(), Ordering::Relaxed);
-        let (path, max_bytes) = (self.path.clone(), self.max_bytes);
+        let path = self.path.clone();
+        let max_bytes = self.max_bytes;
         let result = self.write(requests).and_then(|ending| self.writer.end(ending).map(|_| ending));
         counters.recording.store(false, Ordering::Relaxed);
         let path = path.display();
@@ -273,8 +269,8 @@ mod tests {
 
     #[test]
     fn restart_keeps_the_previous_recording() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("recording");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("recording");
         let counters = Arc::<Counters>::default();
         for seconds in [3, 5] {
             let (mut recorder, finished) = RecordingFile::create(&path)
@@ -287,7 +283,9 @@ mod tests {
             assert_eq!(played(&path), (seconds, Ending::Stopped));
             assert!(counters.recorded.load(Ordering::Relaxed) > 20);
             // A start that fails leaves an empty file, which must not replace a recording.
-            drop((seconds == 5).then(|| RecordingFile::create(&path).unwrap()));
+            if seconds == 5 {
+                RecordingFile::create(&path).unwrap();
+            }
         }
         assert_eq!(played(&old_path(&path)), (5, Ending::Stopped));
         drop(RecordingFile::create(&path).unwrap());
@@ -297,12 +295,13 @@ mod tests {
 
     #[test]
     fn other_files_and_links_are_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let (text, link, nowhere) =
-            (folder.path().join("text"), folder.path().join("link"), folder.path().join("none"));
+        let directory = tempfile::tempdir().unwrap();
+        let text = directory.path().join("text");
+        let link = directory.path().join("link");
+        let nowhere = directory.path().join("none");
         fs::write(&text, "rendezvous").unwrap();
         std::os::unix::fs::symlink(&nowhere, &link).unwrap();
-        for path in [&text, &link, folder.path()] {
+        for path in [&text, &link, directory.path()] {
             let refused = RecordingFile::create(path).unwrap_err().to_string();
             assert!(refused.starts_with("error[RV0616]: "), "{refused}");
         }
@@ -317,8 +316,8 @@ mod tests {
             Recorder { tape: Tape::new(&config()), queue: Some(queue), queue_was_full: queue_was_full.clone() };
         run_engine(&mut recorder, 10);
         assert!(recorder.queue.is_none() && queue_was_full.load(Ordering::Relaxed));
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("recording");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("recording");
         WriterThread { queue_was_full, ..writer_thread(&path, MAX_BYTES) }.run(&requests);
         assert_eq!(played(&path), (2, Ending::Overrun));
     }
@@ -333,8 +332,8 @@ mod tests {
 
     #[test]
     fn full_recording_ends_and_the_node_continues() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("recording");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("recording");
         let (mut recorder, requests) = queued(50);
         writer_thread(&path, 300).run(&requests);
         let (steps, ending) = played(&path);

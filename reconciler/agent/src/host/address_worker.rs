@@ -1,7 +1,5 @@
-//! The address worker: one thread that adds VIPs to the host and removes them, as the engine wants it.
-//!
-//! In: tasks. Out: events about what the kernel accepted and refused. Not here: the fence, which the event loop changes
-//! itself because silence must not wait; decisions (`engine`).
+//! The address worker is the thread that adds VIPs to the host and removes them. It tells the engine which ones the kernel
+//! accepted. It does not touch the fence, because silencing a VIP must not wait.
 //!
 //! Every change here waits for `rtnl_lock`, the kernel's one lock over the interfaces of a host. Another program may
 //! hold it for a second: a driver that resets a card, or a container runtime that removes a namespace. The event loop
@@ -41,23 +39,30 @@ const CHUNK: usize = 256;
 /// How long to wait for the kernel's own route to an IPv6 address before our local route is removed. A kernel worker
 /// adds it within milliseconds, on a busy host later, and without any route nobody answers. After this time our route
 /// is removed anyway: a worker that is blocked for so long blocks this thread as well.
-const ROUTE_PATIENCE: Duration = Duration::from_secs(1);
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum number of VIPs per family that get their addresses at once. Larger groups follow in chunks between tasks, IPv6 after
-/// `DELAY`. On a host with hundreds of addresses the kernel takes up to half a millisecond for each, on a processor that the clients'
+/// `IPV6_DELAY`. On a host with hundreds of addresses the kernel takes up to half a millisecond for each, on a CPU that the clients'
 /// first packets need just then. Meanwhile clients find the new owner through its local routes.
 const MAX_IMMEDIATE: usize = 16;
-const DELAY: Duration = Duration::from_millis(150);
+/// How long a large group of IPv6 VIPs waits for its addresses.
+const IPV6_DELAY: Duration = Duration::from_millis(150);
 
-/// Maximum time for which work that is due yields to new tasks. These come first, because a takeover may be among them.
+/// Maximum time for which work that is due yields to new tasks. Tasks come first, because a takeover may be among them.
 const MAX_YIELD: Duration = Duration::from_millis(200);
 
 /// A VIP to add to the host.
 #[derive(Clone)]
-struct Started {
+struct VipStart {
     vip: Vip,
     interface: InterfaceName,
     attach: Attach,
+}
+
+/// VIPs that a local route serves until they get their addresses.
+struct DelayedChunk {
+    due: Instant,
+    vips: Vec<VipStart>,
 }
 
 /// A task for the address worker.
@@ -69,7 +74,7 @@ pub enum Task {
     Follow {
         /// The new state.
         state: HostState,
-        /// VIPs that another program removed, or whose address is now its own.
+        /// VIPs that another program removed, or replaced with an address of its own.
         gone: Vec<Vip>,
         /// The other nodes with open connections, if they changed.
         sharing: Option<Box<Sharing>>,
@@ -77,17 +82,17 @@ pub enum Task {
     /// List the VIPs of this interface behind its own address, which has changed.
     PutBehindOwn(u32),
     /// Write the tables of open connections again: another program may have removed them.
-    ShareAnew,
+    RewriteConnectionTables,
     /// The daemon stops, and these VIPs stay for their connections. See [`Connections::leave`].
     LeaveConnections(BTreeMap<Vip, Duration>),
     /// See [`Netlink::forget_unresolved`].
-    ResolveAnew {
+    ResolveAgain {
         /// Index of the interface.
         interface: u32,
         /// Address of a neighbour that the kernel may be waiting for in vain.
         neighbour: IpAddr,
     },
-    /// Compare the kernel with this state, as far as that is due, and repair it.
+    /// Compare the parts that are due with this state, and repair them.
     Audit(HostState, Audit),
     /// Answer once all earlier tasks are done.
     Finish(Sender<()>),
@@ -112,7 +117,7 @@ impl AddressWorker {
         let (tasks, inbox) = channel();
         let thread = Joined::start("address_worker", move || {
             let loopback = nix::net::if_::if_nametoindex("lo").unwrap_or(1);
-            let mut work = Work {
+            let mut work = WorkerThread {
                 netlink,
                 source_routes,
                 uplink_routes: UplinkRoutes::default(),
@@ -151,7 +156,7 @@ impl AddressWorker {
 }
 
 /// The state of the thread.
-struct Work<'a, Deliver> {
+struct WorkerThread<'a, Deliver> {
     netlink: Netlink,
     source_routes: SourceRoutes,
     uplink_routes: UplinkRoutes,
@@ -172,15 +177,15 @@ struct Work<'a, Deliver> {
     on_loopback: BTreeSet<Vip>,
     hooks: &'a Hooks,
     deliver: &'a Deliver,
-    /// VIPs that a local route serves until they get their addresses, in chunks, and when each is due.
-    delayed: Vec<(Instant, Vec<Started>)>,
+    delayed: Vec<DelayedChunk>,
 }
 
-impl<Deliver: Fn(Event)> Work<'_, Deliver> {
+impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
     fn run(&mut self, inbox: &Receiver<Task>) {
         let mut yielding_since = Instant::ZERO;
         loop {
-            let task = match self.delayed.iter().map(|(due, _)| *due).chain(self.source_routes.next_deadline()).min() {
+            let deadlines = self.delayed.iter().map(|chunk| chunk.due).chain(self.source_routes.next_deadline());
+            let task = match deadlines.min() {
                 None => inbox.recv().map_err(RecvTimeoutError::from),
                 Some(due) if clock::now() >= due.max(yielding_since) + MAX_YIELD => Err(RecvTimeoutError::Timeout),
                 Some(due) => inbox.recv_timeout(due.since(clock::now())),
@@ -188,8 +193,8 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
             match task {
                 Ok(task) => self.perform(task),
                 Err(RecvTimeoutError::Timeout) => {
-                    if let Some(next) = self.delayed.iter().position(|(due, _)| clock::now() >= *due) {
-                        self.add_chunk(next);
+                    if let Some(next) = self.delayed.iter().position(|chunk| clock::now() >= chunk.due) {
+                        self.add_delayed_chunk(next);
                     }
                     self.source_routes.tick();
                     yielding_since = clock::now();
@@ -200,15 +205,15 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
     }
 
     fn perform(&mut self, task: Task) {
-        // Later tasks may refer to these VIPs.
+        // The other tasks expect every VIP to have its address.
         if !matches!(task, Task::Follow { .. } | Task::Interfaces(_) | Task::Audit(..)) {
             self.add_delayed();
         }
         match task {
-            Task::Interfaces(known) => self.interfaces(known),
+            Task::Interfaces(known) => self.set_interfaces(known),
             Task::Follow { state, gone, sharing } => self.follow(state, &gone, sharing.as_deref()),
             Task::PutBehindOwn(interface) => self.put_behind_own(interface),
-            Task::ShareAnew => {
+            Task::RewriteConnectionTables => {
                 if let Some(connections) = &mut self.connections {
                     connections.write_anew();
                 }
@@ -218,7 +223,7 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
                     connections.leave(&kept);
                 }
             }
-            Task::ResolveAnew { interface, neighbour } => {
+            Task::ResolveAgain { interface, neighbour } => {
                 if self.netlink.forget_unresolved(interface, neighbour) {
                     tracing::debug!(%neighbour, "the kernel got no reply with the neighbour's MAC address; it sends the request again");
                 }
@@ -230,29 +235,29 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
         }
     }
 
-    /// Brings the VIPs from the last state to the next. Those on `lo` stay there, on every node that may own them.
+    /// Changes the host from the last state to the next. VIPs on `lo` stay there, on every node that may own them.
     fn follow(&mut self, state: HostState, gone: &[Vip], sharing: Option<&Sharing>) {
         let before = std::mem::replace(&mut self.state, state.clone());
         let changed = state.vips.changed_since(&before.vips);
-        // The tables of open connections keep new clients away from VIPs that moved. So these leave the host first.
+        // The tables of open connections keep new clients away from lingering VIPs. So a VIP stops lingering before the tables change.
         let has_left = |vip: &Vip| before.vips.attachment(*vip).is_none() && state.vips.get(*vip).is_none();
         let (left, changed): (Vec<Vip>, Vec<Vip>) = changed.into_iter().partition(has_left);
-        log_refused(self.netlink.apply(&left.into_iter().map(Edit::StopLingering).collect::<Vec<_>>()));
+        self.apply(left.into_iter().map(Edit::StopLingering));
         // Before a VIP starts, the host knows where to pass the packets of older connections.
         if let Some(sharing) = sharing {
             if let Some(connections) = &mut self.connections {
                 connections.share(&state.connections, sharing);
             }
-            self.source_routes.know_peers(sharing.macs.values().flatten().copied().collect());
+            self.source_routes.set_peers(sharing.macs.values().flatten().copied().collect());
         }
-        // The host stops sending from a VIP before it loses it, and begins once it has it.
+        // The host stops using a VIP as its source before the VIP is removed, and starts only after the VIP is added.
         if state.senders != before.senders {
-            let mut stay = Senders::clone(&state.senders);
-            stay.networks.retain(|net, vip| before.senders.networks.get(net) == Some(vip));
-            self.send_from(&Arc::new(stay));
+            let mut unchanged = Senders::clone(&state.senders);
+            unchanged.networks.retain(|net, vip| before.senders.networks.get(net) == Some(vip));
+            self.set_source_routes(&Arc::new(unchanged));
         }
         // The audit reports a refusal.
-        let _ = self.filter_macs();
+        let _ = self.update_mac_filter();
         if state.uplinks != before.uplinks {
             self.uplink_routes.follow(&state.uplinks, &self.interfaces);
         }
@@ -263,48 +268,87 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
         if changed.iter().any(|vip| before.vips.attachment(*vip).is_some()) {
             self.add_delayed();
         }
-        let (mut edits, mut left) = (Vec::new(), Vec::new());
-        for vip in changed.iter().copied().filter(|vip| !state.vips.stays(*vip, &before.vips)) {
-            let has_route = state.vips.has_route(vip);
+        self.detach(&before, &changed);
+        let mut started = Vec::new();
+        for vip in changed {
+            if let Some((interface, attach)) = state.vips.attachment(vip) {
+                started.push(VipStart { vip, interface: interface.clone(), attach });
+            }
+        }
+        self.attach(started);
+        // A VIP leaves `lo` once it has its new address or a local route.
+        if !gone.is_empty() || state.on_loopback != before.on_loopback {
+            self.set_loopback_vips(&state.on_loopback);
+        }
+        if state.senders != before.senders {
+            let senders: BTreeSet<&Vip> = state.senders.networks.values().collect();
+            self.add_delayed_if(|start| senders.contains(&start.vip));
+        }
+        self.set_source_routes(&state.senders);
+    }
+
+    /// Removes those of the `changed` VIPs that have stopped since `before`, and runs their hook.
+    fn detach(&mut self, before: &HostState, changed: &[Vip]) {
+        let mut edits = Vec::new();
+        let mut released = Vec::new();
+        for &vip in changed {
+            if self.state.vips.stays(vip, &before.vips) {
+                continue;
+            }
+            let has_route = self.state.vips.has_route(vip);
             if before.vips.attachment(vip).is_some() {
-                edits.extend(has_route.then_some(Edit::Linger(vip)));
-                edits.extend(self.placed.remove(&vip).map(|interface| Edit::Remove { vip, interface }));
-                left.push(vip);
+                if has_route {
+                    edits.push(Edit::Linger(vip));
+                }
+                if let Some(interface) = self.placed.remove(&vip) {
+                    edits.push(Edit::Remove { vip, interface });
+                }
+                released.push(vip);
             } else if before.vips.has_route(vip) && !has_route {
                 edits.push(Edit::StopLingering(vip));
             }
         }
-        log_refused(self.netlink.apply(&edits));
-        left.iter().for_each(|vip| self.leave(*vip));
-        // The service of a VIP that rests keeps running.
-        left.extend(before.resting.iter().filter(|vip| state.vips.attachment(**vip).is_none()));
-        left.retain(|vip| !state.resting.contains(vip));
-        if !left.is_empty() {
-            self.hooks.released(left);
+        self.apply(edits);
+        for vip in &released {
+            self.leave_group(*vip);
         }
-        let attachment = |vip: Vip| state.vips.attachment(vip).map(|(interface, attach)| (interface.clone(), attach));
-        let started = changed.into_iter().filter_map(|vip| Some((vip, attachment(vip)?)));
-        self.attach(started.map(|(vip, (interface, attach))| Started { vip, interface, attach }).collect());
-        // A VIP leaves `lo` once it has its new address or a local route.
-        if !gone.is_empty() || state.on_loopback != before.on_loopback {
-            self.on_loopback(&state.on_loopback);
+        // A resting VIP waits for this node behind the closed fence. Its service keeps running until the VIP is given up.
+        released.extend(before.resting.iter().filter(|vip| self.state.vips.attachment(**vip).is_none()));
+        released.retain(|vip| !self.state.resting.contains(vip));
+        if !released.is_empty() {
+            self.hooks.released(released);
         }
-        if state.senders != before.senders {
-            let senders: BTreeSet<&Vip> = state.senders.networks.values().collect();
-            self.add_delayed_if(|one| senders.contains(&one.vip));
-        }
-        self.send_from(&state.senders);
     }
 
-    fn filter_macs(&mut self) -> Comparison {
-        let places = self.state.macs.accepted.iter();
-        self.mac_filter
-            .follow(&places.filter_map(|(name, mac)| Some((self.interfaces.get(name)?.index, *mac))).collect())
+    /// Applies edits in order, and logs those that the kernel refuses.
+    fn apply(&mut self, edits: impl IntoIterator<Item = Edit>) {
+        let edits: Vec<Edit> = edits.into_iter().collect();
+        for (_, error) in self.netlink.apply(&edits) {
+            tracing::warn!(%error, "cannot change an address or route of a VIP");
+        }
     }
 
-    fn send_from(&mut self, senders: &Arc<Senders>) {
-        let carrier = |vip: &Vip| Some((*vip, self.interfaces.get(self.state.vips.attachment(*vip)?.0)?.index));
-        self.source_routes.follow(senders, senders.networks.values().filter_map(carrier).collect());
+    /// Makes the network cards receive frames for the virtual MAC addresses.
+    fn update_mac_filter(&mut self) -> Comparison {
+        let mut wanted = BTreeSet::new();
+        for (name, mac) in &self.state.macs.accepted {
+            if let Some(device) = self.interfaces.get(name) {
+                wanted.insert((device.index, *mac));
+            }
+        }
+        self.mac_filter.follow(&wanted)
+    }
+
+    fn set_source_routes(&mut self, senders: &Arc<Senders>) {
+        let mut carriers = BTreeMap::new();
+        for &vip in senders.networks.values() {
+            if let Some((name, _)) = self.state.vips.attachment(vip)
+                && let Some(device) = self.interfaces.get(name)
+            {
+                carriers.insert(vip, device.index);
+            }
+        }
+        self.source_routes.follow(senders, carriers);
     }
 
     /// Moves VIPs behind the interface's own address. The kernel appends new addresses to its list, so each VIP is
@@ -312,15 +356,14 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
     fn put_behind_own(&mut self, interface: u32) {
         match self.netlink.ahead_of_own(interface) {
             Ok(vips) => {
-                let moved = |vip| {
-                    [
-                        Edit::Linger(vip),
-                        Edit::Remove { vip, interface },
-                        Edit::Add { vip, interface },
-                        Edit::StopLingering(vip),
-                    ]
-                };
-                log_refused(self.netlink.apply(&vips.into_iter().flat_map(moved).collect::<Vec<_>>()));
+                let mut edits = Vec::new();
+                for vip in vips {
+                    edits.push(Edit::Linger(vip));
+                    edits.push(Edit::Remove { vip, interface });
+                    edits.push(Edit::Add { vip, interface });
+                    edits.push(Edit::StopLingering(vip));
+                }
+                self.apply(edits);
             }
             Err(error) => {
                 tracing::warn!(%error, "cannot read the order of addresses: other software may mistake a VIP for this host's address")
@@ -329,33 +372,41 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
     }
 
     /// Updates the interfaces. A recreated device has no memberships, so its groups are joined again.
-    fn interfaces(&mut self, known: BTreeMap<InterfaceName, Device>) {
+    fn set_interfaces(&mut self, known: BTreeMap<InterfaceName, Device>) {
         self.interfaces = known;
-        let moved = |(vip, (name, index)): (&Vip, &(InterfaceName, u32))| {
-            let interface = self.interfaces.get(name).filter(|interface| interface.index != *index)?;
-            Some((*vip, name.clone(), interface.index))
-        };
-        let moved: Vec<(Vip, InterfaceName, u32)> = self.joined.iter().filter_map(moved).collect();
-        moved.into_iter().for_each(|(vip, name, index)| self.join(vip, name, index));
+        let mut moved = Vec::new();
+        for (vip, (name, old_index)) in &self.joined {
+            if let Some(device) = self.interfaces.get(name)
+                && device.index != *old_index
+            {
+                moved.push((*vip, name.clone(), device.index));
+            }
+        }
+        for (vip, name, index) in moved {
+            self.join_group(vip, name, index);
+        }
         self.uplink_routes.follow(&self.state.uplinks, &self.interfaces);
-        self.send_from(&self.state.senders.clone());
+        self.set_source_routes(&self.state.senders.clone());
     }
 
-    fn join(&mut self, vip: Vip, name: InterfaceName, index: u32) {
+    /// Joins the solicited-node group of an IPv6 VIP on this interface, and leaves it on any other.
+    fn join_group(&mut self, vip: Vip, name: InterfaceName, index: u32) {
         let IpAddr::V6(address) = vip.address() else { return };
-        if self.joined.get(&vip).is_some_and(|(_, there)| *there == index) {
+        if self.joined.get(&vip).is_some_and(|(_, joined_on)| *joined_on == index) {
             return;
         }
-        self.leave(vip);
+        self.leave_group(vip);
         match self.groups.join(index, address) {
-            Ok(()) => drop(self.joined.insert(vip, (name, index))),
+            Ok(()) => {
+                self.joined.insert(vip, (name, index));
+            }
             Err(error) => {
                 tracing::warn!(%vip, %error, "cannot join the VIP's solicited-node group: behind a switch that snoops MLD, clients may not find the VIP")
             }
         }
     }
 
-    fn leave(&mut self, vip: Vip) {
+    fn leave_group(&mut self, vip: Vip) {
         if let Some((_, index)) = self.joined.remove(&vip)
             && let IpAddr::V6(address) = vip.address()
         {
@@ -363,18 +414,19 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
         }
     }
 
-    fn on_loopback(&mut self, wanted: &BTreeSet<Vip>) {
+    /// Puts exactly these VIPs on `lo`.
+    fn set_loopback_vips(&mut self, wanted: &BTreeSet<Vip>) {
         let interface = self.loopback;
         let add = wanted.difference(&self.on_loopback).map(|vip| Edit::Add { vip: *vip, interface });
         let remove = self.on_loopback.difference(wanted).map(|vip| Edit::Remove { vip: *vip, interface });
-        // A VIP that was moved from `lo` to an interface is served all the time.
+        // A local route prevents a gap for a VIP that moves from `lo` to an interface.
         let moved: Vec<Vip> =
             self.placed.keys().filter(|vip| self.on_loopback.contains(vip) && !wanted.contains(vip)).copied().collect();
         let edits: Vec<Edit> = moved.iter().map(|vip| Edit::Linger(*vip)).chain(add).chain(remove).collect();
         self.on_loopback.clone_from(wanted);
         let refused = self.netlink.apply(&edits);
-        self.netlink.await_routes(&moved, ROUTE_PATIENCE);
-        log_refused(self.netlink.apply(&moved.into_iter().map(Edit::StopLingering).collect::<Vec<_>>()));
+        self.netlink.await_routes(&moved, ROUTE_TIMEOUT);
+        self.apply(moved.into_iter().map(Edit::StopLingering));
         for (edit, error) in refused {
             tracing::warn!(%error, "cannot change a VIP on `lo`");
             if let Edit::Add { vip, .. } = edit {
@@ -391,146 +443,194 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
     ///
     /// VIPs that need no change in the kernel wait for none of this. Nor do those on an uplink: without their address, the host's first
     /// ARP request for the gateway would have a sender that the gateway ignores.
-    fn attach(&mut self, started: Vec<Started>) {
-        let is_there = |one: &Started| match one.attach {
-            Attach::None => true,
-            Attach::Loopback => self.on_loopback.contains(&one.vip),
-            Attach::Interface => self.state.uplinks.iter().any(|route| route.interface == one.interface),
-        };
-        let (ready, started): (Vec<Started>, Vec<Started>) =
-            started.into_iter().partition(|one| one.vip.is_ipv4() && is_there(one));
+    fn attach(&mut self, started: Vec<VipStart>) {
+        let (ready, started): (Vec<VipStart>, Vec<VipStart>) =
+            started.into_iter().partition(|start| self.skips_local_route(start));
         self.add(&ready);
-        // If the interface has the address itself, the kernel joins its group.
-        started.iter().filter(|one| one.attach != Attach::Interface).for_each(|one| self.receive_solicitations(one));
+        for start in &started {
+            // If the interface has the address itself, the kernel joins its group.
+            if start.attach != Attach::Interface {
+                self.receive_solicitations(start);
+            }
+        }
         let mut served = BTreeSet::new();
         for chunk in started.chunks(CHUNK) {
-            // Every address gets a local route first, even if neighbours are told later. The kernel acknowledges an
-            // IPv6 address before it accepts traffic for it.
-            let interface =
-                |one: &Started| self.interfaces.get(&one.interface).filter(|_| one.attach == Attach::Interface);
-            let routes: Vec<Edit> =
-                chunk.iter().filter(|one| interface(one).is_some()).map(|one| Edit::Linger(one.vip)).collect();
-            let by_route = |one: &&Started| interface(one).is_some_and(|interface| interface.answers_by_route(one.vip));
-            let vips: Vec<Vip> = chunk.iter().filter(by_route).map(|one| one.vip).collect();
-            let refused = self.netlink.apply(&routes);
-            // A refused route is not an error yet. The kernel's answer about the address decides, and the VIP is
-            // announced after that.
-            let refused: BTreeSet<Edit> = refused.into_iter().map(|(edit, _)| edit).collect();
-            let accepted: Vec<Vip> = vips.into_iter().filter(|vip| !refused.contains(&Edit::Linger(*vip))).collect();
+            let accepted = self.add_local_routes(chunk);
             served.extend(accepted.iter().copied());
             if !accepted.is_empty() {
                 (self.deliver)(Event::Accepts(accepted));
             }
         }
-        let (v4, v6) = started.into_iter().partition(|one| one.vip.is_ipv4());
-        let mut now = Vec::new();
-        for (family, delay) in [(v4, Duration::ZERO), (v6, DELAY)] {
-            let (mut by_route, others): (Vec<Started>, Vec<Started>) =
-                Vec::into_iter(family).partition(|one| served.contains(&one.vip));
-            now.extend(others);
+        let (v4, v6): (Vec<VipStart>, Vec<VipStart>) = started.into_iter().partition(|start| start.vip.is_ipv4());
+        let mut immediate = Vec::new();
+        for (family, delay) in [(v4, Duration::ZERO), (v6, IPV6_DELAY)] {
+            let (by_route, others): (Vec<VipStart>, Vec<VipStart>) =
+                family.into_iter().partition(|start| served.contains(&start.vip));
+            immediate.extend(others);
             if by_route.len() <= MAX_IMMEDIATE {
-                now.append(&mut by_route);
+                immediate.extend(by_route);
+            } else {
+                self.add_later(&by_route, delay);
             }
-            // These VIPs are already announced, so solicitations arrive before their addresses are added.
-            by_route.iter().for_each(|one| self.receive_solicitations(one));
-            self.delayed.extend(by_route.chunks(CHUNK).map(|chunk| (clock::now() + delay, chunk.to_vec())));
         }
-        self.add(&now);
+        self.add(&immediate);
+    }
+
+    /// Whether a VIP starts without a local route: an IPv4 VIP that needs no change in the kernel, or that is on an uplink.
+    fn skips_local_route(&self, start: &VipStart) -> bool {
+        if !start.vip.is_ipv4() {
+            return false;
+        }
+        match start.attach {
+            Attach::None => true,
+            Attach::Loopback => self.on_loopback.contains(&start.vip),
+            Attach::Interface => self.state.uplinks.iter().any(|route| route.interface == start.interface),
+        }
+    }
+
+    /// Adds a local route for each VIP with `attach: interface`. Returns the VIPs that the host can serve by their route.
+    fn add_local_routes(&mut self, chunk: &[VipStart]) -> Vec<Vip> {
+        let mut routes = Vec::new();
+        let mut served = Vec::new();
+        for start in chunk {
+            if start.attach != Attach::Interface {
+                continue;
+            }
+            let Some(device) = self.interfaces.get(&start.interface) else { continue };
+            // Every address gets a local route first, even if neighbours are told later. The kernel acknowledges an
+            // IPv6 address before it accepts traffic for it.
+            routes.push(Edit::Linger(start.vip));
+            if device.answers_by_route(start.vip) {
+                served.push(start.vip);
+            }
+        }
+        // A refused route is not an error yet. The node announces such a VIP if the kernel accepts its address.
+        let refused: BTreeSet<Vip> = self.netlink.apply(&routes).into_iter().map(|(edit, _)| edit.vip()).collect();
+        served.retain(|vip| !refused.contains(vip));
+        served
+    }
+
+    /// Schedules the addresses of VIPs that their local routes already serve.
+    fn add_later(&mut self, started: &[VipStart], delay: Duration) {
+        // These VIPs are already announced, so solicitations arrive before their addresses are added.
+        for start in started {
+            self.receive_solicitations(start);
+        }
+        for chunk in started.chunks(CHUNK) {
+            self.delayed.push(DelayedChunk { due: clock::now() + delay, vips: chunk.to_vec() });
+        }
     }
 
     fn add_delayed(&mut self) {
         self.add_delayed_if(|_| true);
     }
 
-    fn add_delayed_if(&mut self, is_needed: impl Fn(&Started) -> bool) {
-        while let Some(next) = self.delayed.iter().position(|(_, chunk)| chunk.iter().any(&is_needed)) {
-            self.add_chunk(next);
+    fn add_delayed_if(&mut self, is_needed: impl Fn(&VipStart) -> bool) {
+        while let Some(next) = self.delayed.iter().position(|chunk| chunk.vips.iter().any(&is_needed)) {
+            self.add_delayed_chunk(next);
         }
     }
 
-    fn add_chunk(&mut self, place: usize) {
-        let (_, chunk) = self.delayed.remove(place);
-        self.add(&chunk);
-        chunk.iter().for_each(|one| self.leave(one.vip));
+    fn add_delayed_chunk(&mut self, position: usize) {
+        let chunk = self.delayed.remove(position);
+        self.add(&chunk.vips);
+        // The kernel is in the groups of its own addresses.
+        for start in &chunk.vips {
+            self.leave_group(start.vip);
+        }
     }
 
     /// Makes the VIP's interface receive neighbour solicitations for it.
-    fn receive_solicitations(&mut self, one: &Started) {
-        if let Some(index) = self.interfaces.get(&one.interface).map(|interface| interface.index) {
-            self.join(one.vip, one.interface.clone(), index);
+    fn receive_solicitations(&mut self, start: &VipStart) {
+        if let Some(index) = self.interfaces.get(&start.interface).map(|interface| interface.index) {
+            self.join_group(start.vip, start.interface.clone(), index);
         }
     }
 
     /// Removes VIPs from their interface that are attached in another way now. A local route accepts their traffic until
     /// the address on `lo` has its own.
-    fn leave_interface(&mut self, started: &[Started]) {
-        let elsewhere = started.iter().filter(|one| one.attach != Attach::Interface);
-        let left: Vec<(&Started, u32)> =
-            elsewhere.filter_map(|one| Some((one, self.placed.remove(&one.vip)?))).collect();
-        let leave = |(one, interface): &(&Started, u32)| {
-            [Edit::Linger(one.vip), Edit::Remove { vip: one.vip, interface: *interface }]
-        };
-        log_refused(self.netlink.apply(&left.iter().flat_map(leave).collect::<Vec<_>>()));
-        let on_loopback = left.iter().filter(|(one, _)| one.attach == Attach::Loopback).map(|(one, _)| one.vip);
-        self.netlink.await_routes(&on_loopback.collect::<Vec<_>>(), ROUTE_PATIENCE);
-        let routes = left.iter().map(|(one, _)| Edit::StopLingering(one.vip));
-        log_refused(self.netlink.apply(&routes.collect::<Vec<_>>()));
+    fn leave_interface(&mut self, started: &[VipStart]) {
+        let mut edits = Vec::new();
+        let mut removed = Vec::new();
+        let mut on_loopback = Vec::new();
+        for &VipStart { vip, attach, .. } in started {
+            if attach == Attach::Interface {
+                continue;
+            }
+            let Some(interface) = self.placed.remove(&vip) else { continue };
+            edits.extend([Edit::Linger(vip), Edit::Remove { vip, interface }]);
+            removed.push(vip);
+            if attach == Attach::Loopback {
+                on_loopback.push(vip);
+            }
+        }
+        self.apply(edits);
+        self.netlink.await_routes(&on_loopback, ROUTE_TIMEOUT);
+        self.apply(removed.into_iter().map(Edit::StopLingering));
     }
 
-    fn add(&mut self, started: &[Started]) {
+    /// Gives VIPs their addresses, tells the engine the result, and runs their hook.
+    fn add(&mut self, started: &[VipStart]) {
         for chunk in started.chunks(CHUNK) {
-            let mut edits = Vec::new();
-            let mut refused = Vec::new();
-            for one in chunk {
-                match (one.attach, self.interfaces.get(&one.interface)) {
-                    (Attach::Interface, Some(interface)) => {
-                        self.placed.insert(one.vip, interface.index);
-                        edits.push(Edit::Add { vip: one.vip, interface: interface.index });
-                    }
-                    (Attach::Interface, None) => refused.push((one.vip, format!("{} is gone", one.interface))),
-                    // If the VIP is not on `lo`, the kernel refused it earlier and may accept it now.
-                    (Attach::Loopback, _) if self.on_loopback.contains(&one.vip) => {}
-                    (Attach::Loopback, _) => edits.push(Edit::Add { vip: one.vip, interface: self.loopback }),
-                    (Attach::None, _) => {}
+            let refused = self.add_addresses(chunk);
+            let mut accepted = Vec::new();
+            let mut new_on_loopback = Vec::new();
+            let mut new_on_interface = Vec::new();
+            for &VipStart { vip, attach, .. } in chunk {
+                if refused.iter().any(|(other, _)| *other == vip) {
+                    self.refused.insert(vip);
+                    continue;
+                }
+                self.refused.remove(&vip);
+                accepted.push(vip);
+                match attach {
+                    Attach::Interface => new_on_interface.push(vip),
+                    Attach::Loopback if !self.on_loopback.contains(&vip) => new_on_loopback.push(vip),
+                    Attach::Loopback | Attach::None => {}
                 }
             }
-            for (edit, error) in self.netlink.apply(&edits) {
-                tracing::warn!(%error, "cannot add a VIP to this host; retrying, while its owner reports it as not served");
-                if let Edit::Add { vip, .. } = edit {
-                    // The host has this address from another program, so it must survive the `Detach` that follows.
-                    if error.errno == Some(libc::EEXIST) {
-                        self.placed.remove(&vip);
-                    }
-                    refused.push((vip, error.to_string()));
-                }
-            }
-            let is_accepted = |vip: &Vip| refused.iter().all(|(other, _)| other != vip);
-            let accepted: Vec<Vip> = chunk.iter().map(|one| one.vip).filter(is_accepted).collect();
-            let on_loopback = chunk.iter().filter(|one| one.attach == Attach::Loopback).map(|one| one.vip);
-            let fresh: Vec<Vip> =
-                on_loopback.filter(|vip| is_accepted(vip) && !self.on_loopback.contains(vip)).collect();
-            self.netlink.await_routes(&fresh, ROUTE_PATIENCE);
-            self.on_loopback.extend(fresh);
-            accepted.iter().for_each(|vip| _ = self.refused.remove(vip));
-            self.refused.extend(refused.iter().map(|(vip, _)| *vip));
+            self.netlink.await_routes(&new_on_loopback, ROUTE_TIMEOUT);
+            self.on_loopback.extend(new_on_loopback);
             (self.deliver)(Event::Attached(accepted.clone()));
             self.leave_interface(chunk);
             self.hooks.acquired(accepted);
             // Remove our route once the address has its own, or at once if the kernel refused the address.
-            let on_interface = chunk.iter().filter(|one| one.attach == Attach::Interface).map(|one| one.vip);
-            let on_interface: Vec<Vip> = on_interface.collect();
-            let awaited: Vec<Vip> = on_interface.iter().copied().filter(is_accepted).collect();
-            self.netlink.await_routes(&awaited, ROUTE_PATIENCE);
-            log_refused(self.netlink.apply(&on_interface.into_iter().map(Edit::StopLingering).collect::<Vec<_>>()));
+            self.netlink.await_routes(&new_on_interface, ROUTE_TIMEOUT);
+            let with_route = chunk.iter().filter(|start| start.attach == Attach::Interface);
+            self.apply(with_route.map(|start| Edit::StopLingering(start.vip)));
             if !refused.is_empty() {
                 (self.deliver)(Event::Refused(refused));
             }
         }
     }
-}
 
-fn log_refused(refused: Vec<(Edit, crate::system::error::HostError)>) {
-    for (_, error) in refused {
-        tracing::warn!(%error, "cannot change an address or route of a VIP");
+    /// Adds the addresses to the kernel. Returns the refused VIPs, each with the reason.
+    fn add_addresses(&mut self, chunk: &[VipStart]) -> Vec<(Vip, String)> {
+        let mut edits = Vec::new();
+        let mut refused = Vec::new();
+        for start in chunk {
+            match (start.attach, self.interfaces.get(&start.interface)) {
+                (Attach::Interface, Some(interface)) => {
+                    self.placed.insert(start.vip, interface.index);
+                    edits.push(Edit::Add { vip: start.vip, interface: interface.index });
+                }
+                (Attach::Interface, None) => refused.push((start.vip, format!("{} is gone", start.interface))),
+                // If the VIP is not on `lo`, the kernel refused it earlier and may accept it now.
+                (Attach::Loopback, _) if self.on_loopback.contains(&start.vip) => {}
+                (Attach::Loopback, _) => edits.push(Edit::Add { vip: start.vip, interface: self.loopback }),
+                (Attach::None, _) => {}
+            }
+        }
+        for (edit, error) in self.netlink.apply(&edits) {
+            tracing::warn!(%error, "cannot add a VIP to this host; retrying, while its owner reports it as not served");
+            if let Edit::Add { vip, .. } = edit {
+                // The host has this address from another program, so it must survive the removal of the VIP that follows.
+                if error.errno == Some(libc::EEXIST) {
+                    self.placed.remove(&vip);
+                }
+                refused.push((vip, error.to_string()));
+            }
+        }
+        refused
     }
 }

@@ -1,7 +1,5 @@
-//! Prepares the host at a start and cleans it at a stop. Only VIPs with open connections stay, fenced, until they expire.
-//!
-//! In: the engine's last state at a stop; whatever the kernel has at a start. Out: a host with nothing else of the agent. Not here: a
-//! daemon that dies (`cleanup`), the host while the engine runs (`address_worker`).
+//! Prepares the host when the daemon starts, and cleans it when the daemon stops. Only VIPs with open connections stay,
+//! behind the fence, until they expire. `cleanup` handles a daemon that dies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,6 +8,7 @@ use super::address_worker::{AddressWorker, Task};
 use super::connection_count;
 use super::fence_worker::FenceWorker;
 use super::netlink::{Edit, Netlink};
+use super::nft::Fence;
 use super::uplink_routes::UplinkRoutes;
 use crate::system::clock;
 use crate::system::error::HostError;
@@ -53,7 +52,7 @@ pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker)
     let mut kept = connected(engine, &reported);
     let mut netlink = Netlink::open();
     if let Ok(netlink) = &mut netlink {
-        for (edit, error) in netlink.apply(&keeping(&kept)) {
+        for (edit, error) in netlink.apply(&edits_to_keep(&kept)) {
             tracing::warn!(%error, "open connections of the VIP end with this daemon");
             kept.remove(&edit.vip());
         }
@@ -63,13 +62,8 @@ pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker)
         std::thread::sleep(LINGER_AT_STOP);
     }
     let mut fence = fence.stop();
-    let cleaned = netlink.and_then(|mut netlink| {
-        let edits = netlink.edits_to(&keeping(&kept))?;
-        netlink.apply(&edits).into_iter().next().map_or(Ok(()), |(_, error)| Err(error))?;
-        // With `attach: none` another program has a local route for the VIP, and Linux answers ARP for such addresses.
-        Ok(fence.guarded().copied().find(|vip| !kept.contains_key(vip) && netlink.has_route(*vip)))
-    });
-    let accepts_others = !matches!(cleaned, Ok(None));
+    let cleaned = netlink.and_then(|mut netlink| remove_vips(&mut netlink, &fence, &kept));
+    let accepts_others = !matches!(cleaned, Ok(Cleaned::Completely));
     if accepts_others {
         std::thread::sleep(LAST_COPIES);
     }
@@ -77,7 +71,7 @@ pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker)
     drop(address_worker);
     // As long as an address is left, the fence has to stay closed, or this host would answer beside the new owner.
     match cleaned {
-        Ok(None) if !kept.is_empty() => {
+        Ok(Cleaned::Completely) if !kept.is_empty() => {
             tracing::info!(
                 vips = kept.len(),
                 "VIPs with open connections stay on this host until `handover.linger` is over; it answers no ARP for them"
@@ -86,12 +80,12 @@ pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker)
                 tracing::warn!(%error, "the fence stays closed for all VIPs, not only for as long as connections are open");
             }
         }
-        Ok(None) => {
+        Ok(Cleaned::Completely) => {
             if let Err(error) = fence.remove() {
                 tracing::warn!(%error, "cannot remove the nftables table `rendezvip`; it stays, and blocks the VIPs on this host");
             }
         }
-        Ok(Some(vip)) => {
+        Ok(Cleaned::ExceptForeignRoute(vip)) => {
             tracing::info!(%vip, "another program on this host still has a route for the VIP; the fence stays closed");
         }
         Err(error) => {
@@ -101,6 +95,28 @@ pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker)
     !kept.is_empty()
 }
 
+/// The result of removing the VIPs that have no open connections.
+enum Cleaned {
+    /// The host accepts no traffic for the removed VIPs.
+    Completely,
+    /// Another program has a local route for this VIP, as with `attach: none`. Linux answers ARP for such addresses.
+    ExceptForeignRoute(Vip),
+}
+
+/// Removes all addresses and local routes of the agent, except for the `kept` VIPs.
+fn remove_vips(netlink: &mut Netlink, fence: &Fence, kept: &Kept) -> Result<Cleaned, HostError> {
+    let edits = netlink.edits_to(&edits_to_keep(kept))?;
+    if let Some((_, error)) = netlink.apply(&edits).into_iter().next() {
+        return Err(error);
+    }
+    for &vip in fence.guarded() {
+        if !kept.contains_key(&vip) && netlink.has_route(vip) {
+            return Ok(Cleaned::ExceptForeignRoute(vip));
+        }
+    }
+    Ok(Cleaned::Completely)
+}
+
 /// The VIPs that the goodbye named. Peers send copies for them until the next daemon starts, even if no connection is left here.
 fn reported(engine: &Engine) -> Kept {
     let now = clock::now();
@@ -108,14 +124,21 @@ fn reported(engine: &Engine) -> Kept {
     kept.filter(|(_, left)| left.as_secs() > 0).collect()
 }
 
+/// The reported VIPs that still have connections. If the kernel does not reply, all of them may have some.
 fn connected(engine: &Engine, reported: &Kept) -> Kept {
-    let connected = connection_count::connected(engine.in_force().map(|generation| &**generation));
-    // If the kernel does not answer, any of them may have connections.
-    let is_used = |vip: &Vip| connected.as_ref().map_or(true, |connected| connected.contains(vip));
-    reported.iter().filter(|(vip, _)| is_used(vip)).map(|(vip, left)| (*vip, *left)).collect()
+    let mut kept = reported.clone();
+    if let Ok(connected) = connection_count::connected(engine.in_force().map(|generation| &**generation)) {
+        kept.retain(|vip, _| connected.contains(vip));
+    }
+    kept
 }
 
-fn keeping(kept: &Kept) -> Vec<Edit> {
-    let seconds = |left: &Duration| u32::try_from(left.as_secs()).unwrap_or(u32::MAX - 1);
-    kept.iter().map(|(vip, left)| Edit::Keep { vip: *vip, seconds: seconds(left) }).collect()
+fn edits_to_keep(kept: &Kept) -> Vec<Edit> {
+    let mut edits = Vec::new();
+    for (&vip, remaining) in kept {
+        // The kernel would keep an address with a lifetime of `u32::MAX` forever.
+        let seconds = u32::try_from(remaining.as_secs()).unwrap_or(u32::MAX - 1);
+        edits.push(Edit::Keep { vip, seconds });
+    }
+    edits
 }

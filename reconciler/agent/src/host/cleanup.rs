@@ -1,9 +1,8 @@
-//! The cleanup helper: a small child process that silences the node and removes its VIPs when the daemon dies.
+//! The cleanup helper is a small child process that silences the node when the daemon dies. It closes the fence, sends the
+//! goodbyes, and removes the agent's addresses and routes, in this order. At last it removes the tables of open connections,
+//! which would drop the new clients of an earlier release.
 //!
-//! In: the goodbyes to send if the daemon dies, over a socket pair whose end means that it died. Out, in this order:
-//! the fence closed, the goodbyes sent, our addresses and routes removed, and the tables of open connections, which would drop
-//! new clients of an earlier release. Not here: the lease, which the kernel ends by itself if the cleanup helper dies too; keys,
-//! because the goodbyes arrive sealed.
+//! The goodbyes arrive sealed, so the helper has no keys. If the helper dies too, the kernel ends the lease by itself.
 //!
 //! ```text
 //!   daemon ── socket pair (state, dismissal; its end) ──▶ cleanup helper
@@ -45,7 +44,7 @@ pub const ARGUMENT: &str = "__cleanup";
 /// Maximum size of a message to the cleanup helper: goodbyes for a few hundred peers.
 const MAX_MESSAGE: usize = 192 * 1024;
 /// How long the table may still belong to the dead daemon. Its sockets close at almost the same moment.
-const PATIENCE: Duration = Duration::from_millis(200);
+const TABLE_RELEASE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// One datagram to send when the daemon dies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +65,7 @@ pub struct CleanupState {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Order {
+enum Request {
     /// Replace the goodbyes to send.
     Update(CleanupState),
     /// Exit and change nothing.
@@ -111,12 +110,12 @@ impl CleanupHelper {
 
     /// Replaces the goodbyes to send, without waiting. An error means that the cleanup helper is gone or stuck.
     pub fn update(&self, state: &CleanupState) -> Result<(), HostError> {
-        self.order(&Order::Update(state.clone()))
+        self.send_request(&Request::Update(state.clone()))
     }
 
-    fn order(&self, order: &Order) -> Result<(), HostError> {
+    fn send_request(&self, request: &Request) -> Result<(), HostError> {
         let refused = |error: Errno| cleanup_error("tell", error as i32);
-        let bytes = postcard::to_allocvec(order).map_err(|_| refused(Errno::EMSGSIZE))?;
+        let bytes = postcard::to_allocvec(request).map_err(|_| refused(Errno::EMSGSIZE))?;
         if bytes.len() > MAX_MESSAGE {
             return Err(refused(Errno::EMSGSIZE));
         }
@@ -131,7 +130,7 @@ impl CleanupHelper {
 
     /// Ends the cleanup helper at an orderly stop, without any cleanup. Call this when nothing is left to clean up.
     pub fn dismiss(mut self) -> Result<(), HostError> {
-        let sent = self.order(&Order::Exit);
+        let sent = self.send_request(&Request::Exit);
         if sent.is_err() {
             // The helper would take the end of the socket for the daemon's death.
             let _ = self.child.kill();
@@ -164,34 +163,36 @@ pub fn main() {
         MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | MlockAllFlags::from_bits_retain(libc::MCL_ONFAULT),
     );
     let stdin = io::stdin();
-    let parent = parent();
+    let parent = open_parent_pidfd();
     let Some(mut cleaner) = Cleaner::prepare() else { return };
     let mut message = vec![0; MAX_MESSAGE];
     loop {
-        match await_order(stdin.as_fd(), parent.as_ref(), &mut message) {
-            Some(Order::Update(state)) => cleaner.state = Some(PreparedGoodbye::prepare(state)),
-            Some(Order::Exit) => return,
+        match await_request(stdin.as_fd(), parent.as_ref(), &mut message) {
+            Some(Request::Update(state)) => cleaner.state = Some(PreparedGoodbye::prepare(state)),
+            Some(Request::Exit) => return,
             None => return cleaner.run(),
         }
     }
 }
 
-/// Waits for an order. `None` means that the daemon has died.
-fn await_order(socket: BorrowedFd<'_>, parent: Option<&OwnedFd>, message: &mut [u8]) -> Option<Order> {
+/// Waits for a request. `None` means that the daemon has died.
+fn await_request(socket: BorrowedFd<'_>, parent: Option<&OwnedFd>, message: &mut [u8]) -> Option<Request> {
     loop {
         let mut watched = vec![PollFd::new(socket, PollFlags::POLLIN)];
-        watched.extend(parent.map(|parent| PollFd::new(parent.as_fd(), PollFlags::POLLIN)));
+        if let Some(parent) = parent {
+            watched.push(PollFd::new(parent.as_fd(), PollFlags::POLLIN));
+        }
         match poll(&mut watched, PollTimeout::NONE) {
             Err(Errno::EINTR) => continue,
             Err(_) => return None,
             Ok(_) => {}
         }
-        // Read the orders that the daemon sent before it died.
+        // Read the requests that the daemon sent before it died.
         match recv(socket.as_raw_fd(), message, MsgFlags::MSG_DONTWAIT) {
             Ok(0) => return None,
             Ok(length) => {
-                if let Ok(order) = postcard::from_bytes(&message[..length]) {
-                    return Some(order);
+                if let Ok(request) = postcard::from_bytes(&message[..length]) {
+                    return Some(request);
                 }
             }
             Err(Errno::EINTR) => {}
@@ -244,13 +245,14 @@ impl Cleaner {
         };
         // A rehearsal loads the code and the buffers into memory.
         let _ = netlink.edits_to(&[]);
-        let (source_routes, connections) = (SourceRoutes::open().ok(), ConnectionTable::open().ok());
+        let source_routes = SourceRoutes::open().ok();
+        let connections = ConnectionTable::open().ok();
         Some(Self { closer, netlink, source_routes, connections, state: None })
     }
 
     /// Cleans up after the daemon. A goodbye says that the node holds nothing, so it never leaves before that is true.
     fn run(mut self) {
-        match self.closer.close(PATIENCE) {
+        match self.closer.close(TABLE_RELEASE_TIMEOUT) {
             Ok(true) => {
                 self.send_goodbyes();
                 self.remove_leftovers();
@@ -271,7 +273,9 @@ impl Cleaner {
         if let Err(error) = UplinkRoutes::remove_leftovers() {
             print_error(&format!("cannot remove the routes of an uplink: {error}"));
         }
-        if let Some(Err(error)) = self.connections.as_mut().map(|tables| tables.set(&Content::default())) {
+        if let Some(tables) = &mut self.connections
+            && let Err(error) = tables.set(&Content::default())
+        {
             print_error(&error.to_string());
         }
     }
@@ -279,13 +283,19 @@ impl Cleaner {
     /// Removes our addresses and routes. Returns true if none is left.
     fn remove_leftovers(&mut self) -> bool {
         let mut refused = Vec::new();
-        // Before the VIPs go, or new connections would get a source address that the host does not have.
-        refused.extend(self.source_routes.as_mut().and_then(|routes| routes.remove_leftovers().err()));
+        // The source routes go first. Otherwise new connections would get a source address that the host no longer has.
+        if let Some(routes) = &mut self.source_routes
+            && let Err(error) = routes.remove_leftovers()
+        {
+            refused.push(error);
+        }
         match self.netlink.edits_to(&[]) {
             Ok(edits) => refused.extend(self.netlink.apply(&edits).into_iter().map(|(_, error)| error)),
             Err(error) => refused.push(error),
         }
-        refused.iter().for_each(|error| print_error(&error.to_string()));
+        for error in &refused {
+            print_error(&error.to_string());
+        }
         refused.is_empty()
     }
 
@@ -310,7 +320,7 @@ fn ignore(ignored: Signal) {
 
 /// A descriptor that becomes readable when the parent dies.
 #[expect(unsafe_code, reason = "no crate wraps pidfd_open")]
-fn parent() -> Option<OwnedFd> {
+fn open_parent_pidfd() -> Option<OwnedFd> {
     // SAFETY: pidfd_open takes two numbers and no pointer.
     let descriptor = unsafe { libc::syscall(libc::SYS_pidfd_open, getppid().as_raw(), 0) };
     let descriptor = i32::try_from(descriptor).ok().filter(|descriptor| *descriptor >= 0)?;

@@ -1,7 +1,4 @@
-//! Open TCP connections of VIPs on this host, and connections that it routes as a gateway.
-//!
-//! In: the generation in force. Out: the number of connections of each local address that may be a VIP, and of those that a gateway
-//! routes, UDP flows included. Not here: what follows from it (`engine`).
+//! Counts the open TCP connections of each VIP on this host, and the connections and UDP flows that it routes as a gateway.
 //!
 //! Three places know of connections: the sockets of this host, connection tracking for those that another host or a container answers
 //! behind an address translation, and IPVS for those that it balances.
@@ -10,12 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_SOCK_DIAG};
 use nix::ifaddrs::getifaddrs;
-use nix::sys::socket::SockaddrStorage;
 
 use super::tlv::{Channel, address, attribute};
 use crate::system::thread;
@@ -31,15 +27,15 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Lists the sockets of both families in one pass. Each pass visits all buckets of the kernel's table, even on an idle host.
 const TCPDIAG_GETSOCK: u16 = 18;
 /// Established, SYN received, FIN wait 1 and 2, close wait, last ACK and closing (include/net/tcp_states.h).
-const OPEN: u32 = 1 << 1 | 1 << 3 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
+const OPEN_SOCKET_STATES: u32 = 1 << 1 | 1 << 3 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
 /// Size of `struct inet_diag_req`, and the position of `idiag_states`. All other bytes are zero.
-const REQUEST: usize = 60;
+const REQUEST_SIZE: usize = 60;
 const STATES: std::ops::Range<usize> = 52..56;
 
 // include/uapi/linux/netfilter/nfnetlink.h, nfnetlink_conntrack.h
 const CONNTRACK_GET: u16 = 1 << 8 | 1;
 /// TCP states of connection tracking from SYN received to last ACK (nf_conntrack_tcp.h).
-const TRACKED: std::ops::RangeInclusive<u8> = 2..=6;
+const OPEN_CONNTRACK_STATES: std::ops::RangeInclusive<u8> = 2..=6;
 /// IPS_ASSURED: a UDP flow with packets in both directions for more than two seconds.
 const ASSURED: u32 = 1 << 2;
 
@@ -60,14 +56,14 @@ const CTA_PROTOINFO_TCP_STATE: u16 = 1;
 const TRACKED_COUNT: &str = "/proc/sys/net/netfilter/nf_conntrack_count";
 
 /// IPVS's connections (net/netfilter/ipvs/ip_vs_conn.c), with their origin.
-const BALANCED: &str = "/proc/thread-self/net/ip_vs_conn_sync";
+const IPVS_CONNECTIONS: &str = "/proc/thread-self/net/ip_vs_conn_sync";
 
 /// Open connections of this host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counts {
     /// TCP connections of each local address that may be a VIP, and UDP flows that this host translates to a gateway's VIP.
     pub vips: BTreeMap<Vip, usize>,
-    /// Those between other hosts that this one routes, by IPv4 and IPv6. Counted for pools with `gateway` alone.
+    /// Connections between other hosts that this host routes, for IPv4 and for IPv6. Counted only if a pool has `gateway`.
     pub routed: [usize; 2],
 }
 
@@ -79,7 +75,7 @@ impl Counts {
     }
 }
 
-fn found(counts: &mut BTreeMap<Vip, usize>, address: IpAddr) {
+fn add_connection(counts: &mut BTreeMap<Vip, usize>, address: IpAddr) {
     if let Ok(vip) = Vip::new(address) {
         *counts.entry(vip).or_default() += 1;
     }
@@ -87,80 +83,115 @@ fn found(counts: &mut BTreeMap<Vip, usize>, address: IpAddr) {
 
 /// Counts open connections. `generation` tells VIPs from other addresses.
 pub fn count(generation: Option<&Generation>) -> io::Result<Counts> {
-    let mut counts = Counts::default();
-    let mut sockets = Channel::open(NETLINK_SOCK_DIAG)?;
-    let mut request = [0; REQUEST];
-    request[STATES].copy_from_slice(&OPEN.to_ne_bytes());
+    let mut vips = count_sockets()?;
+    let Counts { vips: mut forwarded, routed } = count_tracked(generation);
+    for (vip, balanced) in count_balanced() {
+        // With `net.ipv4.vs.conntrack`, connection tracking also has most connections of IPVS.
+        let tracked = forwarded.entry(vip).or_default();
+        *tracked = balanced.max(*tracked);
+    }
+    for (vip, count) in forwarded {
+        *vips.entry(vip).or_default() += count;
+    }
+    Ok(Counts { vips, routed })
+}
+
+/// Counts the open TCP sockets of this host by their local address.
+fn count_sockets() -> io::Result<BTreeMap<Vip, usize>> {
+    let mut counts = BTreeMap::new();
+    let mut channel = Channel::open(NETLINK_SOCK_DIAG)?;
+    let mut request = [0; REQUEST_SIZE];
+    request[STATES].copy_from_slice(&OPEN_SOCKET_STATES.to_ne_bytes());
     // struct inet_diag_msg: the local address follows four bytes and both ports.
-    dump(&mut sockets, TCPDIAG_GETSOCK, &request, |body| {
+    dump(&mut channel, TCPDIAG_GETSOCK, &request, |body| {
         let length = if body.first() == Some(&(libc::AF_INET as u8)) { 4 } else { 16 };
         if let Some(local) = body.get(8..8 + length).and_then(address) {
-            found(&mut counts.vips, local.to_canonical());
+            add_connection(&mut counts, local.to_canonical());
         }
     })?;
-    let mut others = BTreeMap::new();
-    // Where nothing tracks connections, nothing translates addresses.
-    let is_empty = std::fs::read(TRACKED_COUNT).is_ok_and(|count| count == b"0\n");
-    if !is_empty && let Ok(mut channel) = Channel::open(NETLINK_NETFILTER) {
-        let is_vip = |address: &IpAddr| {
-            Vip::new(*address).is_ok_and(|vip| generation.is_none_or(|generation| generation.declares(vip)))
-        };
-        let has_gateway = generation.is_some_and(|it| it.desired.pools.values().any(|pool| pool.gateway));
-        let is_gateway = |address: &IpAddr| {
-            let pool = generation.zip(Vip::new(*address).ok()).and_then(|(it, vip)| it.pool_of(vip));
-            pool.is_some_and(|pool| pool.gateway)
-        };
-        let own = if has_gateway { own_addresses() } else { BTreeSet::new() };
-        let is_elsewhere = |address: &IpAddr| !own.contains(address) && !is_vip(address);
-        let _ = dump(&mut channel, CONNTRACK_GET, &[0; 4], |body| {
-            let Some(Tracked { addresses, is_udp }) = tracked(body.get(4..).unwrap_or_default()) else { return };
-            let [from, to, answers_from, answers_to] = addresses;
-            // Another host or a container answers, or gets the answers.
-            let translated = [(to, answers_from), (answers_to, from)].into_iter();
-            let vip = translated.filter(|(here, there)| here != there).map(|(here, _)| here).find(is_vip);
-            match vip {
-                // UDP services move at once.
-                Some(vip) if is_udp && (vip == to || !is_gateway(&vip)) => {}
-                Some(vip) => found(&mut others, vip),
-                None if has_gateway && is_elsewhere(&from) && is_elsewhere(&to) => {
-                    counts.routed[usize::from(to.is_ipv6())] += 1;
-                }
-                None => {}
-            }
-        });
-    }
-    if let Ok(table) = File::open(BALANCED) {
-        let mut count = BTreeMap::new();
-        let lines = BufReader::new(table).lines().map_while(Result::ok);
-        lines.filter_map(|line| balanced(&line)).for_each(|vip| found(&mut count, vip));
-        for (vip, count) in count {
-            // With `net.ipv4.vs.conntrack`, connection tracking has most of them as well.
-            let tracked = others.entry(vip).or_default();
-            *tracked = count.max(*tracked);
-        }
-    }
-    others.into_iter().for_each(|(vip, count)| *counts.vips.entry(vip).or_default() += count);
     Ok(counts)
 }
 
-fn own_addresses() -> BTreeSet<IpAddr> {
-    let addresses = getifaddrs().into_iter().flatten().filter_map(|one| one.address);
-    let address = |one: SockaddrStorage| {
-        one.as_sockaddr_in().map(|v4| v4.ip().into()).or_else(|| one.as_sockaddr_in6().map(|v6| v6.ip().into()))
-    };
-    addresses.filter_map(address).collect()
+/// Counts the connections that this host translates or routes, as connection tracking lists them.
+fn count_tracked(generation: Option<&Generation>) -> Counts {
+    let mut counts = Counts::default();
+    if std::fs::read(TRACKED_COUNT).is_ok_and(|count| count == b"0\n") {
+        return counts;
+    }
+    // A kernel without connection tracking translates no addresses, so errors mean that there is nothing to count.
+    let Ok(mut channel) = Channel::open(NETLINK_NETFILTER) else { return counts };
+    let has_gateway = generation.is_some_and(|generation| generation.desired.pools.values().any(|pool| pool.gateway));
+    let own = if has_gateway { own_addresses() } else { BTreeSet::new() };
+    let is_remote = |address: IpAddr| !own.contains(&address) && !is_vip(generation, address);
+    let _ = dump(&mut channel, CONNTRACK_GET, &[0; 4], |body| {
+        let Some(flow) = Tracked::parse(body.get(4..).unwrap_or_default()) else { return };
+        if let Some(vip) = flow.translated_vip(generation) {
+            // UDP services move at once. Only the flows that a gateway sends from its VIP stay.
+            let is_from_gateway = vip != flow.destination && is_gateway(generation, vip);
+            if !flow.is_udp || is_from_gateway {
+                add_connection(&mut counts.vips, vip);
+            }
+        } else if has_gateway && is_remote(flow.source) && is_remote(flow.destination) {
+            counts.routed[usize::from(flow.destination.is_ipv6())] += 1;
+        }
+    });
+    counts
 }
 
-/// The VIP in a line of [`BALANCED`], if that is an open TCP connection which this host balances: protocol, address and port of the
+/// Counts the connections that IPVS balances on this host.
+fn count_balanced() -> BTreeMap<Vip, usize> {
+    let mut counts = BTreeMap::new();
+    let Ok(table) = File::open(IPVS_CONNECTIONS) else { return counts };
+    for line in BufReader::new(table).lines().map_while(Result::ok) {
+        if let Some(vip) = balanced(&line) {
+            add_connection(&mut counts, vip);
+        }
+    }
+    counts
+}
+
+/// Whether the address is a declared VIP. Without a generation, every address counts that could be one.
+fn is_vip(generation: Option<&Generation>, address: IpAddr) -> bool {
+    let Ok(vip) = Vip::new(address) else { return false };
+    generation.is_none_or(|generation| generation.declares(vip))
+}
+
+/// Whether the address is a VIP of a pool with `gateway`.
+fn is_gateway(generation: Option<&Generation>, address: IpAddr) -> bool {
+    let Some(generation) = generation else { return false };
+    let Ok(vip) = Vip::new(address) else { return false };
+    generation.pool_of(vip).is_some_and(|pool| pool.gateway)
+}
+
+fn own_addresses() -> BTreeSet<IpAddr> {
+    let mut own = BTreeSet::new();
+    let Ok(entries) = getifaddrs() else { return own };
+    for address in entries.filter_map(|entry| entry.address) {
+        if let Some(v4) = address.as_sockaddr_in() {
+            own.insert(v4.ip().into());
+        } else if let Some(v6) = address.as_sockaddr_in6() {
+            own.insert(v6.ip().into());
+        }
+    }
+    own
+}
+
+/// The VIP in a line of [`IPVS_CONNECTIONS`], if that is an open TCP connection which this host balances: protocol, address and port of the
 /// client, the VIP and the server, state, origin.
 fn balanced(line: &str) -> Option<IpAddr> {
     let mut words = line.split_ascii_whitespace();
-    let (protocol, vip) = (words.next()?, words.nth(2)?);
-    let (state, origin) = (words.nth(3)?, words.next()?);
-    if (protocol, state, origin) != ("TCP", "ESTABLISHED", "LOCAL") {
+    let protocol = words.next()?;
+    let vip = words.nth(2)?;
+    let state = words.nth(3)?;
+    let origin = words.next()?;
+    if protocol != "TCP" || state != "ESTABLISHED" || origin != "LOCAL" {
         return None;
     }
-    u32::from_str_radix(vip, 16).map(|bits| Ipv4Addr::from_bits(bits).into()).or_else(|_| vip.parse()).ok()
+    // The kernel prints an IPv4 address as one hexadecimal number.
+    match u32::from_str_radix(vip, 16) {
+        Ok(bits) => Some(Ipv4Addr::from_bits(bits).into()),
+        Err(_) => vip.parse().ok(),
+    }
 }
 
 fn dump(channel: &mut Channel, kind: u16, fixed: &[u8], each: impl FnMut(&[u8])) -> io::Result<()> {
@@ -173,34 +204,67 @@ fn dump(channel: &mut Channel, kind: u16, fixed: &[u8], each: impl FnMut(&[u8]))
 
 /// An open connection in connection tracking.
 struct Tracked {
-    /// Source and destination of its first packet, and of the answers.
-    addresses: [IpAddr; 4],
+    source: IpAddr,
+    destination: IpAddr,
+    reply_source: IpAddr,
+    reply_destination: IpAddr,
     is_udp: bool,
 }
 
-fn tracked(entry: &[u8]) -> Option<Tracked> {
-    let nested = |path: &[u16]| path.iter().try_fold(entry, |outer, inner| attribute(outer, *inner));
-    let ip = |tuple: u16, places: [u16; 2]| {
-        places.into_iter().find_map(|place| nested(&[tuple, CTA_TUPLE_IP, place])).and_then(address)
-    };
-    let protocol = i32::from(*nested(&[CTA_TUPLE_ORIG, CTA_TUPLE_PROTO, CTA_PROTO_NUM])?.first()?);
-    let is_open = match protocol {
-        libc::IPPROTO_TCP => {
-            TRACKED.contains(nested(&[CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE])?.first()?)
+impl Tracked {
+    /// Parses an entry of connection tracking. Returns `None` unless the connection is open.
+    fn parse(entry: &[u8]) -> Option<Self> {
+        let protocol = i32::from(*nested(entry, &[CTA_TUPLE_ORIG, CTA_TUPLE_PROTO, CTA_PROTO_NUM])?.first()?);
+        let is_open = match protocol {
+            libc::IPPROTO_TCP => {
+                let state = nested(entry, &[CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE])?.first()?;
+                OPEN_CONNTRACK_STATES.contains(state)
+            }
+            libc::IPPROTO_UDP => {
+                let status = u32::from_be_bytes(attribute(entry, CTA_STATUS)?.try_into().ok()?);
+                status & ASSURED != 0
+            }
+            _ => false,
+        };
+        if !is_open {
+            return None;
         }
-        libc::IPPROTO_UDP => u32::from_be_bytes(nested(&[CTA_STATUS])?.try_into().ok()?) & ASSURED != 0,
-        _ => false,
-    };
-    let addresses = [
-        ip(CTA_TUPLE_ORIG, CTA_IP_SRC)?,
-        ip(CTA_TUPLE_ORIG, CTA_IP_DST)?,
-        ip(CTA_TUPLE_REPLY, CTA_IP_SRC)?,
-        ip(CTA_TUPLE_REPLY, CTA_IP_DST)?,
-    ];
-    is_open.then_some(Tracked { addresses, is_udp: protocol == libc::IPPROTO_UDP })
+        Some(Self {
+            source: tuple_address(entry, CTA_TUPLE_ORIG, CTA_IP_SRC)?,
+            destination: tuple_address(entry, CTA_TUPLE_ORIG, CTA_IP_DST)?,
+            reply_source: tuple_address(entry, CTA_TUPLE_REPLY, CTA_IP_SRC)?,
+            reply_destination: tuple_address(entry, CTA_TUPLE_REPLY, CTA_IP_DST)?,
+            is_udp: protocol == libc::IPPROTO_UDP,
+        })
+    }
+
+    /// The VIP that stands for another host or a container in this connection, by destination NAT or source NAT.
+    fn translated_vip(&self, generation: Option<&Generation>) -> Option<IpAddr> {
+        if self.destination != self.reply_source && is_vip(generation, self.destination) {
+            return Some(self.destination);
+        }
+        if self.reply_destination != self.source && is_vip(generation, self.reply_destination) {
+            return Some(self.reply_destination);
+        }
+        None
+    }
 }
 
-/// VIPs with open connections. All VIPs of a gateway have those that this host routes.
+/// The value at the end of a path of nested attributes.
+fn nested<'a>(mut value: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
+    for kind in path {
+        value = attribute(value, *kind)?;
+    }
+    Some(value)
+}
+
+/// An address in a tuple of connection tracking, from the attribute of either family.
+fn tuple_address(entry: &[u8], tuple: u16, [ipv4, ipv6]: [u16; 2]) -> Option<IpAddr> {
+    let addresses = nested(entry, &[tuple, CTA_TUPLE_IP])?;
+    address(attribute(addresses, ipv4).or_else(|| attribute(addresses, ipv6))?)
+}
+
+/// The VIPs with open connections. A connection that this host routes counts for all gateway VIPs of its family.
 pub fn connected(generation: Option<&Generation>) -> io::Result<BTreeSet<Vip>> {
     let Counts { vips, routed } = count(generation)?;
     let pools = generation.into_iter().flat_map(|generation| generation.desired.pools.values());
@@ -209,8 +273,35 @@ pub fn connected(generation: Option<&Generation>) -> io::Result<BTreeSet<Vip>> {
     Ok(vips.into_keys().chain(gateways.filter(is_used)).collect())
 }
 
-/// VIPs to watch, and whether to stop.
-type Watched = (Mutex<(Vec<Vip>, bool)>, Condvar);
+/// The state that a [`ConnectionWatch`] shares with its thread.
+#[derive(Debug, Default)]
+struct Watched {
+    state: Mutex<WatchState>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct WatchState {
+    vips: Vec<Vip>,
+    is_stopped: bool,
+}
+
+impl Watched {
+    fn lock(&self) -> MutexGuard<'_, WatchState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until the next count is due, and returns its VIPs. Returns `None` once the thread must stop.
+    fn wait(&self) -> Option<Vec<Vip>> {
+        let woken = self.changed.wait_while(self.lock(), |state| state.vips.is_empty() && !state.is_stopped);
+        let state = woken.unwrap_or_else(PoisonError::into_inner);
+        let vips = state.vips.clone();
+        // Without a pause, a host with many connections would do nothing but count.
+        let woken = self.changed.wait_timeout_while(state, INTERVAL, |state| !state.is_stopped);
+        let (state, _) = woken.unwrap_or_else(PoisonError::into_inner);
+        if state.is_stopped { None } else { Some(vips) }
+    }
+}
 
 /// Counts the connections of VIPs that moved away, and reports when one has none any more.
 #[derive(Debug)]
@@ -221,13 +312,13 @@ pub struct ConnectionWatch {
 
 impl Drop for ConnectionWatch {
     fn drop(&mut self) {
-        self.watched.0.lock().unwrap_or_else(PoisonError::into_inner).1 = true;
-        self.watched.1.notify_all();
+        self.watched.lock().is_stopped = true;
+        self.watched.changed.notify_all();
     }
 }
 
 impl ConnectionWatch {
-    /// Starts the thread. It passes [`Event::Connected`] to `deliver`. `in_force`: the generation in force.
+    /// Starts the thread. It passes [`Event::Connected`] to `deliver`. `in_force` returns the generation in force.
     pub fn start(
         in_force: impl Fn() -> Option<Arc<Generation>> + Send + 'static,
         deliver: impl Fn(Event) + Send + 'static,
@@ -240,33 +331,19 @@ impl ConnectionWatch {
 
     /// Watches exactly these VIPs.
     pub fn watch(&self, vips: Vec<Vip>) {
-        self.watched.0.lock().unwrap_or_else(PoisonError::into_inner).0 = vips;
-        self.watched.1.notify_all();
+        self.watched.lock().vips = vips;
+        self.watched.changed.notify_all();
     }
 }
 
 fn watch(shared: &Watched, in_force: impl Fn() -> Option<Arc<Generation>>, deliver: impl Fn(Event)) {
-    loop {
-        let vips = {
-            let is_idle = |(vips, stop): &mut (Vec<Vip>, bool)| vips.is_empty() && !*stop;
-            let guard = shared.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let guard = shared.1.wait_while(guard, is_idle).unwrap_or_else(PoisonError::into_inner);
-            // Without a pause a host with many connections would do nothing else.
-            let vips = guard.0.clone();
-            let goes_on = |(_, stop): &mut (Vec<Vip>, bool)| !*stop;
-            let (guard, _) =
-                shared.1.wait_timeout_while(guard, INTERVAL, goes_on).unwrap_or_else(PoisonError::into_inner);
-            if guard.1 {
-                return;
-            }
-            vips
-        };
+    while let Some(vips) = shared.wait() {
         // Until this node has a view, it cannot tell which VIPs are gateways.
         let Some(generation) = in_force() else { continue };
         match connected(Some(&generation)) {
             Ok(connected) if vips.iter().all(|vip| connected.contains(vip)) => {}
             Ok(connected) => deliver(Event::Connected(connected)),
-            // Then they stay for as long as the pool says.
+            // Without a count, the VIPs stay until their pool's `handover.linger` is over.
             Err(error) => tracing::debug!(%error, "cannot count open connections"),
         }
     }

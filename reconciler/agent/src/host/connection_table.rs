@@ -1,15 +1,12 @@
-//! The tables that pass packets on to the nodes that know their connections.
-//!
-//! In: VIPs with connections on several nodes, the next hops of these nodes. Out: nftables tables for IPv4, IPv6 and outgoing frames.
-//! Not here: which nodes these are (`engine`), routes to the next hops (`next_hops`), VIPs that several nodes serve (`spread`), who
-//! resets unknown connections (`resets`), connections through a gateway (`routing`).
+//! Writes the nftables tables that forward packets to the nodes that know their connections. There is a table for IPv4, one
+//! for IPv6, and one for outgoing frames. The submodules add the rules for `spread`, resets, gateways and loops.
 //!
 //! ```text
 //!  prerouting   a TCP packet for a VIP that neither opens a connection nor belongs to one of this host: a copy to every next hop
 //!               a new client of a VIP that this host may not serve any more: dropped, if it comes from the VIP's segment
 //!               a reset from a peer: see `resets`
 //!  postrouting  a TCP packet from a VIP: its connection belongs to this host
-//!               a reset without ACK, the kernel's answer for an unknown connection: see `resets`
+//!               a reset without ACK, the kernel's reply for an unknown connection: see `resets`
 //!  egress       a copy: loses the time of its arrival
 //! ```
 //!
@@ -36,12 +33,12 @@ use std::time::Duration;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::net::if_::if_nameindex;
 
-use super::fence_rules::FAMILY_NETDEV;
+use super::fence_rules::{FAMILY_NETDEV, NETDEV_EGRESS};
 use super::netlink::octets;
 use super::nft::OWNER_PERSIST;
 use super::nft_messages::{
-    ACCEPT, ACK, DELTABLE, DROP, Expressions, GOTO, META_IIF, META_MARK, META_PKTTYPE, NEWSETELEM, Parts, REGISTER,
-    SYN, Set, TCP, Transaction,
+    DELTABLE, Expressions, LESS_THAN, META_IIF, META_MARK, META_PKTTYPE, NEWSETELEM, Parts, REGISTER, Set, TCP,
+    Transaction, put_elements,
 };
 use super::nft_reader::{Reader, Rules, rules_of};
 use super::nfta;
@@ -55,9 +52,9 @@ use rendezvip_core::wire::ethernet::MacAddr;
 pub const TABLE: &str = "rendezvip-connections";
 
 /// How long a connection counts as one of this host after its last packet from here.
-const IDLE: Duration = Duration::from_secs(300);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum number of connections that the kernel remembers as those of this host.
-const MAX_HERE: u32 = 65_536;
+const MAX_LOCAL_CONNECTIONS: u32 = 65_536;
 /// Maximum number of elements in one attribute, which ends at 64 KiB.
 const MAX_ELEMENTS: usize = 1_500;
 
@@ -78,15 +75,13 @@ const PEERS: &str = "peers";
 const CLOSED: &str = "closed";
 const SHARED: &str = "shared";
 const THIS_HOST: &str = "this-host";
-const HERE: &str = "here";
+const LOCAL_CONNECTIONS: &str = "here";
 const REQUESTS: &str = "requests";
 const COPIES: &str = "copies";
 const ANSWERS: &str = "answers";
 
 /// PACKET_HOST: the frame is for this host.
 const PACKET_HOST: u8 = 0;
-/// NFT_CMP_LT.
-const LESS_THAN: u32 = 2;
 
 /// `lo` has this index in every network namespace.
 const LOOPBACK: u32 = 1;
@@ -98,18 +93,18 @@ pub struct NextHop {
     pub interface: u32,
     /// The node's MAC address there.
     pub mac: MacAddr,
-    /// The address by which the kernel finds the node's MAC address.
+    /// The IPv4 address by which the kernel finds the node's MAC address.
     pub v4: Ipv4Addr,
-    /// The same for IPv6.
+    /// The IPv6 address by which the kernel finds the node's MAC address.
     pub v6: Ipv6Addr,
 }
 
-/// Another node, and the VIPs for which it matters.
+/// Another node that gets packets from this host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Reached {
-    /// The ways to the node, the best first.
+pub struct PeerPath {
+    /// The next hops to the node, the best first.
     pub hops: Vec<NextHop>,
-    /// The VIPs.
+    /// The VIPs whose packets are forwarded.
     pub vips: BTreeSet<Vip>,
 }
 
@@ -117,23 +112,42 @@ pub struct Reached {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Router {
     /// The node, and the gateway's VIPs.
-    pub reached: Reached,
-    /// It gets what other nodes pass on to this host.
+    pub path: PeerPath,
+    /// Whether the node follows this host in the order of routers, and so gets the packets that peers forward to this host.
     pub is_after: bool,
+}
+
+/// The nodes that may know the connections through a gateway, in the order in which they get a packet.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Routers {
+    /// The order for TCP connections and ICMP errors.
+    pub tcp: Vec<Router>,
+    /// The order for UDP flows.
+    pub udp: Vec<Router>,
+}
+
+impl Routers {
+    fn is_empty(&self) -> bool {
+        self.tcp.is_empty() && self.udp.is_empty()
+    }
+
+    fn has_vips_of(&self, family: &Family) -> bool {
+        self.tcp.iter().chain(&self.udp).any(|router| family.has_any(&router.path.vips))
+    }
 }
 
 /// VIPs that the same nodes serve.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Spread {
-    /// The VIPs.
+    /// The VIPs whose packets are forwarded.
     pub vips: BTreeSet<Vip>,
-    /// The interfaces by which clients reach them whom other nodes can serve.
+    /// Each VIP with the interfaces to its segment. Other nodes can serve only the clients that arrive there.
     pub shared: BTreeSet<(u32, Vip)>,
-    /// TCP goes by the client's address and port, not by its address alone.
+    /// Whether the bucket of a TCP connection depends on the client's port as well as its address.
     pub by_port: bool,
     /// The next hop of each bucket of clients; none if this host serves it.
     pub to: Vec<Option<NextHop>>,
-    /// The same for further nodes that may still have connections of the bucket. The one in `to` stands for no other.
+    /// Earlier values of `to`, whose nodes may still have connections. An entry that equals the one in `to` adds no node.
     pub before: Vec<Vec<Option<NextHop>>>,
 }
 
@@ -144,16 +158,16 @@ pub struct Content {
     pub vips: BTreeSet<Vip>,
     /// Interfaces with VIPs for which this host drops whatever belongs to no open connection: it may not serve new clients there.
     pub closed: BTreeSet<(u32, Vip)>,
-    /// Those of them that this node owns.
+    /// The members of `vips` that this node owns.
     pub owned: BTreeSet<Vip>,
     /// VIPs whose clients other nodes serve as well.
     pub spread: Vec<Spread>,
     /// Nodes that get a copy of packets whose connection this host does not know.
-    pub holders: Vec<Reached>,
-    /// Nodes that may know TCP connections that this host should route, and UDP flows. Each in the order in which they are asked.
-    pub routers: [Vec<Router>; 2],
+    pub holders: Vec<PeerPath>,
+    /// Nodes that may know the connections that this host routes as a gateway.
+    pub routers: Routers,
     /// Nodes that get this host's resets.
-    pub owners: Vec<Reached>,
+    pub owners: Vec<PeerPath>,
     /// MAC addresses of all peers.
     pub peers: BTreeSet<MacAddr>,
     /// MAC addresses of this host. Without any, packets for other hosts cannot be told apart.
@@ -182,12 +196,15 @@ impl Content {
 struct Family {
     /// NFPROTO_IPV4 or NFPROTO_IPV6.
     number: u8,
-    /// Number of the type in nft (`enum datatypes`) and length of an address.
-    address: (u32, u32),
+    /// The type of an address in nft (`enum datatypes`).
+    address_type: u32,
+    address_length: u32,
+    // Offsets of fields in the IP header.
     source: u32,
     destination: u32,
     ttl: u32,
     protocol: u32,
+    /// The protocol number of ICMP or ICMPv6.
     icmp: u8,
     /// Types of ICMP errors that quote a packet.
     errors: &'static [u8],
@@ -195,7 +212,8 @@ struct Family {
 
 const IPV4: Family = Family {
     number: 2,
-    address: (7, 4),
+    address_type: 7,
+    address_length: 4,
     source: 12,
     destination: 16,
     ttl: 8,
@@ -205,7 +223,8 @@ const IPV4: Family = Family {
 };
 const IPV6: Family = Family {
     number: 10,
-    address: (8, 16),
+    address_type: 8,
+    address_length: 16,
     source: 8,
     destination: 24,
     ttl: 7,
@@ -215,35 +234,57 @@ const IPV6: Family = Family {
 };
 
 impl Family {
+    const fn is_ipv4(&self) -> bool {
+        self.number == IPV4.number
+    }
+
+    fn has_any(&self, vips: &BTreeSet<Vip>) -> bool {
+        vips.iter().any(|vip| self.has(*vip))
+    }
+
     /// The address of a next hop.
     fn address_of(&self, hop: &NextHop) -> IpAddr {
-        if self.number == IPV4.number { hop.v4.into() } else { hop.v6.into() }
+        if self.is_ipv4() { hop.v4.into() } else { hop.v6.into() }
     }
 
     const fn has(&self, vip: Vip) -> bool {
-        vip.is_ipv4() == (self.number == IPV4.number)
+        vip.is_ipv4() == self.is_ipv4()
     }
 }
 
-/// The family with this number. Rules of others look at no address.
+/// The family with this number. Any other table counts as IPv4, which is harmless because its rules read no address.
 const fn family(number: u8) -> &'static Family {
     if number == IPV6.number { &IPV6 } else { &IPV4 }
 }
 
+/// The fate of a packet on this host after a rule has copied it to another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Original {
+    /// The next rule sees the packet.
+    Continues,
+    Accepted,
+    Dropped,
+}
+
 /// The mark of a copy until it leaves. Other programs use higher bits.
-const COPY: u32 = 118;
+const COPY_MARK: u32 = 118;
 
 /// Types of nft: a MAC address, a port, the index of an interface.
 const TYPE_MAC: u32 = 9;
 const TYPE_PORT: u32 = 13;
 const TYPE_INTERFACE: u32 = 20;
 
+/// The type of a key with several fields. nft gives each field six bits.
+fn concatenated_type(fields: &[u32]) -> u32 {
+    fields.iter().fold(0, |all, field| all << 6 | field)
+}
+
 /// Writes the tables.
 #[derive(Debug)]
 pub struct ConnectionTable {
     channel: Channel,
     batch: Transaction,
-    /// By family, the parts that the next change replaces one by one, so that [`HERE`] stays. Without them it replaces the table.
+    /// By family, the parts that the next change replaces one by one, so that [`LOCAL_CONNECTIONS`] stays. Without them it replaces the table.
     replaceable: BTreeMap<u8, Parts>,
     /// Flags of the tables; none before Linux 6.9.
     flags: u32,
@@ -301,25 +342,32 @@ impl ConnectionTable {
         match self.replace(family, content) {
             Err(libc::EPERM) if self.rewrites => {
                 self.rewrites = false;
-                self.replace(family, content).inspect_err(|_| self.rewrites = true)
+                let replaced = self.replace(family, content);
+                if replaced.is_err() {
+                    // The rewrites were not the cause.
+                    self.rewrites = true;
+                }
+                replaced
             }
             // The kernel does not know the flags, or an earlier release left a table without them.
             Err(libc::EOPNOTSUPP | libc::EINVAL) if self.flags != 0 => {
                 self.flags = 0;
                 self.replace(family, &Content::default())?;
                 self.flags = OWNER_PERSIST;
-                self.replace(family, content).or_else(|_| {
-                    self.flags = 0;
-                    self.replace(family, content)
-                })
+                if self.replace(family, content).is_ok() {
+                    return Ok(());
+                }
+                self.flags = 0;
+                self.replace(family, content)
             }
             // The kernel lacks `nft_fib`, or connection tracking for the packets that it routes.
-            Err(libc::ENOENT) if content.routers != <[Vec<Router>; 2]>::default() => {
+            Err(libc::ENOENT) if !content.routers.is_empty() => {
                 self.has_fib = false;
-                self.replace(family, content).or_else(|_| {
-                    self.has_fib = true;
-                    self.replace(family, &Content { routers: Default::default(), ..content.clone() })
-                })
+                if self.replace(family, content).is_ok() {
+                    return Ok(());
+                }
+                self.has_fib = true;
+                self.replace(family, &Content { routers: Routers::default(), ..content.clone() })
             }
             other => other,
         }
@@ -331,25 +379,25 @@ impl ConnectionTable {
     }
 
     fn replace(&mut self, family: &Family, content: &Content) -> Result<(), i32> {
-        let has_any = |vips: &BTreeSet<Vip>| vips.iter().any(|vip| family.has(*vip));
         // The number of a spread is part of the names of its sets and chains.
         let spread: Vec<(usize, &Spread)> =
-            content.spread.iter().enumerate().filter(|(_, one)| has_any(&one.vips)).collect();
-        let has_table = has_any(&content.vips) || !spread.is_empty() || content.has_unattached(family);
-        let parts = self.replaceable.remove(&family.number).filter(|_| has_table);
+            content.spread.iter().enumerate().filter(|(_, spread)| family.has_any(&spread.vips)).collect();
+        let has_table = family.has_any(&content.vips) || !spread.is_empty() || content.has_unattached(family);
+        let replaceable = self.replaceable.remove(&family.number);
+        let parts = if has_table { replaceable } else { None };
         self.begin(family.number, parts.as_ref());
         if has_table {
             self.batch.table(self.flags);
-            self.sets(content);
+            self.add_sets(content);
             self.batch.base_chain("before-routing", PRE_ROUTING, BEFORE_CONNTRACK, None);
-            self.peers_resets();
+            self.catch_peer_resets();
             for (number, spread) in &spread {
-                self.spread(&format!("spread-{number}"), spread, content);
+                self.add_spread_rules(&format!("spread-{number}"), spread, content);
             }
-            self.requests(content);
-            self.resets(content, &spread);
-            self.answers();
-            self.routing(content);
+            self.add_request_rules(content);
+            self.add_reset_rules(content, &spread);
+            self.add_reply_rules();
+            self.add_gateway_rules(content);
             self.drop_returning(content);
         }
         match self.commit() {
@@ -359,7 +407,7 @@ impl ConnectionTable {
         }
         if has_table {
             let mut parts = std::mem::take(&mut self.batch.added);
-            parts.sets.retain(|name| name != HERE);
+            parts.sets.retain(|name| name != LOCAL_CONNECTIONS);
             self.replaceable.insert(family.number, parts);
         }
         self.written.insert(family.number, rules_of(&self.batch));
@@ -371,8 +419,9 @@ impl ConnectionTable {
         for family in [IPV4, IPV6] {
             let written = self.written.get(&family.number).cloned().unwrap_or_default();
             let mut reader = Reader { channel: &mut self.channel, family: family.number, table: TABLE };
-            let read = reader.rules().and_then(|rules| Ok((rules, reader.vips(VIPS)?)));
-            let (rules, vips) = read.map_err(|error| format!("cannot read the nftables table {TABLE}: {error}"))?;
+            let cannot_read = |error| format!("cannot read the nftables table {TABLE}: {error}");
+            let rules = reader.rules().map_err(cannot_read)?;
+            let vips = reader.vips(VIPS).map_err(cannot_read)?;
             if rules != written || !vips.iter().eq(content.vips.iter().filter(|vip| family.has(**vip))) {
                 return Err(format!("another program changed the nftables table {TABLE}"));
             }
@@ -387,22 +436,28 @@ impl ConnectionTable {
 
     /// Replaces the table that clears the time of copies, with a chain for each interface that these leave by. Call this after
     /// [`Self::set`]. Kernels without egress hooks or `nft_fwd_netdev` refuse it, and need it only for `fq`.
-    pub fn clear_times(&mut self, content: &Content) -> Result<(), i32> {
+    pub fn clear_timestamps(&mut self, content: &Content) -> Result<(), i32> {
         self.begin(FAMILY_NETDEV, None);
-        let spread = content.spread.iter().flat_map(|one| one.to.iter().chain(one.before.iter().flatten())).flatten();
+        let spread = content.spread.iter().flat_map(Spread::servers).flatten();
         let others = content.holders.iter().chain(&content.owners).flat_map(|node| &node.hops);
-        let interfaces: BTreeSet<u32> = others.chain(spread).map(|hop| hop.interface).collect();
+        let interfaces: BTreeSet<u32> = others.copied().chain(spread).map(|hop| hop.interface).collect();
         let names = if_nameindex();
-        let leaving = names.iter().flatten().filter(|interface| interfaces.contains(&interface.index()));
-        let mut leaving = leaving.filter_map(|it| Some((it.index(), it.name().to_str().ok()?))).peekable();
-        if leaving.peek().is_some() {
+        let mut leaving = Vec::new();
+        for interface in names.iter().flatten() {
+            if interfaces.contains(&interface.index())
+                && let Ok(name) = interface.name().to_str()
+            {
+                leaving.push((interface.index(), name));
+            }
+        }
+        if !leaving.is_empty() {
             self.batch.table(self.flags);
         }
         for (index, name) in leaving {
             let chain = format!("copies-{index}");
-            self.batch.base_chain(&chain, 1, 0, Some(name)); // NF_NETDEV_EGRESS
+            self.batch.base_chain(&chain, NETDEV_EGRESS, 0, Some(name));
             self.batch.rule(&chain, |e| {
-                e.meta(META_MARK).equals(&COPY.to_ne_bytes());
+                e.meta(META_MARK).equals(&COPY_MARK.to_ne_bytes());
                 // The frame passes this chain again, without the mark.
                 e.constant(&[0; 4]).set_mark(REGISTER);
                 e.constant(&index.to_ne_bytes()).numbers("fwd", &[(nfta::FWD_SREG_DEV, REGISTER)]);
@@ -416,7 +471,8 @@ impl ConnectionTable {
         self.batch.family = family;
         self.batch.begin(self.channel.skip(1 << 12));
         if let Some(parts) = parts {
-            return self.batch.remove(parts);
+            self.batch.remove(parts);
+            return;
         }
         // Create the table, so that there is one to delete.
         self.batch.table(self.flags);
@@ -428,75 +484,91 @@ impl ConnectionTable {
         family(self.batch.family)
     }
 
-    fn sets(&mut self, content: &Content) {
-        self.vips(VIPS, &content.vips, content.expires);
-        self.vips(OWNED, &content.owned, None);
+    fn add_sets(&mut self, content: &Content) {
+        self.add_vip_set(VIPS, &content.vips, content.expires);
+        self.add_vip_set(OWNED, &content.owned, None);
         for (name, macs, expires) in [(PEERS, &content.peers, content.expires), (THIS_HOST, &content.own, None)] {
             let set = Set { name, key: (TYPE_MAC, 6), expires, ..Set::default() };
             self.add_set(set, macs.iter().map(|mac| mac.0));
         }
-        let shared = content.spread.iter().flat_map(|one| one.shared.iter().copied()).collect();
-        self.routes(CLOSED, &content.closed);
-        self.routes(SHARED, &shared);
-        self.connections(HERE, IDLE);
+        let shared = content.spread.iter().flat_map(|spread| spread.shared.iter().copied()).collect();
+        self.add_interface_vip_set(CLOSED, &content.closed);
+        self.add_interface_vip_set(SHARED, &shared);
+        self.add_connection_set(LOCAL_CONNECTIONS, IDLE_TIMEOUT);
     }
 
     /// Adds a set of pairs of an interface and a VIP of the family.
-    fn routes(&mut self, name: &str, routes: &BTreeSet<(u32, Vip)>) {
+    fn add_interface_vip_set(&mut self, name: &str, pairs: &BTreeSet<(u32, Vip)>) {
         let family = self.family();
-        let (kind, length) = family.address;
-        let routes = routes.iter().filter(|(_, vip)| family.has(*vip));
-        let routes = routes.map(|(index, vip)| [&index.to_ne_bytes()[..], &octets(vip.address())].concat());
-        self.add_set(Set { name, key: (TYPE_INTERFACE << 6 | kind, 4 + length), ..Set::default() }, routes);
+        let key = (concatenated_type(&[TYPE_INTERFACE, family.address_type]), 4 + family.address_length);
+        let pairs = pairs.iter().filter(|(_, vip)| family.has(*vip));
+        let elements = pairs.map(|(index, vip)| [&index.to_ne_bytes()[..], &octets(vip.address())].concat());
+        self.add_set(Set { name, key, ..Set::default() }, elements);
     }
 
     /// Adds a set of connections that forgets each after a while.
-    fn connections(&mut self, name: &str, expires: Duration) {
-        let (kind, length) = self.family().address;
-        // Client, VIP, port of the client, port of the VIP. Each type has 6 bits.
-        let kind = [kind, kind, TYPE_PORT, TYPE_PORT].into_iter().fold(0, |all, one| all << 6 | one);
-        let key = (kind, 2 * length + 8);
+    fn add_connection_set(&mut self, name: &str, expires: Duration) {
+        let family = self.family();
+        // The key is the client, the VIP, the client's port and the VIP's port. Each port is padded to four bytes.
+        let kind = concatenated_type(&[family.address_type, family.address_type, TYPE_PORT, TYPE_PORT]);
+        let key = (kind, 2 * family.address_length + 8);
         self.add_set(
-            Set { name, flags: SET_DYNAMIC, key, size: Some(MAX_HERE), expires: Some(expires), ..Set::default() },
+            Set {
+                name,
+                flags: SET_DYNAMIC,
+                key,
+                size: Some(MAX_LOCAL_CONNECTIONS),
+                expires: Some(expires),
+                ..Set::default()
+            },
             std::iter::empty::<Vec<u8>>(),
         );
     }
 
-    /// Adds a set of those of these VIPs that belong to the family.
-    fn vips(&mut self, name: &str, vips: &BTreeSet<Vip>, expires: Option<Duration>) {
+    /// Adds a set with the VIPs of the table's family.
+    fn add_vip_set(&mut self, name: &str, vips: &BTreeSet<Vip>, expires: Option<Duration>) {
         let family = self.family();
-        let its = vips.iter().filter(|vip| family.has(**vip)).map(|vip| octets(vip.address()));
-        self.add_set(Set { name, key: family.address, expires, ..Set::default() }, its);
+        let elements = vips.iter().filter(|vip| family.has(**vip)).map(|vip| octets(vip.address()));
+        self.add_set(
+            Set { name, key: (family.address_type, family.address_length), expires, ..Set::default() },
+            elements,
+        );
     }
 
-    fn requests(&mut self, content: &Content) {
+    /// Adds the rules for packets to a VIP. They copy the packets of unknown connections to the holders.
+    fn add_request_rules(&mut self, content: &Content) {
         for chain in [REQUESTS, COPIES] {
             self.batch.chain(chain);
         }
-        self.batch.rule("before-routing", |e| e.destination().in_set(VIPS).verdict(GOTO, Some(REQUESTS)));
+        self.batch.rule("before-routing", |e| e.destination().in_set(VIPS).goto(REQUESTS));
         self.accept_foreign(REQUESTS, content);
-        self.batch.rule(REQUESTS, |e| e.tcp_flags(SYN | ACK, SYN, true).route().in_set(CLOSED).verdict(DROP, None));
-        self.batch.rule(REQUESTS, |e| e.tcp_flags(SYN | ACK, SYN, true).verdict(ACCEPT, None));
-        self.batch.rule(REQUESTS, |e| e.protocol(TCP).asked().in_set(HERE).verdict(ACCEPT, None));
-        self.batch.rule(REQUESTS, |e| e.protocol(TCP).verdict(GOTO, Some(COPIES)));
+        self.batch.rule(REQUESTS, |e| e.opens_connection().interface_and_vip().in_set(CLOSED).drop_packet());
+        self.batch.rule(REQUESTS, |e| e.opens_connection().accept());
+        self.batch.rule(REQUESTS, |e| e.protocol(TCP).request_key().in_set(LOCAL_CONNECTIONS).accept());
+        self.batch.rule(REQUESTS, |e| e.protocol(TCP).goto(COPIES));
         for error in self.family().errors {
-            self.batch.rule(REQUESTS, |e| e.icmp(*error).verdict(GOTO, Some(COPIES)));
+            self.batch.rule(REQUESTS, |e| e.icmp(*error).goto(COPIES));
         }
-        self.batch.rule(REQUESTS, |e| e.route().in_set(CLOSED).verdict(DROP, None));
+        self.batch.rule(REQUESTS, |e| e.interface_and_vip().in_set(CLOSED).drop_packet());
         for (number, holder) in content.holders.iter().enumerate() {
             let vips = format!("holder-{number}");
-            self.vips(&vips, &holder.vips, None);
+            self.add_vip_set(&vips, &holder.vips, None);
             self.accept_copies(COPIES, &vips, holder.hops.iter().map(|hop| hop.mac));
         }
         for (number, holder) in content.holders.iter().enumerate() {
             let vips = format!("holder-{number}");
-            let its = |e: &mut Expressions<'_>| _ = e.destination().in_set(&vips);
-            self.copies_to(COPIES, holder, its, None);
+            self.add_copy_rules(COPIES, holder, |e| _ = e.destination().in_set(&vips), Original::Continues);
         }
     }
 
-    /// Copies packets that match to another node. `after` is their verdict here.
-    fn copies_to(&mut self, chain: &str, node: &Reached, matches: impl Fn(&mut Expressions<'_>), after: Option<u32>) {
+    /// Adds rules that copy the matching packets to another node.
+    fn add_copy_rules(
+        &mut self,
+        chain: &str,
+        node: &PeerPath,
+        matches: impl Fn(&mut Expressions<'_>),
+        original: Original,
+    ) {
         let family = self.family();
         let mut interfaces = BTreeSet::new();
         let mut hops = node.hops.clone();
@@ -505,11 +577,12 @@ impl ConnectionTable {
             self.batch.rule(chain, |e| {
                 matches(e);
                 e.is_ethernet(is_ethernet);
-                // While two nodes count as owners, a copy would go back and forth. What this host drops goes by an order that ends.
-                if is_ethernet && after.is_none() {
+                // While two nodes count as owners, a copy would go back and forth. Packets that this host drops cannot loop, because
+                // they visit the nodes in a fixed order.
+                if is_ethernet && original == Original::Continues {
                     e.source_mac().differs(&hop.mac.0);
                 }
-                // A copy leaves by the interface that the packet came from if the node is there, and otherwise by the best way.
+                // A copy leaves by the interface that the packet came from if the node is there, and otherwise by the best next hop.
                 if Some(hop) == hops.first() {
                     for other in interfaces.iter().filter(|interface| **interface != hop.interface) {
                         e.meta(META_IIF).differs(&other.to_ne_bytes());
@@ -518,9 +591,7 @@ impl ConnectionTable {
                     e.meta(META_IIF).equals(&hop.interface.to_ne_bytes());
                 }
                 e.copy_to(family.address_of(hop));
-                if let Some(code) = after {
-                    e.verdict(code, None);
-                }
+                e.finish_original(original);
             });
         }
     }
@@ -528,54 +599,47 @@ impl ConnectionTable {
     /// With br_netfilter, rules also see packets that a bridge forwards between others, as if they were for this host.
     fn accept_bridged(&mut self, chain: &str, content: &Content) {
         if !content.own.is_empty() {
-            self.batch
-                .rule(chain, |e| e.is_ethernet(true).destination_mac().not_in_set(THIS_HOST).verdict(ACCEPT, None));
+            self.batch.rule(chain, |e| e.is_ethernet(true).destination_mac().not_in_set(THIS_HOST).accept());
         }
     }
 
     /// Accepts packets that must not be passed on.
     fn accept_foreign(&mut self, chain: &str, content: &Content) {
-        // An interface that hears everything must not pass on what is for others.
-        self.batch.rule(chain, |e| e.meta(META_PKTTYPE).differs(&[PACKET_HOST]).verdict(ACCEPT, None));
+        // An interface in promiscuous mode also receives packets for other hosts.
+        self.batch.rule(chain, |e| e.meta(META_PKTTYPE).differs(&[PACKET_HOST]).accept());
         self.accept_bridged(chain, content);
         // This host's own programs use its own service.
-        self.batch.rule(chain, |e| e.meta(META_IIF).equals(&LOOPBACK.to_ne_bytes()).verdict(ACCEPT, None));
+        self.batch.rule(chain, |e| e.meta(META_IIF).equals(&LOOPBACK.to_ne_bytes()).accept());
         // A peer passed the packet on, unless it comes from a program there. Owners also get packets that peers route for clients.
-        self.batch
-            .rule(chain, |e| e.comes_from_peer().was_forwarded().destination().not_in_set(OWNED).verdict(ACCEPT, None));
-        self.batch.rule(chain, |e| e.ttl().compare(LESS_THAN, &[2]).verdict(ACCEPT, None));
+        self.batch.rule(chain, |e| e.comes_from_peer().was_forwarded().destination().not_in_set(OWNED).accept());
+        self.batch.rule(chain, |e| e.ttl().compare(LESS_THAN, &[2]).accept());
     }
 
-    fn answers(&mut self) {
+    /// Adds the rules for packets from a VIP. They record which connections belong to this host.
+    fn add_reply_rules(&mut self) {
         self.batch.chain(ANSWERS);
         self.batch.base_chain("after-routing", POST_ROUTING, AFTER_NAT, None);
-        self.batch.rule("after-routing", |e| e.source().in_set(VIPS).verdict(GOTO, Some(ANSWERS)));
-        self.own_resets();
-        self.batch.rule(ANSWERS, |e| _ = e.protocol(TCP).answered().remember_in(HERE));
+        self.batch.rule("after-routing", |e| e.source().in_set(VIPS).goto(ANSWERS));
+        self.catch_own_resets();
+        self.batch.rule(ANSWERS, |e| _ = e.protocol(TCP).reply_key().remember_in(LOCAL_CONNECTIONS));
     }
 
     /// Adds a set with its elements. Returns its number.
     fn add_set(&mut self, set: Set<'_>, elements: impl Iterator<Item = impl AsRef<[u8]>>) -> u32 {
         let id = self.batch.set(&set);
         let elements: Vec<_> = elements.collect();
-        for some in elements.chunks(MAX_ELEMENTS) {
+        for chunk in elements.chunks(MAX_ELEMENTS) {
             self.batch.command(NEWSETELEM, |w| {
                 w.put_str(nfta::SET_ELEM_LIST_SET, set.name);
-                // By this the kernel finds a set whose name it completed.
+                // The kernel finds an anonymous set by its ID, because it changes the name.
                 w.put_be32(nfta::SET_ELEM_LIST_SET_ID, id);
-                w.nest(nfta::SET_ELEM_LIST_ELEMENTS, |w| {
-                    for key in some {
-                        w.nest(nfta::LIST_ELEM, |w| {
-                            w.nest(nfta::SET_ELEM_KEY, |w| w.put(nfta::DATA_VALUE, key.as_ref()))
-                        });
-                    }
-                });
+                put_elements(w, chunk);
             });
         }
         id
     }
 
-    /// Sends the transaction and waits for the kernel's answer. Returns the errno of the first refusal.
+    /// Sends the transaction and waits for the kernel's reply. Returns the errno of the first refusal.
     fn commit(&mut self) -> Result<(), i32> {
         self.batch.commit(&mut self.channel).map_err(|(errno, _)| errno)
     }

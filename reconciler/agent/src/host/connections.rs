@@ -1,7 +1,5 @@
-//! Open connections whose VIP moved, as the host keeps them: packets that are passed on, and VIPs that stay while a daemon restarts.
-//!
-//! In: VIPs with connections on several nodes, MAC addresses of these nodes. Out: changes of the kernel. Not here: the tables
-//! themselves (`connection_table`, `next_hops`), which VIPs and nodes these are (`engine`).
+//! Keeps connections open after their VIP has moved. The engine names the nodes that may have connections. This module finds
+//! the next hops to these nodes, and derives the content of the tables (`connection_table`) that forward packets to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,7 +8,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use nix::net::if_::{Interface, if_indextoname, if_nameindex};
 
-use super::connection_table::{ConnectionTable, Content, NextHop, Reached, Router, Spread};
+use super::connection_table::{ConnectionTable, Content, NextHop, PeerPath, Router, Routers, Spread};
 use super::next_hops::NextHops;
 use crate::system::error::HostError;
 use rendezvip_core::drift::Comparison;
@@ -23,7 +21,7 @@ use rendezvip_core::wire::ethernet::MacAddr;
 /// The effect of missing tables.
 pub const CONSEQUENCE: &str = "`spread` does not work, and moves break open connections";
 
-/// The nodes that have connections of this host's VIPs, as far as it knows them.
+/// The facts about this host and its peers that the connection tables depend on.
 #[derive(Debug, Clone)]
 pub struct Sharing {
     /// The name of this node.
@@ -36,7 +34,7 @@ pub struct Sharing {
     pub interfaces: Vec<u32>,
     /// MAC addresses that sent frames on these interfaces.
     pub seen: BTreeSet<(u32, MacAddr)>,
-    /// MAC addresses at which hosts send packets to this one. Those of containers' cables would change too often.
+    /// MAC addresses at which hosts send packets to this one. Those of containers' veth devices are left out, because they change too often.
     pub own: BTreeSet<MacAddr>,
     /// Subnets of this host's interfaces, by their index.
     pub subnets: Vec<(u32, IpNet)>,
@@ -52,15 +50,24 @@ pub struct Sharing {
 
 impl Sharing {
     /// The interfaces on which a node is a neighbour, with its MAC address there.
-    fn places(&self, macs: &[MacAddr], known: &BTreeSet<(u32, MacAddr)>) -> Vec<(u32, MacAddr)> {
+    fn neighbours(&self, macs: &[MacAddr], known: &BTreeSet<(u32, MacAddr)>) -> Vec<(u32, MacAddr)> {
         if let ([interface], [mac]) = (&self.interfaces[..], macs) {
             return vec![(*interface, *mac)];
         }
-        let all = self.interfaces.iter().flat_map(|interface| macs.iter().map(|mac| (*interface, *mac)));
-        let mut places: Vec<_> = all.filter(|place| known.contains(place) || self.seen.contains(place)).collect();
-        // A bond may change its MAC address to that of another card, and the node's record lists both.
-        places.sort_by_key(|place| (place.0, self.greeted.iter().position(|it| it == place).unwrap_or(usize::MAX)));
-        places
+        let mut neighbours = Vec::new();
+        for &interface in &self.interfaces {
+            for &mac in macs {
+                if known.contains(&(interface, mac)) || self.seen.contains(&(interface, mac)) {
+                    neighbours.push((interface, mac));
+                }
+            }
+        }
+        // A bond may change its MAC address to that of another card, and the node's record lists both. The latest greeting decides.
+        neighbours.sort_by_key(|&(interface, mac)| {
+            let age = self.greeted.iter().position(|sender| *sender == (interface, mac));
+            (interface, age.unwrap_or(usize::MAX))
+        });
+        neighbours
     }
 
     /// The interfaces by which clients on the VIP's own segment reach this host. Clients behind other interfaces, such as this host's
@@ -75,8 +82,14 @@ impl Sharing {
     }
 
     /// Each VIP with each interface to its segment.
-    fn routes<'a>(&self, vips: impl IntoIterator<Item = &'a Vip>) -> BTreeSet<(u32, Vip)> {
-        vips.into_iter().flat_map(|vip| self.segment_of(*vip).into_iter().map(|index| (index, *vip))).collect()
+    fn with_interfaces<'a>(&self, vips: impl IntoIterator<Item = &'a Vip>) -> BTreeSet<(u32, Vip)> {
+        let mut pairs = BTreeSet::new();
+        for &vip in vips {
+            for interface in self.segment_of(vip) {
+                pairs.insert((interface, vip));
+            }
+        }
+        pairs
     }
 
     /// Groups VIPs by the interfaces to their segment.
@@ -90,12 +103,12 @@ impl Sharing {
 }
 
 /// The next hops to each node that gets packets from this host.
-struct Ways<'a> {
+struct Paths<'a> {
     hops: BTreeMap<&'a NodeName, Vec<NextHop>>,
     sharing: &'a Sharing,
 }
 
-impl Ways<'_> {
+impl Paths<'_> {
     /// The next hops to a node, first those on the interfaces in `segment`.
     fn hops(&self, name: &NodeName, segment: &[u32]) -> Vec<NextHop> {
         let mut hops = self.hops.get(name).cloned().unwrap_or_default();
@@ -104,20 +117,51 @@ impl Ways<'_> {
     }
 
     /// The nodes with their VIPs. A node with several next hops has an entry for each segment of its VIPs.
-    fn reach(&self, nodes: &BTreeMap<NodeName, BTreeSet<Vip>>) -> Vec<Reached> {
-        let mut reached = Vec::new();
+    fn to_nodes(&self, nodes: &BTreeMap<NodeName, BTreeSet<Vip>>) -> Vec<PeerPath> {
+        let mut paths = Vec::new();
         for (name, vips) in nodes {
             match self.hops(name, &[])[..] {
                 [] => {}
-                [hop] => reached.push(Reached { hops: vec![hop], vips: vips.clone() }),
+                [hop] => paths.push(PeerPath { hops: vec![hop], vips: vips.clone() }),
                 _ => {
                     for (segment, vips) in self.sharing.by_segment(vips) {
-                        reached.push(Reached { hops: self.hops(name, &segment), vips });
+                        paths.push(PeerPath { hops: self.hops(name, &segment), vips });
                     }
                 }
             }
         }
-        reached
+        paths
+    }
+
+    /// The other nodes that may route connections through a gateway, in the order in which they get a packet.
+    fn routers(&self, shared: &Shared) -> Routers {
+        let Sharing { me, gateways, .. } = self.sharing;
+        let mut candidates: BTreeMap<&NodeName, BTreeSet<Vip>> = BTreeMap::new();
+        for (name, vips) in shared.holders.iter().chain(&shared.owners) {
+            candidates.entry(name).or_default().extend(vips.intersection(gateways));
+        }
+        // The order for TCP is by name. The order for UDP has the former owners by name, and then the owners by name.
+        let is_owner_here = !shared.owned.is_disjoint(gateways);
+        let mut routers = Routers::default();
+        let mut udp_owners = Vec::new();
+        for (name, vips) in candidates {
+            let path = PeerPath { hops: self.hops(name, &[]), vips };
+            if path.vips.is_empty() || path.hops.is_empty() {
+                continue;
+            }
+            routers.tcp.push(Router { path: path.clone(), is_after: name > me });
+            if shared.silent.contains(name) {
+                continue;
+            }
+            let is_owner = shared.owners.get(name).is_some_and(|vips| !vips.is_disjoint(gateways));
+            if is_owner {
+                udp_owners.push(Router { path, is_after: !is_owner_here || name > me });
+            } else {
+                routers.udp.push(Router { path, is_after: !is_owner_here && name > me });
+            }
+        }
+        routers.udp.extend(udp_owners);
+        routers
     }
 
     /// The next hop to a server of VIPs with `spread`. Until the server is known on their segment, another network has to do, unless a
@@ -144,7 +188,7 @@ impl Ways<'_> {
             }
             let hop = |number: &u16| hops.get(usize::from(*number)).copied().flatten();
             all.push(Spread {
-                shared: self.sharing.routes(&vips),
+                shared: self.sharing.with_interfaces(&vips),
                 vips,
                 by_port: spreading.by_port,
                 to: spreading.to.iter().map(hop).collect(),
@@ -158,10 +202,13 @@ impl Ways<'_> {
 /// Whether the interface drops IPv4 packets whose sender the host would reach by another interface.
 fn has_strict_rp_filter(interface: u32) -> bool {
     let Ok(name) = if_indextoname(interface) else { return false };
-    let setting = |name: &str| -> Option<u8> {
-        std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{name}/rp_filter")).ok()?.trim().parse().ok()
-    };
-    setting("all").max(setting(&name.to_string_lossy())) == Some(1)
+    // The higher value of `all` and the interface applies, and 1 is the strict mode.
+    rp_filter("all").max(rp_filter(&name.to_string_lossy())) == Some(1)
+}
+
+fn rp_filter(interface: &str) -> Option<u8> {
+    let text = std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{interface}/rp_filter")).ok()?;
+    text.trim().parse().ok()
 }
 
 /// Keeps connections alive across moves of their VIPs.
@@ -170,7 +217,7 @@ pub struct Connections {
     table: ConnectionTable,
     next_hops: NextHops,
     content: Content,
-    /// The kernel has `content`. Until then it may have tables of an earlier daemon.
+    /// Whether the kernel has accepted a write. Until then it may have the tables of an earlier daemon.
     is_written: bool,
     /// Why the kernel refused the last change.
     refused: Option<HostError>,
@@ -179,75 +226,60 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// Opens the sockets. An earlier daemon left these VIPs for their connections: no new client is served.
+    /// Opens the sockets. `kept` are the VIPs that an earlier daemon left for their connections. They accept no new clients.
     pub fn open(kept: BTreeSet<Vip>) -> Result<Self, HostError> {
-        let (table, next_hops) = (ConnectionTable::open()?, NextHops::open()?);
+        let table = ConnectionTable::open()?;
+        let next_hops = NextHops::open()?;
         let content = Content::default();
         let mut connections =
             Self { table, next_hops, content, is_written: false, refused: None, unreached: BTreeSet::new() };
-        // Which of them lead to the VIPs' segments is known a moment later.
+        // The VIPs are closed on all interfaces, because their segments are not known yet.
         let interfaces: Vec<u32> = if_nameindex().iter().flatten().map(Interface::index).collect();
         let closed = kept.iter().flat_map(|vip| interfaces.iter().map(|index| (*index, *vip))).collect();
         connections.set(Content { vips: kept, closed, ..Content::default() });
         Ok(connections)
     }
 
-    /// Passes packets on as wanted from now on.
-    pub fn share(&mut self, shared: &Shared, wanted: &Sharing) {
-        let Shared { kept, closed, known_elsewhere, owned, holders, silent, owners, spread } = shared;
-        let names = holders.keys().chain(owners.keys()).chain(spread.iter().flat_map(|one| &one.nodes));
+    /// Updates the next hops and the tables for the connections that this node shares with others.
+    pub fn share(&mut self, shared: &Shared, sharing: &Sharing) {
+        let Shared { kept, closed, known_elsewhere, owned, holders, silent: _, owners, spread } = shared;
+        let names = holders.keys().chain(owners.keys()).chain(spread.iter().flat_map(|spreading| &spreading.nodes));
         let names: BTreeSet<&NodeName> = names.collect();
         let known = if names.is_empty() { BTreeSet::new() } else { self.next_hops.neighbours() };
-        let macs_of = |name| wanted.macs.get(name).map(Vec::as_slice).unwrap_or_default();
-        let nodes: BTreeMap<&NodeName, Vec<(u32, MacAddr)>> =
-            names.into_iter().map(|name| (name, wanted.places(macs_of(name), &known))).collect();
-        let places: BTreeSet<(u32, MacAddr)> = nodes.values().flatten().copied().collect();
-        let next_hops = self.next_hops.add(&places);
-        let mut ways = Ways { hops: BTreeMap::new(), sharing: wanted };
-        for (name, places) in nodes {
-            ways.hops.insert(name, places.iter().filter_map(|place| next_hops.get(place).copied()).collect());
+        let mut nodes = BTreeMap::new();
+        for name in names {
+            let macs = sharing.macs.get(name).map(Vec::as_slice).unwrap_or_default();
+            nodes.insert(name, sharing.neighbours(macs, &known));
         }
-        let reached = |(name, vips): (&NodeName, &BTreeSet<Vip>)| {
-            Some(Reached { hops: ways.hops(name, &[]), vips: vips.clone() }).filter(|node| !node.hops.is_empty())
-        };
+        let neighbours: BTreeSet<(u32, MacAddr)> = nodes.values().flatten().copied().collect();
+        let next_hops = self.next_hops.add(&neighbours);
+        let mut paths = Paths { hops: BTreeMap::new(), sharing };
+        for (name, neighbours) in nodes {
+            paths
+                .hops
+                .insert(name, neighbours.iter().filter_map(|neighbour| next_hops.get(neighbour).copied()).collect());
+        }
         self.unreached.clear();
-        let spread = spread.iter().flat_map(|spreading| ways.spread(spreading, &mut self.unreached)).collect();
-        let gateways =
-            |vips: &BTreeSet<Vip>| -> BTreeSet<Vip> { vips.intersection(&wanted.gateways).copied().collect() };
-        let mut asked: BTreeMap<&NodeName, BTreeSet<Vip>> = BTreeMap::new();
-        for (name, vips) in holders.iter().chain(owners) {
-            asked.entry(name).or_default().extend(gateways(vips));
-        }
-        asked.retain(|_, vips| !vips.is_empty());
-        let is_owner = |name: &NodeName| owners.get(name).is_some_and(|vips| !gateways(vips).is_empty());
-        let place = |name: &NodeName, is_owner: bool, is_udp: bool| (is_udp && is_owner, name.clone());
-        let routers = [false, true].map(|is_udp| {
-            let me = place(&wanted.me, !gateways(owned).is_empty(), is_udp);
-            let asked = asked.iter().filter(|(name, _)| !(is_udp && silent.contains(**name)));
-            let router = |(name, vips): (&&NodeName, &BTreeSet<Vip>)| {
-                let place = place(name, is_owner(name), is_udp);
-                Some((place.clone(), Router { reached: reached((*name, vips))?, is_after: place > me }))
-            };
-            asked.filter_map(router).collect::<BTreeMap<_, _>>().into_values().collect()
-        });
-        let unattached = &wanted.unattached;
+        let spread = spread.iter().flat_map(|spreading| paths.spread(spreading, &mut self.unreached)).collect();
+        let routers = paths.routers(shared);
+        let unattached = &sharing.unattached;
         let content = Content {
             vips: kept.union(known_elsewhere).copied().collect(),
-            closed: wanted.routes(closed),
+            closed: sharing.with_interfaces(closed),
             owned: owned.clone(),
             spread,
-            holders: ways.reach(holders),
+            holders: paths.to_nodes(holders),
             routers,
-            owners: ways.reach(owners),
-            peers: wanted.macs.values().flatten().copied().collect(),
-            own: wanted.own.clone(),
+            owners: paths.to_nodes(owners),
+            peers: sharing.macs.values().flatten().copied().collect(),
+            own: sharing.own.clone(),
             expires: None,
-            unattached: wanted.routes(unattached),
-            default_gateways: if unattached.is_empty() { BTreeSet::new() } else { wanted.default_gateways.clone() },
+            unattached: sharing.with_interfaces(unattached),
+            default_gateways: if unattached.is_empty() { BTreeSet::new() } else { sharing.default_gateways.clone() },
         };
         // Without tables, a new MAC address of a peer's container is no reason for a transaction.
         self.set(if content.needs_tables() { content } else { Content::default() });
-        self.next_hops.retain(&places);
+        self.next_hops.retain(&neighbours);
     }
 
     /// Compares the kernel's tables with the wanted ones, and writes them again if they differ.
@@ -260,7 +292,12 @@ impl Connections {
         match &self.refused {
             Some(error) if is_needed => return Err(format!("{}; {CONSEQUENCE}", error.message())),
             Some(_) => {}
-            None => self.table.compare(&self.content).inspect_err(|_| self.write_anew())?,
+            None => {
+                if let Err(difference) = self.table.compare(&self.content) {
+                    self.write_anew();
+                    return Err(difference);
+                }
+            }
         }
         if self.table.lacks_gateway_rules(&self.content) {
             return Err("the kernel lacks nft_ct: connections through a gateway end when its VIP moves".to_owned());
@@ -299,8 +336,9 @@ impl Connections {
     fn finish_write(&mut self, written: Result<(), HostError>) {
         match written {
             Ok(()) => {
-                (self.refused, self.is_written) = (None, true);
-                if let Err(errno) = self.table.clear_times(&self.content) {
+                self.refused = None;
+                self.is_written = true;
+                if let Err(errno) = self.table.clear_timestamps(&self.content) {
                     tracing::debug!(
                         errno,
                         "an interface with the queueing discipline fq drops packets of open connections that this node passes on"
@@ -316,29 +354,30 @@ impl Connections {
         }
     }
 
-    /// The daemon stops. `kept`: how long each VIP stays here, for clients that have not heard of the next owner.
-    /// An earlier release that starts next does not know the tables, and they must not drop its clients.
-    /// Resets still go to the owners of today, and so do the new UDP flows that a gateway's owner passes here.
+    /// Writes the tables that outlive a stopping daemon. `kept` says how long each VIP stays on this host.
+    ///
+    /// The tables drop no new clients, because an earlier release that starts next would not remove them. Resets still go to the
+    /// current owners, and so do the new UDP flows that a gateway's owner forwards to this host.
     pub fn leave(&mut self, kept: &BTreeMap<Vip, Duration>) {
         let expires = kept.values().max().copied();
         let mut owners = self.content.owners.clone();
-        owners.iter_mut().for_each(|owner| owner.vips.retain(|vip| kept.contains_key(vip)));
+        for owner in &mut owners {
+            owner.vips.retain(|vip| kept.contains_key(vip));
+        }
         owners.retain(|owner| !owner.vips.is_empty());
-        let places: BTreeSet<(u32, MacAddr)> =
-            owners.iter().flat_map(|owner| owner.hops.iter().map(|hop| (hop.interface, hop.mac))).collect();
-        let is_owner = |router: &&Router| {
-            owners.iter().any(|owner| owner.hops.iter().any(|hop| router.reached.hops.contains(hop)))
-        };
-        let flows: Vec<Router> = self.content.routers[1].iter().filter(is_owner).cloned().collect();
-        let mut peers: BTreeSet<MacAddr> =
-            flows.iter().flat_map(|router| &router.reached.hops).map(|hop| hop.mac).collect();
+        let owner_hops: Vec<NextHop> = owners.iter().flat_map(|owner| &owner.hops).copied().collect();
+        let neighbours: BTreeSet<(u32, MacAddr)> = owner_hops.iter().map(|hop| (hop.interface, hop.mac)).collect();
+        let mut udp = self.content.routers.udp.clone();
+        udp.retain(|router| router.path.hops.iter().any(|hop| owner_hops.contains(hop)));
+        let mut peers: BTreeSet<MacAddr> = udp.iter().flat_map(|router| &router.path.hops).map(|hop| hop.mac).collect();
         let mut unattached = self.content.unattached.clone();
         unattached.retain(|(_, vip)| kept.contains_key(vip));
         if !unattached.is_empty() {
             peers.extend(&self.content.peers);
         }
         let default_gateways = self.content.default_gateways.clone();
-        let (vips, routers) = (kept.keys().copied().collect(), [Vec::new(), flows]);
+        let vips = kept.keys().copied().collect();
+        let routers = Routers { tcp: Vec::new(), udp };
         let own = self.content.own.clone();
         self.set(Content {
             vips,
@@ -351,7 +390,7 @@ impl Connections {
             default_gateways,
             ..Content::default()
         });
-        self.next_hops.retain(&places);
+        self.next_hops.retain(&neighbours);
     }
 }
 
@@ -376,15 +415,15 @@ mod tests {
             unattached: Vec::new(),
             default_gateways: BTreeSet::new(),
         };
-        assert_eq!(sharing.places(&[mac(1)], &BTreeSet::new()), [(3, mac(1))], "there is only one");
+        assert_eq!(sharing.neighbours(&[mac(1)], &BTreeSet::new()), [(3, mac(1))], "there is only one");
         let both = [mac(1), mac(2)];
         sharing.interfaces = vec![3, 4];
-        assert_eq!(sharing.places(&both, &BTreeSet::new()), []);
-        assert_eq!(sharing.places(&both, &[(3, mac(2)), (4, mac(9))].into()), [(3, mac(2))]);
+        assert_eq!(sharing.neighbours(&both, &BTreeSet::new()), []);
+        assert_eq!(sharing.neighbours(&both, &[(3, mac(2)), (4, mac(9))].into()), [(3, mac(2))]);
         sharing.seen = [(4, mac(1))].into();
-        assert_eq!(sharing.places(&both, &BTreeSet::new()), [(4, mac(1))]);
+        assert_eq!(sharing.neighbours(&both, &BTreeSet::new()), [(4, mac(1))]);
         sharing.seen.insert((4, mac(2)));
         sharing.greeted = vec![(4, mac(2)), (4, mac(1))];
-        assert_eq!(sharing.places(&both, &BTreeSet::new()), sharing.greeted, "the latest greeting counts");
+        assert_eq!(sharing.neighbours(&both, &BTreeSet::new()), sharing.greeted, "the latest greeting counts");
     }
 }

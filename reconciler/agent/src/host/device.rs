@@ -1,6 +1,4 @@
-//! An interface as the fence and the address worker know it: without its addresses, of which it may have thousands.
-//!
-//! In: an interface of the kernel. Out: [`Device`]. Not here: reading interfaces (`netlink`).
+//! Describes an interface for the fence and the address worker, without its addresses, of which it may have thousands.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -11,16 +9,16 @@ use rendezvip_core::vip::Vip;
 /// An interface that can carry VIPs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Device {
-    /// Its name. The fence follows the name, not the index.
+    /// The interface's name. The fence follows the name, not the index.
     pub name: InterfaceName,
-    /// Its index, which tells a recreated device from the old one. Before Linux 6.16 the kernel deletes a chain with
+    /// The interface's index, which tells a recreated device from the old one. Before Linux 6.16 the kernel deletes a chain with
     /// its device, and the new device has none.
     pub index: u32,
     /// An IPv6 address of the node itself on this interface, preferably link-local. Solicitations from a VIP that is
     /// not held get it as their source, so that lingering traffic continues and announces nothing. Without such an
     /// address they are dropped.
     pub own6: Option<Ipv6Addr>,
-    /// Whether it has a link-local address that is ready for use. Without one the kernel sends no solicitation on behalf of an
+    /// Whether the interface has a link-local address that is ready for use. Without one the kernel sends no solicitation on behalf of an
     /// address that is not on the interface (ndisc_send_ns), and tries again only a second later.
     pub asks_for_neighbours: bool,
 }
@@ -33,18 +31,20 @@ impl Device {
 
     /// The device of this interface.
     pub fn of(interface: &Interface) -> Self {
-        let v6 = interface.addresses.values().filter_map(|one| match one.address {
-            IpAddr::V6(v6) if !v6.is_loopback() => Some((v6, one)),
-            _ => None,
-        });
-        let own = v6.clone().filter(|(_, one)| !one.is_ours() && !one.is_duplicate());
-        let unfit = libc::IFA_F_TENTATIVE | libc::IFA_F_OPTIMISTIC | libc::IFA_F_DADFAILED;
-        Self {
-            name: interface.name.clone(),
-            index: interface.index,
-            own6: own.map(|(v6, _)| v6).max_by_key(Ipv6Addr::is_unicast_link_local),
-            asks_for_neighbours: v6.clone().any(|(v6, one)| v6.is_unicast_link_local() && one.flags & unfit == 0),
+        const NOT_READY: u32 = libc::IFA_F_TENTATIVE | libc::IFA_F_OPTIMISTIC | libc::IFA_F_DADFAILED;
+        let mut own = Vec::new();
+        let mut asks_for_neighbours = false;
+        for address in interface.addresses.values() {
+            let IpAddr::V6(v6) = address.address else { continue };
+            if !v6.is_loopback() && !address.is_ours() && !address.is_duplicate() {
+                own.push(v6);
+            }
+            if v6.is_unicast_link_local() && address.flags & NOT_READY == 0 {
+                asks_for_neighbours = true;
+            }
         }
+        let own6 = own.into_iter().max_by_key(Ipv6Addr::is_unicast_link_local);
+        Self { name: interface.name.clone(), index: interface.index, own6, asks_for_neighbours }
     }
 
     /// Whether the host can answer clients of a VIP that has a local route, but no address yet. A route on `lo` accepts nothing for a

@@ -1,7 +1,4 @@
-//! Compares the fence in the kernel with the one that the engine wants.
-//!
-//! In: the host's state, the interfaces with the fence. Out: the first difference. Not here: the repair (`nft`), when to compare
-//! (`auditor`).
+//! Compares the fence in the kernel with the one that the engine wants, and describes the first difference.
 //!
 //! The lease is not compared: the kernel confirms each renewal, and a refused one closes the fence.
 
@@ -12,7 +9,7 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use super::device::Device;
 use super::fence_rules::virtual_macs::{WITH_MAC, mac_sets};
-use super::fence_rules::{Batch, Coverage, FAMILY_NETDEV, GUARDED, HELD, MAY_BE_ALONE, has_sets_of};
+use super::fence_rules::{Batch, Coverage, FAMILY_NETDEV, GUARDED, HELD, MAY_BE_ALONE, sets_of};
 use super::nft::TABLE;
 use super::nft_reader::{Reader, Rules, rules_of};
 use super::tlv::Channel;
@@ -34,11 +31,12 @@ impl WantedFence {
         Self { state: HostState { lease: None, alone: None, ..state.clone() }, interfaces, coverage }
     }
 
-    /// Compares it with the kernel's. `verified`: the fence that the last comparison found there. If that is the same one, the sets of an
-    /// owned table are not read again, because only this daemon can change them.
+    /// Compares this fence with the kernel's. `verified` is the fence that the last comparison found in the kernel. If it equals
+    /// this one, the sets of an owned table are not read again, because only this daemon can change them.
     pub fn compare(&self, verified: Option<&Self>) -> Comparison {
         match self.difference(verified == Some(self)) {
-            Ok(difference) => difference.map_or(Ok(()), Err),
+            Ok(None) => Ok(()),
+            Ok(Some(difference)) => Err(difference),
             Err(error) => Err(format!("cannot read the nftables table {TABLE}: {error}")),
         }
     }
@@ -54,17 +52,18 @@ impl WantedFence {
 
     fn difference(&self, is_verified: bool) -> io::Result<Option<String>> {
         let mut channel = Channel::open(NETLINK_NETFILTER)?;
-        let rules = self.least_rules();
+        let rules = self.minimum_rules();
         for &family in self.coverage.families() {
             let mut reader = Reader { channel: &mut channel, family, table: TABLE };
             let present = reader.rules()?;
-            let mut its = rules.iter().filter(|((of, _), _)| *of == family);
-            if let Some(((_, chain), _)) = its.find(|(chain, count)| present.get(*chain).is_none_or(|it| it < *count)) {
-                return Ok(Some(format!("the chain {chain} of the nftables table {TABLE} lacks rules")));
+            for (key, wanted) in &rules {
+                let (chain_family, chain) = key;
+                if *chain_family == family && present.get(key).is_none_or(|count| count < wanted) {
+                    return Ok(Some(format!("the chain {chain} of the nftables table {TABLE} lacks rules")));
+                }
             }
-            if !(is_verified && reader.is_owned()?)
-                && let Some(difference) = self.difference_of_sets(&mut reader)?
-            {
+            let are_sets_unchanged = is_verified && reader.is_owned()?;
+            if !are_sets_unchanged && let Some(difference) = self.difference_of_sets(&mut reader)? {
                 return Ok(Some(difference));
             }
         }
@@ -72,22 +71,27 @@ impl WantedFence {
     }
 
     fn difference_of_sets(&self, reader: &mut Reader<'_>) -> io::Result<Option<String>> {
-        let (family, held) = (reader.family, self.state.vips.served().collect::<BTreeSet<Vip>>());
+        let family = reader.family;
+        let held: BTreeSet<Vip> = self.state.vips.served().collect();
         let sets = [
             (HELD, Some(&held)),
             (WITH_MAC, Some(&self.state.macs.vips)),
             (GUARDED, self.state.guarded.as_deref()),
             (MAY_BE_ALONE, Some(&*self.state.may_be_alone)),
         ];
-        for (names, wanted) in sets.iter().filter_map(|(names, wanted)| Some((names, (*wanted)?))) {
-            for (name, ipv4) in names.iter().zip([true, false]).filter(|(_, ipv4)| has_sets_of(family, *ipv4)) {
+        for (names, wanted) in sets {
+            let Some(wanted) = wanted else { continue };
+            for (name, ipv4) in sets_of(family, names) {
                 let wanted: Vec<Vip> = wanted.iter().copied().filter(|vip| vip.is_ipv4() == ipv4).collect();
                 if !reader.vips(name)?.iter().eq(&wanted) {
                     return Ok(Some(format!("the set {name} of the nftables table {TABLE} has the wrong VIPs")));
                 }
             }
         }
-        for (name, wanted) in mac_sets(&self.state.macs).into_iter().filter(|_| family == FAMILY_NETDEV) {
+        if family != FAMILY_NETDEV {
+            return Ok(None);
+        }
+        for (name, wanted) in mac_sets(&self.state.macs) {
             if reader.macs(name)? != wanted {
                 return Ok(Some(format!("the set {name} of the nftables table {TABLE} has the wrong MAC addresses")));
             }
@@ -96,11 +100,13 @@ impl WantedFence {
     }
 
     /// The rules of a kernel that allows neither rewrites nor renewals by frames. Others have more.
-    fn least_rules(&self) -> Rules {
+    fn minimum_rules(&self) -> Rules {
         let mut batch = Batch { coverage: self.coverage, rewrites: None, ..Batch::new() };
         batch.start(0);
         batch.skeleton(0);
-        self.interfaces.iter().enumerate().for_each(|(index, interface)| batch.interface_chains(index, interface));
+        for (index, interface) in self.interfaces.iter().enumerate() {
+            batch.interface_chains(index, interface);
+        }
         batch.interface_rules(&self.interfaces);
         rules_of(&batch.transaction)
     }

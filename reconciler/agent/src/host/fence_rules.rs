@@ -1,12 +1,9 @@
-//! The rules of the fence, as messages of one transaction.
-//!
-//! In: interfaces, VIPs, the ends of both leases. Out: messages for nfnetlink. Not here: sending them, and which VIPs the
-//! node holds (`nft`), virtual MAC addresses (`virtual_macs`), the form of a lease (`leases`).
+//! Builds the sets, chains and rules of the fence, as the messages of one transaction. `nft` sends them to the kernel.
 //!
 //! ```text
 //!  egress-IF    a frame that claims a VIP: accepted while the node holds the VIP and the lease lasts, else dropped
 //!  ingress-IF   a packet that opens a connection to a held VIP: dropped once the lease is over, as another node may have
-//!               the VIP by then. Open connections go on.
+//!               the VIP by then. Open connections continue.
 //!  egress-IF    the same for one that opens a connection from a held VIP: a daemon that hangs does not change the source address. Not on
 //!               kernels without egress hooks.
 //! ```
@@ -31,8 +28,8 @@ use serde::{Deserialize, Serialize};
 use super::device::Device;
 use super::nft::TABLE;
 use super::nft_messages::{
-    ACCEPT, ACK, DELCHAIN, DELRULE, DELTABLE, DROP, Expressions, GOTO, JUMP, LINK, META_MARK, NETWORK, NEWSETELEM,
-    REGISTER, RETURN, SYN, Set, TRANSPORT, TYPE_INTEGER, Transaction, put_key,
+    DELCHAIN, DELRULE, DELTABLE, Expressions, LINK, META_MARK, NETWORK, NEWSETELEM, REGISTER, Set, TRANSPORT,
+    TYPE_INTEGER, Transaction, put_key,
 };
 use super::nfta;
 use leases::Lease;
@@ -83,13 +80,18 @@ pub const fn has_sets_of(family: u8, ipv4: bool) -> bool {
     }
 }
 
+/// The sets that a family's table has out of a pair for IPv4 and IPv6. The flag is true for the IPv4 set.
+pub fn sets_of(family: u8, [ipv4, ipv6]: [&str; 2]) -> impl Iterator<Item = (&str, bool)> {
+    [(ipv4, true), (ipv6, false)].into_iter().filter(move |(_, is_ipv4)| has_sets_of(family, *is_ipv4))
+}
+
 /// Mark of a frame that the daemon sends over `lo`. Its lower part is the index of the interface to forward it to.
 const OWN_FRAME: u32 = 0x7600_0000;
-const MARK_OF_OWN: u32 = 0xff00_0000;
+const OWN_FRAME_MASK: u32 = 0xff00_0000;
 
 /// The mark that brings a frame from `lo` to this interface. None if the index does not fit.
 pub const fn mark_of(interface: u32) -> Option<u32> {
-    if interface & MARK_OF_OWN == 0 { Some(OWN_FRAME | interface) } else { None }
+    if interface & OWN_FRAME_MASK == 0 { Some(OWN_FRAME | interface) } else { None }
 }
 
 // Names of the sets.
@@ -124,7 +126,7 @@ const LOOPBACK_FRAMES: &str = "loopback-frames";
 const DAEMON_FRAMES: &str = "daemon-frames";
 /// Prefix of an egress chain's name, before the name of its interface.
 const EGRESS: &str = "egress-";
-/// The same for packets that come in.
+/// Prefix of an ingress chain's name, before the name of its interface.
 const INGRESS: &str = "ingress-";
 
 /// Maximum number of elements in one attribute, which ends at 64 KiB.
@@ -157,6 +159,20 @@ fn address_udata(family: u8, offset: u32, length: u32) -> Vec<u8> {
         udata.extend([kind, 4]);
         udata.extend(u32::to_ne_bytes(value));
     }
+    udata
+}
+
+/// The key type and the user data of a set of IPv4 addresses. Only in the family arp does nft know the sender's address by name.
+fn ipv4_key(family: u8) -> (u32, Vec<u8>) {
+    if family == FAMILY_ARP { (TYPE_IPV4, Vec::new()) } else { (TYPE_INTEGER, address_udata(family, ARP_SENDER, 4)) }
+}
+
+/// User data with the VIP as a comment (NFTNL_UDATA_SET_ELEM_COMMENT), because `nft list` prints the key as a number.
+fn comment_udata(vip: Vip) -> Vec<u8> {
+    let comment = vip.to_string();
+    let mut udata = vec![0, comment.len() as u8 + 1];
+    udata.extend(comment.as_bytes());
+    udata.push(0);
     udata
 }
 
@@ -207,7 +223,7 @@ pub const fn header(family: u8) -> [u8; 4] {
 }
 
 impl Batch {
-    /// An empty one.
+    /// An empty batch for a kernel with egress hooks.
     pub fn new() -> Self {
         Self {
             transaction: Transaction::new(TABLE, FAMILY_NETDEV),
@@ -238,17 +254,17 @@ impl Batch {
     }
 
     /// The transaction, for a command with this purpose.
-    fn to(&mut self, step: Step) -> &mut Transaction {
+    fn for_step(&mut self, step: Step) -> &mut Transaction {
         self.steps.push(step);
         &mut self.transaction
     }
 
     pub fn table(&mut self, flags: u32) {
-        self.in_each_table(|batch| batch.to(Step::Table).table(flags));
+        self.in_each_table(|batch| batch.for_step(Step::Table).table(flags));
     }
 
     pub fn delete_table(&mut self) {
-        self.in_each_table(|batch| batch.to(Step::Table).command(DELTABLE, |_| ()));
+        self.in_each_table(|batch| batch.for_step(Step::Table).command(DELTABLE, |_| ()));
     }
 
     /// Adds the empty tables: their sets, and the chains that all interfaces share.
@@ -256,14 +272,16 @@ impl Batch {
         self.table(flags);
         self.in_each_table(|batch| {
             let family = batch.transaction.family;
-            // In this family nft knows the sender's address by its name.
-            let ipv4 = if family == FAMILY_ARP { TYPE_IPV4 } else { TYPE_INTEGER };
-            for name in [GUARDED4, HELD4, MAY_BE_ALONE4].into_iter().filter(|_| has_sets_of(family, true)) {
-                let udata = if family == FAMILY_ARP { Vec::new() } else { address_udata(family, ARP_SENDER, 4) };
-                batch.set(name, 0, (ipv4, 4), &udata);
+            if has_sets_of(family, true) {
+                let (kind, user_data) = ipv4_key(family);
+                for name in [GUARDED4, HELD4, MAY_BE_ALONE4] {
+                    batch.set(name, 0, (kind, 4), &user_data);
+                }
             }
-            for name in [GUARDED6, HELD6, MAY_BE_ALONE6].into_iter().filter(|_| has_sets_of(family, false)) {
-                batch.set(name, 0, (TYPE_INTEGER, 16), &address_udata(family, ND_TARGET, 16));
+            if has_sets_of(family, false) {
+                for name in [GUARDED6, HELD6, MAY_BE_ALONE6] {
+                    batch.set(name, 0, (TYPE_INTEGER, 16), &address_udata(family, ND_TARGET, 16));
+                }
             }
             batch.lease_skeleton();
             batch.mac_skeleton();
@@ -276,10 +294,10 @@ impl Batch {
     }
 
     fn set(&mut self, name: &str, flags: u32, key: (u32, u32), user_data: &[u8]) {
-        let expires = self.expires.filter(|_| GUARDED.contains(&name));
+        let expires = if GUARDED.contains(&name) { self.expires } else { None };
         // One transaction may hold both the old elements and their replacements.
-        let size = (flags == 0 && expires.is_none()).then_some(2 * MAX_VIPS);
-        self.to(Step::Set).set(&Set { name, flags, key, size, expires, user_data });
+        let size = if flags == 0 && expires.is_none() { Some(2 * MAX_VIPS) } else { None };
+        self.for_step(Step::Set).set(&Set { name, flags, key, size, expires, user_data });
     }
 
     /// Adds or deletes addresses in a pair of sets, one for IPv4 and one for IPv6, in pieces that fit an attribute.
@@ -289,22 +307,17 @@ impl Batch {
 
     fn elements_of_table<'a>(&mut self, message: u16, sets: [&str; 2], vips: impl Iterator<Item = &'a Vip> + Clone) {
         let family = self.transaction.family;
-        for (set, ipv4) in sets.into_iter().zip([true, false]).filter(|(_, ipv4)| has_sets_of(family, *ipv4)) {
+        for (set, ipv4) in sets_of(family, sets) {
             let mut rest = vips.clone().filter(|vip| vip.is_ipv4() == ipv4).peekable();
             while rest.peek().is_some() {
-                self.to(Step::Elements).command(message, |w| {
+                self.for_step(Step::Elements).command(message, |w| {
                     w.put_str(nfta::SET_ELEM_LIST_SET, set);
                     w.nest(nfta::SET_ELEM_LIST_ELEMENTS, |w| {
                         for vip in rest.by_ref().take(MAX_ELEMENTS) {
                             w.nest(nfta::LIST_ELEM, |w| {
                                 put_key(w, vip.address());
                                 if message == NEWSETELEM {
-                                    // NFTNL_UDATA_SET_ELEM_COMMENT: `nft list` prints the key itself as a number.
-                                    let comment = vip.to_string();
-                                    let mut udata = vec![0, comment.len() as u8 + 1];
-                                    udata.extend(comment.as_bytes());
-                                    udata.push(0);
-                                    w.put(nfta::SET_ELEM_USERDATA, &udata);
+                                    w.put(nfta::SET_ELEM_USERDATA, &comment_udata(*vip));
                                 }
                             });
                         }
@@ -318,7 +331,7 @@ impl Batch {
     pub fn close_table(&mut self, family: u8, flags: Option<u32>, leases: &[&str]) {
         self.transaction.family = family;
         if let Some(flags) = flags {
-            self.to(Step::Table).table(flags);
+            self.for_step(Step::Table).table(flags);
         }
         for lease in leases {
             self.empty_lease_set(lease);
@@ -334,18 +347,21 @@ impl Batch {
         }
     }
 
-    /// Adds the chains of an interface. `index` is its place in the list of interfaces.
+    /// Adds the chains of an interface. `index` is its position in the list of interfaces.
     pub fn interface_chains(&mut self, index: usize, interface: &Device) {
         let device = Some(interface.name.as_str());
-        for (hook, prefix) in [(NETDEV_INGRESS, INGRESS), (NETDEV_EGRESS, EGRESS)] {
-            if hook == NETDEV_INGRESS || self.coverage == Coverage::AllFrames {
-                self.to(Step::Chain(index)).base_chain(&chain_name(prefix, &interface.name), hook, 0, device);
-            }
+        let ingress = chain_name(INGRESS, &interface.name);
+        self.for_step(Step::Chain(index)).base_chain(&ingress, NETDEV_INGRESS, 0, device);
+        if self.coverage == Coverage::AllFrames {
+            self.for_step(Step::Chain(index)).base_chain(
+                &chain_name(EGRESS, &interface.name),
+                NETDEV_EGRESS,
+                0,
+                device,
+            );
         }
-        self.accept_macs(&chain_name(INGRESS, &interface.name));
-        self.rule(&chain_name(INGRESS, &interface.name), |e| {
-            e.tcp_flags(SYN | ACK, SYN, true).verdict(GOTO, Some(OPENINGS))
-        });
+        self.accept_macs(&ingress);
+        self.rule(&ingress, |e| e.opens_connection().goto(OPENINGS));
         if self.coverage == Coverage::AllFrames {
             self.egress_rules(interface);
         }
@@ -353,25 +369,24 @@ impl Batch {
 
     /// Adds a chain, or empties it if it exists.
     fn chain(&mut self, name: &str) {
-        self.to(Step::Rule).chain(name);
+        self.for_step(Step::Rule).chain(name);
         self.delete_rules(name);
     }
 
-    /// Replaces the rules that name interfaces and stand in chains that these share. Only a kernel without egress hooks has such
-    /// rules.
+    /// Replaces the rules in shared chains that name an interface. Only a kernel without egress hooks has such rules.
     pub fn interface_rules(&mut self, interfaces: &[Device]) {
         if self.coverage == Coverage::AllFrames {
             return;
         }
         self.delete_rules(DAEMON_FRAMES);
         self.guard_macs(DAEMON_FRAMES);
-        for (kind, chain) in [(Kind::Arp, ARP), (Kind::Nd, ND)] {
-            self.rule(DAEMON_FRAMES, |e| e.is(kind).verdict(JUMP, Some(chain)));
+        for (kind, chain) in [(FrameKind::Arp, ARP), (FrameKind::Nd, ND)] {
+            self.rule(DAEMON_FRAMES, |e| e.is(kind).jump(chain));
         }
         for interface in interfaces {
             let Some(mark) = mark_of(interface.index) else { continue };
             // Nothing else may leave `lo`.
-            for kind in [Kind::Arp, Kind::Nd, Kind::Icmp] {
+            for kind in [FrameKind::Arp, FrameKind::Nd, FrameKind::Icmp] {
                 self.rule(DAEMON_FRAMES, |e| {
                     e.meta(META_MARK)
                         .equals(&mark.to_ne_bytes())
@@ -403,39 +418,37 @@ impl Batch {
         for prefix in prefixes {
             let chain = chain_name(prefix, &interface.name);
             self.delete_rules(&chain);
-            self.to(Step::Rule).command(DELCHAIN, |w| w.put_str(nfta::CHAIN_NAME, &chain));
+            self.for_step(Step::Rule).command(DELCHAIN, |w| w.put_str(nfta::CHAIN_NAME, &chain));
         }
     }
 
     fn delete_rules(&mut self, chain: &str) {
-        self.to(Step::Rule).command(DELRULE, |w| w.put_str(nfta::RULE_CHAIN, chain));
+        self.for_step(Step::Rule).command(DELRULE, |w| w.put_str(nfta::RULE_CHAIN, chain));
     }
 
     fn egress_rules(&mut self, interface: &Device) {
         let chain = chain_name(EGRESS, &interface.name);
         self.guard_macs(&chain);
-        self.rule(&chain, |e| e.arp().verdict(GOTO, Some(ARP)));
+        self.rule(&chain, |e| e.arp().goto(ARP));
         self.solicitation_rules(&chain, interface);
-        self.rule(&chain, |e| e.icmpv6().verdict(GOTO, Some(ND)));
+        self.rule(&chain, |e| e.icmpv6().goto(ND));
         self.rule(&chain, |e| {
-            e.tcp_flags(SYN | ACK, SYN, true);
-            e.verdict(GOTO, Some(OWN_OPENINGS));
+            e.opens_connection();
+            e.goto(OWN_OPENINGS);
         });
     }
 
     /// Adds the rules that give solicitations from VIPs without a lease the interface's own address as their source.
     fn solicitation_rules(&mut self, chain: &str, interface: &Device) {
-        let Some((own, rewrite)) = interface.own6.zip(self.rewrites) else { return };
-        // Interfaces share the chain of this family.
-        let by = (self.transaction.family == FAMILY_INET).then_some(&interface.name);
+        let Some(own) = interface.own6 else { return };
+        let Some(rewrite) = self.rewrites else { return };
+        // In the family inet all interfaces share one chain, so each rule must name its interface.
+        let oif = if self.transaction.family == FAMILY_INET { Some(&interface.name) } else { None };
         let [lease, alone] = self.leases;
-        self.rule(chain, |e| e.leaves_by(by).solicitation_from(HELD6).within(lease).verdict(ACCEPT, None));
-        self.rule(chain, |e| {
-            e.leaves_by(by).solicitation_from(HELD6).in_set(MAY_BE_ALONE6).within(alone).verdict(ACCEPT, None)
-        });
-        self.to(Step::Rewrite).rule(chain, |e| {
-            e.leaves_by(by).solicitation_from(GUARDED6).set_ipv6_source(own, rewrite).verdict(ACCEPT, None)
-        });
+        self.rule(chain, |e| e.leaves_by(oif).solicitation_from(HELD6).within(lease).accept());
+        self.rule(chain, |e| e.leaves_by(oif).solicitation_from(HELD6).in_set(MAY_BE_ALONE6).within(alone).accept());
+        self.for_step(Step::Rewrite)
+            .rule(chain, |e| e.leaves_by(oif).solicitation_from(GUARDED6).set_ipv6_source(own, rewrite).accept());
     }
 
     /// Adds the chains that all interfaces share. They let claims of held VIPs pass within the lease, and drop other
@@ -455,12 +468,12 @@ impl Batch {
         }
         if self.coverage == Coverage::OwnFrames {
             self.chain(DAEMON_FRAMES);
-            self.to(Step::Rule).base_chain(LOOPBACK_FRAMES, NETDEV_INGRESS, 0, Some("lo"));
+            self.for_step(Step::Rule).base_chain(LOOPBACK_FRAMES, NETDEV_INGRESS, 0, Some("lo"));
             self.rule(LOOPBACK_FRAMES, |e| {
                 e.meta(META_MARK)
-                    .bits(&MARK_OF_OWN.to_ne_bytes(), &[0; 4])
+                    .bits(&OWN_FRAME_MASK.to_ne_bytes(), &[0; 4])
                     .equals(&OWN_FRAME.to_ne_bytes())
-                    .verdict(GOTO, Some(DAEMON_FRAMES))
+                    .goto(DAEMON_FRAMES)
             });
         }
     }
@@ -469,8 +482,8 @@ impl Batch {
     fn kernel_arp(&mut self) {
         self.chain(ARP);
         self.arp_rules();
-        self.to(Step::Rule).base_chain(KERNEL_FRAMES, ARP_OUTPUT, 0, None);
-        self.rule(KERNEL_FRAMES, |e| e.verdict(GOTO, Some(ARP)));
+        self.for_step(Step::Rule).base_chain(KERNEL_FRAMES, ARP_OUTPUT, 0, None);
+        self.rule(KERNEL_FRAMES, |e| e.goto(ARP));
     }
 
     /// Adds the chains for neighbour discovery that the kernel sends by itself.
@@ -479,19 +492,17 @@ impl Batch {
             self.chain(chain);
         }
         self.nd_rules();
-        self.to(Step::Rule).base_chain(KERNEL_FRAMES, INET_OUTPUT, 0, None);
-        self.rule(KERNEL_FRAMES, |e| {
-            e.icmpv6().frame(ICMPV6_TYPE, 1).equals(&[SOLICITATION]).verdict(JUMP, Some(SOLICITATIONS))
-        });
-        self.rule(KERNEL_FRAMES, |e| e.icmpv6().verdict(GOTO, Some(ND)));
+        self.for_step(Step::Rule).base_chain(KERNEL_FRAMES, INET_OUTPUT, 0, None);
+        self.rule(KERNEL_FRAMES, |e| e.icmpv6().frame(ICMPV6_TYPE, 1).equals(&[SOLICITATION]).jump(SOLICITATIONS));
+        self.rule(KERNEL_FRAMES, |e| e.icmpv6().goto(ND));
     }
 
     fn arp_rules(&mut self) {
         let [lease, alone] = self.leases;
         self.drop_kernel_arp_replies();
-        self.rule(ARP, |e| e.arp_sender_in(HELD4).within(lease).verdict(RETURN, None));
-        self.rule(ARP, |e| e.arp_sender_in(HELD4).in_set(MAY_BE_ALONE4).within(alone).verdict(RETURN, None));
-        self.rule(ARP, |e| e.arp_sender_in(GUARDED4).verdict(DROP, None));
+        self.rule(ARP, |e| e.arp_sender_in(HELD4).within(lease).return_from_chain());
+        self.rule(ARP, |e| e.arp_sender_in(HELD4).in_set(MAY_BE_ALONE4).within(alone).return_from_chain());
+        self.rule(ARP, |e| e.arp_sender_in(GUARDED4).drop_packet());
     }
 
     fn nd_rules(&mut self) {
@@ -499,12 +510,12 @@ impl Batch {
         self.drop_kernel_advertisements();
         self.advertisement_rules(|e| _ = e.advertisement_of(HELD6).within(lease));
         self.advertisement_rules(|e| _ = e.advertisement_of(HELD6).in_set(MAY_BE_ALONE6).within(alone));
-        self.rule(ND, |e| e.advertisement_of(GUARDED6).verdict(DROP, None));
+        self.rule(ND, |e| e.advertisement_of(GUARDED6).drop_packet());
         // Hosts learn the sender's MAC address from a router advertisement, too.
         for kind in [SOLICITATION, ROUTER_ADVERTISEMENT] {
-            self.rule(ND, |e| e.sent_from(kind, HELD6).within(lease).verdict(RETURN, None));
-            self.rule(ND, |e| e.sent_from(kind, HELD6).in_set(MAY_BE_ALONE6).within(alone).verdict(RETURN, None));
-            self.rule(ND, |e| e.sent_from(kind, GUARDED6).verdict(DROP, None));
+            self.rule(ND, |e| e.sent_from(kind, HELD6).within(lease).return_from_chain());
+            self.rule(ND, |e| e.sent_from(kind, HELD6).in_set(MAY_BE_ALONE6).within(alone).return_from_chain());
+            self.rule(ND, |e| e.sent_from(kind, GUARDED6).drop_packet());
         }
     }
 
@@ -512,39 +523,38 @@ impl Batch {
     /// that frame unchanged. Each counts its frames, for `fence_audit`.
     fn advertisement_rules(&mut self, matches: impl Fn(&mut Expressions<'_>)) {
         let Some(rewrite) = self.rewrites else {
-            return self.rule(ND, |e| {
+            self.rule(ND, |e| {
                 matches(e);
-                e.verdict(RETURN, None);
+                e.return_from_chain();
             });
+            return;
         };
         for rewrite in [Some(rewrite), None] {
-            self.to(Step::Rewrite).rule(ND, |e| {
+            self.for_step(Step::Rewrite).rule(ND, |e| {
                 matches(e);
-                e.override_others(rewrite).numbers("counter", &[]).verdict(RETURN, None);
+                e.set_override_flag(rewrite).numbers("counter", &[]).return_from_chain();
             });
         }
     }
 
-    /// `addresses`: where the addresses of IPv4 and of IPv6 stand that need the lease.
+    /// Adds the rules for packets that open a connection. `addresses` are the offsets of the VIP in IPv4 and IPv6 frames.
     fn opening_rules(&mut self, chain: &str, addresses: [u32; 2]) {
         let [lease, alone] = self.leases;
         for (ether_type, held, may_be_alone) in [(IPV4, HELD4, MAY_BE_ALONE4), (IPV6, HELD6, MAY_BE_ALONE6)] {
-            self.rule(chain, |e| e.address_in(ether_type, addresses, held).within(lease).verdict(ACCEPT, None));
-            self.rule(chain, |e| {
-                e.address_in(ether_type, addresses, held).in_set(may_be_alone).within(alone).verdict(ACCEPT, None)
-            });
-            self.rule(chain, |e| e.address_in(ether_type, addresses, held).verdict(DROP, None));
+            self.rule(chain, |e| e.address_in(ether_type, addresses, held).within(lease).accept());
+            self.rule(chain, |e| e.address_in(ether_type, addresses, held).in_set(may_be_alone).within(alone).accept());
+            self.rule(chain, |e| e.address_in(ether_type, addresses, held).drop_packet());
         }
     }
 
     fn rule(&mut self, chain: &str, write: impl FnOnce(&mut Expressions<'_>)) {
-        self.to(Step::Rule).rule(chain, write);
+        self.for_step(Step::Rule).rule(chain, write);
     }
 }
 
 // Numbers of hooks (include/uapi/linux/netfilter.h, netfilter_arp.h).
 const NETDEV_INGRESS: u32 = 0;
-const NETDEV_EGRESS: u32 = 1;
+pub const NETDEV_EGRESS: u32 = 1;
 const ARP_OUTPUT: u32 = 1;
 const INET_OUTPUT: u32 = 3;
 
@@ -585,35 +595,34 @@ const ADVERTISEMENT: u8 = 136;
 
 /// Kinds of frames that the daemon sends. The first two claim addresses.
 #[derive(Debug, Clone, Copy)]
-enum Kind {
+enum FrameKind {
     Arp,
     Nd,
     Icmp,
 }
 
 impl Expressions<'_> {
-    /// The header, and the place behind its start, of an offset in the frame. On the output hooks there is no Ethernet header
-    /// yet.
-    const fn place(&self, offset: u32) -> (u32, u32) {
+    /// Converts an offset in the frame to a header and an offset in that header. The output hooks have no Ethernet header yet.
+    const fn locate(&self, offset: u32) -> (u32, u32) {
         if self.family == FAMILY_NETDEV { (LINK, offset) } else { (NETWORK, offset - PACKET) }
     }
 
-    /// The same for bytes that a rule rewrites in a packet of neighbour discovery.
-    const fn place_to_write(&self, offset: u32, rewrite: Rewrite) -> (u32, u32) {
+    /// Converts an offset as [`Self::locate`] does, for bytes that a rule rewrites in a neighbour discovery packet.
+    const fn locate_for_write(&self, offset: u32, rewrite: Rewrite) -> (u32, u32) {
         match rewrite {
-            Rewrite::ByFrame => self.place(offset),
+            Rewrite::ByFrame => self.locate(offset),
             Rewrite::ByHeader if offset < ICMPV6_TYPE => (NETWORK, offset - PACKET),
             Rewrite::ByHeader => (TRANSPORT, offset - ICMPV6_TYPE),
         }
     }
 
     fn frame(&mut self, offset: u32, length: u32) -> &mut Self {
-        let (base, offset) = self.place(offset);
+        let (base, offset) = self.locate(offset);
         self.load(base, offset, length, 0)
     }
 
     /// Matches the frame's own EtherType. A packet socket may declare another protocol. On the output hooks, the version of IP
-    /// tells the same.
+    /// takes its place.
     fn ether_type(&mut self, value: u16) -> &mut Self {
         match self.family {
             FAMILY_NETDEV => self.frame(12, 2).equals(&value.to_be_bytes()),
@@ -621,11 +630,11 @@ impl Expressions<'_> {
         }
     }
 
-    fn is(&mut self, kind: Kind) -> &mut Self {
+    fn is(&mut self, kind: FrameKind) -> &mut Self {
         match kind {
-            Kind::Arp => self.arp(),
-            Kind::Nd => self.icmpv6(),
-            Kind::Icmp => self.ether_type(IPV4).frame(IPV4_PROTOCOL, 1).equals(&[1]),
+            FrameKind::Arp => self.arp(),
+            FrameKind::Nd => self.icmpv6(),
+            FrameKind::Icmp => self.ether_type(IPV4).frame(IPV4_PROTOCOL, 1).equals(&[1]),
         }
     }
 
@@ -667,7 +676,7 @@ impl Expressions<'_> {
 
     fn set_ipv6_source(&mut self, source: Ipv6Addr, rewrite: Rewrite) -> &mut Self {
         self.constant(&source.octets());
-        let (base, offset) = self.place_to_write(IPV6_SOURCE, rewrite);
+        let (base, offset) = self.locate_for_write(IPV6_SOURCE, rewrite);
         // NFT_PAYLOAD_L4CSUM_PSEUDOHDR updates the ICMPv6 checksum.
         self.numbers(
             "payload",
@@ -683,10 +692,11 @@ impl Expressions<'_> {
 
     /// Sets the override flag of an advertisement (RFC 4861, 4.4). A VIP has one owner, so the receiver must replace
     /// any other MAC address that it knows. Linux omits the flag in answers to unicast solicitations (`ndisc_recv_ns`).
-    fn override_others(&mut self, rewrite: Option<Rewrite>) -> &mut Self {
+    fn set_override_flag(&mut self, rewrite: Option<Rewrite>) -> &mut Self {
         let Some(rewrite) = rewrite else { return self };
         self.frame(ND_FLAGS, 4).bits(&(!OVERRIDE).to_be_bytes(), &OVERRIDE.to_be_bytes());
-        let [(base, offset), (_, checksum)] = [ND_FLAGS, ICMPV6_CHECKSUM].map(|at| self.place_to_write(at, rewrite));
+        let (base, offset) = self.locate_for_write(ND_FLAGS, rewrite);
+        let (_, checksum) = self.locate_for_write(ICMPV6_CHECKSUM, rewrite);
         // NFT_PAYLOAD_CSUM_INET updates the checksum at the last offset.
         self.numbers(
             "payload",

@@ -1,8 +1,4 @@
-//! The fence worker renews the leases in the kernel, so that the event loop need not wait for firewalls of other
-//! programs.
-//!
-//! In: the host as the engine wants it and the interfaces to guard, from the event loop. Out: the same in the kernel, and errors.
-//! Not here: the rules of the fence (`nft`), who holds a lease and until when (`engine`).
+//! The fence worker renews the leases in the kernel, so that the event loop need not wait for the firewalls of other programs.
 //!
 //! The kernel runs one nftables transaction at a time in a network namespace. While another program loads a large
 //! ruleset, every other transaction waits, for hundreds of milliseconds. An event loop that waits too sends no
@@ -31,39 +27,70 @@ use crate::system::priority;
 use crate::system::thread;
 use rendezvip_core::engine::host::HostState;
 use rendezvip_core::time::Instant;
-use rendezvip_core::vip::Vip;
 
-/// Changes that may be delayed.
+/// Changes that are not in the kernel yet.
 #[derive(Debug, Default)]
-struct Pending {
+struct Changes {
     interfaces: Option<Vec<Device>>,
-    /// A thread has taken `interfaces`, and waits for the kernel.
-    is_placing: bool,
     /// Another program changed the table.
     rebuild: bool,
     state: Option<HostState>,
+}
+
+/// The state through which the event loop and the worker communicate.
+#[derive(Debug, Default)]
+struct Pending {
+    changes: Changes,
+    /// A thread has taken new interfaces from `changes`, and waits for the kernel.
+    is_placing: bool,
     /// The state that was wanted last. None after a refusal, when the fence is closed.
     last: Option<HostState>,
     failure: Option<HostError>,
     ended: bool,
 }
 
-impl Pending {
+impl Changes {
     const fn is_empty(&self) -> bool {
         self.interfaces.is_none() && !self.rebuild && self.state.is_none()
     }
+
+    fn apply(self, fence: &mut Fence) -> Result<(), HostError> {
+        if self.rebuild {
+            fence.rebuild()?;
+        }
+        if let Some(interfaces) = &self.interfaces
+            && let Err(error) = fence.interfaces(interfaces)
+        {
+            if error.code != HostCode::InterfaceMissing {
+                return Err(error);
+            }
+            tracing::warn!(%error, "an interface disappeared before the fence was placed on it; waiting for the kernel's next notice");
+        }
+        if let Some(state) = &self.state {
+            fence.follow(state)?;
+        }
+        Ok(())
+    }
 }
 
-/// Whether the kernel may learn of the new state later: the host may only answer for longer.
+/// Whether the kernel may get the new state later, because the state changes nothing in the fence but to extend a lease.
 fn may_wait(old: &HostState, new: &HostState) -> bool {
-    let is_later = |old: Option<Instant>, new: Option<Instant>| {
-        old == new || old.zip(new).is_some_and(|(old, new)| new >= old && clock::now() < old)
-    };
-    let serves = |state: &HostState, vip: &Vip| state.vips.attachment(*vip).is_some();
-    is_later(old.lease, new.lease)
-        && is_later(old.alone, new.alone)
-        && (&old.guarded, &old.may_be_alone, &old.macs) == (&new.guarded, &new.may_be_alone, &new.macs)
-        && new.vips.changed_since(&old.vips).iter().all(|vip| serves(old, vip) == serves(new, vip))
+    if !keeps_or_extends(old.lease, new.lease) || !keeps_or_extends(old.alone, new.alone) {
+        return false;
+    }
+    if old.guarded != new.guarded || old.may_be_alone != new.may_be_alone || old.macs != new.macs {
+        return false;
+    }
+    let changed = new.vips.changed_since(&old.vips);
+    changed.iter().all(|vip| old.vips.attachment(*vip).is_some() == new.vips.attachment(*vip).is_some())
+}
+
+/// Whether the end of a lease is unchanged, or moves later while the lease still lasts.
+fn keeps_or_extends(old: Option<Instant>, new: Option<Instant>) -> bool {
+    match (old, new) {
+        (Some(old), Some(new)) if new > old => clock::now() < old,
+        _ => old == new,
+    }
 }
 
 #[derive(Debug)]
@@ -83,15 +110,15 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Shared {
-    /// Completes the waiting changes.
-    fn catch_up(&self, fence: &mut Fence) -> Result<(), HostError> {
-        let (interfaces, rebuild, state) = {
-            let mut pending = lock(&self.pending);
-            pending.is_placing = pending.interfaces.is_some();
-            (pending.interfaces.take(), std::mem::take(&mut pending.rebuild), pending.state.take())
-        };
-        let is_placing = interfaces.is_some();
-        let result = Self::apply(fence, interfaces, rebuild, state);
+    /// Applies the pending changes.
+    fn apply_pending(&self, fence: &mut Fence) -> Result<(), HostError> {
+        let mut pending = lock(&self.pending);
+        let changes = std::mem::take(&mut pending.changes);
+        let is_placing = changes.interfaces.is_some();
+        pending.is_placing = is_placing;
+        // The event loop must be able to queue changes while this thread waits for the kernel.
+        drop(pending);
+        let result = changes.apply(fence);
         self.are_frames_failing.store(fence.are_frames_failing(), Ordering::Relaxed);
         if is_placing {
             lock(&self.pending).is_placing = false;
@@ -99,35 +126,16 @@ impl Shared {
         result
     }
 
-    fn apply(
-        fence: &mut Fence,
-        interfaces: Option<Vec<Device>>,
-        rebuild: bool,
-        state: Option<HostState>,
-    ) -> Result<(), HostError> {
-        if rebuild {
-            fence.rebuild()?;
-        }
-        match interfaces.map_or(Ok(()), |interfaces| fence.interfaces(&interfaces)) {
-            // The interface has disappeared, and the next notification reports it.
-            Err(error) if error.code == HostCode::InterfaceMissing => {
-                tracing::warn!(%error, "an interface disappeared before the fence was placed on it; waiting for the kernel's next notice");
-            }
-            placed => placed?,
-        }
-        state.map_or(Ok(()), |state| fence.follow(&state))
+    /// Waits until a change is pending. Returns false once the thread must end.
+    fn wait_for_changes(&self) -> bool {
+        let woken =
+            self.changed.wait_while(lock(&self.pending), |pending| pending.changes.is_empty() && !pending.ended);
+        !woken.unwrap_or_else(PoisonError::into_inner).ended
     }
 
     fn work(&self, failed: impl Fn()) {
-        loop {
-            {
-                let idle = |pending: &mut Pending| pending.is_empty() && !pending.ended;
-                let pending = self.changed.wait_while(lock(&self.pending), idle);
-                if pending.unwrap_or_else(PoisonError::into_inner).ended {
-                    return;
-                }
-            }
-            let result = self.catch_up(&mut lock(&self.fence));
+        while self.wait_for_changes() {
+            let result = self.apply_pending(&mut lock(&self.fence));
             if let Err(error) = result {
                 lock(&self.pending).failure = Some(error);
                 failed();
@@ -138,9 +146,9 @@ impl Shared {
 
 /// Ends the thread when it is dropped, also by a panic of the event loop.
 #[derive(Debug)]
-struct End(Arc<Shared>);
+struct EndOnDrop(Arc<Shared>);
 
-impl Drop for End {
+impl Drop for EndOnDrop {
     fn drop(&mut self) {
         lock(&self.0.pending).ended = true;
         self.0.changed.notify_one();
@@ -151,7 +159,7 @@ impl Drop for End {
 #[derive(Debug)]
 pub struct FenceWorker {
     shared: Arc<Shared>,
-    end: End,
+    end: EndOnDrop,
     thread: thread::Joined,
     coverage: Coverage,
 }
@@ -160,15 +168,18 @@ impl FenceWorker {
     /// Starts the thread. It calls `failed` when [`failure`](Self::failure) has an error.
     pub fn start(fence: Fence, failed: impl Fn() + Send + 'static) -> io::Result<Self> {
         let coverage = fence.coverage();
-        let (fence, pending) = (Mutex::new(fence), Mutex::default());
-        let shared =
-            Arc::new(Shared { fence, pending, changed: Condvar::new(), are_frames_failing: AtomicBool::new(false) });
+        let shared = Arc::new(Shared {
+            fence: Mutex::new(fence),
+            pending: Mutex::default(),
+            changed: Condvar::new(),
+            are_frames_failing: AtomicBool::new(false),
+        });
         let worker = shared.clone();
         let thread = thread::Joined::start("fence", move || {
             let _ = priority::raise();
             worker.work(failed);
         })?;
-        Ok(Self { end: End(shared.clone()), shared, thread, coverage })
+        Ok(Self { end: EndOnDrop(shared.clone()), shared, thread, coverage })
     }
 
     /// The outgoing frames that pass the fence.
@@ -181,7 +192,7 @@ impl FenceWorker {
         self.shared.are_frames_failing.load(Ordering::Relaxed)
     }
 
-    /// Takes the kernel to this state. Waits for it, unless the host may only answer for longer.
+    /// Applies a state to the fence. Waits for the kernel, unless the state only extends a lease.
     pub fn follow(&self, wanted: &HostState) -> Result<(), HostError> {
         let mut pending = lock(&self.shared.pending);
         match pending.last.take() {
@@ -190,7 +201,8 @@ impl FenceWorker {
                 return Ok(());
             }
             Some(last) if may_wait(&last, wanted) => {
-                (pending.last, pending.state) = (Some(wanted.clone()), Some(wanted.clone()));
+                pending.last = Some(wanted.clone());
+                pending.changes.state = Some(wanted.clone());
                 // Otherwise the worker would wake only to wait for this lock.
                 drop(pending);
                 self.shared.changed.notify_one();
@@ -199,27 +211,27 @@ impl FenceWorker {
             _ => drop(pending),
         }
         let mut fence = self.lock();
-        lock(&self.shared.pending).state = Some(wanted.clone());
-        self.shared.catch_up(&mut fence)?;
+        lock(&self.shared.pending).changes.state = Some(wanted.clone());
+        self.shared.apply_pending(&mut fence)?;
         lock(&self.shared.pending).last = Some(wanted.clone());
         Ok(())
     }
 
     /// Puts the fence on exactly these interfaces. Does not wait for the kernel.
     pub fn place(&self, interfaces: Vec<Device>) {
-        lock(&self.shared.pending).interfaces = Some(interfaces);
+        lock(&self.shared.pending).changes.interfaces = Some(interfaces);
         self.shared.changed.notify_one();
     }
 
     /// Whether a call to [`place`](Self::place) is still in progress.
     pub fn is_placing(&self) -> bool {
         let pending = lock(&self.shared.pending);
-        pending.is_placing || pending.interfaces.is_some()
+        pending.is_placing || pending.changes.interfaces.is_some()
     }
 
     /// Rebuilds the table after another program changed it. Does not wait for the kernel, which may be at work for that program.
     pub fn rebuild(&self) {
-        lock(&self.shared.pending).rebuild = true;
+        lock(&self.shared.pending).changes.rebuild = true;
         self.shared.changed.notify_one();
     }
 
@@ -228,12 +240,13 @@ impl FenceWorker {
         let mut fence = self.lock();
         {
             let mut pending = lock(&self.shared.pending);
-            (pending.state, pending.last) = (None, None);
+            pending.changes.state = None;
+            pending.last = None;
         }
         fence.close()
     }
 
-    /// The fence itself. Waiting changes wait for longer.
+    /// Locks the fence. The worker applies no pending change while the caller holds the lock.
     pub fn lock(&self) -> MutexGuard<'_, Fence> {
         lock(&self.shared.fence)
     }

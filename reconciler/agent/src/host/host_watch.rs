@@ -1,8 +1,5 @@
-//! Settings of this host that other programs may change while the daemon serves VIPs.
-//!
-//! In: interfaces with VIPs, frames received on them. Out: notes for the status, and replies that the kernel
-//! does not send. Not here: settings that the daemon changes itself (`netlink::prepare_interface`), all other checks of a host
-//! (`doctor`).
+//! Detects host settings that other programs may change while the daemon runs, and that endanger its VIPs. They become notes
+//! in the status. If the kernel ignores ARP requests, this module also builds the replies.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -33,7 +30,10 @@ pub fn answers_arp(interface: &InterfaceName) -> bool {
 
 /// The reply to an ARP request that the kernel ignores, if `holds` says that this node serves the VIP on that interface.
 pub fn reply_for_kernel(request: &[u8], interface: &LocalInterface, holds: impl Fn(Vip) -> bool) -> Option<Vec<u8>> {
-    let frame = Frame::parse(request).ok().filter(|frame| matches!(frame.body, Body::Arp(_)))?;
+    let frame = Frame::parse(request).ok()?;
+    if !matches!(frame.body, Body::Arp(_)) {
+        return None;
+    }
     Some(answer(&frame, interface, holds)?.to_bytes())
 }
 
@@ -52,13 +52,18 @@ impl MissingAddress {
 
     /// Looks for the address on all interfaces.
     pub fn find(declared: IpAddr, host: &Snapshot) -> Option<Self> {
-        let interfaces = || host.interfaces.values();
-        if interfaces().flat_map(|it| it.addresses.values()).any(|it| it.address == declared) {
+        if host.interfaces.values().any(|interface| interface.has_address(declared)) {
             return None;
         }
-        let own = interfaces().filter(|it| !it.loopback).flat_map(|it| it.addresses.values());
-        let own = own.filter(|it| !it.is_ours() && !is_link_local(it.address)).map(|it| it.address);
-        Some(Self { declared, here: own.filter(|address| address.is_ipv4() == declared.is_ipv4()).collect() })
+        let mut here = Vec::new();
+        for interface in host.interfaces.values().filter(|interface| !interface.loopback) {
+            for own in interface.host_addresses() {
+                if !is_link_local(own.address) && own.address.is_ipv4() == declared.is_ipv4() {
+                    here.push(own.address);
+                }
+            }
+        }
+        Some(Self { declared, here })
     }
 }
 
@@ -70,7 +75,7 @@ impl fmt::Display for MissingAddress {
     }
 }
 
-/// Whether an address counts on its own link alone.
+/// Whether an address is link-local, in either family.
 pub fn is_link_local(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => v4.is_link_local(),
@@ -78,10 +83,10 @@ pub fn is_link_local(address: IpAddr) -> bool {
     }
 }
 
-/// The notes for the status, if another program changed the host so that it endangers VIPs. `silent`: interfaces on which the
+/// The notes for the status, if another program changed the host so that it endangers VIPs. `silent` lists the interfaces on which the
 /// kernel answers no ARP request.
 pub fn notes<'a>(silent: impl Iterator<Item = &'a InterfaceName>, missing: Option<&MissingAddress>) -> Vec<Note> {
-    describe(silent, missing, clock::discipline().map_or(0, |it| it.rate_ppm))
+    describe(silent, missing, clock::discipline().map_or(0, |discipline| discipline.rate_ppm))
 }
 
 /// The note of a setting that somebody has to change.
@@ -95,19 +100,23 @@ fn describe<'a>(
     rate_ppm: i64,
 ) -> Vec<Note> {
     let names: Vec<&str> = silent.map(InterfaceName::as_str).collect();
-    let missing = missing.map(|it| Note::new(Reason::AddressMissing, format!("{}: {it}", MissingAddress::CODE)));
-    let silent = (!names.is_empty()).then(|| {
-        setting(&format!(
+    let mut notes = Vec::new();
+    if let Some(missing) = missing {
+        notes.push(Note::new(Reason::AddressMissing, format!("{}: {missing}", MissingAddress::CODE)));
+    }
+    if !names.is_empty() {
+        notes.push(setting(&format!(
             "RV0322: arp_ignore is {IGNORES_ALL} on {}: the daemon answers for its VIPs, and nobody for this host's own \
              address",
-            names.join(", ")
-        ))
-    });
-    let percent = rate_ppm.abs() / 10_000;
-    let skewed = (rate_ppm.abs() > MAX_RATE_PPM).then(|| {
-        setting(&format!("RV0330: the clocks run more than {percent} % too fast or too slow; leases allow for 1 %"))
-    });
-    missing.into_iter().chain(silent).chain(skewed).collect()
+            names.join(", "))));
+    }
+    if rate_ppm.abs() > MAX_RATE_PPM {
+        let percent = rate_ppm.abs() / 10_000;
+        let message =
+            format!("RV0330: the clocks run more than {percent} % too fast or too slow; leases allow for 1 %");
+        notes.push(setting(&message));
+    }
+    notes
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
-//! Lifelines: addresses of other hosts that this node needs to fetch the next commit. No commit may take them away.
-//!
-//! In: the addresses that git uses, the declared and the served VIPs. Out: addresses that cannot be VIPs here, and destinations that the
-//! host reaches from its own address. Not here: finding the addresses (`source::git::way`), refusing a VIP (`engine`).
+//! Lifelines are the addresses of other hosts that this node needs to fetch the next commit. No commit may take them away, so
+//! they cannot be VIPs here, and the host reaches them from its own address. `source::git::way` finds them.
 //!
 //! A cluster may serve its own name server, or the proxy in front of its git server. Such an address is no lifeline: it was a VIP before
 //! git used it, or a peer serves it.
@@ -30,7 +28,7 @@ pub enum Role {
 }
 
 impl Role {
-    const fn in_words(self) -> &'static str {
+    const fn description(self) -> &'static str {
         match self {
             Self::Server => "the git server of this node",
             Self::Proxy => "the proxy or jump host through which this node reaches git",
@@ -54,7 +52,7 @@ pub struct Way {
 pub struct Lifelines(BTreeMap<IpAddr, Role>);
 
 impl Lifelines {
-    /// The lifelines after a fetch. `was_vip`: whether a revision before the fetched one declares an address.
+    /// The lifelines after a fetch. `was_vip` tells whether a revision before the fetched one declares an address.
     pub fn after(&self, way: Way, was_vip: impl Fn(IpAddr) -> bool) -> Self {
         let mut found = way.addresses;
         found.retain(|address, _| self.0.contains_key(address) || !was_vip(*address));
@@ -66,28 +64,29 @@ impl Lifelines {
 
     /// The lifelines without addresses that a node of the cluster serves. A node with an empty disk takes those for another host's.
     pub fn without(&self, is_served: impl Fn(IpAddr) -> bool) -> Self {
-        Self(
-            self.0
-                .iter()
-                .filter(|(address, _)| !is_served(**address))
-                .map(|(address, role)| (*address, *role))
-                .collect(),
-        )
+        let mut remaining = self.0.clone();
+        remaining.retain(|address, _| !is_served(*address));
+        Self(remaining)
     }
 
     /// The addresses that cannot be VIPs, each with the reason. An address that `allow.prefixes` lists by itself is a VIP on purpose.
     ///
-    /// `is_probed`: whether an address stays off this host while another host on the segment answers for it. That is enough for a name
+    /// `is_probed` tells whether an address stays off this host while another host on the segment answers for it. That is enough for a name
     /// server, which is often a VIP that keepalived is about to give up.
     pub fn reserved(&self, allowed: &[IpNet], is_probed: impl Fn(IpAddr) -> bool) -> Vec<(IpAddr, String)> {
-        let is_reserved = |(address, role): &(&IpAddr, &Role)| {
-            !allowed.contains(&IpNet::from(**address)) && (**role != Role::NameServer || !is_probed(**address))
-        };
-        self.0.iter().filter(is_reserved).map(|(address, role)| (*address, role.in_words().to_owned())).collect()
+        let mut reserved = Vec::new();
+        for (&address, &role) in &self.0 {
+            let may_be_vip =
+                allowed.contains(&IpNet::from(address)) || (role == Role::NameServer && is_probed(address));
+            if !may_be_vip {
+                reserved.push((address, role.description().to_owned()));
+            }
+        }
+        reserved
     }
 
-    /// The routes without subnets of an uplink that contain a lifeline other than a router. The host's own routes to it stay in force.
-    pub fn spare(&self, routes: &BTreeSet<UplinkRoute>) -> Arc<BTreeSet<UplinkRoute>> {
+    /// The uplink routes that divert no lifeline. The route to an uplink's subnet is left out if that subnet contains a lifeline other than a router.
+    pub fn safe_routes(&self, routes: &BTreeSet<UplinkRoute>) -> Arc<BTreeSet<UplinkRoute>> {
         let diverts = |route: &UplinkRoute| {
             route.gateway.is_none()
                 && self.0.iter().any(|(address, role)| *role != Role::Router && route.to.contains(address))
@@ -98,16 +97,21 @@ impl Lifelines {
     /// Keeps git's connections on the host's own address: a firewall may not know the VIP, or no route may lead back to it. A name server
     /// that a pool names by its single address gets the VIP as the source, as zone transfers need it.
     pub fn exempt(&self, senders: &Arc<Senders>) -> Arc<Senders> {
-        let is_exempt = |(address, role): &(&IpAddr, &Role)| match role {
-            Role::Server | Role::Proxy => true,
-            Role::NameServer => !senders.networks.contains_key(&IpNet::from(**address)),
-            Role::Router => false,
-        };
-        let mut senders_with = Arc::clone(senders);
-        for (address, _) in self.0.iter().filter(is_exempt).filter(|_| !senders.networks.is_empty()) {
-            Arc::make_mut(&mut senders_with).nodes.insert(*address);
+        let mut exempted = Arc::clone(senders);
+        if senders.networks.is_empty() {
+            return exempted;
         }
-        senders_with
+        for (&address, role) in &self.0 {
+            let is_exempt = match role {
+                Role::Server | Role::Proxy => true,
+                Role::NameServer => !senders.networks.contains_key(&IpNet::from(address)),
+                Role::Router => false,
+            };
+            if is_exempt {
+                Arc::make_mut(&mut exempted).nodes.insert(address);
+            }
+        }
+        exempted
     }
 }
 

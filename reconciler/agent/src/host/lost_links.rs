@@ -1,7 +1,5 @@
-//! Links that this host lost lately, and the open connections that depended on them.
-//!
-//! In: the host's interfaces. Out: whether connections of a VIP that moved away can still continue here. Not here: ending them
-//! (`engine`), interfaces that can carry VIPs (`engine::links`).
+//! Remembers the links that this host has lost recently. Open connections of a VIP that moved away cannot continue here if they
+//! need such a link.
 //!
 //! A gateway routes between all its interfaces, also those that carry no VIP. So the loss of any link ends its connections.
 
@@ -17,9 +15,9 @@ use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
 
 /// A link that returns within this time breaks no connection.
-const PATIENCE: Duration = Duration::from_millis(300);
+const GRACE_PERIOD: Duration = Duration::from_millis(300);
 /// How long a loss counts, because it may be the reason for a later move. By then no connection uses the link.
-const MEMORY: Duration = Duration::from_secs(600);
+const FORGET_AFTER: Duration = Duration::from_secs(600);
 
 /// An interface while it had a link and an address.
 #[derive(Debug)]
@@ -34,42 +32,56 @@ struct Link {
 pub struct LostLinks(BTreeMap<InterfaceName, Link>);
 
 impl LostLinks {
-    /// The interfaces have changed.
+    /// Records the current interfaces of the host.
     pub fn update(&mut self, now: Instant, host: &Snapshot) {
-        let has_ports = |bridge: &Interface| host.interfaces.values().any(|it| it.bridge == Some(bridge.index));
+        let has_ports = |bridge: &Interface| host.interfaces.values().any(|port| port.bridge == Some(bridge.index));
         self.0.retain(|name, link| {
             // A bridge for containers loses its link with the last of them.
             let is_unused = link.is_bridge && !host.named(name.as_str()).is_some_and(has_ports);
-            !is_unused && now < *link.lost_at.get_or_insert(now) + MEMORY
+            // Every link counts as lost here. The loop below replaces those that still work.
+            let lost_at = *link.lost_at.get_or_insert(now);
+            !is_unused && now < lost_at + FORGET_AFTER
         });
-        for interface in host.interfaces.values().filter(|it| it.running && !it.loopback && it.has_own_address()) {
-            let own = interface.addresses.values().filter(|it| !it.is_ours() && !is_link_local(it.address));
-            let subnets = own.filter_map(|address| IpNet::new(address.address, address.prefix).ok()).collect();
+        for interface in host.interfaces.values() {
+            if !interface.running || interface.loopback || !interface.has_own_address() {
+                continue;
+            }
+            let own = interface.host_addresses().filter(|own| !is_link_local(own.address));
+            let subnets = own.filter_map(|address| address.with_prefix()).collect();
             self.0.insert(interface.name.clone(), Link { subnets, is_bridge: has_ports(interface), lost_at: None });
         }
     }
 
     /// The lost interface that the connections of this VIP need, if there is one.
     pub fn needed_by(&self, now: Instant, vip: Vip, is_gateway: bool) -> Option<&InterfaceName> {
-        let reaches = |link: &Link| link.subnets.iter().any(|subnet| subnet.contains(&vip.address()));
-        // The address may have moved to a bridge or a bond.
-        let has_other = |lost: &Link| {
-            let mut links = self.0.values().filter(|link| link.lost_at.is_none());
-            links.any(|link| link.subnets == lost.subnets || (!is_gateway && reaches(link)))
-        };
-        let mut lost = self.0.iter().filter(|(_, link)| link.is_lost(now));
-        lost.find(|(_, link)| (is_gateway || reaches(link)) && !has_other(link)).map(|(name, _)| name)
+        for (name, link) in &self.0 {
+            let is_needed = is_gateway || link.reaches(vip);
+            if !is_needed || !link.is_lost(now) {
+                continue;
+            }
+            // The address may have moved to a bridge or a bond.
+            let mut working = self.0.values().filter(|other| other.lost_at.is_none());
+            let is_replaced = working.any(|other| other.subnets == link.subnets || (!is_gateway && other.reaches(vip)));
+            if !is_replaced {
+                return Some(name);
+            }
+        }
+        None
     }
 
     /// Whether a link is lost, or will count as lost unless it returns.
     pub fn any(&self, now: Instant) -> bool {
-        self.0.values().any(|link| link.lost_at.is_some_and(|at| now < at + MEMORY))
+        self.0.values().any(|link| link.lost_at.is_some_and(|at| now < at + FORGET_AFTER))
     }
 }
 
 impl Link {
+    fn reaches(&self, vip: Vip) -> bool {
+        self.subnets.iter().any(|subnet| subnet.contains(&vip.address()))
+    }
+
     fn is_lost(&self, now: Instant) -> bool {
-        self.lost_at.is_some_and(|at| (at + PATIENCE..at + MEMORY).contains(&now))
+        self.lost_at.is_some_and(|at| (at + GRACE_PERIOD..at + FORGET_AFTER).contains(&now))
     }
 }
 
@@ -88,9 +100,20 @@ mod tests {
             let address =
                 address.parse().map(|address| Address { address, prefix: 24, protocol: 0, scope: 0, flags: 0 });
             let addresses = address.into_iter().map(|it| ((it.address, it.prefix), it)).collect();
-            let (name, port) = (InterfaceName::new(name).unwrap(), bridge.is_some());
-            let (mac, up, loopback, flags) = (None, true, false, 0);
-            (index, Interface { index, name, mac, up, running, loopback, flags, bridge, port, addresses })
+            let name = InterfaceName::new(name).unwrap();
+            let interface = Interface {
+                index,
+                name,
+                mac: None,
+                up: true,
+                running,
+                loopback: false,
+                flags: 0,
+                bridge,
+                port: bridge.is_some(),
+                addresses,
+            };
+            (index, interface)
         });
         Snapshot { interfaces: interfaces.collect() }
     }
@@ -111,7 +134,7 @@ mod tests {
         links.update(at(1), &host(&[LAN, ("wan", "10.1.0.2", false, None)]));
         assert_eq!(needed(&links, at(1)), [None; 2], "it may return at once");
         assert_eq!(needed(&links, at(2)), [None, Some("wan")]);
-        assert_eq!(needed(&links, at(2) + MEMORY), [None; 2]);
+        assert_eq!(needed(&links, at(2) + FORGET_AFTER), [None; 2]);
         links.update(at(3), &host(&[("lan", "", true, None), ("wan", "10.1.0.2", true, None)]));
         assert_eq!(needed(&links, at(4)), [Some("lan"); 2]);
     }

@@ -1,7 +1,5 @@
-//! Virtual MAC addresses in the unicast filters of the network cards.
-//!
-//! In: addresses, each with its interface. Out: memberships of a packet socket, which end with the daemon. Not here: accepting the
-//! frames that then arrive (`fence_rules`).
+//! Adds virtual MAC addresses to the unicast filters of the network cards. They are memberships of a packet socket, so they end
+//! with the daemon.
 //!
 //! The kernel passes each address down to the cards below a VLAN or a bond. A card without a filter, or a bridge, becomes promiscuous.
 //! Each change waits for the kernel's lock over all interfaces, so the event loop must not call this module.
@@ -34,32 +32,31 @@ impl MacFilter {
     /// may use one of them. Returns the first refusal.
     pub fn follow(&mut self, wanted: &BTreeSet<(u32, MacAddr)>) -> Comparison {
         let wanted = &with_vrrp_groups(wanted);
-        for place in &self.added - wanted {
+        for (index, mac) in &self.added - wanted {
             // The membership may have ended with its interface.
-            let _ = self.change(libc::PACKET_DROP_MEMBERSHIP, place);
-            self.added.remove(&place);
+            let _ = self.change(libc::PACKET_DROP_MEMBERSHIP, index, mac);
+            self.added.remove(&(index, mac));
         }
         let mut result = Ok(());
-        for place in wanted - &self.added {
-            match self.change(libc::PACKET_ADD_MEMBERSHIP, place) {
-                Ok(()) => _ = self.added.insert(place),
-                Err(error) => result = result.and(Err(format!("cannot receive frames for {}: {error}", place.1))),
+        for (index, mac) in wanted - &self.added {
+            match self.change(libc::PACKET_ADD_MEMBERSHIP, index, mac) {
+                Ok(()) => {
+                    self.added.insert((index, mac));
+                }
+                Err(error) => result = result.and(Err(format!("cannot receive frames for {mac}: {error}"))),
             }
         }
         result
     }
 
-    fn change(
-        &mut self,
-        option: libc::c_int,
-        (index, mac @ MacAddr([a, b, c, d, e, f])): (u32, MacAddr),
-    ) -> io::Result<()> {
+    fn change(&mut self, option: libc::c_int, index: u32, mac: MacAddr) -> io::Result<()> {
         let socket = match &mut self.socket {
             Some(socket) => socket,
             none => none.insert(Socket::new(Domain::PACKET, Type::RAW.cloexec(), None)?),
         };
         let mr_type = if mac.is_multicast() { PACKET_MR_MULTICAST } else { PACKET_MR_UNICAST };
-        let mr_address = [a, b, c, d, e, f, 0, 0];
+        let mut mr_address = [0; 8];
+        mr_address[..6].copy_from_slice(&mac.0);
         let request = libc::packet_mreq { mr_ifindex: index.cast_signed(), mr_type, mr_alen: 6, mr_address };
         let length = size_of_val(&request) as libc::socklen_t;
         // SAFETY: the pointer is to a value that lives through the call, and the length is its own.

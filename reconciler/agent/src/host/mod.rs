@@ -1,6 +1,5 @@
-//! The kernel of this host: the fence, addresses, routes, and the tables for open connections.
-//!
-//! In: VIPs, leases, interfaces. Out: changes of the kernel, its notices. Not here: which VIP belongs where (`engine`).
+//! The interfaces to this host's kernel: the fence, addresses, routes, and the tables for open connections. The engine decides
+//! what the host should have, and these modules set it up.
 
 pub mod address_worker;
 pub mod between_runs;

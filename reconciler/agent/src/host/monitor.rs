@@ -1,7 +1,4 @@
-//! Follows the interfaces and addresses of this host.
-//!
-//! In: notices of the kernel. Out: the present state, and what changed. Not here: requests to the kernel (`netlink`), the
-//! consequences of a change (`event_loop`).
+//! Keeps a snapshot of this host's interfaces and addresses up to date from the kernel's notifications, and reports each change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -24,8 +21,8 @@ pub struct Monitor {
     snapshot: Snapshot,
     /// Port of the socket that this program changes addresses with.
     own_port: Option<u32>,
-    /// The whole state, which another thread reads after the kernel dropped notices. Later notices wait in the socket.
-    reading_again: Option<Receiver<Result<Snapshot, HostError>>>,
+    /// The whole state, which another thread reads after the kernel dropped notifications. Later notifications wait in the socket.
+    resync: Option<Receiver<Result<Snapshot, HostError>>>,
 }
 
 impl Monitor {
@@ -39,7 +36,7 @@ impl Monitor {
         }
         let mut netlink = Netlink::open()?;
         let snapshot = netlink.snapshot()?;
-        Ok(Self { events, netlink, snapshot, own_port: None, reading_again: None })
+        Ok(Self { events, netlink, snapshot, own_port: None, resync: None })
     }
 
     /// Ignores removals by the socket with this port, because this program made them itself. (The kernel names the
@@ -68,46 +65,54 @@ impl Monitor {
     /// Reads pending notifications into `changes`, without waiting. If the kernel dropped some, another thread reads the whole
     /// state again, because that waits for whoever holds the kernel's interface lock. A later call reports the differences.
     pub fn read(&mut self, changes: &mut Vec<Change>) -> Result<(), HostError> {
-        if let Some(reading) = &self.reading_again {
+        if let Some(reading) = &self.resync {
             let Ok(later) = reading.try_recv() else { return Ok(()) };
-            self.reading_again = None;
+            self.resync = None;
             let later = match later {
                 Ok(later) => later,
-                Err(error) => return self.read_again().and(Err(error)),
+                Err(error) => {
+                    self.start_resync()?;
+                    return Err(error);
+                }
             };
             self.snapshot.difference(&later, changes);
             self.snapshot = later;
         }
         loop {
             match self.events.receive() {
-                Ok(Some(datagram)) => messages(datagram).for_each(|message| {
-                    let known = changes.len();
-                    self.snapshot.update(message, changes);
-                    if message.kind == DELADDR && Some(message.port) == self.own_port {
-                        changes.truncate(known);
+                Ok(Some(datagram)) => {
+                    for message in messages(datagram) {
+                        let known = changes.len();
+                        self.snapshot.update(message, changes);
+                        if message.kind == DELADDR && Some(message.port) == self.own_port {
+                            changes.truncate(known);
+                        }
                     }
-                }),
+                }
                 Ok(None) => return Ok(()),
                 Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {
                     self.events.drain();
-                    return self.read_again();
+                    return self.start_resync();
                 }
                 Err(error) => return Err(HostError::admin("follow", "the kernel's notices", errno(&error))),
             }
         }
     }
 
-    fn read_again(&mut self) -> Result<(), HostError> {
+    fn start_resync(&mut self) -> Result<(), HostError> {
         let (done, reading) = channel();
-        let read = move || _ = done.send(Netlink::open().and_then(|mut netlink| netlink.snapshot()));
+        let read = move || {
+            let snapshot = Netlink::open().and_then(|mut netlink| netlink.snapshot());
+            let _ = done.send(snapshot);
+        };
         thread::start("interfaces", read).map_err(|error| HostError::admin("start", "a thread", errno(&error)))?;
-        self.reading_again = Some(reading);
+        self.resync = Some(reading);
         Ok(())
     }
 
-    /// Whether notices have to wait, because another thread reads the whole state.
+    /// Whether notifications have to wait, because another thread reads the whole state.
     pub const fn reads_again(&self) -> bool {
-        self.reading_again.is_some()
+        self.resync.is_some()
     }
 }
 

@@ -1,7 +1,4 @@
-//! Interfaces, addresses and routes of this host, over rtnetlink.
-//!
-//! In: VIPs to add, to keep lingering and to remove; kernel notifications. Out: the interfaces and addresses of this
-//! host, and their changes. Not here: the fence (`nft`), which VIP belongs where (`engine`).
+//! Reads and changes the interfaces, addresses and local routes of this host, over rtnetlink.
 //!
 //! The agent marks its addresses and routes with protocol 118 (IFA_PROTO, rtm_protocol), and recognises them by it
 //! after a crash. Kernels before 5.18 forget the protocol of an address, so it also has a metric that no other program uses. A lingering VIP has a route of type local on `lo` instead of an address: the host accepts its
@@ -21,6 +18,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
+use ipnet::IpNet;
 use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::tlv::{
@@ -63,7 +61,7 @@ const IPV4: u8 = libc::AF_INET as u8;
 const IPV6: u8 = libc::AF_INET6 as u8;
 
 /// Messages in one send. On a host with hundreds of IPv6 addresses, each takes up to half a millisecond. A kernel
-/// without preemption runs nothing else on that processor before the call returns. Larger batches would hardly be
+/// without preemption runs nothing else on that CPU before the call returns. Larger batches would hardly be
 /// faster.
 const BATCH: usize = 16;
 
@@ -88,17 +86,22 @@ pub struct Address {
 }
 
 impl Address {
-    /// Whether the agent added it.
+    /// Whether the agent added this address.
     pub const fn is_ours(&self) -> bool {
         self.protocol == PROTOCOL
     }
 
-    /// Whether duplicate address detection found it on another host.
+    /// The address together with the length of its prefix.
+    pub fn with_prefix(&self) -> Option<IpNet> {
+        IpNet::new(self.address, self.prefix).ok()
+    }
+
+    /// Whether duplicate address detection found this address on another host.
     pub const fn is_duplicate(&self) -> bool {
         self.flags & libc::IFA_F_DADFAILED != 0
     }
 
-    /// Whether this host may send from it. Duplicate address detection must have finished (RFC 4862, section 5.4),
+    /// Whether this host may send from this address. Duplicate address detection must have finished (RFC 4862, section 5.4),
     /// unless the address is optimistic.
     pub const fn may_speak(&self) -> bool {
         !self.is_duplicate() && (self.flags & libc::IFA_F_TENTATIVE == 0 || self.flags & libc::IFA_F_OPTIMISTIC != 0)
@@ -110,9 +113,9 @@ impl Address {
 pub struct Interface {
     /// The kernel's index. A recreated device gets another.
     pub index: u32,
-    /// Its name.
+    /// The interface's name.
     pub name: InterfaceName,
-    /// Its MAC address, if it is an Ethernet device.
+    /// The MAC address, if it is an Ethernet device.
     pub mac: Option<MacAddr>,
     /// IFF_UP: administratively up.
     pub up: bool,
@@ -127,7 +130,7 @@ pub struct Interface {
     /// Whether it is a port of a bridge or a bond. The host's own traffic then uses the bridge or bond, and the port of
     /// a bridge also carries traffic of others. (The interfaces of a VRF keep their own traffic.)
     pub port: bool,
-    /// Its addresses.
+    /// The addresses, by address and prefix length.
     pub addresses: BTreeMap<(IpAddr, u8), Address>,
 }
 
@@ -139,15 +142,34 @@ impl fmt::Debug for Interface {
 }
 
 impl Interface {
-    /// Whether the host has an address of its own there, beyond the link-local ones that every interface gets.
-    pub fn has_own_address(&self) -> bool {
-        let is_link_local = |address: IpAddr| matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
-        self.addresses.values().any(|one| !one.is_ours() && !is_link_local(one.address))
+    /// The addresses that the agent did not add.
+    pub fn host_addresses(&self) -> impl Iterator<Item = &Address> {
+        self.addresses.values().filter(|address| !address.is_ours())
     }
 
-    /// The properties whose change counts as a change of the interface itself.
-    fn link(&self) -> (&InterfaceName, Option<MacAddr>, Option<u32>, [bool; 2]) {
-        (&self.name, self.mac, self.bridge, [self.up, self.running])
+    /// Whether the interface has this address, with any prefix.
+    pub fn has_address(&self, address: IpAddr) -> bool {
+        self.addresses.range((address, 0)..=(address, u8::MAX)).next().is_some()
+    }
+
+    /// Whether the interface takes part in ARP and neighbour discovery.
+    pub const fn uses_arp(&self) -> bool {
+        self.flags & libc::IFF_NOARP == 0
+    }
+
+    /// Whether the host has an address of its own on this interface, beyond the link-local ones that every interface gets.
+    pub fn has_own_address(&self) -> bool {
+        let is_link_local = |address: IpAddr| matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
+        self.host_addresses().any(|own| !is_link_local(own.address))
+    }
+
+    /// Whether both are equal in all properties that [`Change::Link`] reports.
+    fn has_same_link(&self, other: &Self) -> bool {
+        self.name == other.name
+            && self.mac == other.mac
+            && self.bridge == other.bridge
+            && self.up == other.up
+            && self.running == other.running
     }
 }
 
@@ -166,13 +188,18 @@ impl Snapshot {
 
     /// Index of the interface that has the address in its subnet.
     pub fn way_to(&self, neighbour: IpAddr) -> Option<u32> {
-        let near = |address: &Address| {
-            ipnet::IpNet::new(address.address, address.prefix).is_ok_and(|net| net.contains(&neighbour))
-        };
-        let on = self.interfaces.values().find(|interface| {
-            !interface.loopback && interface.addresses.values().any(|address| !address.is_ours() && near(address))
-        });
-        on.map(|interface| interface.index)
+        for interface in self.interfaces.values().filter(|interface| !interface.loopback) {
+            let mut subnets = interface.host_addresses().filter_map(Address::with_prefix);
+            if subnets.any(|subnet| subnet.contains(&neighbour)) {
+                return Some(interface.index);
+            }
+        }
+        None
+    }
+
+    /// Whether any interface has this VIP as an address that the agent added.
+    pub fn has_vip(&self, vip: Vip) -> bool {
+        self.ours().any(|(_, ours)| ours.address == vip.address())
     }
 
     /// All addresses that the agent added, with the index of their interface.
@@ -218,13 +245,13 @@ pub enum Edit {
     },
     /// Accept traffic for a VIP without its address. To leave no gap, put this before the `Remove` in the same list.
     Linger(Vip),
-    /// Stop accepting that traffic.
+    /// Remove the local route of a lingering VIP.
     StopLingering(Vip),
-    /// Accept traffic for a VIP for so many seconds, whatever becomes of the daemon: the kernel removes the address itself.
+    /// Accept traffic for a VIP for a limited time, even without a daemon: the kernel removes the address itself.
     Keep {
-        /// The VIP. It stands on `lo`.
+        /// The VIP, which becomes an address of `lo`.
         vip: Vip,
-        /// From now on.
+        /// The lifetime of the address.
         seconds: u32,
     },
 }
@@ -253,7 +280,7 @@ impl Edit {
         }
     }
 
-    /// The edit that takes the result away.
+    /// The edit that undoes this one. A removal has none.
     const fn reverse(self) -> Option<Self> {
         match self {
             Self::Add { vip, interface } => Some(Self::Remove { vip, interface }),
@@ -319,6 +346,7 @@ pub(super) fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
+/// The address family, and the prefix length of a single host in it.
 pub(super) const fn family(address: IpAddr) -> (u8, u8) {
     if address.is_ipv4() { (IPV4, 32) } else { (IPV6, 128) }
 }
@@ -411,17 +439,21 @@ impl Netlink {
     }
 
     fn read_ahead_of_own(&mut self, interface: u32) -> Result<Vec<Vip>, HostError> {
-        let (mut ahead, mut own) = (Vec::new(), false);
+        let mut ahead = Vec::new();
+        let mut has_found_own = false;
         let [a, b, c, d] = interface.to_ne_bytes();
         // A dump lists addresses in the kernel's own order.
-        self.dump(GETADDR, &[IPV4, 0, 0, 0, a, b, c, d], |message| match parse_address(message.body) {
-            Some((index, address)) if index == interface && !own => match Vip::new(address.address) {
+        self.dump(GETADDR, &[IPV4, 0, 0, 0, a, b, c, d], |message| {
+            let Some((index, address)) = parse_address(message.body) else { return };
+            if index != interface || has_found_own {
+                return;
+            }
+            match Vip::new(address.address) {
                 Ok(vip) if address.is_ours() => ahead.push(vip),
-                _ => own = address.scope == 0,
-            },
-            _ => {}
+                _ => has_found_own = address.scope == libc::RT_SCOPE_UNIVERSE,
+            }
         })?;
-        if !own {
+        if !has_found_own {
             ahead.clear();
         }
         Ok(ahead)
@@ -446,7 +478,7 @@ impl Netlink {
 
     /// Lists the edits after which the host has the results of `wanted`, and nothing else of the agent.
     pub fn edits_to(&mut self, wanted: &[Edit]) -> Result<Vec<Edit>, HostError> {
-        let mut edits = until_complete(|error: &HostError| error.errno, || self.removal())?;
+        let mut edits = until_complete(|error: &HostError| error.errno, || self.removals())?;
         let kept: BTreeSet<Edit> = wanted.iter().filter_map(|edit| edit.reverse()).collect();
         edits.retain(|edit| !kept.contains(edit));
         edits.splice(0..0, wanted.iter().copied());
@@ -455,15 +487,22 @@ impl Netlink {
 
     /// Lists those of the `wanted` edits whose result the host lacks, and the removal of everything else of the agent.
     pub fn differences(&mut self, wanted: &BTreeSet<Edit>) -> Result<Vec<Edit>, HostError> {
-        let present = until_complete(|error: &HostError| error.errno, || self.removal())?;
+        let present = until_complete(|error: &HostError| error.errno, || self.removals())?;
         let mut surplus: BTreeSet<Edit> = present.into_iter().collect();
-        let is_missing = |edit: &Edit| edit.reverse().is_some_and(|reverse| !surplus.remove(&reverse));
-        let missing: Vec<Edit> = wanted.iter().copied().filter(is_missing).collect();
-        Ok(missing.into_iter().chain(surplus).collect())
+        let mut edits = Vec::new();
+        for edit in wanted {
+            let Some(removal) = edit.reverse() else { continue };
+            let is_present = surplus.remove(&removal);
+            if !is_present {
+                edits.push(*edit);
+            }
+        }
+        edits.extend(surplus);
+        Ok(edits)
     }
 
     /// Lists the removal of all addresses and routes that the agent has on this host.
-    fn removal(&mut self) -> Result<Vec<Edit>, HostError> {
+    fn removals(&mut self) -> Result<Vec<Edit>, HostError> {
         let mut edits = Vec::new();
         self.dump(GETADDR, &[0; 8], |message| {
             if let Some((interface, address)) = parse_address(message.body)
@@ -536,12 +575,13 @@ impl Netlink {
 
     /// The index of the interface by which the kernel would reach an address, and the gateway there, if any.
     pub fn way_out(&mut self, destination: IpAddr) -> Option<(u32, Option<IpAddr>)> {
-        let mut way = None;
+        let mut next_hop = None;
         let _ = self.route_to(destination, |route| {
-            let value = |kind| attribute(route.get(12..)?, kind);
-            way = value(libc::RTA_OIF).and_then(ne32).map(|index| (index, value(libc::RTA_GATEWAY).and_then(address)));
+            let attributes = route.get(12..).unwrap_or_default();
+            let gateway = attribute(attributes, libc::RTA_GATEWAY).and_then(address);
+            next_hop = attribute(attributes, libc::RTA_OIF).and_then(ne32).map(|index| (index, gateway));
         });
-        way
+        next_hop
     }
 
     /// The default gateways, IPv4 first, each with the index of its interface. These are the gateways to documentation addresses, which no
@@ -549,8 +589,13 @@ impl Netlink {
     pub fn default_gateways(&mut self) -> Vec<(u32, IpAddr)> {
         let unused: [IpAddr; 2] =
             [Ipv4Addr::new(192, 0, 2, 1).into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()];
-        let ways = unused.into_iter().filter_map(|address| self.way_out(address));
-        ways.filter_map(|(index, gateway)| Some((index, gateway?))).collect()
+        let mut gateways = Vec::new();
+        for address in unused {
+            if let Some((index, Some(gateway))) = self.way_out(address) {
+                gateways.push((index, gateway));
+            }
+        }
+        gateways
     }
 
     /// Passes the route that the kernel would use to `each`.
@@ -582,17 +627,18 @@ impl Netlink {
         let [a, b, c, d] = interface.to_ne_bytes();
         // struct ndmsg.
         let fixed = [family, 0, 0, 0, a, b, c, d, 0, 0, 0, 0];
-        let mut ask = |kind: u16| {
-            let mut state = 0;
-            let to = |writer: &mut Writer| writer.put(libc::NDA_DST, &octets(neighbour));
-            let answer = self.channel.ask(kind, NLM_F_ACK, &fixed, to, |message| {
-                state = message.body.get(8..10).map_or(0, |state| u16::from_ne_bytes([state[0], state[1]]));
-            });
-            answer.map(|()| state)
-        };
-        ask(GETNEIGH).is_ok_and(|state| state & UNRESOLVED != 0) && ask(DELNEIGH).is_ok()
+        let destination = |writer: &mut Writer| writer.put(libc::NDA_DST, &octets(neighbour));
+        let mut state = 0;
+        let found = self.channel.ask(GETNEIGH, NLM_F_ACK, &fixed, destination, |message| {
+            state = message.body.get(8..10).map_or(0, |state| u16::from_ne_bytes([state[0], state[1]]));
+        });
+        if found.is_err() || state & UNRESOLVED == 0 {
+            return false;
+        }
+        self.channel.ask(DELNEIGH, NLM_F_ACK, &fixed, destination, |_| ()).is_ok()
     }
 
+    /// Sends up to [`BATCH`] edits in one system call, and passes each failed one to `refused` with its errno.
     fn send(&mut self, edits: &[Edit], mut refused: impl FnMut(Edit, i32)) {
         if edits.is_empty() {
             return;
@@ -609,20 +655,30 @@ impl Netlink {
         self.channel.request.add_flags(NLM_F_ACK);
         self.channel.drain();
         if let Err(error) = self.channel.send(self.channel.request.bytes()) {
-            edits.iter().for_each(|edit| refused(*edit, errno(&error)));
+            for edit in edits {
+                refused(*edit, errno(&error));
+            }
             return;
         }
         loop {
             let datagram = match self.channel.receive() {
                 Ok(Some(datagram)) => datagram,
                 // Without an answer to the last message, its result is unknown.
-                Ok(None) => return refused(edits[edits.len() - 1], libc::EPROTO),
-                Err(error) => return edits.iter().for_each(|edit| refused(*edit, errno(&error))),
+                Ok(None) => {
+                    refused(edits[edits.len() - 1], libc::EPROTO);
+                    return;
+                }
+                Err(error) => {
+                    for edit in edits {
+                        refused(*edit, errno(&error));
+                    }
+                    return;
+                }
             };
             for message in messages(datagram) {
                 let Control::Answer(errno) = message.control() else { continue };
-                let Some(place) = message.sequence.checked_sub(first) else { continue };
-                if let Some(edit) = edits.get(place as usize)
+                let Some(position) = message.sequence.checked_sub(first) else { continue };
+                if let Some(edit) = edits.get(position as usize)
                     && errno != 0
                     && !edit.is_done(errno)
                 {
@@ -661,7 +717,7 @@ impl Snapshot {
                 let Some(mut link) = parse_link(message.body) else { return };
                 let index = link.index;
                 let old = self.interfaces.remove(&index);
-                let same = old.as_ref().map(Interface::link) == Some(link.link());
+                let same = old.as_ref().is_some_and(|old| old.has_same_link(&link));
                 link.addresses = old.map(|old| old.addresses).unwrap_or_default();
                 self.interfaces.insert(index, link);
                 if !same {
@@ -684,7 +740,9 @@ impl Snapshot {
                 let Some(interface) = self.interfaces.get_mut(&index) else { return };
                 let key = (address.address, address.prefix);
                 if message.kind == DELADDR {
-                    changes.extend(interface.addresses.remove(&key).map(|gone| Change::AddressGone(index, gone)));
+                    if let Some(gone) = interface.addresses.remove(&key) {
+                        changes.push(Change::AddressGone(index, gone));
+                    }
                 } else if interface.addresses.insert(key, address) != Some(address) {
                     changes.push(Change::Address(index, address));
                 }
@@ -696,27 +754,26 @@ impl Snapshot {
     /// Adds the changes that lead from `self` to `later`.
     pub(super) fn difference(&self, later: &Self, changes: &mut Vec<Change>) {
         for (index, old) in &self.interfaces {
-            match later.interfaces.get(index) {
-                None => changes.push(Change::LinkGone(old.clone())),
-                Some(new) => changes.extend(
-                    old.addresses
-                        .iter()
-                        .filter(|(key, _)| !new.addresses.contains_key(key))
-                        .map(|(_, gone)| Change::AddressGone(*index, *gone)),
-                ),
+            let Some(new) = later.interfaces.get(index) else {
+                changes.push(Change::LinkGone(old.clone()));
+                continue;
+            };
+            for (key, address) in &old.addresses {
+                if !new.addresses.contains_key(key) {
+                    changes.push(Change::AddressGone(*index, *address));
+                }
             }
         }
         for (index, new) in &later.interfaces {
             let old = self.interfaces.get(index);
-            if old.map(Interface::link) != Some(new.link()) {
+            if !old.is_some_and(|old| old.has_same_link(new)) {
                 changes.push(Change::Link(*index));
             }
-            changes.extend(
-                new.addresses
-                    .iter()
-                    .filter(|(key, address)| old.and_then(|old| old.addresses.get(key)) != Some(address))
-                    .map(|(_, address)| Change::Address(*index, *address)),
-            );
+            for (key, address) in &new.addresses {
+                if old.and_then(|old| old.addresses.get(key)) != Some(address) {
+                    changes.push(Change::Address(*index, *address));
+                }
+            }
         }
     }
 }
@@ -736,14 +793,15 @@ fn parse_link(body: &[u8]) -> Option<Interface> {
     Some(Interface {
         index: ne32(&fixed[4..])?,
         name: InterfaceName::new(attribute(rest, libc::IFLA_IFNAME).and_then(text)?).ok()?,
-        mac: mac.filter(|_| kind == ARPHRD_ETHER),
+        mac: if kind == ARPHRD_ETHER { mac } else { None },
         up: flags & libc::IFF_UP != 0,
         running: flags & libc::IFF_RUNNING != 0,
         loopback: flags & libc::IFF_LOOPBACK != 0,
         flags,
-        bridge: attribute(rest, libc::IFLA_MASTER)
-            .and_then(ne32)
-            .filter(|_| matches!(master, Some("bridge" | "openvswitch"))),
+        bridge: match master {
+            Some("bridge" | "openvswitch") => attribute(rest, libc::IFLA_MASTER).and_then(ne32),
+            _ => None,
+        },
         port: master.is_some_and(|kind| kind != "vrf"),
         addresses: BTreeMap::new(),
     })
@@ -752,7 +810,10 @@ fn parse_link(body: &[u8]) -> Option<Interface> {
 /// Parses struct ifaddrmsg and its attributes.
 fn parse_address(body: &[u8]) -> Option<(u32, Address)> {
     let (fixed, rest) = body.split_at_checked(8)?;
-    let (mut plain, mut local, mut flags, mut protocol) = (None, None, u32::from(fixed[2]), 0);
+    let mut plain = None;
+    let mut local = None;
+    let mut flags = u32::from(fixed[2]);
+    let mut protocol = 0;
     for (kind, value) in attributes(rest) {
         match kind {
             libc::IFA_ADDRESS => plain = address(value),
@@ -771,13 +832,13 @@ fn parse_address(body: &[u8]) -> Option<(u32, Address)> {
 /// A kernel setting that the agent changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// Its name, as `sysctl` writes it.
+    /// The setting's name, as `sysctl` writes it.
     pub name: String,
-    /// Its path.
+    /// The setting's path.
     pub path: String,
-    /// Its old value.
+    /// The setting's old value.
     pub old: String,
-    /// Its new value.
+    /// The setting's new value.
     pub new: &'static str,
 }
 
@@ -787,8 +848,11 @@ pub struct Setting {
 /// - `arp_ignore=1`, only with VIPs on `lo`: otherwise the kernel answers ARP for them whether the node owns them or
 ///   not.
 pub fn prepare_interface(interface: &InterfaceName, vips_on_loopback: bool) -> Result<Vec<Setting>, HostError> {
-    let wanted = [ARP_ANNOUNCE, ("ipv6", "keep_addr_on_down", "1"), ARP_IGNORE];
-    change_settings(interface.as_str(), &wanted[..if vips_on_loopback { 3 } else { 2 }])
+    let mut wanted = vec![ARP_ANNOUNCE, KEEP_ADDR_ON_DOWN];
+    if vips_on_loopback {
+        wanted.push(ARP_IGNORE);
+    }
+    change_settings(interface.as_str(), &wanted)
 }
 
 /// Keeps the host from answering ARP for VIPs on `lo`, and from naming them in its own requests. The fence does so too, but without a
@@ -797,14 +861,20 @@ pub fn silence_loopback() -> Result<Vec<Setting>, HostError> {
     change_settings("all", &[ARP_ANNOUNCE, ARP_IGNORE])
 }
 
-/// A setting: family, name and value.
-type Wanted = (&'static str, &'static str, &'static str);
-const ARP_ANNOUNCE: Wanted = ("ipv4", "arp_announce", "2");
-const ARP_IGNORE: Wanted = ("ipv4", "arp_ignore", "1");
+/// The value that VIPs need for the setting `net.FAMILY.conf.INTERFACE.KEY`.
+struct Sysctl {
+    family: &'static str,
+    key: &'static str,
+    value: &'static str,
+}
 
-fn change_settings(interface: &str, wanted: &[Wanted]) -> Result<Vec<Setting>, HostError> {
+const ARP_ANNOUNCE: Sysctl = Sysctl { family: "ipv4", key: "arp_announce", value: "2" };
+const ARP_IGNORE: Sysctl = Sysctl { family: "ipv4", key: "arp_ignore", value: "1" };
+const KEEP_ADDR_ON_DOWN: Sysctl = Sysctl { family: "ipv6", key: "keep_addr_on_down", value: "1" };
+
+fn change_settings(interface: &str, wanted: &[Sysctl]) -> Result<Vec<Setting>, HostError> {
     let mut changed = Vec::new();
-    for (family, key, new) in wanted.iter().copied() {
+    for &Sysctl { family, key, value: new } in wanted {
         let path = format!("/proc/sys/net/{family}/conf/{interface}/{key}");
         let explain = |error: io::Error| {
             let code = match error.kind() {

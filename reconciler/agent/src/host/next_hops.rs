@@ -1,7 +1,5 @@
-//! Next hops to other nodes by their MAC address, for packets whose VIP both nodes have.
-//!
-//! In: interfaces and MAC addresses. Out: for each an address of no host, with a route and a permanent neighbour entry. Not here:
-//! the packets (`connection_table`), which node gets them (`engine`).
+//! Creates next hops by which this host forwards packets to another node's MAC address. Each next hop is an unused IP address
+//! with a route and a permanent neighbour entry.
 //!
 //! A node's own addresses would not do: its gossip address may be on another network, or of the other family. The addresses come from
 //! the documentation prefixes (RFC 5737, RFC 3849), which no host has.
@@ -19,10 +17,10 @@ use crate::system::error::{HostError, errno};
 use rendezvip_core::wire::ethernet::MacAddr;
 
 /// Maximum number of next hops, more than nodes in a cluster. Each takes an address.
-const MAX: u16 = 512;
-/// The prefixes of their IPv4 addresses, with 256 each.
+const MAX_NEXT_HOPS: u16 = 512;
+/// The prefixes of the next hops' IPv4 addresses, with 256 each.
 const V4: [Ipv4Addr; 2] = [Ipv4Addr::new(198, 51, 100, 0), Ipv4Addr::new(203, 0, 113, 0)];
-/// The first of their IPv6 addresses.
+/// The first of the next hops' IPv6 addresses.
 const V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0x7276, 0, 0, 0, 0, 0);
 
 // include/uapi/linux/rtnetlink.h and neighbour.h
@@ -56,14 +54,18 @@ impl NextHops {
         Ok(hops)
     }
 
-    /// MAC addresses that the kernel knows on each interface, by the index of that.
+    /// The MAC addresses in the kernel's neighbour table, each with the index of its interface.
     pub fn neighbours(&mut self) -> BTreeSet<(u32, MacAddr)> {
         let mut known = BTreeSet::new();
         // struct ndmsg; all zero stands for every family and interface.
         let _ = self.channel.list(libc::RTM_GETNEIGH, &[0; 12], |body| {
             let mac = body.get(12..).and_then(|rest| attribute(rest, libc::NDA_LLADDR));
             let mac = mac.and_then(|mac| Some(MacAddr(mac.try_into().ok()?)));
-            known.extend(body.get(4..).and_then(ne32).zip(mac));
+            if let Some(interface) = body.get(4..).and_then(ne32)
+                && let Some(mac) = mac
+            {
+                known.insert((interface, mac));
+            }
         });
         known
     }
@@ -72,27 +74,26 @@ impl NextHops {
     /// removes them when the interface goes down.
     pub fn add(&mut self, wanted: &BTreeSet<(u32, MacAddr)>) -> BTreeMap<(u32, MacAddr), NextHop> {
         let mut hops = BTreeMap::new();
-        for (interface, mac) in wanted {
-            let slot = match self.slots.get(&(*interface, *mac)) {
-                Some(slot) => {
-                    let slot = *slot;
-                    let _ = self.connect(slot, *interface, *mac);
+        for &(interface, mac) in wanted {
+            let slot = match self.slots.get(&(interface, mac)) {
+                Some(&slot) => {
+                    let _ = self.install(slot, interface, mac);
                     slot
                 }
                 None => {
-                    let free = (0..MAX).find(|slot| self.slots.values().all(|used| used != slot));
+                    let free = (0..MAX_NEXT_HOPS).find(|slot| self.slots.values().all(|used| used != slot));
                     let Some(slot) = free else { break };
-                    if let Err(error) = self.connect(slot, *interface, *mac) {
+                    if let Err(error) = self.install(slot, interface, mac) {
                         // The interface may be down. The others still carry packets.
                         tracing::warn!(%error, "open connections of one node end when their VIP moves");
                         continue;
                     }
-                    self.slots.insert((*interface, *mac), slot);
+                    self.slots.insert((interface, mac), slot);
                     slot
                 }
             };
             if let [IpAddr::V4(v4), IpAddr::V6(v6)] = addresses(slot) {
-                hops.insert((*interface, *mac), NextHop { interface: *interface, mac: *mac, v4, v6 });
+                hops.insert((interface, mac), NextHop { interface, mac, v4, v6 });
             }
         }
         hops
@@ -100,37 +101,38 @@ impl NextHops {
 
     /// Removes all next hops but these.
     pub fn retain(&mut self, wanted: &BTreeSet<(u32, MacAddr)>) {
-        let gone: Vec<_> = self
-            .slots
-            .iter()
-            .filter(|(place, _)| !wanted.contains(place))
-            .map(|(place, slot)| (*place, *slot))
-            .collect();
-        for (place, slot) in gone {
-            self.slots.remove(&place);
-            let interface = place.0;
+        for ((interface, mac), slot) in self.slots.clone() {
+            if wanted.contains(&(interface, mac)) {
+                continue;
+            }
+            self.slots.remove(&(interface, mac));
             for address in addresses(slot) {
-                let _ = self.change(libc::RTM_DELROUTE, 0, address, interface, None);
-                let _ = self.change(libc::RTM_DELNEIGH, 0, address, interface, None);
+                self.uninstall(address, interface);
             }
         }
     }
 
-    fn connect(&mut self, slot: u16, interface: u32, mac: MacAddr) -> Result<(), HostError> {
+    fn install(&mut self, slot: u16, interface: u32, mac: MacAddr) -> Result<(), HostError> {
         let flags = NLM_F_CREATE | NLM_F_REPLACE;
         for address in addresses(slot) {
             let added = self
                 .change(libc::RTM_NEWNEIGH, flags, address, interface, Some(mac))
                 .and_then(|()| self.change(libc::RTM_NEWROUTE, flags, address, interface, None));
-            match added {
-                // IPv6 may be disabled on the interface, which then carries no IPv6 VIP either.
-                Err(_) if address.is_ipv6() => {}
-                other => other.map_err(|error| {
-                    HostError::admin("add", format!("a next hop for open connections ({address})"), errno(&error))
-                })?,
+            // IPv6 may be disabled on the interface, which then carries no IPv6 VIP either.
+            if let Err(error) = added
+                && address.is_ipv4()
+            {
+                let object = format!("a next hop for open connections ({address})");
+                return Err(HostError::admin("add", object, errno(&error)));
             }
         }
         Ok(())
+    }
+
+    /// Removes the route and the neighbour entry of a next hop. Both may be gone with their interface.
+    fn uninstall(&mut self, address: IpAddr, interface: u32) {
+        let _ = self.change(libc::RTM_DELROUTE, 0, address, interface, None);
+        let _ = self.change(libc::RTM_DELNEIGH, 0, address, interface, None);
     }
 
     fn change(
@@ -146,9 +148,10 @@ impl NextHops {
         let [a, b, c, d] = interface.to_ne_bytes();
         let scope = if address.is_ipv4() { SCOPE_LINK } else { 0 };
         let [low, high] = PERMANENT;
-        let fixed = match is_route {
-            true => [family, prefix, 0, 0, TABLE_MAIN, PROTOCOL, scope, TYPE_UNICAST, 0, 0, 0, 0],
-            false => [family, 0, 0, 0, a, b, c, d, low, high, 0, 0],
+        let fixed = if is_route {
+            [family, prefix, 0, 0, TABLE_MAIN, PROTOCOL, scope, TYPE_UNICAST, 0, 0, 0, 0]
+        } else {
+            [family, 0, 0, 0, a, b, c, d, low, high, 0, 0]
         };
         let attributes = |writer: &mut Writer| {
             // RTA_DST and NDA_DST are both 1.
@@ -170,13 +173,15 @@ impl NextHops {
             let _ = self.channel.list(libc::RTM_GETROUTE, &fixed, |body| {
                 let [_, _, _, _, TABLE_MAIN, PROTOCOL, _, TYPE_UNICAST, ..] = body else { return };
                 let rest = body.get(12..).unwrap_or_default();
-                let interface = attribute(rest, libc::RTA_OIF).and_then(ne32);
-                left.extend(attribute(rest, libc::RTA_DST).and_then(address).zip(interface));
+                if let Some(destination) = attribute(rest, libc::RTA_DST).and_then(address)
+                    && let Some(interface) = attribute(rest, libc::RTA_OIF).and_then(ne32)
+                {
+                    left.push((destination, interface));
+                }
             });
         }
         for (address, interface) in left {
-            let _ = self.change(libc::RTM_DELROUTE, 0, address, interface, None);
-            let _ = self.change(libc::RTM_DELNEIGH, 0, address, interface, None);
+            self.uninstall(address, interface);
         }
     }
 }

@@ -1,7 +1,5 @@
-//! The fence: a frame that claims a guarded VIP leaves this host only while the node holds the VIP and the lease lasts.
-//!
-//! In: interfaces, the host as the engine wants it. Out: one nftables table of family netdev, with chains on the hooks of each
-//! interface. Not here: its rules (`fence_rules`), which node holds a VIP and until when (`engine`).
+//! The fence lets a frame that claims a guarded VIP leave this host only while the node holds the VIP and the lease lasts. It is
+//! an nftables table of the family netdev, with chains on the hooks of each interface. `fence_rules` builds its rules.
 //!
 //! A frame claims a VIP if it makes a neighbour map the VIP to our MAC address:
 //! - ARP with the VIP as the sender, in replies and requests alike;
@@ -22,7 +20,7 @@
 //! the table stays, and closes by itself. Older kernels get an ordinary table, and [`FenceWatch`] reports when another
 //! process changed it.
 //!
-//! Kernels before 5.16 have no egress hook. There the fence stands on other hooks ([`Coverage::OwnFrames`]), and the daemon's packet
+//! Kernels before 5.16 have no egress hook. There the fence uses other hooks ([`Coverage::OwnFrames`]), and the daemon's packet
 //! sockets send by way of `lo` (`packet`). A kernel without these hooks has no fence, and the node serves no VIP
 //! ([`Fence::absent`]).
 //!
@@ -71,7 +69,7 @@ pub const WITHOUT_REWRITES: &str = "the fence works without that, and IPv6 VIPs 
 pub const WITH_TRANSACTIONS: &str = "each renewal of the lease is an nftables transaction, so with a large firewall \
     `iptables-save`, `nft list ruleset` and kube-proxy may never finish";
 
-/// NFNLGRP_NFTABLES: notices about changes of nftables.
+/// NFNLGRP_NFTABLES: notifications about changes of nftables.
 const GROUP_NFTABLES: u32 = 7;
 
 /// NFT_TABLE_F_OWNER | NFT_TABLE_F_PERSIST.
@@ -146,18 +144,19 @@ impl Table {
         self.batch.leases = self.leases;
     }
 
-    /// Sends the transaction and waits for the kernel's answer. The kernel applies all of it or nothing.
+    /// Sends the transaction and waits for the kernel's reply. The kernel applies all of it or nothing.
     fn commit(&mut self) -> Result<(), Refusal> {
         if self.batch.is_empty() {
             return Ok(());
         }
         let Some(channel) = &mut self.channel else { return Ok(()) };
         let Batch { transaction, steps, .. } = &mut self.batch;
-        transaction.commit(channel).map_err(|(errno, number)| {
-            // The first number stands for the whole transaction.
-            let place = number.and_then(|number| (number - transaction.first).checked_sub(1));
-            Refusal { errno, step: place.and_then(|place| steps.get(place as usize)).copied() }
-        })?;
+        if let Err((errno, sequence)) = transaction.commit(channel) {
+            // The first sequence number stands for the whole transaction. The commands follow it.
+            let position = sequence.and_then(|sequence| (sequence - transaction.first).checked_sub(1));
+            let step = position.and_then(|position| steps.get(position as usize)).copied();
+            return Err(Refusal { errno, step });
+        }
         self.leases = self.batch.leases;
         Ok(())
     }
@@ -172,7 +171,7 @@ impl Table {
         let mut flags = None;
         let table = |writer: &mut Writer| writer.put_str(nfta::TABLE_NAME, TABLE);
         let asked = channel.ask(message_type(GETTABLE), NLM_F_ACK, &header(family), table, |message| {
-            let value = attribute(message.body.get(4..).unwrap_or_default(), 2);
+            let value = attribute(message.body.get(4..).unwrap_or_default(), nfta::TABLE_FLAGS);
             flags = value.and_then(|value| Some(u32::from_be_bytes(value.get(..4)?.try_into().ok()?)));
         });
         match asked {
@@ -201,32 +200,42 @@ impl Table {
             Coverage::AllFrames => &[4, 2, 1, 0],
             Coverage::OwnFrames => &[2, 1, 0],
         };
+        let new_flags = if found == Found::Orphan { Some(OWNER_PERSIST) } else { None };
         for family in self.batch.coverage.families() {
             for &count in counts {
                 self.begin();
-                self.batch.close_table(*family, (found == Found::Orphan).then_some(OWNER_PERSIST), &sets[..count]);
+                self.batch.close_table(*family, new_flags, &sets[..count]);
                 match self.commit() {
                     Err(Refusal { errno: libc::ENOENT, step: Some(Step::Lease) }) => {}
-                    other => {
-                        other?;
-                        break;
-                    }
+                    Err(refusal) => return Err(refusal),
+                    Ok(()) => break,
                 }
             }
         }
         Ok(found)
     }
 
+    /// Takes the table over. Retries for some 3 s while another process owns it.
+    fn take_over_with_retries(&mut self) -> Result<Found, Refusal> {
+        for _ in 0..300 {
+            match self.take_over() {
+                Err(Refusal { errno: libc::EPERM, step: Some(_) }) => std::thread::sleep(Duration::from_millis(10)),
+                result => return result,
+            }
+        }
+        self.take_over()
+    }
+
     /// Passes each message of a dump to `each`, without its header. Something that does not exist counts as empty.
     fn list(&mut self, kind: u16, set: Option<&str>, mut each: impl FnMut(&[u8])) -> Result<(), Refusal> {
         let Some(channel) = &mut self.channel else { return Ok(()) };
-        let place = |writer: &mut Writer| {
+        let name_set = |writer: &mut Writer| {
             if let Some(set) = set {
                 writer.put_str(nfta::SET_ELEM_LIST_TABLE, TABLE);
                 writer.put_str(nfta::SET_ELEM_LIST_SET, set);
             }
         };
-        let listed = channel.ask(message_type(kind), NLM_F_DUMP, &header(FAMILY_NETDEV), place, |message| {
+        let listed = channel.ask(message_type(kind), NLM_F_DUMP, &header(FAMILY_NETDEV), name_set, |message| {
             each(message.body.get(4..).unwrap_or_default())
         });
         match listed {
@@ -264,7 +273,7 @@ impl Fence {
         Self::open_as(Keeping::Owned, Coverage::AllFrames)
     }
 
-    /// Opens the fence with at most this protection. `Ordinary` behaves as on a kernel before Linux 6.9, and `Output` as on one
+    /// Opens the fence with at most this protection. `Ordinary` behaves as on a kernel before Linux 6.9, and `OwnFrames` as on one
     /// before 5.16.
     pub fn open_as(keeping: Keeping, coverage: Coverage) -> Result<Self, HostError> {
         // Open the packet socket first, so that the kernel closes it last when the daemon dies. Closing it takes
@@ -277,16 +286,7 @@ impl Fence {
         }
         let mut fence = Self::new(table, keeping);
         fence.table.batch.coverage = coverage;
-        let mut attempts = 0;
-        let found = loop {
-            match fence.table.take_over() {
-                Err(Refusal { errno: libc::EPERM, step: Some(_) }) if attempts < 300 => {
-                    attempts += 1;
-                    std::thread::sleep(Duration::from_millis(10));
-                }
-                other => break other.map_err(|refusal| fence.explain("open", refusal))?,
-            }
-        };
+        let found = fence.table.take_over_with_retries().map_err(|refusal| fence.explain("open", refusal))?;
         if fence.coverage() == Coverage::AllFrames {
             // Without CAP_NET_RAW the node serves no VIP, and its other packet sockets report the reason.
             fence.renewer = renewer.ok();
@@ -294,31 +294,32 @@ impl Fence {
         if found != Found::Nothing {
             fence.load_earlier().map_err(|refusal| fence.explain("read", refusal))?;
         }
-        let mut built = match fence.build(found) {
-            // EOPNOTSUPP: this kernel lacks the flag persist. EINVAL: it also lacks owner.
-            Err(Refusal { errno: libc::EOPNOTSUPP | libc::EINVAL, step: Some(Step::Table) }) => {
-                fence.keeping = Keeping::Ordinary;
-                fence.build(found)
-            }
-            other => other,
-        };
+        fence.build_first(found).map_err(|refusal| fence.explain("open", refusal))?;
+        Ok(fence)
+    }
+
+    /// Builds the first table of this process, with the flags and hooks that the kernel supports.
+    fn build_first(&mut self, found: Found) -> Result<(), Refusal> {
+        let mut built = self.build(found);
+        // EOPNOTSUPP: this kernel lacks the flag persist. EINVAL: it also lacks owner.
+        if let Err(Refusal { errno: libc::EOPNOTSUPP | libc::EINVAL, step: Some(Step::Table) }) = built {
+            self.keeping = Keeping::Ordinary;
+            built = self.build(found);
+        }
         // An interface of the earlier process is gone, and before Linux 6.14 a chain needs its device.
         while let Err(Refusal { errno: libc::ENOENT | libc::ENODEV, step: Some(Step::Chain(index)) }) = built
-            && index < fence.interfaces.len()
+            && index < self.interfaces.len()
         {
-            fence.interfaces.remove(index);
-            built = fence.build(found);
+            self.interfaces.remove(index);
+            built = self.build(found);
         }
-        built.map_err(|refusal| fence.explain("open", refusal))?;
+        built?;
         // The chain for renewals is on an egress hook, which proves that the kernel has them.
-        if fence.coverage() == Coverage::AllFrames
-            && !fence.renews_by_frames()
-            && !fence.has_egress_hook().map_err(|refusal| fence.explain("open", refusal))?
-        {
-            fence.table.batch.coverage = Coverage::OwnFrames;
-            fence.build(Found::Nothing).map_err(|refusal| fence.explain("open", refusal))?;
+        if self.coverage() == Coverage::AllFrames && !self.renews_by_frames() && !self.has_egress_hook()? {
+            self.table.batch.coverage = Coverage::OwnFrames;
+            self.build(Found::Nothing)?;
         }
-        Ok(fence)
+        Ok(())
     }
 
     /// The fence of a kernel that can have none. It accepts every change, so the node must serve no VIP.
@@ -348,7 +349,8 @@ impl Fence {
         self.table.batch.delete_interface_chains(&interface);
         match self.table.commit() {
             Err(Refusal { errno: libc::EOPNOTSUPP | libc::EINVAL, step: Some(Step::Chain(_)) }) => Ok(false),
-            other => other.map(|()| true),
+            Err(refusal) => Err(refusal),
+            Ok(()) => Ok(true),
         }
     }
 
@@ -392,7 +394,7 @@ impl Fence {
                 Ok(channel)
             })
             .map_err(|error| HostError::admin("watch", "the nftables table", errno(&error)))?;
-        Ok(FenceWatch { channel, ours: self.table.channel.as_ref().map_or(0, Channel::port) })
+        Ok(FenceWatch { channel, own_port: self.table.channel.as_ref().map_or(0, Channel::port) })
     }
 
     /// Puts the fence on exactly these interfaces. Before Linux 6.16 a missing interface is the error
@@ -405,7 +407,7 @@ impl Fence {
         // Since Linux 6.14, the chain of a deleted device stays without a hook. After a rename it stays on the old device.
         let is_replaced = |new: &Device| old.iter().any(|old| old.name == new.name && old.index != new.index);
         if wanted.iter().any(is_replaced) {
-            return self.build(Found::Nothing).map_err(|refusal| self.misses_interface(old, refusal));
+            return self.build(Found::Nothing).map_err(|refusal| self.restore_interfaces(old, refusal));
         }
         self.table.begin();
         let batch = &mut self.table.batch;
@@ -420,21 +422,22 @@ impl Fence {
             }
         }
         batch.interface_rules(wanted);
-        match self.commit() {
-            Err(Refusal { step: Some(Step::Rewrite), .. }) => self.build(Found::Nothing),
-            other => other,
+        let mut committed = self.commit();
+        if let Err(Refusal { step: Some(Step::Rewrite), .. }) = committed {
+            committed = self.build(Found::Nothing);
         }
-        .map_err(|refusal| self.misses_interface(old, refusal))
+        committed.map_err(|refusal| self.restore_interfaces(old, refusal))
     }
 
-    fn misses_interface(&mut self, old: Vec<Device>, refusal: Refusal) -> HostError {
+    /// Restores the list of interfaces after the kernel refused a new one, and returns the error.
+    fn restore_interfaces(&mut self, old: Vec<Device>, refusal: Refusal) -> HostError {
         let error = self.explain("put on its interfaces", refusal);
         self.interfaces = old;
         error
     }
 
-    /// Takes the kernel from the state that it has to this one. VIPs that the fence guards, and for which the host
-    /// may not answer, claim nothing. Frames of other VIPs pass freely.
+    /// Applies a state to the kernel. The fence drops the claims of guarded VIPs for which the host may not answer. Frames of other
+    /// addresses pass freely.
     pub fn follow(&mut self, wanted: &HostState) -> Result<(), HostError> {
         let guarded = wanted.guarded.clone().or_else(|| self.state.guarded.clone());
         let before = std::mem::replace(&mut self.state, HostState { guarded, ..wanted.clone() });
@@ -443,25 +446,22 @@ impl Fence {
         // The kernel may have taken longer than a lease lasts. Its absolute end has passed then, but a wall clock that was set back
         // would revive it.
         let is_over = |until: &Option<Instant>| until.is_some_and(|until| clock::now() >= until);
-        if ends(&self.state).iter().any(is_over) { self.renew() } else { Ok(()) }
+        if lease_ends(&self.state).iter().any(is_over) { self.renew() } else { Ok(()) }
     }
 
+    /// Writes the difference between `before` and the current state. Deletions are the additions of the opposite direction.
     fn change(&mut self, before: &HostState) -> Result<(), Refusal> {
         let now = self.state.clone();
         let changed = now.vips.changed_since(&before.vips);
-        let starts = |new: &HostState, old: &HostState| -> Vec<Vip> {
-            let starts = |vip: &Vip| new.vips.attachment(*vip).is_some() && old.vips.attachment(*vip).is_none();
-            changed.iter().copied().filter(starts).collect()
-        };
         self.table.begin();
         for (message, new, old) in [(DELSETELEM, before, &now), (NEWSETELEM, &now, before)] {
-            self.elements(message, HELD, &starts(new, old))?;
-            self.elements(message, GUARDED, &added(new.guarded.as_ref(), old.guarded.as_ref()))?;
-            self.elements(message, MAY_BE_ALONE, &added(Some(&new.may_be_alone), Some(&old.may_be_alone)))?;
+            self.write_elements(message, HELD, &newly_served(&changed, new, old))?;
+            self.write_elements(message, GUARDED, &added(new.guarded.as_ref(), old.guarded.as_ref()))?;
+            self.write_elements(message, MAY_BE_ALONE, &added(Some(&new.may_be_alone), Some(&old.may_be_alone)))?;
         }
-        self.macs(&before.macs)?;
+        self.write_macs(&before.macs)?;
         let mut extended = Vec::new();
-        for (index, (old, new)) in ends(before).into_iter().zip(ends(&now)).enumerate() {
+        for (index, (old, new)) in lease_ends(before).into_iter().zip(lease_ends(&now)).enumerate() {
             if self.renews_by_frames() && old.is_some() && new > old {
                 extended.push(index);
             } else if new != old {
@@ -480,20 +480,20 @@ impl Fence {
     }
 
     /// Adds the changes of virtual MAC addresses to the transaction.
-    fn macs(&mut self, before: &Arc<VirtualMacs>) -> Result<(), Refusal> {
+    fn write_macs(&mut self, before: &Arc<VirtualMacs>) -> Result<(), Refusal> {
         let now = self.state.macs.clone();
         if now == *before {
             return Ok(());
         }
         self.table.batch.change_macs(before, &now);
         for (message, new, old) in [(DELSETELEM, before, &now), (NEWSETELEM, &now, before)] {
-            self.elements(message, WITH_MAC, &new.vips.difference(&old.vips).copied().collect::<Vec<_>>())?;
+            self.write_elements(message, WITH_MAC, &new.vips.difference(&old.vips).copied().collect::<Vec<_>>())?;
         }
         Ok(())
     }
 
     /// Adds elements to the transaction. If it outgrows a send, it is committed and a new one begins.
-    fn elements(&mut self, message: u16, sets: [&str; 2], vips: &[Vip]) -> Result<(), Refusal> {
+    fn write_elements(&mut self, message: u16, sets: [&str; 2], vips: &[Vip]) -> Result<(), Refusal> {
         for vips in vips.chunks(MAX_ELEMENTS) {
             let limit = self.table.channel.as_ref().map_or(usize::MAX, Channel::send_limit);
             // Each VIP has an element in up to two tables.
@@ -507,15 +507,15 @@ impl Fence {
     }
 
     /// Adds the ends of both leases to the transaction. Each lease always has exactly one end.
-    fn leases(&mut self) {
+    fn write_leases(&mut self) {
         for index in 0..self.table.leases.len() {
             self.write_lease(index);
         }
     }
 
-    /// Adds the end of one lease to the transaction. `index` is the lease's place in [`ends`].
+    /// Adds the end of one lease to the transaction. `index` is the lease's position in [`lease_ends`].
     fn write_lease(&mut self, index: usize) {
-        let end = ends(&self.state)[index].and_then(self.clock);
+        let end = lease_ends(&self.state)[index].and_then(self.clock);
         let batch = &mut self.table.batch;
         if let Some(end) = end
             && let Some(slots) = &mut batch.leases[index].slots
@@ -529,21 +529,23 @@ impl Fence {
 
     /// Extends one lease by frames. Returns false if that takes a transaction.
     fn extend_lease(&mut self, index: usize) -> bool {
-        let (Some(renewer), Some(channel)) = (&mut self.renewer, &mut self.table.channel) else { return false };
-        let Some(end) = ends(&self.state)[index].and_then(self.clock) else { return false };
+        let Some(renewer) = &mut self.renewer else { return false };
+        let Some(channel) = &mut self.table.channel else { return false };
+        let Some(end) = lease_ends(&self.state)[index].and_then(self.clock) else { return false };
         renewer.extend(self.table.leases[index], end, Reader { channel, family: FAMILY_NETDEV, table: TABLE })
     }
 
-    /// Writes the ends of both leases again, because the wall clock was set. One that has passed leaves no trace.
+    /// Writes the ends of both leases again, because the wall clock was set. A lease that is over is removed.
     pub fn renew(&mut self) -> Result<(), HostError> {
         self.table.begin();
-        self.leases();
+        self.write_leases();
         self.commit().map_err(|refusal| self.refused("set the lease of", refusal))
     }
 
     /// Ends both leases now.
     pub fn close(&mut self) -> Result<(), HostError> {
-        (self.state.lease, self.state.alone) = (None, None);
+        self.state.lease = None;
+        self.state.alone = None;
         self.renew()
     }
 
@@ -553,7 +555,7 @@ impl Fence {
         self.build(Found::Nothing).map_err(|refusal| self.refused("rebuild", refusal))
     }
 
-    /// Guards only these VIPs, which stay on the host for so long after the daemon stopped. Afterwards the table does nothing.
+    /// Guards only these VIPs, which stay on the host for the given time after the daemon stopped. Afterwards the table does nothing.
     pub fn expire(&mut self, kept: &BTreeMap<Vip, Duration>) -> Result<(), HostError> {
         /// The kernel removes an address up to a second late.
         const MARGIN: Duration = Duration::from_secs(10);
@@ -596,7 +598,7 @@ impl Fence {
     /// refuses the rules for renewals, the leases become intervals.
     fn build(&mut self, found: Found) -> Result<(), Refusal> {
         loop {
-            let built = self.build_as_is(found);
+            let built = self.try_build(found);
             if let Err(Refusal { errno, step: Some(Step::Renewal) }) = built
                 && errno != libc::ENOMEM
             {
@@ -607,7 +609,10 @@ impl Fence {
             }
             let Err(Refusal { errno, step: Some(Step::Rewrite) }) = built else { return built };
             let rewrites = &mut self.table.batch.rewrites;
-            *rewrites = (*rewrites == Some(Rewrite::ByFrame)).then_some(Rewrite::ByHeader);
+            *rewrites = match *rewrites {
+                Some(Rewrite::ByFrame) => Some(Rewrite::ByHeader),
+                Some(Rewrite::ByHeader) | None => None,
+            };
             if rewrites.is_none() {
                 let error = io::Error::from_raw_os_error(errno);
                 tracing::warn!(%error, "the kernel refuses rules that rewrite frames; {WITHOUT_REWRITES}");
@@ -615,14 +620,14 @@ impl Fence {
         }
     }
 
-    fn build_as_is(&mut self, found: Found) -> Result<(), Refusal> {
+    fn try_build(&mut self, found: Found) -> Result<(), Refusal> {
         let flags = self.flags();
         self.table.begin();
         let batch = &mut self.table.batch;
         batch.leases = Lease::INTERVALS;
         if self.renewer.is_some() {
             // While a table was missing, captures on `lo` could see its tokens. So each table gets new ones.
-            for (lease, end) in batch.leases.iter_mut().zip(ends(&self.state)) {
+            for (lease, end) in batch.leases.iter_mut().zip(lease_ends(&self.state)) {
                 lease.slots = Slots::new();
                 if let (Some(slots), Some(end)) = (&mut lease.slots, end) {
                     slots.resize(end.since(clock::now()));
@@ -630,7 +635,11 @@ impl Fence {
             }
         }
         // Create the table, so that there is one to delete. The kernel refuses other flags than the present ones.
-        batch.table(if let Found::Other(flags) = found { flags } else { flags });
+        let present_flags = match found {
+            Found::Other(other_flags) => other_flags,
+            Found::Nothing | Found::Orphan => flags,
+        };
+        batch.table(present_flags);
         batch.delete_table();
         batch.skeleton(flags);
         for (index, interface) in self.interfaces.iter().enumerate() {
@@ -638,11 +647,11 @@ impl Fence {
         }
         batch.interface_rules(&self.interfaces);
         let HostState { guarded, may_be_alone, vips, .. } = self.state.clone();
-        self.elements(NEWSETELEM, GUARDED, &added(guarded.as_ref(), None))?;
-        self.elements(NEWSETELEM, HELD, &vips.served().collect::<Vec<_>>())?;
-        self.elements(NEWSETELEM, MAY_BE_ALONE, &added(Some(&may_be_alone), None))?;
-        self.macs(&Arc::default())?;
-        self.leases();
+        self.write_elements(NEWSETELEM, GUARDED, &added(guarded.as_ref(), None))?;
+        self.write_elements(NEWSETELEM, HELD, &vips.served().collect::<Vec<_>>())?;
+        self.write_elements(NEWSETELEM, MAY_BE_ALONE, &added(Some(&may_be_alone), None))?;
+        self.write_macs(&Arc::default())?;
+        self.write_leases();
         self.table.commit()?;
         self.is_refused = false;
         Ok(())
@@ -663,8 +672,8 @@ impl Fence {
         let interfaces = &mut self.interfaces;
         self.table.list(GETCHAIN, None, |body| {
             let name = |kind| attribute(body, kind).and_then(text);
-            if name(1) == Some(TABLE)
-                && let Some(name) = name(3).and_then(interface_of_chain)
+            if name(nfta::TABLE_NAME) == Some(TABLE)
+                && let Some(name) = name(nfta::CHAIN_NAME).and_then(interface_of_chain)
             {
                 interfaces.push(Device::named(name));
             }
@@ -709,8 +718,14 @@ impl Fence {
 }
 
 /// The ends of the quorum's lease and of the self-granted one, in the order of [`Batch::leases`].
-const fn ends(state: &HostState) -> [Option<Instant>; 2] {
+const fn lease_ends(state: &HostState) -> [Option<Instant>; 2] {
     [state.lease, state.alone]
+}
+
+/// Those of the `changed` VIPs that only the new state serves.
+fn newly_served(changed: &[Vip], new: &HostState, old: &HostState) -> Vec<Vip> {
+    let is_new = |vip: &Vip| new.vips.attachment(*vip).is_some() && old.vips.attachment(*vip).is_none();
+    changed.iter().copied().filter(is_new).collect()
 }
 
 /// VIPs that only the new set has.
@@ -718,7 +733,8 @@ fn added(new: Option<&Arc<BTreeSet<Vip>>>, old: Option<&Arc<BTreeSet<Vip>>>) -> 
     match (new, old) {
         (Some(new), Some(old)) if Arc::ptr_eq(new, old) => Vec::new(),
         (Some(new), Some(old)) => new.difference(old).copied().collect(),
-        (new, _) => new.into_iter().flat_map(|new| new.iter()).copied().collect(),
+        (Some(new), None) => new.iter().copied().collect(),
+        (None, _) => Vec::new(),
     }
 }
 
@@ -726,7 +742,7 @@ fn added(new: Option<&Arc<BTreeSet<Vip>>>, old: Option<&Arc<BTreeSet<Vip>>>) -> 
 #[derive(Debug)]
 pub struct FenceWatch {
     channel: Channel,
-    ours: u32,
+    own_port: u32,
 }
 
 impl FenceWatch {
@@ -747,7 +763,7 @@ impl FenceWatch {
             touched |= messages(datagram).any(|message| {
                 message.kind >> 8 == SUBSYSTEM
                     && message.kind != message_type(NEWGEN)
-                    && message.port != self.ours
+                    && message.port != self.own_port
                     && message.body.get(4..).and_then(|body| attribute(body, nfta::TABLE_NAME)).and_then(text)
                         == Some(TABLE)
             });
@@ -776,10 +792,10 @@ impl Closer {
     }
 
     /// Takes over the table and ends its lease. Returns false if there is no fence. The owner's socket may close
-    /// slightly after its pipe, so this retries for `patience` before it fails with EPERM.
-    pub fn close(&mut self, patience: Duration) -> Result<bool, HostError> {
+    /// slightly after its pipe, so this retries for `timeout` before it fails with EPERM.
+    pub fn close(&mut self, timeout: Duration) -> Result<bool, HostError> {
         const PAUSE: Duration = Duration::from_micros(200);
-        let mut left = patience;
+        let mut left = timeout;
         loop {
             match self.0.take_over() {
                 Err(Refusal { errno: libc::EPERM, .. }) if !left.is_zero() => {

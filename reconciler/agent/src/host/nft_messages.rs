@@ -1,7 +1,4 @@
-//! The messages of nftables: their numbers, transactions, and the expressions that rules consist of.
-//!
-//! In: commands, the parts of a rule. Out: netlink attributes, the kernel's answer. Not here: which tables, sets and
-//! rules there are (`fence_rules`, `connection_table`), netlink's own grammar (`tlv`).
+//! Encodes nftables transactions and the expressions that rules consist of. `fence_rules` and `connection_table` build their tables from them.
 //!
 //! This module writes the attributes by hand. netlink-packet-netfilter lacks the table flags, the `byteorder` and
 //! `payload` writes that the fence consists of, and the commands that empty a set.
@@ -45,7 +42,7 @@ pub const DROP: u32 = 0;
 pub const ACCEPT: u32 = 1;
 pub const JUMP: u32 = (-3_i32).cast_unsigned();
 pub const GOTO: u32 = (-4_i32).cast_unsigned();
-/// Goes on behind the rule that jumped here. Without one, the packet is accepted.
+/// Continues after the rule that jumped here. Without one, the packet is accepted.
 pub const RETURN: u32 = (-5_i32).cast_unsigned();
 
 /// Number of nft's type for integers (`enum datatypes`). It only tells nft how to print and load a set.
@@ -65,7 +62,13 @@ pub const META_MARK: u32 = 3;
 pub const META_IIF: u32 = 4;
 pub const META_OIF: u32 = 5;
 pub const META_IIFTYPE: u32 = 8;
+const META_L4PROTO: u32 = 16;
 pub const META_PKTTYPE: u32 = 19;
+
+// Comparisons: enum nft_cmp_ops.
+pub const EQUAL: u32 = 0;
+pub const NOT_EQUAL: u32 = 1;
+pub const LESS_THAN: u32 = 2;
 
 /// NFT_REG32_00, the first of sixteen registers of 4 bytes. Single values are here.
 pub const REGISTER: u32 = 8;
@@ -92,7 +95,7 @@ pub struct Set<'a> {
     pub size: Option<u32>,
     /// How long an element stays.
     pub expires: Option<Duration>,
-    /// The notes by which nft prints and loads the set.
+    /// The metadata by which nft prints and loads the set.
     pub user_data: &'a [u8],
 }
 
@@ -114,7 +117,7 @@ pub struct Transaction {
     pub first: u32,
     /// The number of the last command.
     last: u32,
-    /// The parts that it adds.
+    /// The chains and sets that the transaction adds.
     pub added: Parts,
 }
 
@@ -123,9 +126,11 @@ impl Transaction {
         Self { writer: Writer::with_capacity(16 * 1024), table, family, first: 0, last: 0, added: Parts::default() }
     }
 
-    /// Begins a new one, whose messages are numbered from here.
+    /// Begins a new transaction, whose sequence numbers start at `first`.
     pub fn begin(&mut self, first: u32) {
-        (self.first, self.last, self.added) = (first, first, Parts::default());
+        self.first = first;
+        self.last = first;
+        self.added = Parts::default();
         self.writer.clear();
         self.writer.begin(BATCH_BEGIN, NLM_F_REQUEST, first, &[0, 0, 0, SUBSYSTEM as u8]);
         self.writer.end();
@@ -152,8 +157,12 @@ impl Transaction {
     /// Removes all rules of the table, and these parts.
     pub fn remove(&mut self, parts: &Parts) {
         self.command(DELRULE, |_| ());
-        parts.chains.iter().for_each(|name| self.command(DELCHAIN, |w| w.put_str(nfta::CHAIN_NAME, name)));
-        parts.sets.iter().for_each(|name| self.command(DELSET, |w| w.put_str(nfta::SET_NAME, name)));
+        for name in &parts.chains {
+            self.command(DELCHAIN, |w| w.put_str(nfta::CHAIN_NAME, name));
+        }
+        for name in &parts.sets {
+            self.command(DELSET, |w| w.put_str(nfta::SET_NAME, name));
+        }
     }
 
     pub fn chain(&mut self, name: &str) {
@@ -211,7 +220,7 @@ impl Transaction {
         id
     }
 
-    /// Adds a rule behind those that the chain has.
+    /// Appends a rule to a chain.
     pub fn rule(&mut self, chain: &str, write: impl FnOnce(&mut Expressions<'_>)) {
         let family = self.family;
         self.command(NEWRULE, |w| {
@@ -220,7 +229,7 @@ impl Transaction {
         });
     }
 
-    /// Ends and sends the transaction, and waits for the kernel's answer. Fails with the first errno, and with the number of the refused
+    /// Ends and sends the transaction, and waits for the kernel's reply. Fails with the first errno, and with the number of the refused
     /// message if one was refused.
     pub fn commit(&mut self, channel: &mut Channel) -> Result<(), (i32, Option<u32>)> {
         let Self { writer, first, last, .. } = self;
@@ -231,17 +240,17 @@ impl Transaction {
         channel.drain();
         let failed = |error| (errno(&error), None);
         channel.send(writer.bytes()).map_err(failed)?;
-        let mut refused = None;
+        let mut result = Ok(());
         loop {
             let datagram = channel.receive().map_err(failed)?.ok_or((libc::EPROTO, None))?;
             for message in messages(datagram).filter(|message| message.sequence >= *first) {
                 let Control::Answer(errno) = message.control() else { continue };
-                if errno != 0 && refused.is_none() {
-                    refused = Some((errno, Some(message.sequence)));
+                if errno != 0 && result.is_ok() {
+                    result = Err((errno, Some(message.sequence)));
                 }
                 // The first number stands for the whole transaction, the last for the commit.
                 if message.sequence == *first || message.sequence == *last {
-                    return refused.map_or(Ok(()), Err);
+                    return result;
                 }
             }
         }
@@ -253,6 +262,15 @@ pub fn put_key(writer: &mut Writer, address: IpAddr) {
     writer.nest(nfta::SET_ELEM_KEY, |w| match address {
         IpAddr::V4(v4) => w.put(nfta::DATA_VALUE, &v4.octets()),
         IpAddr::V6(v6) => w.put(nfta::DATA_VALUE, &v6.octets()),
+    });
+}
+
+/// Writes a list of set elements that consist of a key alone.
+pub fn put_elements(writer: &mut Writer, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) {
+    writer.nest(nfta::SET_ELEM_LIST_ELEMENTS, |w| {
+        for key in keys {
+            w.nest(nfta::LIST_ELEM, |w| w.nest(nfta::SET_ELEM_KEY, |w| w.put(nfta::DATA_VALUE, key.as_ref())));
+        }
     });
 }
 
@@ -273,17 +291,21 @@ impl Expressions<'_> {
         self
     }
 
-    /// Adds an expression whose data are numbers, each behind its attribute.
+    /// Adds an expression whose attributes are all numbers.
     pub fn numbers(&mut self, name: &str, data: &[(u16, u32)]) -> &mut Self {
-        self.expression(name, |w| data.iter().for_each(|(attribute, number)| w.put_be32(*attribute, *number)))
+        self.expression(name, |w| {
+            for &(attribute, number) in data {
+                w.put_be32(attribute, number);
+            }
+        })
     }
 
-    /// Loads bytes behind the start of a header into the register at this place.
-    pub fn load(&mut self, base: u32, offset: u32, length: u32, place: u32) -> &mut Self {
+    /// Loads bytes of the header `base` into the register `REGISTER + register_offset`.
+    pub fn load(&mut self, base: u32, offset: u32, length: u32, register_offset: u32) -> &mut Self {
         self.numbers(
             "payload",
             &[
-                (nfta::PAYLOAD_DREG, REGISTER + place),
+                (nfta::PAYLOAD_DREG, REGISTER + register_offset),
                 (nfta::PAYLOAD_BASE, base),
                 (nfta::PAYLOAD_OFFSET, offset),
                 (nfta::PAYLOAD_LEN, length),
@@ -304,7 +326,7 @@ impl Expressions<'_> {
         })
     }
 
-    /// Continues if the register is equal to the value (0), differs (1) or is less (2).
+    /// Continues if the register compares to the value as `operation` says, for example [`LESS_THAN`].
     pub fn compare(&mut self, operation: u32, value: &[u8]) -> &mut Self {
         self.expression("cmp", |w| {
             w.put_be32(nfta::CMP_SREG, REGISTER);
@@ -315,12 +337,12 @@ impl Expressions<'_> {
 
     /// Continues if the register has this value.
     pub fn equals(&mut self, value: &[u8]) -> &mut Self {
-        self.compare(0, value)
+        self.compare(EQUAL, value)
     }
 
     /// Continues if the register has another value.
     pub fn differs(&mut self, value: &[u8]) -> &mut Self {
-        self.compare(1, value)
+        self.compare(NOT_EQUAL, value)
     }
 
     /// Keeps the bits of `mask` and flips those of `flip`.
@@ -337,13 +359,27 @@ impl Expressions<'_> {
 
     /// Matches packets of a protocol above IP.
     pub fn protocol(&mut self, number: u8) -> &mut Self {
-        // NFT_META_L4PROTO.
-        self.meta(16).equals(&[number])
+        self.meta(META_L4PROTO).equals(&[number])
     }
 
-    /// Matches TCP packets whose flags have this value, or another one.
-    pub fn tcp_flags(&mut self, mask: u8, value: u8, is_equal: bool) -> &mut Self {
-        self.protocol(TCP).load(TRANSPORT, 13, 1, 0).bits(&[mask], &[0]).compare(u32::from(!is_equal), &[value])
+    /// Matches TCP packets, and loads those of their flags that are in `mask`.
+    pub fn tcp_flags(&mut self, mask: u8) -> &mut Self {
+        self.protocol(TCP).load(TRANSPORT, 13, 1, 0).bits(&[mask], &[0])
+    }
+
+    /// Matches the first packet of a TCP connection: SYN without ACK.
+    pub fn opens_connection(&mut self) -> &mut Self {
+        self.tcp_flags(SYN | ACK).equals(&[SYN])
+    }
+
+    /// Matches all TCP packets but the first of a connection.
+    pub fn continues_connection(&mut self) -> &mut Self {
+        self.tcp_flags(SYN | ACK).differs(&[SYN])
+    }
+
+    /// Matches RST without ACK, a kernel's reply to a packet of a connection that it does not know.
+    pub fn resets_unknown_connection(&mut self) -> &mut Self {
+        self.tcp_flags(RST | ACK).equals(&[RST])
     }
 
     /// Looks up the value in the register. The register keeps it.
@@ -361,6 +397,31 @@ impl Expressions<'_> {
             w.put_be32(nfta::LOOKUP_SREG, REGISTER);
             w.put_be32(nfta::LOOKUP_FLAGS, 1); // NFT_LOOKUP_F_INV
         })
+    }
+
+    /// Ends the rule with nft's `accept`.
+    pub fn accept(&mut self) {
+        self.verdict(ACCEPT, None);
+    }
+
+    /// Ends the rule with nft's `drop`.
+    pub fn drop_packet(&mut self) {
+        self.verdict(DROP, None);
+    }
+
+    /// Ends the rule with nft's `return`.
+    pub fn return_from_chain(&mut self) {
+        self.verdict(RETURN, None);
+    }
+
+    /// Continues in another chain, and afterwards with the next rule of this one.
+    pub fn jump(&mut self, chain: &str) {
+        self.verdict(JUMP, Some(chain));
+    }
+
+    /// Continues in another chain, and does not return to this one.
+    pub fn goto(&mut self, chain: &str) {
+        self.verdict(GOTO, Some(chain));
     }
 
     /// Ends the rule with a verdict; `chain` is the one to go to.

@@ -1,14 +1,11 @@
-//! Reads an nftables table back from the kernel, to compare it with what was written.
-//!
-//! In: the name of a table. Out: whether it is active, the number of rules in each chain, the addresses in a set. Not here: what it
-//! should contain (`fence_audit`, `connection_table`).
+//! Reads an nftables table back from the kernel: the number of rules in each chain, and the elements of its sets.
 //!
 //! Reading takes no lock that the renewal of a lease needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::nft_messages::{GETRULE, GETSETELEM, GETTABLE, NEWRULE, Transaction, message_type};
+use super::nft_messages::{GETRULE, GETSETELEM, GETTABLE, NEWRULE, Transaction, message_type, put_elements};
 use super::nfta;
 use super::tlv::{Channel, NLM_F_ACK, NLM_F_DUMP, Writer, address, attribute, attributes, messages, text};
 use rendezvip_core::vip::Vip;
@@ -32,19 +29,22 @@ fn count_rule(rules: &mut Rules, body: &[u8]) {
 /// The rules that a transaction adds.
 pub fn rules_of(transaction: &Transaction) -> Rules {
     let mut rules = Rules::new();
-    let added = messages(transaction.writer.bytes()).filter(|message| message.kind == message_type(NEWRULE));
-    added.for_each(|message| count_rule(&mut rules, message.body));
+    for message in messages(transaction.writer.bytes()) {
+        if message.kind == message_type(NEWRULE) {
+            count_rule(&mut rules, message.body);
+        }
+    }
     rules
 }
 
-/// A table of one family. One that does not exist is empty.
+/// Reads a table of one family. A table that does not exist is empty.
 #[derive(Debug)]
 pub struct Reader<'a> {
     /// A socket of nfnetlink.
     pub channel: &'a mut Channel,
     /// The table's family.
     pub family: u8,
-    /// Its name.
+    /// The table's name.
     pub table: &'a str,
 }
 
@@ -74,16 +74,10 @@ impl Reader<'_> {
 
     /// The packets that each counter in the rules has counted, in the order of the rules.
     pub fn counters(&mut self) -> io::Result<Vec<u64>> {
-        let packets = |(_, expression): (u16, &[u8])| {
-            let counter = attribute(expression, nfta::EXPR_DATA)
-                .filter(|_| attribute(expression, nfta::EXPR_NAME).and_then(text) == Some("counter"));
-            Some(u64::from_be_bytes(attribute(counter?, nfta::COUNTER_PACKETS)?.try_into().ok()?))
-        };
         let mut counters = Vec::new();
         self.ask(GETRULE, NLM_F_DUMP, None, |body| {
-            let expressions =
-                body.get(4..).and_then(|rest| attribute(rest, nfta::RULE_EXPRESSIONS)).unwrap_or_default();
-            counters.extend(attributes(expressions).filter_map(packets));
+            let expressions = attribute(attributes_of(body), nfta::RULE_EXPRESSIONS).unwrap_or_default();
+            counters.extend(attributes(expressions).filter_map(|(_, expression)| counted_packets(expression)));
         })?;
         Ok(counters)
     }
@@ -97,13 +91,7 @@ impl Reader<'_> {
 
     /// Whether a set has all of these few keys. False if the kernel does not tell.
     pub fn has_keys(&mut self, set: &str, keys: &[impl AsRef<[u8]>]) -> bool {
-        let elements = |writer: &mut Writer| {
-            writer.nest(nfta::SET_ELEM_LIST_ELEMENTS, |w| {
-                for key in keys {
-                    w.nest(nfta::LIST_ELEM, |w| w.nest(nfta::SET_ELEM_KEY, |w| w.put(nfta::DATA_VALUE, key.as_ref())));
-                }
-            });
-        };
+        let elements = |writer: &mut Writer| put_elements(writer, keys);
         let mut found = 0;
         let asked = self.ask_with(GETSETELEM, NLM_F_ACK, Some(set), elements, |_| found += 1);
         asked.is_ok() && found == keys.len()
@@ -130,17 +118,29 @@ impl Reader<'_> {
         more: impl FnOnce(&mut Writer),
         mut each: impl FnMut(&[u8]),
     ) -> io::Result<()> {
-        let place = |writer: &mut Writer| {
+        let request = |writer: &mut Writer| {
             writer.put_str(nfta::TABLE_NAME, self.table);
-            set.iter().for_each(|set| writer.put_str(nfta::SET_ELEM_LIST_SET, set));
+            if let Some(set) = set {
+                writer.put_str(nfta::SET_ELEM_LIST_SET, set);
+            }
             more(writer);
         };
-        match self.channel.ask(message_type(kind), flags, &[self.family, 0, 0, 0], place, |it| each(it.body)) {
+        match self.channel.ask(message_type(kind), flags, &[self.family, 0, 0, 0], request, |reply| each(reply.body)) {
             // Any transaction marks running dumps as interrupted, even one that changes nothing that they list.
             Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EINTR)) => Ok(()),
             other => other,
         }
     }
+}
+
+/// The number of packets in an expression, if it is a counter.
+fn counted_packets(expression: &[u8]) -> Option<u64> {
+    if attribute(expression, nfta::EXPR_NAME).and_then(text) != Some("counter") {
+        return None;
+    }
+    let counter = attribute(expression, nfta::EXPR_DATA)?;
+    let packets = attribute(counter, nfta::COUNTER_PACKETS)?;
+    Some(u64::from_be_bytes(packets.try_into().ok()?))
 }
 
 /// A message without its fixed part.
@@ -154,7 +154,7 @@ fn keys_in(message: &[u8]) -> impl Iterator<Item = &[u8]> {
     elements.filter_map(|(_, element)| attribute(attribute(element, nfta::SET_ELEM_KEY)?, nfta::DATA_VALUE))
 }
 
-/// The same as VIPs.
+/// The VIPs in the attributes of a message about a set's elements.
 pub fn vips_in(message: &[u8]) -> impl Iterator<Item = Vip> {
     keys_in(message).filter_map(|key| Vip::new(address(key)?).ok())
 }

@@ -1,6 +1,4 @@
-//! The attributes of nftables messages, by the kernel's names without `NFTA_`.
-//!
-//! In: include/uapi/linux/netfilter/nf_tables.h. Out: constants. Not here: their values (`nft_messages`).
+//! The attributes of nftables messages, named as in include/uapi/linux/netfilter/nf_tables.h without `NFTA_`.
 #![expect(missing_docs, reason = "constants have the kernel's own names")]
 
 pub const BITWISE_SREG: u16 = 1;

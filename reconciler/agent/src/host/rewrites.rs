@@ -1,6 +1,4 @@
 //! Finds out whether nftables rules may rewrite packets. Recent kernels deny that in a user namespace, such as an unprivileged container.
-//!
-//! In: nothing. Out: the kernel's answer. Not here: the rules that rewrite packets (`connection_table`, `fence_rules`).
 
 use std::sync::OnceLock;
 

@@ -1,7 +1,4 @@
-//! The daemon's tables in saved nftables rulesets.
-//!
-//! In: the files that distributions load at boot, and the files that these include. Out: [`SavedTables`], and the
-//! problem that a running node reports. Not here: the remedy (`cli::doctor`).
+//! Finds the daemon's tables in the nftables rulesets that the host loads at boot, so that the status and `doctor` can warn about them.
 //!
 //! `nft list ruleset > /etc/nftables.conf` saves the tables of every program. nft refuses such a file as a whole, and the host has no
 //! firewall, in each of these cases:
@@ -25,7 +22,7 @@ const FILES: [&str; 2] = ["/etc/nftables.conf", "/etc/sysconfig/nftables.conf"];
 /// Maximum number of files to read, with the included ones.
 const MAX_FILES: usize = 100;
 
-/// Interval between two looks of a running node.
+/// Interval between two checks by a running node.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The daemon's tables in a saved ruleset.
@@ -47,7 +44,7 @@ pub fn saved() -> Vec<SavedTables> {
 /// Notices when somebody saves the daemon's tables.
 #[derive(Debug, Default)]
 pub struct RulesetWatch {
-    look_at: Instant,
+    check_at: Instant,
     files: BTreeMap<PathBuf, Option<SystemTime>>,
     note: Option<Note>,
 }
@@ -55,23 +52,27 @@ pub struct RulesetWatch {
 impl RulesetWatch {
     /// The note for the status. Reads the files only if they have changed.
     pub fn note(&mut self, now: Instant) -> Option<Note> {
-        if now >= self.look_at {
-            self.look_at = now + INTERVAL;
+        if now >= self.check_at {
+            self.check_at = now + INTERVAL;
             if self.files.is_empty() || self.files.iter().any(|(path, time)| modified(path) != *time) {
-                let (tables, files) = search(FILES.map(PathBuf::from).into());
-                self.files = files;
-                self.note = tables.first().map(|saved| {
-                    host_watch::setting(&format!(
-                        "RV0329: {} has the daemon's tables: restarting nftables would leave this host without a firewall",
-                        saved.path
-                    ))
-                });
-                if let Some(note) = &self.note {
-                    tracing::warn!("{}; `rendezvip doctor` names the remedy", note.message);
-                }
+                self.read_files();
             }
         }
         self.note.clone()
+    }
+
+    fn read_files(&mut self) {
+        let (tables, files) = search(FILES.map(PathBuf::from).into());
+        self.files = files;
+        self.note = None;
+        if let Some(saved) = tables.first() {
+            let note = host_watch::setting(&format!(
+                "RV0329: {} has the daemon's tables: restarting nftables would leave this host without a firewall",
+                saved.path
+            ));
+            tracing::warn!("{}; `rendezvip doctor` names the remedy", note.message);
+            self.note = Some(note);
+        }
     }
 }
 
@@ -82,7 +83,8 @@ fn modified(path: &Path) -> Option<SystemTime> {
 /// Finds the daemon's tables in these rulesets and in the files that they include. Also returns when each file was
 /// modified.
 fn search(mut paths: VecDeque<PathBuf>) -> (Vec<SavedTables>, BTreeMap<PathBuf, Option<SystemTime>>) {
-    let (mut tables, mut files) = (Vec::new(), BTreeMap::new());
+    let mut tables = Vec::new();
+    let mut files = BTreeMap::new();
     while files.len() < MAX_FILES
         && let Some(path) = paths.pop_front()
     {
@@ -99,36 +101,46 @@ fn search(mut paths: VecDeque<PathBuf>) -> (Vec<SavedTables>, BTreeMap<PathBuf, 
     (tables, files)
 }
 
-/// The files that a line includes. A file name may contain one `*`. Its folder is then returned too, because a new file
+/// The files that a line includes. A file name may contain one `*`. Its directory is then returned too, because a new file
 /// modifies it.
 fn included(line: &str) -> BTreeSet<PathBuf> {
     let quoted = line.trim_start().strip_prefix("include").and_then(|rest| rest.trim_start().strip_prefix('"'));
     let Some((path, _)) = quoted.and_then(|rest| rest.split_once('"')) else { return BTreeSet::new() };
     // nft searches for relative paths in /etc.
     let path = Path::new("/etc").join(path);
-    let (Some(folder), Some(name)) = (path.parent(), path.file_name().and_then(OsStr::to_str)) else {
-        return BTreeSet::new();
-    };
+    let Some(directory) = path.parent() else { return BTreeSet::new() };
+    let Some(name) = path.file_name().and_then(OsStr::to_str) else { return BTreeSet::new() };
     let Some((start, end)) = name.split_once('*') else { return BTreeSet::from([path]) };
-    let matches = |it: &str| !it.starts_with('.') && it.strip_prefix(start).is_some_and(|rest| rest.ends_with(end));
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let names = entries.filter_map(|entry| entry.file_name().into_string().ok()).filter(|name| matches(name));
-    names.map(|name| folder.join(name)).chain([folder.to_path_buf()]).collect()
+    let mut paths = BTreeSet::from([directory.to_path_buf()]);
+    let Ok(entries) = fs::read_dir(directory) else { return paths };
+    for entry in entries.flatten() {
+        let Ok(name) = entry.file_name().into_string() else { continue };
+        let matches = name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end));
+        if matches && !name.starts_with('.') {
+            paths.insert(directory.join(name));
+        }
+    }
+    paths
+}
+
+/// Whether a line of a ruleset begins one of the daemon's tables.
+fn begins_our_table(line: &str) -> bool {
+    let words: Vec<&str> = line.split_whitespace().take(4).collect();
+    match words[..] {
+        ["table", family, nft::TABLE, "{"] => matches!(family, "netdev" | "arp" | "inet"),
+        ["table", family, connection_table::TABLE, "{"] => matches!(family, "ip" | "ip6" | "netdev"),
+        _ => false,
+    }
 }
 
 fn find(path: &Path, text: &str) -> Option<SavedTables> {
-    let is_ours = |line: &str| {
-        let mut words = line.split_whitespace();
-        let named = [words.next(), words.next(), words.next(), words.next()];
-        let of = |families: &[&str], name| {
-            families.iter().any(|family| named == [Some("table"), Some(family), Some(name), Some("{")])
-        };
-        of(&["netdev", "arp", "inet"], nft::TABLE) || of(&["ip", "ip6", "netdev"], connection_table::TABLE)
-    };
-    let (mut lines, mut unloadable) = (Vec::new(), false);
+    let mut lines = Vec::new();
+    let mut unloadable = false;
     let mut first = None;
     for (number, line) in (1..).zip(text.lines()) {
-        first = first.or_else(|| is_ours(line).then_some(number));
+        if first.is_none() && begins_our_table(line) {
+            first = Some(number);
+        }
         let Some(begin) = first else { continue };
         // For flags that it does not know, such as `persist` before 1.1, nft writes the word `flags` alone.
         unloadable |= ["chain arp {", "flags"].contains(&line.trim());
@@ -138,8 +150,13 @@ fn find(path: &Path, text: &str) -> Option<SavedTables> {
             first = None;
         }
     }
-    lines.extend(first.map(|begin| (begin, text.lines().count())));
-    (!lines.is_empty()).then(|| SavedTables { path: path.display().to_string(), lines, unloadable })
+    if let Some(begin) = first {
+        lines.push((begin, text.lines().count()));
+    }
+    if lines.is_empty() {
+        return None;
+    }
+    Some(SavedTables { path: path.display().to_string(), lines, unloadable })
 }
 
 #[cfg(test)]
@@ -166,8 +183,8 @@ mod tests {
 
     #[test]
     fn included_files_are_searched() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
         let include = |name: &str| format!("include \"{}\"\n", path(name).display());
         let table = "table netdev rendezvip {\n}\n";
         fs::create_dir(path("parts")).unwrap();

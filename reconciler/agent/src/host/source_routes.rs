@@ -1,7 +1,5 @@
-//! Routes by which the kernel chooses a VIP as the source of the host's own new connections.
-//!
-//! In: the VIP for each network ([`Senders`]), the main routing table. Out: a table of our own, and rules that lead to it. Not here: which
-//! VIP it is (`placement::senders`), packets of open connections (`connection_table`).
+//! Makes the kernel choose a VIP as the source of the host's own new connections. The module keeps a routing table of its own, with
+//! copies of the main table's routes, and the rules that lead to it.
 //!
 //! ```text
 //!  rules    IPv4  from 0.0.0.0 iif lo         our table: a program of this host has bound no address
@@ -14,7 +12,7 @@
 //!
 //! - A program that binds an address, an open connection and forwarded packets never come here. The main table stays as it is.
 //! - The kernel looks a destination up once to choose the source, and again to connect. Only packets of unconnected sockets, such as those
-//!   of some DNS servers, take the next hop of our table. So it has to be right, and follows the main table within [`TICK`].
+//!   of some DNS servers, take the next hop of our table. So it has to be right, and follows the main table within [`POLL_INTERVAL`].
 //! - Rules of an administrator come first: new ones get a lower number than any other.
 //! - Source NAT would not do. The kernel's tables do not tell whether a program or the kernel chose the source.
 
@@ -31,7 +29,7 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::netlink::{PROTOCOL, family, octets};
 use super::tlv::{
-    Channel, Message, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, Writer, address, attribute, attributes, messages, ne32,
+    Channel, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, Writer, address, attribute, attributes, messages, ne32,
     until_complete,
 };
 use crate::system::clock;
@@ -48,14 +46,14 @@ const TABLE: u32 = 784_700_118;
 /// Priority of our rules, directly before that of the main table.
 const PRIORITY: u32 = 32_765;
 
-/// How often changes of the main table are looked for. A routing daemon may make thousands in a row.
-const TICK: Duration = Duration::from_millis(200);
-/// The kernel tells nobody when it drops the routes of an interface that goes down.
-const ANYWAY: Duration = Duration::from_secs(10);
-/// Share of the time that reading a large routing table may take: one part in so many.
-const SHARE: u32 = 20;
+/// Interval between two checks for changes of the main table. A routing daemon may make thousands in a row.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval at which the main table is read without a notification. The kernel sends none for the routes of an interface that goes down.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
+/// After an update, the next one waits this many times its duration. That limits the CPU time for a large routing table.
+const PAUSE_PER_COST: u32 = 20;
 /// Number of failures in a row before a warning. An IPv6 address may still be on its way to the kernel.
-const PATIENCE: u32 = 10;
+const FAILURES_BEFORE_WARNING: u32 = 10;
 /// Maximum number of routes in our table. The kernel takes some 10 µs for each, and a VIP that moves away waits for that.
 const MAX_ROUTES: usize = 10_000;
 
@@ -91,12 +89,20 @@ const GROUPS: [u32; 5] = [
     libc::RTNLGRP_IPV6_RULE,
     libc::RTNLGRP_NEIGH,
 ];
-const FAMILIES: [u8; 2] = [libc::AF_INET as u8, libc::AF_INET6 as u8];
+const IPV4: u8 = libc::AF_INET as u8;
+const IPV6: u8 = libc::AF_INET6 as u8;
+const FAMILIES: [u8; 2] = [IPV4, IPV6];
 
-/// The destination, the type of service and the metric: two routes of a table differ in at least one of them.
-type Key = (IpNet, u8, u32);
+/// The fields that identify a route in its table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    to: IpNet,
+    /// The type of service.
+    tos: u8,
+    metric: u32,
+}
 
-/// The rest of a route.
+/// The fields of a route that are not in its [`Key`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Route {
     kind: u8,
@@ -110,11 +116,11 @@ struct Route {
 }
 
 impl Route {
-    /// The lookup goes on in the main table.
+    /// A route that makes the lookup continue in the main table.
     const THROW: Self =
         Self { kind: TYPE_THROW, scope: 0, onlink: 0, attributes: Vec::new(), source: None, interfaces: Vec::new() };
 
-    /// The parts of a kernel's message, and the number of its table.
+    /// Parses a kernel message into the route's table, protocol, key and remaining fields.
     fn parse(body: &[u8]) -> Option<(u32, u8, Key, Self)> {
         let [family, prefix, from, tos, _, protocol, scope, kind, ..] = *body else { return None };
         let flags = ne32(body.get(8..)?)?;
@@ -122,12 +128,12 @@ impl Route {
         if flags & CLONED != 0 || from != 0 {
             return None;
         }
-        let any = if family == FAMILIES[0] { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
+        let any = if family == IPV4 { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
         let to = IpNet::new(attribute(rest, libc::RTA_DST).and_then(address).unwrap_or(any), prefix).ok()?;
         let number = |kind| attribute(rest, kind).and_then(ne32);
-        let key = (to, tos, number(libc::RTA_PRIORITY).unwrap_or_default());
+        let key = Key { to, tos, metric: number(libc::RTA_PRIORITY).unwrap_or_default() };
         let route = if kind == TYPE_UNICAST {
-            // The next hop has an object of its own, which the kernel also spells out.
+            // If the route refers to a next hop object, the kernel also lists the object's attributes. The copy takes only the reference.
             let copied = if number(RTA_NH_ID).is_some() { &[libc::RTA_METRICS, RTA_NH_ID][..] } else { &COPIED };
             let attributes = attributes(rest).filter(|(kind, _)| copied.contains(kind));
             Self {
@@ -147,7 +153,18 @@ impl Route {
         Some((number(libc::RTA_TABLE)?, protocol, key, route))
     }
 
-    /// The kernel looks for a gateway among the routes of the same table first.
+    /// The route in our table that stands for this route of the main table. `protocol` is that of this route.
+    fn copy_for(&self, protocol: u8, vip: Vip, carriers: &Carriers) -> Self {
+        // Hosts behind another interface may have no route back to the VIP.
+        let uses_vip_interface = self.interfaces.iter().all(|index| carriers.get(&vip) == Some(index));
+        // The agent's own routes are next hops to other nodes, by addresses that no host has.
+        if self.kind == TYPE_UNICAST && protocol != PROTOCOL && uses_vip_interface {
+            Self { source: Some(vip.address()), ..self.clone() }
+        } else {
+            Self::THROW
+        }
+    }
+
     fn has_gateway(&self) -> bool {
         let gateways = [libc::RTA_GATEWAY, libc::RTA_VIA, libc::RTA_MULTIPATH];
         self.attributes.iter().any(|(kind, _)| gateways.contains(kind))
@@ -158,7 +175,9 @@ impl Route {
 fn without_state(kind: u16, value: &[u8]) -> Vec<u8> {
     let mut copy = value.to_vec();
     if kind == libc::RTA_MULTIPATH {
-        next_hops(value).for_each(|at| copy[at + 2] &= ONLINK);
+        for offset in next_hops(value) {
+            copy[offset + 2] &= ONLINK;
+        }
     }
     copy
 }
@@ -182,72 +201,86 @@ fn neighbour(body: &[u8]) -> Option<(IpAddr, MacAddr)> {
 /// The index of the interface that carries each VIP.
 pub type Carriers = BTreeMap<Vip, u32>;
 
-/// The content of our table for one family. `main`: the main table, with the protocol of each route.
-fn wanted(
+/// The content of our table for one family. `main` is the main table, with the protocol of each route.
+fn wanted_routes(
     senders: &Senders,
     carriers: &Carriers,
     ipv4: bool,
     main: &BTreeMap<Key, (u8, Route)>,
 ) -> BTreeMap<Key, Route> {
-    let is_here = |net: &IpNet| net.addr().is_ipv4() == ipv4;
-    let networks: Vec<(IpNet, Vip)> =
-        senders.networks.iter().map(|(net, vip)| (*net, *vip)).filter(|(net, _)| is_here(net)).collect();
-    let vip_for = |to: &IpNet| {
-        let around = networks.iter().filter(|(net, _)| net.contains(to));
-        around.max_by_key(|(net, _)| net.prefix_len()).map(|(_, vip)| *vip)
-    };
-    // Hosts behind another interface may have no route back to the VIP.
-    let leaves_at = |route: &Route, vip: Vip| route.interfaces.iter().all(|index| carriers.get(&vip) == Some(index));
-    let copy = |(protocol, route): &(u8, Route), vip: Vip| match route.kind {
-        // Ours are next hops to other nodes, by addresses that no host has.
-        TYPE_UNICAST if *protocol != PROTOCOL && leaves_at(route, vip) => {
-            Route { source: Some(vip.address()), ..route.clone() }
-        }
-        _ => Route::THROW,
-    };
-    let mut table: BTreeMap<Key, Route> = BTreeMap::new();
+    let mut networks = senders.networks.clone();
+    networks.retain(|net, _| net.addr().is_ipv4() == ipv4);
+    let mut table = BTreeMap::new();
+    // A network may have no route of its own, so it gets the most specific routes that contain it.
     for (net, vip) in &networks {
-        // The network has no route of its own, so it takes the one around it.
-        let around = || main.iter().filter(|((to, ..), _)| to.contains(net));
-        let closest = around().map(|((to, ..), _)| to.prefix_len()).max();
-        let closest = around().filter(|((to, ..), _)| Some(to.prefix_len()) == closest);
-        table.extend(closest.map(|((_, tos, metric), route)| ((*net, *tos, *metric), copy(route, *vip))));
+        let longest_prefix = main.keys().filter(|key| key.to.contains(net)).map(|key| key.to.prefix_len()).max();
+        for (key, (protocol, route)) in main {
+            if key.to.contains(net) && Some(key.to.prefix_len()) == longest_prefix {
+                table.insert(Key { to: *net, ..*key }, route.copy_for(*protocol, *vip, carriers));
+            }
+        }
     }
-    table.extend(main.iter().filter_map(|(key, route)| Some((*key, copy(route, vip_for(&key.0)?)))));
+    for (key, (protocol, route)) in main {
+        if let Some(vip) = source_for(&networks, &key.to) {
+            table.insert(*key, route.copy_for(*protocol, vip, carriers));
+        }
+    }
+    // Connections to nodes and to special addresses never leave from a VIP.
     let nodes = senders.nodes.iter().copied().map(IpNet::from);
-    let never: Vec<IpNet> = nodes.chain(NEVER).filter(|net| is_here(net) && vip_for(net).is_some()).collect();
-    table.retain(|(to, ..), _| !never.iter().any(|net| net.contains(to)));
+    let exempt: Vec<IpNet> = nodes.chain(NEVER).filter(|net| source_for(&networks, net).is_some()).collect();
+    table.retain(|key, _| !exempt.iter().any(|net| net.contains(&key.to)));
     let metric = if ipv4 { 0 } else { 1_024 };
-    table.extend(never.into_iter().map(|net| ((net, 0, metric), Route::THROW)));
+    for to in exempt {
+        table.insert(Key { to, tos: 0, metric }, Route::THROW);
+    }
     table
 }
 
-/// A rule of ours: the source addresses that it is for, and the table.
-type Rule = (Option<IpNet>, u32);
+/// The VIP of the smallest network that contains the destination.
+fn source_for(networks: &BTreeMap<IpNet, Vip>, to: &IpNet) -> Option<Vip> {
+    let containing = networks.iter().filter(|(net, _)| net.contains(to));
+    containing.max_by_key(|(net, _)| net.prefix_len()).map(|(_, vip)| *vip)
+}
+
+/// A routing rule of the agent.
+#[derive(Debug, PartialEq, Eq)]
+struct Rule {
+    /// The source addresses that the rule matches. `None` matches all.
+    source: Option<IpNet>,
+    table: u32,
+}
 
 /// The rules of a family, in order.
 fn rules(family: u8) -> Vec<Rule> {
-    if family == FAMILIES[0] {
-        return vec![(Some(IpAddr::V4(Ipv4Addr::UNSPECIFIED).into()), TABLE)];
+    if family == IPV4 {
+        return vec![Rule { source: Some(IpAddr::V4(Ipv4Addr::UNSPECIFIED).into()), table: TABLE }];
     }
     let half = |first: u16| IpNet::new(Ipv6Addr::new(first, 0, 0, 0, 0, 0, 0, 0).into(), 1).ok();
-    vec![(half(0), TABLE_MAIN), (half(0x8000), TABLE_MAIN), (None, TABLE)]
+    vec![
+        Rule { source: half(0), table: TABLE_MAIN },
+        Rule { source: half(0x8000), table: TABLE_MAIN },
+        Rule { source: None, table: TABLE },
+    ]
 }
 
 /// Our table and rules.
 #[derive(Debug)]
 pub struct SourceRoutes {
     channel: Channel,
-    /// The kernel's notices of changed routes and rules, while this host sends from a VIP.
-    notices: Option<Channel>,
+    /// The kernel's notifications of changed routes and rules, while this host sends from a VIP.
+    notifications: Option<Channel>,
     senders: Arc<Senders>,
     carriers: Carriers,
     /// MAC addresses of the other nodes.
     peers: BTreeSet<MacAddr>,
-    /// Addresses at which the kernel has found them. A former owner still has the VIP for its connections, and could not answer it.
+    /// The other nodes' addresses in the neighbour table. A former owner still has the VIP for its connections, so it could not reply
+    /// to a connection from the VIP.
     peers_addresses: BTreeSet<IpAddr>,
-    /// When to look at the notices, and when to read the main table without any.
-    next: (Instant, Instant),
+    /// When to read the notifications next.
+    poll_at: Instant,
+    /// When to read the main table even without a notification.
+    resync_at: Instant,
+    /// The number of updates in a row that have failed.
     failures: u32,
 }
 
@@ -258,11 +291,20 @@ impl SourceRoutes {
             .map_err(|error| HostError::admin("open", "a netlink socket", errno(&error)))?;
         // With strict checking the kernel itself leaves out the routes of other tables.
         let _ = channel.socket().set_netlink_get_strict_chk(true);
-        let (senders, carriers, peers, peers_addresses, next) = Default::default();
-        Ok(Self { channel, notices: None, senders, carriers, peers, peers_addresses, next, failures: 0 })
+        Ok(Self {
+            channel,
+            notifications: None,
+            senders: Arc::default(),
+            carriers: Carriers::new(),
+            peers: BTreeSet::new(),
+            peers_addresses: BTreeSet::new(),
+            poll_at: Instant::ZERO,
+            resync_at: Instant::ZERO,
+            failures: 0,
+        })
     }
 
-    /// Removes all that a daemon left.
+    /// Removes the routes and rules that a daemon left.
     pub fn remove_leftovers(&mut self) -> Result<(), HostError> {
         self.update(&Senders::default())
             .map_err(|error| HostError::admin("remove", "the routes for connections from a VIP", errno(&error)))
@@ -270,25 +312,30 @@ impl SourceRoutes {
 
     /// Makes these VIPs the source addresses.
     pub fn follow(&mut self, senders: &Arc<Senders>, carriers: Carriers) {
-        if (&self.senders, &self.carriers) == (senders, &carriers) {
+        if self.senders == *senders && self.carriers == carriers {
             return;
         }
-        (self.senders, self.carriers) = (senders.clone(), carriers);
+        self.senders = senders.clone();
+        self.carriers = carriers;
         if senders.networks.is_empty() {
-            self.notices = None;
-        } else if self.notices.is_none() {
-            self.notices = Channel::open(NETLINK_ROUTE).ok();
-            self.notices.iter_mut().for_each(|notices| GROUPS.iter().for_each(|group| _ = notices.join(*group)));
+            self.notifications = None;
+        } else if self.notifications.is_none() {
+            self.notifications = Channel::open(NETLINK_ROUTE).ok();
+            if let Some(notifications) = &mut self.notifications {
+                for group in GROUPS {
+                    let _ = notifications.join(group);
+                }
+            }
             self.find_peers();
         }
         let _ = self.refresh();
     }
 
-    /// The other nodes have these MAC addresses, and there may be new next hops to them.
-    pub fn know_peers(&mut self, macs: BTreeSet<MacAddr>) {
+    /// Sets the MAC addresses of the other nodes. Updates the table in any case, because there may be new next hops to them.
+    pub fn set_peers(&mut self, macs: BTreeSet<MacAddr>) {
         let is_new = self.peers != macs;
         self.peers = macs;
-        if self.notices.is_some() {
+        if self.notifications.is_some() {
             if is_new {
                 self.find_peers();
             }
@@ -297,10 +344,14 @@ impl SourceRoutes {
     }
 
     fn find_peers(&mut self) {
-        let (peers, mut found) = (&self.peers, BTreeSet::new());
+        let mut found = BTreeSet::new();
         // struct ndmsg; all zero stands for every family and interface.
         let listed = self.channel.list(libc::RTM_GETNEIGH, &[0; 12], |body| {
-            found.extend(neighbour(body).filter(|(_, mac)| peers.contains(mac)).map(|(address, _)| address));
+            if let Some((address, mac)) = neighbour(body)
+                && self.peers.contains(&mac)
+            {
+                found.insert(address);
+            }
         });
         if let Err(error) = listed {
             tracing::debug!(%error, "cannot list the neighbours; notices will name them");
@@ -310,7 +361,10 @@ impl SourceRoutes {
 
     /// When [`Self::tick`] is due; never while this host sends from no VIP.
     pub fn next_deadline(&self) -> Option<Instant> {
-        (!self.senders.networks.is_empty() || self.failures > 0).then_some(self.next.0)
+        if self.senders.networks.is_empty() && self.failures == 0 {
+            return None;
+        }
+        Some(self.poll_at)
     }
 
     /// Follows changes that other programs made.
@@ -319,37 +373,40 @@ impl SourceRoutes {
         if self.next_deadline().is_none_or(|next| now < next) {
             return;
         }
-        self.next.0 = now + TICK;
-        if self.has_notices() || self.failures > 0 || now >= self.next.1 {
+        self.poll_at = now + POLL_INTERVAL;
+        if self.read_notifications() || self.failures > 0 || now >= self.resync_at {
             let _ = self.refresh();
         }
     }
 
-    /// Whether another program changed a route or a rule, or the kernel found another address of a peer.
-    fn has_notices(&mut self) -> bool {
-        let Some(notices) = &mut self.notices else { return false };
-        let (peers, found, own) = (&self.peers, &mut self.peers_addresses, self.channel.port());
-        let mut is_relevant = |message: Message<'_>| match message.kind {
-            libc::RTM_NEWNEIGH => {
-                neighbour(message.body).is_some_and(|(address, mac)| peers.contains(&mac) && found.insert(address))
-            }
-            libc::RTM_DELNEIGH => false,
-            _ => message.port != own,
-        };
+    /// Reads all notifications. Returns true if another program changed a route or a rule, or a peer has a new address.
+    fn read_notifications(&mut self) -> bool {
+        let Some(notifications) = &mut self.notifications else { return false };
         let mut changed = false;
         loop {
-            match notices.receive() {
-                Ok(Some(datagram)) => {
-                    messages(datagram).for_each(|message| changed |= is_relevant(message));
-                }
+            let datagram = match notifications.receive() {
+                Ok(Some(datagram)) => datagram,
                 Ok(None) => return changed,
-                // The kernel dropped some.
+                // The kernel has dropped notifications.
                 Err(_) => return true,
+            };
+            for message in messages(datagram) {
+                match message.kind {
+                    libc::RTM_NEWNEIGH => {
+                        if let Some((address, mac)) = neighbour(message.body)
+                            && self.peers.contains(&mac)
+                        {
+                            changed |= self.peers_addresses.insert(address);
+                        }
+                    }
+                    libc::RTM_DELNEIGH => {}
+                    _ => changed |= message.port != self.channel.port(),
+                }
             }
         }
     }
 
-    /// Writes what is missing, and tries whether the kernel chooses the VIPs.
+    /// Restores missing routes and rules, and checks that the kernel chooses the VIPs as sources.
     pub fn audit(&mut self) -> Comparison {
         if self.next_deadline().is_none() {
             return Ok(());
@@ -370,13 +427,14 @@ impl SourceRoutes {
         let began = clock::now();
         let updated = self.update(&senders);
         let now = clock::now();
-        self.next = (now + TICK.max(now.since(began) * SHARE), now + ANYWAY);
+        self.poll_at = now + POLL_INTERVAL.max(now.since(began) * PAUSE_PER_COST);
+        self.resync_at = now + RESYNC_INTERVAL;
         match &updated {
             Ok(()) => self.failures = 0,
             Err(error) => {
                 self.failures = self.failures.saturating_add(1);
-                self.next.0 = self.next.0 + (TICK * self.failures.min(PATIENCE));
-                if self.failures == PATIENCE {
+                self.poll_at = self.poll_at + (POLL_INTERVAL * self.failures.min(FAILURES_BEFORE_WARNING));
+                if self.failures == FAILURES_BEFORE_WARNING {
                     tracing::warn!(%error, "cannot set the routes for connections from a VIP: some leave from the host's own address; retrying");
                 }
             }
@@ -384,7 +442,7 @@ impl SourceRoutes {
         updated
     }
 
-    /// Takes both families to this state. Goes on after an error, and returns the first.
+    /// Updates the routes and rules of both families. Continues after an error, and returns the first.
     fn update(&mut self, senders: &Senders) -> io::Result<()> {
         let mut result = Ok(());
         for family in FAMILIES {
@@ -399,17 +457,14 @@ impl SourceRoutes {
     }
 
     fn update_family(&mut self, family: u8, senders: &Senders) -> io::Result<()> {
-        let ipv4 = family == FAMILIES[0];
+        let ipv4 = family == IPV4;
         let is_used = senders.networks.keys().any(|net| net.addr().is_ipv4() == ipv4);
-        if !is_used {
+        let wanted = if is_used {
+            let main = self.routes(family, TABLE_MAIN)?;
+            wanted_routes(senders, &self.carriers, ipv4, &main)
+        } else {
             self.set_rules(family, &[])?;
-        }
-        let wanted = match is_used {
-            true => {
-                let main = self.routes(family, TABLE_MAIN)?;
-                wanted(senders, &self.carriers, ipv4, &main)
-            }
-            false => BTreeMap::new(),
+            BTreeMap::new()
         };
         if wanted.len() > MAX_ROUTES {
             self.set_rules(family, &[])?;
@@ -420,17 +475,17 @@ impl SourceRoutes {
         let mut result = Ok(());
         let is_new = |(key, route): &(&Key, &Route)| present.get(*key).is_none_or(|(_, old)| old != *route);
         let mut new: Vec<(&Key, &Route)> = wanted.iter().filter(is_new).collect();
+        // Routes with a gateway come last, because the kernel looks for the gateway among the routes of the same table first.
         new.sort_by_key(|(_, route)| route.has_gateway());
         for (key, route) in new {
             result = result.and(self.change(libc::RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, key, route));
         }
         for (key, (_, route)) in present.iter().filter(|(key, _)| !wanted.contains_key(*key)) {
-            let removed = self.change(libc::RTM_DELROUTE, 0, key, route);
-            // The kernel removed it with its interface.
-            result = result.and(removed.or_else(|error| match error.raw_os_error() {
-                Some(libc::ESRCH | libc::ENODEV) => Ok(()),
-                _ => Err(error),
-            }));
+            match self.change(libc::RTM_DELROUTE, 0, key, route) {
+                // The kernel removed the route with its interface.
+                Err(error) if matches!(error.raw_os_error(), Some(libc::ESRCH | libc::ENODEV)) => {}
+                removed => result = result.and(removed),
+            }
         }
         if is_used {
             result = result.and(self.set_rules(family, &rules(family)));
@@ -468,21 +523,29 @@ impl SourceRoutes {
             if attribute(rest, FRA_PROTOCOL) == Some(&[PROTOCOL]) {
                 let source = attribute(rest, FRA_SRC).and_then(address);
                 let source = source.and_then(|source| IpNet::new(source, body[2]).ok());
-                present.push((source, attribute(rest, FRA_TABLE).and_then(ne32).unwrap_or_default()));
+                let table = attribute(rest, FRA_TABLE).and_then(ne32).unwrap_or_default();
+                present.push(Rule { source, table });
             }
         })?;
         if present == wanted {
             return Ok(());
         }
-        // A rule to our table that is alone would catch programs that have bound an address.
-        present.iter().rev().try_for_each(|rule| self.change_rule(libc::RTM_DELRULE, 0, family, rule))?;
-        wanted.iter().try_for_each(|rule| self.change_rule(libc::RTM_NEWRULE, NLM_F_CREATE, family, rule))
+        // The rule for our table goes first and comes last. Without the others, it would catch programs that have bound an address.
+        for rule in present.iter().rev() {
+            self.change_rule(libc::RTM_DELRULE, 0, family, rule)?;
+        }
+        for rule in wanted {
+            self.change_rule(libc::RTM_NEWRULE, NLM_F_CREATE, family, rule)?;
+        }
+        Ok(())
     }
 
-    fn change_rule(&mut self, kind: u16, flags: u16, family: u8, (source, table): &Rule) -> io::Result<()> {
+    fn change_rule(&mut self, kind: u16, flags: u16, family: u8, Rule { source, table }: &Rule) -> io::Result<()> {
         let length = source.map_or(0, |source| source.prefix_len());
         let attributes = |writer: &mut Writer| {
-            source.iter().for_each(|source| writer.put(FRA_SRC, &octets(source.addr())));
+            if let Some(source) = source {
+                writer.put(FRA_SRC, &octets(source.addr()));
+            }
             writer.put_str(FRA_IIFNAME, "lo");
             writer.put_ne32(FRA_PRIORITY, PRIORITY);
             writer.put_ne32(FRA_TABLE, *table);
@@ -492,15 +555,19 @@ impl SourceRoutes {
         self.channel.ask(kind, NLM_F_ACK | flags, &fixed, attributes, |_| ())
     }
 
-    fn change(&mut self, kind: u16, flags: u16, (to, tos, metric): &Key, route: &Route) -> io::Result<()> {
+    fn change(&mut self, kind: u16, flags: u16, Key { to, tos, metric }: &Key, route: &Route) -> io::Result<()> {
         let attributes = |writer: &mut Writer| {
             writer.put(libc::RTA_DST, &octets(to.addr()));
             writer.put_ne32(libc::RTA_TABLE, TABLE);
             if *metric != 0 {
                 writer.put_ne32(libc::RTA_PRIORITY, *metric);
             }
-            route.attributes.iter().for_each(|(kind, value)| writer.put(*kind, value));
-            route.source.iter().for_each(|source| writer.put(libc::RTA_PREFSRC, &octets(*source)));
+            for (kind, value) in &route.attributes {
+                writer.put(*kind, value);
+            }
+            if let Some(source) = route.source {
+                writer.put(libc::RTA_PREFSRC, &octets(source));
+            }
         };
         let (family, _) = family(to.addr());
         let fixed = [family, to.prefix_len(), 0, *tos, 0, PROTOCOL, route.scope, route.kind, route.onlink, 0, 0, 0];
@@ -524,7 +591,7 @@ mod tests {
             ("203.0.113.3/32", PROTOCOL, route(TYPE_UNICAST, 253)),
         ]
         .into_iter()
-        .map(|(to, protocol, route)| ((to.parse().unwrap(), 0, 0), (protocol, route)))
+        .map(|(to, protocol, route)| (Key { to: to.parse().unwrap(), tos: 0, metric: 0 }, (protocol, route)))
         .collect()
     }
 
@@ -533,8 +600,8 @@ mod tests {
         let networks = senders.iter().map(|(net, vip)| (net.parse().unwrap(), vip.parse().unwrap())).collect();
         let nodes = BTreeSet::from(["10.99.0.11".parse().unwrap()]);
         let carriers = senders.iter().map(|(_, vip)| (vip.parse().unwrap(), 2)).collect();
-        let wanted = wanted(&Senders { networks, nodes }, &carriers, true, &main_table());
-        let words = |((to, ..), route): (&Key, &Route)| {
+        let wanted = wanted_routes(&Senders { networks, nodes }, &carriers, true, &main_table());
+        let words = |(Key { to, .. }, route): (&Key, &Route)| {
             format!("{to} {}", route.source.map_or_else(|| "main".to_owned(), |source| source.to_string()))
         };
         wanted.iter().map(words).collect()

@@ -1,7 +1,4 @@
-//! The syntax of netlink: messages with a header and attributes, each with a length, a type and a value.
-//!
-//! In: the parts of a message, or a datagram from the kernel. Out: bytes in a reusable buffer, or the parts. Not here:
-//! the meaning of a message (`nft`, `netlink`).
+//! Writes, parses and exchanges netlink messages. A message has a header and attributes, each with a length, a type and a value.
 //!
 //! Both families, nfnetlink and rtnetlink, use this small writer. Renewals of the lease and the cleanup helper must not
 //! allocate memory, and the reader must skip unknown attributes of newer kernels. Format: `man 7 netlink`;
@@ -36,6 +33,7 @@ const NLMSG_DONE: u16 = libc::NLMSG_DONE as u16;
 #[derive(Default)]
 pub struct Writer {
     bytes: Vec<u8>,
+    /// The offset at which the last message begins.
     message: usize,
 }
 
@@ -101,7 +99,7 @@ impl Writer {
         self.pad();
     }
 
-    /// A string with its final zero byte.
+    /// Writes a string with its final zero byte.
     pub fn put_str(&mut self, kind: u16, value: &str) {
         let length = u16::try_from(value.len() + 5).unwrap_or(u16::MAX);
         self.bytes.extend_from_slice(&length.to_ne_bytes());
@@ -276,7 +274,7 @@ impl Channel {
         self.port
     }
 
-    /// The next sequence number. Reserves `count` numbers.
+    /// Reserves `count` sequence numbers, and returns the first.
     pub fn skip(&mut self, count: u32) -> u32 {
         let first = self.sequence;
         // Starts again well below the maximum, so that no reserved range wraps around.
@@ -335,7 +333,7 @@ impl Channel {
             .map_or(64 * 1024, |size| size.saturating_sub(64))
     }
 
-    /// Asks for a list without a filter, and passes the body of each entry to `each`. Fails as [`Self::ask`] does.
+    /// Requests a dump without a filter, and passes the body of each entry to `each`. Fails as [`Self::ask`] does.
     pub fn list(&mut self, kind: u16, fixed: &[u8], mut each: impl FnMut(&[u8])) -> io::Result<()> {
         self.ask(kind, NLM_F_DUMP, fixed, |_| (), |message| each(message.body))
     }

@@ -1,6 +1,5 @@
-//! The traffic of the node's busiest interface, by which the engine tells a full port from a bad cable.
-//!
-//! In: the kernel's counters (proc_net(5)). Out: bytes a second, when they change. Not here: the verdict (`loss::load`).
+//! Measures the traffic of the node's busiest interface from the kernel's counters (proc_net(5)). The engine needs it to tell a
+//! saturated port from a bad cable.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +11,7 @@ use rendezvip_core::time::Instant;
 const COUNTERS: &str = "/proc/thread-self/net/dev";
 /// Minimum time between two readings.
 const INTERVAL: Duration = Duration::from_millis(900);
-/// A smaller change of the bytes a second is no news.
+/// Changes of up to this many bytes a second are not reported.
 const NOISE: u64 = 20_000;
 
 /// The last reading.
@@ -21,35 +20,61 @@ pub struct Traffic {
     at: Instant,
     /// Bytes received and sent, by interface.
     counters: BTreeMap<String, [u64; 2]>,
-    told: u64,
+    /// The last rate that `measure` returned.
+    reported: u64,
 }
 
 /// Reads the counters of these interfaces from the text of `/proc/net/dev`.
 fn counters(text: &str, is_wanted: impl Fn(&str) -> bool) -> BTreeMap<String, [u64; 2]> {
-    let of_line = |line: &str| {
-        let (name, numbers) = line.rsplit_once(':').filter(|(name, _)| is_wanted(name.trim()))?;
-        let mut numbers = numbers.split_whitespace();
-        Some((name.trim().to_owned(), [numbers.next()?.parse().ok()?, numbers.nth(7)?.parse().ok()?]))
-    };
-    text.lines().filter_map(of_line).collect()
+    let mut counters = BTreeMap::new();
+    for line in text.lines() {
+        let Some((name, columns)) = line.rsplit_once(':') else { continue };
+        if is_wanted(name.trim())
+            && let Some(bytes) = parse_bytes(columns)
+        {
+            counters.insert(name.trim().to_owned(), bytes);
+        }
+    }
+    counters
+}
+
+/// The bytes received and sent, which are the first and the ninth column of an interface's line.
+fn parse_bytes(columns: &str) -> Option<[u64; 2]> {
+    let mut columns = columns.split_whitespace();
+    let received = columns.next()?.parse().ok()?;
+    let sent = columns.nth(7)?.parse().ok()?;
+    Some([received, sent])
 }
 
 impl Traffic {
     /// Returns the bytes a second in the busier direction, if they have changed by an eighth.
     pub fn measure(&mut self, now: Instant, report: &Report) -> Option<u64> {
-        let elapsed = now.since(self.at);
-        let own = report.nodes.get(&report.node)?.latest_eligibility.as_ref().filter(|_| elapsed >= INTERVAL)?;
+        if now.since(self.at) < INTERVAL {
+            return None;
+        }
+        let own = report.nodes.get(&report.node)?.latest_eligibility.as_ref()?;
         let text = std::fs::read_to_string(COUNTERS).ok()?;
         self.compare(now, counters(&text, |name| own.interfaces.keys().any(|own| own.as_str() == name)))
     }
 
     fn compare(&mut self, now: Instant, counters: BTreeMap<String, [u64; 2]>) -> Option<u64> {
-        let elapsed = u64::try_from(now.since(std::mem::replace(&mut self.at, now)).as_millis()).unwrap_or(u64::MAX);
-        let before = std::mem::replace(&mut self.counters, counters);
-        let pairs = self.counters.iter().filter_map(|(name, now)| Some(now.iter().zip(before.get(name)?)));
-        let bytes = pairs.flatten().map(|(now, before)| now.saturating_sub(*before)).max()?;
-        let rate = bytes.saturating_mul(1_000) / elapsed.max(1);
-        (rate.abs_diff(self.told) > NOISE.max(self.told / 8)).then(|| self.told = rate).map(|()| rate)
+        let mut increases = Vec::new();
+        for (name, [received, sent]) in &counters {
+            if let Some([received_before, sent_before]) = self.counters.get(name) {
+                increases.push(received.saturating_sub(*received_before));
+                increases.push(sent.saturating_sub(*sent_before));
+            }
+        }
+        let elapsed_ms = u64::try_from(now.since(self.at).as_millis()).unwrap_or(u64::MAX);
+        self.at = now;
+        self.counters = counters;
+        let bytes = increases.into_iter().max()?;
+        let rate = bytes.saturating_mul(1_000) / elapsed_ms.max(1);
+        if rate.abs_diff(self.reported) <= NOISE.max(self.reported / 8) {
+            return None;
+        }
+        self.reported = rate;
+        Some(rate)
     }
 }
 

@@ -1,7 +1,4 @@
-//! Routes through uplinks: interfaces on which the host has no address of its own.
-//!
-//! In: the routes that the engine wants, the interfaces. Out: routes in the main table. Not here: which routes these are (`engine`), the
-//! VIPs (`address_worker`).
+//! Keeps the main table's routes through uplinks: interfaces on which the host has no address of its own.
 //!
 //! With the last IPv4 address of an interface, the kernel removes its routes and neighbour entries. A former owner needs both for its
 //! open connections. So the interface has a loopback address of scope host as long as it has routes.
@@ -20,12 +17,12 @@ use rendezvip_core::drift::Comparison;
 use rendezvip_core::engine::host::UplinkRoute;
 use rendezvip_core::name::InterfaceName;
 
-/// The protocol of these routes. Other parts of the agent take routes with theirs for next hops to peers.
+/// The protocol of uplink routes. It differs from `netlink::PROTOCOL`, which marks next hops to peers in the main table.
 const PROTOCOL: u8 = 119;
 /// The metric at the owner. It is above those of network managers, so no commit replaces a host's default route unasked.
-const OWNER: u32 = 30_000;
+const OWNER_METRIC: u32 = 30_000;
 /// The metric at a former owner.
-const FORMER_OWNER: u32 = 4_000_000_000;
+const FORMER_OWNER_METRIC: u32 = 4_000_000_000;
 /// The address that keeps the routes of an interface.
 const ANCHOR: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 118);
 
@@ -36,7 +33,7 @@ const SCOPE_HOST: u8 = 254;
 const TYPE_UNICAST: u8 = 1;
 const ONLINK: u32 = 4;
 
-/// Something on an interface. The order is that in which the kernel needs them.
+/// An address or a route on an uplink. Entries sort in the order in which the kernel must get them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Entry {
     Anchor,
@@ -55,10 +52,10 @@ pub struct UplinkRoutes {
 }
 
 impl UplinkRoutes {
-    /// Removes all that a daemon left.
+    /// Removes the routes and anchor addresses that a daemon left.
     pub fn remove_leftovers() -> io::Result<()> {
         let mut channel = open()?;
-        let present = present(&mut channel)?;
+        let present = read_entries(&mut channel)?;
         apply(&mut channel, &Entries::new(), &present).map(drop)
     }
 
@@ -67,8 +64,11 @@ impl UplinkRoutes {
         let mut wanted = Entries::new();
         for &UplinkRoute { ref interface, to, gateway, is_owner } in routes {
             let Some(index) = interfaces.get(interface).map(|device| device.index) else { continue };
-            wanted.insert((Entry::Route { gateway, to, metric: if is_owner { OWNER } else { FORMER_OWNER } }, index));
-            wanted.extend(to.addr().is_ipv4().then_some((Entry::Anchor, index)));
+            let metric = if is_owner { OWNER_METRIC } else { FORMER_OWNER_METRIC };
+            wanted.insert((Entry::Route { gateway, to, metric }, index));
+            if to.addr().is_ipv4() {
+                wanted.insert((Entry::Anchor, index));
+            }
         }
         if wanted.is_empty() && self.wanted.is_empty() {
             return;
@@ -88,7 +88,7 @@ impl UplinkRoutes {
             return Ok(());
         }
         let repaired = open().and_then(|mut channel| {
-            let present = present(&mut channel)?;
+            let present = read_entries(&mut channel)?;
             apply(&mut channel, &(&self.wanted - &present), &(&present - &self.wanted))
         });
         self.is_refused = repaired.is_err();
@@ -108,23 +108,40 @@ fn open() -> io::Result<Channel> {
 
 /// Adds entries and then removes others. Returns the number of changes, or the first error after all were tried.
 fn apply(channel: &mut Channel, new: &Entries, gone: &Entries) -> io::Result<usize> {
-    let changes = new.iter().map(|entry| (true, entry)).chain(gone.iter().rev().map(|entry| (false, entry)));
-    let results: Vec<io::Result<usize>> = changes
-        .map(|(adds, (entry, index))| {
-            match change(channel, adds, *entry, *index).map_err(|it| (it.raw_os_error(), it)) {
-                Ok(()) => Ok(1),
-                // The host is in the wanted state, or the interface is down or gone.
-                Err((Some(libc::EEXIST | libc::ESRCH | libc::EADDRNOTAVAIL | libc::ENETDOWN | libc::ENODEV), _)) => {
-                    Ok(0)
-                }
-                Err((_, error)) => Err(error),
-            }
-        })
-        .collect();
-    results.into_iter().sum()
+    let mut results = Vec::new();
+    for &(entry, index) in new {
+        results.push(change(channel, Operation::Add, entry, index));
+    }
+    for &(entry, index) in gone.iter().rev() {
+        results.push(change(channel, Operation::Remove, entry, index));
+    }
+    let mut changes = 0;
+    for result in results {
+        match result {
+            Ok(()) => changes += 1,
+            Err(error) if is_harmless(&error) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(changes)
 }
 
-fn change(channel: &mut Channel, adds: bool, entry: Entry, index: u32) -> io::Result<()> {
+/// Whether an error means that the host is already in the wanted state, or that the interface is down or gone.
+fn is_harmless(error: &io::Error) -> bool {
+    matches!(
+        error.raw_os_error(),
+        Some(libc::EEXIST | libc::ESRCH | libc::EADDRNOTAVAIL | libc::ENETDOWN | libc::ENODEV)
+    )
+}
+
+#[derive(PartialEq, Eq)]
+enum Operation {
+    Add,
+    Remove,
+}
+
+fn change(channel: &mut Channel, operation: Operation, entry: Entry, index: u32) -> io::Result<()> {
+    let adds = operation == Operation::Add;
     let flags = NLM_F_ACK | if adds { NLM_F_CREATE | NLM_F_APPEND } else { 0 };
     let Entry::Route { gateway, to, metric } = entry else {
         let [a, b, c, d] = index.to_ne_bytes();
@@ -136,26 +153,31 @@ fn change(channel: &mut Channel, adds: bool, entry: Entry, index: u32) -> io::Re
         return channel.ask(kind, flags, &[libc::AF_INET as u8, 32, 0, SCOPE_HOST, a, b, c, d], attributes, |_| ());
     };
     let scope = if gateway.is_none() && to.addr().is_ipv4() { SCOPE_LINK } else { 0 };
-    let [a, b, c, d] = if gateway.is_some() { ONLINK } else { 0 }.to_ne_bytes();
+    let route_flags = if gateway.is_some() { ONLINK } else { 0 };
+    let [a, b, c, d] = route_flags.to_ne_bytes();
     let fixed = [family(to.addr()).0, to.prefix_len(), 0, 0, TABLE_MAIN, PROTOCOL, scope, TYPE_UNICAST, a, b, c, d];
     let attributes = |writer: &mut Writer| {
         writer.put(libc::RTA_DST, &octets(to.addr()));
         writer.put_ne32(libc::RTA_OIF, index);
         writer.put_ne32(libc::RTA_PRIORITY, metric);
-        gateway.iter().for_each(|gateway| writer.put(libc::RTA_GATEWAY, &octets(*gateway)));
+        if let Some(gateway) = gateway {
+            writer.put(libc::RTA_GATEWAY, &octets(gateway));
+        }
     };
     channel.ask(if adds { libc::RTM_NEWROUTE } else { libc::RTM_DELROUTE }, flags, &fixed, attributes, |_| ())
 }
 
-fn present(channel: &mut Channel) -> io::Result<Entries> {
+fn read_entries(channel: &mut Channel) -> io::Result<Entries> {
     let mut entries = Entries::new();
     channel.list(libc::RTM_GETADDR, &[libc::AF_INET as u8, 0, 0, 0, 0, 0, 0, 0], |body| {
         let is_anchor = body.get(8..).and_then(|rest| attribute(rest, libc::IFA_LOCAL)) == Some(&ANCHOR.octets());
-        entries.extend(body.get(4..).and_then(ne32).filter(|_| is_anchor).map(|index| (Entry::Anchor, index)));
+        if is_anchor && let Some(index) = body.get(4..).and_then(ne32) {
+            entries.insert((Entry::Anchor, index));
+        }
     })?;
-    for any in [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)] {
-        let fixed = [family(any).0, 0, 0, 0, 0, PROTOCOL, 0, 0, 0, 0, 0, 0];
-        match channel.list(libc::RTM_GETROUTE, &fixed, |body| entries.extend(route(body, any))) {
+    for unspecified in [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)] {
+        let fixed = [family(unspecified).0, 0, 0, 0, 0, PROTOCOL, 0, 0, 0, 0, 0, 0];
+        match channel.list(libc::RTM_GETROUTE, &fixed, |body| entries.extend(parse_route(body, unspecified))) {
             // The kernel has no IPv6.
             Err(error) if matches!(error.raw_os_error(), Some(libc::EOPNOTSUPP | libc::EAFNOSUPPORT)) => {}
             other => other?,
@@ -164,13 +186,15 @@ fn present(channel: &mut Channel) -> io::Result<Entries> {
     Ok(entries)
 }
 
-fn route(body: &[u8], any: IpAddr) -> Option<(Entry, u32)> {
+fn parse_route(body: &[u8], unspecified: IpAddr) -> Option<(Entry, u32)> {
     let [_, prefix, _, _, TABLE_MAIN, PROTOCOL, ..] = *body else { return None };
     let value = |kind| attribute(body.get(12..)?, kind);
-    let to = IpNet::new(value(libc::RTA_DST).and_then(address).unwrap_or(any), prefix).ok()?;
-    let metric = value(libc::RTA_PRIORITY).and_then(ne32).filter(|metric| [OWNER, FORMER_OWNER].contains(metric))?;
-    Some((
-        Entry::Route { gateway: value(libc::RTA_GATEWAY).and_then(address), to, metric },
-        ne32(value(libc::RTA_OIF)?)?,
-    ))
+    let to = IpNet::new(value(libc::RTA_DST).and_then(address).unwrap_or(unspecified), prefix).ok()?;
+    let metric = ne32(value(libc::RTA_PRIORITY)?)?;
+    if metric != OWNER_METRIC && metric != FORMER_OWNER_METRIC {
+        return None;
+    }
+    let gateway = value(libc::RTA_GATEWAY).and_then(address);
+    let index = ne32(value(libc::RTA_OIF)?)?;
+    Some((Entry::Route { gateway, to, metric }, index))
 }

@@ -1,13 +1,11 @@
-//! Compares what the address worker sets up with what the kernel has, and repairs it.
-//!
-//! In: the host as the engine wants it. Out: results for the audit, changes of the kernel. Not here: changes that the kernel
-//! announces, to which the event loop reacts at once.
+//! Compares the addresses, routes and connection tables in the kernel with the wanted state, and repairs them. This finds
+//! the changes about which the kernel sends no notification.
 
 use std::collections::BTreeSet;
 
-use super::super::connections::CONSEQUENCE;
-use super::super::netlink::Edit;
-use super::Work;
+use super::WorkerThread;
+use crate::host::connections::CONSEQUENCE;
+use crate::host::netlink::Edit;
 use crate::system::audit::Audit;
 use rendezvip_core::drift::{Comparison, Part};
 use rendezvip_core::engine::event::Event;
@@ -16,10 +14,10 @@ use rendezvip_core::manifest::desired::Attach;
 use rendezvip_core::phrase::some;
 use rendezvip_core::vip::Vip;
 
-impl<Deliver: Fn(Event)> Work<'_, Deliver> {
+impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
     /// Audits the parts that are due.
     pub(super) fn audit(&mut self, state: &HostState, audit: &Audit) {
-        // A new field needs a comparison. Those without a name belong to the fence, the routes or the hooks.
+        // A new field needs a comparison. The ignored fields belong to the fence, the routes or the hooks.
         let HostState {
             lease: _,
             alone: _,
@@ -36,7 +34,12 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
         // Until a desired state is loaded, the engine may not know which VIPs an earlier daemon left for their connections.
         let is_known = guarded.is_some();
         audit.check(Part::Addresses, || {
-            if is_known { self.audit_addresses(vips, on_loopback).and(self.filter_macs()) } else { Ok(()) }
+            if !is_known {
+                return Ok(());
+            }
+            let addresses = self.audit_addresses(vips, on_loopback);
+            let macs = self.update_mac_filter();
+            addresses.and(macs)
         });
         audit.check(Part::Connections, || match &mut self.connections {
             Some(tables) => tables.audit(),
@@ -50,23 +53,28 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
     fn audit_addresses(&mut self, vips: &Standings, on_loopback: &BTreeSet<Vip>) -> Comparison {
         let on_lo = |vip: Vip| Edit::Add { vip, interface: self.loopback };
         let mut wanted: BTreeSet<Edit> = on_loopback.iter().copied().map(on_lo).collect();
-        // These are on their way, or the engine reports them itself.
-        let mut exempt: BTreeSet<Vip> = self.delayed.iter().flat_map(|(_, chunk)| chunk).map(|one| one.vip).collect();
+        // The audit skips VIPs whose address is still to be added, and those whose problem the engine reports itself.
+        let mut exempt: BTreeSet<Vip> =
+            self.delayed.iter().flat_map(|chunk| &chunk.vips).map(|start| start.vip).collect();
         let mut unjoined = Vec::new();
         for vip in vips.changed_since(&Standings::default()) {
             let Some(Standing::Serving { interface: name, attach, .. }) = vips.get(vip) else {
                 wanted.insert(Edit::Linger(vip));
                 continue;
             };
-            let Some(device) = self.interfaces.get(name).filter(|_| !self.refused.contains(&vip)) else {
+            if self.refused.contains(&vip) {
+                exempt.insert(vip);
+                continue;
+            }
+            let Some(device) = self.interfaces.get(name) else {
                 exempt.insert(vip);
                 continue;
             };
-            wanted.extend(match attach {
-                Attach::Interface => Some(Edit::Add { vip, interface: device.index }),
-                Attach::Loopback => Some(on_lo(vip)),
-                Attach::None => None,
-            });
+            if *attach == Attach::Interface {
+                wanted.insert(Edit::Add { vip, interface: device.index });
+            } else if *attach == Attach::Loopback {
+                wanted.insert(on_lo(vip));
+            }
             if *attach != Attach::Interface && !vip.is_ipv4() && !self.joined.contains_key(&vip) {
                 unjoined.push((vip, name.clone(), device.index));
             }
@@ -78,10 +86,13 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
             return Ok(());
         }
         let names = some(unjoined.iter().map(|(vip, ..)| vip), 3);
-        unjoined.into_iter().for_each(|(vip, name, index)| self.join(vip, name, index));
+        for (vip, name, index) in unjoined {
+            self.join_group(vip, name, index);
+        }
         Err(format!("the host is not in the solicited-node group of {names}"))
     }
 
+    /// Applies the edits, and describes the difference that made them necessary.
     fn repair(&mut self, mut edits: Vec<Edit>) -> Comparison {
         let (foreign, refused): (Vec<_>, Vec<_>) =
             self.netlink.apply(&edits).into_iter().partition(|(_, error)| error.errno == Some(libc::EEXIST));
@@ -90,10 +101,11 @@ impl<Deliver: Fn(Event)> Work<'_, Deliver> {
         edits.retain(|edit| !foreign.contains(edit));
         let failed: BTreeSet<Edit> = refused.iter().map(|(edit, _)| *edit).collect();
         for edit in edits.iter().filter(|edit| !failed.contains(edit)) {
-            match *edit {
-                Edit::Add { vip, interface } if interface == self.loopback => _ = self.on_loopback.insert(vip),
-                Edit::Add { vip, interface } => _ = self.placed.insert(vip, interface),
-                _ => {}
+            let Edit::Add { vip, interface } = *edit else { continue };
+            if interface == self.loopback {
+                self.on_loopback.insert(vip);
+            } else {
+                self.placed.insert(vip, interface);
             }
         }
         match refused.first() {

@@ -1,22 +1,22 @@
-//! Expressions that the rules for connections have in common.
-//!
-//! In: a packet's family. Out: netlink attributes. Not here: rules that consist of them (`connection_table`).
+//! The nftables expressions that the rules of the connection tables have in common.
 
 use std::net::IpAddr;
 
-use super::super::nft_messages::{Expressions, LINK, META_IIF, META_IIFTYPE, META_MARK, NETWORK, REGISTER, TRANSPORT};
-use super::super::nfta;
-use super::{COPY, Family, family, octets};
+use super::{COPY_MARK, Family, Original, family, octets};
+use crate::host::nft_messages::{
+    EQUAL, Expressions, LINK, META_IIF, META_IIFTYPE, META_MARK, NETWORK, NOT_EQUAL, REGISTER, TRANSPORT,
+};
+use crate::host::nfta;
 
-/// Where copies keep values beside the address in [`REGISTER`].
+/// The registers for the packet's own mark and for the mark of its copy. They follow the address in [`REGISTER`].
 const MARK_BEFORE: u32 = REGISTER + 4;
 const NEW_MARK: u32 = REGISTER + 5;
 
 impl Expressions<'_> {
     /// Matches packets that came from an Ethernet device, or from any other.
     pub(super) fn is_ethernet(&mut self, value: bool) -> &mut Self {
-        // ARPHRD_ETHER.
-        self.meta(META_IIFTYPE).compare(u32::from(!value), &1_u16.to_ne_bytes())
+        let operation = if value { EQUAL } else { NOT_EQUAL };
+        self.meta(META_IIFTYPE).compare(operation, &libc::ARPHRD_ETHER.to_ne_bytes())
     }
 
     pub(super) fn source_mac(&mut self) -> &mut Self {
@@ -39,8 +39,8 @@ impl Expressions<'_> {
         self.address(self.ip().destination, 0)
     }
 
-    fn address(&mut self, offset: u32, place: u32) -> &mut Self {
-        self.load(NETWORK, offset, self.ip().address.1, place)
+    fn address(&mut self, offset: u32, register_offset: u32) -> &mut Self {
+        self.load(NETWORK, offset, self.ip().address_length, register_offset)
     }
 
     pub(super) fn ttl(&mut self) -> &mut Self {
@@ -48,23 +48,23 @@ impl Expressions<'_> {
     }
 
     /// Loads the interface that the packet came from, and the VIP.
-    pub(super) fn route(&mut self) -> &mut Self {
+    pub(super) fn interface_and_vip(&mut self) -> &mut Self {
         let destination = self.ip().destination;
         self.meta(META_IIF).address(destination, 1)
     }
 
-    /// Loads the key of a connection: client, VIP, port of the client, port of the VIP.
-    pub(super) fn asked(&mut self) -> &mut Self {
+    /// Loads the key of a connection from a client's packet: client, VIP, port of the client, port of the VIP.
+    pub(super) fn request_key(&mut self) -> &mut Self {
         self.connection([self.ip().source, self.ip().destination], [0, 2])
     }
 
-    /// Loads the same key from a packet to the client.
-    pub(super) fn answered(&mut self) -> &mut Self {
+    /// Loads the key of a connection from a packet to the client.
+    pub(super) fn reply_key(&mut self) -> &mut Self {
         self.connection([self.ip().destination, self.ip().source], [2, 0])
     }
 
     fn connection(&mut self, addresses: [u32; 2], ports: [u32; 2]) -> &mut Self {
-        let words = self.ip().address.1 / 4;
+        let words = self.ip().address_length / 4;
         self.address(addresses[0], 0).address(addresses[1], words);
         self.load(TRANSPORT, ports[0], 2, 2 * words).load(TRANSPORT, ports[1], 2, 2 * words + 1)
     }
@@ -91,11 +91,20 @@ impl Expressions<'_> {
         self.numbers("meta", &[(nfta::META_DREG, MARK_BEFORE), (nfta::META_KEY, META_MARK)])
             .expression("immediate", |w| {
                 w.put_be32(nfta::IMMEDIATE_DREG, NEW_MARK);
-                w.nest(nfta::IMMEDIATE_DATA, |w| w.put(nfta::DATA_VALUE, &COPY.to_ne_bytes()));
+                w.nest(nfta::IMMEDIATE_DATA, |w| w.put(nfta::DATA_VALUE, &COPY_MARK.to_ne_bytes()));
             })
             .set_mark(NEW_MARK)
             .numbers("dup", &[(nfta::DUP_SREG_ADDR, REGISTER)])
             .set_mark(MARK_BEFORE)
+    }
+
+    /// Ends a rule that has copied the packet.
+    pub(super) fn finish_original(&mut self, original: Original) {
+        match original {
+            Original::Continues => {}
+            Original::Accepted => self.accept(),
+            Original::Dropped => self.drop_packet(),
+        }
     }
 
     pub(super) fn set_mark(&mut self, register: u32) -> &mut Self {

@@ -1,6 +1,4 @@
-//! Rules that keep a client's packet from circling between the nodes.
-//!
-//! In: the nodes that get copies, and the default gateways. Out: rules and sets. Not here: the copies (`connection_table`).
+//! The rules that keep a client's packet from looping between the nodes.
 //!
 //! The first node that gets a packet copies it to every node that may know its connection, so no receiver needs to copy it again.
 //!
@@ -8,9 +6,9 @@
 //! the packet to the VIP's owner, directly or through its default gateway. The rules drop the packet instead. Other routes for the VIP,
 //! such as one to a container, keep working.
 
-use super::super::nft_messages::{ACCEPT, ACK, DROP, Expressions, GOTO, META_OIF, REGISTER, SYN, Set};
 use super::routing::{BEFORE_FILTERS, FORWARD};
-use super::{ConnectionTable, Content, IPV4, OWNED, TYPE_MAC, octets};
+use super::{ConnectionTable, Content, OWNED, TYPE_MAC, octets};
+use crate::host::nft_messages::{Expressions, META_OIF, REGISTER, Set};
 use rendezvip_core::wire::ethernet::MacAddr;
 
 const UNATTACHED: &str = "unattached";
@@ -31,12 +29,12 @@ impl ConnectionTable {
         self.add_set(Set { name, key: (TYPE_MAC, 6), ..Set::default() }, senders.map(|mac| mac.0));
         self.batch.rule(chain, |e| {
             e.is_ethernet(true).source_mac().in_set(name).destination().in_set(vips);
-            e.was_forwarded().verdict(ACCEPT, None);
+            e.was_forwarded().accept();
         });
         // A copy can have the TTL of a new packet by chance. The programs of a peer send only to the owner.
         self.batch.rule(chain, |e| {
             e.is_ethernet(true).source_mac().in_set(name).destination().in_set(vips);
-            e.destination().not_in_set(OWNED).verdict(ACCEPT, None);
+            e.destination().not_in_set(OWNED).accept();
         });
     }
 
@@ -46,27 +44,27 @@ impl ConnectionTable {
         if !content.has_unattached(family) {
             return;
         }
-        self.routes(UNATTACHED, &content.unattached);
+        self.add_interface_vip_set(UNATTACHED, &content.unattached);
         self.batch.chain(RETURNING);
-        self.batch.rule(RETURNING, |e| e.meta(META_OIF).next_hop(1).in_set(UNATTACHED).verdict(DROP, None));
+        self.batch.rule(RETURNING, |e| e.meta(META_OIF).next_hop(1).in_set(UNATTACHED).drop_packet());
         for gateway in &content.default_gateways {
-            if gateway.is_ipv4() == (family.number == IPV4.number) {
-                self.batch.rule(RETURNING, |e| e.next_hop(0).equals(&octets(*gateway)).verdict(DROP, None));
+            if gateway.is_ipv4() == family.is_ipv4() {
+                self.batch.rule(RETURNING, |e| e.next_hop(0).equals(&octets(*gateway)).drop_packet());
             }
         }
 
         self.batch.base_chain(UNCLAIMED, FORWARD, BEFORE_FILTERS - 1, None);
         self.accept_bridged(UNCLAIMED, content);
-        self.batch.rule(UNCLAIMED, |e| e.destination().in_set(OWNED).verdict(GOTO, Some(RETURNING)));
+        self.batch.rule(UNCLAIMED, |e| e.destination().in_set(OWNED).goto(RETURNING));
         // A former owner has sent the owner a copy already.
         for number in 0..content.holders.len() {
             self.batch.rule(UNCLAIMED, |e| {
-                e.tcp_flags(SYN | ACK, SYN, false).destination().in_set(&format!("holder-{number}"));
-                e.route().in_set(UNATTACHED).verdict(GOTO, Some(RETURNING));
+                e.continues_connection().destination().in_set(&format!("holder-{number}"));
+                e.interface_and_vip().in_set(UNATTACHED).goto(RETURNING);
             });
         }
         // Only packets from peers are copies. Clients may use this host as their router to the owner.
-        self.batch.rule(UNCLAIMED, |e| e.route().in_set(UNATTACHED).comes_from_peer().verdict(GOTO, Some(RETURNING)));
+        self.batch.rule(UNCLAIMED, |e| e.interface_and_vip().in_set(UNATTACHED).comes_from_peer().goto(RETURNING));
     }
 }
 
@@ -79,9 +77,9 @@ impl Expressions<'_> {
         self
     }
 
-    /// Loads the address of the neighbour to which the host routes the packet, `place` words into the registers.
-    fn next_hop(&mut self, place: u32) -> &mut Self {
-        let key = if self.ip().number == IPV4.number { NFT_RT_NEXTHOP4 } else { NFT_RT_NEXTHOP6 };
-        self.numbers("rt", &[(NFTA_RT_DREG, REGISTER + place), (NFTA_RT_KEY, key)])
+    /// Loads the address of the neighbour to which the host routes the packet, `register_offset` words into the registers.
+    fn next_hop(&mut self, register_offset: u32) -> &mut Self {
+        let key = if self.ip().is_ipv4() { NFT_RT_NEXTHOP4 } else { NFT_RT_NEXTHOP6 };
+        self.numbers("rt", &[(NFTA_RT_DREG, REGISTER + register_offset), (NFTA_RT_KEY, key)])
     }
 }

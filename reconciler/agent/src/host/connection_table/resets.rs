@@ -1,7 +1,4 @@
-//! Resets of connections that no node knows.
-//!
-//! In: the nodes that get copies of packets, the owners of VIPs. Out: rules and sets of the tables. Not here: the copies
-//! (`connection_table`).
+//! The rules that reset a connection only if no node knows it.
 //!
 //! A host that gets a packet of a connection that it does not know answers with a reset without ACK. If other nodes got the packet as
 //! well, one of them may know the connection. So a host sends its resets to the owner of the VIP, and the owner notes them. It resets
@@ -9,19 +6,17 @@
 
 use std::time::Duration;
 
-use super::super::nft_messages::{
-    ACCEPT, ACK, DROP, Expressions, GOTO, JUMP, META_IIF, META_OIF, NETWORK, REGISTER, RST,
-};
-use super::super::nfta;
-use super::spread::Client;
-use super::{ANSWERS, ConnectionTable, Content, HERE, IPV4, LOOPBACK, NextHop, OWNED, Spread};
+use super::spread::{BucketKey, Client};
+use super::{ANSWERS, ConnectionTable, Content, LOCAL_CONNECTIONS, LOOPBACK, NextHop, OWNED, Spread};
+use crate::host::nft_messages::{Expressions, META_IIF, META_OIF, NETWORK, REGISTER};
+use crate::host::nfta;
 
 /// How long the reset of one node waits for those of the others. A client repeats its packet after 200 ms at the earliest.
-const AGREEMENT: Duration = Duration::from_millis(100);
+const AGREEMENT_TIMEOUT: Duration = Duration::from_millis(100);
 /// TTL of a reset on its way to the owner. No node forwards it to the client.
-const TO_OWNER: u8 = 1;
+const TTL_TO_OWNER: u8 = 1;
 /// TTL of a reset that the owner sends on, before the kernel counts it down.
-const TO_CLIENT: u8 = 64;
+const TTL_TO_CLIENT: u8 = 64;
 
 const RESETS: &str = "resets";
 const PEERS_RESETS: &str = "peers-resets";
@@ -29,29 +24,34 @@ const AGREED: &str = "agreed";
 /// Connections that this host does not know; `unknown-1` and so on are those of other nodes.
 const UNKNOWN: &str = "unknown-0";
 
+/// The name of the set with the connections that a node has just reset.
+fn unknown_set(node: usize) -> String {
+    format!("unknown-{node}")
+}
+
 impl ConnectionTable {
-    /// Resets that other nodes send to the owner.
-    pub(super) fn peers_resets(&mut self) {
+    /// Adds the rule that catches the resets that other nodes send to the owner.
+    pub(super) fn catch_peer_resets(&mut self) {
         self.batch.chain(PEERS_RESETS);
         self.batch.rule("before-routing", |e| {
-            // Those of this host's kernel for its own programs come by `lo`.
-            e.meta(META_IIF).differs(&LOOPBACK.to_ne_bytes()).tcp_flags(RST | ACK, RST, true);
-            e.source().in_set(OWNED).verdict(GOTO, Some(PEERS_RESETS));
+            // Resets from this host's kernel to its own programs arrive on `lo`.
+            e.meta(META_IIF).differs(&LOOPBACK.to_ne_bytes()).resets_unknown_connection();
+            e.source().in_set(OWNED).goto(PEERS_RESETS);
         });
     }
 
-    /// Resets of this host's kernel.
-    pub(super) fn own_resets(&mut self) {
+    /// Adds the rule that catches the resets of this host's kernel.
+    pub(super) fn catch_own_resets(&mut self) {
         self.batch.rule(ANSWERS, |e| {
-            // This host's own programs and containers get it: no other node can answer them.
-            e.tcp_flags(RST | ACK, RST, true).meta(META_OIF).differs(&LOOPBACK.to_ne_bytes());
-            e.verdict(GOTO, Some(RESETS));
+            // This host's own programs and containers get the reset: no other node can answer them.
+            e.resets_unknown_connection().meta(META_OIF).differs(&LOOPBACK.to_ne_bytes());
+            e.goto(RESETS);
         });
     }
 
     /// Decides about resets for connections that a host does not know, its own and those of peers.
-    pub(super) fn resets(&mut self, content: &Content, spread: &[(usize, &Spread)]) {
-        // Each node with its own set. The first is this one.
+    pub(super) fn add_reset_rules(&mut self, content: &Content, spread: &[(usize, &Spread)]) {
+        // Each node has a set of the connections that it has reset. Node 0 is this host, which needs no next hop.
         let holders = content.holders.iter().map(|holder| holder.hops.clone());
         let mut nodes: Vec<Vec<NextHop>> = std::iter::once(Vec::new()).chain(holders).collect();
         for hop in spread.iter().flat_map(|(_, spread)| spread.servers()).flatten() {
@@ -59,75 +59,94 @@ impl ConnectionTable {
                 nodes.push(vec![hop]);
             }
         }
-        let unknown = |node: usize| format!("unknown-{node}");
-        (0..nodes.len()).for_each(|node| self.connections(&unknown(node), AGREEMENT));
+        for node in 0..nodes.len() {
+            self.add_connection_set(&unknown_set(node), AGREEMENT_TIMEOUT);
+        }
         for chain in [AGREED, RESETS] {
             self.batch.chain(chain);
         }
 
-        for (node, hop) in nodes.iter().enumerate().flat_map(|(node, hops)| hops.iter().map(move |hop| (node, hop))) {
-            self.batch.rule(PEERS_RESETS, |e| {
-                _ = e.is_ethernet(true).source_mac().equals(&hop.mac.0).answered().remember_in(&unknown(node))
-            });
-        }
-        self.batch.rule(PEERS_RESETS, |e| e.verdict(JUMP, Some(AGREED)));
-        let (family, rewrites) = (self.family(), self.rewrites);
-        if rewrites {
-            self.batch.rule(PEERS_RESETS, |e| _ = e.set_ttl(TO_CLIENT).destination().copy());
-        }
-        self.batch.rule(PEERS_RESETS, |e| e.verdict(DROP, None));
+        self.record_peer_resets(&nodes);
+        self.add_agreement_rules(content, spread, &nodes);
+        self.send_resets_to_owners(content);
+    }
 
-        for (number, spread) in spread {
-            let chain = format!("agreed-{number}");
-            self.batch.chain(&chain);
-            self.batch
-                .rule(AGREED, |e| e.source().in_set(&format!("spread-{number}-vips")).verdict(GOTO, Some(&chain)));
-            for (node, hops) in nodes.iter().enumerate() {
-                let is_node = |hop: &Option<NextHop>| hop.map_or(node == 0, |hop| hops.contains(&hop));
-                let buckets = (0..spread.to.len()).filter(|bucket| spread.of_bucket(*bucket).any(|hop| is_node(&hop)));
-                let Some(buckets) = self.buckets(buckets) else { continue };
-                self.batch.rule(&chain, |e| {
-                    e.bucket((Client::Destination, spread.by_port))
-                        .in_anonymous_set(buckets)
-                        .answered()
-                        .not_in_set(&unknown(node))
-                        .verdict(DROP, None)
+    /// Adds the rules that record a peer's reset, and forward it to the client once all nodes agree.
+    fn record_peer_resets(&mut self, nodes: &[Vec<NextHop>]) {
+        for (node, hops) in nodes.iter().enumerate() {
+            for hop in hops {
+                self.batch.rule(PEERS_RESETS, |e| {
+                    e.is_ethernet(true).source_mac().equals(&hop.mac.0).reply_key().remember_in(&unknown_set(node));
                 });
             }
         }
-        self.batch.rule(AGREED, |e| e.answered().not_in_set(UNKNOWN).verdict(DROP, None));
+        self.batch.rule(PEERS_RESETS, |e| e.jump(AGREED));
+        if self.rewrites {
+            self.batch.rule(PEERS_RESETS, |e| _ = e.set_ttl(TTL_TO_CLIENT).destination().copy());
+        }
+        self.batch.rule(PEERS_RESETS, |e| e.drop_packet());
+    }
+
+    /// Adds the rules that drop a reset until every node that may know the connection has sent one.
+    fn add_agreement_rules(&mut self, content: &Content, spread: &[(usize, &Spread)], nodes: &[Vec<NextHop>]) {
+        for (number, spread) in spread {
+            let chain = format!("agreed-{number}");
+            self.batch.chain(&chain);
+            self.batch.rule(AGREED, |e| e.source().in_set(&format!("spread-{number}-vips")).goto(&chain));
+            for (node, hops) in nodes.iter().enumerate() {
+                let is_node = |hop: Option<NextHop>| match hop {
+                    Some(hop) => hops.contains(&hop),
+                    None => node == 0,
+                };
+                let buckets = (0..spread.to.len()).filter(|bucket| spread.of_bucket(*bucket).any(is_node));
+                let Some(buckets) = self.add_bucket_set(buckets) else { continue };
+                self.batch.rule(&chain, |e| {
+                    e.bucket(BucketKey { client: Client::Destination, by_port: spread.by_port })
+                        .in_anonymous_set(buckets)
+                        .reply_key()
+                        .not_in_set(&unknown_set(node))
+                        .drop_packet()
+                });
+            }
+        }
+        self.batch.rule(AGREED, |e| e.reply_key().not_in_set(UNKNOWN).drop_packet());
         for number in 0..content.holders.len() {
             self.batch.rule(AGREED, |e| {
                 e.source()
                     .in_set(&format!("holder-{number}"))
-                    .answered()
-                    .not_in_set(&unknown(number + 1))
-                    .verdict(DROP, None)
+                    .reply_key()
+                    .not_in_set(&unknown_set(number + 1))
+                    .drop_packet()
             });
         }
+    }
 
+    /// Adds the rules that send this host's resets to the VIP's owner, or record them if this node is the owner.
+    fn send_resets_to_owners(&mut self, content: &Content) {
+        let family = self.family();
+        let rewrites = self.rewrites;
         // The copy to the owner comes through this chain, too.
-        self.batch.rule(RESETS, |e| e.ttl().equals(&[TO_OWNER]).verdict(ACCEPT, None));
+        self.batch.rule(RESETS, |e| e.ttl().equals(&[TTL_TO_OWNER]).accept());
         for (number, owner) in content.owners.iter().enumerate() {
             let vips = format!("owner-{number}");
-            self.vips(&vips, &owner.vips, None);
+            self.add_vip_set(&vips, &owner.vips, None);
             let Some(hop) = owner.hops.first() else { continue };
             self.batch.rule(RESETS, |e| {
                 e.source();
                 e.in_set(&vips);
                 if rewrites {
-                    e.set_ttl(TO_OWNER);
+                    e.set_ttl(TTL_TO_OWNER);
                     e.copy_to(family.address_of(hop));
                 }
-                e.verdict(DROP, None);
+                e.drop_packet();
             });
         }
-        self.batch.rule(RESETS, |e| e.source().not_in_set(OWNED).verdict(DROP, None));
-        self.batch.rule(RESETS, |e| _ = e.answered().remember_in(UNKNOWN));
-        // The kernel has forgotten it, so its next packet goes to the other nodes as well.
-        self.batch.rule(RESETS, |e| _ = e.answered().forget_in(HERE));
-        self.batch.rule(RESETS, |e| e.verdict(JUMP, Some(AGREED)));
-        self.batch.rule(RESETS, |e| e.verdict(ACCEPT, None));
+        self.batch.rule(RESETS, |e| e.source().not_in_set(OWNED).drop_packet());
+        self.batch.rule(RESETS, |e| _ = e.reply_key().remember_in(UNKNOWN));
+        // The kernel has forgotten the connection, so its next packet goes to the other nodes as well.
+        self.batch.rule(RESETS, |e| _ = e.reply_key().forget_in(LOCAL_CONNECTIONS));
+        self.batch.rule(RESETS, |e| e.jump(AGREED));
+        self.batch.rule(RESETS, |e| e.accept());
     }
 }
 
@@ -139,7 +158,7 @@ impl Expressions<'_> {
             w.put_be32(nfta::PAYLOAD_OFFSET, family.ttl);
             w.put_be32(nfta::PAYLOAD_LEN, 1);
             w.put_be32(nfta::PAYLOAD_SREG, REGISTER);
-            if family.number == IPV4.number {
+            if family.is_ipv4() {
                 w.put_be32(nfta::PAYLOAD_CSUM_TYPE, 1); // NFT_PAYLOAD_CSUM_INET
                 w.put_be32(nfta::PAYLOAD_CSUM_OFFSET, 10); // the offset of the header's checksum
             }

@@ -1,12 +1,10 @@
-//! Connections through a gateway that another node routes.
-//!
-//! In: the nodes that may route some. Out: rules of the tables. Not here: connections to VIPs (`connection_table`).
+//! The rules for connections through a gateway that another node still routes.
 //!
 //! Packets through a gateway do not contain its VIP. So the rules ask connection tracking: a packet from the middle of a connection that
 //! is new to this host belongs to one that another node routes. Only that node knows how it translates the addresses, so this host drops
 //! the packet once it has passed it on.
 //!
-//! If several nodes may know it, they ask each other in a fixed order. The last one routes the packet itself.
+//! If several nodes may know the connection, the packet visits them in a fixed order. The last one routes the packet itself.
 //!
 //! ```text
 //!  TCP   by name. If nobody knew the connection, the other end resets it.
@@ -19,10 +17,12 @@
 //! UDP answers to a VIP may belong to a flow that another node translates, or to a service on this host. So this host accepts them, and
 //! the others get copies, which they drop unless they translate the flow.
 
-use super::super::nft_messages::{ACK, DROP, Expressions, GOTO, META_PKTTYPE, REGISTER, RST, SYN, TCP, TRANSPORT};
-use super::super::nft_reader::Rules;
-use super::super::nfta;
-use super::{ANSWERS, ConnectionTable, Content, Family, IPV4, OWNED, PACKET_HOST, PEERS, PRE_ROUTING, Router, VIPS};
+use super::{
+    ANSWERS, ConnectionTable, Content, Family, OWNED, Original, PACKET_HOST, PEERS, PRE_ROUTING, Routers, VIPS,
+};
+use crate::host::nft_messages::{Expressions, META_PKTTYPE, REGISTER, RST, SYN, TCP, TRANSPORT};
+use crate::host::nft_reader::Rules;
+use crate::host::nfta;
 
 const UDP: u8 = 17;
 
@@ -53,30 +53,29 @@ const GATEWAYS: &str = "gateways";
 
 /// Whether the kernel accepted a table only without the rules for gateways.
 pub(super) fn lacks_rules(family: &Family, content: &Content, rules: &Rules) -> bool {
-    let mut vips = content.routers.iter().flatten().flat_map(|router| &router.reached.vips);
-    vips.any(|vip| family.has(*vip)) && !rules.is_empty() && !rules.contains_key(&(family.number, ELSEWHERE.to_owned()))
+    let has_chain = rules.contains_key(&(family.number, ELSEWHERE.to_owned()));
+    content.routers.has_vips_of(family) && !rules.is_empty() && !has_chain
 }
 
 impl ConnectionTable {
     /// Passes packets of routed connections on to the node that may know them.
-    pub(super) fn routing(&mut self, content: &Content) {
+    pub(super) fn add_gateway_rules(&mut self, content: &Content) {
         let family = self.family();
-        let is_its = |router: &&Router| router.reached.vips.iter().any(|vip| family.has(*vip));
-        if !content.routers.iter().flatten().any(|router| is_its(&router)) {
+        if !content.routers.has_vips_of(family) {
             return;
         }
         for chain in [ELSEWHERE, FROM_PEERS] {
             self.batch.chain(chain);
         }
-        self.batch.rule(ELSEWHERE, |e| e.comes_from_peer().verdict(GOTO, Some(FROM_PEERS)));
-        let [tcp, udp] = &content.routers;
+        self.batch.rule(ELSEWHERE, |e| e.comes_from_peer().goto(FROM_PEERS));
+        let Routers { tcp, udp } = &content.routers;
         for (protocol, routers) in [(TCP, tcp), (UDP, udp), (family.icmp, tcp)] {
-            let mut its = routers.iter().filter(is_its);
-            if let Some(first) = its.clone().next() {
-                self.copies_to(ELSEWHERE, &first.reached, |e| _ = e.protocol(protocol), Some(DROP));
+            let mut of_family = routers.iter().filter(|router| family.has_any(&router.path.vips));
+            if let Some(first) = of_family.clone().next() {
+                self.add_copy_rules(ELSEWHERE, &first.path, |e| _ = e.protocol(protocol), Original::Dropped);
             }
-            if let Some(next) = its.find(|router| router.is_after) {
-                self.copies_to(FROM_PEERS, &next.reached, |e| _ = e.protocol(protocol), Some(DROP));
+            if let Some(next) = of_family.find(|router| router.is_after) {
+                self.add_copy_rules(FROM_PEERS, &next.path, |e| _ = e.protocol(protocol), Original::Dropped);
             }
         }
         self.return_new_flows(content);
@@ -84,23 +83,19 @@ impl ConnectionTable {
         self.accept_bridged("before-forwarding", content);
         // A table that outlives its daemon only returns packets: this host may be the owner again under an earlier release.
         if content.expires.is_some() {
-            self.batch.rule("before-forwarding", |e| e.begins_flow().comes_from_peer().verdict(GOTO, Some(FROM_PEERS)));
+            self.batch.rule("before-forwarding", |e| e.begins_flow().comes_from_peer().goto(FROM_PEERS));
             return;
         }
-        let mut ask = |matches: &dyn Fn(&mut Expressions<'_>)| {
-            self.batch.rule("before-forwarding", |e| {
-                matches(e);
-                e.verdict(GOTO, Some(ELSEWHERE));
-            });
-        };
-        ask(&|e| _ = e.tcp_flags(SYN | ACK, SYN, false).tracking(STATE, NEW, true));
-        // Other packets are also invalid if they do not fit a connection that this host knows.
-        ask(&|e| _ = e.tcp_flags(FIN | SYN | RST, 0, false).tracking(STATE, INVALID, true));
-        ask(&|e| _ = e.begins_flow());
+        self.batch.rule("before-forwarding", |e| e.continues_connection().conntrack_has(STATE, NEW).goto(ELSEWHERE));
+        // Only FIN, SYN and RST count, because other packets are also invalid if they do not fit a connection that this host knows.
+        self.batch.rule("before-forwarding", |e| {
+            e.tcp_flags(FIN | SYN | RST).differs(&[0]).conntrack_has(STATE, INVALID).goto(ELSEWHERE)
+        });
+        self.batch.rule("before-forwarding", |e| e.begins_flow().goto(ELSEWHERE));
         for error in family.errors {
-            ask(&|e| _ = e.icmp(*error).tracking(STATE, INVALID, true));
+            self.batch.rule("before-forwarding", |e| e.icmp(*error).conntrack_has(STATE, INVALID).goto(ELSEWHERE));
         }
-        self.answers_to_gateways(content);
+        self.add_udp_reply_rules(content);
     }
 
     /// Passes new UDP flows from a peer on before the routing decision, which fails without an uplink.
@@ -112,53 +107,55 @@ impl ConnectionTable {
         self.accept_bridged("after-redirects", content);
         self.batch.rule("after-redirects", |e| {
             e.begins_flow().comes_from_peer().meta(META_PKTTYPE).equals(&[PACKET_HOST]);
-            e.destination().not_in_set(VIPS).is_for_others().verdict(GOTO, Some(FROM_PEERS));
+            e.destination().not_in_set(VIPS).is_for_others().goto(FROM_PEERS);
         });
     }
 
-    /// UDP packets for a gateway's VIPs. The outside one is where answers to translated flows arrive.
-    fn answers_to_gateways(&mut self, content: &Content) {
-        let [_, routers] = &content.routers;
-        let vips = routers.iter().flat_map(|router| &router.reached.vips).copied().collect();
-        self.vips(GATEWAYS, &vips, None);
+    /// Adds the rules for UDP packets to a gateway's VIPs. Replies to translated flows arrive at the external VIP.
+    fn add_udp_reply_rules(&mut self, content: &Content) {
+        let routers = &content.routers.udp;
+        let vips = routers.iter().flat_map(|router| &router.path.vips).copied().collect();
+        self.add_vip_set(GATEWAYS, &vips, None);
         self.batch.base_chain("before-delivery", LOCAL_IN, BEFORE_FILTERS, None);
         self.batch.rule("before-delivery", |e| {
-            e.protocol(UDP).comes_from_peer().destination().in_set(GATEWAYS).not_in_set(OWNED).verdict(DROP, None)
+            e.protocol(UDP).comes_from_peer().destination().in_set(GATEWAYS).not_in_set(OWNED).drop_packet()
         });
-        let senders = routers.iter().flat_map(|router| &router.reached.hops).map(|hop| hop.mac);
+        let senders = routers.iter().flat_map(|router| &router.path.hops).map(|hop| hop.mac);
         self.accept_copies("before-delivery", GATEWAYS, senders);
         for router in routers {
             let is_unknown = |e: &mut Expressions<'_>| {
-                e.protocol(UDP).tracking(STATE, NEW, true).destination().in_set(GATEWAYS);
+                e.protocol(UDP).conntrack_has(STATE, NEW).destination().in_set(GATEWAYS);
             };
-            self.copies_to("before-delivery", &router.reached, is_unknown, None);
+            self.add_copy_rules("before-delivery", &router.path, is_unknown, Original::Continues);
         }
-        // No program of this host waits for such an answer, and the kernel would tell the sender so.
+        // No program of this host waits for a reply that another node translates, so the kernel would send "port unreachable".
         let family = self.family();
-        let unreachable = if family.number == IPV4.number { [3, 3] } else { [1, 4] };
+        let unreachable = if family.is_ipv4() { [3, 3] } else { [1, 4] };
         self.batch.rule(ANSWERS, |e| {
             e.source()
                 .in_set(GATEWAYS)
                 .protocol(family.icmp)
                 .load(TRANSPORT, 0, 2, 0)
                 .equals(&unreachable)
-                .verdict(DROP, None)
+                .drop_packet()
         });
     }
 }
 
 impl Expressions<'_> {
-    /// Matches packets of which connection tracking has one of these bits, or none.
-    fn tracking(&mut self, key: u32, bits: u32, has_any: bool) -> &mut Self {
-        let bits = bits.to_ne_bytes();
-        self.numbers("ct", &[(nfta::CT_DREG, REGISTER), (nfta::CT_KEY, key)])
-            .bits(&bits, &[0; 4])
-            .compare(u32::from(has_any), &[0; 4])
+    /// Loads these bits of the packet's state or status in connection tracking.
+    fn conntrack_bits(&mut self, key: u32, bits: u32) -> &mut Self {
+        self.numbers("ct", &[(nfta::CT_DREG, REGISTER), (nfta::CT_KEY, key)]).bits(&bits.to_ne_bytes(), &[0; 4])
+    }
+
+    /// Matches packets that have any of these bits in connection tracking.
+    fn conntrack_has(&mut self, key: u32, bits: u32) -> &mut Self {
+        self.conntrack_bits(key, bits).differs(&[0; 4])
     }
 
     /// Matches UDP packets of a flow that this host does not know.
     fn begins_flow(&mut self) -> &mut Self {
-        self.protocol(UDP).tracking(STATE, NEW, true).tracking(STATUS, CONFIRMED | REDIRECTED, false)
+        self.protocol(UDP).conntrack_has(STATE, NEW).conntrack_bits(STATUS, CONFIRMED | REDIRECTED).equals(&[0; 4])
     }
 
     /// Matches packets whose destination is no address of this host.

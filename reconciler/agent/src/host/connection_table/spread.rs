@@ -1,14 +1,10 @@
-//! VIPs that several nodes serve: packets go to the server of the client's bucket.
-//!
-//! In: the next hop of each bucket, now and earlier. Out: rules and sets of the tables. Not here: which node serves a bucket (`engine`).
+//! The rules for VIPs with `spread`. They hash each client to a bucket, and forward its packets to the node that serves the bucket.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::nft_messages::{
-    ACCEPT, ACK, DROP, Expressions, GOTO, NETWORK, REGISTER, SYN, Set, TCP, TRANSPORT, TYPE_INTEGER,
-};
-use super::super::nfta;
-use super::{ConnectionTable, Content, HERE, IPV6, NextHop, SHARED, Spread, VIPS};
+use super::{ConnectionTable, Content, LOCAL_CONNECTIONS, NextHop, Original, SHARED, Spread, VIPS};
+use crate::host::nft_messages::{Expressions, NETWORK, REGISTER, Set, TCP, TRANSPORT, TYPE_INTEGER};
+use crate::host::nfta;
 use rendezvip_core::placement::spread::{BUCKETS, SEED};
 
 /// A set that belongs to one rule: NFT_SET_ANONYMOUS | NFT_SET_CONSTANT. The kernel completes its name.
@@ -24,6 +20,14 @@ pub(super) enum Client {
     Quoted,
 }
 
+/// The fields of a packet whose hash chooses the bucket.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct BucketKey {
+    pub client: Client,
+    /// Whether the client's port counts as well as its address.
+    pub by_port: bool,
+}
+
 impl Spread {
     /// The next hops of all nodes that may have connections of a bucket.
     pub(super) fn of_bucket(&self, bucket: usize) -> impl Iterator<Item = Option<NextHop>> + '_ {
@@ -31,14 +35,23 @@ impl Spread {
     }
 
     /// The buckets that other nodes serve.
-    fn present(&self) -> impl Iterator<Item = (usize, NextHop)> {
+    fn current(&self) -> impl Iterator<Item = (usize, NextHop)> {
         self.to.iter().enumerate().filter_map(|(bucket, hop)| Some((bucket, (*hop)?)))
     }
 
     /// The buckets that other nodes served before, and no longer serve.
-    fn earlier(&self) -> impl Iterator<Item = (usize, NextHop)> {
-        let all = self.before.iter().flat_map(|before| before.iter().zip(&self.to).enumerate());
-        all.filter_map(|(bucket, (before, to))| Some((bucket, before.filter(|_| before != to)?)))
+    fn earlier(&self) -> Vec<(usize, NextHop)> {
+        let mut moved = Vec::new();
+        for earlier in &self.before {
+            for (bucket, (old, new)) in earlier.iter().zip(&self.to).enumerate() {
+                if let Some(hop) = old
+                    && old != new
+                {
+                    moved.push((bucket, *hop));
+                }
+            }
+        }
+        moved
     }
 
     /// The next hops of all buckets.
@@ -49,103 +62,115 @@ impl Spread {
 
 impl ConnectionTable {
     /// Passes packets on to the node that serves the client's bucket.
-    pub(super) fn spread(&mut self, chain: &str, spread: &Spread, content: &Content) {
+    pub(super) fn add_spread_rules(&mut self, chain: &str, spread: &Spread, content: &Content) {
         let family = self.family();
         self.batch.chain(chain);
         let set = format!("{chain}-vips");
-        self.vips(&set, &spread.vips, None);
-        self.batch.rule("before-routing", |e| e.destination().in_set(&set).verdict(GOTO, Some(chain)));
+        self.add_vip_set(&set, &spread.vips, None);
+        self.batch.rule("before-routing", |e| e.destination().in_set(&set).goto(chain));
         self.accept_foreign(chain, content);
         self.accept_copies(chain, &set, spread.servers().into_iter().flatten().map(|hop| hop.mac));
-        self.beyond(&format!("{chain}-beyond"), spread);
-        self.batch.rule(chain, |e| e.route().not_in_set(SHARED).verdict(GOTO, Some(&format!("{chain}-beyond"))));
-        if family.number == IPV6.number {
+        self.add_off_segment_rules(&format!("{chain}-beyond"), spread);
+        self.batch.rule(chain, |e| e.interface_and_vip().not_in_set(SHARED).goto(&format!("{chain}-beyond")));
+        if !family.is_ipv4() {
             // Neighbours verify the VIP's MAC address by unicast: solicitations and advertisements.
             for kind in [135, 136] {
-                self.batch.rule(chain, |e| e.icmp(kind).verdict(ACCEPT, None));
+                self.batch.rule(chain, |e| e.icmp(kind).accept());
             }
         }
-        let goes_on = |e: &mut Expressions<'_>| _ = e.tcp_flags(SYN | ACK, SYN, false);
-        self.follow(chain, spread, Client::Source, goes_on, |e| _ = e.protocol(TCP));
-        // An error goes where the packet came from that it quotes.
+        let is_open = |e: &mut Expressions<'_>| _ = e.continues_connection();
+        self.forward_tcp(chain, spread, Client::Source, is_open, |e| _ = e.protocol(TCP));
+        // An ICMP error goes to the node that sent the quoted packet.
         let errors = &format!("{chain}-errors");
         self.batch.chain(errors);
         for error in family.errors {
-            self.batch.rule(chain, |e| e.icmp(*error).verdict(GOTO, Some(errors)));
+            self.batch.rule(chain, |e| e.icmp(*error).goto(errors));
         }
         let quotes_tcp = |e: &mut Expressions<'_>| {
             e.load(TRANSPORT, 8 + family.protocol, 1, 0);
             e.equals(&[TCP]);
         };
-        self.follow(errors, spread, Client::Quoted, quotes_tcp, quotes_tcp);
-        self.pass_on(errors, spread.present(), (Client::Quoted, false), |_| (), Some(DROP));
-        self.pass_on(chain, spread.present(), (Client::Source, false), |_| (), Some(DROP));
-        self.batch.rule(chain, |e| e.verdict(ACCEPT, None));
+        self.forward_tcp(errors, spread, Client::Quoted, quotes_tcp, quotes_tcp);
+        self.forward_buckets(
+            errors,
+            spread.current(),
+            BucketKey { client: Client::Quoted, by_port: false },
+            |_| (),
+            Original::Dropped,
+        );
+        self.forward_buckets(
+            chain,
+            spread.current(),
+            BucketKey { client: Client::Source, by_port: false },
+            |_| (),
+            Original::Dropped,
+        );
+        self.batch.rule(chain, |e| e.accept());
     }
 
     /// This host serves clients beyond the VIP's segment. Their connection may be at another node, if they came by the segment before, or
     /// if the owner ran an earlier release then.
-    fn beyond(&mut self, chain: &str, spread: &Spread) {
+    fn add_off_segment_rules(&mut self, chain: &str, spread: &Spread) {
         self.batch.chain(chain);
         // Other nodes may reset what they do not know, unless connections have moved lately.
-        self.batch.rule(chain, |e| e.destination().not_in_set(VIPS).verdict(ACCEPT, None));
-        self.batch.rule(chain, |e| e.protocol(TCP).asked().in_set(HERE).verdict(ACCEPT, None));
-        let goes_on = |e: &mut Expressions<'_>| _ = e.tcp_flags(SYN | ACK, SYN, false);
-        let client = (Client::Source, spread.by_port);
-        self.pass_on(chain, spread.present().chain(spread.earlier()), client, goes_on, None);
-        self.batch.rule(chain, |e| e.verdict(ACCEPT, None));
+        self.batch.rule(chain, |e| e.destination().not_in_set(VIPS).accept());
+        self.batch.rule(chain, |e| e.protocol(TCP).request_key().in_set(LOCAL_CONNECTIONS).accept());
+        let is_open = |e: &mut Expressions<'_>| _ = e.continues_connection();
+        let key = BucketKey { client: Client::Source, by_port: spread.by_port };
+        self.forward_buckets(chain, spread.current().chain(spread.earlier()), key, is_open, Original::Continues);
+        self.batch.rule(chain, |e| e.accept());
     }
 
-    /// Passes what belongs to TCP connections on. `goes_on` matches what belongs to open ones, `all` new ones as well.
-    fn follow(
+    /// Adds the rules that forward TCP packets. `is_open` matches packets of open connections, and `is_tcp` also those of new ones.
+    fn forward_tcp(
         &mut self,
         chain: &str,
         spread: &Spread,
         client: Client,
-        goes_on: impl Fn(&mut Expressions<'_>),
-        all: impl Fn(&mut Expressions<'_>),
+        is_open: impl Fn(&mut Expressions<'_>),
+        is_tcp: impl Fn(&mut Expressions<'_>),
     ) {
-        let client = (client, spread.by_port);
-        // A connection of before a change may be known to the node that served the bucket then. All of these get its packets.
-        self.pass_on(chain, spread.earlier(), client, &goes_on, None);
+        let key = BucketKey { client, by_port: spread.by_port };
+        // Every node that served the bucket earlier may know an open connection, so each one gets a copy.
+        self.forward_buckets(chain, spread.earlier(), key, &is_open, Original::Continues);
         let was_here = |(bucket, _): &(usize, NextHop)| spread.before.iter().any(|before| before[*bucket].is_none());
-        self.pass_on(chain, spread.present().filter(was_here), client, goes_on, Some(ACCEPT));
-        self.pass_on(chain, spread.present(), client, &all, Some(DROP));
+        self.forward_buckets(chain, spread.current().filter(was_here), key, is_open, Original::Accepted);
+        self.forward_buckets(chain, spread.current(), key, &is_tcp, Original::Dropped);
         self.batch.rule(chain, |e| {
-            all(e);
-            e.verdict(ACCEPT, None);
+            is_tcp(e);
+            e.accept();
         });
     }
 
-    /// Adds a rule for each next hop: packets of its buckets that match get there, and `after` is their verdict here.
+    /// Adds a rule for each next hop, which copies the matching packets of its buckets there.
     ///
     /// One rule with a map would be shorter. But a commit empties a removed map while packets still pass the old rules, and these
     /// would stay here. A removed set keeps its elements.
-    fn pass_on(
+    fn forward_buckets(
         &mut self,
         chain: &str,
-        hops: impl Iterator<Item = (usize, NextHop)>,
-        client: (Client, bool),
+        hops: impl IntoIterator<Item = (usize, NextHop)>,
+        key: BucketKey,
         matches: impl Fn(&mut Expressions<'_>),
-        after: Option<u32>,
+        original: Original,
     ) {
         let mut by_hop: BTreeMap<NextHop, BTreeSet<usize>> = BTreeMap::new();
-        hops.for_each(|(bucket, hop)| _ = by_hop.entry(hop).or_default().insert(bucket));
+        for (bucket, hop) in hops {
+            by_hop.entry(hop).or_default().insert(bucket);
+        }
         for (hop, buckets) in by_hop {
             let address = self.family().address_of(&hop);
-            let Some(buckets) = self.buckets(buckets.into_iter()) else { continue };
+            let Some(buckets) = self.add_bucket_set(buckets.into_iter()) else { continue };
             self.batch.rule(chain, |e| {
                 matches(e);
-                e.bucket(client).in_anonymous_set(buckets).copy_to(address);
-                if let Some(code) = after {
-                    e.verdict(code, None);
-                }
+                e.bucket(key).in_anonymous_set(buckets).copy_to(address);
+                e.finish_original(original);
             });
         }
     }
 
     /// Adds a set of buckets for one rule, unless there are none. Returns its number.
-    pub(super) fn buckets(&mut self, buckets: impl Iterator<Item = usize>) -> Option<u32> {
+    pub(super) fn add_bucket_set(&mut self, buckets: impl Iterator<Item = usize>) -> Option<u32> {
         let mut buckets = buckets.filter_map(|bucket| u32::try_from(bucket).ok()).peekable();
         buckets.peek()?;
         Some(self.add_set(BUCKET_SET, buckets.map(u32::to_ne_bytes)))
@@ -153,10 +178,11 @@ impl ConnectionTable {
 }
 
 impl Expressions<'_> {
-    /// Loads the number of the client's bucket, which depends on the client's address, and also on its port `by_port`.
-    pub(super) fn bucket(&mut self, (client, by_port): (Client, bool)) -> &mut Self {
+    /// Loads the number of the client's bucket.
+    pub(super) fn bucket(&mut self, key: BucketKey) -> &mut Self {
+        let BucketKey { client, by_port } = key;
         let family = self.ip();
-        let length = family.address.1;
+        let length = family.address_length;
         // An ICMP error has eight bytes before the packet that it quotes.
         let quoted = 8 + family.destination;
         let (header, address, port) = match client {

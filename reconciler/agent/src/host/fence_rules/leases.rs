@@ -13,13 +13,11 @@
 
 use std::time::Duration;
 
-use super::super::nft_messages::{
-    DELSETELEM, DROP, Expressions, GOTO, META_MARK, NEWSETELEM, REGISTER, SET_TIMEOUT, Set,
-};
-use super::super::nfta;
-use super::super::tlv::Writer;
 use super::slots::{ETHER_TYPE, MAX_STEPS, SLOTS_AT, SLOTS_PER_FRAME, STEPS_AT, Slots, TOKEN_AT};
 use super::{Batch, NETDEV_EGRESS, Step};
+use crate::host::nft_messages::{DELSETELEM, Expressions, META_MARK, NEWSETELEM, REGISTER, SET_TIMEOUT, Set};
+use crate::host::nfta;
+use crate::host::tlv::Writer;
 use crate::system::clock::{self, LeaseEnd};
 
 /// The key of a timer's only element.
@@ -101,21 +99,21 @@ impl Batch {
                     user_data: TIME_UDATA,
                     ..Set::default()
                 };
-                self.to(Step::Set).set_with(&slots, |w| w.put_be32(nfta::SET_GC_INTERVAL, GC_INTERVAL_MS));
+                self.for_step(Step::Set).set_with(&slots, |w| w.put_be32(nfta::SET_GC_INTERVAL, GC_INTERVAL_MS));
             } else {
                 self.set(lease.name, SET_INTERVAL | SET_TIMEOUT, (TYPE_TIME, 8), &[TIME_UDATA, MERGE_UDATA].concat());
             }
         }
         if self.leases.iter().any(|lease| lease.slots.is_some()) {
             // The earliest priority puts the chain before those of the host's firewall.
-            self.to(Step::Renewal).base_chain(RENEWALS, NETDEV_EGRESS, i32::MIN, Some("lo"));
+            self.for_step(Step::Renewal).base_chain(RENEWALS, NETDEV_EGRESS, i32::MIN, Some("lo"));
         }
         for lease in self.leases {
             let Some(slots) = lease.slots else { continue };
             let chain = renewal_chain(lease);
             self.chain(&chain);
-            self.to(Step::Renewal).rule(RENEWALS, |e| {
-                e.ether_type(ETHER_TYPE).frame(TOKEN_AT, 16).equals(slots.token()).verdict(GOTO, Some(&chain));
+            self.for_step(Step::Renewal).rule(RENEWALS, |e| {
+                e.ether_type(ETHER_TYPE).frame(TOKEN_AT, 16).equals(slots.token()).goto(&chain);
             });
         }
     }
@@ -125,16 +123,16 @@ impl Batch {
         let Some(slots) = lease.slots else { return };
         let chain = renewal_chain(lease);
         self.chain(&chain);
-        self.to(Step::Renewal).rule(&chain, |e| e.within(lease).add_slots_of_frame(lease.slot_set, slots));
+        self.for_step(Step::Renewal).rule(&chain, |e| e.within(lease).add_slots_of_frame(lease.slot_set, slots));
         // A timeout is a constant of its rule, so the frame chooses among many rules.
         for steps in 1..=MAX_STEPS {
             let timeout = timeout_for(slots.step() * u32::from(steps));
-            self.to(Step::Renewal).rule(&chain, |e| {
+            self.for_step(Step::Renewal).rule(&chain, |e| {
                 e.frame(STEPS_AT, 1).equals(&[steps]).within(lease);
-                e.timer_key().update_element(lease.name, REGISTER, timeout).verdict(DROP, None);
+                e.timer_key().update_element(lease.name, REGISTER, timeout).drop_packet();
             });
         }
-        self.rule(&chain, |e| e.verdict(DROP, None));
+        self.rule(&chain, |e| e.drop_packet());
     }
 
     /// Replaces the end of a lease in each table. Without an end, the lease is over.
@@ -153,7 +151,7 @@ impl Batch {
     }
 
     pub(super) fn empty_lease_set(&mut self, set: &str) {
-        self.to(Step::Lease).command(DELSETELEM, |w| w.put_str(nfta::SET_ELEM_LIST_SET, set));
+        self.for_step(Step::Lease).command(DELSETELEM, |w| w.put_str(nfta::SET_ELEM_LIST_SET, set));
     }
 
     fn add_slots(&mut self, lease: Lease, slots: Slots, end: LeaseEnd) {
@@ -185,7 +183,7 @@ impl Batch {
     }
 
     fn add_lease_elements(&mut self, set: &str, elements: impl FnOnce(&mut Writer)) {
-        self.to(Step::Lease).command(NEWSETELEM, |w| {
+        self.for_step(Step::Lease).command(NEWSETELEM, |w| {
             w.put_str(nfta::SET_ELEM_LIST_SET, set);
             w.nest(nfta::SET_ELEM_LIST_ELEMENTS, elements);
         });
@@ -228,8 +226,8 @@ impl Expressions<'_> {
     fn add_slots_of_frame(&mut self, set: &str, slots: Slots) {
         let key = REGISTER + 1;
         self.numbers("meta", &[(nfta::META_DREG, key), (nfta::META_KEY, META_TIME)]);
-        for place in 0..SLOTS_PER_FRAME {
-            let slot_at = SLOTS_AT + 8 * place;
+        for index in 0..SLOTS_PER_FRAME {
+            let slot_at = SLOTS_AT + 8 * index;
             self.frame(slot_at - 4, 4 + 8).update_element(set, key, slots.lifetime());
         }
     }

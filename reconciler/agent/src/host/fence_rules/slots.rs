@@ -115,8 +115,8 @@ impl Slots {
             bytes.extend(ETHER_TYPE.to_be_bytes());
             bytes.extend(self.token);
             bytes.extend([steps, 0]);
-            for place in 0..SLOTS_PER_FRAME as usize {
-                bytes.extend(slots.get(place).unwrap_or(&last_slot).to_ne_bytes());
+            for index in 0..SLOTS_PER_FRAME as usize {
+                bytes.extend(slots.get(index).unwrap_or(&last_slot).to_ne_bytes());
             }
             frames.push(Frame { bytes, last_slot });
         }

@@ -1,7 +1,4 @@
-//! The part of the fence for virtual MAC addresses.
-//!
-//! In: the addresses as the engine wants them. Out: sets and rules. Not here: the network card's filter (`mac_filter`), the leases
-//! (`fence_rules`).
+//! The sets and rules of the fence for virtual MAC addresses. `mac_filter` makes the network cards receive their frames.
 //!
 //! ```text
 //!  egress    a frame from a guarded address: accepted while the node holds it and the lease lasts, else dropped
@@ -14,19 +11,18 @@
 
 use std::collections::BTreeSet;
 
-use super::super::nft_messages::{
-    DELSETELEM, DROP, Expressions, JUMP, META_PKTTYPE, NEWSETELEM, REGISTER, RETURN, Set, TYPE_INTEGER,
+use super::{ARP, Batch, FAMILY_NETDEV, ND, ND_TARGET, PACKET, Step, address_udata, has_sets_of, ipv4_key};
+use crate::host::nft_messages::{
+    DELSETELEM, Expressions, META_PKTTYPE, NEWSETELEM, REGISTER, Set, TYPE_INTEGER, put_elements,
 };
-use super::super::nfta;
-use super::{
-    ARP, ARP_SENDER, Batch, FAMILY_ARP, FAMILY_NETDEV, ND, ND_TARGET, PACKET, Step, TYPE_IPV4, address_udata,
-    has_sets_of,
-};
+use crate::host::nfta;
 use rendezvip_core::engine::host::VirtualMacs;
 use rendezvip_core::wire::ethernet::MacAddr;
 
 /// The sets of VIPs with a virtual MAC address.
-pub const WITH_MAC: [&str; 2] = ["virtual4", "virtual6"];
+pub const WITH_MAC: [&str; 2] = [WITH_MAC4, WITH_MAC6];
+const WITH_MAC4: &str = "virtual4";
+const WITH_MAC6: &str = "virtual6";
 const GUARDED: &str = "guarded-macs";
 const HELD: &str = "held-macs";
 const MAY_BE_ALONE: &str = "loose-macs";
@@ -59,16 +55,23 @@ impl Batch {
     /// Adds the empty sets of the present table.
     pub(super) fn mac_skeleton(&mut self) {
         let family = self.transaction.family;
-        let v4 = if family == FAMILY_ARP {
-            (TYPE_IPV4, Vec::new())
-        } else {
-            (TYPE_INTEGER, address_udata(family, ARP_SENDER, 4))
-        };
-        let v6 = (TYPE_INTEGER, address_udata(family, ND_TARGET, 16));
-        for (name, (kind, user_data), length) in [(WITH_MAC[0], v4, 4), (WITH_MAC[1], v6, 16)] {
-            if has_sets_of(family, length == 4) {
-                self.to(Step::Set).set(&Set { name, key: (kind, length), user_data: &user_data, ..Set::default() });
-            }
+        if has_sets_of(family, true) {
+            let (kind, user_data) = ipv4_key(family);
+            self.for_step(Step::Set).set(&Set {
+                name: WITH_MAC4,
+                key: (kind, 4),
+                user_data: &user_data,
+                ..Set::default()
+            });
+        }
+        if has_sets_of(family, false) {
+            let user_data = &address_udata(family, ND_TARGET, 16);
+            self.for_step(Step::Set).set(&Set {
+                name: WITH_MAC6,
+                key: (TYPE_INTEGER, 16),
+                user_data,
+                ..Set::default()
+            });
         }
         if family != FAMILY_NETDEV {
             return;
@@ -76,7 +79,7 @@ impl Batch {
         // nft prints the rules with raw offsets, and loads these only with sets of integers.
         let user_data = &address_udata(family, SOURCE, 6);
         for name in [GUARDED, HELD, MAY_BE_ALONE, ACCEPTED] {
-            self.to(Step::Set).set(&Set { name, key: (TYPE_INTEGER, 6), user_data, ..Set::default() });
+            self.for_step(Step::Set).set(&Set { name, key: (TYPE_INTEGER, 6), user_data, ..Set::default() });
         }
     }
 
@@ -84,9 +87,9 @@ impl Batch {
     pub(super) fn mac_chains(&mut self) {
         let [lease, alone] = self.leases;
         self.chain(FROM_MACS);
-        self.rule(FROM_MACS, |e| e.frame(SOURCE, 6).in_set(HELD).within(lease).verdict(RETURN, None));
-        self.rule(FROM_MACS, |e| e.frame(SOURCE, 6).in_set(MAY_BE_ALONE).within(alone).verdict(RETURN, None));
-        self.rule(FROM_MACS, |e| e.verdict(DROP, None));
+        self.rule(FROM_MACS, |e| e.frame(SOURCE, 6).in_set(HELD).within(lease).return_from_chain());
+        self.rule(FROM_MACS, |e| e.frame(SOURCE, 6).in_set(MAY_BE_ALONE).within(alone).return_from_chain());
+        self.rule(FROM_MACS, |e| e.drop_packet());
         self.chain(TO_MACS);
         for lease in self.leases {
             self.rule(TO_MACS, |e| {
@@ -98,46 +101,40 @@ impl Batch {
 
     /// Adds the rule for frames that leave by this chain.
     pub(super) fn guard_macs(&mut self, chain: &str) {
-        self.rule(chain, |e| e.frame(SOURCE, 6).in_set(GUARDED).verdict(JUMP, Some(FROM_MACS)));
+        self.rule(chain, |e| e.frame(SOURCE, 6).in_set(GUARDED).jump(FROM_MACS));
     }
 
     /// Adds the rule for frames that arrive by this chain.
     pub(super) fn accept_macs(&mut self, chain: &str) {
-        self.rule(chain, |e| e.meta(META_PKTTYPE).equals(&[FOR_OTHERS]).verdict(JUMP, Some(TO_MACS)));
+        self.rule(chain, |e| e.meta(META_PKTTYPE).equals(&[FOR_OTHERS]).jump(TO_MACS));
     }
 
     pub(super) fn drop_kernel_arp_replies(&mut self) {
         self.rule(ARP, |e| {
-            e.frame(ARP_OPERATION, 2).equals(&ARP_REPLY.to_be_bytes()).arp_sender_in(WITH_MAC[0]);
-            e.is_from_host().verdict(DROP, None);
+            e.frame(ARP_OPERATION, 2).equals(&ARP_REPLY.to_be_bytes()).arp_sender_in(WITH_MAC4);
+            e.is_from_host().drop_packet();
         });
         // After a bond's failover or a migration, the kernel announces each address in a request for the address itself.
         self.rule(ARP, |e| {
-            e.arp_sender_in(WITH_MAC[0]).frame(ARP_TARGET, 4).in_set(WITH_MAC[0]);
-            e.is_from_host().verdict(DROP, None);
+            e.arp_sender_in(WITH_MAC4).frame(ARP_TARGET, 4).in_set(WITH_MAC4);
+            e.is_from_host().drop_packet();
         });
     }
 
     pub(super) fn drop_kernel_advertisements(&mut self) {
-        self.rule(ND, |e| e.advertisement_of(WITH_MAC[1]).is_from_host().verdict(DROP, None));
+        self.rule(ND, |e| e.advertisement_of(WITH_MAC6).is_from_host().drop_packet());
     }
 
-    /// Takes the sets of MAC addresses from one state to another.
+    /// Changes the sets of MAC addresses from one state to another.
     pub fn change_macs(&mut self, before: &VirtualMacs, now: &VirtualMacs) {
         for ((set, old), (_, new)) in mac_sets(before).into_iter().zip(mac_sets(now)) {
             for (message, macs) in [(DELSETELEM, &old - &new), (NEWSETELEM, &new - &old)] {
                 if macs.is_empty() {
                     continue;
                 }
-                self.to(Step::Elements).command(message, |w| {
+                self.for_step(Step::Elements).command(message, |w| {
                     w.put_str(nfta::SET_ELEM_LIST_SET, set);
-                    w.nest(nfta::SET_ELEM_LIST_ELEMENTS, |w| {
-                        for mac in &macs {
-                            w.nest(nfta::LIST_ELEM, |w| {
-                                w.nest(nfta::SET_ELEM_KEY, |w| w.put(nfta::DATA_VALUE, &mac.0))
-                            });
-                        }
-                    });
+                    put_elements(w, macs.iter().map(|mac| mac.0));
                 });
             }
         }

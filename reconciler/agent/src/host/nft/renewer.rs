@@ -9,8 +9,8 @@ use std::io;
 
 use socket2::Socket;
 
-use super::super::fence_rules::leases::{Lease, TIMER_KEY};
-use super::super::nft_reader::Reader;
+use crate::host::fence_rules::leases::{Lease, TIMER_KEY};
+use crate::host::nft_reader::Reader;
 use crate::system::clock::LeaseEnd;
 use crate::system::packet_socket;
 

@@ -1,8 +1,5 @@
 //! Finds routes of our table that the kernel never reaches, because a rule of another program comes first.
 //!
-//! In: our table, the host's rules. Out: a network to which connections leave from another address than the VIP. Not here: the table
-//! itself (`source_routes`).
-//!
 //! wg-quick adds such a rule: `from all lookup main suppress_prefixlength 0`. A rule that names a destination is an exception that
 //! an operator wants, and so is a route through another interface.
 
@@ -11,9 +8,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 
-use super::super::netlink::{family, octets};
-use super::super::tlv::{NLM_F_ACK, Writer, address, attribute, ne32};
-use super::{FAMILIES, Route, SourceRoutes, TABLE};
+use super::{FAMILIES, IPV4, Route, SourceRoutes, TABLE};
+use crate::host::netlink::{family, octets};
+use crate::host::tlv::{NLM_F_ACK, Writer, address, attribute, ne32};
 
 /// Maximum number of routes that are tried in each family. A rule without a destination applies to all of them.
 const MAX_TRIED: usize = 16;
@@ -29,17 +26,18 @@ fn middle(net: &IpNet) -> IpAddr {
 }
 
 impl SourceRoutes {
-    /// The first such network, with the VIP that should be the source.
+    /// The first network to which connections leave from another address, with the VIP that should be their source.
     pub(super) fn overruled(&mut self) -> io::Result<Option<(IpNet, IpAddr)>> {
         for family in FAMILIES {
-            if !self.senders.networks.keys().any(|net| net.addr().is_ipv4() == (family == FAMILIES[0])) {
+            if !self.senders.networks.keys().any(|net| net.addr().is_ipv4() == (family == IPV4)) {
                 continue;
             }
-            let (table, exceptions) = (self.routes(family, TABLE)?, self.named_by_rules(family)?);
-            let sending = table.iter().filter_map(|((net, ..), (_, route))| Some((net, route, route.source?)));
+            let table = self.routes(family, TABLE)?;
+            let exceptions = self.named_by_rules(family)?;
+            let sending = table.iter().filter_map(|(key, (_, route))| Some((&key.to, route, route.source?)));
             for (net, route, vip) in sending.take(MAX_TRIED) {
                 let to = middle(net);
-                let smaller = table.keys().map(|(other, ..)| other).filter(|it| it.prefix_len() > net.prefix_len());
+                let smaller = table.keys().map(|key| &key.to).filter(|other| other.prefix_len() > net.prefix_len());
                 if !smaller.chain(&exceptions).any(|other| other.contains(&to)) && self.is_overruled(to, route) {
                     return Ok(Some((*net, vip)));
                 }
@@ -60,7 +58,8 @@ impl SourceRoutes {
 
     /// Whether a new connection leaves by this route's interface, and from another address than its source.
     fn is_overruled(&mut self, to: IpAddr, route: &Route) -> bool {
-        let ((family, prefix), mut is_overruled) = (family(to), false);
+        let (family, prefix) = family(to);
+        let mut is_overruled = false;
         let destination = |writer: &mut Writer| writer.put(libc::RTA_DST, &octets(to));
         let fixed = [family, prefix, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
         // Without any route no connection leaves.
