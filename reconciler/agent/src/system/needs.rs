@@ -11,7 +11,8 @@ pub fn is_installed(package: &str, program: &str) -> bool {
         return true;
     }
     // The test harness would hide the output of `eprintln!`.
-    let line = format!("skipped: needs {package} ({program})\n");
+    let thread = std::thread::current();
+    let line = format!("{} skipped: needs {package} ({program})\n", thread.name().unwrap_or("a test"));
     std::io::stderr().write_all(line.as_bytes()).expect("standard error is open");
     false
 }
