@@ -93,10 +93,22 @@ pub fn is_local(address: SocketAddr) -> io::Result<bool> {
     }
 }
 
+/// Signature schemes that ring lacks. A server refuses a client that offers none for its key, and a probe can offer these
+/// because it verifies no signature. rustls can use them only in TLS 1.3.
+const MORE_SCHEMES: [SignatureScheme; 4] = [
+    SignatureScheme::ECDSA_NISTP521_SHA512,
+    // rsa_pss_pss with SHA-256, SHA-384 and SHA-512 (RFC 8446, section 4.2.3).
+    SignatureScheme::Unknown(0x0809),
+    SignatureScheme::Unknown(0x080a),
+    SignatureScheme::Unknown(0x080b),
+];
+
 static TLS: LazyLock<TlsConnector> = LazyLock::new(|| {
     #[allow(deprecated, reason = "ring has no post-quantum key exchange, and a probe sends no secret")]
     let provider = ring::default_provider();
-    let verifier = AnyCertificate(provider.signature_verification_algorithms.supported_schemes());
+    let mut schemes = provider.signature_verification_algorithms.supported_schemes();
+    schemes.extend(MORE_SCHEMES);
+    let verifier = AnyCertificate(schemes);
     let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .expect("ring has cipher suites for TLS 1.2 and 1.3")
@@ -145,5 +157,64 @@ impl ServerCertVerifier for AnyCertificate {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::BufRead as _;
+    use std::process::{Command, Stdio};
+
+    use super::*;
+    use crate::system::needs;
+
+    async fn get_by_tls(address: SocketAddr) -> io::Result<()> {
+        let stream = TcpStream::connect(address).await?;
+        get(TLS.connect(address.ip().into(), stream).await?, "localhost", "/").await
+    }
+
+    /// Sends a request to an OpenSSL server that has a new key of this type, and only this version of TLS.
+    fn probe_openssl(key: &str, version: &str) -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let openssl = |arguments: String| {
+            let mut command = Command::new("openssl");
+            command.args(arguments.split(' ')).current_dir(&directory).stdout(Stdio::piped());
+            command
+        };
+        let created =
+            openssl(format!("req -x509 -nodes -subj /CN=web -out cert -keyout key -newkey {key}")).output()?;
+        assert!(created.status.success(), "{created:?}");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+
+        let mut server = openssl(format!("s_server -www -accept 127.0.0.1:0 -cert cert -key key {version}")).spawn()?;
+        let mut lines = io::BufReader::new(server.stdout.take().unwrap()).lines().map_while(Result::ok);
+        let result = match lines.find_map(|line| line.strip_prefix("ACCEPT ")?.parse().ok()) {
+            Some(address) => runtime.block_on(get_by_tls(address)),
+            None => Err(io::Error::other("the server did not start")),
+        };
+        server.kill()?;
+        server.wait()?;
+        result
+    }
+
+    #[test]
+    fn https_accepts_common_key_types() {
+        if !needs::is_installed("openssl", "openssl") {
+            return;
+        }
+        let mut failures = Vec::new();
+        for (key, version) in [
+            ("rsa:2048", "-tls1_2"),
+            ("ec -pkeyopt ec_paramgen_curve:P-256", "-tls1_2"),
+            ("ec -pkeyopt ec_paramgen_curve:P-384", "-tls1_2"),
+            ("ec -pkeyopt ec_paramgen_curve:P-521", "-tls1_3"),
+            ("rsa-pss", "-tls1_3"),
+            ("ed25519", "-tls1_3"),
+        ] {
+            if let Err(error) = probe_openssl(key, version) {
+                failures.push(format!("{key} {version}: {error}"));
+            }
+        }
+        assert!(failures.is_empty(), "{failures:#?}");
     }
 }
