@@ -120,6 +120,9 @@ pub struct Fits {
     pub declared_ms: u64,
     /// Whether a declared heartbeat could be read here.
     pub known: bool,
+    /// Whether the heartbeat is the default, because the repository declares none or could not be read.
+    #[serde(skip)]
+    pub is_default: bool,
     /// `default` or `fast`.
     pub profile: &'static str,
     /// Whether the declared heartbeat suits this host.
@@ -155,6 +158,7 @@ pub fn fits(facts: &Facts, declared: Option<Failover>) -> Fits {
         shortest_ms: HEARTBEATS.into_iter().find(|millis| suits(Duration::from_millis(*millis))),
         declared_ms: micros(failover.heartbeat) / 1000,
         known: declared.is_some(),
+        is_default: failover.adapts,
         profile: match failover.profile {
             Profile::Default => "default",
             Profile::Fast => "fast",
@@ -173,7 +177,7 @@ fn millis(micros: u64) -> String {
 impl Fits {
     /// The result as people read it.
     pub fn sentence(&self) -> String {
-        let whose = if self.known { "as declared" } else { "the default" };
+        let whose = if self.is_default { "the default" } else { "as declared" };
         let verdict = if self.fits { "fits" } else { "DOES NOT FIT" };
         let shortest = self.shortest_ms.map_or_else(
             || "none fits that with a threefold margin".to_owned(),
@@ -447,7 +451,26 @@ fn service(all: &mut Findings, attempts: &Seen<Attempts>) {
         let message = format!("{} cannot be run by the service, as {user}: {reason}", hook.display());
         all.mend("hooks", "RV0341", message, SANDBOX);
     }
-    for (url, answer) in &attempts.servers {
+    git_servers(all, &attempts.servers);
+}
+
+/// Judges the replies of the source's server and of the status branch's server, which come in this order.
+fn git_servers(all: &mut Findings, servers: &[(String, Result<(), Refusal>)]) {
+    if let [(url, fetch), (status_url, push)] = servers
+        && url == status_url
+    {
+        match fetch {
+            Ok(()) => all.fine("git", format!("{url} answers, and lets this node fetch")),
+            Err(refusal) => all.refused("git", refusal),
+        }
+        match push {
+            Ok(()) => all.fine("git", format!("{url} answers, and lets this node push the status")),
+            Err(_) if push == fetch => {}
+            Err(refusal) => all.refused("git", refusal),
+        }
+        return;
+    }
+    for (url, answer) in servers {
         match answer {
             Ok(()) => all.fine("git", format!("{url} answers, and permits what this node needs")),
             Err(refusal) => all.refused("git", refusal),
@@ -760,5 +783,25 @@ fn file(all: &mut Findings, file: &KeptFile, closed: Option<(&str, &str)>) {
             all.mend("file", code, message, format!("chmod o= {path}"));
         }
         (Mode::Is(mode), None) => all.fine("file", format!("{path} ({field}), mode {mode:04o}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn git_lines(fetch: Result<(), Refusal>, push: Result<(), Refusal>) -> Vec<String> {
+        let mut all = Findings(Vec::new());
+        git_servers(&mut all, &[("URL".to_owned(), fetch), ("URL".to_owned(), push)]);
+        all.0.into_iter().map(|finding| finding.message).collect()
+    }
+
+    #[test]
+    fn one_repository_gets_no_line_twice() {
+        let refused = || Err(Refusal { code: String::new(), message: "refused".to_owned(), help: None });
+        let may_fetch = "URL answers, and lets this node fetch";
+        assert_eq!(git_lines(Ok(()), Ok(())), [may_fetch, "URL answers, and lets this node push the status"]);
+        assert_eq!(git_lines(Ok(()), refused()), [may_fetch, "refused"]);
+        assert_eq!(git_lines(refused(), refused()), ["refused"]);
     }
 }

@@ -692,9 +692,12 @@ pub fn displaced(status: &Snapshot) -> BTreeMap<NodeName, String> {
 
 /// The heartbeat of the running daemon, or else the declared one.
 pub fn declared(timing: Option<&LoopTiming>, failover: Option<Failover>) -> Option<Failover> {
-    let heartbeat = timing.and_then(|timing| timing.heartbeat_ms).map(Duration::from_millis);
+    let Some(timing) = timing else { return failover };
+    let Some(heartbeat) = timing.heartbeat_ms.map(Duration::from_millis) else { return failover };
     let profile = failover.map(|failover| failover.profile).unwrap_or_default();
-    heartbeat.map(|heartbeat| Failover::declared(heartbeat, profile)).or(failover)
+    // The daemon also reports a heartbeat that the repository leaves at its default.
+    let is_default = failover.is_some_and(|failover| failover.adapts && failover.heartbeat == heartbeat);
+    Some(Failover { adapts: is_default || timing.tuned.is_some(), ..Failover::declared(heartbeat, profile) })
 }
 
 #[cfg(test)]
@@ -713,6 +716,16 @@ mod tests {
             "apiVersion: rendezvip/v1\nkind: Agent\nsource: {{directory: {folder}}}\nstateDir: {folder}/state/of/it\n{more}"
         );
         parse_agent(text.as_bytes(), "node.yaml").unwrap()
+    }
+
+    #[test]
+    fn running_default_heartbeat_is_not_declared() {
+        let mut timing: LoopTiming =
+            serde_json::from_str(r#"{"heartbeatMs": 100, "late": 0, "latestUs": 0, "peers": []}"#).unwrap();
+        assert_eq!(declared(Some(&timing), Some(Failover::default())), Some(Failover::default()));
+        assert!(!declared(Some(&timing), None).unwrap().adapts);
+        timing.tuned = Some(FailoverTime::new(Duration::from_millis(200), "no multicast"));
+        assert!(declared(Some(&timing), None).unwrap().adapts, "only a node without a declared heartbeat tunes itself");
     }
 
     fn codes(refused: &[Refusal]) -> Vec<&str> {
