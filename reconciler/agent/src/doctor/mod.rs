@@ -692,10 +692,92 @@ pub fn displaced(status: &Snapshot) -> BTreeMap<NodeName, String> {
 
 /// The heartbeat of the running daemon, or else the declared one.
 pub fn declared(timing: Option<&LoopTiming>, failover: Option<Failover>) -> Option<Failover> {
-    let heartbeat = timing.and_then(|timing| timing.heartbeat_ms).map(Duration::from_millis);
+    let Some(timing) = timing else { return failover };
+    let Some(heartbeat) = timing.heartbeat_ms.map(Duration::from_millis) else { return failover };
     let profile = failover.map(|failover| failover.profile).unwrap_or_default();
-    heartbeat.map(|heartbeat| Failover::declared(heartbeat, profile)).or(failover)
+    // The daemon also reports a heartbeat that the repository leaves at its default.
+    let is_default = failover.is_some_and(|failover| failover.adapts && failover.heartbeat == heartbeat);
+    Some(Failover { adapts: is_default || timing.tuned.is_some(), ..Failover::declared(heartbeat, profile) })
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use std::fs::Permissions;
+    use std::net::TcpListener;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+    use rendezvip_core::manifest::agent_file::parse_agent;
+
+    /// A node's own file, with its key file and state in `folder`.
+    fn agent(folder: &Path, more: &str) -> AgentFile {
+        let folder = folder.display();
+        let text = format!(
+            "apiVersion: rendezvip/v1\nkind: Agent\nsource: {{directory: {folder}}}\nstateDir: {folder}/state/of/it\n{more}"
+        );
+        parse_agent(text.as_bytes(), "node.yaml").unwrap()
+    }
+
+    #[test]
+    fn running_default_heartbeat_is_not_declared() {
+        let mut timing: LoopTiming =
+            serde_json::from_str(r#"{"heartbeatMs": 100, "late": 0, "latestUs": 0, "peers": []}"#).unwrap();
+        assert_eq!(declared(Some(&timing), Some(Failover::default())), Some(Failover::default()));
+        assert!(!declared(Some(&timing), None).unwrap().adapts);
+        timing.tuned = Some(FailoverTime::new(Duration::from_millis(200), "no multicast"));
+        assert!(declared(Some(&timing), None).unwrap().adapts, "only a node without a declared heartbeat tunes itself");
+    }
+
+    fn codes(refused: &[Refusal]) -> Vec<&str> {
+        refused.iter().map(|refusal| refusal.code.as_str()).collect()
+    }
+
+    #[test]
+    fn node_file_problems_have_positions() {
+        let text = b"apiVersion: rendezvip/v1\nkind: Agent\nsource: {directory: here}\nhttp: 9747\nstate: /x\n";
+        let refused = Refusal::all(&CannotRun::File(parse_agent(text, "node.yaml").unwrap_err()));
+        let places: Vec<&str> = refused.iter().map(|it| it.message.split_once(": ").unwrap().0).collect();
+        assert_eq!(places, ["node.yaml:3:21", "node.yaml:4:7", "node.yaml:5:1"]);
+    }
+
+    #[test]
+    fn key_file_content_is_checked() {
+        let folder = tempfile::tempdir().unwrap();
+        let key = folder.path().join("key");
+        let file = agent(folder.path(), &format!("gossip: {{keyFile: {}}}\n", key.display()));
+        fs::write(&key, "rubbish\n").unwrap();
+        fs::set_permissions(&key, Permissions::from_mode(0o600)).unwrap();
+        let kept = files(&file).remove(0);
+        assert!(matches!(&kept.mode, Mode::Refused(refusal) if refusal.code == "RV0702"), "{kept:?}");
+    }
+
+    #[test]
+    fn unavailable_ports_are_reported() {
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        let http = taken.local_addr().unwrap();
+        // A documentation address (RFC 5737), which no host has.
+        let more = format!("http: {http}\ngossip: {{bind: \"192.0.2.7:7847\"}}\n");
+        assert_eq!(codes(&ports(&agent(Path::new("/"), &more))), ["RV0310", "RV0602"]);
+    }
+
+    #[test]
+    fn missing_state_directory_uses_nearest_parent() {
+        let on = |folder: &str| state(&agent(Path::new(folder), "")).volatile;
+        assert!(!on("/proc"));
+        if text("/proc/self/mounts").unwrap_or_default().contains(" /dev/shm tmpfs ") {
+            assert!(on("/dev/shm"));
+        }
+    }
+
+    #[test]
+    fn chrony_slew_limit_is_found() {
+        let etc = tempfile::tempdir().unwrap();
+        let lacks_limit = || lacks_slew_limit(etc.path());
+        assert!(!lacks_limit());
+        fs::create_dir_all(etc.path().join("chrony/conf.d")).unwrap();
+        fs::write(etc.path().join("chrony/chrony.conf"), "makestep 1 3\n# maxslewrate 5000\n").unwrap();
+        assert!(lacks_limit());
+        fs::write(etc.path().join("chrony/conf.d/slew.conf"), "maxslewrate 5000\n").unwrap();
+        assert!(!lacks_limit());
+    }
+}

@@ -1,6 +1,4 @@
-//! The attributes of nftables messages, by the kernel's names without `NFTA_`.
-//!
-//! In: include/uapi/linux/netfilter/nf_tables.h. Out: constants. Not here: their values (`nft_messages`).
+//! The attributes of nftables messages, named as in include/uapi/linux/netfilter/nf_tables.h without `NFTA_`.
 #![expect(missing_docs, reason = "constants have the kernel's own names")]
 
 pub const BITWISE_SREG: u16 = 1;
@@ -94,7 +92,6 @@ pub const SET_ID: u16 = 10;
 pub const SET_TIMEOUT: u16 = 11;
 pub const SET_GC_INTERVAL: u16 = 12;
 pub const SET_USERDATA: u16 = 13;
-pub const SET_COUNT: u16 = 20;
 
 pub const SET_ELEM_KEY: u16 = 1;
 pub const SET_ELEM_FLAGS: u16 = 3;
