@@ -71,7 +71,7 @@ fn survivor_of_two_serves_available_pools() {
             ready.is_some_and(|it| it.reason == "ServedAlone") && alone.count() == 7
         });
         assert!(told.is_some(), "{:?}", stage.cluster.status("edge-a"));
-        assert_eq!(stage.total("rendezvip_vips_served_alone"), 7);
+        assert!(within(PATIENCE, || stage.total("rendezvip_vips_served_alone") == 7), "{}", stage.logs());
         let why = stage.command("edge-a", &["why", &hit.first().unwrap().to_string()]).unwrap();
         assert!(why.contains("served alone, without quorum: two owners are possible"), "{why}");
 

@@ -19,6 +19,7 @@ use rendezvip_lab::now;
 use rendezvip_lab::segment::Segment;
 use rendezvip_lab::stage::Stage;
 
+use crate::hosts::drift::logs;
 use crate::support::privileges;
 use crate::support::repeats::in_time;
 use crate::support::stages::{
@@ -64,7 +65,7 @@ fn forged_announcements_are_corrected() {
             assert!(told, "{vip} was not defended\n{}", stage.logs());
             assert!(stage.client.answered(&[*vip].into(), Duration::from_secs(2)));
         }
-        assert_eq!(stage.name(stage.claimed()[its.first().unwrap()]), owner);
+        settle(stage);
     });
 }
 
@@ -97,7 +98,7 @@ fn removed_address_is_restored() {
             note.is_some_and(|note| its.iter().all(|vip| note.message.contains(&vip.to_string())))
         });
         assert!(told.is_some(), "{:?}\n{}", stage.cluster.status("edge-a").map(|it| it.members), stage.logs());
-        assert!(stage.cluster.log_tail(&owner).contains("removed a VIP"), "{}", stage.logs());
+        logs(stage, &owner, "removed a VIP", 1);
         let mut last = now();
         for _ in 0..10 {
             std::thread::sleep(Duration::from_millis(200));

@@ -17,7 +17,8 @@ use crate::handover::connections::{go_on, open};
 use crate::in_a_lab;
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    PATIENCE, WEB, no_loss, no_moves, one_owner, resume_and_settle, run, settle, start_up, taken_over, within,
+    PATIENCE, WEB, await_status, no_loss, no_moves, one_owner, resume_and_settle, run, settle, start_up, taken_over,
+    within,
 };
 
 const PAIR: [&str; 2] = ["edge-a", "edge-b"];
@@ -57,7 +58,8 @@ fn either_host_of_a_pair_may_die() {
             says(stage, survivor, &alone);
             let page = || stage.cluster.repository.files(STATUS).remove("status/SUMMARY.md").unwrap_or_default();
             assert!(within(PATIENCE, || String::from_utf8_lossy(&page()).contains("has served alone since")));
-            assert_eq!((stage.total("rendezvip_tie_won"), stage.total("rendezvip_tie_armed")), (1, 0));
+            let metrics = || (stage.total("rendezvip_tie_won"), stage.total("rendezvip_tie_armed"));
+            assert!(within(PATIENCE, || metrics() == (1, 0)), "{:?}", metrics());
             // It returns with an empty disk.
             fs::remove_dir_all(stage.cluster.segment.node(dead).disk().join("state")).unwrap();
             stage.cluster.segment.power_on(dead).unwrap();
@@ -103,6 +105,7 @@ fn pair_needs_no_server_until_a_tie() {
         let refusal = stage.command("edge-a", &["may-stop", "--wait", "--timeout", "1s"]).unwrap_err().to_string();
         assert!(refusal.contains("edge-b cannot win the tie") && refusal.contains("--ignore NoQuorum"), "{refusal}");
         says(stage, "edge-a", "no space left");
+        says(stage, "edge-b", "no space left");
         let doctor = stage.cluster.ask("edge-b", &["doctor", "--for", "1s"]).unwrap();
         let doctor = String::from_utf8_lossy(&doctor.stdout);
         assert!(doctor.contains("RV0442: this node cannot take over from its peer"), "{doctor}");
@@ -170,14 +173,13 @@ fn block(stage: &mut Stage, name: &str) {
     }
 }
 
+/// Waits until a node has a note about itself with this reason and these first words.
 #[track_caller]
-fn note(stage: &mut Stage, name: &str, reason: &Reason) -> String {
-    let find = |status: &Snapshot| {
-        let own = status.members.iter().filter(|member| member.node == status.node).flat_map(|member| member.notes());
-        own.filter(|note| note.reason == *reason).map(|note| note.message.clone()).next()
-    };
-    let status = stage.cluster.wait_status(name, PATIENCE, |status| find(status).is_some());
-    status.as_ref().and_then(find).unwrap_or_else(|| panic!("{:?}\n{}", stage.cluster.status(name), stage.logs()))
+fn await_note(stage: &mut Stage, name: &str, reason: &Reason, words: &str) {
+    await_status(stage, name, |status| {
+        let own = status.members.iter().filter(|member| member.node == status.node);
+        own.flat_map(|member| member.notes()).any(|note| note.reason == *reason && note.message.starts_with(words))
+    });
 }
 
 #[test]
@@ -187,7 +189,7 @@ fn second_path_keeps_the_quorum() {
         let (stage, began) = (&mut behind_a_gateway(layout, WEB), now());
         stage.client.mark();
         stage.cluster.segment.partition(&PAIR[..1], &PAIR[1..]).unwrap();
-        assert!(note(stage, "edge-a", &Reason::PathDown).starts_with("does not hear edge-b at 10.99.0.11"));
+        await_note(stage, "edge-a", &Reason::PathDown, "does not hear edge-b at 10.99.0.11");
         no_moves(stage, began);
         no_loss(stage);
 
@@ -195,7 +197,7 @@ fn second_path_keeps_the_quorum() {
         let mac = stage.mac("edge-a");
         assert!(within(PATIENCE, || stage.claimed().values().filter(|its| **its == mac).count() == stage.vips().len()));
         assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
-        assert!(note(stage, "edge-b", &Reason::PathDown).starts_with("reaches its peers only by"));
+        await_note(stage, "edge-b", &Reason::PathDown, "reaches its peers only by");
         one_owner(stage, began);
     });
 }
@@ -211,7 +213,7 @@ fn node_without_gateway_takes_no_vip() {
         let stage = &mut available();
         let own = stage.vips_of("edge-b");
         block(stage, "edge-b");
-        note(stage, "edge-b", &Reason::NoGateway);
+        await_note(stage, "edge-b", &Reason::NoGateway, "");
         assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
         assert_eq!(stage.cluster.on_interface("edge-b", &stage.vips()).unwrap(), own);
     });

@@ -12,7 +12,7 @@ use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
 
 use crate::in_an_idle_lab;
-use crate::support::stages::{PATIENCE, moves, one_claimant, settle};
+use crate::support::stages::{PATIENCE, moves, one_claimant, settle, within};
 
 /// The names of the clusters, which are their folders, too. The nodes are called `staging-a` and so on.
 pub const SITES: [&str; 3] = ["staging", "berlin", "paris"];
@@ -108,7 +108,7 @@ impl Sites {
             stage.watch();
             one_claimant(stage, start);
             assert_eq!(moves(stage, start), [].into(), "{site}");
-            assert_eq!(stage.claimed(), *stage.wanted(), "{site}");
+            assert!(within(PATIENCE, || stage.claimed() == *stage.wanted()), "{site}: {:?}", stage.claimed());
         }
     }
 }

@@ -17,7 +17,7 @@ use rendezvip_lab::stage::Stage;
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    NODES, PATIENCE, WEB, calm, no_loss, on, one_claimant, resume_and_settle, settle, within,
+    NODES, PATIENCE, WEB, await_status, calm, no_loss, on, one_claimant, resume_and_settle, settle, within,
 };
 use crate::{in_a_patient_lab, in_an_idle_lab};
 
@@ -163,9 +163,10 @@ fn refused_vip_affects_only_its_pool() {
             let text = file(&stage, path);
             assert!(!text.is_empty() && !text.contains("broadcast"), "{path}:\n{text}");
         }
-        let of_whole = stage.cluster.status("edge-a").unwrap().conditions;
-        let bad: Vec<_> = of_whole.iter().filter(|it| it.is_bad()).map(|it| it.kind).collect();
-        assert_eq!(bad, [ConditionType::Ready, ConditionType::Stalled], "{of_whole:?}");
+        await_status(&mut stage, "edge-a", |status| {
+            let bad = status.conditions.iter().filter(|it| it.is_bad());
+            bad.map(|it| it.kind).eq([ConditionType::Ready, ConditionType::Stalled])
+        });
     });
 }
 
@@ -173,7 +174,7 @@ fn refused_vip_affects_only_its_pool() {
 fn foreign_status_commits_are_kept() {
     in_an_idle_lab(|| {
         let stage = &mut calm();
-        std::thread::sleep(Duration::from_secs(12));
+        assert!(within(PATIENCE, || stage.cluster.repository.tip(STATUS).is_some()), "{}", stage.logs());
         let bare = stage.cluster.repository.bare().to_owned();
         let from = stage.cluster.repository.tip(STATUS).expect("a first report");
         let start = now();

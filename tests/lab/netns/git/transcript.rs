@@ -13,7 +13,7 @@ use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState};
 use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::namespace::{BINARY, ROOT};
 
-use crate::in_a_patient_lab;
+use crate::in_a_lab;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -138,7 +138,7 @@ fn page() -> PathBuf {
 
 #[test]
 fn transcript_matches_a_real_session() {
-    in_a_patient_lab(|| {
+    in_a_lab(|| {
         let mut transcript = Transcript::new();
         transcript.prose(
             "# A change, from branch to cluster\n\nThis is the transcript of a session with three nodes, a bare \

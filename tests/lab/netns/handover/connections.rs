@@ -34,7 +34,21 @@ pub fn pool(attach: &str, more: &str) -> String {
 
 /// Three nodes with a service each. The first owns both VIPs.
 pub fn served(attach: &str, more: &str) -> Stage {
-    served_as(&pool(attach, more))
+    let mut stage = served_as(&pool(attach, more));
+    if more.contains("spread: flows") {
+        await_spread(&mut stage);
+    }
+    stage
+}
+
+/// Waits until new connections reach all nodes. An owner answers for a VIP before it shares the connections.
+#[track_caller]
+pub fn await_spread(stage: &mut Stage) {
+    let reaches_all = || {
+        let connections = OpenConnections::open(stage.cluster.segment.client(), stage.vips(), COUNT);
+        connections.is_ok_and(|open| open.report().by_server.len() == NODES.len())
+    };
+    assert!(within(PATIENCE, reaches_all), "{}", stage.logs());
 }
 
 pub fn served_as(pool: &str) -> Stage {

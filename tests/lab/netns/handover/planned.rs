@@ -32,8 +32,8 @@ use rendezvip_lab::stage::Stage;
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    NODES, PATIENCE, every_mode, moves, no_loss, no_moves, one_owner, pool_of_every_mode, settle, start_up, terminate,
-    web, within,
+    NODES, PATIENCE, await_status, every_mode, moves, no_loss, no_moves, one_owner, pool_of_every_mode, settle,
+    start_up, terminate, web, within,
 };
 use crate::{in_a_lab, in_a_patient_lab, needs};
 
@@ -311,9 +311,9 @@ fn shrinking_and_growing_loses_no_probe() {
             stage.watch();
             no_loss(&mut stage);
             if !declared {
-                let status = stage.cluster.status("edge-b").unwrap();
-                let ready = status.conditions.iter().find(|one| one.kind == ConditionType::Ready).unwrap();
-                assert_eq!(ready.reason, "NotDeclared", "{ready:?}");
+                await_status(&mut stage, "edge-b", |status| {
+                    status.conditions.iter().any(|one| one.kind == ConditionType::Ready && one.reason == "NotDeclared")
+                });
             }
         }
         one_owner(&stage, start);

@@ -23,9 +23,13 @@ fn routes(cluster: &Cluster, client: &Client, name: &str) {
     };
     assert!(cluster.wait_status("edge-c", PATIENCE, is_there).is_some(), "{:?}\n{}", cluster.status("edge-c"), logs());
     assert!(client.answered(&BTreeSet::from(SERVER), PATIENCE), "{name}: {:?}\n{}", client.report(), logs());
-    let (entry, mac) =
-        (run(cluster.segment.client(), "ip neighbour show fe80::1"), cluster.segment.node(name).seat().mac());
-    assert!(entry.contains(&mac_text(mac)) && entry.contains("router"), "{name}: {entry}");
+    let mac = mac_text(cluster.segment.node(name).seat().mac());
+    let mut entry = String::new();
+    let has_followed = within(PATIENCE, || {
+        entry = run(cluster.segment.client(), "ip neighbour show fe80::1");
+        entry.contains(&mac) && entry.contains("router")
+    });
+    assert!(has_followed, "{name}: {entry}");
 }
 
 #[test]

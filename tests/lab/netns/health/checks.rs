@@ -108,6 +108,7 @@ fn changed_check_keeps_the_vip() {
                 log(&cluster)
             );
             await_held(&cluster, &["web"]);
+            await_log(&cluster, "took a VIP");
             assert_eq!(log(&cluster).matches("took a VIP").count(), 1, "{}", log(&cluster));
         }
     });
@@ -186,7 +187,7 @@ fn check_stays_on_its_host() {
                 text.replace(&own, &other)
             });
             await_log(&cluster, "health check");
-            assert!(log(&cluster).contains("is not an address of this host"), "{}", log(&cluster));
+            await_log(&cluster, "is not an address of this host");
             assert_eq!(connections.load(Ordering::Relaxed), 0);
         }
     });

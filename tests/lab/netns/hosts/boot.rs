@@ -14,6 +14,7 @@ use rendezvip_lab::link::mac_text;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
 
+use crate::hosts::drift::logs;
 use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, PATIENCE, run, settle};
 
@@ -111,9 +112,9 @@ fn late_host_name_becomes_the_nodes() {
 
         // A node that is declared keeps its name, and its VIPs.
         name(&stage, "other");
+        logs(&mut stage, "edge-a", "the host name changed", 1);
         std::thread::sleep(Duration::from_secs(2));
         assert_eq!(stage.cluster.status("edge-a").unwrap().node.as_str(), "edge-a");
-        assert!(stage.cluster.log_tail("edge-a").contains("the host name changed"));
         settle(&mut stage);
     });
 }

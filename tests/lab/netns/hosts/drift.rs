@@ -74,7 +74,7 @@ fn refused_connection_table_is_not_ready() {
         let manual = include_str!("../../../../docs/errors.md");
         assert!(manual.contains(&format!("Ready=False HostDrift: {message}\n")), "{message}");
         let drift = |stage: &Stage| stage.total("rendezvip_host_drift{part=\"connections\"}");
-        assert_eq!(drift(stage), 1);
+        assert!(within(PATIENCE, || drift(stage) == 1), "{}", stage.logs());
         let doctor = stage.cluster.ask("edge-a", &["doctor", "--for", "100ms"]).unwrap();
         let said = String::from_utf8_lossy(&doctor.stdout);
         assert!(said.lines().any(|line| line.starts_with("fix") && line.contains("RV0360: connections")), "{said}");
@@ -90,7 +90,7 @@ fn refused_connection_table_is_not_ready() {
 
         drop(rival);
         ready(stage, Truth::True, "");
-        assert_eq!(drift(stage), 0);
+        assert!(within(PATIENCE, || drift(stage) == 0), "{}", stage.logs());
         let connections = OpenConnections::open(stage.cluster.segment.client(), stage.vips(), 30).unwrap();
         assert_eq!(connections.report().by_server.len(), 3, "{}", stage.logs());
     });

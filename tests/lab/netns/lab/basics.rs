@@ -15,7 +15,7 @@ use rendezvip_lab::now;
 use rendezvip_lab::segment::Segment;
 
 use crate::support::stages::run;
-use crate::{in_a_lab, in_an_idle_lab, needs};
+use crate::{Turn, in_a_lab, in_an_idle_lab, needs};
 
 const SOON: Duration = Duration::from_secs(5);
 
@@ -236,6 +236,7 @@ fn signals_reach_one_node_only() {
 fn killed_lab_leaves_no_process() {
     // A duration that no other process sleeps for.
     const MARK: &str = "86399.731";
+    let _turn = Turn::take(Turn::HALF);
     let running = || {
         let commands = std::fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| {
             let command = std::fs::read(entry.path().join("cmdline")).ok()?;
@@ -266,6 +267,7 @@ fn killed_lab_leaves_no_process() {
 
 #[test]
 fn lab_killed_during_start_ends() {
+    let _turn = Turn::take(Turn::HALF);
     for millis in 0..20 {
         let mut lab = Command::new(env!("CARGO_BIN_EXE_rendezvip"))
             .args(["lab-enter", "--", "sh", "-c", "sleep 1; echo it went on"])

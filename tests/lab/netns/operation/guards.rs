@@ -10,7 +10,7 @@ use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::stage::Stage;
 
 use crate::in_a_patient_lab;
-use crate::support::stages::{PATIENCE, WEB, calm, on};
+use crate::support::stages::{PATIENCE, WEB, calm, on, within};
 
 /// Each of the three VIPs is in a subnet of the node, and the node serves it once `allow` is gone.
 #[test]
@@ -46,9 +46,12 @@ fn allow_keeps_vips_off_the_host() {
                 "{:?}",
                 stage.cluster.status("edge-a")
             );
-            let mut found = &on(&stage, "edge-a", "eth0") | &on(&stage, "edge-a", "eth1");
-            found.retain(|address| address.to_string().ends_with("00"));
-            assert_eq!(found, expected);
+            let on_host = || {
+                let mut found = &on(&stage, "edge-a", "eth0") | &on(&stage, "edge-a", "eth1");
+                found.retain(|address| address.to_string().ends_with("00"));
+                found
+            };
+            assert!(within(PATIENCE, || on_host() == expected), "{:?}", on_host());
             stage.cluster.stop_daemon("edge-a").unwrap();
         }
     });

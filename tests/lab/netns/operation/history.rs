@@ -258,6 +258,8 @@ fn failed_interface_is_an_incident() {
             run(stage.cluster.segment.node("edge-b").host(), &format!("ip link set eth0 {state}"));
         };
         link(&stage, "down");
+        let is_move = |event: &Event| event.from.as_ref().is_some_and(|from| from.as_str() == "edge-b");
+        assert!(within(PATIENCE, || events(&stage, "edge-a").iter().any(is_move)), "{}", stage.logs());
         same_lines_everywhere(&mut stage, &["the interface eth0 of edge-b is down"]);
         let events = events(&stage, "edge-a");
         let down = events.iter().find(|event| event.kind == Kind::InterfaceDown).unwrap();
@@ -291,7 +293,8 @@ fn power_failure_of_all_nodes_is_an_incident() {
         }
         settle(&mut stage);
         // For a quarter of a minute, another node might still tell.
-        std::thread::sleep(Duration::from_secs(18));
+        let deaths = || events(&stage, "edge-a").iter().filter(|event| event.kind == Kind::Died).count();
+        assert!(within(PATIENCE, || deaths() >= NODES.len()), "{}", stage.logs());
         let events = events(&stage, "edge-a");
         let died = events.iter().filter(|event| event.kind == Kind::Died && event.level == Level::Incident);
         let names: BTreeSet<_> = died.filter_map(|event| event.node.as_ref().map(ToString::to_string)).collect();

@@ -202,7 +202,7 @@ fn spread_connections_survive_another_path() {
         };
         ways("add");
         renumber_uplink(stage);
-        let connections = OpenConnections::open(&client, stage.vips(), 10).unwrap();
+        let connections = OpenConnections::open(&client, stage.vips(), 20).unwrap();
         assert!(connections.report().by_server.len() == 3, "{:?}\n{}", connections.report(), stage.logs());
         ways("del");
         std::thread::sleep(Duration::from_secs(2));

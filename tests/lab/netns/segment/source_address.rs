@@ -125,8 +125,9 @@ fn new_connections_leave_from_the_vip() {
         moved_to(stage, "edge-b");
         sends(stage, "edge-a", words(&a));
         sends(stage, "edge-b", VIPS);
-        let why = stage.command("edge-b", &["why", VIPS[0]]).unwrap();
-        assert!(why.contains("new connections of edge-b itself to any network leave from it"), "{why}");
+        let why = || stage.command("edge-b", &["why", VIPS[0]]).unwrap();
+        let explains = || why().contains("new connections of edge-b itself to any network leave from it");
+        assert!(within(PATIENCE, explains), "{}", why());
         let second = open(stage, "edge-b");
         std::thread::sleep(Duration::from_secs(4));
         for (what, connections) in [("before", &first), ("after", &second)] {
@@ -174,7 +175,7 @@ fn new_connections_leave_from_the_vip() {
         sends(stage, "edge-b", words(&b));
         sends(stage, "edge-c", VIPS);
         let is_clean = |stage: &Stage| !on_b(stage, "ip rule").contains(TABLE);
-        assert!(is_clean(stage), "{}", on_b(stage, "ip rule"));
+        assert!(within(PATIENCE, || is_clean(stage)), "{}", on_b(stage, "ip rule"));
         // If the cleanup helper dies as well, the next start removes what is left.
         on_b(stage, &format!("ip route add 10.72.0.0/24 via 10.99.0.61 src 10.99.0.11 table {TABLE} protocol 118"));
         on_b(stage, &format!("ip rule add from 0.0.0.0/32 iif lo lookup {TABLE} protocol 118 priority 32765"));

@@ -172,6 +172,18 @@ pub fn within(limit: Duration, mut right: impl FnMut() -> bool) -> bool {
     true
 }
 
+/// Waits until the status of a node fulfils a condition, and returns that status.
+///
+/// A status lags behind the wire, the status branch and the status of other nodes. So the condition must contain everything
+/// that the test expects.
+#[track_caller]
+pub fn await_status(stage: &mut Stage, name: &str, condition: impl Fn(&Snapshot) -> bool) -> Snapshot {
+    match stage.cluster.wait_status(name, PATIENCE, condition) {
+        Some(status) => status,
+        None => panic!("{name}: {:?}\n{}", stage.cluster.status(name), stage.logs()),
+    }
+}
+
 pub fn announced(stage: &Stage, by: Mac, since: Instant) -> BTreeSet<IpAddr> {
     let claims = stage.bystander.claims(since);
     let told = claims.iter().filter(|one| one.claim.form == Form::Announcement && one.claim.mac == by);
