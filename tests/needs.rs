@@ -33,10 +33,10 @@ pub fn program(package: &str, program: &str) -> Option<PathBuf> {
     found
 }
 
-/// Prints the reason why a test is skipped. The line reaches the terminal although the test passes, because the harness
+/// Prints the name of a skipped test and the reason. The line reaches the terminal although the test passes, because the harness
 /// captures only the output of `print!` and similar macros.
 pub fn skip(reason: impl Display) {
     // A single write keeps the lines of parallel tests apart.
-    let line = format!("skipped: {reason}\n");
+    let line = format!("{} skipped: {reason}\n", std::thread::current().name().unwrap_or("a test"));
     std::io::stderr().write_all(line.as_bytes()).expect("standard error is open");
 }

@@ -43,6 +43,8 @@ pub struct Stage {
 pub struct Damage {
     /// When the fault began.
     pub at: Instant,
+    /// The VIPs of the victim.
+    pub vips: BTreeSet<IpAddr>,
     /// Whether another node took over and answered the client.
     pub taken_over: bool,
     /// Time from the fault until every VIP of the victim was claimed by another node.
@@ -220,6 +222,7 @@ impl Stage {
             others_lost: report.iter().filter(|(vip, _)| !hit.contains(vip)).map(|(_, one)| one.lost).sum(),
             last_claim: self.bystander.last_claim(mac, start).map(|at| at.since(start)),
             overlaps: self.bystander.overlaps(start),
+            vips: hit,
         })
     }
 

@@ -30,6 +30,13 @@ pub struct Stall {
     pub length: Duration,
 }
 
+impl Stall {
+    /// Whether any part of this stall is within a period.
+    pub fn overlaps(&self, since: Instant, until: Instant) -> bool {
+        self.at <= until && self.at + self.length >= since
+    }
+}
+
 /// Calls `tell` for each stall until the process ends.
 pub fn watch(tell: impl Fn(Stall) + Clone + Send + 'static) {
     let Ok(all) = sched_getaffinity(Pid::from_raw(0)) else { return };

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::net::IpAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::ops::Range;
+use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use super::connections::{OpenConnections, serve};
 use super::link::Mac;
 use super::repository::{MAIN, STATUS};
 use super::stage::Stage;
-use super::stalls;
+use super::stalls::{self, Stall};
 use super::{LabError, Step, now};
 use rendezvip_core::columns::columns;
 use rendezvip_core::status::condition::{ConditionType, Truth};
@@ -50,13 +50,15 @@ fn unwritable(error: io::Error) -> LabError {
 }
 
 /// A promise and its measurement.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Promise {
     act: String,
     what: String,
     promised: String,
     measured: String,
     kept: bool,
+    /// The period in which a stall of the machine can break this promise. None if the promise is not about time.
+    sensitive: Option<Range<Instant>>,
 }
 
 /// Runs the script and writes its report to `out`; true when every promise was kept.
@@ -83,20 +85,19 @@ struct Story<'a> {
     began: Instant,
     act: String,
     promises: Vec<Promise>,
-    /// Longest stall of the machine itself, in milliseconds.
-    stall: Arc<AtomicU64>,
+    act_began: Instant,
+    /// The stalls of the machine itself.
+    stalls: Receiver<Stall>,
 }
 
 impl<'a> Story<'a> {
     fn begin(out: &'a mut dyn Write, colour: bool) -> Result<Self, LabError> {
         let began = now();
         let stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)])?;
-        let stall = Arc::new(AtomicU64::new(0));
-        let longest = Arc::clone(&stall);
-        stalls::watch(move |one| {
-            longest.fetch_max(u64::try_from(one.length.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
-        });
-        let mut story = Self { out, colour, stage, began, act: String::new(), promises: Vec::new(), stall };
+        let (sender, stalls) = mpsc::channel();
+        stalls::watch(move |stall| _ = sender.send(stall));
+        let mut story =
+            Self { out, colour, stage, began, act: String::new(), promises: Vec::new(), act_began: began, stalls };
         story.write(&format!(
             "Three nodes ({}) share a bridge. A client probes every VIP each 5 ms,\n\
              and a bystander asks each 20 ms who owns it. Nothing leaves this machine or stays on it.\n",
@@ -155,7 +156,10 @@ impl<'a> Story<'a> {
             &format!("at most {ALLOWED}"),
             &most.to_string(),
             most <= u128::from(ALLOWED),
-        )
+        )?;
+        // Nodes ask again for late heartbeats.
+        self.allow_for_stalls(self.began);
+        Ok(())
     }
 
     fn commits_a_pool(&mut self) -> Result<(), LabError> {
@@ -389,6 +393,7 @@ impl<'a> Story<'a> {
         let limit = Duration::from_millis(300);
         self.promise_within("others claim its VIPs", limit, damage.takeover)?;
         self.promise_none("probes lost on other VIPs", damage.others_lost)?;
+        self.allow_for_stalls(self.act_began);
         if let Some(silent) = silent {
             self.promise_within("last claim by the dead owner", silent, Some(damage.last_claim.unwrap_or_default()))?;
         }
@@ -441,7 +446,19 @@ impl<'a> Story<'a> {
 
     fn promise_within(&mut self, what: &str, limit: Duration, took: Option<Duration>) -> Result<(), LabError> {
         let measured = took.map_or_else(|| "never".to_owned(), span);
-        self.promise(what, &format!("at most {}", span(limit)), &measured, took.is_some_and(|took| took <= limit))
+        self.promise(what, &format!("at most {}", span(limit)), &measured, took.is_some_and(|took| took <= limit))?;
+        if took.is_some() {
+            // A node keeps a longer lease after a stall, so the stalls of earlier acts count too.
+            self.allow_for_stalls(self.began);
+        }
+        Ok(())
+    }
+
+    /// Notes that a stall between `since` and now can break the latest promise.
+    fn allow_for_stalls(&mut self, since: Instant) {
+        if let Some(promise) = self.promises.last_mut() {
+            promise.sensitive = Some(since..now());
+        }
     }
 
     fn promise_none(&mut self, what: &str, count: u64) -> Result<(), LabError> {
@@ -452,7 +469,9 @@ impl<'a> Story<'a> {
     /// Promises that no probe was lost since the client's last mark.
     fn promise_no_loss(&mut self, what: &str, since: Instant) -> Result<(), LabError> {
         self.stage.losses(since).iter().try_for_each(|loss| self.line(&format!("lost: {loss}")))?;
-        self.promise_none(what, self.stage.lost())
+        self.promise_none(what, self.stage.lost())?;
+        self.allow_for_stalls(self.act_began);
+        Ok(())
     }
 
     fn promise_one_owner(&mut self, since: Instant) -> Result<(), LabError> {
@@ -470,6 +489,7 @@ impl<'a> Story<'a> {
             promised: promised.to_owned(),
             measured: measured.to_owned(),
             kept,
+            sensitive: None,
         });
         Ok(())
     }
@@ -487,6 +507,7 @@ impl<'a> Story<'a> {
 
     fn open(&mut self, act: &str) -> Result<(), LabError> {
         act.clone_into(&mut self.act);
+        self.act_began = now();
         let title = if self.colour { format!("\x1b[1m{act}\x1b[0m") } else { act.to_owned() };
         let at = now().since(self.began).as_secs();
         self.write(&format!("\n{title}  [{at} s]\n"))
@@ -509,14 +530,26 @@ impl<'a> Story<'a> {
             _ => format!("{broken} of {} promises were broken, in {took}.", self.promises.len()),
         };
         self.write(&format!("\n{table}\n\n{verdict}\n"))?;
-        let stall = self.stall.load(Ordering::Relaxed);
-        if broken > 0 && stall > 0 {
+        let stalls: Vec<Stall> = self.stalls.try_iter().collect();
+        if let Some(stall) = excuse(&self.promises, &stalls) {
+            let stall = stall.as_millis();
             self.write(&format!(
                 "This machine stalled for up to {stall} ms, and every node with it. Run the script again when the machine is less busy.\n"
             ))?;
         }
         Ok(broken == 0)
     }
+}
+
+/// The longest stall that explains a broken promise. None unless each broken promise has such a stall.
+fn excuse(promises: &[Promise], stalls: &[Stall]) -> Option<Duration> {
+    let mut lengths = Vec::new();
+    for broken in promises.iter().filter(|promise| !promise.kept) {
+        let period = broken.sensitive.as_ref()?;
+        let overlapping = stalls.iter().filter(|stall| stall.overlaps(period.start, period.end));
+        lengths.push(overlapping.map(|stall| stall.length).max()?);
+    }
+    lengths.into_iter().max()
 }
 
 fn count(length: usize) -> u64 {
@@ -572,6 +605,7 @@ mod tests {
             promised: promised.to_owned(),
             measured: measured.to_owned(),
             kept,
+            sensitive: None,
         };
         let promises = [
             promise("kill -9", "outage", "at most 50 ms", &span(Duration::from_millis(12)), true),
@@ -586,6 +620,20 @@ mod tests {
         drain
          probes lost  none           3         BROKEN
         ");
+    }
+
+    #[test]
+    fn stall_excuses_only_times() {
+        let second = |number: u64| Instant::from_micros(number * 1_000_000);
+        let stall = Stall { at: second(5), length: Duration::from_millis(80) };
+        let late = Promise { sensitive: Some(second(4)..second(6)), ..Promise::default() };
+        let late_before = Promise { sensitive: Some(second(1)..second(2)), ..Promise::default() };
+        let wrong = Promise::default();
+        let kept = Promise { kept: true, ..Promise::default() };
+        assert_eq!(excuse(&[late.clone(), kept.clone()], &[stall]), Some(stall.length));
+        assert_eq!(excuse(&[late.clone(), wrong], &[stall]), None);
+        assert_eq!(excuse(&[late, late_before], &[stall]), None);
+        assert_eq!(excuse(&[kept], &[stall]), None);
     }
 
     #[test]

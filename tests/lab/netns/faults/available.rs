@@ -14,8 +14,7 @@ use rendezvip_lab::stage::Stage;
 
 use crate::in_a_lab;
 use crate::operation::history::{REPORTED, check_bounds};
-use crate::support::repeats::in_time;
-use crate::support::stages::{PATIENCE, one_claimant, settle, start_up, within};
+use crate::support::stages::{PATIENCE, no_loss_except, one_claimant, settle, silent_at_most, start_up, within};
 
 const PAIR: [&str; 2] = ["edge-a", "edge-b"];
 const RELAY: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: relay}\nspec:\n  addresses: \
@@ -50,15 +49,9 @@ fn survivor_of_two_serves_available_pools() {
         stage.cluster.segment.power_off("edge-b").unwrap();
         let served = |who: &BTreeMap<IpAddr, Mac>| hit.iter().all(|vip| who.get(vip) == Some(&survivor));
         assert!(stage.bystander.wait(PATIENCE, served).is_some() && stage.client.answered(&hit, PATIENCE));
-        let report = stage.client.report();
-        let outage = hit.iter().map(|vip| report[vip].longest).max().unwrap();
-        in_time!(start, outage <= Duration::from_millis(1_200), "{outage:?}\n{}", stage.logs());
-        assert_eq!(
-            own.iter().map(|vip| report[vip].lost).sum::<u64>(),
-            0,
-            "what it had it goes on with\n{}",
-            stage.logs()
-        );
+        silent_at_most(&mut stage, &hit, Duration::from_millis(1_200));
+        let interrupted = &stage.vips() - &own;
+        no_loss_except(&mut stage, &interrupted);
         check_bounds(&mut stage, "edge-b", &hit);
         // It may answer for the strict pool until its lease ends.
         std::thread::sleep(Duration::from_millis(500));
@@ -112,9 +105,8 @@ fn partitioned_pair_agrees_after_healing() {
         };
         let twice: Vec<&IpAddr> = vips.iter().filter(|vip| owners(vip).len() != 1).collect();
         assert!(twice.is_empty(), "{twice:?}\n{}", stage.logs());
-        let report = stage.client.report();
-        let lost: u64 = vips.iter().map(|vip| report[vip].lost).sum();
-        in_time!(healed, lost == 0, "neighbours were told who has them\n{}", stage.logs());
+        let strict_vips = &stage.vips() - &vips;
+        no_loss_except(&mut stage, &strict_vips);
         settle(&mut stage);
     });
 }

@@ -17,8 +17,8 @@ use rendezvip_lab::stage::Stage;
 use crate::operation::history::same_lines_everywhere;
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    NODES, OUTAGE, PATIENCE, every_mode, every_mode_on, moves, no_loss, no_moves, on_node, one_owner,
-    resume_and_settle, returned, run, settle, survived, terminate, web, within,
+    NODES, OUTAGE, PATIENCE, every_mode, every_mode_on, moves, no_loss, no_loss_except, no_moves, on_node, one_owner,
+    resume_and_settle, returned, run, settle, silent_at_most, survived, terminate, web, within,
 };
 use crate::{in_a_lab, in_a_patient_lab};
 
@@ -304,7 +304,8 @@ fn crash_looping_node_is_held_back() {
         for _ in 0..if is_long { 24 } else { 3 } {
             let damage =
                 stage.strike("edge-c", PATIENCE, |cluster| cluster.segment.node("edge-c").host().kill_all()).unwrap();
-            in_time!(damage.at, damage.outage <= OUTAGE && damage.others_lost == 0, "{damage:?}\n{}", stage.logs());
+            silent_at_most(&mut stage, &damage.vips, OUTAGE);
+            no_loss_except(&mut stage, &damage.vips);
             stage.cluster.start("edge-c").unwrap();
             std::thread::sleep(Duration::from_secs(5));
         }

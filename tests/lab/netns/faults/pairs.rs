@@ -15,10 +15,9 @@ use rendezvip_lab::stage::Stage;
 
 use crate::handover::connections::{go_on, open};
 use crate::in_a_lab;
-use crate::support::repeats::in_time;
 use crate::support::stages::{
-    PATIENCE, WEB, await_status, no_loss, no_moves, one_owner, resume_and_settle, run, settle, start_up, taken_over,
-    within,
+    PATIENCE, WEB, await_status, no_loss, no_loss_except, no_moves, one_owner, resume_and_settle, run, settle,
+    start_up, taken_over, within,
 };
 
 const PAIR: [&str; 2] = ["edge-a", "edge-b"];
@@ -52,7 +51,7 @@ fn either_host_of_a_pair_may_die() {
         for [dead, survivor] in [PAIR, [PAIR[1], PAIR[0]]] {
             let damage = stage.strike(dead, PATIENCE, |cluster| cluster.segment.power_off(dead)).unwrap();
             taken_over(stage, &damage);
-            in_time!(damage.at, damage.others_lost == 0, "{damage:?}\n{}", stage.logs());
+            no_loss_except(stage, &damage.vips);
             let ticket = stage.cluster.repository.tip(TICKETS).unwrap().to_string();
             let alone = format!("(commit {}); {dead} is silent", &ticket[..12]);
             says(stage, survivor, &alone);

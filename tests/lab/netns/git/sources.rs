@@ -17,7 +17,8 @@ use rendezvip_lab::stage::Stage;
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    NODES, PATIENCE, WEB, await_status, calm, no_loss, on, one_claimant, resume_and_settle, settle, within,
+    NODES, PATIENCE, WEB, await_status, calm, no_loss, on, one_claimant, resume_and_settle, settle, silent_at_most,
+    within,
 };
 use crate::{in_a_patient_lab, in_an_idle_lab};
 
@@ -307,11 +308,9 @@ fn hanging_git_server_is_reported() {
         let live = stage.bystander.wait(Duration::from_secs(100), |who| who.contains_key(&vip));
         assert!(live.is_some(), "{}", stage.logs());
         let took = now().since(pushed);
-        let (served, others) = (stage.client.report(), stage.vips().into_iter().filter(|one| *one != vip));
-        let gap = others.filter_map(|one| served.get(&one)).map(|one| one.longest).max().unwrap_or_default();
         assert!(took <= Duration::from_secs(70), "the others went over to it after {took:?}");
-        let lost = stage.losses(pushed);
-        in_time!(pushed, gap <= Duration::from_millis(100), "a VIP had nobody for {gap:?}: {lost:?}\n{}", stage.logs());
+        let older_vips = &stage.vips() - &[vip].into();
+        silent_at_most(stage, &older_vips, Duration::from_millis(100));
         let told = stage.cluster.wait_status("edge-a", Duration::from_secs(10), |status| {
             let edge_b = status.members.iter().find(|one| one.node.as_str() == "edge-b");
             edge_b.and_then(|one| one.note.as_ref()).is_some_and(|note| note.reason == Reason::Behind)

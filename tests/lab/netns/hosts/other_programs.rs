@@ -15,8 +15,8 @@ use rendezvip_lab::stage::Stage;
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    NODES, PATIENCE, WEB, calm, no_loss, no_moves, on, one_owner, run, run_or_skip, settle, stage, start_up, web,
-    within,
+    NODES, PATIENCE, WEB, calm, no_loss, no_moves, on, one_owner, run, run_or_skip, settle, silent_at_most, stage,
+    start_up, web, within,
 };
 use crate::{in_a_lab, in_a_patient_lab, in_an_idle_lab, needs};
 
@@ -128,8 +128,9 @@ fn changed_attach_loses_no_probe() {
 fn saved_table_of_a_running_node_is_reported() {
     in_a_patient_lab(|| {
         const FILE: &str = "/etc/nftables.conf";
-        if needs::program("nftables", "nft").is_none() || !Path::new(FILE).exists() {
-            return;
+        let Some(_) = needs::program("nftables", "nft") else { return };
+        if !Path::new(FILE).exists() {
+            return needs::skip(format_args!("needs nftables ({FILE})"));
         }
         let stage = &mut web();
         let owner = "edge-a";
@@ -294,8 +295,7 @@ fn busy_host_keeps_its_vips() {
             stage.watch();
             println!("{what}: {} ms, {} probes lost {:?}", took.as_millis(), stage.lost(), stage.losses(began));
             no_moves(stage, began);
-            let silence = stage.client.report().values().map(|one| one.longest).max().unwrap_or_default();
-            in_time!(began, silence <= took + Duration::from_millis(100), "{what}: silent for {silence:?} of {took:?}");
+            silent_at_most(stage, &vips, took + Duration::from_millis(100));
         }
         assert_eq!(stage.total("rendezvip_lapses_total"), lapses, "a lease was lost\n{}", stage.logs());
         one_owner(stage, start);

@@ -33,7 +33,7 @@ fn started(pool: &str) -> Stage {
 /// A kernel without this part cannot run the test. Those of `tests/kernels/run` have all parts.
 fn lacks(part: &str) {
     assert!(std::env::var_os("EMULATED").is_none(), "the kernel has no {part}");
-    println!("this kernel has no {part}, and tests/kernels/run has one with it");
+    crate::needs::skip(format_args!("this kernel has no {part}, and tests/kernels/run has one with it"));
 }
 
 /// Runs a program in the namespace of this test. Whether it succeeded.

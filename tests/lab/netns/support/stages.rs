@@ -15,7 +15,7 @@ use rendezvip_lab::now;
 use rendezvip_lab::stage::{Damage, Stage, TWO_AT_ONCE};
 
 use crate::support::privileges;
-use crate::support::repeats::{in_time, stall_before};
+use crate::support::repeats::{Miss, assert_no_miss, in_time, stall_before};
 
 pub const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 
@@ -92,18 +92,49 @@ pub fn resume_and_settle(stage: &mut Stage) {
 /// The client has lost no probe since its last mark.
 #[track_caller]
 pub fn no_loss(stage: &mut Stage) {
-    let since = stage.client.marked();
-    in_time!(since, stage.lost() == 0, "lost probes: {:?}\n{}", stage.losses(since), stage.logs());
+    no_loss_except(stage, &BTreeSet::new());
 }
 
+/// Since its last mark, the client has lost probes only of these VIPs.
+#[track_caller]
+pub fn no_loss_except(stage: &mut Stage, excepted: &BTreeSet<IpAddr>) {
+    let since = stage.client.marked();
+    let mut misses = Vec::new();
+    for (vip, service) in stage.client.report() {
+        if service.lost > 0 && !excepted.contains(&vip) {
+            misses.push(Miss::too_long(service.began.unwrap_or(since), service.longest, Duration::ZERO));
+        }
+    }
+    assert_no_miss(misses, || {
+        format!("lost probes: {:?}, allowed for {excepted:?}\n{}", stage.losses(since), stage.logs())
+    });
+}
+
+/// Since the client's last mark, none of these VIPs was silent for longer than `limit`.
+#[track_caller]
+pub fn silent_at_most(stage: &mut Stage, vips: &BTreeSet<IpAddr>, limit: Duration) {
+    let since = stage.client.marked();
+    let report = stage.client.report();
+    let mut misses = Vec::new();
+    for service in vips.iter().map(|vip| report[vip]) {
+        if service.longest > limit {
+            misses.push(Miss::too_long(service.began.unwrap_or(since), service.longest, limit));
+        }
+    }
+    assert_no_miss(misses, || format!("one of {vips:?} was silent for over {limit:?}: {report:?}\n{}", stage.logs()));
+}
+
+/// Other nodes served the VIPs of the struck one within `outage`, and no other VIP lost a probe.
 #[track_caller]
 pub fn survived(stage: &mut Stage, damage: &Damage, outage: Duration) {
     taken_over(stage, damage);
-    in_time!(damage.at, damage.outage <= outage, "{damage:?}\n{}", stage.logs());
+    silent_at_most(stage, &damage.vips, outage);
     // The kernel of a frozen node still answers a client that knows its MAC, so the client's silence can be shorter.
-    in_time!(damage.at, damage.takeover.is_some_and(|after| after <= outage), "{damage:?}\n{}", stage.logs());
-    let lost = stage.losses(Instant::ZERO);
-    in_time!(damage.at, damage.others_lost == 0, "the others' VIPs were touched: {lost:?}\n{}", stage.logs());
+    let takeover = damage.takeover.expect("the struck node had VIPs");
+    if takeover > outage {
+        assert_no_miss(vec![Miss::too_long(damage.at, takeover, outage)], || format!("{damage:?}\n{}", stage.logs()));
+    }
+    no_loss_except(stage, &damage.vips);
 }
 
 /// Other nodes have the VIPs of the struck one. Beside other labs, a probe may get lost, so this counts none.
@@ -137,8 +168,16 @@ pub fn returned(stage: &mut Stage, healed: Instant) {
 /// No VIP has moved since then.
 #[track_caller]
 pub fn no_moves(stage: &mut Stage, since: Instant) {
-    let moved = moves(stage, since);
-    in_time!(since, moved.is_empty(), "these moved so often: {moved:?}\n{}", stage.logs());
+    let mut owners = BTreeMap::new();
+    for seen in stage.bystander.claims(since) {
+        let owner = *owners.entry(seen.claim.address).or_insert(seen.claim.mac);
+        // Later moves may follow from the first one, so only that needs a stall.
+        if seen.claim.mac != owner {
+            assert_no_miss(vec![Miss::at(seen.at)], || {
+                format!("these moved so often: {:?}\n{}", moves(stage, since), stage.logs())
+            });
+        }
+    }
 }
 
 /// The number of moves of each VIP that moved.
