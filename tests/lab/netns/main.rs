@@ -2,6 +2,9 @@
 //!
 //! Each directory has one subject. Outside `kernel`, each test runs itself again inside a whole segment (`rendezvip lab-enter`).
 //! All work as root and without. A test that cannot run here is skipped and prints the reason (`needs`).
+//!
+//! The quick tier must pass without real-time priority, so its clusters have slow heartbeats. A test belongs to the long tier if it
+//! needs default heartbeats, measures milliseconds, or takes more than about ten seconds (CONTRIBUTING.md).
 #![expect(clippy::disallowed_methods, reason = "the tests run beside a real kernel, on its clocks")]
 
 use std::process::Command;
@@ -23,6 +26,7 @@ mod migration;
 #[path = "../../needs.rs"]
 mod needs;
 mod operation;
+mod promises;
 #[path = "../../sections.rs"]
 mod sections;
 mod segment;
@@ -57,7 +61,7 @@ fn run_in_a_lab(test: fn(), share: usize) {
         let output = Command::new(env!("CARGO_BIN_EXE_rendezvip"))
             .args(["lab-enter", "--"])
             .arg(std::env::current_exe().expect("a test has a path"))
-            .args(["--exact", name, "--nocapture"])
+            .args(["--exact", name, "--include-ignored", "--nocapture"])
             .env("PATH", needs::search_path())
             .output()
             .expect("the binary starts");

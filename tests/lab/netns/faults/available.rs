@@ -38,6 +38,7 @@ fn available(vips: impl IntoIterator<Item = IpAddr>) -> BTreeSet<IpAddr> {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn survivor_of_two_serves_available_pools() {
     in_a_lab(|| {
         let mut stage = pair();
@@ -76,6 +77,7 @@ fn survivor_of_two_serves_available_pools() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn partitioned_pair_agrees_after_healing() {
     in_a_lab(|| {
         let mut stage = pair();

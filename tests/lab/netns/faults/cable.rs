@@ -17,6 +17,7 @@ use crate::support::stages::{PATIENCE, moves, no_loss, one_owner, web, within};
 
 /// Others have its VIPs within seconds, and clients lose nothing from then on. All nodes name the culprit, with figures.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn node_with_bad_cable_loses_its_vips() {
     in_a_lab(|| {
         let mut stage = web();

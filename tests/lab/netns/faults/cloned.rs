@@ -32,6 +32,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn clone_of_running_node_makes_no_second_owner() {
     in_a_patient_lab(|| {
         let names = [&NODES[..], &[SPARE]].concat();
@@ -75,6 +76,7 @@ fn clone_of_running_node_makes_no_second_owner() {
 /// A stopped node is installed anew, and its file names a node that lives. Peers reach both machines, each at the address
 /// that git declares for one of them.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn wrong_name_stops_no_other_node() {
     in_a_patient_lab(|| {
         let stage = &mut web();

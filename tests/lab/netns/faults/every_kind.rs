@@ -32,6 +32,7 @@ fn all_ended(stage: &mut Stage) -> bool {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn cleanup_helper_silences_killed_daemon() {
     in_a_lab(|| {
         let mut stage = every_mode();
@@ -47,6 +48,7 @@ fn cleanup_helper_silences_killed_daemon() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn kernel_silences_killed_node() {
     in_a_lab(|| {
         let mut stage = every_mode();
@@ -72,12 +74,14 @@ fn kernel_silences_killed_node() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn frozen_node_is_silent_after_thawing() {
     in_a_lab(|| thaws(every_mode()));
 }
 
 /// A daemon that finds the tables of a kernel without egress hooks goes on with them.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn frozen_node_is_silent_without_egress_hooks() {
     in_a_lab(|| {
         let stage = every_mode_on(|host| {
@@ -101,6 +105,7 @@ fn thaws(mut stage: Stage) {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn dead_host_and_unplugged_cable_recover() {
     in_a_lab(|| {
         let mut stage = every_mode();
@@ -122,6 +127,7 @@ fn dead_host_and_unplugged_cable_recover() {
 }
 
 #[test]
+#[ignore = "long: takes about 25 s"]
 fn one_way_loss_moves_vips_once() {
     in_a_lab(|| {
         let mut stage = every_mode();
@@ -151,6 +157,7 @@ fn one_way_loss_moves_vips_once() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn minority_serves_nothing_until_healed() {
     in_a_lab(|| {
         let mut stage = every_mode();
@@ -180,6 +187,7 @@ fn minority_serves_nothing_until_healed() {
 /// Clients still know the MAC address of the last owner. It keeps the VIP for open connections, and removes it two seconds later
 /// because there are none.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn nodes_without_majority_answer_no_client() {
     in_a_patient_lab(|| {
         let mut stage = web();
@@ -196,6 +204,7 @@ fn nodes_without_majority_answer_no_client() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn kernel_silences_hung_daemon() {
     in_a_lab(|| {
         let mut stage = every_mode();
@@ -213,6 +222,7 @@ fn kernel_silences_hung_daemon() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn third_node_bridges_broken_link() {
     in_a_lab(|| {
         let mut stage = every_mode();
@@ -232,6 +242,7 @@ fn third_node_bridges_broken_link() {
 }
 
 #[test]
+#[ignore = "long: takes about 20 s"]
 fn datagram_loss_never_makes_two_owners() {
     in_a_lab(|| {
         let mut stage = every_mode();
@@ -266,6 +277,7 @@ fn datagram_loss_never_makes_two_owners() {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn cluster_recovers_from_total_stop() {
     in_a_patient_lab(|| {
         let mut stage = every_mode();
@@ -296,6 +308,7 @@ fn cluster_recovers_from_total_stop() {
 
 /// The VIPs return after the first crash only. Takes 20 s, or two minutes with `RENDEZVIP_BATTERY=long`.
 #[test]
+#[ignore = "long: takes about 20 s"]
 fn crash_looping_node_is_held_back() {
     in_a_patient_lab(|| {
         let mut stage = every_mode();

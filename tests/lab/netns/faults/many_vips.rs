@@ -109,6 +109,7 @@ impl Ear {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn takeover_of_many_vips_delays_no_heartbeat() {
     in_a_lab(|| {
         let stage = &mut many(Layout::default());
@@ -140,6 +141,7 @@ fn takeover_of_many_vips_delays_no_heartbeat() {
 
 /// After the first round, an interface sends fewer than 15 frames per second, and all rounds end within a minute.
 #[test]
+#[ignore = "long: takes about 60 s"]
 fn later_announcements_are_spread_out() {
     in_an_idle_lab(|| {
         // A node that loses its lease announces all its VIPs again.
@@ -171,6 +173,7 @@ fn later_announcements_are_spread_out() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn short_queue_loses_no_first_announcement() {
     in_a_lab(|| {
         let Some(tc) = needs::program("iproute2", "tc") else { return };

@@ -25,6 +25,7 @@ fn uses_multicast(stage: &mut Stage, is_used: bool) {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn multicast_starts_on_a_bound_ipv6_address() {
     in_a_patient_lab(|| {
         let stage = &mut Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
@@ -47,6 +48,7 @@ fn multicast_starts_on_a_bound_ipv6_address() {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn multicast_returns_with_the_address() {
     in_a_patient_lab(|| {
         let stage = &mut Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
@@ -71,6 +73,7 @@ fn multicast_returns_with_the_address() {
 
 /// Each move loses some heartbeats, as storm control would.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn multicast_survives_moves_to_a_bridge() {
     in_a_patient_lab(|| {
         let stage = &mut Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();

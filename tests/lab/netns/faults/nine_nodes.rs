@@ -13,6 +13,7 @@ use crate::support::stages::{OUTAGE, PATIENCE, WEB, start_up, survived};
 const NINE: [&str; 9] = ["edge-a", "edge-b", "edge-c", "edge-d", "edge-e", "edge-f", "edge-g", "edge-h", "edge-i"];
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn nine_nodes_use_multicast_heartbeats() {
     in_a_lab(|| {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);

@@ -45,6 +45,7 @@ fn armed(stage: &mut Stage) {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn either_host_of_a_pair_may_die() {
     in_a_lab(|| {
         let (stage, began) = (&mut with_git(), now());
@@ -73,6 +74,7 @@ fn either_host_of_a_pair_may_die() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn split_pair_has_one_owner() {
     in_a_lab(|| {
         let (stage, began) = (&mut with_git(), now());
@@ -95,6 +97,7 @@ fn split_pair_has_one_owner() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn pair_needs_no_server_until_a_tie() {
     in_a_lab(|| {
         let (stage, began) = (&mut with_git(), now());
@@ -128,6 +131,7 @@ fn pair_needs_no_server_until_a_tie() {
 
 /// Each push takes longer than the lease of other clusters.
 #[test]
+#[ignore = "long: takes about 25 s"]
 fn pair_restarts_without_a_loss() {
     in_a_lab(|| {
         let stage = &mut with_git();
@@ -182,6 +186,7 @@ fn await_note(stage: &mut Stage, name: &str, reason: &Reason, words: &str) {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn second_path_keeps_the_quorum() {
     in_a_lab(|| {
         let layout = Layout { gossip_network: true, second_path: true, ..Layout::default() };
@@ -207,6 +212,7 @@ fn available() -> Stage {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn node_without_gateway_takes_no_vip() {
     in_a_lab(|| {
         let stage = &mut available();
@@ -220,6 +226,7 @@ fn node_without_gateway_takes_no_vip() {
 
 /// The other node takes over at once, and resets nothing.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn available_pair_keeps_connections_in_a_pause() {
     in_a_lab(|| {
         let stage = &mut available();

@@ -27,6 +27,7 @@ fn history(stage: &Stage) -> Timeline {
 
 /// The successor takes the ordinary pool and resets nothing. The database stays, and no hook hears of the pause.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn paused_host_loses_nothing() {
     in_a_lab(|| {
         let (hook, released) = (Path::new(ROOT).join("released"), Path::new(ROOT).join("released.log"));

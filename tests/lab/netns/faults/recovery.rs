@@ -17,6 +17,7 @@ fn names_voters(stage: &Stage, names: &[&str]) -> bool {
 
 /// An operator forms the cluster from the node that is left. The two that return are a majority of the declared nodes, and of the voters on their disks.
 #[test]
+#[ignore = "long: takes about 20 s"]
 fn returning_nodes_wait_for_recorded_voters() {
     in_an_idle_lab(|| {
         let mut stage = calm();
@@ -57,6 +58,7 @@ fn await_owners(stage: &mut Stage, owners: usize) {
 /// The lost nodes boot without an uplink, so they read neither the status branch nor the commit that removes them. The survivor no
 /// longer sends them heartbeats.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn second_cluster_yields_after_form() {
     in_an_idle_lab(|| {
         let mut stage = calm();

@@ -21,6 +21,7 @@ const WITNESS: &str = "apiVersion: rendezvip/v1\nkind: Node\nmetadata: {name: ed
                        \"10.99.0.12:7847\", weight: 0}\n";
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn witness_gives_either_node_quorum() {
     in_a_lab(|| {
         let files = [("pools/web.yaml", WEB), ("nodes/edge-c.yaml", WITNESS)];
@@ -77,6 +78,7 @@ fn hide_nftables() -> Result<(), seccompiler::Error> {
 
 /// A node without a fence votes. It serves nothing, and says why if it should.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn node_without_nftables_votes() {
     in_a_patient_lab(|| {
         let files = [("pools/web.yaml", WEB), ("nodes/edge-c.yaml", WITNESS)];

@@ -44,6 +44,7 @@ fn extend_pool(stage: &Stage, last: &str, fetching: &[&str]) -> Oid {
 
 /// The node fetches the held commit before it knows any peer. It must count as a voter when the next node fails.
 #[test]
+#[ignore = "long: takes about 15 s"]
 fn reinstalled_node_joins_during_a_hold() {
     in_an_idle_lab(|| {
         let stage = &mut calm();
@@ -66,6 +67,7 @@ fn reinstalled_node_joins_during_a_hold() {
 
 /// The node fetches a commit at its start, before it learns of the order. That commit must not pass when another one follows.
 #[test]
+#[ignore = "long: takes about 15 s"]
 fn node_that_missed_the_hold_obeys() {
     in_an_idle_lab(|| {
         let stage = &mut calm();
@@ -103,6 +105,7 @@ fn site(name: &str, beside: Option<&Stage>, spec: &str) -> (Stage, Vec<(String, 
 
 /// A check with a wrong port never passes, so it causes no incident, and the pool stays with its owner.
 #[test]
+#[ignore = "long: takes about 35 s"]
 fn failing_check_stops_the_soak() {
     in_an_idle_lab(|| {
         let (mut staging, mut files) = site("staging", None, "");

@@ -36,6 +36,7 @@ fn reports(cluster: &Cluster, commit: Oid, parts: &[&str]) {
 }
 
 #[test]
+#[ignore = "long: takes about 30 s"]
 fn report_tells_what_the_nodes_did() {
     in_an_idle_lab(|| {
         let layout = Layout { heartbeat: Some(Duration::from_millis(500)), ..Layout::default() };

@@ -119,6 +119,7 @@ fn unsigned_voters_keep_no_vip_down() {
 
 /// The released build signs with a key for each node, and seals nothing. The branch continues, and still names the voters.
 #[test]
+#[ignore = "long: takes about 45 s"]
 fn signed_branch_survives_an_upgrade() {
     in_an_idle_lab(|| {
         let Some((_, earlier)) = needs::program("openssh-client", "ssh-keygen").zip(released(FIRST_LEVEL)) else {
@@ -150,6 +151,7 @@ fn signed_branch_survives_an_upgrade() {
 
 /// Two clusters of one node each. The unsigned commit says that staging has run the waiting commit for a day, and adds a manifest.
 #[test]
+#[ignore = "long: takes about 40 s"]
 fn unsigned_report_ends_no_soak() {
     in_an_idle_lab(|| {
         let Some(_) = needs::program("openssh-client", "ssh-keygen") else { return };

@@ -127,6 +127,7 @@ pub fn runs(commit: Oid) -> impl Fn(&Snapshot) -> bool {
 }
 
 #[test]
+#[ignore = "long: takes about 10 s"]
 fn nine_nodes_of_three_sites_share_a_repository() {
     in_an_idle_lab(|| {
         let mut sites = Sites::start(|_| String::new());
@@ -202,6 +203,7 @@ fn waits_for(text: &str) -> impl Fn(&Snapshot) -> bool {
 /// Staging runs each commit first. What fails there reaches nobody else. A minute long, as staging confirms a soak time at its next look
 /// at the status branch, and that is the way of a commit that no shorter test goes.
 #[test]
+#[ignore = "long: takes about 65 s"]
 fn commit_walks_from_site_to_site() {
     in_an_idle_lab(|| {
         let follows = "  rollout: {after: [staging], soak: 10s}\n";

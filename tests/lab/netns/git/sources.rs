@@ -43,6 +43,7 @@ fn swap(link: &Path, target: &Path) {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn swapped_directory_loads_atomically() {
     in_a_patient_lab(|| {
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pool.yaml", &pool("10.99.0.100"))]).unwrap();
@@ -130,6 +131,7 @@ fn reports(bare: &Path, from: Oid) -> (Vec<i64>, bool) {
 }
 
 #[test]
+#[ignore = "long: takes about 95 s"]
 fn idle_cluster_commits_nothing() {
     in_an_idle_lab(|| {
         let mut stage = calm();
@@ -172,6 +174,7 @@ fn refused_vip_affects_only_its_pool() {
 }
 
 #[test]
+#[ignore = "long: takes about 45 s"]
 fn foreign_status_commits_are_kept() {
     in_an_idle_lab(|| {
         let stage = &mut calm();
@@ -248,6 +251,7 @@ fn resources(stage: &Stage, name: &str) -> (usize, usize) {
 
 /// The state must be on disk at once: a crash after 10 ms must not make the node wait for git.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn crashed_node_returns_to_served_state() {
     in_a_patient_lab(|| {
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
@@ -266,6 +270,7 @@ fn crashed_node_returns_to_served_state() {
 }
 
 #[test]
+#[ignore = "long: takes about 100 s"]
 fn hanging_git_server_is_reported() {
     in_an_idle_lab(|| {
         let stage = &mut calm();

@@ -18,6 +18,7 @@ fn says(stage: &mut Stage, verdict: &str) {
 }
 
 #[test]
+#[ignore = "long: takes about 20 s"]
 fn restart_is_no_death_and_stop_is_reported() {
     in_a_patient_lab(|| {
         let mut stage = calm();

@@ -137,6 +137,7 @@ fn page() -> PathBuf {
 }
 
 #[test]
+#[ignore = "long: takes about 20 s"]
 fn transcript_matches_a_real_session() {
     in_a_lab(|| {
         let mut transcript = Transcript::new();

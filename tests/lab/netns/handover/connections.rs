@@ -139,21 +139,25 @@ fn former_owner_resets_nothing(attach: &str) {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn former_owner_resets_no_foreign_connection() {
     in_a_patient_lab(|| former_owner_resets_nothing("interface"));
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn former_owner_on_loopback_resets_no_foreign_connection() {
     in_a_patient_lab(|| former_owner_resets_nothing("loopback"));
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn connections_survive_drain_and_resume() {
     in_a_patient_lab(|| drain_and_resume("interface"));
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn connections_survive_drain_on_loopback() {
     in_a_patient_lab(|| drain_and_resume("loopback"));
 }
@@ -179,6 +183,7 @@ fn connect(stage: &Stage) -> Vec<bool> {
 /// An upgrade: the VIPs move away, stay on the host without an answer to ARP, and return. If an earlier release starts there next, it
 /// does not know what this one left for the connections, so that must not stop new clients.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn connections_survive_a_restart() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "");
@@ -231,17 +236,20 @@ fn lose_the_lease(attach: &str) {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn connections_survive_a_lost_lease() {
     in_a_lab(|| lose_the_lease("interface"));
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn connections_survive_a_lost_lease_on_loopback() {
     in_a_lab(|| lose_the_lease("loopback"));
 }
 
 /// A firewall that reloads removes all tables that no process owns.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn connections_survive_a_flushed_ruleset() {
     in_a_patient_lab(|| {
         if needs::program("nftables", "nft").is_none() {
@@ -270,6 +278,7 @@ fn connections_survive_a_flushed_ruleset() {
 
 /// The client's packets come through a node, as those of its containers do.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn connections_through_a_node_survive_a_drain() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "");
@@ -288,6 +297,7 @@ fn connections_through_a_node_survive_a_drain() {
 
 /// Without connections, no VIP stays on a stopped node. After a crash, none stays either.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn unused_vips_leave_the_host() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "");
@@ -307,6 +317,7 @@ fn unused_vips_leave_the_host() {
 
 /// For a service of which only one instance may work.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn pool_without_linger_ends_connections() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "  handover: {linger: 0s}\n");
@@ -320,6 +331,7 @@ fn pool_without_linger_ends_connections() {
 
 /// Every node serves a share. A planned change keeps all connections, and a dead host ends only its own.
 #[test]
+#[ignore = "long: takes about 25 s"]
 fn all_nodes_serve_a_spread_vip() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "  spread: flows\n");
@@ -396,17 +408,20 @@ fn lose_power_beside_old_connections(attach: &str) {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn dead_nodes_clients_are_reset_beside_old_connections() {
     in_a_patient_lab(|| lose_power_beside_old_connections("interface"));
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn dead_nodes_clients_are_reset_on_loopback() {
     in_a_patient_lab(|| lose_power_beside_old_connections("loopback"));
 }
 
 /// Each node was restarted once, and got connections that others accepted before. Then one loses power.
 #[test]
+#[ignore = "long: takes about 25 s"]
 fn dead_nodes_clients_are_reset_after_an_upgrade() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "  spread: flows\n");
@@ -443,6 +458,7 @@ fn dead_nodes_clients_are_reset_after_an_upgrade() {
 
 /// The network answers ARP for its hosts, as EVPN does with ARP suppression. The port of the dead host stays up.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn arp_suppression_hides_no_dead_host() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "");
@@ -468,6 +484,7 @@ fn arp_suppression_hides_no_dead_host() {
 
 /// The daemon of the node with older connections does not run, as during a long repair.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn stopped_daemon_lets_unknown_connections_end() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "");
@@ -512,6 +529,7 @@ fn received(stage: &Stage, name: &str) -> Vec<u64> {
 
 /// A router on the way to the client has a small MTU. Connections are placed by their ports, datagrams are not.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn icmp_error_reaches_the_sender_of_a_datagram() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "  spread: flows\n");
@@ -570,6 +588,7 @@ fn requests(stage: &Stage, count: usize) -> Vec<String> {
 /// The connections of a drained node have ended, and it says so. The others still send it copies for a while, also of packets of new
 /// connections.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn node_without_connections_resets_none() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "  spread: flows\n");

@@ -115,18 +115,21 @@ fn move_the_gateway(address: &str, restarted: &[&str]) {
 
 /// The outside VIP moves together with the inside one.
 #[test]
+#[ignore = "long: takes about 30 s"]
 fn connections_outlive_a_move_of_both_vips() {
     in_a_patient_lab(|| move_the_gateway("snat ip to 10.99.0.105", &["edge-a", "edge-b"]));
 }
 
 /// Each node translates to its own address.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn masqueraded_connections_outlive_a_move() {
     in_a_patient_lab(|| move_the_gateway("masquerade to ", &[]));
 }
 
 /// A former owner still has connections. Its daemon stops, and then somebody switches the host off: new flows need it no more.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn switched_off_gateway_stops_nobody() {
     in_a_patient_lab(|| {
         let stage = &mut stage(Layout::default(), &[("pools/gateway.yaml", POOL)]);
@@ -187,11 +190,13 @@ fn lose_a_gateway(drains: bool) {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn connections_outlive_a_dead_gateway() {
     in_a_patient_lab(|| lose_a_gateway(false));
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn connections_outlive_a_reboot_after_a_drain() {
     in_a_patient_lab(|| lose_a_gateway(true));
 }

@@ -138,6 +138,7 @@ fn new_flows_need_no_uplink_at_stopped_gateway() {
 
 /// ARP requests wait at each deadline of the owner. It lets them wait only if its deadlines are at most 100 ms apart.
 #[test]
+#[ignore = "long: takes about 10 s"]
 fn busy_segment_hides_no_dead_gateway() {
     in_a_patient_lab(|| {
         let stage = &mut gateways(Layout { heartbeat: Some(Duration::from_millis(200)), ..Layout::default() });

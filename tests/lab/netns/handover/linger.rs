@@ -82,6 +82,7 @@ fn connect(stage: &Stage, vip: IpAddr) -> std::io::Result<(TcpStream, UdpSocket)
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn old_owner_serves_until_linger_ends() {
     in_a_lab(|| {
         let stage = &mut stage(Layout::default(), &[("pools/web.yaml", POOL)]);

@@ -52,6 +52,7 @@ fn dead_peer_forbids_a_stop() {
 
 /// The manual removes a node from the repository first, and then stops it.
 #[test]
+#[ignore = "long: takes about 10 s"]
 fn removed_node_may_stop() {
     in_a_patient_lab(|| {
         let stage = &mut calm();

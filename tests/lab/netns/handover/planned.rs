@@ -32,12 +32,13 @@ use rendezvip_lab::stage::Stage;
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    NODES, PATIENCE, await_status, every_mode, moves, no_loss, no_moves, one_owner, pool_of_every_mode, settle,
+    NODES, PATIENCE, await_status, calm, every_mode, moves, no_loss, no_moves, one_owner, pool_of_every_mode, settle,
     start_up, terminate, web, within,
 };
 use crate::{in_a_lab, in_a_patient_lab, needs};
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn planned_moves_lose_no_probe() {
     in_a_lab(|| {
         let mut stage = every_mode();
@@ -107,6 +108,7 @@ fn ask_often(vip: Ipv4Addr, own: Mac, is_over: &AtomicBool) -> BTreeMap<MacAddr,
 
 /// A question may wait in the socket of the next owner while the last one answers it.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn moving_vip_has_one_answer() {
     in_a_lab(|| {
         let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.0.121], \
@@ -139,6 +141,7 @@ fn moving_vip_has_one_answer() {
 /// The event loop must not wait for the lock, for example to join a multicast group: a node that
 /// takes or gives a VIP would lose its lease.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn held_rtnl_lock_costs_no_lease() {
     in_a_lab(|| {
         let Some(python) = needs::program("python3", "python3") else { return };
@@ -176,6 +179,7 @@ fn node(stage: &Stage, name: &str, more: &str) -> String {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn manifest_changes_move_vips_as_planned() {
     in_a_lab(|| {
         let mut stage = every_mode();
@@ -214,6 +218,7 @@ fn manifest_changes_move_vips_as_planned() {
 
 /// Datagrams carry the cluster's name, and the nodes load the commit one after the other.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn renamed_cluster_loses_no_probe() {
     in_a_lab(|| {
         let mut stage = every_mode();
@@ -238,6 +243,7 @@ fn renamed_cluster_loses_no_probe() {
 }
 
 #[test]
+#[ignore = "long: takes about 25 s"]
 fn rolling_restart_loses_no_probe() {
     in_a_lab(|| {
         let mut stage = every_mode();
@@ -263,6 +269,7 @@ fn rolling_restart_loses_no_probe() {
 
 /// Each node must write the change to its disk before any may act on it. Leases are renewed meanwhile.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn node_change_waits_for_hung_disks() {
     in_a_lab(|| {
         let mut stage = web();
@@ -297,6 +304,7 @@ fn node_change_waits_for_hung_disks() {
 
 /// Growing is the hard part: the new majority needs the new nodes, which have no view yet.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn shrinking_and_growing_loses_no_probe() {
     in_a_lab(|| {
         let mut stage = web();
@@ -322,6 +330,7 @@ fn shrinking_and_growing_loses_no_probe() {
 
 /// Each commit makes a new view, in which the others report their VIPs a moment later. No VIP may seem lost meanwhile.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn unrelated_commit_keeps_reported_owners() {
     in_a_patient_lab(|| {
         let mut stage = web();
@@ -346,7 +355,7 @@ fn unrelated_commit_keeps_reported_owners() {
 #[test]
 fn last_of_three_reports_missing_quorum() {
     in_a_patient_lab(|| {
-        let mut stage = web();
+        let mut stage = calm();
         for name in ["edge-b", "edge-c"] {
             stage.cluster.kill_daemon(name).unwrap();
         }

@@ -31,6 +31,7 @@ fn is_served(status: &Snapshot) -> bool {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn cluster_continues_after_an_upgrade() {
     in_a_patient_lab(|| {
         let names = STORED.map(|(name, _)| name);

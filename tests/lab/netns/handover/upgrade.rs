@@ -69,6 +69,7 @@ fn upgrade_from(earlier: &Path, layout: Layout) -> [Option<Digest>; 2] {
 }
 
 #[test]
+#[ignore = "long: takes about 20 s"]
 fn connections_survive_a_rolling_upgrade() {
     in_a_lab(|| {
         let Some([before, after]) = released(SECOND_LEVEL).map(|binary| upgrade_from(&binary, Layout::default()))
@@ -80,6 +81,7 @@ fn connections_survive_a_rolling_upgrade() {
 }
 
 #[test]
+#[ignore = "long: takes about 20 s"]
 fn connections_survive_skipping_a_release() {
     in_a_lab(|| {
         let Some(binary) = released(FIRST_LEVEL) else { return };
@@ -90,6 +92,7 @@ fn connections_survive_skipping_a_release() {
 
 /// Level 1 gives `heartbeat: 100ms` the digest of a cluster without it. So the nodes rename their generation twice.
 #[test]
+#[ignore = "long: takes about 20 s"]
 fn connections_survive_a_change_of_digest() {
     in_a_lab(|| {
         let layout = Layout { heartbeat: Some(Duration::from_millis(100)), ..Layout::default() };
@@ -100,6 +103,7 @@ fn connections_survive_a_change_of_digest() {
 
 /// A check fails everywhere, so the nodes of both builds claim the pool, each by its own rules.
 #[test]
+#[ignore = "long: takes about 20 s"]
 fn failing_pool_survives_a_rolling_upgrade() {
     in_a_lab(|| {
         let Some(earlier) = released(FIRST_LEVEL) else { return };
@@ -124,6 +128,7 @@ fn failing_pool_survives_a_rolling_upgrade() {
 }
 
 #[test]
+#[ignore = "long: takes about 20 s"]
 fn connections_survive_a_rolling_restart() {
     in_a_lab(|| _ = upgrade_from(BINARY.as_ref(), Layout::default()));
 }
@@ -168,17 +173,20 @@ fn stop_after_a_move(attach: &str) {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn stopping_node_resets_no_foreign_connection() {
     in_a_patient_lab(|| stop_after_a_move("interface"));
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn stopping_node_on_loopback_resets_none() {
     in_a_patient_lab(|| stop_after_a_move("loopback"));
 }
 
 /// Another program's route still accepts the copies after the daemon has removed everything of its own.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn stopping_node_without_addresses_resets_none() {
     in_a_patient_lab(|| stop_after_a_move("none"));
 }

@@ -180,6 +180,7 @@ impl Writer {
 
 /// Patroni moves the primary at a switchover and after the power of its host goes. The VIP follows, and no confirmed row is lost.
 #[test]
+#[ignore = "long: starts real services"]
 fn vip_follows_the_primary_of_patroni() {
     in_an_idle_lab(|| {
         let pool = example("pools/postgresql.yaml");
@@ -253,6 +254,7 @@ vrrp_instance DB {
 ";
 
 #[test]
+#[ignore = "long: starts real services"]
 fn imported_hook_promotes_a_replica() {
     in_an_idle_lab(|| {
         let folder = Path::new(ROOT).join("import");
@@ -323,6 +325,7 @@ fn imported_hook_promotes_a_replica() {
 
 /// Redis, HAProxy with nginx, and Unbound answer at their VIPs, also after the power of the node with the Redis primary goes.
 #[test]
+#[ignore = "long: starts real services"]
 fn services_answer_at_their_vips() {
     in_an_idle_lab(|| {
         let pools = ["redis", "proxy", "dns"]
@@ -412,6 +415,7 @@ fn resolve(stage: &Stage) -> io::Result<()> {
 
 /// Mail leaves from the VIP before, during and after a planned move.
 #[test]
+#[ignore = "long: starts real services"]
 fn mail_leaves_from_the_vip() {
     in_an_idle_lab(|| {
         // An ordinary user has a single user id here.

@@ -51,6 +51,7 @@ fn bind(stage: &Stage, name: &str, vips: BTreeSet<IpAddr>) -> Vec<TcpListener> {
 
 /// A proxy with `After=rendezvip.service` fails for good if it cannot bind its addresses.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn proxy_binds_loopback_vips_after_power_failure() {
     in_a_patient_lab(|| {
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
@@ -89,6 +90,7 @@ fn proxy_binds_loopback_vips_after_power_failure() {
 
 /// The host is called `localhost` until DHCP or cloud-init names it.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn late_host_name_becomes_the_nodes() {
     in_a_patient_lab(|| {
         let mut stage = Stage::new(&["edge-a"], Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();

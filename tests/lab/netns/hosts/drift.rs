@@ -53,6 +53,7 @@ fn serve_all(stage: &Stage) {
 
 /// Another process owns a table with the same name, so the kernel refuses the daemon's until that process ends.
 #[test]
+#[ignore = "long: takes about 20 s"]
 fn refused_connection_table_is_not_ready() {
     in_an_idle_lab(|| {
         if !fence::has_owned_tables() {

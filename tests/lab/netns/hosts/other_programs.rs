@@ -29,6 +29,7 @@ pub fn note_of(status: &Snapshot, node: &str) -> String {
 
 /// Hardening guides and load balancers set `arp_ignore`. With 8, the kernel answers no ARP request at all.
 #[test]
+#[ignore = "long: takes about 25 s"]
 fn any_arp_ignore_leaves_vips_reachable() {
     in_an_idle_lab(|| {
         let stage = &mut calm();
@@ -60,6 +61,7 @@ fn any_arp_ignore_leaves_vips_reachable() {
 
 /// A machine is cloned and its copy gets another address, but keeps its name and key.
 #[test]
+#[ignore = "long: takes about 15 s"]
 fn clone_with_own_address_is_reported() {
     in_a_patient_lab(|| {
         const CLONE: &str = "clone";
@@ -89,6 +91,7 @@ fn clone_with_own_address_is_reported() {
 
 /// The addresses keep their node, and move from the interface to `lo` and back.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn changed_attach_loses_no_probe() {
     in_a_lab(|| {
         const ADDRESSES: &str = "[10.99.0.100-10.99.0.105, \"fd99::100-fd99::102\"]";
@@ -125,6 +128,7 @@ fn changed_attach_loses_no_probe() {
 
 /// People save the ruleset of a running node, and nft refuses the file as long as the daemon runs.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn saved_table_of_a_running_node_is_reported() {
     in_a_patient_lab(|| {
         const FILE: &str = "/etc/nftables.conf";
@@ -147,6 +151,7 @@ fn saved_table_of_a_running_node_is_reported() {
 
 /// An operator drains a host and stops its service, and a program on that host, such as kubelet, needs the VIP.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn drained_host_reaches_the_new_owner() {
     in_a_patient_lab(|| {
         let ready = |name: &str| format!("{ROOT}/disks/{name}/ready");
@@ -231,6 +236,7 @@ const DOCKER: &str = "*nat\n:DOCKER - [0:0]\n-A PREROUTING -m addrtype --dst-typ
 
 /// Loading the set blocks a processor for most of a second, unless the kernel preempts system calls.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn large_set_costs_an_owner_no_lease() {
     in_a_lab(|| {
         let Some(_) = needs::program("nftables", "nft") else { return };
@@ -251,6 +257,7 @@ fn large_set_costs_an_owner_no_lease() {
 
 /// A firewall, Kubernetes, Docker and a network manager do their worst on one host, one after the other.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn busy_host_keeps_its_vips() {
     in_a_lab(|| {
         let Some(_) = needs::program("nftables", "nft") else { return };

@@ -54,6 +54,7 @@ fn come_to_rest(stage: &Stage) -> Vec<u32> {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn spread_owner_makes_no_transaction() {
     in_a_lab(|| {
         let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  \
@@ -74,6 +75,7 @@ fn spread_owner_makes_no_transaction() {
 
 /// A pair with a tie-breaker has a long lease, and the fast profile renews one just before its end.
 #[test]
+#[ignore = "long: takes about 10 s"]
 fn long_leases_make_no_transaction() {
     in_an_idle_lab(|| {
         let with_git = Layout { cluster: "  tieBreaker: git\n".to_owned(), ..Layout::default() };
@@ -94,6 +96,7 @@ fn long_leases_make_no_transaction() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn failover_makes_few_transactions() {
     in_a_lab(|| {
         let stage = &mut served("interface", "");
@@ -114,6 +117,7 @@ fn failover_makes_few_transactions() {
 }
 
 #[test]
+#[ignore = "long: takes about 10 s"]
 fn status_names_renewals_by_transactions() {
     in_an_idle_lab(|| {
         let stage = &mut calm();

@@ -84,6 +84,7 @@ fn drain(stage: &mut Stage) {
 /// The packet scheduler `fq` takes the time stamp of a packet for the time to send it at. Packets get one on arrival while any program
 /// asks for that, as the client of this lab does.
 #[test]
+#[ignore = "long: made for emulated machines"]
 fn copies_pass_fair_queueing() {
     in_a_patient_lab(|| {
         if !succeeds("tc", "qdisc replace dev lo root fq") {
@@ -116,6 +117,7 @@ fn copies_pass_fair_queueing() {
 /// IPVS keeps the connections that it balances in a table of its own. IPv4 goes by address translation to a container of each node, IPv6
 /// directly to a host of the segment.
 #[test]
+#[ignore = "long: made for emulated machines"]
 fn balanced_connections_survive_a_drain() {
     in_a_patient_lab(|| {
         if !succeeds("ipvsadm", "-Ln") {
@@ -160,6 +162,7 @@ fn balanced_connections_survive_a_drain() {
 }
 
 #[test]
+#[ignore = "long: made for emulated machines"]
 fn announced_vip_moves_to_another_node() {
     in_a_patient_lab(|| {
         let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.0.100, \"fd99::100\"]}\n";

@@ -31,6 +31,7 @@ fn guarded(name: &str, own6: Option<&str>) -> Device {
 }
 
 #[test]
+#[ignore = "long: takes about 5 s"]
 fn living_owner_keeps_its_fence() {
     within(|| {
         veth();
@@ -329,6 +330,7 @@ fn fence_reads_frames_from_their_first_byte() {
 
 /// After `kill -9` of the previous daemon during an upgrade, its table exists and is not closed yet.
 #[test]
+#[ignore = "long: takes about 5 s"]
 fn released_fence_is_taken_over() {
     within(|| {
         veth();
@@ -358,6 +360,7 @@ fn released_fence_is_taken_over() {
 
 /// A late renewal must not revive a lease that has ended: another node may own its VIPs by then.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn late_renewal_opens_nothing() {
     within(|| {
         let Some(_) = needs::program("nftables", "nft") else { return };
@@ -418,6 +421,7 @@ fn worker_tells_when_the_fence_is_placed() {
 
 /// A rollout of firewall rules to all hosts at once. The kernel runs one nftables transaction at a time in a namespace.
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn large_ruleset_costs_no_vip() {
     in_a_lab(|| {
         let stage = &mut web();
@@ -452,6 +456,7 @@ fn timed(what: &str, work: impl FnOnce()) {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn lease_renewal_takes_milliseconds() {
     within(|| {
         veth();

@@ -55,6 +55,8 @@ impl Segment {
 
     /// The same with a fence that covers these frames, or on a kernel without egress hooks the own ones.
     fn with(coverage: Coverage) -> Self {
+        // Duplicate address detection would take up to two seconds.
+        std::fs::write("/proc/sys/net/ipv6/conf/default/accept_dad", "0").unwrap();
         // The kernel must not use the client's end.
         let interface = veth();
         std::fs::write("/proc/sys/net/ipv6/conf/vb/disable_ipv6", "1").unwrap();
@@ -62,7 +64,7 @@ impl Segment {
         let [va, vb] = ["va", "vb"].map(|name| InterfaceName::new(name).unwrap());
         prepare_interface(&va, false).unwrap();
         let mut netlink = Netlink::open().unwrap();
-        // The link-local and solicited-node groups exist once duplicate address detection is over.
+        // The link-local and solicited-node groups exist a moment after the carrier.
         let until = Instant::now() + Duration::from_secs(10);
         let own6 = loop {
             match Device::of(&netlink.snapshot().unwrap().interfaces[&interface]).own6 {

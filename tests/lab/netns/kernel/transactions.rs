@@ -55,6 +55,7 @@ fn flood(times: usize, change: impl FnMut(usize)) -> [u64; 2] {
 
 /// A SYN that stays at the owner opens a connection there, and the server of its bucket resets it.
 #[test]
+#[ignore = "long: keeps all CPUs busy"]
 fn rewritten_table_passes_on_every_packet() {
     alone_within(|| {
         let Some(_) = needs::program("nftables", "nft") else { return };

@@ -51,6 +51,7 @@ fn watchers(segment: &Segment) -> (Client, Bystander) {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn client_and_bystander_measure_outages() {
     in_a_lab(|| {
         let segment = Segment::new(&["edge-a", "edge-b"], false).unwrap();
@@ -124,6 +125,7 @@ fn bystander_sees_two_owners() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn unplugged_and_dead_hosts_are_silent() {
     in_a_lab(|| {
         let mut segment = Segment::new(&["edge-a", "edge-b"], true).unwrap();
@@ -151,6 +153,7 @@ fn unplugged_and_dead_hosts_are_silent() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn faults_drop_only_selected_frames() {
     in_a_lab(|| {
         let mut segment = Segment::new(&["edge-a", "edge-b"], false).unwrap();

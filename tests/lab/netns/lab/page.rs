@@ -67,7 +67,7 @@ impl Terminal {
 
 #[test]
 fn live_page_obeys_keys_and_restores_terminal() {
-    let _turn = Turn::take(Turn::HALF);
+    let _turn = Turn::take(Turn::MOST);
     let size = Winsize { ws_row: 24, ws_col: 80, ws_xpixel: 0, ws_ypixel: 0 };
     let OpenptyResult { master, slave } = openpty(&size, None).unwrap();
     // The copy is closed on exec. Otherwise the lab would keep this end open, and outlive the test.

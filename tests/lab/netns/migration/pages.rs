@@ -263,6 +263,7 @@ impl Site {
 }
 
 #[test]
+#[ignore = "long: takes about 50 s"]
 fn page_leads_from_keepalived_and_back() {
     in_a_patient_lab(|| {
         let programs = [("keepalived", "keepalived"), ("openssh-client", "ssh-keygen")];
@@ -293,6 +294,7 @@ fn page_leads_from_keepalived_and_back() {
 }
 
 #[test]
+#[ignore = "long: takes about 25 s"]
 fn page_leads_from_metallb_and_back() {
     in_a_patient_lab(|| {
         if needs::program("openssh-client", "ssh-keygen").is_none() {

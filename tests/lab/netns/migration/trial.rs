@@ -26,6 +26,7 @@ fn attempt(from: &str, arguments: &[&str]) -> Option<Value> {
 
 /// One network, two networks with different interfaces, both families, node selectors, and hosts with unusual names.
 #[test]
+#[ignore = "long: takes about 15 s"]
 fn imported_vips_survive_every_host() {
     let _turn = Turn::take(Turn::HALF);
     for (from, files, hosts) in [
@@ -48,6 +49,7 @@ fn imported_vips_survive_every_host() {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn lonely_host_has_no_successor() {
     let _turn = Turn::take(Turn::HALF);
     let Some(trial) = attempt("keepalived", &["multicast/keepalived.conf"]) else { return };

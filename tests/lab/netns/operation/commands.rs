@@ -11,6 +11,7 @@ use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
 
+use crate::hosts::drift::slow;
 use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, run, start_up, web, within};
 
@@ -26,7 +27,7 @@ fn started() -> (Cluster, String) {
 }
 
 fn started_with(pool: &str, agent: String) -> (Cluster, String) {
-    let mut cluster = Cluster::new(&["edge-a"], Layout { agent, ..Layout::default() }).unwrap();
+    let mut cluster = Cluster::new(&["edge-a"], Layout { agent, ..slow() }).unwrap();
     let mut files = cluster.base_manifests();
     files.push(("web.yaml".to_owned(), pool.to_owned()));
     let files: Vec<(&str, &str)> = files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
@@ -188,6 +189,7 @@ fn drop_input(stage: &Stage, name: &str, matching: &str) {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn doctor_tells_wrong_key_from_closed_port() {
     in_a_patient_lab(|| {
         let stage = &mut web();
@@ -207,6 +209,7 @@ fn doctor_tells_wrong_key_from_closed_port() {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn doctor_measures_peers_of_running_node() {
     in_a_patient_lab(|| {
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", POOL)]).unwrap();

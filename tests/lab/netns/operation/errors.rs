@@ -206,6 +206,7 @@ fn output(example: &Example, number: usize) -> String {
 }
 
 #[test]
+#[ignore = "long: takes about 30 s"]
 fn host_examples_print_documented_output() {
     in_a_patient_lab(|| {
         let examples = sections().into_iter().flat_map(|section| section.examples());

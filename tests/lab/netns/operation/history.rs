@@ -129,6 +129,7 @@ fn ready(stage: &Stage, name: &str) -> PathBuf {
 }
 
 #[test]
+#[ignore = "long: takes about 55 s"]
 fn bad_night_reads_the_same_everywhere() {
     in_a_lab(|| {
         let told = PathBuf::from(ROOT).join("told");
@@ -250,6 +251,7 @@ fn bad_night_reads_the_same_everywhere() {
 
 /// Heartbeats use another network, so the node itself lives on. Its VIPs move because of a fault.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn failed_interface_is_an_incident() {
     in_a_patient_lab(|| {
         let mut stage = stage(Layout { gossip_network: true, ..Layout::default() }, &[("pools/web.yaml", WEB)]);
@@ -273,6 +275,7 @@ fn failed_interface_is_an_incident() {
 
 /// All hosts lose their power, so nobody sees another die. Their last records and the times of their files remain.
 #[test]
+#[ignore = "long: takes about 30 s"]
 fn power_failure_of_all_nodes_is_an_incident() {
     in_an_idle_lab(|| {
         let mut stage = calm();

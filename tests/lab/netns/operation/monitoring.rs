@@ -46,6 +46,7 @@ fn dashboard() -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long: starts real services"]
 fn dashboard_and_alerts_see_a_cluster() {
     in_a_patient_lab(|| {
         let Some(prometheus) = needs::program("prometheus", "prometheus") else { return };

@@ -34,6 +34,7 @@ fn metric(stage: &Stage, name: &str, metric: &str) -> Option<String> {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn recording_replays_to_same_actions() {
     in_a_patient_lab(|| {
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();

@@ -80,6 +80,7 @@ fn client_follows_each_announcement_form() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn client_reaches_vip_by_responder() {
     in_a_lab(|| {
         let segment = Segment::new(&["edge-a"], false).unwrap();

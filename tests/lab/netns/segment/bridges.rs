@@ -14,6 +14,7 @@ use crate::support::stages::{NODES, PATIENCE, WEB, every_mode, on, one_owner, ru
 
 /// Frames of guests pass the ports of a bridge. The host's own frames pass the bridge itself.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn fence_lets_bridge_guests_pass() {
     in_a_patient_lab(|| {
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
@@ -45,6 +46,7 @@ fn fence_lets_bridge_guests_pass() {
 
 /// During a migration, one node still has the VIP of keepalived.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn vip_on_another_node_stays() {
     in_a_patient_lab(|| {
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
@@ -76,6 +78,7 @@ fn vip_on_another_node_stays() {
 /// The migration plan of `rendezvip import`: the nodes start without VIPs, the pool is committed while keepalived has
 /// its address, and the address finally returns to keepalived.
 #[test]
+#[ignore = "long: takes about 25 s"]
 fn pool_moves_from_keepalived_and_back() {
     in_a_patient_lab(|| {
         let mut stage = Stage::new(&NODES, Layout::default(), &[]).unwrap();
@@ -116,6 +119,7 @@ fn pool_moves_from_keepalived_and_back() {
 /// kube-proxy in IPVS mode has the address of every service on every node, on an interface without ARP. Other programs leave such an
 /// interface up, and its subnets are narrower than that of the segment.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn vips_of_kube_proxy_have_one_owner() {
     in_a_patient_lab(|| {
         let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {addresses: \
@@ -144,6 +148,7 @@ fn vips_of_kube_proxy_have_one_owner() {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn renamed_interface_keeps_no_vip() {
     in_a_patient_lab(|| {
         let pool = format!("{WEB}  interfaces: [eth0]\n");
@@ -158,6 +163,7 @@ fn renamed_interface_keeps_no_vip() {
 
 /// Such a switch forwards solicitations only to ports that requested them by MLD (RFC 4541).
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn ipv6_vips_pass_snooping_switch() {
     in_a_patient_lab(|| {
         let stage = every_mode();

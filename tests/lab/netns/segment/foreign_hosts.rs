@@ -25,6 +25,7 @@ fn state(stage: &Stage, vip: IpAddr) -> Option<VipState> {
 }
 
 #[test]
+#[ignore = "long: takes about 60 s"]
 fn foreign_claim_is_defended_and_forgotten() {
     in_an_idle_lab(|| {
         let stage = &mut calm();
@@ -65,6 +66,7 @@ fn foreign_claim_is_defended_and_forgotten() {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn two_clusters_share_one_segment() {
     in_a_patient_lab(|| {
         const THEIRS: [&str; 3] = ["other-1", "other-2", "other-3"];
@@ -129,6 +131,7 @@ fn two_clusters_share_one_segment() {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn hand_placed_vip_moves_elsewhere() {
     in_a_patient_lab(|| {
         let stage = &mut web();
@@ -167,6 +170,7 @@ fn hand_placed_vip_moves_elsewhere() {
 
 /// During a migration from keepalived or MetalLB, the kernel of another host answers for the VIPs.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn vips_of_a_foreign_host_stay() {
     in_a_patient_lab(|| {
         const FOREIGN: &str = "keepalived";
@@ -215,6 +219,7 @@ fn vips_of_a_foreign_host_stay() {
 /// The migration of a large host: the cluster starts while keepalived serves all VIPs, and takes over when keepalived
 /// stops.
 #[test]
+#[ignore = "long: takes about 30 s"]
 fn thousand_vips_follow_a_stopped_keepalived() {
     in_a_patient_lab(|| {
         const FOREIGN: &str = "foreign";

@@ -66,6 +66,7 @@ pub fn sends_to(host: &Host, mac: &str) -> bool {
 
 /// The client asked only the first owner, and the router has never asked.
 #[test]
+#[ignore = "long: takes about 15 s"]
 fn deaf_neighbours_follow_a_takeover() {
     in_a_patient_lab(|| {
         let stage = &mut prepared("  failback: {after: 1s}\n");
@@ -96,6 +97,7 @@ fn lagging(status: &Snapshot) -> BTreeSet<IpAddr> {
 }
 
 #[test]
+#[ignore = "long: takes about 10 s"]
 fn status_names_a_router_that_stays() {
     in_a_patient_lab(|| {
         let stage = &mut prepared("  failback: {after: 1s}\n");
@@ -133,6 +135,7 @@ fn inspect(segment: &Segment, port: &str, rules: &str) {
 
 /// The owner of a VIP with twenty clients dies, and the switch counts the successor's ARP frames above its limit.
 #[test]
+#[ignore = "long: takes about 5 s"]
 fn takeover_passes_arp_inspection() {
     in_a_patient_lab(|| {
         let stage = &mut prepared("  failback: {after: 1s}\n");
@@ -178,6 +181,7 @@ fn next_hop_check_broadcasts_once() {
 
 /// The host adds the VIP without an announcement. Only the node that probes the owner gets its replies.
 #[test]
+#[ignore = "long: takes about 10 s"]
 fn owner_records_a_silent_rival() {
     in_a_patient_lab(|| {
         let stage = &mut prepared("  failback: {after: 1s}\n");

@@ -18,6 +18,7 @@ fn note(status: &Snapshot, vip: IpAddr) -> Option<(VipState, String, String)> {
 }
 
 #[test]
+#[ignore = "long: takes about 30 s"]
 fn unanswered_vip_is_reported_until_answered() {
     in_an_idle_lab(|| {
         let stage = &mut calm();

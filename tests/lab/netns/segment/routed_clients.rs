@@ -90,6 +90,7 @@ fn restart(stage: &mut Stage) {
 /// The VIPs of a restarted node stay there for their connections, and it serves no new client of the segment. Its containers reach the
 /// VIP through this host alone.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn containers_reach_a_vip_that_moved_away() {
     in_a_patient_lab(|| {
         let stage = &mut served_as(&pool("interface", "").replace("{after: 1s}", "manual"));
@@ -104,6 +105,7 @@ fn containers_reach_a_vip_that_moved_away() {
 
 /// With br_netfilter, the packet filter of a host sees what its bridges forward between guests and the segment.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn bridged_packets_are_left_alone() {
     in_a_patient_lab(|| {
         let stage = &mut served_as(&pool("interface", "").replace("{after: 1s}", "manual"));
@@ -157,6 +159,7 @@ fn behind_two_routers(stage: &Stage, node: &str) -> (Host, Host) {
 
 /// A node routes for the client, which is behind one more router. So its packets have an unusual TTL, and the MAC address of a node.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn connections_from_behind_two_routers_survive() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "");
@@ -189,6 +192,7 @@ fn renumber_uplink(stage: &Stage) {
 /// The packets of a client reach the owner by another interface than before. There it serves all clients itself, so it has to pass on
 /// what other nodes accepted. An earlier release had them accept such clients at any time.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn spread_connections_survive_another_path() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "  spread: flows\n");
@@ -213,6 +217,7 @@ fn spread_connections_survive_another_path() {
 
 /// Packets that a node passes on are not translated, so another node could not answer a container.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn containers_reach_a_spread_vip() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "  spread: flows\n");
@@ -224,6 +229,7 @@ fn containers_reach_a_spread_vip() {
 
 /// A program on a node has a connection to another one. When the VIP moves to its own node it connects anew, and must hear that at once.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn own_connections_are_reset_when_vip_arrives() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "");

@@ -99,6 +99,7 @@ fn sends(stage: &mut Stage, name: &str, from: [&str; 2]) {
 /// Connections from the VIP to a server go on when it moves, and new ones leave from it at its new owner. Programs that bind an
 /// address, the nodes among themselves and the main routing table notice nothing.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn new_connections_leave_from_the_vip() {
     in_a_patient_lab(|| {
         let stage = &mut stage(Layout::default(), &[("pools/mail.yaml", POOL)]);
@@ -200,6 +201,7 @@ fn other_cards_keep_their_own_address() {
 
 /// The first rule is an exception that an operator wants. The second is that of wg-quick.
 #[test]
+#[ignore = "long: takes about 15 s"]
 fn overruled_source_is_not_ready() {
     in_an_idle_lab(|| {
         let stage = &mut stage(slow(), &[("pools/mail.yaml", POOL)]);

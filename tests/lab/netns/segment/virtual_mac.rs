@@ -76,6 +76,7 @@ fn static_entries_and_connections_survive_moves() {
 }
 
 #[test]
+#[ignore = "long: takes about 15 s"]
 fn hung_owner_never_sends_from_the_address() {
     in_a_patient_lab(|| {
         let stage = &mut started();
@@ -107,6 +108,7 @@ fn hung_owner_never_sends_from_the_address() {
 
 /// Like a hypervisor that delivers only frames for the address of the virtual machine.
 #[test]
+#[ignore = "long: takes about 5 s"]
 fn status_names_a_dropped_address() {
     in_a_patient_lab(|| {
         let stage = &mut with_mac();

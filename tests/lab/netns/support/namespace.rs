@@ -60,7 +60,7 @@ fn run(share: usize, body: impl FnOnce()) {
     let output = Command::new("unshare")
         .args(arguments)
         .arg(std::env::current_exe().expect("the test binary has a path"))
-        .args([name, "--exact", "--nocapture", "--test-threads=1"])
+        .args([name, "--exact", "--include-ignored", "--nocapture", "--test-threads=1"])
         .env(INSIDE, name)
         .env("PATH", crate::needs::search_path())
         .output()
