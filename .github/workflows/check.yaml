@@ -25,6 +25,7 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
+      - run: .ci/run allow_namespaces
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
       - if: failure()
@@ -36,7 +37,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        step: [doc, deny, fuzz_build]
+        step: [doc, deny, fuzz_build, msrv]
     runs-on: ubuntu-24.04
     container: rust:1-bookworm
     timeout-minutes: 30

@@ -37,6 +37,7 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
+      - run: .ci/run allow_namespaces
       - run: ${{ matrix.run }}
       - if: failure() && matrix.name == 'fuzz'
         uses: actions/upload-artifact@v4

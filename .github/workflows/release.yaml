@@ -21,6 +21,7 @@ jobs:
         with:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$PWD"
+      - run: .ci/run allow_namespaces
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
   build:
