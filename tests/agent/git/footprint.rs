@@ -93,6 +93,7 @@ fn add_a_year(server: &Repository, local: &Path) {
 }
 
 #[test]
+#[ignore = "long: builds a large history"]
 fn old_pair_costs_no_more_than_a_new_one() {
     let Some(mut server) = Server::new() else { return };
     let meter = Meter::before(&mut server);

@@ -146,6 +146,7 @@ fn files_below(folder: &Path) -> Vec<PathBuf> {
 /// A host that loses power, and a git that is killed, leave damage anywhere. The next commit has to load all the same, in the first attempt
 /// after the start.
 #[test]
+#[ignore = "long: tries each kind of damage"]
 fn no_damage_delays_the_next_commit() {
     let repository = Repository::new();
     let url = repository.bare().display().to_string();

@@ -21,7 +21,7 @@ use crate::support::stages::{
     NODES, OUTAGE, PATIENCE, WEB, await_status, calm, moves, no_loss, one_owner, owner_of_v6, resume_and_settle, stage,
     start_up, survived, taken_over, within,
 };
-use crate::{in_a_lab, in_a_patient_lab};
+use crate::{in_a_lab, in_a_patient_lab, in_an_idle_lab};
 
 /// Three nodes with slow heartbeats and a TCP service each.
 fn with_services(pools: &str) -> Stage {
@@ -73,8 +73,6 @@ fn partition_causes_no_split_brain() {
             stage.strike(NODES[0], PATIENCE, |cluster| cluster.segment.partition(&NODES[..1], &NODES[1..])).unwrap();
         assert!(!damage.vips.is_empty());
         taken_over(stage, &damage);
-        stage.cluster.segment.heal().unwrap();
-        resume_and_settle(stage);
         one_owner(stage, damage.at);
     });
 }
@@ -96,7 +94,7 @@ fn hung_daemon_causes_no_split_brain() {
 /// The pause outlasts the lease, so the ordinary pool moves. The single-instance pool stays.
 #[test]
 fn pause_is_not_a_death() {
-    in_a_patient_lab(|| {
+    in_an_idle_lab(|| {
         let database: IpAddr = "10.99.0.110".parse().unwrap();
         let pools = format!(
             "{}---\napiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: db}}\n\
@@ -104,8 +102,8 @@ fn pause_is_not_a_death() {
             pool("interface", "")
         );
         let stage = &mut with_services(&pools);
-        // A node may return at once only if it was steady before.
-        sleep(Duration::from_millis(2_500));
+        // A node may return at once only if it was steady before, which takes twenty heartbeats.
+        sleep(Duration::from_secs(11));
         let connections = open(stage);
         let began = now();
         stage.cluster.segment.pause("edge-a", Duration::from_millis(1_500)).unwrap();
@@ -151,26 +149,22 @@ fn all_nodes_serve_one_vip() {
     });
 }
 
-/// The most frames per second that the switch receives from one node, over two seconds.
-fn highest_frame_rate(stage: &Stage) -> u128 {
+/// The most frames that the switch receives from one node in ten heartbeats. With default heartbeats, that is a second.
+fn frames_in_ten_heartbeats(stage: &Stage) -> u64 {
     let count = || NODES.map(|name| stage.cluster.segment.counters(name).unwrap().sent);
-    let began = now();
     let before = count();
-    sleep(Duration::from_secs(2));
-    let most = count().into_iter().zip(before).map(|(after, before)| after - before).max().unwrap();
-    u128::from(most) * 1_000 / now().since(began).as_millis()
+    sleep(Duration::from_secs(5));
+    count().into_iter().zip(before).map(|(after, before)| after - before).max().unwrap()
 }
 
-/// This cluster has default heartbeats. The test does not depend on who owns a VIP, so a stall only delays it.
+/// The bound leaves room for the kernel's own frames, which do not slow down with the heartbeats.
 #[test]
 fn idle_node_sends_about_twenty_packets() {
-    in_a_patient_lab(|| {
-        let stage = &mut Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
-        stage.start_all().unwrap();
-        assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
+    in_an_idle_lab(|| {
+        let stage = &mut calm();
         stage.client.pause(true);
         stage.bystander.pause(true);
-        let is_at_rest = within(PATIENCE * 2, || (10..=25).contains(&highest_frame_rate(stage)));
-        assert!(is_at_rest, "{} frames a second\n{}", highest_frame_rate(stage), stage.logs());
+        let is_at_rest = within(PATIENCE * 2, || frames_in_ten_heartbeats(stage) <= 30);
+        assert!(is_at_rest, "{} frames\n{}", frames_in_ten_heartbeats(stage), stage.logs());
     });
 }

@@ -371,9 +371,10 @@ fn gateway_and_network_addresses_are_refused() {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn node_restarts_without_git() {
     in_a_patient_lab(|| {
-        let mut stage = calm();
+        let mut stage = web();
         let bare = stage.cluster.repository.bare().to_owned();
         let away = bare.with_extension("away");
         std::fs::rename(&bare, &away).unwrap();

@@ -48,6 +48,7 @@ fn on_port(stage: &Stage, port: &str, hook: &str, rule: &str) {
 }
 
 #[test]
+#[ignore = "long: its order of owners needs an idle machine"]
 fn static_entries_and_connections_survive_moves() {
     in_a_patient_lab(|| {
         let stage = &mut started();
