@@ -598,7 +598,7 @@ const INNER: &str = "RENDEZVIP_TEST_HANGING_URL";
 #[test]
 fn hanging_server_leaks_no_resources() {
     if let Ok(url) = std::env::var(INNER) {
-        let port = Port::with(&url, |config| config.silence = Duration::from_millis(200));
+        let port = Port::with(&url, |config| config.silence = Duration::from_secs(2));
         let count = |what: &str| std::fs::read_dir(format!("/proc/self/{what}")).unwrap().count();
         let open = || count("task") + count("fd");
         assert_eq!(failed(port.pull(None, None, None)).0, Code::TimedOut);

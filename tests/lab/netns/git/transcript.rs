@@ -121,10 +121,18 @@ fn settled(status: &Snapshot) -> bool {
         && status.vips.iter().all(|vip| vip.state == VipState::Held)
 }
 
+/// Whether the fetched status branch has each VIP on its planned node. A report from before the last node joined has other owners.
+fn has_planned_owners(transcript: &mut Transcript) -> bool {
+    let report = transcript.run("git show origin/rendezvip/status:status/pools/web.yaml").1;
+    let reported = report.lines().filter_map(|line| line.trim().strip_prefix("actual: "));
+    let plan = transcript.cluster.plan().unwrap();
+    reported.eq(plan.vips.iter().filter_map(|vip| vip.owner.as_deref()))
+}
+
 /// Waits until the status branch shows no difference. A move is reported a moment after it happened.
 fn quiet(transcript: &mut Transcript) {
     for _ in 0..120 {
-        if transcript.run("rendezvip diff --repo . --fetch").0 == Some(0) {
+        if transcript.run("rendezvip diff --repo . --fetch").0 == Some(0) && has_planned_owners(transcript) {
             return;
         }
         std::thread::sleep(Duration::from_millis(500));
