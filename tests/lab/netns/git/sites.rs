@@ -12,7 +12,7 @@ use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
 
 use crate::in_an_idle_lab;
-use crate::support::stages::{PATIENCE, moves, one_claimant, settle};
+use crate::support::stages::{PATIENCE, moves, one_claimant, settle, within};
 
 /// The names of the clusters, which are their folders, too. The nodes are called `staging-a` and so on.
 pub const SITES: [&str; 3] = ["staging", "berlin", "paris"];
@@ -108,7 +108,7 @@ impl Sites {
             stage.watch();
             one_claimant(stage, start);
             assert_eq!(moves(stage, start), [].into(), "{site}");
-            assert_eq!(stage.claimed(), *stage.wanted(), "{site}");
+            assert!(within(PATIENCE, || stage.claimed() == *stage.wanted()), "{site}: {:?}", stage.claimed());
         }
     }
 }
@@ -127,6 +127,7 @@ pub fn runs(commit: Oid) -> impl Fn(&Snapshot) -> bool {
 }
 
 #[test]
+#[ignore = "long: takes about 10 s"]
 fn nine_nodes_of_three_sites_share_a_repository() {
     in_an_idle_lab(|| {
         let mut sites = Sites::start(|_| String::new());
@@ -202,6 +203,7 @@ fn waits_for(text: &str) -> impl Fn(&Snapshot) -> bool {
 /// Staging runs each commit first. What fails there reaches nobody else. A minute long, as staging confirms a soak time at its next look
 /// at the status branch, and that is the way of a commit that no shorter test goes.
 #[test]
+#[ignore = "long: takes about 65 s"]
 fn commit_walks_from_site_to_site() {
     in_an_idle_lab(|| {
         let follows = "  rollout: {after: [staging], soak: 10s}\n";

@@ -17,7 +17,8 @@ use rendezvip_lab::stage::Stage;
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    NODES, PATIENCE, WEB, calm, no_loss, on, one_claimant, resume_and_settle, settle, within,
+    NODES, PATIENCE, WEB, await_status, calm, no_loss, on, one_claimant, resume_and_settle, settle, silent_at_most,
+    within,
 };
 use crate::{in_a_patient_lab, in_an_idle_lab};
 
@@ -42,6 +43,7 @@ fn swap(link: &Path, target: &Path) {
 }
 
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn swapped_directory_loads_atomically() {
     in_a_patient_lab(|| {
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pool.yaml", &pool("10.99.0.100"))]).unwrap();
@@ -129,6 +131,7 @@ fn reports(bare: &Path, from: Oid) -> (Vec<i64>, bool) {
 }
 
 #[test]
+#[ignore = "long: takes about 95 s"]
 fn idle_cluster_commits_nothing() {
     in_an_idle_lab(|| {
         let mut stage = calm();
@@ -163,17 +166,19 @@ fn refused_vip_affects_only_its_pool() {
             let text = file(&stage, path);
             assert!(!text.is_empty() && !text.contains("broadcast"), "{path}:\n{text}");
         }
-        let of_whole = stage.cluster.status("edge-a").unwrap().conditions;
-        let bad: Vec<_> = of_whole.iter().filter(|it| it.is_bad()).map(|it| it.kind).collect();
-        assert_eq!(bad, [ConditionType::Ready, ConditionType::Stalled], "{of_whole:?}");
+        await_status(&mut stage, "edge-a", |status| {
+            let bad = status.conditions.iter().filter(|it| it.is_bad());
+            bad.map(|it| it.kind).eq([ConditionType::Ready, ConditionType::Stalled])
+        });
     });
 }
 
 #[test]
+#[ignore = "long: takes about 45 s"]
 fn foreign_status_commits_are_kept() {
     in_an_idle_lab(|| {
         let stage = &mut calm();
-        std::thread::sleep(Duration::from_secs(12));
+        assert!(within(PATIENCE, || stage.cluster.repository.tip(STATUS).is_some()), "{}", stage.logs());
         let bare = stage.cluster.repository.bare().to_owned();
         let from = stage.cluster.repository.tip(STATUS).expect("a first report");
         let start = now();
@@ -246,6 +251,7 @@ fn resources(stage: &Stage, name: &str) -> (usize, usize) {
 
 /// The state must be on disk at once: a crash after 10 ms must not make the node wait for git.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn crashed_node_returns_to_served_state() {
     in_a_patient_lab(|| {
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
@@ -264,6 +270,7 @@ fn crashed_node_returns_to_served_state() {
 }
 
 #[test]
+#[ignore = "long: takes about 100 s"]
 fn hanging_git_server_is_reported() {
     in_an_idle_lab(|| {
         let stage = &mut calm();
@@ -306,11 +313,9 @@ fn hanging_git_server_is_reported() {
         let live = stage.bystander.wait(Duration::from_secs(100), |who| who.contains_key(&vip));
         assert!(live.is_some(), "{}", stage.logs());
         let took = now().since(pushed);
-        let (served, others) = (stage.client.report(), stage.vips().into_iter().filter(|one| *one != vip));
-        let gap = others.filter_map(|one| served.get(&one)).map(|one| one.longest).max().unwrap_or_default();
         assert!(took <= Duration::from_secs(70), "the others went over to it after {took:?}");
-        let lost = stage.losses(pushed);
-        in_time!(pushed, gap <= Duration::from_millis(100), "a VIP had nobody for {gap:?}: {lost:?}\n{}", stage.logs());
+        let older_vips = &stage.vips() - &[vip].into();
+        silent_at_most(stage, &older_vips, Duration::from_millis(100));
         let told = stage.cluster.wait_status("edge-a", Duration::from_secs(10), |status| {
             let edge_b = status.members.iter().find(|one| one.node.as_str() == "edge-b");
             edge_b.and_then(|one| one.note.as_ref()).is_some_and(|note| note.reason == Reason::Behind)

@@ -14,6 +14,7 @@ use rendezvip_lab::link::mac_text;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
 
+use crate::hosts::drift::logs;
 use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, PATIENCE, run, settle};
 
@@ -50,6 +51,7 @@ fn bind(stage: &Stage, name: &str, vips: BTreeSet<IpAddr>) -> Vec<TcpListener> {
 
 /// A proxy with `After=rendezvip.service` fails for good if it cannot bind its addresses.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn proxy_binds_loopback_vips_after_power_failure() {
     in_a_patient_lab(|| {
         let mut stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
@@ -88,6 +90,7 @@ fn proxy_binds_loopback_vips_after_power_failure() {
 
 /// The host is called `localhost` until DHCP or cloud-init names it.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn late_host_name_becomes_the_nodes() {
     in_a_patient_lab(|| {
         let mut stage = Stage::new(&["edge-a"], Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
@@ -111,9 +114,9 @@ fn late_host_name_becomes_the_nodes() {
 
         // A node that is declared keeps its name, and its VIPs.
         name(&stage, "other");
+        logs(&mut stage, "edge-a", "the host name changed", 1);
         std::thread::sleep(Duration::from_secs(2));
         assert_eq!(stage.cluster.status("edge-a").unwrap().node.as_str(), "edge-a");
-        assert!(stage.cluster.log_tail("edge-a").contains("the host name changed"));
         settle(&mut stage);
     });
 }

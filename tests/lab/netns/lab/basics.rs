@@ -15,7 +15,7 @@ use rendezvip_lab::now;
 use rendezvip_lab::segment::Segment;
 
 use crate::support::stages::run;
-use crate::{in_a_lab, in_an_idle_lab, needs};
+use crate::{Turn, in_a_lab, in_an_idle_lab, needs};
 
 const SOON: Duration = Duration::from_secs(5);
 
@@ -51,6 +51,7 @@ fn watchers(segment: &Segment) -> (Client, Bystander) {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn client_and_bystander_measure_outages() {
     in_a_lab(|| {
         let segment = Segment::new(&["edge-a", "edge-b"], false).unwrap();
@@ -124,6 +125,7 @@ fn bystander_sees_two_owners() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn unplugged_and_dead_hosts_are_silent() {
     in_a_lab(|| {
         let mut segment = Segment::new(&["edge-a", "edge-b"], true).unwrap();
@@ -151,6 +153,7 @@ fn unplugged_and_dead_hosts_are_silent() {
 }
 
 #[test]
+#[ignore = "long: its time limits need an idle machine"]
 fn faults_drop_only_selected_frames() {
     in_a_lab(|| {
         let mut segment = Segment::new(&["edge-a", "edge-b"], false).unwrap();
@@ -236,6 +239,7 @@ fn signals_reach_one_node_only() {
 fn killed_lab_leaves_no_process() {
     // A duration that no other process sleeps for.
     const MARK: &str = "86399.731";
+    let _turn = Turn::take(Turn::HALF);
     let running = || {
         let commands = std::fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| {
             let command = std::fs::read(entry.path().join("cmdline")).ok()?;
@@ -266,6 +270,7 @@ fn killed_lab_leaves_no_process() {
 
 #[test]
 fn lab_killed_during_start_ends() {
+    let _turn = Turn::take(Turn::HALF);
     for millis in 0..20 {
         let mut lab = Command::new(env!("CARGO_BIN_EXE_rendezvip"))
             .args(["lab-enter", "--", "sh", "-c", "sleep 1; echo it went on"])

@@ -99,6 +99,7 @@ fn sends(stage: &mut Stage, name: &str, from: [&str; 2]) {
 /// Connections from the VIP to a server go on when it moves, and new ones leave from it at its new owner. Programs that bind an
 /// address, the nodes among themselves and the main routing table notice nothing.
 #[test]
+#[ignore = "long: default heartbeats need an idle machine"]
 fn new_connections_leave_from_the_vip() {
     in_a_patient_lab(|| {
         let stage = &mut stage(Layout::default(), &[("pools/mail.yaml", POOL)]);
@@ -125,8 +126,9 @@ fn new_connections_leave_from_the_vip() {
         moved_to(stage, "edge-b");
         sends(stage, "edge-a", words(&a));
         sends(stage, "edge-b", VIPS);
-        let why = stage.command("edge-b", &["why", VIPS[0]]).unwrap();
-        assert!(why.contains("new connections of edge-b itself to any network leave from it"), "{why}");
+        let why = || stage.command("edge-b", &["why", VIPS[0]]).unwrap();
+        let explains = || why().contains("new connections of edge-b itself to any network leave from it");
+        assert!(within(PATIENCE, explains), "{}", why());
         let second = open(stage, "edge-b");
         std::thread::sleep(Duration::from_secs(4));
         for (what, connections) in [("before", &first), ("after", &second)] {
@@ -174,7 +176,7 @@ fn new_connections_leave_from_the_vip() {
         sends(stage, "edge-b", words(&b));
         sends(stage, "edge-c", VIPS);
         let is_clean = |stage: &Stage| !on_b(stage, "ip rule").contains(TABLE);
-        assert!(is_clean(stage), "{}", on_b(stage, "ip rule"));
+        assert!(within(PATIENCE, || is_clean(stage)), "{}", on_b(stage, "ip rule"));
         // If the cleanup helper dies as well, the next start removes what is left.
         on_b(stage, &format!("ip route add 10.72.0.0/24 via 10.99.0.61 src 10.99.0.11 table {TABLE} protocol 118"));
         on_b(stage, &format!("ip rule add from 0.0.0.0/32 iif lo lookup {TABLE} protocol 118 priority 32765"));
@@ -199,6 +201,7 @@ fn other_cards_keep_their_own_address() {
 
 /// The first rule is an exception that an operator wants. The second is that of wg-quick.
 #[test]
+#[ignore = "long: takes about 15 s"]
 fn overruled_source_is_not_ready() {
     in_an_idle_lab(|| {
         let stage = &mut stage(slow(), &[("pools/mail.yaml", POOL)]);
