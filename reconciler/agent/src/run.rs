@@ -53,7 +53,7 @@ use rendezvip_core::engine::event::Event;
 use rendezvip_core::engine::recording::{BUILD, EngineConfig};
 use rendezvip_core::history::{Journal, LogId};
 use rendezvip_core::manifest::agent_file::{self, AgentFile};
-use rendezvip_core::membership::protocol::{Birth, next_epoch};
+use rendezvip_core::membership::protocol::{Startup, next_epoch};
 use rendezvip_core::membership::ticket::News;
 use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::name::NodeName;
@@ -265,7 +265,7 @@ fn start(
     let engine_config = EngineConfig {
         build: BUILD.to_owned(),
         wall_ms: wall,
-        incarnation: Birth { me: me.clone(), epoch, on_disk, at: clock::now(), without: Vec::new() },
+        incarnation: Startup { me: me.clone(), epoch, on_disk, at: clock::now(), without: Vec::new() },
         timing: Timing::default(),
         rates: (file.announce.rate, file.announce.refresh),
     };

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_core::digest::Digest;
-use rendezvip_core::membership::protocol::{Bid, Birth, Forming, OnDisk, Outgoing, Protocol, Start};
+use rendezvip_core::membership::protocol::{Bid, Startup, Forming, OnDisk, Outgoing, Protocol, Start};
 use rendezvip_core::membership::rule::Rule;
 use rendezvip_core::membership::ticket::{Request, TicketTimes};
 use rendezvip_core::membership::timing::Timing;
@@ -286,8 +286,8 @@ impl Node {
         self.drained = false;
         let names = || (0..pace.nodes()).map(name).collect();
         let on_disk = self.disk.clone();
-        let birth = Birth { me: name(me), epoch: self.epoch, on_disk, at: now, without: without.to_vec() };
-        let mut protocol = Protocol::new(birth, pace.timing());
+        let startup = Startup { me: name(me), epoch: self.epoch, on_disk, at: now, without: without.to_vec() };
+        let mut protocol = Protocol::new(startup, pace.timing());
         protocol.load(Digest::of(b"one"), names());
         protocol.allow_forming(names(), Forming::Majority);
         self.protocol = Some(protocol);
@@ -446,7 +446,7 @@ impl Cluster {
     }
 
     /// Whether the node has a settled view without the other.
-    pub fn goes_on_without(&self, node: usize, other: usize) -> bool {
+    pub fn continues_without(&self, node: usize, other: usize) -> bool {
         self.nodes[node].protocol.as_ref().is_some_and(|it| {
             it.is_settled() && it.accepted().is_some_and(|view| !view.members().contains_key(&name(other)))
         })

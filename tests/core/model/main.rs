@@ -60,7 +60,7 @@ impl Model for World {
             Property::always(ONE_ANSWERS, |_, state: &Cluster| !state.broken),
             Property::always(NO_END, |_, state: &Cluster| !state.endless),
             Property::sometimes(TAKEN_OVER, |_, state: &Cluster| (1..NODES).any(|node| state.answers(node))),
-            Property::sometimes(LEFT_OUT, |_, state: &Cluster| state.goes_on_without(1, 0)),
+            Property::sometimes(LEFT_OUT, |_, state: &Cluster| state.continues_without(1, 0)),
             Property::sometimes(CAME_BACK, |_, state: &Cluster| (0..NODES).any(|node| state.came_back(node))),
             Property::sometimes(LAPSED, |_, state: &Cluster| (0..NODES).any(|node| state.lapsed(node))),
             Property::sometimes(RESUMED, |_, state: &Cluster| state.resumed(0)),

@@ -10,7 +10,7 @@ use rendezvip_core::engine::event::{Event, LocalInterface};
 use rendezvip_core::engine::host::HostState;
 use rendezvip_core::engine::{Engine, Step};
 use rendezvip_core::manifest::{SourceFile, load};
-use rendezvip_core::membership::protocol::{Birth, Forming, OnDisk};
+use rendezvip_core::membership::protocol::{Startup, Forming, OnDisk};
 use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::name::{InterfaceName, NodeName};
 use rendezvip_core::placement::generation::Generation;
@@ -104,8 +104,8 @@ impl Lan {
     fn boot(&mut self, node: usize, forming: Option<Forming>) {
         self.epoch += 1;
         let (me, on_disk) = (name(node), self.disks[node].clone());
-        let birth = Birth { me, epoch: self.epoch, on_disk, at: self.now, without: Vec::new() };
-        self.engines[node] = Some(Engine::new(birth, Timing::default()));
+        let startup = Startup { me, epoch: self.epoch, on_disk, at: self.now, without: Vec::new() };
+        self.engines[node] = Some(Engine::new(startup, Timing::default()));
         let eth0 = LocalInterface {
             usable: true,
             mac: MacAddr([2, 0, 0, 0, 0, node as u8]),

@@ -12,12 +12,12 @@ use rendezvip_core::announce::frames::Exchange;
 use rendezvip_core::announce::responder::answer;
 use rendezvip_core::engine::action::Action;
 use rendezvip_core::engine::event::{Event, LocalInterface};
-use rendezvip_core::engine::host::{HostState, Shared};
+use rendezvip_core::engine::host::{HostState, ForwardingTables};
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::engine::{Engine, Step};
 use rendezvip_core::manifest::{SourceFile, load};
 use rendezvip_core::membership::heartbeat::{Flags, Heartbeat};
-use rendezvip_core::membership::protocol::{Birth, Forming, Multicast, OnDisk, Outgoing, Strain, next_epoch};
+use rendezvip_core::membership::protocol::{Startup, Forming, Multicast, OnDisk, Outgoing, Strain, next_epoch};
 use rendezvip_core::membership::rule::Rule;
 use rendezvip_core::membership::ticket::{News, Request};
 use rendezvip_core::membership::timing::Timing;
@@ -160,7 +160,7 @@ pub struct Lan {
     /// VIPs for which a node still accepts traffic after it gave them away.
     pub lingering: BTreeSet<(usize, Vip)>,
     /// Where each node passes packets of open connections.
-    pub shared: Vec<Shared>,
+    pub shared: Vec<ForwardingTables>,
     /// The longest time for which a VIP was unserved.
     pub gap: Duration,
     lacking_since: Option<Instant>,
@@ -226,8 +226,8 @@ fn boot(name: usize, disk: &Disk, at: Instant) -> Engine {
     let me = NodeName::new(MORE[name]).unwrap();
     let wall = (BOOT + at.as_micros() / 1_000 - 1_000).saturating_add_signed(disk.ahead);
     let epoch = next_epoch(disk.holds.epoch, wall, 0);
-    let birth = Birth { me, epoch, on_disk: disk.holds.clone(), at, without: disk.without.clone() };
-    Engine::new(birth, Timing::default())
+    let startup = Startup { me, epoch, on_disk: disk.holds.clone(), at, without: disk.without.clone() };
+    Engine::new(startup, Timing::default())
 }
 
 impl Lan {
@@ -260,7 +260,7 @@ impl Lan {
             on_loopback: vec![Arc::default(); nodes],
             held: vec![BTreeSet::new(); nodes],
             lingering: BTreeSet::new(),
-            shared: vec![Shared::default(); nodes],
+            shared: vec![ForwardingTables::default(); nodes],
             gap: Duration::ZERO,
             lacking_since: None,
             spoke_at: BTreeMap::new(),
@@ -405,7 +405,7 @@ impl Lan {
         self.engines.push(boot(self.names[clone], &self.disks[clone], self.now));
         self.wanted.push(HostState::default());
         self.held.push(BTreeSet::new());
-        self.shared.push(Shared::default());
+        self.shared.push(ForwardingTables::default());
         self.on_loopback.push(Arc::default());
         self.boot(clone, generation);
         clone
@@ -547,8 +547,8 @@ impl Lan {
     }
 
     /// Number of a node's steps that were not routine.
-    pub fn reviews(&self, node: usize) -> u64 {
-        self.engines[node].reviews()
+    pub fn full_steps(&self, node: usize) -> u64 {
+        self.engines[node].full_steps()
     }
 
     /// The number of the view that a node accepted.
@@ -651,7 +651,7 @@ impl Lan {
         self.sent += 1;
         for to in (0..self.engines.len()).filter(|to| self.has_second_path && !is_multicast && is_for(MORE[*to])) {
             let mut copy = Heartbeat::clone(&heartbeat);
-            copy.came_by(1);
+            copy.mark_path(1);
             self.order += 1;
             let event = Event::Heartbeat { from: from.clone(), epoch, counter, heartbeat: Arc::new(copy) };
             self.coming.insert((self.now + Duration::from_micros(70), self.order), (to, event));

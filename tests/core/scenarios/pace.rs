@@ -123,10 +123,10 @@ fn wakes(lan: &mut Lan) -> [usize; 3] {
 #[test]
 fn resting_node_seldom_wakes_or_decides() {
     let mut lan = resting();
-    let before = lan.reviews(0);
-    let (wakes, reviews) = (wakes(&mut lan), (lan.reviews(0) - before) / 10);
+    let before = lan.full_steps(0);
+    let (wakes, full_steps) = (wakes(&mut lan), (lan.full_steps(0) - before) / 10);
     assert!(wakes.iter().all(|wakes| (14..20).contains(wakes)), "{wakes:?} wakes a second");
-    assert!((1..=5).contains(&reviews), "{reviews} steps a second decide");
+    assert!((1..=5).contains(&full_steps), "{full_steps} steps a second decide");
 }
 
 /// With so many VIPs, a node never runs out of owners to probe.

@@ -273,7 +273,7 @@ mod tests {
     use super::*;
     use rendezvip_core::engine::Engine;
     use rendezvip_core::manifest::about::About;
-    use rendezvip_core::membership::protocol::{Birth, OnDisk};
+    use rendezvip_core::membership::protocol::{Startup, OnDisk};
     use rendezvip_core::membership::timing::Timing;
     use rendezvip_core::name::NodeName;
     use rendezvip_core::note::Note;
@@ -286,8 +286,8 @@ mod tests {
     fn held_vips_without_an_answer_are_counted() {
         let at = Instant::ZERO;
         let me = NodeName::new("edge-a").unwrap();
-        let birth = Birth { me, epoch: 1, on_disk: OnDisk::default(), at, without: Vec::new() };
-        let report = Engine::new(birth, Timing::default()).report(at);
+        let startup = Startup { me, epoch: 1, on_disk: OnDisk::default(), at, without: Vec::new() };
+        let report = Engine::new(startup, Timing::default()).report(at);
         let mut snapshot = report.snapshot(WallTime::default(), Vec::new());
         let vip = |pool: &str, address: &str, note| VipStatus {
             vip: address.parse().unwrap(),

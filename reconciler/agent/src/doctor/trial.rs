@@ -18,12 +18,12 @@ use serde::{Deserialize, Serialize};
 use super::{Refusal, Seen};
 use crate::host::connection_table::{ConnectionTable, Content, NextHop, PeerPath, Spread};
 use crate::host::device::Device;
-use crate::host::nft::{Coverage, Fence, Keeping};
+use crate::host::nft::{Coverage, Fence, Protection};
 use crate::host::rewrites;
 use crate::system::child::Run;
 use crate::system::clock;
 use crate::system::error::{HostCode, HostError};
-use rendezvip_core::engine::host::{HostState, Standing};
+use rendezvip_core::engine::host::{HostState, VipOnHost};
 use rendezvip_core::manifest::desired::Attach;
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::vip::Vip;
@@ -128,11 +128,11 @@ fn lease(is_container: bool) -> Result<Trial, HostError> {
     if let (Ok(interface), Ok(vip)) = (InterfaceName::new("lo"), "192.0.2.1".parse()) {
         fence.interfaces(&[Device::named(interface.clone())])?;
         state.guarded = Some(Arc::new([vip].into()));
-        state.vips.set(vip, Some(Standing::Serving { interface, attach: Attach::None, start: 0 }));
+        state.vips.set(vip, Some(VipOnHost::Serving { interface, attach: Attach::None, start: 0 }));
     }
     fence.follow(&state)?;
     let found = Trial::Stands {
-        owned: fence.keeping() == Keeping::Owned,
+        owned: fence.keeping() == Protection::Owned,
         coverage: fence.coverage(),
         renews_by_frames: fence.renews_by_frames(),
         denies_rewrites: is_container && rewrites::are_denied(),

@@ -214,7 +214,7 @@ impl EventLoop {
         for index in readdressed {
             let mut vips = self.monitor.snapshot().ours();
             if vips.any(|(interface, vip)| interface == index && vip.address.is_ipv4()) {
-                self.address_worker.give(Task::PutBehindOwn(index));
+                self.address_worker.give(Task::ReorderAddresses(index));
             }
         }
     }

@@ -30,7 +30,7 @@ use crate::host::fence_worker::FenceWorker;
 use crate::host::lifelines::Lifelines;
 use crate::host::lost_links::LostLinks;
 use crate::host::monitor::Monitor;
-use crate::host::nft::{FenceWatch, Keeping};
+use crate::host::nft::{FenceWatch, Protection};
 use crate::segment::counters::Counters;
 use crate::segment::gossip::{Gossip, Received};
 use crate::segment::greetings::Greeter;
@@ -50,7 +50,7 @@ use rendezvip_core::engine::Engine;
 use rendezvip_core::engine::action::{Action, Note};
 use rendezvip_core::engine::event::{Event, Limits, LocalInterface};
 use rendezvip_core::engine::extensions::is_for_agent;
-use rendezvip_core::engine::host::{HostState, Shared};
+use rendezvip_core::engine::host::{HostState, ForwardingTables};
 use rendezvip_core::manifest::agent_file::Allow;
 use rendezvip_core::membership::heartbeat::Flags;
 use rendezvip_core::membership::protocol::Outgoing;
@@ -210,7 +210,7 @@ impl EventLoop {
         // makes sure that a later change removes them.
         let mut host = Host { state: self.engine.host(), ..Host::default() };
         let fence = self.fence.lock();
-        if fence.keeping() == Keeping::Ordinary {
+        if fence.keeping() == Protection::Ordinary {
             host.fence_watch = fence.watch().ok();
         }
         drop(fence);
@@ -412,7 +412,7 @@ impl EventLoop {
         self.watch_settings(host);
         host.repeat_greetings();
         // Another program may have removed routes to peers, and a peer may have another network card.
-        let Shared { holders, owners, spread, .. } = &*host.state.connections;
+        let ForwardingTables { holders, owners, spread, .. } = &*host.state.connections;
         let forwards_packets = !holders.is_empty() || !owners.is_empty() || !spread.is_empty();
         // A node that only serves a pool with `spread` forwards nothing. But its rules against loops depend on the pool and the routes.
         let had_unattached_spread = host.has_unattached_spread;
@@ -591,7 +591,7 @@ impl EventLoop {
             return;
         }
         if let Some(neighbour) = self.gossip.place_of(&datagram.to).map(|address| address.ip())
-            && let Some(interface) = self.monitor.snapshot().way_to(neighbour)
+            && let Some(interface) = self.monitor.snapshot().interface_towards(neighbour)
         {
             host.resolve_retries.last_attempt.insert(datagram.to.clone(), now);
             self.address_worker.give(Task::ResolveAgain { interface, neighbour });

@@ -220,13 +220,13 @@ impl WriterThread {
 mod tests {
     use super::*;
     use rendezvip_core::engine::replay::{Next, Player};
-    use rendezvip_core::membership::protocol::{Birth, OnDisk};
+    use rendezvip_core::membership::protocol::{Startup, OnDisk};
     use rendezvip_core::membership::timing::Timing;
     use rendezvip_core::name::NodeName;
 
     fn config() -> EngineConfig {
         let me = NodeName::new("edge-a").unwrap();
-        let incarnation = Birth { me, epoch: 7, on_disk: OnDisk::default(), at: Instant::ZERO, without: Vec::new() };
+        let incarnation = Startup { me, epoch: 7, on_disk: OnDisk::default(), at: Instant::ZERO, without: Vec::new() };
         EngineConfig {
             build: "0.1.0".to_owned(),
             wall_ms: 0,

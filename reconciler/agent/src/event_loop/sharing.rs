@@ -6,7 +6,7 @@ use super::Host;
 use crate::host::connections::Sharing;
 use crate::host::netlink::Snapshot;
 use rendezvip_core::engine::Engine;
-use rendezvip_core::engine::host::Shared;
+use rendezvip_core::engine::host::ForwardingTables;
 use rendezvip_core::manifest::desired::{Attach, Pool, Spread};
 use rendezvip_core::name::{InterfaceName, NodeName};
 use rendezvip_core::vip::Vip;
@@ -72,7 +72,7 @@ fn macs_by_peer(engine: &Engine) -> BTreeMap<NodeName, Vec<MacAddr>> {
 
 /// The VIPs with `attach: none` whose packets nodes forward to each other. Tables with all such VIPs would slow a large
 /// takeover down.
-fn forwarded_unattached_vips(engine: &Engine, shared: &Shared) -> Vec<Vip> {
+fn forwarded_unattached_vips(engine: &Engine, shared: &ForwardingTables) -> Vec<Vip> {
     let mut unattached = Vec::new();
     for pool in pools(engine).filter(|pool| pool.attach == Attach::None) {
         for vip in &pool.addresses {

@@ -80,7 +80,7 @@ pub enum Task {
         sharing: Option<Box<Sharing>>,
     },
     /// List the VIPs of this interface behind its own address, which has changed.
-    PutBehindOwn(u32),
+    ReorderAddresses(u32),
     /// Write the tables of open connections again: another program may have removed them.
     RewriteConnectionTables,
     /// The daemon stops, and these VIPs stay for their connections. See [`Connections::leave`].
@@ -212,10 +212,10 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
         match task {
             Task::Interfaces(known) => self.set_interfaces(known),
             Task::Follow { state, gone, sharing } => self.follow(state, &gone, sharing.as_deref()),
-            Task::PutBehindOwn(interface) => self.put_behind_own(interface),
+            Task::ReorderAddresses(interface) => self.put_behind_own(interface),
             Task::RewriteConnectionTables => {
                 if let Some(connections) = &mut self.connections {
-                    connections.write_anew();
+                    connections.write_again();
                 }
             }
             Task::LeaveConnections(kept) => {
@@ -313,8 +313,8 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
             self.leave_group(*vip);
         }
         // A resting VIP waits for this node behind the closed fence. Its service keeps running until the VIP is given up.
-        released.extend(before.resting.iter().filter(|vip| self.state.vips.attachment(**vip).is_none()));
-        released.retain(|vip| !self.state.resting.contains(vip));
+        released.extend(before.expected_back.iter().filter(|vip| self.state.vips.attachment(**vip).is_none()));
+        released.retain(|vip| !self.state.expected_back.contains(vip));
         if !released.is_empty() {
             self.hooks.released(released);
         }

@@ -12,7 +12,7 @@ use super::connection_table::{ConnectionTable, Content, NextHop, PeerPath, Route
 use super::next_hops::NextHops;
 use crate::system::error::HostError;
 use rendezvip_core::drift::Comparison;
-use rendezvip_core::engine::host::{Shared, Spreading};
+use rendezvip_core::engine::host::{ForwardingTables, Spreading};
 use rendezvip_core::name::NodeName;
 use rendezvip_core::phrase::some;
 use rendezvip_core::vip::Vip;
@@ -134,7 +134,7 @@ impl Paths<'_> {
     }
 
     /// The other nodes that may route connections through a gateway, in the order in which they get a packet.
-    fn routers(&self, shared: &Shared) -> Routers {
+    fn routers(&self, shared: &ForwardingTables) -> Routers {
         let Sharing { me, gateways, .. } = self.sharing;
         let mut candidates: BTreeMap<&NodeName, BTreeSet<Vip>> = BTreeMap::new();
         for (name, vips) in shared.holders.iter().chain(&shared.owners) {
@@ -241,8 +241,8 @@ impl Connections {
     }
 
     /// Updates the next hops and the tables for the connections that this node shares with others.
-    pub fn share(&mut self, shared: &Shared, sharing: &Sharing) {
-        let Shared { kept, closed, known_elsewhere, owned, holders, silent: _, owners, spread } = shared;
+    pub fn share(&mut self, shared: &ForwardingTables, sharing: &Sharing) {
+        let ForwardingTables { kept, closed, known_elsewhere, owned, holders, silent: _, owners, spread } = shared;
         let names = holders.keys().chain(owners.keys()).chain(spread.iter().flat_map(|spreading| &spreading.nodes));
         let names: BTreeSet<&NodeName> = names.collect();
         let known = if names.is_empty() { BTreeSet::new() } else { self.next_hops.neighbours() };
@@ -294,7 +294,7 @@ impl Connections {
             Some(_) => {}
             None => {
                 if let Err(difference) = self.table.compare(&self.content) {
-                    self.write_anew();
+                    self.write_again();
                     return Err(difference);
                 }
             }
@@ -312,7 +312,7 @@ impl Connections {
     }
 
     /// Writes the tables again.
-    pub fn write_anew(&mut self) {
+    pub fn write_again(&mut self) {
         self.table.forget_connections();
         let written = self.table.set(&self.content);
         self.finish_write(written);

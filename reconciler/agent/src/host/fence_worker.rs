@@ -94,7 +94,7 @@ fn keeps_or_extends(old: Option<Instant>, new: Option<Instant>) -> bool {
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ForwardingTables {
     /// Always lock this before `pending`, so that changes taken from there are in the kernel before another thread gets
     /// the fence.
     fence: Mutex<Fence>,
@@ -109,7 +109,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Shared {
+impl ForwardingTables {
     /// Applies the pending changes.
     fn apply_pending(&self, fence: &mut Fence) -> Result<(), HostError> {
         let mut pending = lock(&self.pending);
@@ -146,7 +146,7 @@ impl Shared {
 
 /// Ends the thread when it is dropped, also by a panic of the event loop.
 #[derive(Debug)]
-struct EndOnDrop(Arc<Shared>);
+struct EndOnDrop(Arc<ForwardingTables>);
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
@@ -158,7 +158,7 @@ impl Drop for EndOnDrop {
 /// The fence, and the thread that renews its leases.
 #[derive(Debug)]
 pub struct FenceWorker {
-    shared: Arc<Shared>,
+    shared: Arc<ForwardingTables>,
     end: EndOnDrop,
     thread: thread::Joined,
     coverage: Coverage,
@@ -168,7 +168,7 @@ impl FenceWorker {
     /// Starts the thread. It calls `failed` when [`failure`](Self::failure) has an error.
     pub fn start(fence: Fence, failed: impl Fn() + Send + 'static) -> io::Result<Self> {
         let coverage = fence.coverage();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ForwardingTables {
             fence: Mutex::new(fence),
             pending: Mutex::default(),
             changed: Condvar::new(),

@@ -187,7 +187,7 @@ impl Snapshot {
     }
 
     /// Index of the interface that has the address in its subnet.
-    pub fn way_to(&self, neighbour: IpAddr) -> Option<u32> {
+    pub fn interface_towards(&self, neighbour: IpAddr) -> Option<u32> {
         for interface in self.interfaces.values().filter(|interface| !interface.loopback) {
             let mut subnets = interface.host_addresses().filter_map(Address::with_prefix);
             if subnets.any(|subnet| subnet.contains(&neighbour)) {

@@ -82,7 +82,7 @@ const MAX_ELEMENT_SIZE: usize = 80;
 
 /// How well the kernel protects the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Keeping {
+pub enum Protection {
     /// Owned and persistent: no other process can change it, and it outlives the daemon.
     Owned,
     /// An ordinary table (before Linux 6.9). Flushing the ruleset opens the fence until the daemon rebuilds it.
@@ -249,7 +249,7 @@ impl Table {
 #[derive(Debug)]
 pub struct Fence {
     table: Table,
-    keeping: Keeping,
+    keeping: Protection,
     /// None if each renewal of a lease is a transaction.
     renewer: Option<Renewer>,
     interfaces: Vec<Device>,
@@ -270,12 +270,12 @@ impl Fence {
     /// If another living process owns the fence, this call waits some 3 s before it fails. The owner may be a cleanup
     /// helper, which needs that long to remove thousands of IPv6 addresses.
     pub fn open() -> Result<Self, HostError> {
-        Self::open_as(Keeping::Owned, Coverage::AllFrames)
+        Self::open_as(Protection::Owned, Coverage::AllFrames)
     }
 
     /// Opens the fence with at most this protection. `Ordinary` behaves as on a kernel before Linux 6.9, and `OwnFrames` as on one
     /// before 5.16.
-    pub fn open_as(keeping: Keeping, coverage: Coverage) -> Result<Self, HostError> {
+    pub fn open_as(keeping: Protection, coverage: Coverage) -> Result<Self, HostError> {
         // Open the packet socket first, so that the kernel closes it last when the daemon dies. Closing it takes
         // milliseconds, and the cleanup helper waits for the table's socket.
         let renewer = Renewer::open();
@@ -303,7 +303,7 @@ impl Fence {
         let mut built = self.build(found);
         // EOPNOTSUPP: this kernel lacks the flag persist. EINVAL: it also lacks owner.
         if let Err(Refusal { errno: libc::EOPNOTSUPP | libc::EINVAL, step: Some(Step::Table) }) = built {
-            self.keeping = Keeping::Ordinary;
+            self.keeping = Protection::Ordinary;
             built = self.build(found);
         }
         // An interface of the earlier process is gone, and before Linux 6.14 a chain needs its device.
@@ -324,10 +324,10 @@ impl Fence {
 
     /// The fence of a kernel that can have none. It accepts every change, so the node must serve no VIP.
     pub fn absent() -> Self {
-        Self::new(Table::new(None), Keeping::Owned)
+        Self::new(Table::new(None), Protection::Owned)
     }
 
-    fn new(table: Table, keeping: Keeping) -> Self {
+    fn new(table: Table, keeping: Protection) -> Self {
         Self {
             table,
             keeping,
@@ -360,7 +360,7 @@ impl Fence {
     }
 
     /// How well the kernel protects the table.
-    pub const fn keeping(&self) -> Keeping {
+    pub const fn keeping(&self) -> Protection {
         self.keeping
     }
 
@@ -580,8 +580,8 @@ impl Fence {
     /// The flags of our tables.
     const fn flags(&self) -> u32 {
         match self.keeping {
-            Keeping::Owned => OWNER_PERSIST,
-            Keeping::Ordinary => 0,
+            Protection::Owned => OWNER_PERSIST,
+            Protection::Ordinary => 0,
         }
     }
 

@@ -777,7 +777,7 @@ mod tests {
     use rendezvip_core::engine::recording::EngineConfig;
     use rendezvip_core::history::LogId;
     use rendezvip_core::manifest::{SourceFile, load};
-    use rendezvip_core::membership::protocol::{Birth, OnDisk, Pause};
+    use rendezvip_core::membership::protocol::{Startup, OnDisk, Pause};
     use rendezvip_core::membership::timing::Timing;
     use rendezvip_core::membership::view::{Configuration, Member, ViewBody};
     use rendezvip_core::placement::generation::Generation;
@@ -822,7 +822,7 @@ mod tests {
     /// The report of edge-a without a view.
     fn report(addresses: &str) -> Report {
         let incarnation =
-            Birth { me: node("edge-a"), epoch: 1, on_disk: OnDisk::default(), at: at(0), without: Vec::new() };
+            Startup { me: node("edge-a"), epoch: 1, on_disk: OnDisk::default(), at: at(0), without: Vec::new() };
         let build = "0.1.0".to_owned();
         let config = EngineConfig { build, wall_ms: 0, incarnation, timing: Timing::default(), rates: (10_000, 15) };
         let generation = generation(addresses);

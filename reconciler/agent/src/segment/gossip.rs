@@ -269,7 +269,7 @@ impl Gossip {
         let mut heartbeat = Heartbeat::from_bytes(&opened.payload)?;
         let (now, from_ip) = (clock::now(), from.ip());
         let mut paths = (1..).zip(self.others.get(&opened.sender).into_iter().flatten());
-        paths.find(|(_, other)| **other == from_ip.to_canonical()).into_iter().for_each(|it| heartbeat.came_by(it.0));
+        paths.find(|(_, other)| **other == from_ip.to_canonical()).into_iter().for_each(|it| heartbeat.mark_path(it.0));
         self.shared_names.received(now, &opened.sender, opened.epoch, opened.counter, from_ip);
         Counters::count(&self.counters.received);
         self.counters.round_trips.peer_seen(

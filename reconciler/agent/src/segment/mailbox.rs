@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use rendezvip_core::history::exchange::Report;
     use rendezvip_core::loss::LossCounts;
-    use rendezvip_core::membership::protocol::{Birth, OnDisk, Protocol};
+    use rendezvip_core::membership::protocol::{Startup, OnDisk, Protocol};
     use rendezvip_core::membership::timing::Timing;
     use rendezvip_core::time::Instant;
     use rendezvip_core::wire::extension::{Kind, RESERVED};
@@ -82,8 +82,8 @@ mod tests {
 
     fn heartbeat() -> Heartbeat {
         let at = Instant::ZERO;
-        let birth = Birth { me: node("a"), epoch: 1, on_disk: OnDisk::default(), at, without: Vec::new() };
-        Protocol::new(birth, Timing::default()).last_words()
+        let startup = Startup { me: node("a"), epoch: 1, on_disk: OnDisk::default(), at, without: Vec::new() };
+        Protocol::new(startup, Timing::default()).last_words()
     }
 
     fn mail(to: Option<&str>, content: u8) -> Mail {

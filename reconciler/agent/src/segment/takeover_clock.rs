@@ -334,9 +334,9 @@ impl TakeoverClock {
             return Ending::None;
         };
         let before = self.views.iter().rfind(|accepted| epoch_in(&accepted.view) == served.epoch);
-        let goes_on =
+        let continues =
             |before: &Accepted| latest.view.members().iter().any(|(name, member)| before.view.has(name, member.epoch));
-        if before.is_some_and(|before| !goes_on(before)) { Ending::OfAll } else { Ending::Own }
+        if before.is_some_and(|before| !continues(before)) { Ending::OfAll } else { Ending::Own }
     }
 
     /// This node, `me`, stopped these VIPs. Its lease lasted until `lease`.
@@ -394,7 +394,7 @@ mod tests {
     use super::*;
     use rendezvip_core::announce::frames::{LocalInterface, announcement};
     use rendezvip_core::announce::schedule::{Announcement, Form};
-    use rendezvip_core::membership::protocol::{Birth, OnDisk, Protocol};
+    use rendezvip_core::membership::protocol::{Startup, OnDisk, Protocol};
     use rendezvip_core::membership::timing::Timing;
     use rendezvip_core::membership::view::{Configuration, Member, ViewBody};
     use rendezvip_core::wire::ethernet::MacAddr;
@@ -427,12 +427,12 @@ mod tests {
     }
 
     fn heartbeat(flags: Flags, clean: Option<ViewId>) -> Heartbeat {
-        let birth = Birth { me: node("a"), epoch: 1, on_disk: OnDisk::default(), at: at(0), without: Vec::new() };
+        let startup = Startup { me: node("a"), epoch: 1, on_disk: OnDisk::default(), at: at(0), without: Vec::new() };
         Heartbeat {
             flags,
             clean,
             eligibility: Digest::default(),
-            ..Protocol::new(birth, Timing::default()).last_words()
+            ..Protocol::new(startup, Timing::default()).last_words()
         }
     }
 

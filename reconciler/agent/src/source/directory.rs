@@ -16,7 +16,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 use rendezvip_core::manifest::diagnostic::{Code, Diagnostic, Span};
-use rendezvip_core::manifest::links::{self, Refusal, Standing};
+use rendezvip_core::manifest::links::{self, Refusal, EntryKind};
 use rendezvip_core::manifest::tree::{self, MAX_FILE_BYTES};
 use rendezvip_core::manifest::{Loaded, MAX_BYTES, MAX_FILES, SourceFile, load, load_within};
 use rendezvip_core::manifest::{include, listing, sites};
@@ -135,13 +135,13 @@ fn add_included(root: &Path, listing: &mut Listing) {
         let Some(path) = path.strip_prefix(top).ok().and_then(Path::to_str) else { continue };
         let folders: Vec<&str> = path.match_indices('/').map(|(at, _)| &path[..at]).collect();
         // Links to folders are not followed below the directory either.
-        if folders.iter().any(|folder| entry_at(&top.join(folder)) != Some(Standing::Folder)) {
+        if folders.iter().any(|folder| entry_at(&top.join(folder)) != Some(EntryKind::Folder)) {
             continue;
         }
         let ignores = folders.iter().map(|folder| format!("{folder}/{}", listing::IGNORE_FILE));
         found.extend(ignores.filter(|path| top.join(path).exists()));
         match entry_at(&top.join(path)) {
-            Some(Standing::Folder) => found.extend(walk(top, path, &mut shared.diagnostics)),
+            Some(EntryKind::Folder) => found.extend(walk(top, path, &mut shared.diagnostics)),
             Some(_) => _ = found.insert(path.to_owned()),
             None => {}
         }
@@ -228,7 +228,7 @@ fn walk(root: &Path, folder: &str, diagnostics: &mut Vec<Diagnostic>) -> BTreeSe
 fn read_file(root: &Path, path: &str) -> Result<Option<Vec<u8>>, Refusal> {
     links::named(path)?;
     let target = match entry_at(&root.join(path)) {
-        Some(Standing::Link(target)) => match links::follow(path, &target, |path| entry_at(&root.join(path)))? {
+        Some(EntryKind::Link(target)) => match links::follow(path, &target, |path| entry_at(&root.join(path)))? {
             Some(file) => root.join(file),
             None => return Ok(None),
         },
@@ -245,13 +245,13 @@ fn read_file(root: &Path, path: &str) -> Result<Option<Vec<u8>>, Refusal> {
     Ok(Some(text))
 }
 
-fn entry_at(path: &Path) -> Option<Standing> {
+fn entry_at(path: &Path) -> Option<EntryKind> {
     match fs::symlink_metadata(path) {
-        Ok(data) if data.is_dir() => Some(Standing::Folder),
-        Ok(data) if data.is_symlink() => Some(Standing::Link(fs::read_link(path).ok()?.to_string_lossy().into_owned())),
+        Ok(data) if data.is_dir() => Some(EntryKind::Folder),
+        Ok(data) if data.is_symlink() => Some(EntryKind::Link(fs::read_link(path).ok()?.to_string_lossy().into_owned())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         // A permission error is reported when the file is read.
-        Ok(_) | Err(_) => Some(Standing::File),
+        Ok(_) | Err(_) => Some(EntryKind::File),
     }
 }
 

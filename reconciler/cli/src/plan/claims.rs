@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::stay::{Claim, Facts, Health, Phase, Standing, continued, is_frozen, sticks};
+use rendezvip_core::engine::stay::{Readiness, Facts, CheckState, Phase, PoolState, continued, is_frozen, sticks};
 use rendezvip_core::manifest::desired::{Desired, IfAllFail, Pool};
 use rendezvip_core::name::{NodeName, PoolName};
 use rendezvip_core::placement::node_eligibility::NodeEligibility;
@@ -24,7 +24,7 @@ pub type Members = BTreeMap<NodeName, Arc<NodeEligibility>>;
 /// The pools for which each node is a spare.
 pub type Spares = BTreeMap<NodeName, BTreeSet<PoolName>>;
 
-type Standings = BTreeMap<NodeName, BTreeMap<PoolName, Standing>>;
+type PoolStates = BTreeMap<NodeName, BTreeMap<PoolName, PoolState>>;
 
 /// Maximum number of views. Claims settle in three or four.
 const VIEWS: u32 = 16;
@@ -105,10 +105,10 @@ pub fn settle(past: &Past<'_>, desired: &Desired, ranking: &Ranking, facts: &Mem
     let same = desired.pools.keys().filter(|name| past.state.desired.pools.contains_key(*name));
     let earlier: BTreeSet<&PoolName> = earlier.into_iter().chain(same).collect();
     let standings_of = |node: &NodeName| {
-        let before = earlier.iter().map(|name| ((*name).clone(), Standing::new(past.phase(node, name))));
+        let before = earlier.iter().map(|name| ((*name).clone(), PoolState::new(past.phase(node, name))));
         (node.clone(), continued(&before.collect(), Some(past.state.ranking), desired))
     };
-    let mut standings: Standings = facts.keys().map(standings_of).collect();
+    let mut pool_states: PoolStates = facts.keys().map(standings_of).collect();
     let owners: BTreeMap<Vip, NodeName> = vips().filter_map(|vip| Some((vip, past.owner(vip)?.clone()))).collect();
     let mut view =
         View { desired, facts, members: facts.clone(), former: owners.clone(), owners, orphans: BTreeSet::new() };
@@ -122,7 +122,7 @@ pub fn settle(past: &Past<'_>, desired: &Desired, ranking: &Ranking, facts: &Mem
     }
 
     // Until the change is active, its claims are a preview that changes no standing. The claims in force come first.
-    view.members = view.claims(Instant::ZERO, &mut standings.clone());
+    view.members = view.claims(Instant::ZERO, &mut pool_states.clone());
     for (node, member) in &mut view.members {
         for name in desired.pools.keys() {
             match past.phase(node, name) {
@@ -136,9 +136,9 @@ pub fn settle(past: &Past<'_>, desired: &Desired, ranking: &Ranking, facts: &Mem
         // An added node joins after the change is active. The others know its offer before it can own anything.
         let takes_part = |node: &NodeName| number > 1 || past.state.desired.nodes.contains_key(node);
         view.place(ranking, &past.down, takes_part);
-        let before = standings.clone();
-        let members = view.claims(Instant::ZERO + LATER * number, &mut standings);
-        let is_same = std::mem::replace(&mut view.members, members) == view.members && before == standings;
+        let before = pool_states.clone();
+        let members = view.claims(Instant::ZERO + LATER * number, &mut pool_states);
+        let is_same = std::mem::replace(&mut view.members, members) == view.members && before == pool_states;
         if is_same && facts.keys().all(takes_part) {
             break;
         }
@@ -178,17 +178,17 @@ impl View<'_> {
     }
 
     /// The members with the claims that each makes in this view.
-    fn claims(&self, now: Instant, standings: &mut Standings) -> Members {
+    fn claims(&self, now: Instant, pool_states: &mut PoolStates) -> Members {
         let mut members = self.facts.clone();
         for (name, pool) in &self.desired.pools {
             let pool = self.situation(name, pool);
-            for ((node, member), standings) in members.iter_mut().zip(standings.values_mut()) {
+            for ((node, member), pool_states) in members.iter_mut().zip(pool_states.values_mut()) {
                 let facts = pool.facts(node, member);
-                let claim = standings.get_mut(name).map_or(Claim::None, |it| it.decide(now, pool.declared, facts));
-                if claim != Claim::None && failing(pool.declared, member) > 0 {
+                let claim = pool_states.get_mut(name).map_or(Readiness::None, |it| it.decide(now, pool.declared, facts));
+                if claim != Readiness::None && failing(pool.declared, member) > 0 {
                     Arc::make_mut(member).despite.insert(name.clone());
                 }
-                if matches!(claim, Claim::Spare { .. }) {
+                if matches!(claim, Readiness::Spare { .. }) {
                     Arc::make_mut(member).spare.insert(name.clone());
                 }
             }
@@ -246,11 +246,11 @@ struct Situation<'a> {
 impl Situation<'_> {
     fn facts(&self, node: &NodeName, member: &NodeEligibility) -> Option<Facts> {
         let health = match failing(self.declared, member) {
-            0 => Health::Passes {
+            0 => CheckState::Passes {
                 is_chosen: self.chosen.contains(node),
                 others_own: self.owners.iter().any(|owner| *owner != node),
             },
-            here => Health::Fails {
+            here => CheckState::Fails {
                 is_last_owner: self.has_orphans || self.former.contains(node),
                 is_outdone: self.fewest_failing.is_some_and(|fewest| is_healthier(self.declared, fewest, here)),
                 yield_delay: Duration::ZERO,

@@ -59,12 +59,12 @@ impl Backlog {
                 self.urgent.push_back((interface, frame));
                 continue;
             }
-            schedule.sent_unasked(now, &interface, &frame);
+            schedule.count_unsolicited(now, &interface, &frame);
             frames.push((interface, frame));
         }
         for (address, interface, frame) in std::mem::take(&mut self.requests) {
             let has_room = schedule.room_on(now, &interface) > 0
-                && schedule.quiet_room_on(now, &interface) > 0
+                && schedule.inspection_room_on(now, &interface) > 0
                 && self.sent_requests.room(now, schedule.lowest_limit_on(&interface).div_ceil(2)) > 0;
             if !has_room {
                 self.requests.push_back((address, interface, frame));
@@ -72,7 +72,7 @@ impl Backlog {
             }
             self.sent_requests.count(now, 1);
             self.asked_at.insert(address, now);
-            schedule.sent_unasked(now, &interface, &frame);
+            schedule.count_unsolicited(now, &interface, &frame);
             frames.push((interface, frame));
         }
         frames

@@ -100,7 +100,7 @@ impl Progress {
 #[derive(Debug)]
 pub struct Schedule {
     rate: usize,
-    quiet_limit: usize,
+    inspection_limit: usize,
     spacing: Duration,
     lanes: BTreeMap<InterfaceName, Lane>,
     /// VIPs whose first round the last poll began.
@@ -134,12 +134,12 @@ impl Schedule {
     /// At most `rate` frames in any second on an interface, and fewer than `refresh` of them in later rounds.
     pub fn new(rate: u32, refresh: u32) -> Self {
         // The quiet limit leaves room for the first announcement of each VIP. A higher `refresh` shows that the switch allows more.
-        let quiet_limit = refresh.max(INSPECTION_LIMIT) as usize - 1 - FEW;
+        let inspection_limit = refresh.max(INSPECTION_LIMIT) as usize - 1 - FEW;
         // Later rounds leave half of the limit to first announcements.
         let refresh = refresh.min(rate / 2);
         // 5% above even spacing, so that frames that leave some milliseconds late do not exceed the rate.
         let spacing = Duration::from_micros(1_050_000 / u64::from(refresh.saturating_sub(1).max(1)));
-        Self { rate: rate.max(1) as usize, quiet_limit, spacing, lanes: BTreeMap::new(), begun: Vec::new() }
+        Self { rate: rate.max(1) as usize, inspection_limit, spacing, lanes: BTreeMap::new(), begun: Vec::new() }
     }
 
     /// Schedules all rounds for VIPs that the node has acquired on this interface.
@@ -195,7 +195,7 @@ impl Schedule {
     }
 
     /// Counts a frame that is no reply. Replies do not count towards the quiet limit, or busy clients could silence the node.
-    pub fn sent_unasked(&mut self, now: Instant, iface: &InterfaceName, frame: &Frame) {
+    pub fn count_unsolicited(&mut self, now: Instant, iface: &InterfaceName, frame: &Frame) {
         self.sent(now, iface);
         if let (Some(lane), Body::Arp(_)) = (self.lanes.get_mut(iface), &frame.body) {
             lane.arp_window.count(now, 1);
@@ -209,7 +209,7 @@ impl Schedule {
 
     /// The rate, or the interface's quiet limit if that is lower.
     pub fn lowest_limit_on(&self, iface: &InterfaceName) -> usize {
-        self.lanes.get(iface).map_or(self.quiet_limit, |lane| lane.arp_limit(self.quiet_limit)).min(self.rate)
+        self.lanes.get(iface).map_or(self.inspection_limit, |lane| lane.arp_limit(self.inspection_limit)).min(self.rate)
     }
 
     /// Number of frames that may still leave now on this interface.
@@ -218,18 +218,18 @@ impl Schedule {
     }
 
     /// Number of ARP frames that the quiet limit still allows now on this interface.
-    pub fn quiet_room_on(&mut self, now: Instant, iface: &InterfaceName) -> usize {
-        self.lanes.get_mut(iface).map_or(self.quiet_limit, |lane| lane.quiet_room(now, self.quiet_limit))
+    pub fn inspection_room_on(&mut self, now: Instant, iface: &InterfaceName) -> usize {
+        self.lanes.get_mut(iface).map_or(self.inspection_limit, |lane| lane.inspection_room(now, self.inspection_limit))
     }
 
     /// Number of ARP frames that the quiet limit still allows now on each interface.
-    pub fn quiet_room(&mut self, now: Instant) -> usize {
-        self.lanes.values_mut().map(|lane| lane.quiet_room(now, self.quiet_limit)).min().unwrap_or(self.quiet_limit)
+    pub fn inspection_room(&mut self, now: Instant) -> usize {
+        self.lanes.values_mut().map(|lane| lane.inspection_room(now, self.inspection_limit)).min().unwrap_or(self.inspection_limit)
     }
 
     /// The earliest time with room below the quiet limit on each interface. A past instant means now.
-    pub fn has_quiet_room_at(&self) -> Instant {
-        self.lanes.values().map(|lane| lane.has_quiet_room_at(self.quiet_limit)).max().unwrap_or(Instant::ZERO)
+    pub fn has_inspection_room_at(&self) -> Instant {
+        self.lanes.values().map(|lane| lane.has_inspection_room_at(self.inspection_limit)).max().unwrap_or(Instant::ZERO)
     }
 
     /// Lets probes go before ARP replies on interfaces near their limit. Call this before [`Schedule::poll`]. `are_probing` reports
@@ -273,7 +273,7 @@ impl Schedule {
         }
         self.begun = due.iter().filter(|frame| frame.form == Form::Request).map(|frame| frame.vip).collect();
         for (iface, lane) in &mut self.lanes {
-            if lane.quiet_room(now, self.quiet_limit) == 0 {
+            if lane.inspection_room(now, self.inspection_limit) == 0 {
                 continue;
             }
             let frame = lane.refresh(now, self.rate, self.spacing);
@@ -284,7 +284,7 @@ impl Schedule {
 
     /// When to poll next. A past instant means now.
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.lanes.values().filter_map(|lane| lane.deadline(self.rate, self.quiet_limit)).min()
+        self.lanes.values().filter_map(|lane| lane.deadline(self.rate, self.inspection_limit)).min()
     }
 }
 
@@ -386,16 +386,16 @@ impl Lane {
         self.last_sent = now;
     }
 
-    const fn arp_limit(&self, quiet_limit: usize) -> usize {
-        if self.held_ipv4 <= FEW { quiet_limit } else { usize::MAX }
+    const fn arp_limit(&self, inspection_limit: usize) -> usize {
+        if self.held_ipv4 <= FEW { inspection_limit } else { usize::MAX }
     }
 
-    fn quiet_room(&mut self, now: Instant, quiet_limit: usize) -> usize {
-        self.arp_window.room(now, self.arp_limit(quiet_limit))
+    fn inspection_room(&mut self, now: Instant, inspection_limit: usize) -> usize {
+        self.arp_window.room(now, self.arp_limit(inspection_limit))
     }
 
-    fn has_quiet_room_at(&self, quiet_limit: usize) -> Instant {
-        self.arp_window.has_room_at(self.arp_limit(quiet_limit))
+    fn has_inspection_room_at(&self, inspection_limit: usize) -> Instant {
+        self.arp_window.has_room_at(self.arp_limit(inspection_limit))
     }
 
     fn refresh(&mut self, now: Instant, rate: usize, spacing: Duration) -> Option<(Form, Vip)> {
@@ -432,7 +432,7 @@ impl Lane {
         Some((Form::Request, *vip))
     }
 
-    fn deadline(&self, rate: usize, quiet_limit: usize) -> Option<Instant> {
+    fn deadline(&self, rate: usize, inspection_limit: usize) -> Option<Instant> {
         if self.held.is_empty() {
             debug_assert!(self.urgent.is_empty() && self.later.is_empty(), "only held VIPs are announced");
             return None;
@@ -441,7 +441,7 @@ impl Lane {
         if let Some((later, _)) = self.later.first() {
             due = due.min(*later);
         }
-        due = due.max(self.later_not_before).max(self.has_quiet_room_at(quiet_limit));
+        due = due.max(self.later_not_before).max(self.has_inspection_room_at(inspection_limit));
         if self.has_urgent() {
             due = due.min(self.urgent_since);
         }

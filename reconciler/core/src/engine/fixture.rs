@@ -10,7 +10,7 @@ use super::event::LocalInterface;
 use super::health::Health;
 use super::ownership::{Change, Ownership};
 use crate::manifest::{SourceFile, load};
-use crate::membership::protocol::{Birth, Forming, OnDisk};
+use crate::membership::protocol::{Startup, Forming, OnDisk};
 use crate::membership::timing::Timing;
 use crate::name::{InterfaceName, NodeName};
 use crate::placement::generation::Generation;
@@ -38,8 +38,8 @@ pub fn eth0() -> InterfaceName {
     InterfaceName::new("eth0").unwrap()
 }
 
-pub fn birth() -> Birth {
-    Birth { me: me(), epoch: 1, on_disk: OnDisk::default(), at: Instant::ZERO, without: Vec::new() }
+pub fn startup() -> Startup {
+    Startup { me: me(), epoch: 1, on_disk: OnDisk::default(), at: Instant::ZERO, without: Vec::new() }
 }
 
 /// A generation with one node, and the pool `web` with these fields. The fields are also its revision.
@@ -78,7 +78,7 @@ pub struct SingleNode {
 impl SingleNode {
     /// A node whose view assigns it the VIPs of a pool with these fields. It has started none of them.
     pub fn new(pool: &str) -> Self {
-        let mut cluster = Cluster::new(birth(), Timing::default());
+        let mut cluster = Cluster::new(startup(), Timing::default());
         let mut health = Health::default();
         health.set_interfaces(Instant::ZERO, &cluster, interfaces(true));
         cluster.allow_forming([me()].into(), Forming::All);

@@ -32,11 +32,11 @@ pub struct HostState {
     /// VIPs of pools with `attach: loopback` that are on `lo`, whichever node answers for them.
     pub on_loopback: Arc<BTreeSet<Vip>>,
     /// VIPs that this node serves or has just given away.
-    pub vips: Standings,
+    pub vips: VipsOnHost,
     /// VIPs that this node has stopped and expects back. Their services keep running.
-    pub resting: Arc<BTreeSet<Vip>>,
+    pub expected_back: Arc<BTreeSet<Vip>>,
     /// Connections that continue at another node than the owner of their VIP.
-    pub connections: Arc<Shared>,
+    pub connections: Arc<ForwardingTables>,
     /// VIPs from which the host's own new connections leave.
     pub senders: Arc<Senders>,
     /// Routes of the uplinks that have VIPs here.
@@ -75,7 +75,7 @@ pub struct UplinkRoute {
 
 /// The state of a VIP on the host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub enum Standing {
+pub enum VipOnHost {
     /// The host answers for the VIP while a lease lasts.
     Serving {
         /// The interface that carries it.
@@ -94,7 +94,7 @@ pub enum Standing {
 
 /// Where the kernel forwards packets of VIPs that have connections on several nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
-pub struct Shared {
+pub struct ForwardingTables {
     /// VIPs that moved away and whose connections continue here. Report those without open connections.
     pub kept: BTreeSet<Vip>,
     /// VIPs on this host whose new clients it must not serve. It lost them with its lease, its daemon was away, or no view says yet who
@@ -130,14 +130,14 @@ pub struct Spreading {
     pub before: Vec<Vec<u16>>,
 }
 
-/// Number of pages of [`Standings`]. Of 10,000 VIPs, a page has 150.
+/// Number of pages of [`VipsOnHost`]. Of 10,000 VIPs, a page has 150.
 const PAGES: usize = 64;
 
 /// The state of each VIP on the host. Copies share all pages that are equal, so a change of one VIP copies and compares only one page.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standings(Arc<Vec<Arc<BTreeMap<Vip, Standing>>>>);
+pub struct VipsOnHost(Arc<Vec<Arc<BTreeMap<Vip, VipOnHost>>>>);
 
-impl Default for Standings {
+impl Default for VipsOnHost {
     fn default() -> Self {
         Self(Arc::new(vec![Arc::default(); PAGES]))
     }
@@ -152,25 +152,25 @@ fn page_of(vip: Vip) -> usize {
     usize::from(last) % PAGES
 }
 
-impl Standings {
+impl VipsOnHost {
     /// The state of this VIP.
-    pub fn get(&self, vip: Vip) -> Option<&Standing> {
+    pub fn get(&self, vip: Vip) -> Option<&VipOnHost> {
         self.0[page_of(vip)].get(&vip)
     }
 
     /// The interface on which the host serves this VIP, and how it is attached there.
     pub fn attachment(&self, vip: Vip) -> Option<(&InterfaceName, Attach)> {
         match self.get(vip)? {
-            Standing::Serving { interface, attach, .. } => Some((interface, *attach)),
-            Standing::Accepting { .. } => None,
+            VipOnHost::Serving { interface, attach, .. } => Some((interface, *attach)),
+            VipOnHost::Accepting { .. } => None,
         }
     }
 
     /// Whether the host accepts this VIP's traffic by a local route, as long as it has no address for it.
     pub fn has_route(&self, vip: Vip) -> bool {
         match self.get(vip) {
-            Some(Standing::Serving { attach, .. }) => *attach == Attach::Interface,
-            Some(Standing::Accepting { .. }) => true,
+            Some(VipOnHost::Serving { attach, .. }) => *attach == Attach::Interface,
+            Some(VipOnHost::Accepting { .. }) => true,
             None => false,
         }
     }
@@ -183,7 +183,7 @@ impl Standings {
     /// All VIPs that the host serves.
     pub fn served(&self) -> impl Iterator<Item = Vip> + '_ {
         let all = self.0.iter().flat_map(|page| page.iter());
-        all.filter(|(_, standing)| matches!(standing, Standing::Serving { .. })).map(|(vip, _)| *vip)
+        all.filter(|(_, standing)| matches!(standing, VipOnHost::Serving { .. })).map(|(vip, _)| *vip)
     }
 
     /// VIPs whose state differs from that in `before`, in order.
@@ -204,7 +204,7 @@ impl Standings {
     }
 
     /// Sets the state of a VIP, or removes the VIP.
-    pub fn set(&mut self, vip: Vip, standing: Option<Standing>) {
+    pub fn set(&mut self, vip: Vip, standing: Option<VipOnHost>) {
         if self.get(vip) == standing.as_ref() {
             return;
         }
@@ -224,9 +224,9 @@ mod tests {
     fn change_of_one_vip_copies_one_page() {
         let vip = |number: u32| Vip::new(std::net::Ipv4Addr::from_bits(0x0a63_2000 + number).into()).unwrap();
         let serving = |start| {
-            Some(Standing::Serving { interface: InterfaceName::new("eth0").unwrap(), attach: Attach::None, start })
+            Some(VipOnHost::Serving { interface: InterfaceName::new("eth0").unwrap(), attach: Attach::None, start })
         };
-        let mut now = Standings::default();
+        let mut now = VipsOnHost::default();
         (0..10_000).for_each(|number| now.set(vip(number), serving(1)));
         let before = now.clone();
         now.set(vip(7), serving(1));

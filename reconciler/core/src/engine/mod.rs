@@ -57,7 +57,7 @@ use routine::Routine;
 use timer::{Timer, Timers};
 
 use crate::membership::heartbeat::Heartbeat;
-use crate::membership::protocol::{Birth, Outcome, Protocol};
+use crate::membership::protocol::{Startup, Outcome, Protocol};
 use crate::membership::timing::Timing;
 use crate::membership::view::View;
 use crate::name::{InterfaceName, NodeName};
@@ -111,10 +111,10 @@ pub struct Engine {
 
 impl Engine {
     /// A node that has just booted and holds nothing.
-    pub fn new(birth: Birth, timing: Timing) -> Self {
+    pub fn new(startup: Startup, timing: Timing) -> Self {
         Self {
-            next_deadline: birth.at,
-            cluster: Cluster::new(birth, timing),
+            next_deadline: startup.at,
+            cluster: Cluster::new(startup, timing),
             health: Health::default(),
             ownership: Ownership::default(),
             datapath: Datapath::default(),
@@ -228,12 +228,12 @@ impl Engine {
     }
 
     fn is_routine(&self, now: Instant) -> bool {
-        self.routine.is_allowed(now) && self.protocol().is_calm(now) && now < self.timers.next_except(Timer::Protocol)
+        self.routine.is_allowed(now) && self.protocol().is_on_time(now) && now < self.timers.next_except(Timer::Protocol)
     }
 
     fn plan_routine_steps(&mut self, now: Instant, actions: &[Action]) {
         let is_uneventful =
-            self.protocol().is_idle(now) && !self.ownership.is_waiting() && actions.iter().all(Action::only_sends);
+            self.protocol().is_steady_state(now) && !self.ownership.is_waiting() && actions.iter().all(Action::only_sends);
         self.routine.end_full_step(now, is_uneventful, self.health.next_cable_judgement(&self.cluster));
     }
 
@@ -742,7 +742,7 @@ impl Engine {
             guarded: self.ownership.guarded_if_known().cloned(),
             may_be_alone: self.ownership.may_be_alone().clone(),
             vips: self.ownership.vips().on_host().clone(),
-            resting: self.ownership.expected_back().clone(),
+            expected_back: self.ownership.expected_back().clone(),
             on_loopback: self.datapath.on_loopback().clone(),
             connections: self.datapath.forwarding().clone(),
             senders: self.datapath.senders().clone(),
@@ -767,7 +767,7 @@ impl Engine {
     }
 
     /// Number of full steps so far.
-    pub const fn reviews(&self) -> u64 {
+    pub const fn full_steps(&self) -> u64 {
         self.routine.full_steps()
     }
 
@@ -853,13 +853,13 @@ struct BeforeEvent {
 
 #[cfg(test)]
 mod tests {
-    use super::fixture::{at, birth, generation, interfaces};
+    use super::fixture::{at, startup, generation, interfaces};
     use super::*;
     use crate::engine::event::AgentReport;
 
     #[test]
     fn engine_without_generation_does_not_spin() {
-        let mut engine = Engine::new(birth(), Timing::default());
+        let mut engine = Engine::new(startup(), Timing::default());
         let mut now = at(10_000);
         engine.step(now, Event::Interfaces(interfaces(true)));
         let mut steps = 0;
@@ -877,7 +877,7 @@ mod tests {
         let first = generation("addresses: [10.99.0.100]");
         let second = generation("addresses: [10.99.0.101]");
         let report = AgentReport { revision: first.revision.clone(), ..AgentReport::default() };
-        let mut engine = Engine::new(birth(), Timing::default());
+        let mut engine = Engine::new(startup(), Timing::default());
         engine.step(at(1_000), Event::Loaded(first));
         engine.step(at(1_500), Event::AgentReport(Box::new(report)));
         engine.step(at(2_000), Event::Loaded(second.clone()));

@@ -31,7 +31,7 @@ use super::event::Event;
 use super::host::HostState;
 use super::{Engine, Step};
 use crate::earlier::recording::FirstGeneration;
-use crate::membership::protocol::{Birth, OnDisk, Recorded};
+use crate::membership::protocol::{Startup, OnDisk, Recorded};
 use crate::membership::timing::Timing;
 use crate::name::NodeName;
 use crate::phrase::some;
@@ -59,7 +59,7 @@ pub struct EngineConfig {
     /// The time of construction in milliseconds since 1970, for people.
     pub wall_ms: u64,
     /// The node's incarnation.
-    pub incarnation: Birth,
+    pub incarnation: Startup,
     /// The timing until the first desired state is loaded.
     pub timing: Timing,
     /// The limits for first and later announcements, per second and interface.
@@ -648,7 +648,7 @@ mod tests {
         let me = NodeName::new("edge-a").unwrap();
         let on_disk = OnDisk { configuration: Some(Configuration::first([me.clone()].into())), ..OnDisk::default() };
         let incarnation =
-            Birth { me, epoch: 7, on_disk, at: Instant::from_micros(5), without: vec![Rule::LapseIsFinal] };
+            Startup { me, epoch: 7, on_disk, at: Instant::from_micros(5), without: vec![Rule::LapseIsFinal] };
         EngineConfig { build: "0.1.0".to_owned(), wall_ms: 9, incarnation, timing: Timing::default(), rates: (10, 1) }
     }
 

@@ -94,7 +94,7 @@ pub struct Report {
     /// The absent node that each VIP waits for.
     pub awaited: Owners,
     /// VIPs that this node has stopped and expects back.
-    pub resting: Arc<BTreeSet<Vip>>,
+    pub expected_back: Arc<BTreeSet<Vip>>,
     /// VIPs that this node serves and whose addresses the kernel has.
     pub attached: Arc<BTreeSet<Vip>>,
     /// The owners among nodes without a view, while this node is one.
@@ -155,7 +155,7 @@ pub struct Rank {
 impl Report {
     /// The node that really serves the VIP, as the owner's record or this node's kernel confirms.
     pub fn actual(&self, index: usize, vip: Vip) -> Option<NodeName> {
-        if self.resting.contains(&vip) {
+        if self.expected_back.contains(&vip) {
             return Some(self.node.clone());
         }
         if let Some(absent) = self.awaited_peer(vip) {
@@ -472,7 +472,7 @@ impl Report {
             && is_same(&self.placement, &earlier.placement)
             && Arc::ptr_eq(&self.attached, &earlier.attached)
             && Arc::ptr_eq(&self.awaited, &earlier.awaited)
-            && Arc::ptr_eq(&self.resting, &earlier.resting)
+            && Arc::ptr_eq(&self.expected_back, &earlier.expected_back)
             && Arc::ptr_eq(&self.held_alone, &earlier.held_alone)
             && self.too_few == earlier.too_few
             && self.foreign == earlier.foreign

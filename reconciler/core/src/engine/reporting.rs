@@ -64,7 +64,7 @@ pub(super) fn compile(context: Context<'_>, advertiser: &Advertiser) -> Report {
         before: placed_before.map(|placed| (placed.generation, placed.placement)),
         last_owners: ownership.former_owners().clone(),
         awaited: ownership.awaited().clone(),
-        resting: ownership.expected_back().clone(),
+        expected_back: ownership.expected_back().clone(),
         attached: ownership.vips().attached().clone(),
         alone: ownership.served_alone(),
         held_alone: ownership.vips().alone().clone(),

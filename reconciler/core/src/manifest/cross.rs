@@ -117,15 +117,15 @@ fn cluster(draft: &Draft, out: &mut Vec<Diagnostic>) -> Option<Cluster> {
 }
 
 /// An address and the entry that claims it.
-struct Claim {
+struct Declaration {
     vip: Vip,
     pool: usize,
     entry: usize,
 }
 
 /// Expands all entries up to the limit, and reports addresses that two entries claim.
-fn vips(draft: &Draft, out: &mut Vec<Diagnostic>) -> Vec<Claim> {
-    let mut claims: Vec<Claim> = Vec::new();
+fn vips(draft: &Draft, out: &mut Vec<Diagnostic>) -> Vec<Declaration> {
+    let mut claims: Vec<Declaration> = Vec::new();
     let mut full = false;
     for (index, pool) in draft.pools.iter().enumerate() {
         let before = claims.len();
@@ -135,7 +135,7 @@ fn vips(draft: &Draft, out: &mut Vec<Diagnostic>) -> Vec<Claim> {
             }
             let room = MAX_VIPS - claims.len();
             let new = entry.range.vips(pool.avoid_buggy).take(room + 1);
-            claims.extend(new.map(|vip| Claim { vip, pool: index, entry: number }));
+            claims.extend(new.map(|vip| Declaration { vip, pool: index, entry: number }));
             if claims.len() > MAX_VIPS {
                 claims.truncate(MAX_VIPS);
                 full = true;
@@ -235,7 +235,7 @@ fn too_many_checks(draft: &Draft, out: &mut Vec<Diagnostic>) {
     }
 }
 
-fn nodes(draft: &Draft, vips: &[Claim], out: &mut Vec<Diagnostic>) {
+fn nodes(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
     too_many_nodes(draft, out);
     let mut names: BTreeMap<&NodeName, &Location> = BTreeMap::new();
     let mut addresses: BTreeMap<IpAddr, (&NodeDraft, &Location)> = BTreeMap::new();
@@ -296,7 +296,7 @@ fn pool_names(draft: &Draft, out: &mut Vec<Diagnostic>) {
 }
 
 /// Reports names of addresses that are not in the pool, and warns of a name in two pools: DNS would spread its clients over both.
-fn host_names(draft: &Draft, vips: &[Claim], out: &mut Vec<Diagnostic>) {
+fn host_names(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
     let mut first: BTreeMap<(&HostName, bool), (usize, Vip)> = BTreeMap::new();
     // Then it is unclear which pool has the address, and that is an error already.
     let is_unclear = out.iter().any(|it| matches!(it.code, Code::ClaimedTwice | Code::TooManyVips));
@@ -491,7 +491,7 @@ fn warn_of_short_heartbeat(draft: &Draft, cluster: &Cluster, sizes: &[[usize; 2]
     }
 }
 
-fn warn_of_disallowed_vips(draft: &Draft, allowed: &[IpNet], vips: &[Claim], out: &mut Vec<Diagnostic>) {
+fn warn_of_disallowed_vips(draft: &Draft, allowed: &[IpNet], vips: &[Declaration], out: &mut Vec<Diagnostic>) {
     // For each entry: the first address outside, and their number.
     let mut outside: BTreeMap<(usize, usize), (Vip, usize)> = BTreeMap::new();
     for claim in vips {

@@ -17,7 +17,7 @@ const MAX_LINKS: usize = 40;
 
 /// The type of the entry at a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Standing {
+pub enum EntryKind {
     /// Any other entry.
     File,
     /// A folder.
@@ -137,7 +137,7 @@ pub fn named(path: &str) -> Result<(), Refusal> {
 
 /// The path of the file to which the link at `path` with this `target` leads; `None` for a folder. `look` returns the
 /// type of the entry at a path without links in its folders.
-pub fn follow(path: &str, target: &str, look: impl Fn(&str) -> Option<Standing>) -> Result<Option<String>, Refusal> {
+pub fn follow(path: &str, target: &str, look: impl Fn(&str) -> Option<EntryKind>) -> Result<Option<String>, Refusal> {
     let outside = || Refusal::Outside(target.to_owned());
     let nowhere = || Refusal::Nowhere(target.to_owned());
     // The current folder, and the remaining steps in reverse order.
@@ -167,10 +167,10 @@ pub fn follow(path: &str, target: &str, look: impl Fn(&str) -> Option<Standing>)
             _ => here.push(step),
         }
         match look(&here.join("/")).ok_or_else(nowhere)? {
-            Standing::Folder => {}
-            Standing::File if ahead.is_empty() => return Ok(Some(here.join("/"))),
-            Standing::File => return Err(nowhere()),
-            Standing::Link(target) => {
+            EntryKind::Folder => {}
+            EntryKind::File if ahead.is_empty() => return Ok(Some(here.join("/"))),
+            EntryKind::File => return Err(nowhere()),
+            EntryKind::Link(target) => {
                 here.pop();
                 link = Some(target);
             }
@@ -186,13 +186,13 @@ mod tests {
     fn follow_in(tree: &str, path: &str) -> Result<Option<String>, Refusal> {
         let look = |path: &str| {
             tree.lines().map(str::trim).find_map(|line| match line.split_once(" -> ") {
-                Some((link, to)) => (link == path).then(|| Standing::Link(to.to_owned())),
-                None if line.strip_suffix('/') == Some(path) => Some(Standing::Folder),
-                None => (line == path).then_some(Standing::File),
+                Some((link, to)) => (link == path).then(|| EntryKind::Link(to.to_owned())),
+                None if line.strip_suffix('/') == Some(path) => Some(EntryKind::Folder),
+                None => (line == path).then_some(EntryKind::File),
             })
         };
         match look(path) {
-            Some(Standing::Link(target)) => follow(path, &target, look),
+            Some(EntryKind::Link(target)) => follow(path, &target, look),
             other => panic!("{path} is {other:?}"),
         }
     }

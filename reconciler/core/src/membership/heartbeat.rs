@@ -142,7 +142,7 @@ impl Heartbeat {
 
     /// Marks a copy that arrived from one of the sender's `otherAddresses`, counted from 1. It loses its number, because only the losses
     /// on the first path blame a cable.
-    pub fn came_by(&mut self, path: u8) {
+    pub fn mark_path(&mut self, path: u8) {
         self.gossip.retain(|message| Kind::Number.content(message).is_none());
         self.gossip.push(Kind::Path.message(&[path]));
     }

@@ -20,12 +20,12 @@ pub struct Candidate {
     /// The node has the VIP and keeps it, because the pool is suspended.
     pub keeps: bool,
     /// The node's place in the order for the VIP; `None` for a node that can never own it.
-    pub standing: Option<Standing>,
+    pub standing: Option<Position>,
 }
 
 /// The place of a node in the order for a VIP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Standing {
+pub struct Position {
     /// The node's position by `prefer` and rank, from 1.
     pub rank: usize,
     /// The pool's `prefer` names the node.
@@ -102,7 +102,7 @@ pub fn explain(
         let member = members.get(node).map(Arc::as_ref);
         let eligibility = eligibility(desired, member, node, &ranked.pool, ranked.vip);
         let keeps = suspended && eligibility.is_able() && member.is_some_and(|member| member.kept.contains(ranked.vip));
-        let standing = position_of(node).map(|position| Standing {
+        let standing = position_of(node).map(|position| Position {
             rank: position + 1,
             preferred: prefer.contains(node),
             base: base == Some(node),

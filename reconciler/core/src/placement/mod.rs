@@ -26,7 +26,7 @@ pub mod spread;
 mod fixture;
 
 pub use eligibility::{Eligibility, Reason, eligibility, failing_count, interface_for, is_able, is_healthier};
-pub use explain::{Candidate, Standing, explain};
+pub use explain::{Candidate, Position, explain};
 pub use moves::{Cause, Move, State, moves};
 pub use place::{Owners, Placement, place};
 pub use ranking::{RankedVip, Ranking, cap};

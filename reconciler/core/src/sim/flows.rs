@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use super::addresses::name;
 use super::report::Violation;
-use crate::engine::host::{Shared, Spreading};
+use crate::engine::host::{ForwardingTables, Spreading};
 use crate::name::NodeName;
 use crate::time::Instant;
 use crate::vip::Vip;
@@ -53,7 +53,7 @@ struct Flow {
 #[derive(Debug)]
 pub(super) struct Flows {
     /// Where each node passes packets, and which VIPs it keeps for connections.
-    shared: Vec<Shared>,
+    shared: Vec<ForwardingTables>,
     /// The VIPs on the `lo` of each node.
     placed: Vec<Arc<BTreeSet<Vip>>>,
     /// The owner of each VIP that has one, by its latest start.
@@ -69,7 +69,7 @@ pub(super) struct Flows {
 impl Flows {
     pub fn new(nodes: usize) -> Self {
         Self {
-            shared: vec![Shared::default(); nodes],
+            shared: vec![ForwardingTables::default(); nodes],
             placed: vec![Arc::default(); nodes],
             owners: Vec::new(),
             open: Vec::new(),
@@ -81,7 +81,7 @@ impl Flows {
 
     /// A daemon starts, and passes nothing on yet.
     pub fn boot(&mut self, node: usize) {
-        self.shared[node] = Shared::default();
+        self.shared[node] = ForwardingTables::default();
         self.placed[node] = Arc::default();
     }
 
@@ -91,7 +91,7 @@ impl Flows {
     }
 
     /// The node passes packets on like this from now on.
-    pub fn share(&mut self, now: Instant, node: usize, shared: Shared) {
+    pub fn share(&mut self, now: Instant, node: usize, shared: ForwardingTables) {
         self.judge_resets(now);
         self.shared[node] = shared;
         self.accept(now);
@@ -222,7 +222,7 @@ impl Flows {
 }
 
 /// Whether a node passes packets of this VIP on to another one.
-fn holds(shared: &Shared, other: usize, vip: Vip) -> bool {
+fn holds(shared: &ForwardingTables, other: usize, vip: Vip) -> bool {
     shared.holders.get(&name(other)).is_some_and(|vips| vips.contains(&vip))
 }
 
@@ -241,9 +241,9 @@ mod tests {
         flows.start(at(0), 0, vip);
         flows.stop(at(10), 0, vip, LINGER);
         let kept = keeps.then_some(vip).into_iter().collect();
-        flows.share(at(10), 0, Shared { kept, ..Shared::default() });
+        flows.share(at(10), 0, ForwardingTables { kept, ..ForwardingTables::default() });
         let holders = passes_on.then(|| (name(0), [vip].into())).into_iter().collect();
-        flows.share(at(11), 1, Shared { known_elsewhere: [vip].into(), holders, ..Shared::default() });
+        flows.share(at(11), 1, ForwardingTables { known_elsewhere: [vip].into(), holders, ..ForwardingTables::default() });
         flows.start(at(11), 1, vip);
         flows
     }
@@ -261,13 +261,13 @@ mod tests {
         };
         (0..3).for_each(|node| flows.place(node, Arc::new([vip].into())));
         let to_both = spreading(vec![vec![2; BUCKETS.len()]]);
-        flows.share(at(0), 0, Shared { spread: vec![spreading(Vec::new())], ..Shared::default() });
+        flows.share(at(0), 0, ForwardingTables { spread: vec![spreading(Vec::new())], ..ForwardingTables::default() });
         flows.start(at(0), 0, vip);
         assert_eq!((flows.open.len(), flows.violations.len()), (BUCKETS.len(), 0));
-        flows.share(at(1), 2, Shared { known_elsewhere: [vip].into(), ..Shared::default() });
-        flows.share(at(1), 0, Shared { spread: vec![to_both], ..Shared::default() });
+        flows.share(at(1), 2, ForwardingTables { known_elsewhere: [vip].into(), ..ForwardingTables::default() });
+        flows.share(at(1), 0, ForwardingTables { spread: vec![to_both], ..ForwardingTables::default() });
         assert_eq!(flows.violations, [], "the third is quiet");
-        flows.share(at(2), 2, Shared::default());
+        flows.share(at(2), 2, ForwardingTables::default());
         assert_eq!(flows.violations.len(), BUCKETS.len(), "the third resets them");
     }
 
@@ -277,7 +277,7 @@ mod tests {
         let (flows, vip) = (moved(true, true), vip(0));
         let later = |owners: BTreeMap<NodeName, BTreeSet<Vip>>| {
             let mut flows = Flows { open: Vec::new(), ..moved(true, true) };
-            flows.share(at(500), 0, Shared { kept: [vip].into(), owners, ..Shared::default() });
+            flows.share(at(500), 0, ForwardingTables { kept: [vip].into(), owners, ..ForwardingTables::default() });
             flows.judge_resets(at(1_020));
             flows.hung.len()
         };
@@ -292,9 +292,9 @@ mod tests {
         let mut flows = moved(true, true);
         assert_eq!(flows.violations, []);
         let mut later = moved(true, true);
-        flows.share(at(500), 1, Shared::default());
+        flows.share(at(500), 1, ForwardingTables::default());
         assert_eq!(flows.violations.len(), 1, "too early");
-        later.share(at(1_100), 1, Shared::default());
+        later.share(at(1_100), 1, ForwardingTables::default());
         assert_eq!(later.violations, []);
     }
 }

@@ -4,7 +4,7 @@ use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
 use crate::engine::action::Action;
-use crate::engine::host::{HostState, Standings};
+use crate::engine::host::{HostState, VipsOnHost};
 use crate::engine::report::Report;
 use crate::engine::{Engine, Step};
 use crate::status::condition::{Condition, ConditionType, Truth};
@@ -16,7 +16,7 @@ const STEPS_PER_STATUS: u64 = 251;
 
 /// Adds a step that the engine has just taken.
 pub(super) fn add_step(trace: &mut Sha256, now: Instant, engine: &Engine, step: &Step) {
-    add(trace, &(engine.next_deadline(), engine.frames_may_wait(), engine.reviews()));
+    add(trace, &(engine.next_deadline(), engine.frames_may_wait(), engine.full_steps()));
     add_host(trace, &step.host);
     for action in &step.actions {
         add_action(trace, action);
@@ -39,14 +39,14 @@ fn add_host(trace: &mut Sha256, host: &HostState) {
         may_be_alone,
         on_loopback,
         vips,
-        resting,
+        expected_back,
         connections,
         senders,
         uplinks,
         macs,
     } = host;
-    add(trace, &(lease, alone, guarded, may_be_alone, on_loopback, resting, connections, senders, uplinks, macs));
-    for vip in vips.changed_since(&Standings::default()) {
+    add(trace, &(lease, alone, guarded, may_be_alone, on_loopback, expected_back, connections, senders, uplinks, macs));
+    for vip in vips.changed_since(&VipsOnHost::default()) {
         add(trace, &(vip, vips.get(vip)));
     }
 }

@@ -35,10 +35,10 @@ use crate::digest::Digest;
 use crate::engine::Step;
 use crate::engine::action::Action;
 use crate::engine::event::Event;
-use crate::engine::host::{HostState, Standing};
+use crate::engine::host::{HostState, VipOnHost};
 use crate::engine::recording::{BUILD, Ending, EngineConfig, Tape, Writer, describe_event, describe_step};
 use crate::membership::heartbeat::Heartbeat;
-use crate::membership::protocol::{Birth, next_epoch};
+use crate::membership::protocol::{Startup, next_epoch};
 use crate::membership::rule::Rule;
 use crate::membership::ticket::{News, Request};
 use crate::membership::timing::Timing;
@@ -499,7 +499,7 @@ impl World {
         if self.options.without.contains(&Rule::ConfigurationOnDisk) && on_disk.configuration.is_some() {
             on_disk.configuration = Some(Configuration::first((0..self.options.nodes).map(name).collect()));
         }
-        let incarnation = Birth { me: name(node), epoch, on_disk, at: local, without: self.options.without.clone() };
+        let incarnation = Startup { me: name(node), epoch, on_disk, at: local, without: self.options.without.clone() };
         let config = EngineConfig {
             build: BUILD.to_owned(),
             wall_ms: wall,
@@ -624,9 +624,9 @@ impl World {
     fn written(&mut self, node: usize) {
         let disk = &mut self.machines[node].disk;
         let before = disk.holds.configuration.clone();
-        let Some(goes_on) = disk.written() else { return };
+        let Some(continues) = disk.written() else { return };
         let on_disk = disk.holds.clone();
-        if goes_on {
+        if continues {
             self.write_on(node);
         }
         if let Some(configuration) =
@@ -813,7 +813,7 @@ impl World {
         for vip in others {
             if self.kernels[node].held.remove(&vip) {
                 let linger = match host.vips.get(vip) {
-                    Some(Standing::Accepting { until }) => until.since(clock.local(self.now)),
+                    Some(VipOnHost::Accepting { until }) => until.since(clock.local(self.now)),
                     _ => Duration::ZERO,
                 };
                 self.flows.iter_mut().for_each(|flows| flows.stop(self.now, node, vip, linger));
@@ -925,7 +925,7 @@ impl World {
             && [from, to].iter().all(|node| !self.machines[*node].has_first_level)
             && let Some(after) = self.network.carry_aside(self.now, from, to)
         {
-            Arc::make_mut(&mut heartbeat).came_by(1);
+            Arc::make_mut(&mut heartbeat).mark_path(1);
             let event = Event::Heartbeat { from: name(from), epoch, counter, heartbeat };
             self.after(after, Occurrence::Event { node: to, event });
         }

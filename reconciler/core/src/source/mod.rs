@@ -569,7 +569,7 @@ impl Source {
     /// Handles the loaded revisions and digests of all peers. An unknown revision causes one fetch at once, unless it changes no manifest
     /// and the cluster is large. A known one with another digest is reported for as long as a peer has it. If a peer has loaded the
     /// revision that waits here, this node loads it too.
-    pub fn peers_name<'a>(
+    pub fn handle_peer_revisions<'a>(
         &mut self,
         now: Instant,
         loaded: impl Iterator<Item = (&'a Revision, Digest)>,
@@ -966,7 +966,7 @@ mod tests {
         held.cluster.rollout.hold = true;
         let seen = Seen::Revision { revision: commit(3), lineage: Lineage::NONE, parsed: Ok(Arc::new(held)) };
         assert!(look(&mut source, seen).is_none());
-        source.peers_name(at(20), [(&commit(2), Digest::of(b"two"))].into_iter());
+        source.handle_peer_revisions(at(20), [(&commit(2), Digest::of(b"two"))].into_iter());
         let attempt = source.poll(at(20)).unwrap();
         assert_eq!(attempt.at, commit(2).commit());
         assert!(source.order(Some(Order::Pass(commit(3)))).is_some());
@@ -979,7 +979,7 @@ mod tests {
     fn accepted_history_is_read_at_once() {
         let mut source = running();
         assert!(look(&mut source, rewritten(9, false)).is_none());
-        source.peers_name(at(20), [(&commit(8), Digest::of(b"eight"))].into_iter());
+        source.handle_peer_revisions(at(20), [(&commit(8), Digest::of(b"eight"))].into_iter());
         source.accept_history(at(20), "0909090909").unwrap();
         let attempt = source.poll(at(20)).unwrap();
         assert_eq!(attempt.at, commit(8).commit());
@@ -1110,7 +1110,7 @@ mod tests {
     }
 
     fn peer_names(source: &mut Source, now: Instant, number: u8, digest: &str) {
-        source.peers_name(now, [(&commit(number), Digest::of(digest.as_bytes()))].into_iter());
+        source.handle_peer_revisions(now, [(&commit(number), Digest::of(digest.as_bytes()))].into_iter());
     }
 
     #[test]
@@ -1304,7 +1304,7 @@ mod tests {
     #[test]
     fn node_follows_what_a_peer_loaded() {
         let name = |source: &mut Source, n: u8, content: &[u8]| {
-            source.peers_name(at(30), [(&commit(n), Digest::of(content))].into_iter())
+            source.handle_peer_revisions(at(30), [(&commit(n), Digest::of(content))].into_iter())
         };
         let mut source = running();
         look(&mut source, careful(2, "two"));
@@ -1347,7 +1347,7 @@ mod tests {
             source
         };
         let mut joins = fresh();
-        assert!(joins.peers_name(at(1), [(&commit(1), Digest::of(b"one"))].into_iter()).is_none());
+        assert!(joins.handle_peer_revisions(at(1), [(&commit(1), Digest::of(b"one"))].into_iter()).is_none());
         let attempt = joins.poll(at(1)).unwrap();
         assert_eq!(attempt.at, commit(1).commit());
         assert_eq!(joins.observe(at(1), attempt.id, good(1, "one")).unwrap().revision, commit(1));
@@ -1367,7 +1367,7 @@ mod tests {
         assert!(waits(&source).unwrap().starts_with("is held until"));
         let late = [(&commit(2), Digest::of(b"two"))];
         assert!(
-            source.peers_name(at(9), late.into_iter()).is_none(),
+            source.handle_peer_revisions(at(9), late.into_iter()).is_none(),
             "the peer was off, and does not know of the order"
         );
         assert_eq!(source.order(Some(Order::Pass(commit(2)))).unwrap().revision, commit(2));
@@ -1388,7 +1388,7 @@ mod tests {
         let mut loads = Vec::new();
         for _ in 0..5 {
             let peer = (&commit(named), desired(CONTENTS[usize::from(named)]).digest);
-            loads.extend(source.peers_name(source.next_deadline(), [peer].into_iter()));
+            loads.extend(source.handle_peer_revisions(source.next_deadline(), [peer].into_iter()));
             let now = source.next_deadline();
             let attempt = source.poll(now).unwrap();
             let read = attempt.at.map_or(tip, |at| at.0[0]);

@@ -66,7 +66,7 @@ kinds! {
     Users = [0xfe, 9], since SECOND,
     /// The latest ticket that the sender has seen, and whether it would win (`engine::tie`).
     Tie = [0xfe, 10], since SECOND,
-    /// The path on which a copy arrived. The receiver adds it (`Heartbeat::came_by`).
+    /// The path on which a copy arrived. The receiver adds it (`Heartbeat::mark_path`).
     Path = [0xfe, 11], since SECOND,
     /// The sender hears the receiver only on other paths than the first (`engine::paths`).
     HeardAside = [0xfe, 12], since SECOND,

@@ -213,9 +213,9 @@ fn lose_the_lease(attach: &str) {
     let first = open(stage);
     pin_to(stage, stage.mac("edge-a"));
     assert_eq!(connect(stage), [true; 2]);
-    let processes = |stage: &Stage, goes_on: bool| {
+    let processes = |stage: &Stage, continues: bool| {
         let place = stage.cluster.segment.node("edge-a").host();
-        let done = if goes_on { place.continue_all() } else { place.stop_all() };
+        let done = if continues { place.continue_all() } else { place.stop_all() };
         done.unwrap();
     };
     processes(stage, false);

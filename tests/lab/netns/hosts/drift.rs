@@ -7,7 +7,7 @@ use std::time::Duration;
 use rendezvip_agent::host::connection_table::{ConnectionTable, Content};
 use rendezvip_agent::host::device::Device;
 use rendezvip_agent::host::fence_audit::WantedFence;
-use rendezvip_agent::host::nft::{Coverage, Fence, Keeping};
+use rendezvip_agent::host::nft::{Coverage, Fence, Protection};
 use rendezvip_agent::host::nft_messages::Transaction;
 use rendezvip_agent::host::tlv::Channel;
 use rendezvip_core::status::condition::{ConditionType, Truth};
@@ -138,7 +138,7 @@ fn changed_fence_differs() {
         let vips = [vip("10.99.0.100"), vip("fd99::100"), vip("10.99.0.101")];
         let state = host(&vips, &vips[..2], PATIENCE);
         for coverage in [Coverage::AllFrames, Coverage::OwnFrames] {
-            let mut fence = Fence::open_as(Keeping::Ordinary, coverage).unwrap();
+            let mut fence = Fence::open_as(Protection::Ordinary, coverage).unwrap();
             fence.interfaces(&interfaces).unwrap();
             fence.follow(&state).unwrap();
             let wanted = WantedFence::new(&state, interfaces.clone(), fence.coverage());

@@ -11,7 +11,7 @@ use rendezvip_agent::host::connections::Connections;
 use rendezvip_agent::host::device::Device;
 use rendezvip_agent::host::fence_audit::WantedFence;
 use rendezvip_agent::host::fence_worker::FenceWorker;
-use rendezvip_agent::host::nft::{Coverage, Fence, Keeping};
+use rendezvip_agent::host::nft::{Coverage, Fence, Protection};
 use rendezvip_agent::system::clock;
 use rendezvip_agent::system::error::HostCode;
 use rendezvip_core::engine::host::{HostState, VirtualMacs};
@@ -37,7 +37,7 @@ fn living_owner_keeps_its_fence() {
         veth();
         let both = [vip("10.99.0.100"), vip("fd99::100")];
         let mut fence = Fence::open().unwrap();
-        assert_eq!(fence.keeping(), Keeping::Owned);
+        assert_eq!(fence.keeping(), Protection::Owned);
         fence.interfaces(&[guarded("va", Some("fe80::1")), guarded("vb", None)]).unwrap();
         fence.follow(&host(&both, &both, MINUTE)).unwrap();
         assert_eq!(Fence::open().unwrap_err().code, HostCode::FenceOwned);
@@ -54,10 +54,10 @@ fn living_owner_keeps_its_fence() {
 fn refused_change_is_made_good() {
     within(|| {
         let [a, b, c] = ["10.99.0.100", "10.99.0.101", "fd99::100"].map(vip);
-        let mut fence = Fence::open_as(Keeping::Ordinary, Coverage::AllFrames).unwrap();
+        let mut fence = Fence::open_as(Protection::Ordinary, Coverage::AllFrames).unwrap();
         fence.follow(&host(&[a, b], &[a], MINUTE)).unwrap();
         let other = Fence::open().unwrap();
-        if other.keeping() == Keeping::Owned {
+        if other.keeping() == Protection::Owned {
             assert_eq!(fence.follow(&host(&[b], &[], MINUTE)).unwrap_err().code, HostCode::FenceOwned);
         }
         other.remove().unwrap();
@@ -72,7 +72,7 @@ fn refused_change_is_made_good() {
 fn restart_keeps_all_tables() {
     within(|| {
         let both = [vip("10.99.0.100"), vip("fd99::100")];
-        let mut fence = Fence::open_as(Keeping::Owned, Coverage::OwnFrames).unwrap();
+        let mut fence = Fence::open_as(Protection::Owned, Coverage::OwnFrames).unwrap();
         fence.follow(&host(&both, &[], MINUTE)).unwrap();
         drop(fence);
         let fence = Fence::open().unwrap();
@@ -80,13 +80,13 @@ fn restart_keeps_all_tables() {
         fence.remove().unwrap();
         let Some(_) = needs::program("nftables", "nft") else { return };
         assert_eq!(nft(&["list", "ruleset"]), Ok(String::new()));
-        let fence = Fence::open_as(Keeping::Ordinary, Coverage::OwnFrames).unwrap();
+        let fence = Fence::open_as(Protection::Ordinary, Coverage::OwnFrames).unwrap();
         drop(fence);
         nft(&["delete", "table", "inet", "rendezvip"]).unwrap();
         let fence = Fence::open().unwrap();
         assert_eq!(fence.coverage(), Coverage::OwnFrames, "what is missing comes back");
         fence.remove().unwrap();
-        let fence = Fence::open_as(Keeping::Ordinary, Coverage::OwnFrames).unwrap();
+        let fence = Fence::open_as(Protection::Ordinary, Coverage::OwnFrames).unwrap();
         nft(&["delete", "table", "arp", "rendezvip"]).unwrap();
         fence.remove().unwrap();
         assert_eq!(
@@ -159,9 +159,9 @@ fn connection_tables_outlast_a_flush() {
             || ["ip", "ip6"].map(|family| ask(&["list", "table", family, "rendezvip-connections"]).status.success());
         assert_eq!(stands(), [true; 2]);
         assert!(ask(&["flush", "ruleset"]).status.success());
-        if Fence::open().unwrap().keeping() == Keeping::Ordinary {
+        if Fence::open().unwrap().keeping() == Protection::Ordinary {
             // The event loop notices the flush.
-            connections.write_anew();
+            connections.write_again();
         }
         assert_eq!(stands(), [true; 2]);
         drop(connections);
@@ -174,7 +174,7 @@ fn connection_tables_outlast_a_flush() {
 fn flushed_ordinary_table_is_rebuilt() {
     within(|| {
         veth();
-        let mut fence = Fence::open_as(Keeping::Ordinary, Coverage::AllFrames).unwrap();
+        let mut fence = Fence::open_as(Protection::Ordinary, Coverage::AllFrames).unwrap();
         let mut watch = fence.watch().unwrap();
         fence.interfaces(&[guarded("va", None)]).unwrap();
         fence.follow(&host(&[vip("10.99.0.100")], &[], MINUTE)).unwrap();
@@ -196,7 +196,7 @@ fn flushed_ordinary_table_is_rebuilt() {
         drop(fence);
         // After an upgrade of the kernel, the daemon takes ownership of the table and keeps its content.
         let fence = Fence::open().unwrap();
-        let best = if has_owned_tables() { Keeping::Owned } else { Keeping::Ordinary };
+        let best = if has_owned_tables() { Protection::Owned } else { Protection::Ordinary };
         assert_eq!((fence.keeping(), fence.guarded().count()), (best, 1));
     });
 }
@@ -241,7 +241,7 @@ fn loads_at_boot(coverage: Coverage) {
     let newer = debian::unpacked("trixie", "nftables");
     let versions = || versions(newer.as_deref());
     let both = [vip("10.99.0.100"), vip("fd99::100")];
-    let mut fence = Fence::open_as(Keeping::Owned, coverage).unwrap();
+    let mut fence = Fence::open_as(Protection::Owned, coverage).unwrap();
     let interfaces = ["va", "vb", "lan+", "lan_1"]
         .map(|name| Device { index: nix::net::if_::if_nametoindex(name).unwrap(), ..guarded(name, Some("fe80::1")) });
     fence.interfaces(&interfaces).unwrap();
@@ -282,7 +282,7 @@ fn ruleset_saved_on_an_owner_passes_checks() {
         let Some(_) = needs::program("nftables", "nft") else { return };
         let newer = debian::unpacked("trixie", "nftables");
         let both = [vip("10.99.0.100"), vip("fd99::100")];
-        let mut fence = Fence::open_as(Keeping::Ordinary, Coverage::AllFrames).unwrap();
+        let mut fence = Fence::open_as(Protection::Ordinary, Coverage::AllFrames).unwrap();
         fence.interfaces(&[guarded("va", Some("fe80::1"))]).unwrap();
         let state = host(&both, &both, MINUTE);
         let mac = MacAddr([0, 0, 0x5e, 0, 1, 0x33]);

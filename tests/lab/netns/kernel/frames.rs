@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, poll};
 use rendezvip_agent::host::device::Device;
 use rendezvip_agent::host::netlink::{Edit, Netlink, prepare_interface};
-use rendezvip_agent::host::nft::{Coverage, Fence, Keeping};
+use rendezvip_agent::host::nft::{Coverage, Fence, Protection};
 use rendezvip_agent::segment::outbox::Outbox;
 use rendezvip_agent::segment::packet::{PacketSocket, Sent};
 use rendezvip_agent::system::clock::{self, LeaseEnd};
@@ -75,7 +75,7 @@ impl Segment {
         };
         let snapshot = netlink.snapshot().unwrap();
         let node_mac = snapshot.interfaces[&interface].mac.unwrap();
-        let mut fence = Fence::open_as(Keeping::Owned, coverage).unwrap();
+        let mut fence = Fence::open_as(Protection::Owned, coverage).unwrap();
         fence.interfaces(&[Device { index: interface, own6: Some(own6), ..Device::named(va.clone()) }]).unwrap();
         let state = host(&vips(), &vips(), Duration::ZERO);
         fence.follow(&state).unwrap();

@@ -75,7 +75,7 @@ fn own_address_stays_first() {
         let (hooks, _ended) = Hooks::start(agent_file::Hooks::default()).unwrap();
         let address_worker =
             AddressWorker::start(Netlink::open().unwrap(), SourceRoutes::open().unwrap(), None, hooks, |_| ()).unwrap();
-        address_worker.give(Task::PutBehindOwn(interface));
+        address_worker.give(Task::ReorderAddresses(interface));
         address_worker.finish();
         assert_eq!(netlink.ahead_of_own(interface).unwrap(), []);
         is_first("10.99.0.12");
@@ -282,7 +282,7 @@ fn unresolved_neighbours_are_asked_again() {
         let monitor = Monitor::open().unwrap();
         let mut netlink = Netlink::open().unwrap();
         let mut forgotten = |neighbour| {
-            assert_eq!(monitor.snapshot().way_to(neighbour), Some(interface));
+            assert_eq!(monitor.snapshot().interface_towards(neighbour), Some(interface));
             netlink.forget_unresolved(interface, neighbour)
         };
         ip("neigh add 10.99.0.98 lladdr 02:00:00:00:00:98 nud reachable dev va");

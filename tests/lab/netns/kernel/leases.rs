@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_agent::host::device::Device;
-use rendezvip_agent::host::nft::{Closer, Coverage, Fence, Keeping};
+use rendezvip_agent::host::nft::{Closer, Coverage, Fence, Protection};
 use rendezvip_agent::host::nft_messages::message_type;
 use rendezvip_agent::host::tlv::{Channel, NLM_F_ACK, attribute};
 use rendezvip_agent::segment::packet::PacketSocket;
@@ -50,7 +50,7 @@ struct Node {
 
 impl Node {
     /// None, after printing the reason, on a kernel that renews leases only by transactions.
-    fn new(keeping: Keeping) -> Option<Self> {
+    fn new(keeping: Protection) -> Option<Self> {
         let index = veth();
         let mut fence = Fence::open_as(keeping, Coverage::AllFrames).unwrap();
         if fence.coverage() != Coverage::AllFrames {
@@ -119,7 +119,7 @@ fn send_on_loopback(frames: &[Vec<u8>]) {
 #[test]
 fn renewals_need_no_transaction() {
     within(|| {
-        let Some(mut node) = Node::new(Keeping::Owned) else { return };
+        let Some(mut node) = Node::new(Protection::Owned) else { return };
         node.state.alone = Some(clock::now() + SECOND * 20);
         let first_end = node.lease(SECOND * 2);
         let before = generation();
@@ -137,7 +137,7 @@ fn renewals_need_no_transaction() {
 #[test]
 fn extended_lease_never_ends_late() {
     within(|| {
-        let Some(mut node) = Node::new(Keeping::Owned) else { return };
+        let Some(mut node) = Node::new(Protection::Owned) else { return };
         for millis in [700, 300, 165, 107, 107, 21, 21, 21] {
             node.lease(SECOND * 30);
             assert!(node.may_claim(STRICT));
@@ -160,7 +160,7 @@ fn extended_lease_never_ends_late() {
 fn delayed_frames_reopen_no_lease() {
     within(|| {
         let Some(_) = needs::program("nftables", "nft") else { return };
-        let Some(mut node) = Node::new(Keeping::Ordinary) else { return };
+        let Some(mut node) = Node::new(Protection::Ordinary) else { return };
         let token = token_of("lease");
         let end = node.lease(LEASE);
         send_on_loopback(&renewals(token));
@@ -189,7 +189,7 @@ fn delayed_frames_reopen_no_lease() {
 fn foreign_packets_extend_no_lease() {
     within(|| {
         let Some(_) = needs::program("nftables", "nft") else { return };
-        let Some(mut node) = Node::new(Keeping::Owned) else { return };
+        let Some(mut node) = Node::new(Protection::Owned) else { return };
         let former_token = token_of("lease");
         node.fence.rebuild().unwrap();
         let [token, other_token] = ["lease", "alone"].map(token_of);
@@ -222,7 +222,7 @@ fn foreign_packets_extend_no_lease() {
 fn timer_bounds_a_clock_step_back() {
     within(|| {
         let Some(_) = needs::program("nftables", "nft") else { return };
-        let Some(mut node) = Node::new(Keeping::Owned) else { return };
+        let Some(mut node) = Node::new(Protection::Owned) else { return };
         let token = token_of("lease");
         for renewals_by_frames in [0, 1] {
             for _ in 0..=renewals_by_frames {
@@ -251,7 +251,7 @@ fn renewal_follows_a_clock_step() {
         Some(LeaseEnd { realtime_ns: end.realtime_ns.saturating_add_signed(HOURS * 3_600_000_000_000), ..end })
     }
     within(|| {
-        let Some(mut node) = Node::new(Keeping::Owned) else { return };
+        let Some(mut node) = Node::new(Protection::Owned) else { return };
         for before_the_step in [shifted::<1>, shifted::<-1>] {
             node.fence.clock = before_the_step;
             node.lease(SECOND * 30);
@@ -268,7 +268,7 @@ fn renewal_follows_a_clock_step() {
 fn firewall_on_loopback_stops_no_renewal() {
     within(|| {
         let Some(_) = needs::program("nftables", "nft") else { return };
-        let Some(mut node) = Node::new(Keeping::Owned) else { return };
+        let Some(mut node) = Node::new(Protection::Owned) else { return };
         nft(&["table netdev host { chain out { type filter hook egress device lo priority -500; policy drop; }; }"])
             .unwrap();
         nft(&["table netdev host { chain va { type filter hook egress device va priority -500; meta mark set 7; }; }"])
@@ -284,7 +284,7 @@ fn firewall_on_loopback_stops_no_renewal() {
 #[test]
 fn transactions_replace_failing_frames() {
     within(|| {
-        let Some(mut node) = Node::new(Keeping::Owned) else { return };
+        let Some(mut node) = Node::new(Protection::Owned) else { return };
         ip("link set lo down");
         let first_end = node.lease(LEASE);
         for _ in 0..30 {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nix::ifaddrs::getifaddrs;
 use rendezvip_agent::system::clock;
-use rendezvip_core::engine::host::{HostState, Standing};
+use rendezvip_core::engine::host::{HostState, VipOnHost};
 use rendezvip_core::manifest::desired::Attach;
 use rendezvip_core::name::InterfaceName;
 use rendezvip_core::vip::Vip;
@@ -116,8 +116,8 @@ pub fn host(guarded: &[Vip], served: &[Vip], lease: Duration) -> HostState {
 }
 
 /// A VIP on `va`.
-pub fn serving(attach: Attach) -> Standing {
-    Standing::Serving { interface: InterfaceName::new("va").expect("a name"), attach, start: 1 }
+pub fn serving(attach: Attach) -> VipOnHost {
+    VipOnHost::Serving { interface: InterfaceName::new("va").expect("a name"), attach, start: 1 }
 }
 
 /// The first `count` addresses of 10.100.0.0/16.

@@ -9,7 +9,7 @@ use crate::host::netlink::Edit;
 use crate::system::audit::Audit;
 use rendezvip_core::drift::{Comparison, Part};
 use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::host::{HostState, Shared, Standing, Standings};
+use rendezvip_core::engine::host::{HostState, ForwardingTables, VipOnHost, VipsOnHost};
 use rendezvip_core::manifest::desired::Attach;
 use rendezvip_core::phrase::some;
 use rendezvip_core::vip::Vip;
@@ -23,7 +23,7 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
             alone: _,
             may_be_alone: _,
             senders: _,
-            resting: _,
+            expected_back: _,
             uplinks: _,
             macs: _,
             guarded,
@@ -43,22 +43,22 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
         });
         audit.check(Part::Connections, || match &mut self.connections {
             Some(tables) => tables.audit(),
-            None if **connections == Shared::default() => Ok(()),
+            None if **connections == ForwardingTables::default() => Ok(()),
             None => Err(format!("the daemon could not open nfnetlink at its start; {CONSEQUENCE}")),
         });
         audit.check(Part::SourceRoutes, || self.source_routes.audit());
         audit.check(Part::UplinkRoutes, || self.uplink_routes.audit());
     }
 
-    fn audit_addresses(&mut self, vips: &Standings, on_loopback: &BTreeSet<Vip>) -> Comparison {
+    fn audit_addresses(&mut self, vips: &VipsOnHost, on_loopback: &BTreeSet<Vip>) -> Comparison {
         let on_lo = |vip: Vip| Edit::Add { vip, interface: self.loopback };
         let mut wanted: BTreeSet<Edit> = on_loopback.iter().copied().map(on_lo).collect();
         // The audit skips VIPs whose address is still to be added, and those whose problem the engine reports itself.
         let mut exempt: BTreeSet<Vip> =
             self.delayed.iter().flat_map(|chunk| &chunk.vips).map(|start| start.vip).collect();
         let mut unjoined = Vec::new();
-        for vip in vips.changed_since(&Standings::default()) {
-            let Some(Standing::Serving { interface: name, attach, .. }) = vips.get(vip) else {
+        for vip in vips.changed_since(&VipsOnHost::default()) {
+            let Some(VipOnHost::Serving { interface: name, attach, .. }) = vips.get(vip) else {
                 wanted.insert(Edit::Linger(vip));
                 continue;
             };

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use git2::{ErrorClass, ErrorCode, ObjectType, Oid, Repository, Tree, TreeEntry};
 
-use rendezvip_core::manifest::links::{self, Refusal, Standing};
+use rendezvip_core::manifest::links::{self, Refusal, EntryKind};
 use rendezvip_core::manifest::tree::{self, MAX_FILE_BYTES};
 use rendezvip_core::manifest::{MAX_FILES, declared, include, listing, sites};
 use rendezvip_core::name::ClusterName;
@@ -261,9 +261,9 @@ fn follow(repository: &Repository, tree: &Tree<'_>, path: &str, link: Oid) -> Re
     let look = |path: &str| {
         let entry = at(path)?;
         Some(match entry.kind() {
-            Some(ObjectType::Blob) if is_link(&entry) => Standing::Link(target(repository, entry.id())?),
-            Some(ObjectType::Blob) => Standing::File,
-            _ => Standing::Folder,
+            Some(ObjectType::Blob) if is_link(&entry) => EntryKind::Link(target(repository, entry.id())?),
+            Some(ObjectType::Blob) => EntryKind::File,
+            _ => EntryKind::Folder,
         })
     };
     let unreadable = || Refusal::Unreadable("cannot read where this symbolic link leads".to_owned());

@@ -149,7 +149,7 @@ impl Announcer {
     pub fn remind(&mut self, now: Instant, interface: &InterfaceName, vip: Vip, served: usize) {
         let what = Announcement { iface: interface.clone(), vip, form: Form::Request };
         let Some(frame) = self.port(interface, vip).map(|port| announcement(&what, &port)) else { return };
-        if self.spare_room(now, served) > 0 && self.quiet_room_on(now, interface) > 0 {
+        if self.spare_room(now, served) > 0 && self.inspection_room_on(now, interface) > 0 {
             self.send(now, interface.clone(), frame);
         }
     }
@@ -356,7 +356,7 @@ impl Announcer {
                 self.send(now, interface, probe(vip, port));
             }
         }
-        let room = self.schedule.room(now).min(self.schedule.quiet_room(now));
+        let room = self.schedule.room(now).min(self.schedule.inspection_room(now));
         if room > 0 {
             for (interface, vip) in self.resolver.poll(now, room) {
                 if let Some(port) = self.interfaces.get(&interface) {
@@ -387,13 +387,13 @@ impl Announcer {
     }
 
     /// Number of ARP frames that the quiet limit of few VIPs still allows now on this interface.
-    pub fn quiet_room_on(&mut self, now: Instant, interface: &InterfaceName) -> usize {
-        self.schedule.quiet_room_on(now, interface)
+    pub fn inspection_room_on(&mut self, now: Instant, interface: &InterfaceName) -> usize {
+        self.schedule.inspection_room_on(now, interface)
     }
 
     /// Number of ARP frames that the quiet limit of few VIPs still allows now on each interface.
-    pub fn quiet_room(&mut self, now: Instant) -> usize {
-        self.schedule.quiet_room(now)
+    pub fn inspection_room(&mut self, now: Instant) -> usize {
+        self.schedule.inspection_room(now)
     }
 
     /// Maximum number of requests a second for one neighbour, if this number of nodes may ask it at the same time.
@@ -403,7 +403,7 @@ impl Announcer {
 
     /// Counts a frame that the caller sends towards the limits.
     pub fn count(&mut self, now: Instant, interface: &InterfaceName, frame: &Frame) {
-        self.schedule.sent_unasked(now, interface, frame);
+        self.schedule.count_unsolicited(now, interface, frame);
     }
 
     /// Whether this node or a peer has the MAC address.
@@ -422,7 +422,7 @@ impl Announcer {
             self.prober.next_deadline(has_room_at),
             self.resolver
                 .next_deadline()
-                .map(|due| (due + OWNER_PROBES_WAIT).max(has_room_at).max(self.schedule.has_quiet_room_at())),
+                .map(|due| (due + OWNER_PROBES_WAIT).max(has_room_at).max(self.schedule.has_inspection_room_at())),
         ];
         deadlines.into_iter().flatten().min().unwrap_or(Instant::NEVER)
     }

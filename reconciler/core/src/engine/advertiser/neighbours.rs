@@ -87,7 +87,7 @@ impl Neighbours {
             let room = announcer.spare_room(now, context.vips().count());
             frames = self.due_requests(context, announcer, room.min(REQUESTS_AT_ONCE));
             if room > frames.len()
-                && announcer.quiet_room(now) >= FRAMES_OF_A_TRY
+                && announcer.inspection_room(now) >= FRAMES_OF_A_TRY
                 && let Some(attempt) = self.router_checks.poll(now)
             {
                 for (interface, frame) in self.check_router(context, announcer, attempt) {
@@ -110,7 +110,7 @@ impl Neighbours {
         let rate = announcer.rate_per_neighbour(context.protocol().peers().count() + 1);
         let mut frames = Frames::new();
         for _ in 0..room {
-            match self.requests.poll(now, rate, |interface| announcer.quiet_room_on(now, interface)) {
+            match self.requests.poll(now, rate, |interface| announcer.inspection_room_on(now, interface)) {
                 Some(Due::Request((vip, neighbour), mac)) => {
                     let Some(announced) = AnnouncedVip::of(context, announcer, vip) else { continue };
                     let Some(frame) = request(vip.address(), neighbour, mac, &announced.port) else { continue };

@@ -32,7 +32,7 @@ use crate::manifest::desired::{Desired, Pool, Profile, TieBreaker};
 use crate::membership::heartbeat::{Flags, Heartbeat};
 use crate::membership::list::MemberList;
 use crate::membership::protocol::{
-    Birth, Forming, Multicast, OnDisk, Outcome, Outgoing, Protocol, Recorded, Strain, Tuning,
+    Startup, Forming, Multicast, OnDisk, Outcome, Outgoing, Protocol, Recorded, Strain, Tuning,
 };
 use crate::membership::record::{NodeRecord, TieRecord};
 use crate::membership::ticket::News;
@@ -97,10 +97,10 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(birth: Birth, timing: Timing) -> Self {
+    pub fn new(startup: Startup, timing: Timing) -> Self {
         Self {
-            members: MemberList::new(&birth.me, birth.epoch, timing.heartbeat),
-            protocol: Protocol::new(birth, timing),
+            members: MemberList::new(&startup.me, startup.epoch, timing.heartbeat),
+            protocol: Protocol::new(startup, timing),
             generations: Generations::default(),
             levels: Levels::default(),
             long_eligibility: LongEligibility::default(),
@@ -356,7 +356,7 @@ impl Cluster {
 
     /// Takes the place of [`Self::advance`] in a routine step.
     pub fn renew_lease(&mut self, now: Instant) {
-        self.protocol.keep_up(now);
+        self.protocol.routine_step(now);
     }
 
     /// Proposes and accepts views, and renews the lease. Returns whether the node has accepted a view.
@@ -417,7 +417,7 @@ impl Cluster {
 
     /// Forms a new cluster of these nodes. The caller must have stopped all VIPs.
     pub fn form(&mut self, now: Instant, names: BTreeSet<NodeName>) {
-        self.protocol.form_anew(now, names);
+        self.protocol.force_form(now, names);
     }
 
     pub fn set_recorded_voters(&mut self, recorded: Recorded) {
@@ -636,12 +636,12 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::fixture::{SingleNode, at, birth, generation, me, peer, vip};
+    use crate::engine::fixture::{SingleNode, at, startup, generation, me, peer, vip};
 
     /// Commits arrive faster than views activate them.
     #[test]
     fn node_without_view_forgets_old_commits() {
-        let mut cluster = Cluster::new(birth(), Timing::default());
+        let mut cluster = Cluster::new(startup(), Timing::default());
         let mut digests = Vec::new();
         for edition in 1..=100 {
             let generation = generation(&format!("addresses: [10.99.1.{edition}]"));

@@ -345,12 +345,12 @@ fn may_own_vips(desired: &Desired, name: &NodeName) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::fixture::{at, birth, generation, interfaces};
+    use crate::engine::fixture::{at, startup, generation, interfaces};
     use crate::membership::timing::Timing;
 
     #[test]
     fn better_node_bids_earlier() {
-        let protocol = Protocol::new(birth(), Timing::default());
+        let protocol = Protocol::new(startup(), Timing::default());
         let mut generations = Generations::default();
         generations.set_newest(generation("addresses: [10.99.0.100-10.99.0.102]"));
         let bid = |bidder| Tie::default().choose_bid(at(0), &protocol, &generations, &bidder);

@@ -1,4 +1,4 @@
-//! Computes where the kernel sends packets of connections that this host does not know. The result is [`Shared`], whose fields explain each set.
+//! Computes where the kernel sends packets of connections that this host does not know. The result is [`ForwardingTables`], whose fields explain each set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use super::holders::Holders;
 use super::kept::KeptConnections;
 use super::spread::Spreads;
 use crate::engine::cluster::Cluster;
-use crate::engine::host::Shared;
+use crate::engine::host::ForwardingTables;
 use crate::engine::ownership::Vips;
 use crate::manifest::desired::{Attach, Spread};
 use crate::name::NodeName;
@@ -26,13 +26,13 @@ pub(super) struct Sources<'a> {
 }
 
 impl Sources<'_> {
-    pub fn compile(&self) -> Shared {
-        let mut result = Shared {
+    pub fn compile(&self) -> ForwardingTables {
+        let mut result = ForwardingTables {
             kept: self.kept.vips().collect(),
             closed: self.kept.closed().collect(),
             known_elsewhere: self.kept.just_ended().collect(),
             silent: self.holders.silent(),
-            ..Shared::default()
+            ..ForwardingTables::default()
         };
         if let Some(generation) = self.cluster.in_force() {
             self.add_destinations(generation, &mut result);
@@ -54,7 +54,7 @@ impl Sources<'_> {
     }
 
     /// Fills in `holders` and `spread`.
-    fn add_destinations(&self, generation: &Generation, result: &mut Shared) {
+    fn add_destinations(&self, generation: &Generation, result: &mut ForwardingTables) {
         if !self.holders.is_empty() {
             let receiving = self.with_clients().chain(self.kept.vips()).filter(|vip| has_linger(generation, *vip));
             result.holders = self.holders.among(self.cluster.protocol(), generation, &receiving.collect());
@@ -71,7 +71,7 @@ impl Sources<'_> {
     }
 
     /// Fills in `known_elsewhere` and `owned`.
-    fn add_known_elsewhere(&self, generation: &Generation, result: &mut Shared) {
+    fn add_known_elsewhere(&self, generation: &Generation, result: &mut ForwardingTables) {
         let known = &mut result.known_elsewhere;
         known.extend(result.holders.values().flatten());
         if self.spreads.has_moved() {

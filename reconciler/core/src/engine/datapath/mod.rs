@@ -25,7 +25,7 @@ use spread::Spreads;
 
 use super::cluster::{PlacedView, Received};
 use super::context::Context;
-use super::host::{Shared, UplinkRoute};
+use super::host::{ForwardingTables, UplinkRoute};
 use super::ownership::{Attachment, StopCause, Stopped};
 use super::timer::earliest;
 use crate::manifest::desired::Attach;
@@ -57,7 +57,7 @@ pub(super) struct Datapath {
     on_loopback: Arc<BTreeSet<Vip>>,
     /// Grows whenever `on_loopback` changes.
     loopback_version: u64,
-    forwarding: Arc<Shared>,
+    forwarding: Arc<ForwardingTables>,
     forwarding_inputs: ForwardingInputs,
 }
 
@@ -68,7 +68,7 @@ impl Datapath {
         &self.on_loopback
     }
 
-    pub const fn forwarding(&self) -> &Arc<Shared> {
+    pub const fn forwarding(&self) -> &Arc<ForwardingTables> {
         &self.forwarding
     }
 
@@ -307,7 +307,7 @@ mod tests {
         assert_eq!(datapath.forwarding().closed, [vip("10.99.0.100")].into());
         assert_eq!(datapath.next_deadline(), node.context_after(5_000).now);
         datapath.update(node.context_after(5_000));
-        assert_eq!(**datapath.forwarding(), Shared::default());
+        assert_eq!(**datapath.forwarding(), ForwardingTables::default());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 use crate::digest::Digest;
-use crate::engine::host::{Standing, UplinkRoute};
+use crate::engine::host::{VipOnHost, UplinkRoute};
 use crate::engine::ownership::Vips;
 use crate::manifest::desired::Desired;
 use crate::name::InterfaceName;
@@ -32,7 +32,7 @@ impl UplinkSubnet {
         if on_host.peek().is_none() {
             return;
         }
-        let is_owner = on_host.any(|state| matches!(state, Standing::Serving { .. }));
+        let is_owner = on_host.any(|state| matches!(state, VipOnHost::Serving { .. }));
         let route = |to, gateway| UplinkRoute { interface: self.interface.clone(), to, gateway, is_owner };
         if self.subnet.prefix_len() < self.subnet.max_prefix_len() {
             routes.insert(route(self.subnet, None));

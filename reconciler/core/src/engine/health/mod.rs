@@ -283,7 +283,7 @@ impl Health {
         let protocol = cluster.protocol();
         let may_soon_be_alone = protocol.partner().is_some()
             && cluster.tie_breaker() == TieBreaker::Gateway
-            && !protocol.takes_alone(now)
+            && !protocol.may_take_alone(now)
             && protocol.overdue_since(now).is_some();
         if does_vip_wait || self.paths.are_first_paths_down() || protocol.doubts(now) || may_soon_be_alone {
             self.gateways.probe(now, &self.links, protocol.overdue_since(now))
@@ -337,7 +337,7 @@ fn card_of(interface: &InterfaceName) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::fixture::{at, birth, generation, interfaces, me, vip};
+    use crate::engine::fixture::{at, startup, generation, interfaces, me, vip};
     use crate::membership::timing::Timing;
     use crate::placement::interface_for;
 
@@ -431,7 +431,7 @@ mod tests {
         let allowed: IpNet = "10.99.0.0/24".parse().unwrap();
         let reserved = [("10.99.0.1".parse().unwrap(), "the gateway".to_owned())].into();
         let generation = generation("addresses: [10.99.0.1-10.99.0.3, 10.99.1.7]");
-        let mut cluster = Cluster::new(birth(), Timing::default());
+        let mut cluster = Cluster::new(startup(), Timing::default());
         cluster.load(at(0), generation.clone());
         let mut health = healthy();
         health.set_limits(&cluster, Limits { prefixes: Some(vec![allowed]), reserved });

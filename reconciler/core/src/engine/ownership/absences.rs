@@ -165,7 +165,7 @@ impl Absence {
         protocol: &Protocol,
         waiting_peers: &BTreeMap<NodeName, Expired>,
     ) -> Instant {
-        for peer in protocol.gone_on_from(now, &self.last.view) {
+        for peer in protocol.peers_that_left_view(now, &self.last.view) {
             let at_peer = waiting_peers.get(peer).copied().unwrap_or(Expired::Everything);
             self.expired = self.expired.max(at_peer);
         }
@@ -268,7 +268,7 @@ impl Absences {
                 since = since.max(now.before(protocol.silence_for(name)));
             }
             // After a lost quorum the peer is probably alive, and the view has only overtaken its heartbeat.
-            let is_probably_alive = protocol.is_unsure(now) || protocol.lease().is_none();
+            let is_probably_alive = protocol.lost_quorum_recently(now) || protocol.lease().is_none();
             let expired = if is_probably_alive { Expired::Nothing } else { Expired::UpTo(Duration::ZERO) };
             self.begin(cluster, &before, name, since, expired);
             if let Some(absence) = self.by_node.get_mut(name) {

@@ -202,7 +202,7 @@ impl Alone {
     pub fn apply_view(&mut self, now: Instant, protocol: &Protocol, vips: &Vips, has_owners: bool) {
         if has_owners {
             self.do_others_serve = false;
-        } else if vips.alone().is_empty() && protocol.hears_one_alone(now) {
+        } else if vips.alone().is_empty() && protocol.hears_peer_alone(now) {
             self.do_others_serve = true;
         }
     }
@@ -271,7 +271,7 @@ impl Alone {
             self.joining_since = None;
             return Vec::new();
         }
-        if protocol.waits_alone(now) && !protocol.is_draining() {
+        if protocol.awaits_serving_alone(now) && !protocol.is_draining() {
             return Vec::new();
         }
         let since = *self.joining_since.get_or_insert(now);
@@ -298,7 +298,7 @@ impl Alone {
         self.waits_for_gateway = false;
         let mut to_take = Vec::new();
         let Some(group) = &self.group else { return to_take };
-        if !cluster.protocol().takes_alone(now) {
+        if !cluster.protocol().may_take_alone(now) {
             return to_take;
         }
         for (&vip, attachment) in &group.own {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::failback::{Damped, MacMoves};
 use super::pool_facts::{PoolFacts, Situation};
-use super::stay::{Claim, Phase, Standing, continued};
+use super::stay::{Readiness, Phase, PoolState, continued};
 use crate::engine::cluster::{Cluster, Commits};
 use crate::engine::health::Health;
 use crate::name::PoolName;
@@ -34,7 +34,7 @@ struct LeaseFacts {
 
 #[derive(Debug, Default)]
 pub(super) struct Claims {
-    pools: BTreeMap<PoolName, Standing>,
+    pools: BTreeMap<PoolName, PoolState>,
     /// The generation that declares these pools.
     generation: Option<Arc<Generation>>,
     /// Pools of which this node keeps VIPs because their checks fail everywhere.
@@ -119,7 +119,7 @@ impl Claims {
             if situation.health.fails(pool) {
                 eligibility.despite.insert(name.clone());
             }
-            if let Claim::Spare { until } = claim {
+            if let Readiness::Spare { until } = claim {
                 eligibility.spare.insert(name.clone());
                 expires = expires.min(*until);
             }
@@ -134,14 +134,14 @@ impl Claims {
     }
 
     /// This node's state in each pool of a generation, in the order of the pools.
-    fn states_in(&self, generation: &Generation) -> BTreeMap<PoolName, Standing> {
+    fn states_in(&self, generation: &Generation) -> BTreeMap<PoolName, PoolState> {
         let states = continued(&self.pools, self.generation.as_ref().map(|last| &last.ranking), &generation.desired);
         debug_assert!(states.keys().eq(generation.desired.pools.keys()));
         states
     }
 
     /// Applies the rule to each pool. Returns the claims, without the pools to which this node has none.
-    fn advance(&mut self, situation: &Situation<'_>, generation: &Arc<Generation>) -> BTreeMap<PoolName, Claim> {
+    fn advance(&mut self, situation: &Situation<'_>, generation: &Arc<Generation>) -> BTreeMap<PoolName, Readiness> {
         let facts = PoolFacts::current(situation, generation);
         let mut states = self.states_in(generation);
         let mut claims = BTreeMap::new();
@@ -149,7 +149,7 @@ impl Claims {
         for ((name, pool), state) in generation.desired.pools.iter().zip(states.values_mut()) {
             state.macs_stay_until = self.mac_moves.earliest_failback(pool.macs.values());
             let claim = state.decide(situation.now, pool, facts.of(name, pool, state.phase));
-            if claim == Claim::None {
+            if claim == Readiness::None {
                 continue;
             }
             claims.insert(name.clone(), claim);
@@ -168,7 +168,7 @@ impl Claims {
         &self,
         situation: &Situation<'_>,
         commits: &Commits,
-        current_claims: &BTreeMap<PoolName, Claim>,
+        current_claims: &BTreeMap<PoolName, Readiness>,
         eligibility: &mut NodeEligibility,
     ) {
         let Some(pending) = &commits.pending else { return };
@@ -177,10 +177,10 @@ impl Claims {
             let claim = state.decide(situation.now, pool, facts.of(name, pool, state.phase));
             let fails_already =
                 commits.current.desired.pools.get(name).is_some_and(|pool| situation.health.fails(pool));
-            if claim != Claim::None && situation.health.fails(pool) && !fails_already {
+            if claim != Readiness::None && situation.health.fails(pool) && !fails_already {
                 eligibility.despite.insert(name.clone());
             }
-            if matches!(claim, Claim::Spare { .. }) && !current_claims.contains_key(name) {
+            if matches!(claim, Readiness::Spare { .. }) && !current_claims.contains_key(name) {
                 eligibility.spare.insert(name.clone());
             }
         }
@@ -199,6 +199,6 @@ impl Claims {
     }
 }
 
-fn damping(pools: &BTreeMap<PoolName, Standing>) -> impl Iterator<Item = (&PoolName, Damped)> {
+fn damping(pools: &BTreeMap<PoolName, PoolState>) -> impl Iterator<Item = (&PoolName, Damped)> {
     pools.iter().filter_map(|(name, state)| Some((name, state.damped?)))
 }

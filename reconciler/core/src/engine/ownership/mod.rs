@@ -471,7 +471,7 @@ impl Ownership {
 
     /// After a lapse of the view's lease, keeps the served VIPs of `available` pools under the node's own lease.
     pub fn continue_without_quorum(&mut self, now: Instant, cluster: &Cluster) {
-        if cluster.protocol().goes_on(now) {
+        if cluster.protocol().keeps_vips_after_lapse(now) {
             self.vips.switch_to_own_lease(self.alone.allowed());
         }
     }

@@ -171,13 +171,13 @@ impl<'a> PoolFacts<'a> {
         }
         let health = match situation.health.failing_checks(pool).count() {
             // A full claim does not depend on the owners, so skip the search.
-            0 if phase >= Phase::Full => stay::Health::Passes { is_chosen: false, others_own: false },
-            0 => stay::Health::Passes {
+            0 if phase >= Phase::Full => stay::CheckState::Passes { is_chosen: false, others_own: false },
+            0 => stay::CheckState::Passes {
                 // A VIP that only this node can serve does not bring the others back.
                 is_chosen: vips.iter().any(|vip| situation.is_own(*vip) && self.can_peer_serve(name, *vip)),
                 others_own: vips.iter().any(|vip| situation.belongs_to_peer(pool, *vip)),
             },
-            failing => stay::Health::Fails {
+            failing => stay::CheckState::Fails {
                 is_last_owner: vips.iter().any(|vip| situation.is_last_owner(*vip)),
                 is_outdone: self.rivals.iter().any(|rival| self.is_rival_healthier(rival, name, pool, failing)),
                 yield_delay: self.yield_delay,
@@ -203,7 +203,7 @@ impl<'a> PoolFacts<'a> {
         let cluster = self.situation.cluster;
         let Some(view) = cluster.protocol().accepted() else { return false };
         view.members().keys().filter(|name| *name != cluster.me()).any(|name| {
-            let offer = cluster.protocol().offer_of(name).or_else(|| cluster.eligibility_in(view, name));
+            let offer = cluster.protocol().reported_eligibility_of(name).or_else(|| cluster.eligibility_in(view, name));
             eligibility(&self.generation.desired, offer, name, pool, vip).is_able()
         })
     }

@@ -23,7 +23,7 @@ pub fn sticks(pool: &Pool) -> bool {
 
 /// The relation of this node to one pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Standing {
+pub struct PoolState {
     /// Its phase.
     pub phase: Phase,
     /// The last return of the pool to this node.
@@ -62,12 +62,12 @@ pub struct Facts {
     /// The cable of an interface that the pool needs loses packets.
     pub has_bad_cable: bool,
     /// The result of the pool's checks.
-    pub health: Health,
+    pub health: CheckState,
 }
 
 /// The result of a pool's checks on this node, with the facts that matter then.
 #[derive(Debug, Clone, Copy)]
-pub enum Health {
+pub enum CheckState {
     /// All checks pass.
     Passes {
         /// This node owns, or was the last to own, a VIP that another node could serve too.
@@ -90,7 +90,7 @@ pub enum Health {
 
 /// This node's report about one pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Claim {
+pub enum Readiness {
     /// It takes no VIP, except as the last resort of `ifAllFail: takeOver`.
     None,
     /// It takes VIPs only if no other node can.
@@ -103,22 +103,22 @@ pub enum Claim {
 }
 
 /// The claim of a spare whose wait ends only when the facts change.
-const SPARE_FOR_NOW: Claim = Claim::Spare { until: Instant::NEVER };
+const SPARE_FOR_NOW: Readiness = Readiness::Spare { until: Instant::NEVER };
 
 /// A node's standings for the pools of `desired`, after those for the pools of `before`. A pool with a new name continues those that
 /// had its addresses.
 pub fn continued(
-    standings: &BTreeMap<PoolName, Standing>,
+    pool_states: &BTreeMap<PoolName, PoolState>,
     before: Option<&Ranking>,
     desired: &Desired,
-) -> BTreeMap<PoolName, Standing> {
+) -> BTreeMap<PoolName, PoolState> {
     let mut continued = BTreeMap::new();
     for (name, pool) in &desired.pools {
-        let state = match standings.get(name) {
+        let state = match pool_states.get(name) {
             Some(state) => *state,
             None => {
-                let earlier = pool.addresses.iter().filter_map(|vip| standings.get(before?.declaring(*vip)?));
-                earlier.copied().reduce(Standing::merged).unwrap_or_default()
+                let earlier = pool.addresses.iter().filter_map(|vip| pool_states.get(before?.declaring(*vip)?));
+                earlier.copied().reduce(PoolState::merged).unwrap_or_default()
             }
         };
         continued.insert(name.clone(), state);
@@ -126,19 +126,19 @@ pub fn continued(
     continued
 }
 
-impl Standing {
+impl PoolState {
     /// A standing in this phase, without damping.
     pub const fn new(phase: Phase) -> Self {
         Self { phase, damped: None, macs_stay_until: Instant::ZERO }
     }
 
     /// Advances the phase, and returns the claim. `facts` is `None` if the node cannot carry the pool.
-    pub fn decide(&mut self, now: Instant, pool: &Pool, facts: Option<Facts>) -> Claim {
+    pub fn decide(&mut self, now: Instant, pool: &Pool, facts: Option<Facts>) -> Readiness {
         let Some(Facts { counts, has_bad_cable, health }) = facts else { return self.leave() };
-        let strongest = if has_bad_cable { SPARE_FOR_NOW } else { Claim::Full };
+        let strongest = if has_bad_cable { SPARE_FOR_NOW } else { Readiness::Full };
         match health {
-            Health::Fails { .. } if pool.if_all_fail == IfAllFail::Release => self.leave(),
-            Health::Fails { is_last_owner, is_outdone, yield_delay, is_needed } => {
+            CheckState::Fails { .. } if pool.if_all_fail == IfAllFail::Release => self.leave(),
+            CheckState::Fails { is_last_owner, is_outdone, yield_delay, is_needed } => {
                 if !is_outdone && (is_last_owner || matches!(self.phase, Phase::Keeping { .. })) {
                     self.phase = if counts { Phase::Keeping { outdone: None } } else { Phase::Out };
                     return strongest;
@@ -154,31 +154,31 @@ impl Standing {
                 }
                 if self.phase >= Phase::Full { strongest } else { SPARE_FOR_NOW }
             }
-            Health::Passes { .. } if has_bad_cable => {
+            CheckState::Passes { .. } if has_bad_cable => {
                 self.phase = Phase::BadCable;
                 SPARE_FOR_NOW
             }
-            Health::Passes { is_chosen, .. } if self.phase >= Phase::Full || (is_chosen && counts) => {
+            CheckState::Passes { is_chosen, .. } if self.phase >= Phase::Full || (is_chosen && counts) => {
                 self.phase = Phase::Full;
-                Claim::Full
+                Readiness::Full
             }
-            Health::Passes { others_own, .. } => self.await_failback(now, pool, counts, others_own),
+            CheckState::Passes { others_own, .. } => self.await_failback(now, pool, counts, others_own),
         }
     }
 
-    const fn leave(&mut self) -> Claim {
+    const fn leave(&mut self) -> Readiness {
         self.phase = Phase::Out;
-        Claim::None
+        Readiness::None
     }
 
     /// Only a failback waits and is damped. The node takes a pool without an owner at once.
-    fn await_failback(&mut self, now: Instant, pool: &Pool, counts: bool, others_own: bool) -> Claim {
+    fn await_failback(&mut self, now: Instant, pool: &Pool, counts: bool, others_own: bool) -> Readiness {
         let since = if let Phase::Waiting { since } = self.phase { since } else { now };
         self.phase = Phase::Waiting { since };
         let damped_until = self.damped.map_or(Instant::ZERO, |damped| damped.until);
         let until = (since + delay(pool)).max(damped_until).max(self.macs_stay_until);
         if others_own && now < until {
-            return Claim::Spare { until };
+            return Readiness::Spare { until };
         }
         if counts {
             self.phase = Phase::Full;
@@ -186,7 +186,7 @@ impl Standing {
                 self.damped = Some(Damped::after(self.damped, now));
             }
         }
-        Claim::Full
+        Readiness::Full
     }
 
     /// The standing for a pool that unites the addresses of two: the weaker phase, and the longer damping.
@@ -208,50 +208,50 @@ mod tests {
         Instant::from_micros(seconds * 1_000_000)
     }
 
-    fn decide(standing: &mut Standing, now: Instant, counts: bool, health: Health) -> Claim {
-        standing.decide(now, &Pool::default(), Some(Facts { counts, has_bad_cable: false, health }))
+    fn decide(pool_state: &mut PoolState, now: Instant, counts: bool, health: CheckState) -> Readiness {
+        pool_state.decide(now, &Pool::default(), Some(Facts { counts, has_bad_cable: false, health }))
     }
 
-    fn spare_until(standing: &mut Standing, now: Instant, others_own: bool, counts: bool) -> Option<Instant> {
-        match decide(standing, now, counts, Health::Passes { is_chosen: false, others_own }) {
-            Claim::Spare { until } => Some(until),
-            Claim::Full => None,
-            Claim::None => panic!("its checks pass"),
+    fn spare_until(pool_state: &mut PoolState, now: Instant, others_own: bool, counts: bool) -> Option<Instant> {
+        match decide(pool_state, now, counts, CheckState::Passes { is_chosen: false, others_own }) {
+            Readiness::Spare { until } => Some(until),
+            Readiness::Full => None,
+            Readiness::None => panic!("its checks pass"),
         }
     }
 
     #[test]
     fn failback_happens_once_in_three_minutes() {
-        let mut standing = Standing::default();
-        assert_eq!(spare_until(&mut standing, at(1_000), true, true), Some(at(1_010)));
-        assert_eq!(standing.damped, None);
-        assert_eq!(spare_until(&mut standing, at(1_010), true, true), None);
-        let until = standing.damped.unwrap().until;
+        let mut pool_state = PoolState::default();
+        assert_eq!(spare_until(&mut pool_state, at(1_000), true, true), Some(at(1_010)));
+        assert_eq!(pool_state.damped, None);
+        assert_eq!(spare_until(&mut pool_state, at(1_010), true, true), None);
+        let until = pool_state.damped.unwrap().until;
         assert_eq!(until, at(1_190));
         // The node dies and comes back with the same disk.
-        let mut standing = Standing { damped: Some(Damped::restored(at(1_015), until)), ..Standing::default() };
-        assert_eq!(spare_until(&mut standing, at(1_020), true, true), Some(at(1_190)));
-        assert_eq!(spare_until(&mut standing, at(1_100), true, true), Some(at(1_190)));
-        assert_eq!(spare_until(&mut standing, at(1_190), true, true), None);
+        let mut pool_state = PoolState { damped: Some(Damped::restored(at(1_015), until)), ..PoolState::default() };
+        assert_eq!(spare_until(&mut pool_state, at(1_020), true, true), Some(at(1_190)));
+        assert_eq!(spare_until(&mut pool_state, at(1_100), true, true), Some(at(1_190)));
+        assert_eq!(spare_until(&mut pool_state, at(1_190), true, true), None);
         // The other owner is dead, and damping does not delay a takeover.
-        standing.phase = Phase::Out;
-        assert_eq!(spare_until(&mut standing, at(1_200), true, true), Some(at(1_550)), "twice as long");
-        assert_eq!(spare_until(&mut standing, at(1_201), false, true), None);
+        pool_state.phase = Phase::Out;
+        assert_eq!(spare_until(&mut pool_state, at(1_200), true, true), Some(at(1_550)), "twice as long");
+        assert_eq!(spare_until(&mut pool_state, at(1_201), false, true), None);
     }
 
     /// The node fails again right after each return.
     #[test]
     fn damping_doubles_up_to_an_hour() {
-        let mut standing = Standing::default();
+        let mut pool_state = PoolState::default();
         let mut now = at(0);
         let mut waits = |pause: Duration, returns: usize| -> Vec<u64> {
             now = now + pause;
             let next = |_| {
-                standing.phase = Phase::Out;
-                let until = spare_until(&mut standing, now, true, true).expect("others own the pool");
+                pool_state.phase = Phase::Out;
+                let until = spare_until(&mut pool_state, now, true, true).expect("others own the pool");
                 let waited = until.since(now).as_secs();
                 now = until;
-                assert_eq!(spare_until(&mut standing, now, true, true), None);
+                assert_eq!(spare_until(&mut pool_state, now, true, true), None);
                 waited
             };
             (0..returns).map(next).collect()
@@ -263,39 +263,39 @@ mod tests {
     /// A node that has just booted knows no view, and a draining node gets no VIPs. Neither may use up its failback.
     #[test]
     fn eligibility_without_lease_decides_nothing() {
-        let mut standing = Standing::default();
-        assert_eq!(spare_until(&mut standing, at(0), false, false), None);
-        assert_eq!(spare_until(&mut standing, at(1), true, true), Some(at(10)), "others own the pool");
-        assert_eq!(spare_until(&mut standing, at(100), true, false), None);
-        assert_eq!(standing.damped, None);
-        assert_eq!(spare_until(&mut standing, at(101), true, true), None);
-        assert_eq!(standing.damped.map(|damped| damped.until), Some(at(281)));
+        let mut pool_state = PoolState::default();
+        assert_eq!(spare_until(&mut pool_state, at(0), false, false), None);
+        assert_eq!(spare_until(&mut pool_state, at(1), true, true), Some(at(10)), "others own the pool");
+        assert_eq!(spare_until(&mut pool_state, at(100), true, false), None);
+        assert_eq!(pool_state.damped, None);
+        assert_eq!(spare_until(&mut pool_state, at(101), true, true), None);
+        assert_eq!(pool_state.damped.map(|damped| damped.until), Some(at(281)));
     }
 
     /// Gossip is on another interface that is up all the time, so that the node itself never left.
     #[test]
     fn failback_waits_for_the_interface() {
-        let mut standing = Standing::default();
-        assert_eq!(spare_until(&mut standing, at(0), false, true), None);
-        assert_eq!(standing.decide(at(100), &Pool::default(), None), Claim::None);
-        assert_eq!(spare_until(&mut standing, at(102), true, true), Some(at(112)));
+        let mut pool_state = PoolState::default();
+        assert_eq!(spare_until(&mut pool_state, at(0), false, true), None);
+        assert_eq!(pool_state.decide(at(100), &Pool::default(), None), Readiness::None);
+        assert_eq!(spare_until(&mut pool_state, at(102), true, true), Some(at(112)));
     }
 
     #[test]
     fn only_a_healthier_node_ends_a_claim() {
-        let fails = |is_last_owner, is_outdone, yield_delay| Health::Fails {
+        let fails = |is_last_owner, is_outdone, yield_delay| CheckState::Fails {
             is_last_owner,
             is_outdone,
             yield_delay: Duration::from_secs(yield_delay),
             is_needed: false,
         };
-        let mut standing = Standing::default();
-        assert_eq!(decide(&mut standing, at(0), true, fails(false, false, 0)), Claim::None);
-        assert_eq!(decide(&mut standing, at(1), true, fails(true, false, 0)), Claim::Full);
-        assert_eq!(decide(&mut standing, at(2), true, fails(false, false, 0)), Claim::Full, "it lost its VIPs");
-        let mut patient = standing;
-        assert_eq!(decide(&mut standing, at(3), true, fails(true, true, 0)), Claim::None);
-        assert_eq!(decide(&mut patient, at(3), true, fails(true, true, 2)), Claim::Full);
-        assert_eq!(decide(&mut patient, at(5), true, fails(true, true, 2)), Claim::None);
+        let mut pool_state = PoolState::default();
+        assert_eq!(decide(&mut pool_state, at(0), true, fails(false, false, 0)), Readiness::None);
+        assert_eq!(decide(&mut pool_state, at(1), true, fails(true, false, 0)), Readiness::Full);
+        assert_eq!(decide(&mut pool_state, at(2), true, fails(false, false, 0)), Readiness::Full, "it lost its VIPs");
+        let mut patient = pool_state;
+        assert_eq!(decide(&mut pool_state, at(3), true, fails(true, true, 0)), Readiness::None);
+        assert_eq!(decide(&mut patient, at(3), true, fails(true, true, 2)), Readiness::Full);
+        assert_eq!(decide(&mut patient, at(5), true, fails(true, true, 2)), Readiness::None);
     }
 }

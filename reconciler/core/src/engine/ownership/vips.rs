@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::engine::host::{Standing, Standings};
+use crate::engine::host::{VipOnHost, VipsOnHost};
 use crate::manifest::desired::{Attach, Pool};
 use crate::name::InterfaceName;
 use crate::time::Instant;
@@ -143,15 +143,15 @@ impl VipState {
     }
 
     /// The state that the VIP must have on the host.
-    fn standing(&self) -> Option<Standing> {
+    fn standing(&self) -> Option<VipOnHost> {
         match &self.phase {
-            Phase::Serving(Serving { attachment, start, .. }) => Some(Standing::Serving {
+            Phase::Serving(Serving { attachment, start, .. }) => Some(VipOnHost::Serving {
                 interface: attachment.interface.clone(),
                 attach: attachment.attach,
                 start: *start,
             }),
             Phase::Starting { lingers_until: Some(until) } | Phase::Lingering { until } => {
-                Some(Standing::Accepting { until: *until })
+                Some(VipOnHost::Accepting { until: *until })
             }
             Phase::Starting { lingers_until: None } | Phase::Idle => None,
         }
@@ -200,7 +200,7 @@ pub struct Vips {
     /// Number of served VIPs for which the daemon may have to answer, and not the kernel.
     answered_here: usize,
     /// The state that each VIP must have on the host.
-    on_host: Standings,
+    on_host: VipsOnHost,
     /// Grows whenever a VIP starts or stops being served, so it numbers the starts.
     version: u64,
     /// Number of lingers that have ended.
@@ -405,7 +405,7 @@ impl Vips {
     }
 
     /// The state that each VIP must have on the host.
-    pub const fn on_host(&self) -> &Standings {
+    pub const fn on_host(&self) -> &VipsOnHost {
         &self.on_host
     }
 

@@ -26,7 +26,7 @@ impl Protocol {
 
     /// Whether this node may take VIPs without a quorum. It first waits a moment to hear of peers that lost their lease
     /// at the same time, or both would take the same VIPs.
-    pub fn takes_alone(&self, now: Instant) -> bool {
+    pub fn may_take_alone(&self, now: Instant) -> bool {
         self.alone.is_alone && now >= self.alone.since + self.timing.retry
     }
 
@@ -46,7 +46,7 @@ impl Protocol {
             self.own.changed_at = now;
             self.tell_all();
         }
-        if may_be_alone && !self.takes_alone(now) {
+        if may_be_alone && !self.may_take_alone(now) {
             self.wake(if alone { self.alone.since + self.timing.retry } else { at });
         }
     }
@@ -109,7 +109,7 @@ impl Protocol {
     }
 
     /// Did any reachable peer report that it is alone?
-    pub fn hears_one_alone(&self, now: Instant) -> bool {
+    pub fn hears_peer_alone(&self, now: Instant) -> bool {
         self.others_alone(now).next().is_some()
     }
 
@@ -133,13 +133,13 @@ impl Protocol {
 
     /// Whether this node keeps its VIPs although its lease has just lapsed. A node of a pair does, unless it stalled: nobody can
     /// have a lease without it, and the death of the other node should not interrupt its own VIPs.
-    pub fn goes_on(&self, now: Instant) -> bool {
+    pub fn keeps_vips_after_lapse(&self, now: Instant) -> bool {
         self.is_needed_by_all() && !self.own.draining && self.alone.company_at != now
     }
 
     /// Whether this node of a pair has lost its lease and does not count as alone yet. It keeps its VIPs meanwhile: a
     /// peer with a lease in the same view leaves them alone, and no later view can be established without this node.
-    pub fn waits_alone(&self, now: Instant) -> bool {
+    pub fn awaits_serving_alone(&self, now: Instant) -> bool {
         let last = self.accepted_id();
         let mut leased = self.leased(now);
         self.is_needed_by_all()
@@ -198,7 +198,7 @@ mod tests {
             here.begin(at(millis));
             here.hear(at(millis), &name("b"), 7, millis, heartbeat).unwrap();
             here.update_alone(at(millis));
-            here.takes_alone(at(millis))
+            here.may_take_alone(at(millis))
         };
         assert!((1..5_000).step_by(10).any(|millis| takes(millis, &alone)));
         assert!(takes(5_001, &alone));

@@ -18,8 +18,8 @@ pub fn names(text: &str) -> BTreeSet<NodeName> {
 /// A node that booted at 0 with these voters on its disk, and has loaded a generation that declares these nodes.
 pub(super) fn node(me: &str, disk: Option<&Configuration>, declared: &str) -> Protocol {
     let on_disk = OnDisk { configuration: disk.cloned(), ..OnDisk::default() };
-    let birth = Birth { me: name(me), epoch: 7, on_disk, at: Instant::ZERO, without: Vec::new() };
-    let mut node = Protocol::new(birth, Timing::default());
+    let startup = Startup { me: name(me), epoch: 7, on_disk, at: Instant::ZERO, without: Vec::new() };
+    let mut node = Protocol::new(startup, Timing::default());
     node.load(Digest::of(b"one"), names(declared));
     node
 }

@@ -314,7 +314,7 @@ impl Protocol {
         if rung > SINGLE_EVENT_RUNG && wanted > most {
             return;
         }
-        if (has_expired || self.is_unsure(now)) && now >= self.ladder.rises_at + settle {
+        if (has_expired || self.lost_quorum_recently(now)) && now >= self.ladder.rises_at + settle {
             self.ladder.rises_at = now + settle;
         }
         for strain in &mut self.ladder.strains[..=rung] {

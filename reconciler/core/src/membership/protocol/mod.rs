@@ -103,7 +103,7 @@ pub use voters::NoVote;
 
 /// The values with which a daemon starts its protocol.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Birth {
+pub struct Startup {
     /// The node's name.
     pub me: NodeName,
     /// See [`next_epoch`].
@@ -228,33 +228,33 @@ pub struct Protocol {
 
 impl Protocol {
     /// A node that has just booted and has heard no other.
-    pub fn new(birth: Birth, timing: Timing) -> Self {
+    pub fn new(startup: Startup, timing: Timing) -> Self {
         Self {
-            me: birth.me,
-            without: birth.without,
+            me: startup.me,
+            without: startup.without,
             timing,
             ladder: Ladder::default(),
             pauses: Pauses::default(),
-            incarnation: Incarnation { epoch: birth.epoch, boot: birth.at, ..Incarnation::default() },
+            incarnation: Incarnation { epoch: startup.epoch, boot: startup.at, ..Incarnation::default() },
             peers: BTreeMap::new(),
-            disk: Disk::new(birth.on_disk),
+            disk: Disk::new(startup.on_disk),
             later_voters: None,
             recorded: RecordedVoters::default(),
             loaded: Loaded::default(),
-            current: Current { accepted_at: birth.at, ..Current::default() },
+            current: Current { accepted_at: startup.at, ..Current::default() },
             bodies: Bodies::default(),
             started_over: false,
             lease: None,
             lapses_at: Instant::ZERO,
-            own: OwnEligibility::new(birth.at),
+            own: OwnEligibility::new(startup.at),
             waits: Waits::default(),
-            schedule: SendSchedule::new(birth.at),
+            schedule: SendSchedule::new(startup.at),
             sent_log: SentLog::default(),
-            due: birth.at,
+            due: startup.at,
             on_time_until: Instant::ZERO,
             record: Arc::new(NodeRecord::default()),
             gossip: BTreeMap::new(),
-            alone: Alone { company_at: birth.at, ..Alone::default() },
+            alone: Alone { company_at: startup.at, ..Alone::default() },
             tie: Tie::default(),
             second_cluster: SecondCluster::default(),
             stranger: None,
@@ -329,7 +329,7 @@ impl Protocol {
     }
 
     /// The VIPs that a peer can serve, or could serve with a lease, according to its last heartbeat.
-    pub fn offer_of(&self, name: &NodeName) -> Option<&NodeEligibility> {
+    pub fn reported_eligibility_of(&self, name: &NodeName) -> Option<&NodeEligibility> {
         self.eligibility_body(&self.peers.get(name)?.reported.eligibility).map(|offer| &**offer)
     }
 
@@ -548,7 +548,7 @@ impl Protocol {
 
     /// Forms a new cluster of the nodes `names`, with a configuration above all known ones. The operator vouches that
     /// no other node still runs. All earlier agreements are discarded.
-    pub fn form_anew(&mut self, now: Instant, names: BTreeSet<NodeName>) {
+    pub fn force_form(&mut self, now: Instant, names: BTreeSet<NodeName>) {
         let told = self.peers.values().filter_map(|peer| peer.reported.disk).map(|(number, _)| number);
         let known = self.disk.configuration.iter().chain(&self.recorded.voters).map(|known| known.number);
         let configuration = Configuration::formed(names, self.epoch(), told.chain(known).max());

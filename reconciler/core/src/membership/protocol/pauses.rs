@@ -96,11 +96,11 @@ impl Protocol {
     /// hearing the peer is enough.
     pub fn is_back(&self, now: Instant, name: &NodeName, epoch: u64) -> bool {
         self.present_epoch(name) > epoch
-            && self.does_hear(now, name, &self.me).is_some_and(|hears| hears || self.is_unsure(now))
+            && self.does_hear(now, name, &self.me).is_some_and(|hears| hears || self.lost_quorum_recently(now))
     }
 
     /// The reachable peers that have moved from `view` to a later view without this node's incarnation.
-    pub fn gone_on_from<'a>(&'a self, now: Instant, view: &'a View) -> impl Iterator<Item = &'a NodeName> {
+    pub fn peers_that_left_view<'a>(&'a self, now: Instant, view: &'a View) -> impl Iterator<Item = &'a NodeName> {
         let epoch = view.members().get(&self.me).map_or(0, |member| member.epoch);
         let has_gone_on = move |peer: &Peer| {
             let later = peer.reported.accepted.filter(|id| *id > view.id()).and_then(|id| self.bodies.views.get(&id));
@@ -110,7 +110,7 @@ impl Protocol {
     }
 
     /// Whether this node has lacked a quorum until a moment ago. Silent peers may then be victims of the same fault.
-    pub fn is_unsure(&self, now: Instant) -> bool {
+    pub fn lost_quorum_recently(&self, now: Instant) -> bool {
         now < self.pauses.unsure_until
     }
 
@@ -133,7 +133,7 @@ impl Protocol {
 
     /// Whether the peers' reports may be stale. After a pause, old datagrams wait in the socket, so a quorum must first echo a new one.
     pub(super) fn may_have_stale_reports(&mut self, now: Instant) -> bool {
-        if !self.is_unsure(now) {
+        if !self.lost_quorum_recently(now) {
             return false;
         }
         let Some(view) = self.accepted() else { return false };
@@ -145,7 +145,7 @@ impl Protocol {
 
     /// Should this node ask a silent peer between regular heartbeats?
     pub(super) fn searches_for(&self, now: Instant, peer: &Peer) -> bool {
-        self.is_unsure(now) && self.peers.len() <= MAX_SEARCHED_PEERS && !peer.goodbye && now < peer.serving_at + SEARCH
+        self.lost_quorum_recently(now) && self.peers.len() <= MAX_SEARCHED_PEERS && !peer.goodbye && now < peer.serving_at + SEARCH
     }
 
     /// Handles the return of a peer. If it was steady before and has only paused, its next incarnation need not prove that again.
@@ -155,11 +155,11 @@ impl Protocol {
         if patience.is_zero() || self.has_stopped(name) {
             return;
         }
-        let is_unsure = self.is_unsure(now);
+        let lost_quorum_recently = self.lost_quorum_recently(now);
         let Some(peer) = self.peers.get_mut(name) else { return };
         let Some(since) = peer.contact.steady_since else { return };
         let Some(last) = peer.contact.heard_at else { return };
-        if last >= since + join && (is_unsure || now <= last + patience) {
+        if last >= since + join && (lost_quorum_recently || now <= last + patience) {
             peer.trusted = Some((peer.epoch, now + join));
         }
         if peer.trusted.is_some_and(|(_, until)| now < until) {

@@ -1,5 +1,5 @@
 //! Recognises routine steps, in which nothing is to be agreed and every heartbeat arrives on time. The engine may then call the cheap
-//! [`Protocol::keep_up`] instead of [`Protocol::advance`].
+//! [`Protocol::routine_step`] instead of [`Protocol::advance`].
 
 use super::Protocol;
 use crate::membership::heartbeat::Heartbeat;
@@ -8,14 +8,14 @@ use crate::time::{Instant, micros};
 
 impl Protocol {
     /// Whether this node has a lease, and its view needs no change. Only new information or a delay ends this state.
-    pub fn is_idle(&self, now: Instant) -> bool {
+    pub fn is_steady_state(&self, now: Instant) -> bool {
         self.lease > Some(now)
-            && !(self.own.draining || self.own.leaving || self.is_unsure(now) || self.tie.is_in_use())
+            && !(self.own.draining || self.own.leaving || self.lost_quorum_recently(now) || self.tie.is_in_use())
             && self.own_view().is_some_and(|view| self.needs_no_change(now, view))
     }
 
     /// Whether all heartbeats, all acknowledgements and this node's own steps are on time.
-    pub fn is_calm(&self, now: Instant) -> bool {
+    pub fn is_on_time(&self, now: Instant) -> bool {
         now < self.on_time_until && now <= self.due + self.timing.stall && self.lease > Some(now)
     }
 
@@ -27,8 +27,8 @@ impl Protocol {
             && peer.is_repeated_by(heartbeat)
     }
 
-    /// Does what remains of [`Protocol::advance`] while [`Protocol::is_idle`] and [`Protocol::is_calm`] hold.
-    pub fn keep_up(&mut self, now: Instant) {
+    /// Does what remains of [`Protocol::advance`] while [`Protocol::is_steady_state`] and [`Protocol::is_on_time`] hold.
+    pub fn routine_step(&mut self, now: Instant) {
         self.renew_lease(now);
         self.update_alone(now);
     }

@@ -221,7 +221,7 @@ impl World {
             self.machines[node].last_good = Some(generation);
         }
         self.with_source(node, |source, _| source.order(order));
-        self.with_source(node, |source, now| source.peers_name(now, peers.iter().map(|(it, name)| (it, *name))));
+        self.with_source(node, |source, now| source.handle_peer_revisions(now, peers.iter().map(|(it, name)| (it, *name))));
         self.after(TEND, Occurrence::Tend { node, since });
     }
 }

@@ -235,11 +235,11 @@ impl World {
             .filter(|(_, lasting)| !lasting.spares_the_vote())
             .map(|(node, _)| *node)
             .collect();
-        let goes_on = self.goes_on_without(&silent);
-        let is_judged = !waits && (silent.is_empty() || (goes_on && self.agrees_without(&silent)));
+        let continues = self.continues_without(&silent);
+        let is_judged = !waits && (silent.is_empty() || (continues && self.agrees_without(&silent)));
         let mut wanted: BTreeSet<usize> = (0..self.commit.vips).filter(|index| is_judged && is_wanted(index)).collect();
         let kept = std::mem::take(&mut self.lasting.kept);
-        wanted.extend(kept.iter().filter(|index| goes_on && self.commit.carriers(**index).next().is_some()));
+        wanted.extend(kept.iter().filter(|index| continues && self.commit.carriers(**index).next().is_some()));
         self.judge_owners(wanted.iter().copied());
         let wanted: Vec<Vip> = wanted.into_iter().map(vip).collect();
         let node = faulty.first().copied().unwrap_or(0);
@@ -305,11 +305,11 @@ impl World {
 
     /// Are the other nodes a majority of all voters that any node has on disk? Next voters without a possible majority do not
     /// count if a majority never wrote any.
-    fn goes_on_without(&self, silent: &BTreeSet<usize>) -> bool {
+    fn continues_without(&self, silent: &BTreeSet<usize>) -> bool {
         let silent: BTreeSet<NodeName> = silent.iter().map(|node| name(*node)).collect();
         let full = self.with_disks();
         let votes = |member: &NodeName| !silent.contains(member) && full.contains(member);
-        let goes_on = |configuration: &Configuration| configuration.majority(votes);
+        let continues = |configuration: &Configuration| configuration.majority(votes);
         let on_disk = || self.machines.iter().map(|machine| machine.disk.holds.configuration.as_ref());
         let does_without = |configuration: &Configuration| {
             let wrote_none = |one: Option<&Configuration>| one.is_some_and(|one| one.number < configuration.number);
@@ -319,7 +319,7 @@ impl World {
                 .majority(|member| rest.contains(member) && !silent.contains(member))
         };
         let well = || (0..).map(name).zip(on_disk()).filter(|(name, _)| !silent.contains(name));
-        on_disk().flatten().all(|configuration| goes_on(configuration) || does_without(configuration))
+        on_disk().flatten().all(|configuration| continues(configuration) || does_without(configuration))
             && !is_undecided(well)
     }
 
