@@ -1,4 +1,4 @@
-//! Texts of people about a pool and its VIPs: a description, annotations, names in DNS.
+//! Free-form texts about a pool and its VIPs: a description, annotations, names in DNS.
 //!
 //! In: the values of these fields. Out: [`About`], and the names of each VIP. Not here: names of other pools and addresses outside the
 //! pool (`cross`).
@@ -36,7 +36,7 @@ pub struct About {
 }
 
 impl About {
-    /// Whether nobody wrote anything.
+    /// Whether the pool has neither a description nor annotations.
     pub fn is_empty(&self) -> bool {
         self.description.is_empty() && self.annotations.is_empty()
     }

@@ -176,8 +176,14 @@ fn address(text: &str) -> Result<IpAddr, Fault> {
 
 /// The four numbers of a text that looks like an IPv4 address.
 fn octets(text: &str) -> Option<[u64; 4]> {
-    let number = |digits: &str| digits.parse().ok().filter(|_| digits.len() <= 10 && !digits.starts_with('+'));
-    text.split('.').map(number).collect::<Option<Vec<u64>>>()?.try_into().ok()
+    let mut numbers: Vec<u64> = Vec::new();
+    for digits in text.split('.') {
+        if digits.len() > 10 || digits.starts_with('+') {
+            return None;
+        }
+        numbers.push(digits.parse().ok()?);
+    }
+    numbers.try_into().ok()
 }
 
 /// The remedy for an IPv4 address whose only fault is leading zeros.
@@ -221,7 +227,8 @@ const REFUSED_V4: [(u32, u32); 4] =
 const REFUSED_V6: [(u128, u128); 3] = [(0, 1), (0xffff_0000_0000, 0xffff_ffff_ffff), (0xff00 << 112, u128::MAX)];
 
 fn unicast(text: &str, range: Range) -> Result<(), Fault> {
-    let (first, last) = (number(range.first), number(range.last));
+    let first = number(range.first);
+    let last = number(range.last);
     let meets = |(low, high): (u128, u128)| (first <= high && low <= last).then_some(first.max(low));
     let address: Option<IpAddr> = if range.first.is_ipv4() {
         let mut blocks = REFUSED_V4.iter().map(|(low, high)| (u128::from(*low), u128::from(*high)));

@@ -9,11 +9,12 @@ use crate::vip::Vip;
 
 /// Checks a pool with these VIPs.
 pub(super) fn check(pool: &Draft, vips: &[Vip], nodes: &[NodeDraft], out: &mut Vec<Diagnostic>) {
-    let (name, fields) = (quoted(&pool.written_name), &pool.fields);
+    let name = quoted(&pool.written_name);
+    let fields = &pool.fields;
     let mut report = |place: &Location, message: String, help: &str| {
         out.push(Diagnostic::new(Code::BadAttachment, &place.file, place.span, message).help(help));
     };
-    let is_on_interface = (fields.attach, fields.spread) == (Attach::Interface, Spread::None);
+    let is_on_interface = fields.attach == Attach::Interface && fields.spread == Spread::None;
     let help = "remove `attach` and `spread`, or give these VIPs a pool of their own";
     if let Some(vip) = vips.iter().find(|vip| vip.is_link_local()) {
         if fields.interfaces.is_empty() {

@@ -1,6 +1,6 @@
 //! The digest of a desired state: the same for every spelling, layout and order of files and keys.
 //!
-//! In: checked values. Out: a [`Digest`] over their canonical form. Each field's line stands in the table of its kind
+//! In: checked values. Out: a [`Digest`] over their canonical form. Each field's line is in the table of its kind
 //! (`kinds`). Not here: checking. Nobody reads the text, and its bytes never change: nodes of different builds compare digests.
 //!
 //! Level 1 left out a few values that change the behaviour ([`Lines::add_omitted`]). A desired state without them has the same
@@ -29,14 +29,20 @@ fn digests(
     pools: &BTreeMap<PoolName, Pool>,
 ) -> (Digest, Option<Digest>) {
     let mut lines = Lines { first: String::from("rendezvip/v1\n"), omitted: String::new() };
-    cluster::FIELDS.iter().for_each(|row| (row.digest)(cluster, &mut lines));
+    for row in cluster::FIELDS {
+        (row.digest)(cluster, &mut lines);
+    }
     for (name, value) in nodes {
         lines.add("node", name);
-        node::FIELDS.iter().for_each(|row| (row.digest)(value, &mut lines));
+        for row in node::FIELDS {
+            (row.digest)(value, &mut lines);
+        }
     }
     for (name, value) in pools {
         lines.add("pool", name);
-        vip_pool::FIELDS.iter().for_each(|row| (row.digest)(value, &mut lines));
+        for row in vip_pool::FIELDS {
+            (row.digest)(value, &mut lines);
+        }
     }
     let first = Digest::of(lines.first.as_bytes());
     if lines.omitted.is_empty() {

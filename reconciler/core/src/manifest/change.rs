@@ -3,8 +3,8 @@
 //! In: the number of VIPs in force, and the state that is to replace it. Out: the reason why it may not. Not here: a state
 //! by itself (`cross`), the history of revisions (`source`).
 //!
-//! A failed export, an emptied folder and a wrong `source.git.path` all look like a repository that declares no VIP. No check of a
-//! state by itself can tell them from a cluster that is just being set up, so this one looks at the loss.
+//! A failed export, an emptied directory and a wrong `source.git.path` all look like a repository that declares no VIP. No check of a
+//! state by itself can tell them from a cluster that is just being set up, so this check compares two states.
 
 use std::sync::Arc;
 

@@ -112,10 +112,10 @@ pub const PROBES: [&str; 6] = ["tcp", "http", "exec", "file", "process", "nextHo
 /// Hosts that have a name in a check. No other name is looked up.
 type Hosts = &'static [(&'static str, Ipv4Addr)];
 
-/// Those in a node configuration.
+/// The host names that a check in a node configuration may use.
 pub(super) const IN_FILE: Hosts = &[("localhost", Ipv4Addr::LOCALHOST)];
 
-/// Those in the repository. The node that runs the check puts its own address in place of the last one.
+/// The host names that a check in the repository may use. Each node replaces `node` with its own address.
 const IN_REPOSITORY: Hosts = &[("localhost", Ipv4Addr::LOCALHOST), ("node", Ipv4Addr::UNSPECIFIED)];
 
 /// Reads a check that may have these keys and hosts.
@@ -132,17 +132,18 @@ pub(super) fn read(r: &mut Reader<'_>, node: &Node, known: &[&str], hosts: Hosts
             None
         }
     };
-    let mut time = |key: &str, low: u64, high: u64, default: u64| match fields.get(key) {
+    let mut time = |key: &str, low: u64, high: u64, default: Duration| match fields.get(key) {
         Some(node) => r.duration_within(node, key, Duration::from_millis(low), Duration::from_millis(high)),
-        None => Some(Duration::from_millis(default)),
+        None => Some(default),
     };
-    let interval = time("interval", 50, 3_600_000, 1_000);
-    let timeout = time("timeout", 10, 600_000, 500);
+    let interval = time("interval", 50, 3_600_000, DEFAULT_INTERVAL);
+    let timeout = time("timeout", 10, 600_000, DEFAULT_TIMEOUT);
     let mut count = |key: &str, default: u32| match fields.get(key) {
         Some(node) => r.integer(node, key, 1..=1_000),
         None => Some(default),
     };
-    let (fall, rise) = (count("fall", 2), count("rise", 3));
+    let fall = count("fall", DEFAULT_FALL);
+    let rise = count("rise", DEFAULT_RISE);
     let probe = probe?;
     let is_localhost = match &probe {
         Probe::Tcp(_) => given.iter().any(|(_, node)| text_of(node).starts_with("localhost")),
@@ -241,15 +242,20 @@ fn http(url: &str, hosts: Hosts) -> Option<Probe> {
     let (authority, path) = rest.split_at(end);
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
     let printable = path.bytes().all(|b| b.is_ascii_graphic()) && !path.contains('#');
-    let address = socket_address(authority, Some(default_port(tls)), hosts).filter(|_| printable)?;
+    if !printable {
+        return None;
+    }
+    let address = socket_address(authority, Some(default_port(tls)), hosts)?;
     Some(Probe::Http { address, host: authority.to_owned(), path, tls })
 }
 
 /// Keys of a check in the repository.
 pub const OF_REPOSITORY: [&str; 7] = ["tcp", "http", "nextHop", "interval", "timeout", "fall", "rise"];
 
-/// The defaults of all but the probe.
-const DEFAULT: (Duration, Duration, u32, u32) = (Duration::from_secs(1), Duration::from_millis(500), 2, 3);
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
+const DEFAULT_TIMEOUT: Duration = Duration::from_millis(500);
+const DEFAULT_FALL: u32 = 2;
+const DEFAULT_RISE: u32 = 3;
 
 /// An entry of `health` that is a check itself: its name, which follows from its content, and the check.
 pub(super) fn read_declared(r: &mut Reader<'_>, node: &Node) -> Option<(CheckName, Check)> {
@@ -286,7 +292,10 @@ impl Check {
 
     /// The address to try if [`Check::address`] does not accept the connection.
     pub fn fallback(&self) -> Option<SocketAddr> {
-        self.address().filter(|_| self.is_localhost).map(|first| (Ipv6Addr::LOCALHOST, first.port()).into())
+        if !self.is_localhost {
+            return None;
+        }
+        Some((Ipv6Addr::LOCALHOST, self.address()?.port()).into())
     }
 
     /// Whether its host is `localhost` and [`Check::text`] does not show that.
@@ -332,13 +341,14 @@ impl Check {
             Probe::NextHop(hop) => format!("nexthop://{hop}"),
             Probe::Exec(_) | Probe::File(_) | Probe::Process(_) => String::new(),
         };
-        let (interval, timeout, fall, rise) = DEFAULT;
-        for (key, value, default) in [("interval", self.interval, interval), ("timeout", self.timeout, timeout)] {
+        for (key, value, default) in
+            [("interval", self.interval, DEFAULT_INTERVAL), ("timeout", self.timeout, DEFAULT_TIMEOUT)]
+        {
             if value != default {
                 let _ = write!(text, " {key}={}", value.as_millis());
             }
         }
-        for (key, value, default) in [("fall", self.fall, fall), ("rise", self.rise, rise)] {
+        for (key, value, default) in [("fall", self.fall, DEFAULT_FALL), ("rise", self.rise, DEFAULT_RISE)] {
             if value != default {
                 let _ = write!(text, " {key}={value}");
             }
@@ -351,16 +361,17 @@ impl Check {
     pub fn name(&self) -> CheckName {
         let text = self.text();
         let bare = text.strip_suffix('/').unwrap_or(&text).replacen("://", "-", 1);
-        let is_shown = |text: &str| {
-            text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-.:/".contains(&b))
-                && text.matches('-').count() == 1
-        };
-        let name = CheckName::new(&bare.replace([':', '/'], "-")).ok().filter(|_| is_shown(&bare));
-        name.unwrap_or_else(|| {
-            let scheme = text.split(':').next().unwrap_or_default();
-            let digest = Digest::of(text.as_bytes()).short();
-            CheckName::new(&format!("{scheme}-{digest}")).expect("letters, digits and one hyphen")
-        })
+        let is_plain = bare.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-.:/".contains(&b));
+        let is_unambiguous = bare.matches('-').count() == 1;
+        if is_plain
+            && is_unambiguous
+            && let Ok(name) = CheckName::new(&bare.replace([':', '/'], "-"))
+        {
+            return name;
+        }
+        let scheme = text.split(':').next().unwrap_or_default();
+        let digest = Digest::of(text.as_bytes()).short();
+        CheckName::new(&format!("{scheme}-{digest}")).expect("letters, digits and one hyphen")
     }
 }
 

@@ -54,24 +54,35 @@ pub(super) fn check(draft: Draft, allowed: Option<&[IpNet]>, out: &mut Vec<Diagn
     too_many_checks(&draft, out);
     // The numbers of IPv4 and IPv6 VIPs in each pool.
     let mut sizes = vec![[0; 2]; draft.pools.len()];
-    vips.iter().for_each(|claim| sizes[claim.pool][usize::from(!claim.vip.is_ipv4())] += 1);
+    for claim in &vips {
+        let family = if claim.vip.is_ipv4() { 0 } else { 1 };
+        sizes[claim.pool][family] += 1;
+    }
     let has: Vec<[bool; 2]> = sizes.iter().map(|size| size.map(|count| count > 0)).collect();
     sender::check(&draft.pools, &has, &nodes, out);
     let mut addresses = vec![Vec::new(); draft.pools.len()];
-    vips.iter().for_each(|claim| addresses[claim.pool].push(claim.vip));
+    for claim in &vips {
+        addresses[claim.pool].push(claim.vip);
+    }
     let mut macs = Vec::new();
     // An earlier error may have left a field or an address out.
     if !out.iter().any(Diagnostic::is_error) {
-        draft.pools.iter().zip(&addresses).for_each(|(pool, vips)| attachments::check(pool, vips, &draft.nodes, out));
+        for (pool, vips) in draft.pools.iter().zip(&addresses) {
+            attachments::check(pool, vips, &draft.nodes, out);
+        }
         macs = mac_assignment::assign(&draft.pools, &addresses, out);
     }
     if out.iter().any(Diagnostic::is_error) {
         return None;
     }
-    cluster.iter().for_each(|cluster| warn_of_pair(&draft, cluster, out));
+    if let Some(cluster) = &cluster {
+        warn_of_pair(&draft, cluster, out);
+    }
     warn(&draft, &nodes, &sizes, out);
     warn_of_neighbours(&draft, &sizes, out);
-    cluster.iter().for_each(|cluster| warn_of_short_heartbeat(&draft, cluster, &sizes, out));
+    if let Some(cluster) = &cluster {
+        warn_of_short_heartbeat(&draft, cluster, &sizes, out);
+    }
     if let Some(allowed) = allowed {
         warn_of_disallowed_vips(&draft, allowed, &vips, out);
     }
@@ -106,8 +117,8 @@ fn cluster(draft: &Draft, out: &mut Vec<Diagnostic>) -> Option<Cluster> {
         let help = "add a `kind: Node` for each machine, with the address that its peers reach it by";
         out.push(at(Code::NoNodes, first, "no Node is declared").help(help));
     }
-    let cluster = cluster.cluster().map(|made| (made, &cluster.after_places));
-    let (made, places) = cluster?;
+    let made = cluster.cluster()?;
+    let places = &cluster.after_places;
     let itself = made.rollout.after.iter().zip(places).find(|(after, _)| **after == made.name);
     if let Some((_, place)) = itself {
         let help = "name a cluster that runs a commit first, or leave it out";
@@ -160,13 +171,16 @@ fn vips(draft: &Draft, out: &mut Vec<Diagnostic>) -> Vec<Claim> {
     let mut reported = BTreeSet::new();
     let mut first = 0;
     for index in 1..claims.len() {
-        let (earlier, later) = (&claims[first], &claims[index]);
+        let earlier = &claims[first];
+        let later = &claims[index];
         if earlier.vip != later.vip {
             first = index;
         } else if reported.insert((later.pool, later.entry)) {
-            let pools = (&draft.pools[earlier.pool], &draft.pools[later.pool]);
-            let entries = (&pools.0.entries[earlier.entry], &pools.1.entries[later.entry]);
-            out.push(clash(later.vip, earlier.pool == later.pool, &pools.0.written_name, entries.0, entries.1));
+            let earlier_pool = &draft.pools[earlier.pool];
+            let earlier_entry = &earlier_pool.entries[earlier.entry];
+            let later_entry = &draft.pools[later.pool].entries[later.entry];
+            let is_same_pool = earlier.pool == later.pool;
+            out.push(clash(later.vip, is_same_pool, &earlier_pool.written_name, earlier_entry, later_entry));
         }
     }
     claims.dedup_by_key(|claim| claim.vip);
@@ -179,7 +193,8 @@ fn clash(vip: Vip, same_pool: bool, other_pool: &str, earlier: &Entry, later: &E
     } else {
         format!("`{vip}` is claimed by pool {} too", quoted(other_pool))
     };
-    let (mine, theirs) = (later.range, earlier.range);
+    let mine = later.range;
+    let theirs = earlier.range;
     let rest_after = (mine.first >= theirs.first && mine.last > theirs.last).then(|| step(theirs.last, 1)).flatten();
     let rest_before = (mine.last <= theirs.last && mine.first < theirs.first).then(|| step(theirs.first, -1)).flatten();
     let help = match (rest_after, rest_before) {
@@ -298,7 +313,7 @@ fn pool_names(draft: &Draft, out: &mut Vec<Diagnostic>) {
 /// Reports names of addresses that are not in the pool, and warns of a name in two pools: DNS would spread its clients over both.
 fn host_names(draft: &Draft, vips: &[Claim], out: &mut Vec<Diagnostic>) {
     let mut first: BTreeMap<(&HostName, bool), (usize, Vip)> = BTreeMap::new();
-    // Then it is unclear which pool has the address, and that is an error already.
+    // After one of these errors, it is unclear which pool has an address.
     let is_unclear = out.iter().any(|it| matches!(it.code, Code::ClaimedTwice | Code::TooManyVips));
     for (index, pool) in draft.pools.iter().enumerate() {
         for named in &pool.names {
@@ -415,7 +430,9 @@ fn warn(draft: &Draft, nodes: &BTreeMap<&NodeName, &NodeDraft>, sizes: &[[usize;
     let mut ipv6 = 0;
     for (index, pool) in draft.pools.iter().enumerate() {
         let owners: Vec<_> = nodes.values().filter(|node| pool.can_be_owned_by(&node.fields)).collect();
-        if let ([only], true) = (owners.as_slice(), nodes.len() > 1) {
+        if let [only] = owners.as_slice()
+            && nodes.len() > 1
+        {
             let place = pool.selector_place.as_ref().unwrap_or(&pool.place);
             let message =
                 format!("node `{}` alone can own pool {}: nobody takes over", only.name, quoted(&pool.written_name));
@@ -482,8 +499,11 @@ fn warn_of_neighbours(draft: &Draft, sizes: &[[usize; 2]], out: &mut Vec<Diagnos
 fn warn_of_short_heartbeat(draft: &Draft, cluster: &Cluster, sizes: &[[usize; 2]], out: &mut Vec<Diagnostic>) {
     let vips: usize = sizes.iter().flatten().sum();
     let needed = Duration::from_millis((vips as u64 * HEARTBEAT_MICROS_PER_VIP).div_ceil(100_000) * 100);
+    if vips <= MANY_VIPS || cluster.failover.heartbeat >= needed {
+        return;
+    }
     let largest = draft.pools.iter().zip(sizes).max_by_key(|(_, [v4, v6])| v4 + v6);
-    if let Some((pool, _)) = largest.filter(|_| vips > MANY_VIPS && cluster.failover.heartbeat < needed) {
+    if let Some((pool, _)) = largest {
         let message =
             format!("the heartbeat is too short for {vips} VIPs: nodes may lose their leases again and again");
         let help = format!("set `failover: {{heartbeat: {}}}` in the Cluster", written(needed));

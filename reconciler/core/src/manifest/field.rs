@@ -37,7 +37,7 @@ pub struct Since {
 pub enum Form {
     /// A mapping whose keys have rows of their own.
     Mapping,
-    /// The same, with exactly one of these keys.
+    /// A mapping with exactly one of these keys.
     OneOf(&'static [&'static str]),
     /// A text.
     Text(&'static Pattern),
@@ -47,7 +47,7 @@ pub enum Form {
     Boolean,
     /// An integer within bounds, both included.
     Integer(u32, u32),
-    /// A list of such integers that may be empty.
+    /// A list of integers within bounds. The list may be empty.
     Integers(u32, u32),
     /// A list of texts that may be empty.
     List(&'static Pattern),
@@ -61,7 +61,7 @@ pub enum Form {
     Checks,
     /// A mapping from names of the user's choice to texts.
     Map(&'static Pattern),
-    /// The same, each to a text or to a list of texts.
+    /// A mapping from names of the user's choice to a text or to a list of texts.
     MapToSeveral(&'static Pattern),
 }
 
@@ -74,7 +74,7 @@ pub enum Absent {
     Value(&'static str),
     /// An effect that no value of the field has, in words.
     Means(&'static str),
-    /// The same, and `null` may be written for it.
+    /// Like [`Absent::Means`], for a field that also takes `null`.
     Null(&'static str),
 }
 
@@ -255,7 +255,9 @@ mod tests {
 
     /// The same with the default of `linger` spelled out.
     fn spelled_out(mut desired: Desired) -> Desired {
-        desired.pools.values_mut().for_each(|pool| pool.linger = Some(pool.linger()));
+        for pool in desired.pools.values_mut() {
+            pool.linger = Some(pool.linger());
+        }
         Desired { digest: Digest::default(), incomplete_digest: None, ..desired }
     }
 
@@ -270,8 +272,12 @@ mod tests {
     /// Everything that a running cluster reads. `allowEmpty` and `rollout` only decide whether a commit is loaded.
     fn behaviour(desired: Desired) -> Desired {
         let mut desired = spelled_out(desired);
-        (desired.cluster.allow_empty, desired.cluster.rollout) = Default::default();
-        desired.pools.values_mut().for_each(|pool| (pool.about, pool.names) = Default::default());
+        desired.cluster.allow_empty = false;
+        desired.cluster.rollout = Default::default();
+        for pool in desired.pools.values_mut() {
+            pool.about = Default::default();
+            pool.names.clear();
+        }
         desired
     }
 
@@ -314,7 +320,8 @@ mod tests {
             for ((path, value), other) in valid.iter().map(|one| (*one, None)).chain(pairs) {
                 let text = document_with(kind, path, Some(value), other);
                 let Ok(desired) = repository(kind, &text) else { continue };
-                let (digest, behaviour) = (desired.digest, behaviour(desired));
+                let digest = desired.digest;
+                let behaviour = behaviour(desired);
                 let (known, its_text) = seen.entry(digest).or_insert_with(|| (behaviour.clone(), text.clone()));
                 assert_eq!(*known, behaviour, "one digest:\n{its_text}\n{text}");
                 equal += usize::from(*its_text != text);

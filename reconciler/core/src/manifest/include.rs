@@ -1,4 +1,4 @@
-//! `include` of a Cluster: folders and files beside its own folder, which several clusters of a repository can share.
+//! `include` of a Cluster: directories and files beside its own directory, which several clusters of a repository can share.
 //!
 //! In: the entries of `include`, the paths of all files. Out: the paths to which entries lead, and what is wrong with them.
 //! Not here: reading these files (`agent`), which cluster has which files (`sites`).
@@ -16,12 +16,12 @@ use crate::name::PoolName;
 /// The remedy for most entries.
 const HELP: &str = "name a directory or a file with manifests in the same repository, relative to the directory of this file, such as `../common`";
 
-/// The folder of a file.
+/// The directory of a file.
 pub fn folder_of(file: &str) -> &str {
     file.rsplit_once('/').map_or("", |(folder, _)| folder)
 }
 
-/// Whether a path is that of this file or folder, or below it. The directory that is read has the empty path.
+/// Whether a path is that of this file or directory, or below it. The directory that is read has the empty path.
 pub fn is_in(path: &str, folder: &str) -> bool {
     if folder.is_empty() {
         return path != ".." && !path.starts_with("../");
@@ -71,7 +71,7 @@ pub fn seen_from(place: &str, path: &str) -> String {
     "../".repeat(folders.count()) + rest
 }
 
-/// Whether a path is the folder of a Cluster itself, a part of it, or a folder above it.
+/// Whether a path is the directory of a Cluster itself, a part of it, or a directory above it.
 pub fn overlaps(path: &str, folder: &str) -> bool {
     let is_above = path.split('/').all(|part| part == "..");
     is_above || is_in(path, folder) || is_in(folder, path)
@@ -84,7 +84,7 @@ struct Include {
     place: Location,
 }
 
-/// The files of one cluster that lie outside its folder.
+/// The files of one cluster that are outside its directory.
 pub(super) struct Shared {
     cluster: Arc<str>,
     targets: Vec<String>,
@@ -109,7 +109,7 @@ impl Shared {
     }
 }
 
-/// Checks the `include` of the cluster. Another Cluster in an included folder is reported there, and leaves the draft.
+/// Checks the `include` of the cluster. Another Cluster in an included directory is reported there, and leaves the draft.
 pub(super) fn check(draft: &mut Draft, files: &[SourceFile], out: &mut Vec<Diagnostic>) -> Shared {
     let mut includes = Vec::new();
     for (cluster, fields) in &draft.clusters {

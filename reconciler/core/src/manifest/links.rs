@@ -18,9 +18,9 @@ const MAX_LINKS: usize = 40;
 /// The type of the entry at a path.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Standing {
-    /// Any other entry.
+    /// An entry that is neither a directory nor a link.
     File,
-    /// A folder.
+    /// A directory.
     Folder,
     /// A symbolic link and its target.
     Link(String),
@@ -39,9 +39,9 @@ pub enum Refusal {
     Loop,
     /// Reading the file fails, for this reason.
     Unreadable(String),
-    /// A folder is a submodule, whose files are in another repository.
+    /// A directory is a submodule, whose files are in another repository.
     Submodule,
-    /// A link leads to a folder.
+    /// A link leads to a directory.
     FolderLink,
     /// The name only resembles that of a manifest.
     Spelling,
@@ -123,7 +123,7 @@ impl Refusal {
         Diagnostic::new(code, &Arc::from(path), Span::FIRST, message).help(help)
     }
 
-    /// The same as a warning, for a file that may be meant to be left out.
+    /// The finding at `path` as a warning, for a file that may be meant to be left out.
     pub fn warning(&self, path: &str) -> Diagnostic {
         let Diagnostic { place, message, help, .. } = self.at(path);
         Diagnostic { help, ..Diagnostic::new(Code::PassedOver, &place.file, place.span, message) }
@@ -135,12 +135,12 @@ pub fn named(path: &str) -> Result<(), Refusal> {
     if path.contains(char::REPLACEMENT_CHARACTER) { Err(Refusal::Name) } else { Ok(()) }
 }
 
-/// The path of the file to which the link at `path` with this `target` leads; `None` for a folder. `look` returns the
-/// type of the entry at a path without links in its folders.
+/// The path of the file to which the link at `path` with this `target` leads; `None` for a directory. `look` returns the
+/// type of the entry at a path without links in its directories.
 pub fn follow(path: &str, target: &str, look: impl Fn(&str) -> Option<Standing>) -> Result<Option<String>, Refusal> {
     let outside = || Refusal::Outside(target.to_owned());
     let nowhere = || Refusal::Nowhere(target.to_owned());
-    // The current folder, and the remaining steps in reverse order.
+    // The current directory, and the remaining steps in reverse order.
     let mut here: Vec<String> = path.split('/').map(str::to_owned).collect();
     here.pop();
     let mut ahead = Vec::new();

@@ -5,21 +5,21 @@
 
 use std::collections::BTreeSet;
 
-/// A folder with a file of this name is ignored, with all folders below it.
+/// A directory with a file of this name is ignored, with all directories below it.
 pub const IGNORE_FILE: &str = ".rendezvipignore";
 /// The file that `rendezvip render` writes. It is never input.
 pub const LOCK_FILE: &str = "placement.lock.yaml";
-/// The folder of the status reports. It is never input.
+/// The directory of the status reports. It is never input.
 pub const STATUS_FOLDER: &str = "status";
 
-/// Whether a folder with this name may contain manifests.
+/// Whether a directory with this name may contain manifests.
 pub fn is_input_folder(name: &str) -> bool {
     !name.starts_with('.') && name != STATUS_FOLDER
 }
 
 /// Whether a file with this path is a manifest, by the path alone.
 ///
-/// It has to end in `.yaml` or `.yml`. No part may begin with a dot, no folder may be called `status`, and `placement.lock.yaml`
+/// It has to end in `.yaml` or `.yml`. No part may begin with a dot, no directory may be called `status`, and `placement.lock.yaml`
 /// does not count.
 pub fn is_input(path: &str) -> bool {
     let (folders, name) = match path.rsplit_once('/') {
@@ -59,7 +59,7 @@ pub fn select<'a>(paths: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
     outside_ignored(others.into_iter().filter(|path| is_input(path)), ignores)
 }
 
-/// The paths that are in no ignored folder, sorted, each once. `ignores` has the paths of all [`IGNORE_FILE`]s.
+/// The paths that are in no ignored directory, sorted, each once. `ignores` has the paths of all [`IGNORE_FILE`]s.
 pub fn outside_ignored<'a, 'b>(
     paths: impl IntoIterator<Item = &'a str>,
     ignores: impl IntoIterator<Item = &'b str>,

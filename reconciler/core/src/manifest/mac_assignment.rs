@@ -13,13 +13,17 @@ use crate::wire::ethernet::MacAddr;
 /// The MAC addresses of each pool, whose VIPs are in `addresses`. Reports the first problem of each pool.
 pub(super) fn assign(pools: &[Draft], addresses: &[Vec<Vip>], out: &mut Vec<Diagnostic>) -> Vec<Macs> {
     let mut taken = BTreeMap::new();
-    let mut of = |(number, (pool, vips)): (usize, (&Draft, &Vec<Vip>))| {
-        of_one_pool(number, pool, vips, &mut taken).unwrap_or_else(|(place, message, help)| {
-            out.push(Diagnostic::new(Code::BadVirtualMac, &place.file, place.span, message).help(help));
-            Macs::new()
-        })
-    };
-    pools.iter().zip(addresses).enumerate().map(&mut of).collect()
+    let mut assigned = Vec::new();
+    for (number, (pool, vips)) in pools.iter().zip(addresses).enumerate() {
+        match of_one_pool(number, pool, vips, &mut taken) {
+            Ok(macs) => assigned.push(macs),
+            Err((place, message, help)) => {
+                out.push(Diagnostic::new(Code::BadVirtualMac, &place.file, place.span, message).help(help));
+                assigned.push(Macs::new());
+            }
+        }
+    }
+    assigned
 }
 
 /// `taken`: the number of the pool and the first VIP for each MAC address so far.
@@ -29,10 +33,15 @@ fn of_one_pool(
     vips: &[Vip],
     taken: &mut BTreeMap<MacAddr, (usize, Vip)>,
 ) -> Result<Macs, (Location, String, &'static str)> {
-    let (Written { of_pool, of_vips }, name) = (&pool.virtual_macs, quoted(&pool.written_name));
+    let Written { of_pool, of_vips } = &pool.virtual_macs;
+    let name = quoted(&pool.written_name);
     let mut placed: BTreeMap<Vip, (MacAddr, &Location)> = BTreeMap::new();
     if let Some((mac, place)) = of_pool {
-        let shared = mac.or(vips.first().copied().filter(|_| pool.fields.together).map(derived));
+        let shared = match mac {
+            Some(mac) => Some(*mac),
+            None if pool.fields.together => vips.first().copied().map(derived),
+            None => None,
+        };
         placed.extend(vips.iter().map(|vip| (*vip, (shared.unwrap_or_else(|| derived(*vip)), place))));
     }
     placed.extend(of_vips.iter().map(|(vip, mac, place)| (*vip, (*mac, place))));

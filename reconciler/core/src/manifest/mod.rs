@@ -80,7 +80,7 @@ pub fn load(files: &[SourceFile]) -> Loaded {
     load_within(files, None)
 }
 
-/// The same, with warnings for VIPs outside `allowed`: the prefixes that the node configurations allow.
+/// Like [`load`], with warnings for VIPs outside `allowed`: the prefixes that the node configurations allow.
 pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
     let mut diagnostics = Vec::new();
     let mut draft = kinds::Draft::default();
@@ -94,7 +94,7 @@ pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
             let message = format!("more than {MAX_FILES} files or {} MiB of manifests", MAX_BYTES >> 20);
             let help = "point `source.git.path` at a directory that has only manifests";
             diagnostics.push(Diagnostic::new(Code::TooBig, &file, Span::FIRST, message).help(help));
-            (draft.incomplete, draft.hides_nodes) = (true, true);
+            draft.mark_unreadable();
             break;
         }
         let text = match tree::text(&file, &source.text) {
@@ -112,7 +112,7 @@ pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
         {
             diagnostics.push(nothing_declared(&file, &text));
             // Its content is lost, and may be what other files refer to.
-            (draft.incomplete, draft.hides_nodes) = (true, true);
+            draft.mark_unreadable();
             continue;
         }
         let before = diagnostics.len();
@@ -129,7 +129,7 @@ pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
             let message = format!("more than {MAX_DIAGNOSTICS} problems; files after this one were not read");
             let help = "point `source.git.path` at a directory that has only manifests";
             diagnostics.push(Diagnostic::new(Code::TooBig, &file, Span::FIRST, message).help(help));
-            (draft.incomplete, draft.hides_nodes) = (true, true);
+            draft.mark_unreadable();
             break;
         }
     }
@@ -146,22 +146,24 @@ pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
 fn same_on_other_systems(files: &[SourceFile]) -> Vec<Diagnostic> {
     let mut paths: Vec<(String, &str)> = files.iter().map(|it| (it.path.to_lowercase(), it.path.as_str())).collect();
     paths.sort_unstable();
-    let pairs = paths.iter().zip(paths.iter().skip(1));
-    let same = pairs.filter(|((a, first), (b, second))| a == b && first != second);
-    let warning = |((_, first), (_, second)): (&(String, &str), &(String, &str))| {
+    let mut warnings = Vec::new();
+    for ((first_lower, first), (second_lower, second)) in paths.iter().zip(paths.iter().skip(1)) {
+        if first_lower != second_lower || first == second {
+            continue;
+        }
         let message = format!("a clone on Windows or macOS has either this file or {}", diagnostic::quoted(first));
         let warning = Diagnostic::new(Code::PassedOver, &Arc::from(*second), Span::FIRST, message);
-        warning.help("rename one of them, or the next commit from there may lose it")
-    };
-    same.map(warning).collect()
+        warnings.push(warning.help("rename one of them, or the next commit from there may lose it"));
+    }
+    warnings
 }
 
-/// A person who comments out a manifest means it; a failed export leaves no comment.
+/// Whether a line is a comment. A manifest that is commented out is empty on purpose, unlike a failed export.
 fn has_comment(text: &str) -> bool {
     text.lines().any(|line| line.trim_start_matches('\u{feff}').trim_start().starts_with('#'))
 }
 
-/// A failed export leaves such a file. To remove what it declared, the user removes the file.
+/// The error for an empty file, which a failed export may have left.
 fn nothing_declared(file: &Arc<str>, text: &str) -> Diagnostic {
     let message = if text.trim().is_empty() { "the file is empty" } else { "the file declares nothing" };
     let help = "write its manifest again, or remove the file";
@@ -319,7 +321,8 @@ spec:
             let cluster = format!("{CLUSTER}{spec}");
             load_all(&[("c.yaml", &cluster), ("n.yaml", &three_nodes())]).desired.unwrap()
         };
-        let (chosen, declared) = (desired(""), desired("spec: {failover: {heartbeat: 100ms}}\n"));
+        let chosen = desired("");
+        let declared = desired("spec: {failover: {heartbeat: 100ms}}\n");
         assert_eq!(chosen.digest, declared.first_digest());
         assert!(chosen.cluster.failover.adapts && !declared.cluster.failover.adapts);
         let stored = serde_json::to_string(&chosen.cluster).unwrap();

@@ -224,7 +224,8 @@ impl Reader<'_> {
 
     /// A decimal integer within bounds.
     pub fn integer(&mut self, node: &Node, what: &str, bounds: std::ops::RangeInclusive<u32>) -> Option<u32> {
-        let (low, high) = (*bounds.start(), *bounds.end());
+        let low = *bounds.start();
+        let high = *bounds.end();
         let Value::Scalar { text, plain: true } = &node.value else {
             let help = match &node.value {
                 Value::Scalar { text, .. } if text.parse::<u32>().is_ok() => "leave the quotes out".to_owned(),
@@ -339,7 +340,8 @@ impl Reader<'_> {
         what: &str,
         item: &str,
     ) -> Vec<(T, Span)> {
-        let (mut names, mut seen) = (Vec::new(), BTreeMap::new());
+        let mut names = Vec::new();
+        let mut seen = BTreeMap::new();
         for node in self.list(node, what).unwrap_or_default() {
             let name = self.name::<T>(node, item).and_then(|name| self.once(&mut seen, name, node.span, what));
             names.extend(name);

@@ -1,6 +1,6 @@
 //! The tables of fields in the manual.
 //!
-//! In: the tables of fields, a page. Out: the page, with the text between its markers written anew. Not here: reading and
+//! In: the tables of fields, a page. Out: the page, with the text between its markers regenerated. Not here: reading and
 //! writing files (`cli`), the prose around the tables.
 //!
 //! `<!-- fields: Agent source.git -->` begins a table of all fields below `source.git`, but for those that have a table of their own
@@ -15,7 +15,7 @@ use super::schema::Kind;
 const BEGIN: &str = "<!-- fields: ";
 const END: &str = "<!-- end of fields -->";
 
-/// The page with its tables written anew, or the marker that is wrong.
+/// The page with its tables regenerated, or the marker that is wrong.
 pub fn page(text: &str) -> Result<String, String> {
     let markers: Vec<(Kind, &str)> =
         text.lines().filter_map(|line| marker(line.strip_prefix(BEGIN)?.strip_suffix(" -->")?)).collect();
@@ -26,14 +26,15 @@ pub fn page(text: &str) -> Result<String, String> {
     })
 }
 
-/// The page with the text between markers written anew, or the marker that is wrong. `write` gets the words of each marker.
+/// The page with the text between markers regenerated, or the marker that is wrong. `write` gets the words of each marker.
 pub fn between_markers(
     text: &str,
     begin: &str,
     end: &str,
     write: impl Fn(&str) -> Option<String>,
 ) -> Result<String, String> {
-    let (mut page, mut rest) = (String::new(), text);
+    let mut page = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once(begin) {
         let (line, after) = after.split_once('\n').unwrap_or((after, ""));
         let wrong = || format!("{begin}{line}");

@@ -79,7 +79,7 @@ pub fn of(kind: Kind) -> Value {
 
 /// One schema for every kind; it looks at `kind` first, so that an editor's complaints are about that kind alone.
 pub fn of_any_kind() -> Value {
-    // Nodes and `render` write documents into the repository that nobody reads; so are other groups' documents, and empty ones.
+    // The schema also accepts what the reader skips: generated documents, those of other groups, and empty ones.
     let generated = STATUS_KINDS.into_iter().chain(["PlacementLock"]);
     let names: Vec<&str> = Kind::ALL.into_iter().map(Kind::as_str).chain(generated).collect();
     let branch =
@@ -116,7 +116,8 @@ fn document(kind: Kind) -> Value {
 
 /// The mapping at a path, with all that is below it.
 fn mapping(fields: &[&Field], path: &str) -> Value {
-    let (mut properties, mut required) = (Map::new(), Vec::new());
+    let mut properties = Map::new();
+    let mut required = Vec::new();
     for key in keys(fields.iter().copied(), path) {
         let path = join(path, key);
         if is_required(fields.iter().copied(), &path) {
@@ -148,7 +149,7 @@ fn value(fields: &[&Field], path: &str) -> Value {
         form => scalar(form),
     };
     match field.absent {
-        // The defaults of a mapping stand at its keys.
+        // The defaults of a mapping belong to its keys.
         Absent::Value(text) if text.starts_with('{') => {}
         Absent::Value(text) => schema["default"] = written(field.form, text),
         Absent::Null(_) => {
@@ -163,7 +164,8 @@ fn value(fields: &[&Field], path: &str) -> Value {
 
 /// Text of the manual without its links, which lead nowhere from an editor.
 fn without_links(text: &str) -> String {
-    let (mut plain, mut rest) = (String::new(), text);
+    let mut plain = String::new();
+    let mut rest = text;
     while let Some((before, link)) = rest.split_once('[')
         && let Some((label, target)) = link.split_once("](")
         && let Some((_, after)) = target.split_once(')')

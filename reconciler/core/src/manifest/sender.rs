@@ -34,7 +34,8 @@ pub(super) fn networks(r: &mut Reader<'_>, node: &Node) -> Vec<(IpNet, Location)
     if items.is_empty() {
         r.error(Code::BadSender, node.span, "`to` names no network", "write `to: any`, or leave `source` out");
     }
-    let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut found = Vec::new();
+    let mut seen = BTreeSet::new();
     for item in items {
         let place = place(r, item.span);
         for net in network(r, item) {

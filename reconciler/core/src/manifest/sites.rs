@@ -1,4 +1,4 @@
-//! Several clusters in one repository: each folder with a Cluster document is one, with all that lies below it.
+//! Several clusters in one repository: each directory with a Cluster document is one, with all that is below it.
 //!
 //! In: all files. Out: a [`Site`] for each cluster. Not here: the content of its files (`manifest`), which site a command or a node
 //! reads (`cli`, `source.git.path`).
@@ -20,9 +20,9 @@ const MAX_LISTED: usize = 20;
 pub struct Site {
     /// The name in its Cluster document, valid or not.
     pub name: String,
-    /// Its folder. Empty if the files declare one cluster alone, wherever the document is: all of them belong to it.
+    /// Its directory. Empty if the files declare one cluster alone, wherever the document is: all of them belong to it.
     pub folder: String,
-    /// The folders and files that it includes.
+    /// The directories and files that it includes.
     included: Vec<String>,
     place: Location,
     /// The clusters in its `rollout.after`, each with its place.
@@ -30,7 +30,7 @@ pub struct Site {
 }
 
 impl Site {
-    /// Whether the file or folder with this path belongs to the cluster.
+    /// Whether the file or directory with this path belongs to the cluster.
     pub fn has(&self, path: &str) -> bool {
         is_in(path, &self.folder) || self.included.iter().any(|included| is_in(path, included))
     }
@@ -59,13 +59,13 @@ impl<'a> Readers<'a> {
     }
 }
 
-/// The clusters that the files declare, by folder. A Cluster document below the folder of another one makes no cluster of its own: whoever
-/// reads the upper folder finds both, and refuses the second.
+/// The clusters that the files declare, by directory. A Cluster document below the directory of another one makes no cluster of its own: whoever
+/// reads the upper directory finds both, and refuses the second.
 pub fn find(files: &[SourceFile]) -> Vec<Site> {
     arrange(files.iter().map(|file| (file.path.as_str(), declared(file))))
 }
 
-/// The same for files of which only the Cluster documents are known.
+/// Like [`find`], for files of which only the Cluster documents are known.
 pub fn arrange<'a>(files: impl IntoIterator<Item = (&'a str, Vec<Cluster>)>) -> Vec<Site> {
     // A file beside the directory is there because a cluster includes it.
     let files = files.into_iter().filter(|(path, _)| is_in(path, ""));
@@ -102,7 +102,7 @@ pub fn included<'a>(file: &'a str, clusters: &'a [Cluster]) -> impl Iterator<Ite
     entries.filter_map(|entry| target(folder_of(file), entry)).filter(|path| !is_in(path, ""))
 }
 
-/// The same for all files of the directory.
+/// The paths beside the directory to which the `include`s of all its files lead.
 pub fn included_elsewhere(files: &[SourceFile]) -> BTreeSet<String> {
     files.iter().flat_map(|file| included(&file.path, &declared(file)).collect::<Vec<_>>()).collect()
 }
@@ -110,17 +110,22 @@ pub fn included_elsewhere(files: &[SourceFile]) -> BTreeSet<String> {
 /// Entries of `rollout.after` that name no cluster.
 fn unknown_clusters(sites: &[Site], named: &BTreeMap<&str, &Site>) -> Vec<Diagnostic> {
     let names: Vec<&str> = named.keys().copied().collect();
-    let entries = sites.iter().flat_map(|site| site.after.iter().map(move |entry| (site, entry)));
-    let unknown = entries.filter(|(_, (after, _))| !named.contains_key(after.as_str()));
-    let finding = |(index, (site, (after, span))): (usize, (&Site, &(String, Span)))| {
-        let help = match (index < MAX_LISTED).then(|| meant(after, &names)).flatten() {
-            Some(meant) => format!("did you mean `{meant}`?"),
-            None => format!("declared: {}", some(&names, MAX_LISTED)),
-        };
-        let message = format!("the repository declares no cluster {}", quoted(after));
-        Diagnostic::new(Code::BadRollout, &site.place.file, *span, message).help(help)
-    };
-    unknown.enumerate().map(finding).collect()
+    let mut findings = Vec::new();
+    for site in sites {
+        for (after, span) in &site.after {
+            if named.contains_key(after.as_str()) {
+                continue;
+            }
+            let similar = if findings.len() < MAX_LISTED { meant(after, &names) } else { None };
+            let help = match similar {
+                Some(meant) => format!("did you mean `{meant}`?"),
+                None => format!("declared: {}", some(&names, MAX_LISTED)),
+            };
+            let message = format!("the repository declares no cluster {}", quoted(after));
+            findings.push(Diagnostic::new(Code::BadRollout, &site.place.file, *span, message).help(help));
+        }
+    }
+    findings
 }
 
 /// Clusters that wait for each other, by one depth-first search.
@@ -143,7 +148,11 @@ fn cycles(named: &BTreeMap<&str, &Site>) -> Vec<Diagnostic> {
                 continue;
             };
             *followed += 1;
-            let Some(next) = named.get(after.as_str()).filter(|_| *after != site.name) else { continue };
+            // `cross` reports a cluster that waits for itself.
+            if *after == site.name {
+                continue;
+            }
+            let Some(next) = named.get(after.as_str()) else { continue };
             match visited.get(after.as_str()) {
                 None => {
                     visited.insert(after, Some(path.len()));
@@ -166,7 +175,9 @@ fn cycles(named: &BTreeMap<&str, &Site>) -> Vec<Diagnostic> {
 
 /// Mistakes among several clusters: one name for two, an order that never ends, and manifests that belong to none.
 pub fn check(sites: &[Site], files: &[SourceFile]) -> Vec<Diagnostic> {
-    let [_, _, ..] = sites else { return Vec::new() };
+    if sites.len() < 2 {
+        return Vec::new();
+    }
     let mut findings = Vec::new();
     let mut named: BTreeMap<&str, &Site> = BTreeMap::new();
     for site in sites {
@@ -186,7 +197,7 @@ pub fn check(sites: &[Site], files: &[SourceFile]) -> Vec<Diagnostic> {
     let readers = Readers::new(sites);
     let strays = files.iter().filter(|file| readers.of(&file.path).is_empty());
     for file in strays.filter(|file| listing::is_ours(&tree::decode(&file.text).0)) {
-        // It may have been a Cluster.
+        // An unreadable file may be the missing Cluster, so its own error helps more.
         let path = Arc::from(&*file.path);
         let broken = match tree::text(&path, &file.text) {
             Ok(text) => tree::read(&path, &text).broken,
@@ -234,7 +245,8 @@ mod tests {
         let all =
             [("paris/c.yaml", "Cluster paris"), ("berlin/a/c.yaml", "Cluster berlin"), ("berlin/n.yaml", "Node a")];
         assert_eq!(found(&all), pairs(&[("berlin", "berlin/a"), ("paris", "paris")]));
-        let (sites, files) = (find(&files(&all)), files(&all));
+        let sites = find(&files(&all));
+        let files = files(&all);
         let findings: Vec<String> =
             check(&sites, &files).iter().map(|it| format!("{} {}", it.place.file, it.code)).collect();
         assert_eq!(findings, ["berlin/n.yaml RV0117"]);

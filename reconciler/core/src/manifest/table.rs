@@ -27,7 +27,8 @@ impl<D, V> Row<D, V> {
     /// A later level added this field, or the `part` of it. `is_used` finds it in a value.
     #[must_use]
     pub const fn since(mut self, level: Level, part: Option<&'static str>, is_used: fn(&V) -> bool) -> Self {
-        (self.field.since, self.is_later) = (Some(Since { level, part }), is_used);
+        self.field.since = Some(Since { level, part });
+        self.is_later = is_used;
         self
     }
 }
@@ -72,6 +73,13 @@ impl Lines {
         let _ = writeln!(self.first, "{key}\t{value}");
     }
 
+    /// Adds a line for each value.
+    pub fn add_each(&mut self, key: &str, values: impl IntoIterator<Item = impl Display>) {
+        for value in values {
+            self.add(key, value);
+        }
+    }
+
     /// Adds a line for a value that level 1 accepts and does not digest.
     pub fn add_omitted(&mut self, key: &str, value: impl Display) {
         let _ = writeln!(self.omitted, "{}\t{key}\t{value}", self.first.len());
@@ -84,7 +92,7 @@ impl Lines {
         }
     }
 
-    /// Adds what is true.
+    /// Adds a line if the flag is set.
     pub fn flag(&mut self, key: &str, value: bool) {
         if value {
             self.add(key, value);
@@ -103,7 +111,8 @@ pub fn keep<T>(slot: &mut T, value: Option<T>) {
 pub fn read<D, V>(
     r: &mut Reader<'_>,
     mapping: &Fields<'_>,
-    (called, path): (&str, &str),
+    called: &str,
+    path: &str,
     table: &[Row<D, V>],
     draft: &mut D,
 ) {
@@ -121,7 +130,7 @@ pub fn read<D, V>(
         let is_mapping = match row {
             None => true,
             Some(row) if matches!(row.field.absent, Absent::Null(_)) && is_null(value) => false,
-            // A word may stand in place of some mappings.
+            // Some fields take a word instead of a mapping, such as `failback: manual`.
             Some(row) => {
                 let is_mapping = matches!(row.field.form, Form::Mapping | Form::OneOf(_));
                 // Keys of the user's choice are read by the mapping's own row.
@@ -134,7 +143,7 @@ pub fn read<D, V>(
             }
         };
         if is_mapping && let Some(inner) = r.mapping(value, &path, &keys) {
-            read(r, &inner, (&path, &path), table, draft);
+            read(r, &inner, &path, &path, table, draft);
         }
     }
 }

@@ -106,7 +106,8 @@ pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<Undecodable>) {
 
 fn decode_utf16(units: &[u8], unit: fn([u8; 2]) -> u16) -> (Cow<'static, str>, Option<Undecodable>) {
     let (pairs, rest) = units.as_chunks::<2>();
-    let (mut text, mut bad) = (String::with_capacity(pairs.len()), None);
+    let mut text = String::with_capacity(pairs.len());
+    let mut bad = None;
     for sign in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
         let sign = sign.unwrap_or_else(|error| {
             bad.get_or_insert_with(|| (text.len(), format!("0x{:04x} is not UTF-16", error.unpaired_surrogate())));
@@ -133,7 +134,7 @@ pub fn text<'a>(file: &Arc<str>, bytes: &'a [u8]) -> Result<Cow<'a, str>, Diagno
     text_of(file, bytes)
 }
 
-/// The same for a file of any size.
+/// Like [`text`], for a file of any size.
 pub fn text_of<'a>(file: &Arc<str>, bytes: &'a [u8]) -> Result<Cow<'a, str>, Diagnostic> {
     let (text, bad) = decode(bytes);
     let good = &text[..bad.as_ref().map_or(text.len(), |(at, _)| *at)];
@@ -145,7 +146,8 @@ pub fn text_of<'a>(file: &Arc<str>, bytes: &'a [u8]) -> Result<Cow<'a, str>, Dia
     };
     let Some((at, what)) = bad else { return Ok(text) };
     let before = lines(&text[..at]);
-    let (line, column) = (before.len(), before.last().map_or(0, |line| line.chars().count()));
+    let line = before.len();
+    let column = before.last().map_or(0, |line| line.chars().count());
     let start = position(line, column);
     let end = Position { line: start.line, column: start.column + 1 };
     Err(Diagnostic::new(Code::NotText, file, Span { start, end }, format!("{what}: this is not a text file"))
@@ -392,7 +394,7 @@ impl Builder<'_> {
 
     /// The value of an alias. It counts towards the limits as if it were written out.
     fn aliased(&mut self, anchor: usize, span: Span) -> Result<Value, Diagnostic> {
-        // Within the value itself, it has none yet.
+        // An alias inside its own anchor has no value yet.
         let Some(Anchored { node, size }) = self.anchors.remove(&anchor) else {
             return Ok(Value::Scalar { text: String::new(), plain: false });
         };

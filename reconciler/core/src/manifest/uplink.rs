@@ -1,4 +1,4 @@
-//! VIPs that no subnet of a node leads to an interface: those of `spec.uplink`, and link-local ones.
+//! `spec.uplink` of a VipPool: an interface on which the nodes have no address of their own.
 //!
 //! In: the fields of a pool, its addresses. Out: an [`Uplink`], and pools whose VIPs cannot be attached as declared. Not here: the
 //! choice of the interface (`placement`), routes (`engine`).

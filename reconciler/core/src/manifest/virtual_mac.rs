@@ -49,7 +49,8 @@ pub(super) fn of_pool(r: &mut Reader<'_>, node: &Node) -> Option<(Option<MacAddr
 
 /// The value of `virtualMacs`.
 pub(super) fn of_vips(r: &mut Reader<'_>, node: &Node) -> Vec<(Vip, MacAddr, Location)> {
-    let (mut all, mut seen) = (Vec::new(), BTreeMap::new());
+    let mut all = Vec::new();
+    let mut seen = BTreeMap::new();
     let fields = r.open_mapping(node, "virtualMacs", "addresses such as `10.99.0.100: \"00:00:5e:00:01:33\"`");
     for (key, value) in fields.iter().flat_map(|fields| fields.entries()) {
         match key.text.parse::<Vip>() {

@@ -107,6 +107,11 @@ struct NodeBody {
 }
 
 impl NodeBody {
+    fn is_stalled(&self) -> bool {
+        self.conditions.iter().any(|it| it.kind == ConditionType::Stalled && it.status == Truth::True)
+    }
+
+    /// The node's state, also in an old file without that field.
     fn state(&self) -> MemberState {
         let ready = self.conditions.iter().any(|it| it.kind == ConditionType::Ready && it.status == Truth::True);
         self.state.unwrap_or(if ready { MemberState::Alive } else { MemberState::Dead })
@@ -115,7 +120,8 @@ impl NodeBody {
 
 /// The documents in `folder` by name, and the path of the first damaged one. Documents with another `apiVersion` are skipped.
 fn read<'f, S: for<'a> Deserialize<'a>>(files: &'f Files, folder: &str) -> (BTreeMap<String, S>, Option<&'f str>) {
-    let (mut documents, mut damaged) = (BTreeMap::new(), None);
+    let mut documents = BTreeMap::new();
+    let mut damaged = None;
     for (path, text) in files.iter().filter(|(path, _)| path.starts_with(folder)) {
         match serde_yaml::from_str::<Document<S>>(text) {
             Ok(document) if document.api_version == API_VERSION => {
@@ -166,7 +172,8 @@ pub(super) fn earlier_nodes(files: &Files) -> BTreeMap<String, EarlierNode> {
 /// The snapshot with what only the previous files know: a node that was stopped and has not joined since did not die. It may be
 /// starting, or the writer may have missed its goodbye.
 pub(super) fn after(previous: &Files, snapshot: &Snapshot) -> Snapshot {
-    let (mut snapshot, before) = (snapshot.clone(), earlier_nodes(previous));
+    let mut snapshot = snapshot.clone();
+    let before = earlier_nodes(previous);
     for member in snapshot.members.iter_mut().filter(|member| member.state == MemberState::Dead) {
         if before.get(member.node.as_str()).is_some_and(|earlier| earlier.state == MemberState::Left) {
             member.state = MemberState::Left;
@@ -185,7 +192,7 @@ fn running(pools: &BTreeMap<String, PoolBody>, nodes: &BTreeMap<String, NodeBody
     pools.next().or_else(|| nodes.values().find_map(|node| node.observed_revision.clone()))
 }
 
-/// The page for people in every folder with a report.
+/// The page for people in every directory with a report.
 pub const SUMMARY: &str = "SUMMARY.md";
 
 /// The reason of `Ready` for a pool whose VIPs are all served.
@@ -201,7 +208,7 @@ pub fn render(snapshot: &Snapshot, previous: &Files) -> Files {
     render_with_links(snapshot, previous, None)
 }
 
-/// The same, with links to commits if `web` is the address of the repository in a browser.
+/// Like [`render`], with links to commits if `web` is the address of the repository in a browser.
 pub fn render_with_links(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> Files {
     // A pair measures a push every hour. The usual variation is not worth a commit of its own.
     if let Some(steady) = with_earlier_push_times(snapshot, previous) {
@@ -300,8 +307,11 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
         files.extend(written.map(|text| (voters::FILE.to_owned(), text)));
     }
     // The page has the time of the last change, or it would differ each time.
-    let dated = previous.get(SUMMARY).filter(|_| files.iter().all(|(path, text)| previous.get(path) == Some(text)));
-    let changed = dated.and_then(|text| page::date(text)).unwrap_or(now);
+    let is_unchanged = files.iter().all(|(path, text)| previous.get(path) == Some(text));
+    let changed = match previous.get(SUMMARY) {
+        Some(text) if is_unchanged => page::date(text).unwrap_or(now),
+        _ => now,
+    };
     files.insert(SUMMARY.to_owned(), page::render(&snapshot, changed, web).into_string());
     files
 }
@@ -314,19 +324,21 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
         return Err(path);
     }
     let first = pools.values().next();
-    // Without a pool, a node that refuses the newest revision tells of it.
-    let is_stalled = |node: &&NodeBody| {
-        node.conditions.iter().any(|it| it.kind == ConditionType::Stalled && it.status == Truth::True)
-    };
-    let stalled = nodes.values().find(is_stalled).or(nodes.values().next()).filter(|_| first.is_none());
-    let conditions = first.map(|pool| &pool.conditions).or(stalled.map(|node| &node.conditions));
-    let conditions = conditions.cloned().unwrap_or_default();
-    let attempted = first.map(|pool| &pool.attempted_revision).or(stalled.map(|node| &node.attempted_revision));
+    let mut conditions = Vec::new();
+    let mut attempted = None;
+    if let Some(pool) = first {
+        conditions.clone_from(&pool.conditions);
+        attempted.clone_from(&pool.attempted_revision);
+    } else if let Some(node) = nodes.values().find(|node| node.is_stalled()).or(nodes.values().next()) {
+        // Without a pool, only the file of a node shows that the newest revision is refused.
+        conditions.clone_from(&node.conditions);
+        attempted.clone_from(&node.attempted_revision);
+    }
     let mut snapshot = Snapshot {
         node,
         cluster: None,
         revision: running(&pools, &nodes),
-        attempted: attempted.cloned().flatten(),
+        attempted,
         digest: first.and_then(|pool| pool.observed_digest),
         at,
         view: None,
@@ -435,11 +447,13 @@ pub(super) fn by_pool(vips: &[VipStatus]) -> impl Iterator<Item = (&PoolName, &[
 /// The number of VIPs of each node that serves some.
 pub(super) fn holdings(snapshot: &Snapshot) -> BTreeMap<&NodeName, usize> {
     let mut holdings = BTreeMap::new();
-    snapshot.vips.iter().filter_map(|vip| vip.actual.as_ref()).for_each(|node| *holdings.entry(node).or_default() += 1);
+    for node in snapshot.vips.iter().filter_map(|vip| vip.actual.as_ref()) {
+        *holdings.entry(node).or_default() += 1;
+    }
     holdings
 }
 
-fn of_whole(snapshot: &Snapshot, kind: ConditionType) -> Option<&Condition> {
+fn cluster_condition(snapshot: &Snapshot, kind: ConditionType) -> Option<&Condition> {
     snapshot.conditions.iter().find(|condition| condition.kind == kind)
 }
 
@@ -463,7 +477,7 @@ pub(super) fn explain(vip: &VipStatus) -> (&str, String) {
     }
 }
 
-/// The same for several VIPs: the explanation of the first one, and the number of others.
+/// The reason and message for several VIPs: the explanation of the first one, and the number of others.
 fn explain_all<'a>(vips: &[&'a VipStatus]) -> Option<(&'a str, String)> {
     let first = *vips.first()?;
     let (reason, text) = explain(first);
@@ -491,7 +505,7 @@ pub fn with_vips(snapshot: &Snapshot, troubled: &[VipStatus]) -> Vec<Condition> 
 }
 
 fn pool_conditions(snapshot: &Snapshot, vips: &[VipStatus], now: WallTime) -> Vec<Condition> {
-    let whole = |kind| of_whole(snapshot, kind);
+    let whole = |kind| cluster_condition(snapshot, kind);
     let take = |condition: &Condition| (condition.status, condition.reason.clone(), condition.message.clone());
     let mut problems: Vec<&VipStatus> = vips.iter().filter(|vip| needs_attention(vip)).collect();
     // Problems that do not end by themselves come first.
@@ -518,12 +532,12 @@ fn pool_conditions(snapshot: &Snapshot, vips: &[VipStatus], now: WallTime) -> Ve
         (Some(stalled), None) => take(stalled),
         (None, None) => (Truth::False, "NotStalled".to_owned(), String::new()),
     };
-    three(ready, reconciling, stalled, now)
+    conditions_of(ready, reconciling, stalled, now)
 }
 
 type Finding = (Truth, String, String);
 
-fn three(ready: Finding, reconciling: Finding, stalled: Finding, now: WallTime) -> Vec<Condition> {
+fn conditions_of(ready: Finding, reconciling: Finding, stalled: Finding, now: WallTime) -> Vec<Condition> {
     let kinds = [ConditionType::Ready, ConditionType::Reconciling, ConditionType::Stalled];
     let findings = [ready, reconciling, stalled];
     kinds
@@ -560,13 +574,13 @@ fn node_conditions(snapshot: &Snapshot, member: &MemberStatus, now: WallTime) ->
     };
     // All nodes that have the same newest revision refuse it for the same reason.
     let same = live && member.attempted.is_some() && member.attempted == snapshot.attempted;
-    let stalled = match of_whole(snapshot, ConditionType::Stalled) {
+    let stalled = match cluster_condition(snapshot, ConditionType::Stalled) {
         Some(stalled) if stalled.status == Truth::True && (same || member.node == snapshot.node) => {
             finding(Truth::True, &stalled.reason, stalled.message.clone())
         }
         _ => finding(Truth::False, "NotStalled", "nothing is refused".to_owned()),
     };
-    three(ready, reconciling, stalled, now)
+    conditions_of(ready, reconciling, stalled, now)
 }
 
 #[cfg(test)]

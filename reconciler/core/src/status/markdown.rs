@@ -48,7 +48,9 @@ impl Markdown {
         let mut parts = parts.iter();
         for markup in template.split("{}") {
             self.0 += markup;
-            parts.next().into_iter().for_each(|part| part.add_to(self));
+            if let Some(part) = parts.next() {
+                part.add_to(self);
+            }
         }
     }
 
@@ -61,7 +63,8 @@ impl Markdown {
 
     /// A message of this program, with code spans for what it has between backticks.
     pub fn sentence(text: &str) -> Self {
-        let (mut page, mut rest) = (Self::default(), text);
+        let mut page = Self::default();
+        let mut rest = text;
         while let Some((before, after)) = rest.split_once('`')
             && let Some((code, after)) = after.split_once('`')
         {
@@ -101,7 +104,8 @@ impl Markdown {
         let begins_block = matches!(line, "" | "- ");
         let text = if begins_block { text.trim_start() } else { &text };
         for (at, sign) in text.char_indices() {
-            let (before, after) = (&text[..at], &text[at + sign.len_utf8()..]);
+            let before = &text[..at];
+            let after = &text[at + sign.len_utf8()..];
             let is_markup = match sign {
                 '\\' | '`' | '*' | '_' | '[' | ']' | '>' | '|' | '#' | '&' | '~' | '$' => true,
                 // Lists, headings, and GitLab's quick actions and front matter.

@@ -92,7 +92,7 @@ fn linked(revision: &Revision, web: Option<&str>) -> Markdown {
     Markdown::new("{} ({})", &[&link.unwrap_or_else(|| Markdown::new("{}", &[&hash])), &Markdown::code(branch)])
 }
 
-/// Desired against actual.
+/// Adds the table that compares the desired state with the actual one, and the cluster's problems.
 fn add_revisions(page: &mut Markdown, snapshot: &Snapshot, web: Option<&str>) {
     let cell = |revision: Option<&Revision>| revision.map_or_else(|| Markdown::new("none", &[]), |it| linked(it, web));
     let newest = snapshot.attempted.as_ref().or(snapshot.revision.as_ref());
@@ -123,7 +123,9 @@ fn state(member: &MemberStatus) -> String {
 /// have no sign of Mermaid's syntax.
 fn add_picture(page: &mut Markdown, snapshot: &Snapshot) {
     let mut lines: BTreeMap<(&PoolName, Option<&NodeName>), usize> = BTreeMap::new();
-    snapshot.vips.iter().for_each(|vip| *lines.entry((&vip.pool, vip.actual.as_ref())).or_default() += 1);
+    for vip in snapshot.vips.iter() {
+        *lines.entry((&vip.pool, vip.actual.as_ref())).or_default() += 1;
+    }
     if lines.is_empty() {
         return;
     }

@@ -110,7 +110,8 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
          clusters](#many-nodes-and-one-git-server) fetch less often.",
         "1m",
         |r, _, node, draft| {
-            let (low, high) = (Duration::from_secs(1), Duration::from_secs(24 * 3600));
+            let low = Duration::from_secs(1);
+            let high = Duration::from_secs(24 * 3600);
             keep(&mut draft.git().poll, r.duration_within(node, "poll", low, high));
         },
     ),

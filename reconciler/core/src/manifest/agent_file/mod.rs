@@ -31,7 +31,7 @@ pub(super) use values::absolute_path;
 /// The default path of the file.
 pub const DEFAULT_PATH: &str = "/etc/rendezvip/node.yaml";
 
-/// A node's own file.
+/// The node configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentFile {
     /// `node`: the declared node that this host is. `None` means the host's name in lower case.
@@ -46,7 +46,7 @@ pub struct AgentFile {
     pub http: SocketAddr,
     /// `control`: the control socket, made absolute by `stateDir`.
     pub control: PathBuf,
-    /// `stateDir`: the folder for state that outlives a restart.
+    /// `stateDir`: the directory for state that outlives a restart.
     pub state_dir: PathBuf,
     /// `allow`: the most that a repository may claim on this host.
     pub allow: Allow,
@@ -90,7 +90,7 @@ pub struct Remote {
     pub ca_file: Option<PathBuf>,
     /// For https: the proxy. `None` means the one of the environment.
     pub proxy: Option<String>,
-    /// The folder with the administrator's `gitconfig` and `ssh_config`, if they exist. The file has no field for it.
+    /// The directory with the administrator's `gitconfig` and `ssh_config`, if they exist. The file has no field for it.
     pub settings_dir: PathBuf,
 }
 
@@ -131,9 +131,16 @@ pub struct GitSource {
 
 impl Default for GitSource {
     fn default() -> Self {
-        let (remote, verify) = Default::default();
-        let (branch, path, poll) = ("main".to_owned(), String::new(), Duration::from_secs(15));
-        Self { remote, branch, tag: None, commit: None, path, poll, verify, webhook: None }
+        Self {
+            remote: Remote::default(),
+            branch: "main".to_owned(),
+            tag: None,
+            commit: None,
+            path: String::new(),
+            poll: Duration::from_secs(15),
+            verify: Verify::default(),
+            webhook: None,
+        }
     }
 }
 
@@ -343,22 +350,28 @@ pub(super) struct Draft {
 
 impl Default for Draft {
     fn default() -> Self {
-        let (gossip, allow, checks, hooks, announce) = Default::default();
         let file = AgentFile {
             node: None,
             source: Source::Directory(PathBuf::new()),
             status: None,
-            gossip,
+            gossip: Gossip::default(),
             http: SocketAddr::from((Ipv4Addr::LOCALHOST, 9747)),
             control: "control.sock".into(),
             state_dir: "/var/lib/rendezvip".into(),
-            allow,
-            checks,
-            hooks,
-            announce,
+            allow: Allow::default(),
+            checks: BTreeMap::new(),
+            hooks: Hooks::default(),
+            announce: Announce::default(),
         };
-        let (source_at, verify_at, status_at) = (Span::FIRST, Span::FIRST, None);
-        Self { file, git: None, directory: None, status: None, source_at, verify_at, status_at }
+        Self {
+            file,
+            git: None,
+            directory: None,
+            status: None,
+            source_at: Span::FIRST,
+            verify_at: Span::FIRST,
+            status_at: None,
+        }
     }
 }
 
@@ -445,7 +458,7 @@ fn read(r: &mut Reader<'_>, root: &Node) -> Option<AgentFile> {
         r.require(&fields, key, "an Agent").and_then(|node| r.text(node, key));
     }
     let mut draft = Draft::default();
-    table::read(r, &fields, ("an Agent", ""), FIELDS, &mut draft);
+    table::read(r, &fields, "an Agent", "", FIELDS, &mut draft);
     Some(draft.finish(r))
 }
 
@@ -516,7 +529,8 @@ mod tests {
             let Some(StatusTarget::Git(status)) = file.status else { panic!("git") };
             (git.remote.proxy, status.remote.proxy)
         };
-        let (one, other) = (Some("http://p.example:3128".to_owned()), Some("https://q.example/".to_owned()));
+        let one = Some("http://p.example:3128".to_owned());
+        let other = Some("https://q.example/".to_owned());
         let source = "source: {git: {url: \"https://git.example/v\", proxy: \"http://p.example:3128\"}}\n";
         assert_eq!(proxies(source), (one.clone(), one.clone()));
         let status = "status: {git: {proxy: \"https://q.example/\"}}\n";

@@ -26,7 +26,10 @@ pub fn without_credentials(url: &str) -> String {
 /// Whether git would take a password in the URL for something else, such as a port and a path, and so pass it on in its arguments.
 pub(super) fn hides_password(url: &str) -> bool {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-    let Some((before, after)) = rest.rsplit_once('@').filter(|_| scheme != "file" && !url.starts_with('/')) else {
+    if scheme == "file" || url.starts_with('/') {
+        return false;
+    }
+    let Some((before, after)) = rest.rsplit_once('@') else {
         return false;
     };
     let authority = before.split('/').next().unwrap_or(before);
@@ -56,8 +59,11 @@ fn credentials_in(line: &str, from: usize) -> Option<Range<usize>> {
     // A password may contain a space.
     let has_password = word[scheme..].split('/').next().and_then(|it| it.split_once(':'));
     let has_password = scheme > 0 && has_password.is_some_and(|(_, port)| port.parse::<u16>().is_err());
-    let end =
-        word.rfind('@').or_else(|| line[start..].find('@').filter(|_| has_password)).unwrap_or(scheme).max(scheme);
+    let at_sign = match word.rfind('@') {
+        None if has_password => line[start..].find('@'),
+        found => found,
+    };
+    let end = at_sign.unwrap_or(scheme).max(scheme);
     let is_ssh_user = !line[..start + scheme].ends_with("://") || line[..start + scheme].ends_with("ssh://");
     let found = start + scheme..start + end;
     Some(if is_ssh_user && !line[found.clone()].contains(':') { found.end..found.end } else { found })
@@ -69,12 +75,15 @@ fn all_credentials(line: &str) -> impl Iterator<Item = Range<usize>> {
 
 /// The file with a `*` for each character of a user and a password, so that lines and columns stay.
 pub fn masked(text: &str) -> String {
-    let mask = |line: &str| {
+    let mut masked = String::new();
+    for line in text.split_inclusive('\n') {
         let hidden: Vec<Range<usize>> = all_credentials(line).collect();
-        let is_hidden = |at: usize| hidden.iter().any(|range| range.contains(&at));
-        line.char_indices().map(|(at, sign)| if is_hidden(at) { '*' } else { sign }).collect::<String>()
-    };
-    text.split_inclusive('\n').map(mask).collect()
+        for (at, sign) in line.char_indices() {
+            let is_hidden = hidden.iter().any(|range| range.contains(&at));
+            masked.push(if is_hidden { '*' } else { sign });
+        }
+    }
+    masked
 }
 
 /// Removes the passwords of a file from the problems with it. YAML may have split one into a value and keys, which messages quote.
@@ -84,23 +93,28 @@ pub(super) fn remove_from(diagnostics: &mut [Diagnostic], text: &str) {
     for diagnostic in diagnostics {
         // Only the odd parts are quotations.
         let mut parts: Vec<String> = diagnostic.message.split('`').map(str::to_owned).collect();
-        for part in parts
-            .iter_mut()
-            .skip(1)
-            .step_by(2)
-            .filter(|part| part.contains(['@', '…']) || pieces.contains(&part.as_str()) || part.contains("://"))
-        {
-            let is_cut = |piece: &str, word: &str| word.len() >= SHORTEST && piece.starts_with(word);
-            let words = part.split_inclusive(|sign: char| !sign.is_alphanumeric()).map(|word| {
-                let (word, sign) = word.split_at(word.trim_end_matches(|sign: char| !sign.is_alphanumeric()).len());
-                let is_secret =
-                    !word.is_empty() && pieces.iter().any(|piece| *piece == word || sign == "…" && is_cut(piece, word));
-                format!("{}{sign}", if is_secret { "***" } else { word })
-            });
-            *part = words.collect();
+        for part in parts.iter_mut().skip(1).step_by(2) {
+            if part.contains(['@', '…']) || part.contains("://") || pieces.contains(&part.as_str()) {
+                *part = without_pieces(part, &pieces);
+            }
         }
         diagnostic.message = parts.join("`");
     }
+}
+
+/// A quotation with `***` for each piece of a password, also for a piece that `…` cuts short.
+fn without_pieces(quotation: &str, pieces: &[&str]) -> String {
+    let mut cleaned = String::new();
+    for part in quotation.split_inclusive(|sign: char| !sign.is_alphanumeric()) {
+        let word = part.trim_end_matches(|sign: char| !sign.is_alphanumeric());
+        let separator = &part[word.len()..];
+        let is_piece = !word.is_empty() && pieces.contains(&word);
+        let is_cut_piece =
+            separator == "…" && word.len() >= SHORTEST && pieces.iter().any(|piece| piece.starts_with(word));
+        cleaned += if is_piece || is_cut_piece { "***" } else { word };
+        cleaned += separator;
+    }
+    cleaned
 }
 
 #[cfg(test)]

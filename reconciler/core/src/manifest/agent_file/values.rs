@@ -179,7 +179,7 @@ pub fn proxy(r: &mut Reader<'_>, node: &Node) -> Option<String> {
     None
 }
 
-/// A folder of the repository; the empty path is all of it.
+/// A directory of the repository; the empty path is all of it.
 pub fn repository_path(r: &mut Reader<'_>, node: &Node) -> Option<String> {
     let text = r.text(node, "path")?;
     let parts: Vec<&str> = text.split('/').filter(|part| !part.is_empty() && *part != ".").collect();

@@ -42,7 +42,7 @@ pub struct Cluster {
     /// in nothing that is stored.
     #[serde(skip)]
     pub allow_empty: bool,
-    /// When the nodes load the commit. It says nothing about VIPs, so the same holds for it.
+    /// When the nodes load the commit. The rollout affects no VIP, so it is neither digested nor stored.
     #[serde(skip)]
     pub rollout: Rollout,
 }
@@ -187,13 +187,15 @@ impl Draft {
     /// The Cluster, if its name could be read.
     pub fn cluster(&self) -> Option<Cluster> {
         let Self { placement, failover, tie_breaker, allow_empty, .. } = *self;
-        let (name, rollout) = (self.name.clone()?, self.rollout.clone());
+        let name = self.name.clone()?;
+        let rollout = self.rollout.clone();
         Some(Cluster { name, placement, failover, tie_breaker, allow_empty, rollout })
     }
 }
 
 fn include(r: &mut Reader<'_>, node: &Node) -> Vec<(String, Span)> {
-    let (mut entries, mut seen) = (Vec::new(), BTreeMap::new());
+    let mut entries = Vec::new();
+    let mut seen = BTreeMap::new();
     for item in r.list(node, "include").unwrap_or_default() {
         let Some(text) = r.text(item, "an entry of include") else { continue };
         if !is_relative(text) {

@@ -29,7 +29,7 @@ const ELSEWHERE: &str =
 /// All documents, before they are checked against each other.
 #[derive(Debug, Default)]
 pub(super) struct Draft {
-    /// Each Cluster and where its `kind` stands.
+    /// Each Cluster and the place of its `kind`.
     pub clusters: Vec<(Location, cluster::Draft)>,
     pub nodes: Vec<NodeDraft>,
     pub pools: Vec<vip_pool::Draft>,
@@ -37,7 +37,7 @@ pub(super) struct Draft {
     pub nameless: Vec<node::Draft>,
     /// Whether a part was unreadable. Objects that seem to be missing may be in that part.
     pub incomplete: bool,
-    /// There may be nodes in it.
+    /// Whether an unreadable part may declare nodes.
     pub hides_nodes: bool,
 }
 
@@ -55,6 +55,12 @@ pub(super) struct NodeDraft {
 }
 
 impl Draft {
+    /// Notes that a part could not be read, and may have declared anything.
+    pub fn mark_unreadable(&mut self) {
+        self.incomplete = true;
+        self.hides_nodes = true;
+    }
+
     /// Notes that something with this text could not be read.
     pub fn lacks(&mut self, text: &str) {
         self.incomplete = true;
@@ -92,7 +98,7 @@ pub(super) fn read(file: &Arc<str>, document: Document, draft: &mut Draft, out: 
     if let Some(start) = second_manifest(&document.root) {
         let message = "a second manifest begins here, without `---` before it";
         r.error(Code::DuplicateKey, start, message, "put a line with `---` above this one");
-        (draft.incomplete, draft.hides_nodes) = (true, true);
+        draft.mark_unreadable();
         return;
     }
     let Some(kind) = kind(&mut r, &document) else {
@@ -107,17 +113,17 @@ pub(super) fn read(file: &Arc<str>, document: Document, draft: &mut Draft, out: 
     match kind {
         Kind::Cluster(fields, span) => {
             let mut cluster = cluster::Draft::default();
-            table::read(&mut r, &fields, ("a Cluster", ""), cluster::FIELDS, &mut cluster);
+            table::read(&mut r, &fields, "a Cluster", "", cluster::FIELDS, &mut cluster);
             draft.clusters.push((place(&r, span), cluster));
         }
         Kind::Node(fields) => {
             let mut node = node::Draft::default();
-            table::read(&mut r, &fields, ("a Node", ""), node::FIELDS, &mut node);
+            table::read(&mut r, &fields, "a Node", "", node::FIELDS, &mut node);
             draft.add_node(node);
         }
         Kind::VipPool(fields) => {
             let mut pool = vip_pool::Draft::at(place(&r, fields.span));
-            table::read(&mut r, &fields, ("a VipPool", ""), vip_pool::FIELDS, &mut pool);
+            table::read(&mut r, &fields, "a VipPool", "", vip_pool::FIELDS, &mut pool);
             pool.fields.place_spread();
             // Without a spec there is nothing to check against other documents.
             if fields.get("spec").is_some_and(|spec| matches!(spec.value, Value::Mapping(_))) {
@@ -132,7 +138,9 @@ fn second_manifest(root: &Node) -> Option<Span> {
     let Value::Mapping(entries) = &root.value else { return None };
     let values = |name: &'static str| entries.iter().filter(move |(key, _)| key.text == name).map(|(_, value)| value);
     let is_ours = values("apiVersion").any(|version| group_of(text_of(version)) == GROUP);
-    values("kind").nth(1).and(values("metadata").nth(1)).filter(|_| is_ours)?;
+    if !is_ours || values("kind").count() < 2 || values("metadata").count() < 2 {
+        return None;
+    }
     let mut seen = BTreeSet::new();
     entries.iter().find(|(key, _)| !seen.insert(&key.text)).map(|(key, _)| key.span)
 }
@@ -166,7 +174,7 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
         Value::Scalar { text, .. } => Some(text.as_str()),
         _ => None,
     });
-    // Twice is an error, which is told of a manifest of ours alone: so ours counts where one of two is.
+    // Only our manifests report a duplicate key. So of two values of `apiVersion`, ours counts.
     let is_ours = |node: &&Node| matches!(&node.value, Value::Scalar { text, .. } if group_of(text) == GROUP);
     let mut versions = entries.iter().filter(|(key, _)| key.text == "apiVersion").map(|(_, value)| value);
     let Some(version) = versions.clone().find(is_ours).or_else(|| versions.next()) else {

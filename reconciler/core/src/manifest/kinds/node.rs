@@ -74,7 +74,7 @@ impl Default for Draft {
     }
 }
 
-/// Every field of a Node. The address goes before the labels in the canonical form, so it does here.
+/// Every field of a Node. The order of the rows is part of the digest.
 pub(in super::super) static FIELDS: &[Row<Draft, Node>] = &[
     row(
         "metadata.name",
@@ -86,7 +86,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Node>] = &[
             text_of(node).clone_into(&mut draft.written_name);
             draft.name = r.name(node, "a Node's name").map(|name| (name, place(r, node.span)));
         },
-        // The line that begins a node.
+        // `canonical` adds the name to the digest.
     ),
     digested(
         "spec.address",
@@ -110,7 +110,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Node>] = &[
          path](two-hosts.md#a-second-path). They have the family and the port of `address`.",
         "[10.98.0.10]",
         other_addresses,
-        |node: &Node, lines| node.others.iter().for_each(|address| lines.add("otherAddress", address)),
+        |node: &Node, lines| lines.add_each("otherAddress", &node.others),
     )
     .since(Level::SECOND, None, |node| !node.others.is_empty()),
     digested(

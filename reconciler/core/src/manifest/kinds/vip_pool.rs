@@ -35,7 +35,7 @@ use crate::wire::level::Level;
 /// survive an upgrade.
 pub const LINGER: Duration = Duration::from_secs(10 * 3600);
 
-/// How long the old owner of such a pool accepts traffic without any connection, for clients that ignore announcements.
+/// How long the old owner accepts traffic by default without any connection, for clients that ignore announcements.
 const ACCEPTS: Duration = Duration::from_secs(30);
 
 /// `kind: VipPool`.
@@ -67,7 +67,7 @@ pub struct Pool {
     pub finish: Duration,
     /// `failover.patience`, if the pool sets it.
     pub patience: Option<Duration>,
-    /// Hosts use the VIPs as their gateway: connections that the owner routes go on at it, too.
+    /// Hosts use the VIPs as their gateway: connections that the owner routes also survive a planned move.
     pub gateway: bool,
     /// `source.to`: networks to which the owner sends from the VIP.
     pub sends_to: BTreeSet<IpNet>,
@@ -79,7 +79,7 @@ pub struct Pool {
     pub partition: Partition,
     /// Checks that have to pass on the owner.
     pub health: Vec<CheckName>,
-    /// Those of them that the pool itself declares. The nodes' own files have the others.
+    /// The checks of `health` that the pool itself declares. The node configurations define the others.
     pub checks: BTreeMap<CheckName, Check>,
     /// The pool's owner while its checks fail everywhere.
     pub if_all_fail: IfAllFail,
@@ -139,7 +139,7 @@ impl Pool {
         self.interfaces.iter().chain(self.uplink.as_ref().map(|uplink| &uplink.interface))
     }
 
-    /// Nodes that serve a VIP at the same time all have its address, so it stands on `lo`.
+    /// Nodes that serve a VIP at the same time all have its address, so a pool with `spread` uses `lo`.
     pub(in super::super) fn place_spread(&mut self) {
         if self.spread != Spread::None && self.attach == Attach::Interface {
             self.attach = Attach::Loopback;
@@ -156,7 +156,8 @@ impl Pool {
         self.linger().is_zero() || !self.finish.is_zero()
     }
 
-    /// How long the old owner accepts traffic after a move, with or without a connection. Any other time counts in full.
+    /// How long the old owner accepts traffic after a move, with or without a connection. A declared `linger` other than
+    /// the default applies in full.
     pub fn accepts(&self) -> Duration {
         self.linger.filter(|linger| *linger != LINGER).unwrap_or(ACCEPTS)
     }
@@ -326,7 +327,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
             draft.place = place(r, node.span);
             draft.name = r.name(node, "a VipPool's name");
         },
-        // The line that begins a pool.
+        // `canonical` adds the name to the digest.
     ),
     row(
         "metadata.annotations",
@@ -336,7 +337,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
          and owners](#names-and-owners).",
         "{team: shop, runbook: \"https://wiki.example/shop\"}",
         |r, _, node, draft| draft.fields.about.annotations = about::annotations(r, node),
-        // A new text is no new generation.
+        // Annotations are not digested, because no decision depends on them.
     ),
     row(
         "spec.description",
@@ -386,7 +387,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "`true` skips IPv4 addresses that end in .0 or .255, as in MetalLB.",
         "true",
         |r, _, node, draft| keep(&mut draft.avoid_buggy, r.boolean(node, "avoidBuggyIPs")),
-        // It shows in the addresses.
+        // The digest covers this field through the expanded addresses.
     ),
     digested(
         "spec.interfaces",
@@ -396,7 +397,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
          link, another node takes over instead of another interface. The first one carries link-local VIPs.",
         "[eth0]",
         |r, _, node, draft| draft.fields.interfaces = plain(r.names(node, "interfaces", "an interface")),
-        |pool, lines| pool.interfaces.iter().for_each(|interface| lines.add("interface", interface)),
+        |pool, lines| lines.add_each("interface", &pool.interfaces),
     ),
     row(
         "spec.uplink",
@@ -417,7 +418,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
             let new = |interface| Uplink { interface, subnets: BTreeSet::new(), gateways: BTreeSet::new() };
             draft.fields.uplink = r.name(node, "an interface").map(new);
         },
-        |pool, lines| pool.uplink.iter().for_each(|uplink| lines.add("uplink", &uplink.interface)),
+        |pool, lines| { if let Some(uplink) = &pool.uplink { lines.add("uplink", &uplink.interface); } },
     ),
     digested(
         "spec.uplink.subnets",
@@ -427,9 +428,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "[10.99.0.96/28]",
         |r, _, node, draft| {
             let subnets = uplink::subnets(r, node);
-            draft.fields.uplink.iter_mut().for_each(|uplink| uplink.subnets.clone_from(&subnets));
+            if let Some(uplink) = &mut draft.fields.uplink { uplink.subnets = subnets; }
         },
-        |pool, lines| pool.uplink.iter().flat_map(|it| &it.subnets).for_each(|net| lines.add("subnet", net)),
+        |pool, lines| { if let Some(uplink) = &pool.uplink { lines.add_each("subnet", &uplink.subnets); } },
     ),
     digested(
         "spec.uplink.gateways",
@@ -439,9 +440,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "[10.99.0.97]",
         |r, _, node, draft| {
             let gateways = neighbours::hosts(r, node, "gateways");
-            draft.fields.uplink.iter_mut().for_each(|uplink| uplink.gateways.clone_from(&gateways));
+            if let Some(uplink) = &mut draft.fields.uplink { uplink.gateways = gateways; }
         },
-        |pool, lines| pool.uplink.iter().flat_map(|it| &it.gateways).for_each(|hop| lines.add("via", hop)),
+        |pool, lines| { if let Some(uplink) = &pool.uplink { lines.add_each("via", &uplink.gateways); } },
     ),
     row(
         "spec.nodeSelector",
@@ -475,7 +476,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
             draft.prefer_places = names.iter().map(|(_, span)| place(r, *span)).collect();
             draft.fields.prefer = plain(names);
         },
-        |pool, lines| pool.prefer.iter().for_each(|node| lines.add("prefer", node)),
+        |pool, lines| lines.add_each("prefer", &pool.prefer),
     ),
     digested(
         "spec.attach",
@@ -494,7 +495,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
          not work with `spread`. See [virtual MAC address](neighbours.md#a-virtual-mac-address).",
         "auto",
         |r, _, node, draft: &mut Draft| draft.virtual_macs.of_pool = virtual_mac::of_pool(r, node),
-        |pool: &Pool, lines| pool.macs.iter().for_each(|(vip, mac)| lines.add("mac", format_args!("{vip}\t{mac}"))),
+        |pool: &Pool, lines| { for (vip, mac) in &pool.macs { lines.add("mac", format_args!("{vip}\t{mac}")); } },
     )
     .since(Level::SECOND, None, |pool| !pool.macs.is_empty()),
     row(
@@ -504,7 +505,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "The virtual MAC addresses of single VIPs. They go before `virtualMac`.",
         "{10.99.0.100: \"00:00:5e:00:01:33\"}",
         |r, _, node, draft: &mut Draft| draft.virtual_macs.of_vips = virtual_mac::of_vips(r, node),
-        // They show in the lines of `virtualMac`.
+        // The row of `virtualMac` digests these addresses too.
     )
     .since(Level::SECOND, None, |_| false),
     digested(
@@ -570,7 +571,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         |r, _, node, draft: &mut Draft| {
             draft.fields.patience = r.duration_within(node, "patience", Duration::ZERO, LONGEST_PATIENCE);
         },
-        |pool: &Pool, lines| pool.patience.into_iter().for_each(|patience| lines.add("patience", patience.as_millis())),
+        |pool: &Pool, lines| { if let Some(patience) = pool.patience { lines.add("patience", patience.as_millis()); } },
     )
     .since(Level::SECOND, None, |pool| pool.patience.is_some()),
     row(
@@ -642,7 +643,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
             draft.sends_to = sender::networks(r, node);
             draft.fields.sends_to = draft.sends_to.iter().map(|(net, _)| *net).collect();
         },
-        |pool, lines| pool.sends_to.iter().for_each(|net| lines.add("source", net)),
+        |pool, lines| lines.add_each("source", &pool.sends_to),
     ),
     row(
         "spec.neighbours",
@@ -660,7 +661,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         "Up to 64 hosts on the segment that a new owner asks and verifies, beside its default gateways.",
         "[10.99.0.1, \"fe80::1\"]",
         |r, _, node, draft| draft.fields.neighbours = neighbours::hosts(r, node, "ask"),
-        |pool, lines| pool.neighbours.iter().for_each(|host| lines.add("ask", host)),
+        |pool, lines| lines.add_each("ask", &pool.neighbours),
     ),
     digested(
         "spec.neighbours.verify",
@@ -729,7 +730,8 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
 /// `health`: names, and checks that are declared in place.
 fn health(r: &mut Reader<'_>, _: &tree::Key, node: &tree::Node, draft: &mut Draft) {
     let items = r.list(node, "health").unwrap_or_default();
-    let (mut names, mut seen) = (Vec::new(), BTreeMap::new());
+    let mut names = Vec::new();
+    let mut seen = BTreeMap::new();
     for item in items {
         let name = match &item.value {
             Value::Mapping(_) => check::read_declared(r, item).map(|(name, check)| {
@@ -765,7 +767,7 @@ fn entry(r: &mut Reader<'_>, node: &tree::Node) -> Option<Entry> {
     }
 }
 
-/// `failback` without a mapping: `manual`, or a slip.
+/// `failback` without a mapping: only `manual` is valid.
 fn failback_word(r: &mut Reader<'_>, node: &tree::Node) -> Option<Failback> {
     const HELP: &str = "write `failback: {after: 10s}` or `failback: manual`";
     let text = r.word_text(node, "failback", HELP)?;
