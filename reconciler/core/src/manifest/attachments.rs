@@ -2,6 +2,7 @@
 //!
 //! In: the drafts of all pools and nodes, the addresses of each pool. Out: problems. Not here: a single field (`kinds`).
 
+use super::check::{NextHop, Probe};
 use super::diagnostic::{Code, Diagnostic, Location, quoted};
 use super::kinds::NodeDraft;
 use super::kinds::vip_pool::{Attach, Draft, Spread};
@@ -30,5 +31,23 @@ pub(super) fn check(pool: &Draft, vips: &[Vip], nodes: &[NodeDraft], out: &mut V
         report(place, format!("pool {name} has an uplink, so its VIPs must be on an interface"), help);
     } else if let Some((message, help)) = uplink.mistake(vips, nodes) {
         report(place, message, help);
+    } else {
+        warn_of_next_hops(pool, place, out);
+    }
+}
+
+/// Warns of checks that ask a neighbour of the uplink on another interface.
+fn warn_of_next_hops(pool: &Draft, place: &Location, out: &mut Vec<Diagnostic>) {
+    let Some(uplink) = &pool.fields.uplink else { return };
+    for check in pool.fields.checks.values() {
+        let Probe::NextHop(NextHop::On(address, interface)) = &check.probe else { continue };
+        // A link-local gateway such as fe80::1 may also exist on the pool's other interfaces.
+        let is_gateway = uplink.gateways.contains(address) && !pool.fields.interfaces.contains(interface);
+        if *interface != uplink.interface && (uplink.holds(*address) || is_gateway) {
+            let message =
+                format!("a check asks `{address}` on `{interface}`, but the uplink is `{}`", uplink.interface);
+            let help = format!("write `nextHop: {address}%{}`, or correct the uplink", uplink.interface);
+            out.push(Diagnostic::new(Code::CheckBesideUplink, &place.file, place.span, message).help(help));
+        }
     }
 }

@@ -301,6 +301,7 @@ codes! {
     BadSender = "RV0223" Error "a pool that cannot send as declared",
     BadAttachment = "RV0224" Error "VIPs that cannot be attached as declared",
     BadVirtualMac = "RV0225" Error "a virtual MAC address that cannot work",
+    CheckBesideUplink = "RV0288" Warning "a check of the uplink on another interface",
     ShortHeartbeat = "RV0289" Warning "a heartbeat that is too short for the VIPs",
     NameShared = "RV0290" Warning "one name for addresses of two pools",
     NoWitness = "RV0291" Warning "two nodes and no witness",

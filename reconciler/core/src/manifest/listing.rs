@@ -33,16 +33,17 @@ pub fn is_input(path: &str) -> bool {
 }
 
 /// Whether people may take the file with this path for a manifest, though [`is_input`] does not. Windows hides the last extension and keeps
-/// capitals.
+/// capitals, and an extension may have a typing error.
 pub fn is_near_miss(path: &str) -> bool {
     let name = path.rsplit_once('/').map_or(path, |(_, name)| name);
-    let ends = |name: &str, end: &str| {
-        let start = name.len().checked_sub(end.len());
-        start.and_then(|start| name.get(start..)).is_some_and(|found| found.eq_ignore_ascii_case(end))
-    };
-    let name = name.trim_end();
-    let stem = if ends(name, ".txt") { &name[..name.len() - ".txt".len()] } else { name };
-    [".yaml", ".yml", ".json"].iter().any(|end| ends(stem, end)) && !is_input(path) && name != LOCK_FILE
+    if is_input(path) || name == LOCK_FILE {
+        return false;
+    }
+    let name = name.trim_end().to_ascii_lowercase();
+    let name = name.strip_suffix(".txt").unwrap_or(&name);
+    let Some((_, extension)) = name.rsplit_once('.') else { return false };
+    let is_misspelt = ["yaml", "yml"].iter().any(|right| strsim::osa_distance(extension, right) <= 1);
+    extension == "json" || (is_misspelt && extension != "xml")
 }
 
 /// Whether this text seems to declare something, in YAML or JSON. A file whose name is similar may be anything.

@@ -29,10 +29,16 @@ pub struct Uplink {
 impl Uplink {
     /// Whether an address is in one of the subnets.
     pub fn holds(&self, address: IpAddr) -> bool {
-        self.subnets.iter().any(|subnet| subnet.contains(&address))
+        const LONGEST_PREFIX: u8 = 128;
+        if self.subnets.len() <= usize::from(LONGEST_PREFIX) {
+            return self.subnets.iter().any(|subnet| subnet.contains(&address));
+        }
+        // Among many subnets, one lookup for each prefix length is quicker.
+        let mut around = (0..=LONGEST_PREFIX).rev().filter_map(|length| IpNet::new(address, length).ok());
+        around.any(|subnet| self.subnets.contains(&subnet.trunc()))
     }
 
-    /// The first mistake with its remedy, for a pool with these VIPs in a cluster with these nodes.
+    /// The first mistake with its remedy, for a pool with these ascending VIPs in a cluster with these nodes.
     pub(super) fn mistake(
         &self,
         vips: &[Vip],
@@ -46,7 +52,9 @@ impl Uplink {
             return Some((format!("a subnet of the uplink contains the node address `{node}`"), help));
         }
         for subnet in &self.subnets {
-            let mut inside = vips.iter().map(|vip| vip.address()).filter(|vip| subnet.contains(vip)).peekable();
+            let start = vips.partition_point(|vip| vip.address() < subnet.network());
+            let mut inside =
+                vips[start..].iter().map(|vip| vip.address()).take_while(|vip| subnet.contains(vip)).peekable();
             if inside.peek().is_none() {
                 return Some((format!("`{subnet}` contains no VIP of the pool"), "add its address to `addresses`"));
             }

@@ -43,7 +43,8 @@ pub fn derived(vip: Vip) -> MacAddr {
 
 /// The value of `virtualMac`.
 pub(super) fn of_pool(r: &mut Reader<'_>, node: &Node) -> Option<(Option<MacAddr>, Location)> {
-    let mac = if r.text(node, "virtualMac")? == "auto" { None } else { Some(mac(r, node)?) };
+    let help = "write `auto` or a MAC address, or leave the key out";
+    let mac = if r.word_text(node, "virtualMac", help)? == "auto" { None } else { Some(mac(r, node)?) };
     Some((mac, place(r, node.span)))
 }
 
@@ -68,7 +69,7 @@ pub(super) fn of_vips(r: &mut Reader<'_>, node: &Node) -> Vec<(Vip, MacAddr, Loc
 }
 
 fn mac(r: &mut Reader<'_>, node: &Node) -> Option<MacAddr> {
-    let text = r.text(node, "a MAC address")?;
+    let text = r.spelled(node, "a MAC address")?;
     let mac = MacAddr::parse(text).filter(|mac| mac.is_unicast());
     if mac.is_none() {
         let message = format!("{} is not a unicast MAC address", quoted(text));

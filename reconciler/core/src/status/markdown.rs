@@ -86,6 +86,18 @@ impl Markdown {
         if is_url(url) { Self::new("[{}](<{}>)", &[&text, &Self(url.to_owned())]) } else { Self::new("{}", &[&text]) }
     }
 
+    /// A label in a diagram, where a backslash would show. Only the characters of names remain.
+    pub fn diagram_label(text: impl Display) -> Self {
+        let mut label = text.to_string();
+        label.retain(|sign| sign.is_ascii_alphanumeric() || " -.".contains(sign));
+        Self(label)
+    }
+
+    /// The size of the page in bytes.
+    pub fn size(&self) -> usize {
+        self.0.len()
+    }
+
     /// The page.
     pub fn into_string(self) -> String {
         self.0
@@ -119,17 +131,40 @@ impl Markdown {
                 }
                 _ => false,
             };
-            let is_mention = sign == '@' && !before.ends_with(|sign: char| sign.is_ascii_alphanumeric());
-            let is_number = sign == '#' && after.starts_with(|sign: char| sign.is_ascii_digit());
+
             match sign {
                 '<' => self.0 += "&lt;",
                 _ if is_markup => self.0.extend(['\\', sign]),
                 _ => self.0.push(sign),
             }
-            if is_mention || is_number {
+            if begins_reference(before, sign, after) {
                 self.0 += APART;
             }
         }
+    }
+}
+
+/// Whether a forge takes `sign` for the start of a mention, of a link to an issue or a merge request, or of an emoji.
+fn begins_reference(before: &str, sign: char, after: &str) -> bool {
+    let follows_word = before.ends_with(|sign: char| sign.is_ascii_alphanumeric());
+    let precedes_digit = after.starts_with(|sign: char| sign.is_ascii_digit());
+    match sign {
+        '@' => !follows_word,
+        '#' | '!' => precedes_digit,
+        '-' if precedes_digit => {
+            let word = before.rsplit(|sign: char| !sign.is_ascii_alphanumeric()).next();
+            word.is_some_and(|word| word.eq_ignore_ascii_case("gh"))
+        }
+        ':' => {
+            let Some((code, _)) = after.split_once(':') else { return false };
+            let is_code =
+                !code.is_empty() && code.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_+-".contains(&byte));
+            // Addresses, times and places in files must remain fit for copying.
+            let is_number = precedes_digit || code.bytes().all(|byte| byte.is_ascii_hexdigit());
+            let continues_value = is_number && (follows_word || before.ends_with(':'));
+            is_code && !continues_value
+        }
+        _ => false,
     }
 }
 
@@ -156,6 +191,13 @@ mod tests {
             shown.0,
             r"\*Shop\* \# x (runbook: <https://wiki.example/a_b>, team: &lt;img src=x\> \| @&#8203;all, x: https\://a.example/&lt;b\>)"
         );
+    }
+
+    #[test]
+    fn references_and_emojis_stay_text() {
+        assert_eq!(Markdown::sentence("see GH-1 !2 :x: :+1:").0.replace(APART, "^"), "see GH-^1 !^2 :^x: :^+1:");
+        let plain = "fd99:a:b::1:2 at 12:00:00Z: high-1 in a.yaml:1:2: done!";
+        assert_eq!(Markdown::sentence(plain).0, plain);
     }
 
     #[test]

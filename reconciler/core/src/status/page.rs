@@ -22,6 +22,9 @@ const MAX_LISTED: usize = 256;
 /// Maximum number of lines and boxes in the picture, or of slices. More are unreadable, and forges limit its source.
 const MAX_DRAWN: usize = 24;
 
+/// The page lists no further pool once it has this size. GitHub cuts a README at 500 KiB.
+const MAX_BYTES: usize = 300 * 1024;
+
 /// The start of the line that dates the page.
 const CHANGED: &str = "Last changed at ";
 
@@ -41,18 +44,27 @@ pub(super) fn render(snapshot: &Snapshot, changed: WallTime, web: Option<&str>) 
         &[&CHANGED, &changed],
     );
     add_revisions(&mut page, snapshot, web);
-    add_picture(&mut page, snapshot);
     add_problems(&mut page, &problems);
+    add_picture(&mut page, snapshot);
     add_nodes(&mut page, snapshot, web);
-    for (pool, vips) in by_pool(&snapshot.vips) {
-        add_pool(&mut page, snapshot, pool, vips);
-    }
+
     if !snapshot.conditions.is_empty() {
         page.add("\n## Conditions\n\n| condition | status | reason | message |\n| --- | --- | --- | --- |\n", &[]);
         for Condition { kind, status, reason, message, .. } in with_vips(snapshot, &snapshot.vips) {
             let message = Markdown::sentence(&message);
             page.add("| {} | {} | {} | {} |\n", &[&format!("{kind:?}"), &status, &reason, &message]);
         }
+    }
+    let mut omitted = 0;
+    for (pool, vips) in by_pool(&snapshot.vips) {
+        if page.size() < MAX_BYTES {
+            add_pool(&mut page, snapshot, pool, vips);
+        } else {
+            omitted += 1;
+        }
+    }
+    if omitted > 0 {
+        page.add("\nAnd {}: see the files in `pools/`.\n", &[&count(omitted, "more pool")]);
     }
     page
 }
@@ -139,12 +151,12 @@ fn add_picture(page: &mut Markdown, snapshot: &Snapshot) {
             MemberState::Alive | MemberState::Left => "idle",
             MemberState::Suspect | MemberState::Dead => "down",
         };
-        page.add("  n{}[\"{}: {}\"]:::{}\n", &[&at, &member.node, &state(member), &class]);
+        page.add("  n{}[\"{}: {}\"]:::{}\n", &[&at, &Markdown::diagram_label(&member.node), &state(member), &class]);
     }
     let pools: Vec<&PoolName> = by_pool(&snapshot.vips).map(|(pool, _)| pool).collect();
     for ((pool, owner), vips) in lines {
         let from = pools.iter().position(|it| *it == pool).unwrap_or_default();
-        page.add("  p{}([\"pool {}\"]) -- \"{}\" --> ", &[&from, pool, &count(vips, "VIP")]);
+        page.add("  p{}([\"pool {}\"]) -- \"{}\" --> ", &[&from, &Markdown::diagram_label(pool), &count(vips, "VIP")]);
         match snapshot.members.iter().position(|member| Some(&member.node) == owner) {
             Some(to) => page.add("n{}\n", &[&to]),
             None => page.add("unserved[\"not served\"]:::down\n", &[]),
@@ -170,7 +182,7 @@ fn add_pie(page: &mut Markdown, snapshot: &Snapshot) {
     ];
     page.add("\n```mermaid\npie showData title VIPs per node\n", &[]);
     for (name, vips) in first.iter().map(|(node, vips)| (node.to_string(), *vips)).chain(rest).filter(|it| it.1 > 0) {
-        page.add("  \"{}\" : {}\n", &[&name, &vips]);
+        page.add("  \"{}\" : {}\n", &[&Markdown::diagram_label(name), &vips]);
     }
     page.add("```\n", &[]);
 }
@@ -235,5 +247,36 @@ fn add_pool(page: &mut Markdown, snapshot: &Snapshot, pool: &PoolName, vips: &[V
     page.add("| VIP | desired | actual | since |\n| --- | --- | --- | --- |\n", &[]);
     for vip in vips {
         page.add("| {} | {} | {} | {} |\n", &[&named(vip), &name(&vip.desired), &name(&vip.actual), &vip.since]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::super::samples::snapshot;
+    use super::super::snapshot::VipState;
+    use super::*;
+
+    #[test]
+    fn large_page_begins_with_problems() {
+        let mut snapshot = snapshot();
+        let vips = Arc::make_mut(&mut snapshot.vips);
+        for number in 0..10_000 {
+            let pool = format!("x{}", number / 10).parse().unwrap();
+            vips.push(VipStatus { pool, ..vips[0].clone() });
+        }
+        vips[0].state = VipState::Unowned;
+        let page = render(&snapshot, snapshot.at, None).into_string();
+        assert!(page.len() < 500 * 1024, "{}", page.len());
+        let parts = ["## Needs attention", "```mermaid", "## Conditions", "## Pool ", "more pools"];
+        assert!(parts.map(|part| page.find(part).expect(part)).is_sorted());
+    }
+
+    #[test]
+    fn diagram_shows_names_without_escapes() {
+        let mut snapshot = snapshot();
+        Arc::make_mut(&mut snapshot.vips)[0].pool = "www.db".parse().unwrap();
+        assert!(render(&snapshot, snapshot.at, None).into_string().contains("[\"pool www.db\"]"));
     }
 }
