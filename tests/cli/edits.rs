@@ -209,3 +209,83 @@ fn change_must_suit_all_clusters() {
     let printed = refused(&home, &format!("move dns {node}"));
     assert!(printed.contains("common/dns.yaml") && printed.contains("is not declared"), "{printed}");
 }
+
+#[test]
+fn vip_removal_undoes_an_addition() {
+    for spec in [
+        " {addresses: [10.99.0.100]}\n",
+        "\n  addresses:\n  - '10.99.0.100' # shop\n  names:\n    10.99.0.100: a.example.org\n  virtualMac: auto\n",
+        "\n  addresses: [\n    10.99.0.100, # shop\n  ]\n",
+    ] {
+        let home = with_pool(spec);
+        let before = home.read("pools/web.yaml");
+        for vip in ["10.99.0.50", "fd99::50"] {
+            home.run(&format!("rendezvip vip add {vip} --name b.example.org --name c.example.org"));
+            let hosts = home.run("rendezvip export hosts");
+            assert!(hosts.lines().any(|line| line.starts_with(vip) && line.contains("c.example.org")), "{hosts}");
+            home.run(&format!("rendezvip vip remove {vip}"));
+            assert_eq!(home.read("pools/web.yaml"), before);
+        }
+    }
+}
+
+#[test]
+fn picked_address_is_free() {
+    let home = with_pool(" {addresses: [10.99.0.2-10.99.0.8], neighbours: {ask: [10.99.0.9]}}\n");
+    for (from, picked) in [("10.99.0.0/24", "10.99.0.13"), ("10.99.0.96/27", "10.99.0.97"), ("fd99::/64", "fd99::2")] {
+        let printed = home.run(&format!("rendezvip vip add --pool web --from {from}"));
+        assert!(printed.contains(&format!("Picked {picked}.")) && owners(&home).contains_key(picked), "{printed}");
+    }
+}
+
+#[test]
+fn vip_refusals_change_nothing() {
+    let home = with_pool(" {addresses: [10.99.0.100], avoidBuggyIPs: true}\n");
+    for (arguments, reason) in [
+        ("add 10.99.0.100", "already in pool web"),
+        ("add 10.99.0.10", "the address of node"),
+        ("add 10.99.1.0", "avoidBuggyIPs"),
+        ("add 10.99.0.101 --pool wbe", "name one with --pool: web"),
+        ("add --from 10.99.0.10-10.99.0.12", "no free address"),
+        ("add --from ff00::/8", "no free address"),
+        ("remove 10.99.0.101", "not a declared VIP"),
+        ("remove 10.99.0.100", "allowEmpty"),
+    ] {
+        let printed = refused(&home, &format!("vip {arguments}"));
+        assert!(printed.contains(reason), "{arguments}: {printed}");
+    }
+}
+
+/// The first removal splits a range, and the second takes the last VIP of a pool.
+#[test]
+fn steps_work_with_a_protected_branch() {
+    let db = format!("---\n{POOL}metadata: {{name: db}}\nspec: {{addresses: [10.99.0.110]}}\n");
+    let home = with_pool(&format!(" {{addresses: [10.99.0.100/30]}}\n{db}"));
+    home.run(
+        "touch .gitlab-ci.yml; git init -q -b main; git add .; git commit -qm 1; git init -q --bare .origin; \
+         git remote add origin .origin; git push -qu origin main; mkdir -p .origin/hooks; \
+         printf '#!/bin/sh\\n[ $1 != refs/heads/main ]\\n' >.origin/hooks/update; chmod +x .origin/hooks/update",
+    );
+    let review =
+        "rendezvip plan --merge-into origin/main --fail-on risk; git -C .origin branch -f main $(git rev-parse HEAD)";
+    for vip in ["10.99.0.101", "10.99.0.110"] {
+        let printed = home.run(&format!("rendezvip vip remove {vip}"));
+        let steps = printed.split_once("Next:\n").expect("next steps").1;
+        let steps = steps.strip_suffix("  rendezvip wait --repo .\n").expect("the last step waits");
+        home.run(&steps.replace("# Open a pull request, and merge it.", review));
+        assert_eq!(home.run("git status -sb -uno"), "## main...origin/main\n");
+    }
+    assert_eq!(owners(&home).into_keys().collect::<Vec<_>>(), ["10.99.0.100", "10.99.0.102", "10.99.0.103"]);
+}
+
+#[test]
+fn moved_vip_keeps_its_virtual_mac() {
+    let home = with_pool(
+        " {addresses: [10.99.0.100/30], virtualMac: auto, virtualMacs: {10.99.0.101: '02:00:00:00:00:07'}}\n",
+    );
+    for (vip, mac) in [("10.99.0.100", "02:76:0a:63:00:64"), ("10.99.0.101", "02:00:00:00:00:07")] {
+        let printed = home.run(&format!("rendezvip move {vip} edge-b"));
+        assert!(printed.contains(&format!(" {vip}={mac}\n")) && !printed.contains("untried"), "{printed}");
+        assert_eq!(owners(&home)[vip], "edge-b");
+    }
+}

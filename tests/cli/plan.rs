@@ -9,6 +9,8 @@ use tempfile::TempDir;
 use crate::{rendezvip, run};
 
 mod agreement;
+mod green;
+mod risks;
 mod truth;
 
 /// A repository with three nodes and two pools, committed as `HEAD`. Tests then change its work tree.

@@ -404,3 +404,32 @@ fn missing_branch_names_the_fetch_error() {
     let shown = story.markdown(&["--fetch"]);
     assert!(shown.starts_with("exit: 0") && shown.contains("⏳") && shown.contains("cannot be fetched"), "{shown}");
 }
+
+/// The reviewed plan chose edge-c, because edge-b was dead. edge-b returns before the merge, and still waits for its failback.
+#[test]
+fn returning_node_keeps_the_reviewed_plan() {
+    let story = Story::new(LONG_AGO);
+    let mut report = status(&story.first, &[("0.100", "edge-a", "")]);
+    report.nodes[1] = "state: dead";
+    story.publish(-50, &report);
+    story.publish(-5, &status(&story.first, &[("0.100", "edge-a", "")]));
+    let commit = story.merge(0, "addresses: [10.99.0.100], prefer: [edge-b, edge-c]");
+    story.publish(5, &status(&commit, &[("0.100", "edge-c", "")]));
+    story.says(&commit, "green", &["1 VIP moved, as planned", "the plan as of 2025-05-04T11:59:10Z"]);
+}
+
+#[test]
+fn added_node_has_time_for_installation() {
+    let story = Story::new(LONG_AGO);
+    story.write("edge-d.yaml", &document("Node", "edge-d", "spec: {address: 10.99.0.13}"));
+    let commit = story.merge(0, "addresses: [10.99.0.100], prefer: [edge-d, edge-a]");
+    story.publish(5, &status(&commit, &[("0.100", "edge-a", "")]));
+    story.says(&commit, "green", &["1 VIP will move to a new node, as planned"]);
+}
+
+#[test]
+fn red_report_names_the_revert() {
+    let story = Story::new(LONG_AGO);
+    let commit = story.merge(0, "addresses: [10.99.0.300]");
+    story.says(&commit, "red", &[&format!("`git revert {}`", &commit[..12])]);
+}

@@ -1,13 +1,15 @@
-//! A change to the manifests in a clone, for `rendezvip node` and `rendezvip move`: all files change, or none.
+//! A change to the manifests in a clone, for `rendezvip node`, `vip` and `move`: all files change, or none.
 //!
 //! In: a directory, edits of documents, the desired state that they must yield. Out: the files, the plan and the next commands.
 //! Not here: which edits a command makes (`node`, `move_vip`), the text of an edit (`edit::yaml`).
 
 mod disk;
 mod next;
+pub mod pool;
 mod yaml;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -28,6 +30,9 @@ use rendezvip_core::manifest::listing::LOCK_FILE;
 use rendezvip_core::manifest::{Loaded, SourceFile, tree};
 use rendezvip_core::name::NodeName;
 use rendezvip_core::phrase::some;
+use rendezvip_core::revision::Revision;
+use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_core::vip::Vip;
 pub use yaml::Document;
 use yaml::text_of;
 
@@ -40,7 +45,7 @@ pub struct Target {
     /// The directory with the manifests
     #[arg(long, value_name = "DIR", default_value = ".", global = true)]
     dir: PathBuf,
-    /// The cluster, if DIR has several [default: the one that declares the node]
+    /// The cluster, if DIR has several [default: the one that declares the node, pool or VIP]
     #[arg(long, value_name = "NAME", global = true)]
     cluster: Option<String>,
 }
@@ -63,6 +68,8 @@ pub struct Edit {
     /// The place of each document's name, and its number in the file.
     documents: BTreeMap<(Kind, String), (Location, usize)>,
     changed: Files,
+    /// The trailer of the commit, for the risk that is the purpose of the command.
+    trailer: Option<String>,
 }
 
 /// All clusters of a directory, without an error.
@@ -94,23 +101,48 @@ impl Clusters {
 impl Edit {
     /// Reads the manifests. Of several clusters, it chooses the one that declares `node`.
     pub fn open(target: &Target, node: &NodeName) -> Result<Self, Failure> {
+        Self::open_where(target, node, |desired| desired.nodes.contains_key(node))
+    }
+
+    /// Reads the manifests. Of several clusters, it chooses the one that `declares` the subject of the command.
+    pub fn open_where(
+        target: &Target,
+        subject: &dyn Display,
+        declares: impl Fn(&Desired) -> bool,
+    ) -> Result<Self, Failure> {
         let listing = directory::read(&target.dir);
         let invalid = || refusal("the manifests have errors", "fix them first, or name their directory with --dir");
         let before = Clusters::load(&listing)?.ok_or_else(invalid)?;
         let is_meant = |(cluster, desired): &&(ClusterListing, Desired)| match &target.cluster {
             Some(name) => cluster.name == *name,
-            None => before.each.len() == 1 || desired.nodes.contains_key(node),
+            None => before.each.len() == 1 || declares(desired),
         };
         let [(cluster, desired)] = before.each.iter().filter(is_meant).collect::<Vec<_>>()[..] else {
             let message = match &target.cluster {
                 Some(name) => format!("--cluster names `{name}`, which is no declared cluster"),
-                None => format!("cannot tell the cluster of {node}"),
+                None => format!("cannot tell the cluster of {subject}"),
             };
             let known = some(before.each.iter().map(|(cluster, _)| &cluster.name), LISTED);
             return Err(Failure::new("RV0646", message, format!("name one with --cluster: {known}")));
         };
         let (desired, documents) = (desired.clone(), cluster.listing.files.iter().flat_map(documents).collect());
-        Ok(Self { desired, dir: target.dir.clone(), listing, before, documents, changed: Files::new() })
+        Ok(Self { desired, dir: target.dir.clone(), listing, before, documents, changed: Files::new(), trailer: None })
+    }
+
+    /// All clusters of the directory, before the change.
+    pub fn clusters(&self) -> impl Iterator<Item = &Desired> {
+        self.before.each.iter().map(|(_, desired)| desired)
+    }
+
+    /// The cluster's status, if the clone has one.
+    pub fn status(&self) -> Option<Snapshot> {
+        let branch = StatusBranch::open(&self.dir, STATUS_BRANCH, Some(self.desired.cluster.name.as_str())).ok()?;
+        branch.read().ok().map(|(_, snapshot)| snapshot)
+    }
+
+    /// Lets the printed commit accept that this VIP stops.
+    pub fn accept_removal(&mut self, vip: Vip) {
+        self.trailer = Some(format!("{}: removed {vip}", plan::TRAILER));
     }
 
     /// A declared node.
@@ -154,6 +186,38 @@ impl Edit {
         Ok(())
     }
 
+    /// Makes the same edit in many documents, and reads each file once.
+    pub fn change_each(
+        &mut self,
+        kind: Kind,
+        names: &[String],
+        change: impl Fn(&mut Document) -> Option<()>,
+    ) -> Result<(), Failure> {
+        // For each file: the name of one document, and the numbers of all.
+        let mut files = BTreeMap::new();
+        for name in names {
+            if let Some((place, number)) = self.documents.get(&(kind, name.clone())) {
+                let (_, numbers) = files.entry(place.file.clone()).or_insert((name, BTreeSet::new()));
+                numbers.insert(*number);
+            }
+        }
+        for (name, numbers) in files.into_values() {
+            self.change(kind, name, |file| file.change_each(&numbers, &change))?;
+        }
+        Ok(())
+    }
+
+    /// Removes a document, and its file if that has no other. No edit of the same file may follow.
+    pub fn delete(&mut self, kind: Kind, name: &str) -> Result<(), Failure> {
+        self.change(kind, name, |document| {
+            if !document.is_alone() {
+                return document.delete();
+            }
+            document.text.clear();
+            Some(())
+        })
+    }
+
     /// Adds a file.
     pub fn create(&mut self, path: String, text: String) -> Result<(), Failure> {
         if self.dir.join(&path).symlink_metadata().is_ok() {
@@ -171,6 +235,10 @@ impl Edit {
     /// Checks the result, writes the files, and prints the plan and the next commands. `subject` is the commit's message.
     pub fn finish(self, subject: &str, notes: &[String], work: &HostWork) -> Result<(), Failure> {
         let after = self.checked()?;
+        let followed = match self.status().and_then(|status| status.revision) {
+            Some(Revision::Git { branch, .. }) => Some(branch.to_string()),
+            _ => None,
+        };
         let (mut files, mut plans) = (self.changed, String::new());
         let has_several = after.each.len() > 1;
         // A shared file changes several clusters.
@@ -180,7 +248,8 @@ impl Edit {
             if self.dir.join(&lock).exists() {
                 files.insert(lock.to_string_lossy().into_owned(), Some(plan::lock(&forecast).into_bytes()));
             }
-            let plan = Plan::new(forecast, Some((Forecast::new(old, None), "the previous files".to_owned())));
+            let mut plan = Plan::new(forecast, Some((Forecast::new(old, None), "the previous files".to_owned())));
+            plan::add_untried(&mut plan);
             let title = if has_several { format!("Cluster {}: ", cluster.name) } else { String::new() };
             plans += &format!("\n{title}{}", plan::human(&plan, false));
         }
@@ -203,9 +272,21 @@ impl Edit {
                 "\nThis plan assumes healthy nodes. `rendezvip plan --running --fetch` compares with the cluster.\n";
         }
         let paths: Vec<&str> = files.keys().map(String::as_str).collect();
-        let steps = next::steps(&self.dir, &paths, subject, work, &self.desired.cluster.name, has_several);
+        let commit =
+            next::Commit { paths: &paths, subject, trailer: self.trailer.as_deref(), followed: followed.as_deref() };
+        let steps = next::steps(&self.dir, &commit, work, &self.desired.cluster.name, has_several);
         terminal::print(&format!("{text}\n{steps}"));
         Ok(())
+    }
+
+    /// Whether the files declare what the command intends. Digests and virtual MAC addresses follow from the rest.
+    fn is_intended(&self, found: &Desired) -> bool {
+        let mut intended =
+            Desired { digest: found.digest, incomplete_digest: found.incomplete_digest, ..self.desired.clone() };
+        for (pool, found) in intended.pools.values_mut().zip(found.pools.values()) {
+            pool.macs.clone_from(&found.macs);
+        }
+        intended == *found
     }
 
     /// The clusters after the change, if they are valid and declare what the command intends.
@@ -217,11 +298,7 @@ impl Edit {
         listing.files.sort_by(|a, b| a.path.cmp(&b.path));
         let invalid = || refusal("the change would cause these errors", "no file was changed; remove the cause first");
         let after = Clusters::load(&listing)?.ok_or_else(invalid)?;
-        let intended = |found: &Desired| {
-            *found
-                == Desired { digest: found.digest, incomplete_digest: found.incomplete_digest, ..self.desired.clone() }
-        };
-        if after.each.iter().any(|(_, found)| intended(found)) {
+        if after.each.iter().any(|(_, found)| self.is_intended(found)) {
             return Ok(after);
         }
         Err(unsupported(&some(self.changed.keys(), LISTED)))

@@ -16,6 +16,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
         &[
             ("init", "nothing was created"),
             ("node", "the change was refused, and no file changed"),
+            ("vip", "the change was refused, and no file changed"),
             ("move", "the change was refused, and no file changed"),
             ("import", "nothing to import, or --try found an unserved VIP"),
             ("validate", "a file has an error"),

@@ -60,6 +60,21 @@ pub fn complete(repository: &Repository, tree: &str) {
     let _ = run_within(&mut git, FETCH_LIMIT);
 }
 
+/// The remedy if libgit2 cannot open a repository because of its format.
+pub fn format_remedy(error: &git2::Error) -> Option<&'static str> {
+    let message = error.message().to_lowercase();
+    if message.contains("extensions.refstorage") {
+        Some("rendezvip cannot read the reftable format: clone again with `git clone --ref-format=files`")
+    } else if message.contains("object format") {
+        Some(
+            "rendezvip needs SHA-1: create a repository with `git init --object-format=sha1`, and copy the history \
+             with `git fast-export --all` and `git fast-import`",
+        )
+    } else {
+        None
+    }
+}
+
 /// The remedy for a missing object.
 pub fn remedy(repository: &Repository) -> &'static str {
     if is_partial(repository) {

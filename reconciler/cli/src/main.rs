@@ -19,6 +19,7 @@ mod exit;
 mod explain;
 mod export;
 mod findings;
+mod forge;
 mod form;
 mod help;
 mod history;
@@ -42,6 +43,7 @@ mod report;
 mod resume;
 mod revision;
 mod rollout;
+mod routers;
 mod run;
 mod schema;
 mod simulate;
@@ -49,6 +51,7 @@ mod status;
 mod status_branch;
 mod status_source;
 mod validate;
+mod vip;
 mod wait;
 mod why;
 
@@ -72,6 +75,7 @@ struct Cli {
 enum Command {
     Init(init::Init),
     Node(node::NodeCommand),
+    Vip(vip::VipCommand),
     Move(move_vip::Move),
     Validate(validate::Validate),
     Plan(plan::PlanArgs),
@@ -160,6 +164,7 @@ fn run(command: Command) -> Exit {
     match command {
         Command::Init(args) => init::run(&args),
         Command::Node(args) => node::run(&args),
+        Command::Vip(args) => vip::run(&args),
         Command::Move(args) => move_vip::run(&args),
         Command::Validate(args) => validate::run(&args),
         Command::Plan(args) => plan::run(&args),

@@ -4,23 +4,19 @@
 //!
 //! `prefer` applies to a whole pool. So a VIP that is to move alone gets a pool of its own, with the same settings.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-
 use clap::Args;
 
-use super::edit::{Document, Edit, HostWork, Kind, LISTED, Target, refusal};
+use super::edit::{Document, Edit, HostWork, Kind, LISTED, Target, pool, refusal};
 use super::exit::Exit;
 use super::terminal;
 use rendezvip_core::failure::Failure;
-use rendezvip_core::manifest::addresses::{self, Range};
 use rendezvip_core::manifest::desired::{Failback, Pool};
+use rendezvip_core::manifest::uplink::Uplink;
 use rendezvip_core::name::{NodeName, PoolName};
 use rendezvip_core::phrase::some;
 use rendezvip_core::vip::Vip;
 use rendezvip_core::yaml::scalar;
 
-const ADDRESSES: &[&str] = &["spec", "addresses"];
-const NAMES: &[&str] = &["spec", "names"];
 const PREFER: &[&str] = &["spec", "prefer"];
 
 /// Move a VIP or a pool to a node, as a change to commit
@@ -57,6 +53,7 @@ fn move_to(mut edit: Edit, what: &str, node: &NodeName) -> Result<(), Failure> {
     moved.prefer.insert(0, node.clone());
     match vip.filter(|_| pool.addresses.len() > 1) {
         Some(vip) if !pool.together => {
+            check_split(&edit, &name, &pool, node)?;
             let own = own_name(&edit, &name, vip)?;
             edit.change(Kind::Pool, name.as_str(), |document| split(document, vip, &own, node))?;
             let mut rest = pool.clone();
@@ -117,6 +114,20 @@ fn check(edit: &mut Edit, name: &PoolName, pool: &Pool, node: &NodeName) -> Resu
     Err(refusal(message, help))
 }
 
+/// Refuses to split a pool with a setting that two pools cannot share.
+fn check_split(edit: &Edit, name: &PoolName, pool: &Pool, node: &NodeName) -> Result<(), Failure> {
+    let setting = if !pool.sends_to.is_empty() {
+        "source"
+    } else if pool.uplink.as_ref().is_some_and(|uplink| !is_in_one_subnet(pool, uplink)) {
+        "uplink"
+    } else {
+        return Ok(());
+    };
+    let place = edit.place(Kind::Pool, name.as_str());
+    let message = format!("{place}: pool {name} has `{setting}`, so one of its VIPs cannot move alone");
+    Err(refusal(message, format!("move the whole pool with `rendezvip move {name} {node}`, or split it by hand")))
+}
+
 /// A free name for the pool of one VIP, such as `web-10-99-0-100`.
 fn own_name(edit: &Edit, pool: &PoolName, vip: Vip) -> Result<PoolName, Failure> {
     let address = vip.to_string().replace(['.', ':'], "-");
@@ -127,33 +138,15 @@ fn own_name(edit: &Edit, pool: &PoolName, vip: Vip) -> Result<PoolName, Failure>
 
 /// Takes a VIP and its DNS names out of a pool, and adds a copy of the pool that has only this VIP.
 fn split(pool: &mut Document, vip: Vip, name: &PoolName, node: &NodeName) -> Option<()> {
-    let address = vip.address();
-    let ranges = pool.names(ADDRESSES).into_iter().map(|entry| addresses::parse(&entry).ok()).enumerate();
-    let mut ranges = ranges.filter_map(|(at, range)| Some((at, range?)));
-    let (entry, range) = ranges.find(|(_, range)| (range.first..=range.last).contains(&address))?;
-
     let mut own = pool.copy()?;
     own.set(&["metadata", "name"], &scalar(name.as_str()))?;
-    own.keep_only(ADDRESSES, entry)?;
-    own.replace(ADDRESSES, 0, &[vip.to_string()])?;
+    pool::keep_only(&mut own, vip)?;
     own.put_first(PREFER, node.as_str())?;
-    pool.replace(ADDRESSES, entry, &without(range, address))?;
-    let named = pool.names(NAMES);
-    if let Some(at) = named.iter().position(|key| key.parse() == Ok(address)) {
-        own.keep_only(NAMES, at)?;
-        pool.remove(NAMES, at..at + 1)?;
-    } else if !named.is_empty() {
-        own.unset(NAMES)?;
-    }
+    pool::remove(pool, vip)?;
     pool.append(&own.text)
 }
 
-/// The entries for the rest of a range.
-fn without(range: Range, address: IpAddr) -> Vec<String> {
-    let beside = |step: i8| match address {
-        IpAddr::V4(v4) => IpAddr::V4(Ipv4Addr::from_bits(v4.to_bits().saturating_add_signed(step.into()))),
-        IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits().saturating_add_signed(step.into()))),
-    };
-    let parts = [(range.first, beside(-1)), (beside(1), range.last)].into_iter().filter(|(first, last)| first <= last);
-    parts.map(|(first, last)| if first == last { first.to_string() } else { format!("{first}-{last}") }).collect()
+/// Whether both parts of a split pool would have a VIP in each subnet of the uplink.
+fn is_in_one_subnet(pool: &Pool, uplink: &Uplink) -> bool {
+    uplink.subnets.len() == 1 && pool.addresses.iter().all(|vip| uplink.holds(vip.address()))
 }

@@ -126,20 +126,16 @@ fn remove(mut edit: Edit, name: &NodeName) -> Result<(), Failure> {
     for (pool, fields) in &mut edit.desired.pools {
         if let Some(at) = fields.prefer.iter().position(|node| node == name) {
             fields.prefer.remove(at);
-            preferring.push((pool.clone(), at));
+            preferring.push(pool.to_string());
         }
     }
-    for (pool, at) in preferring {
-        edit.change(Kind::Pool, pool.as_str(), |pool| pool.remove(&["spec", "prefer"], at..at + 1))?;
-    }
-    // Last, because this renumbers the other documents of the file.
-    edit.change(Kind::Node, name.as_str(), |node| {
-        if !node.is_alone() {
-            return node.delete();
-        }
-        node.text.clear();
-        Some(())
+    edit.change_each(Kind::Pool, &preferring, |pool| {
+        const PREFER: &[&str] = &["spec", "prefer"];
+        let at = pool.names(PREFER).iter().position(|node| node == name.as_str())?;
+        pool.remove(PREFER, at..at + 1)
     })?;
+    // Last, because this renumbers the other documents of the file.
+    edit.delete(Kind::Node, name.as_str())?;
     edit.desired.nodes.remove(name);
     edit.finish(&format!("Remove node {name}"), &[], &HostWork::Uninstall(name.clone(), address))
 }

@@ -143,8 +143,14 @@ pub(super) fn repository(dir: &Path) -> Result<Repository, Failure> {
     };
     found.map_err(|error| {
         let message = format!("{} is in no git repository that can be read: {}", dir.display(), error.message());
-        Failure::new("RV0642", message, "a revision is read in the repository that holds DIR; else name a directory")
+        let help = "a revision is read in the repository that holds DIR; else name a directory";
+        Failure::new("RV0642", message, host_git::format_remedy(&error).unwrap_or(help))
     })
+}
+
+/// Whether `dir` is in a repository whose format only git itself can read.
+pub fn has_unreadable_format(dir: &Path) -> bool {
+    repository_of(dir).is_err_and(|error| host_git::format_remedy(&error).is_some())
 }
 
 /// The two ends of a range in git's syntax: `A..B`, or `A...B` from the merge base on.

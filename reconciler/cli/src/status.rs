@@ -56,7 +56,13 @@ pub fn run(args: &Status) -> Exit {
             Ok((snapshot, json)) => {
                 let text = match args.format {
                     Format::Human => {
-                        let page = human(&snapshot, source.now(snapshot.at), Paint(terminal::colour()));
+                        let now = source.now(snapshot.at);
+                        let mut page = String::new();
+                        if args.source.may_be_stale(&source) {
+                            let age = now.age_of(snapshot.at);
+                            page += &format!("this clone's copy of the status is {age} old; --fetch updates it\n\n");
+                        }
+                        page += &human(&snapshot, now, Paint(terminal::colour()));
                         page + &source.age(&snapshot).map_or_else(String::new, |age| format!("\n{age}"))
                     }
                     Format::Json => json.trim_end().to_owned() + "\n",

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use git2::{Commit, ErrorCode, ObjectType, Oid, Repository, Tree, TreeWalkMode, TreeWalkResult};
 
+use super::forge::Forge;
 use super::plan::{Forecast, Results};
 use super::{host_git, revision};
 use rendezvip_agent::shared::state::{OwnerChange, VipExplanation};
@@ -26,6 +27,7 @@ use rendezvip_core::placement::Candidate;
 use rendezvip_core::placement::spread::{Buckets, Client, Served, Service};
 use rendezvip_core::revision::{CommitHash, Revision};
 use rendezvip_core::status::files::{self, Files};
+use rendezvip_core::status::markdown::Markdown;
 use rendezvip_core::status::message;
 use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipStatus};
 use rendezvip_core::status::wall_time::WallTime;
@@ -35,6 +37,14 @@ use rendezvip_core::vip::Vip;
 const MAX_HISTORY: usize = 64;
 /// Maximum number of owner changes that are reported.
 const MAX_OWNER_CHANGES: usize = 8;
+
+/// The remote for a status in a repository of its own. Without this remote, the status is at origin.
+const STATUS_REMOTE: &str = "rendezvip-status";
+
+/// The reason for a comment that has no status. The status may be missing because it is in another repository.
+pub fn why_unread(failure: &Failure) -> String {
+    format!("{}; a status in another repository needs `git remote add {STATUS_REMOTE} URL`", failure.message)
+}
 
 /// The status branch of a clone.
 pub struct StatusBranch {
@@ -54,7 +64,8 @@ impl StatusBranch {
     pub fn open(dir: &Path, branch: &str, cluster: Option<&str>) -> Result<Self, Failure> {
         let repository = repository_of(dir).map_err(|error| {
             let message = format!("cannot find a git repository at {}: {}", dir.display(), error.message());
-            Failure::new("RV0610", message, "`--repo DIR` names a clone of the repository that the cluster follows")
+            let help = "`--repo DIR` names a clone of the repository that the cluster follows";
+            Failure::new("RV0610", message, host_git::format_remedy(&error).unwrap_or(help))
         })?;
         let (dir, branch, cluster) = (dir.to_owned(), branch.to_owned(), cluster.map(str::to_owned));
         Ok(Self { repository, dir, branch, cluster, folder: RefCell::default(), pinned: None })
@@ -82,15 +93,37 @@ impl StatusBranch {
 
     /// Whether the clone can fetch. Without an origin, only what it already contains can be read.
     pub fn has_origin(&self) -> bool {
-        self.repository.find_remote("origin").is_ok()
+        self.repository.find_remote(self.remote()).is_ok()
+    }
+
+    /// The remote that has the status branch.
+    fn remote(&self) -> &'static str {
+        if self.repository.find_remote(STATUS_REMOTE).is_ok() { STATUS_REMOTE } else { "origin" }
+    }
+
+    /// A paragraph that links to the status at the forge. It is empty if the web address is unknown.
+    pub fn link(&self) -> Markdown {
+        match self.web_page() {
+            Some(url) => Markdown::new("\n{}\n", &[&Markdown::link("Current status", &url)]),
+            None => Markdown::default(),
+        }
+    }
+
+    fn web_page(&self) -> Option<String> {
+        let forge = Forge::of(&self.repository)?;
+        let tree = self.head(&self.branch).ok()?.tree().ok()?;
+        // Several clusters have an overview at the top.
+        let path = self.folder(&tree).unwrap_or_default().join("status");
+        forge.page(&self.repository, self.remote(), &format!("{}/{}", self.branch, path.display()))
     }
 
     /// Fetches the branch with the `git` command, which uses this user's credentials. A server may never answer, so it gets
     /// `limit`.
     pub fn fetch(&self, limit: Duration) -> Result<(), Failure> {
-        let refspec = format!("+refs/heads/{0}:refs/remotes/origin/{0}", self.branch);
+        let remote = self.remote();
+        let refspec = format!("+refs/heads/{0}:refs/remotes/{remote}/{0}", self.branch);
         let mut git = Command::new("git");
-        git.arg("-C").arg(&self.dir).args(["fetch", "--quiet", "--no-tags", "origin", &refspec]);
+        git.arg("-C").arg(&self.dir).args(["fetch", "--quiet", "--no-tags", remote, &refspec]);
         let why = match host_git::run_within(&mut git, limit) {
             Ok(None) => return Ok(()),
             Ok(Some(why)) => why,
@@ -98,7 +131,7 @@ impl StatusBranch {
         };
         let message =
             format!("the branch {} cannot be fetched into {}: {}", self.branch, self.dir.display(), printable(&why));
-        let help = format!("does `git -C {} fetch origin {}` work?", self.dir.display(), self.branch);
+        let help = format!("does `git -C {} fetch {remote} {}` work?", self.dir.display(), self.branch);
         Err(Failure::new("RV0614", message, help))
     }
 
@@ -223,7 +256,8 @@ impl StatusBranch {
     fn unreadable(&self, reason: &str) -> Failure {
         let message = format!("the branch {} of {} cannot be read: {reason}", self.branch, self.dir.display());
         let (dir, branch) = (self.dir.display(), &self.branch);
-        let help = format!("`git -C {dir} fetch origin {branch}:refs/remotes/origin/{branch}` fetches it");
+        let remote = self.remote();
+        let help = format!("`git -C {dir} fetch {remote} {branch}:refs/remotes/{remote}/{branch}` fetches it");
         Failure::new("RV0610", message, help)
     }
 
@@ -237,7 +271,8 @@ impl StatusBranch {
 
     /// The newest commit of a branch. The remote branch counts first: a local one of that name may be older.
     fn head(&self, branch: &str) -> Result<Commit<'_>, Failure> {
-        let names = [format!("refs/remotes/origin/{branch}"), format!("refs/heads/{branch}")];
+        let remote = if branch == self.branch { self.remote() } else { "origin" };
+        let names = [format!("refs/remotes/{remote}/{branch}"), format!("refs/heads/{branch}")];
         let found = names.iter().find_map(|name| self.repository.find_reference(name).ok());
         let reference = found.ok_or_else(|| self.unreadable("there is no such branch"))?;
         let pinned = self.pinned.filter(|_| branch == self.branch).map(|id| self.repository.find_commit(id));

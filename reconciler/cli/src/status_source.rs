@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::host_git::FETCH_LIMIT;
-use super::node_client::{NodeArgs, NodeClient};
+use super::node_client::{NodeArgs, NodeClient, node_file};
 use super::revision;
 use super::status_branch::StatusBranch;
 use rendezvip_agent::shared::state::VipExplanation;
@@ -29,8 +29,8 @@ use rendezvip_core::vip::Vip;
 pub struct StatusSourceArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Read the status branch in this clone instead of asking the node. Add --fetch to update it. On a host without a
-    /// node configuration, the default is the clone that contains the working directory
+    /// Read the status branch in this clone instead of asking the node. Add --fetch to update it. On a host that is
+    /// not set up as a node, the default is the clone that contains the working directory
     #[arg(long, value_name = "DIR", conflicts_with = "config")]
     repo: Option<PathBuf>,
     /// The name of the status branch [default: rendezvip/status]
@@ -39,7 +39,7 @@ pub struct StatusSourceArgs {
     /// Choose a cluster by name, if several report on the branch. `--repo DIR` with the cluster's directory does the same
     #[arg(long, value_name = "NAME", conflicts_with = "config")]
     cluster: Option<String>,
-    /// Run `git fetch origin` for the status branch first. `wait` always does so if the clone has an origin
+    /// Fetch the status branch first, from the remote `rendezvip-status` or else from origin. `wait` always does so
     #[arg(long, conflicts_with = "config")]
     fetch: bool,
 }
@@ -58,9 +58,9 @@ impl StatusSourceArgs {
         let (dir, name) = (self.repo.as_deref().unwrap_or(Path::new(".")), self.status_branch.as_deref());
         let open = || StatusBranch::open(dir, name.unwrap_or(STATUS_BRANCH), self.cluster.as_deref());
         let wants_branch = self.repo.is_some() || name.is_some() || self.cluster.is_some() || self.fetch;
-        let is_no_node =
-            self.node.config == Path::new(DEFAULT_PATH) && matches!(self.node.config.try_exists(), Ok(false));
-        let reads_branch = wants_branch || (is_no_node && open().is_ok_and(|branch| branch.exists()));
+        let is_no_node = self.node.config == Path::new(DEFAULT_PATH) && !is_node(&self.node.config);
+        let has_branch = || open().is_ok_and(|branch| branch.exists()) || revision::has_unreadable_format(dir);
+        let reads_branch = wants_branch || (is_no_node && has_branch());
         if !reads_branch {
             return self.node.client().map(StatusSource::Node);
         }
@@ -69,12 +69,26 @@ impl StatusSourceArgs {
         Ok(source)
     }
 
+    /// Whether the source is a copy of the status that this command has not updated.
+    pub fn may_be_stale(&self, source: &StatusSource) -> bool {
+        !self.fetch && matches!(source, StatusSource::Branch(branch) if branch.has_origin())
+    }
+
     /// Fetches the branch again, with `--fetch`.
     pub fn update(&self, source: &StatusSource) -> Result<(), Failure> {
         match source {
             StatusSource::Branch(branch) if self.fetch => branch.fetch(FETCH_LIMIT),
             _ => Ok(()),
         }
+    }
+}
+
+/// Whether this user can ask a node with this configuration. The package also installs one on a workstation, but no key.
+fn is_node(config: &Path) -> bool {
+    match node_file(config) {
+        Ok(file) => !matches!(file.gossip.key_file.try_exists(), Ok(false)),
+        // The operator of a node must see the errors in its file.
+        Err(error) => matches!(error, CannotRun::File(_)),
     }
 }
 
@@ -176,5 +190,23 @@ impl StatusSource {
             Self::Node(node) => node.runs(revision),
             Self::Branch(branch) => branch.runs(revision).map(Some),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_without_key_is_no_node() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = directory.path().join("node.yaml");
+        let key = directory.path().join("gossip.key");
+        assert!(!is_node(&config));
+        let packaged = include_str!("../../../packaging/node.yaml");
+        std::fs::write(&config, format!("{packaged}gossip: {{keyFile: {}}}\n", key.display())).unwrap();
+        assert!(!is_node(&config));
+        std::fs::write(key, "").unwrap();
+        assert!(is_node(&config));
     }
 }

@@ -3,7 +3,7 @@
 //! The binary plans each commit against the status files of the engines. Then the engines get the commit, and both must agree on
 //! refusal, waiting and each owner. `RENDEZVIP_PLAN_COMMITS=1000` tries more commits, `RENDEZVIP_PLAN_SEED` names the first cluster.
 
-mod commits;
+pub(super) mod commits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use crate::rendezvip;
 
 impl Change {
     /// Publishes a status in which each node has 10.99.0.0/24, and all but `dead` are alive. Only edge-a lacks the check nginx.
-    fn runs(&self, dead: &str) {
+    pub(super) fn runs(&self, dead: &str) {
         for node in ["edge-a", "edge-b", "edge-c"] {
             let facts = if node == dead { "state: dead" } else { "state: alive, subnets: {eth0: [10.99.0.0/24]}" };
             let checks = if node == "edge-a" { "[haproxy]" } else { "[haproxy, nginx]" };
@@ -22,7 +22,7 @@ impl Change {
         fs::remove_dir_all(self.dir().join("status")).expect("the status");
     }
 
-    fn git(&self, arguments: &[&str]) {
+    pub(super) fn git(&self, arguments: &[&str]) {
         let mut git = Command::new("git");
         git.args(["-c", "user.name=somebody", "-c", "user.email=somebody@example.org"]).args(arguments);
         let output = git.current_dir(self.dir()).env("GIT_CONFIG_GLOBAL", "/dev/null").output().expect("git runs");
@@ -39,14 +39,14 @@ impl Change {
     }
 
     /// Commits the work tree to the branch that is checked out.
-    fn commit_all(&self) {
+    pub(super) fn commit_all(&self) {
         self.git(&["add", "--all"]);
         self.git(&["commit", "--quiet", "--message", "next"]);
     }
 }
 
 #[track_caller]
-fn says(plan: &str, wanted: &[&str]) {
+pub(super) fn says(plan: &str, wanted: &[&str]) {
     assert!(wanted.iter().all(|text| plan.contains(text)), "{wanted:#?}\n{plan}");
 }
 

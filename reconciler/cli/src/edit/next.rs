@@ -5,7 +5,10 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
+use git2::Repository;
+
 use crate::export::REMOVED;
+use crate::forge::Forge;
 use crate::init::PLAYBOOK;
 use crate::revision;
 use rendezvip_core::name::{ClusterName, NodeName};
@@ -19,15 +22,48 @@ pub enum HostWork {
     Uninstall(NodeName, SocketAddr),
 }
 
+/// The commit for a change.
+pub struct Commit<'a> {
+    pub paths: &'a [&'a str],
+    pub subject: &'a str,
+    pub trailer: Option<&'a str>,
+    /// The branch that the nodes follow, if the status names it.
+    pub followed: Option<&'a str>,
+}
+
+impl Commit<'_> {
+    fn command(&self) -> String {
+        let paths: Vec<String> = self.paths.iter().map(|path| quoted(path)).collect();
+        let trailer = self.trailer.map(|trailer| format!(" -m {}", quoted(trailer))).unwrap_or_default();
+        format!("git add -- {} && git commit -m {}{trailer}", paths.join(" "), quoted(self.subject))
+    }
+
+    /// A name for the branch of a pull request.
+    fn branch(&self) -> String {
+        self.subject.to_lowercase().replace(|sign: char| !sign.is_ascii_alphanumeric(), "-")
+    }
+
+    /// The steps through a pull request. There are none without a forge, or before the first push.
+    fn pull_request(&self, repository: &Repository) -> Option<Vec<String>> {
+        Forge::of(repository)?;
+        let head = repository.head().ok()?;
+        let current = String::from_utf8_lossy(head.shorthand_bytes());
+        let is_pushed = |branch: &&str| repository.find_reference(&format!("refs/remotes/origin/{branch}")).is_ok();
+        let target = self.followed.into_iter().chain(["main", "master", &current]).find(is_pushed)?;
+        let mut steps = Vec::new();
+        if current == target || !head.is_branch() {
+            // The hash tells this branch from that of an earlier, equal change.
+            steps.push(format!("git switch -c {}-{}", self.branch(), &head.target()?.to_string()[..7]));
+        }
+        steps.push(format!("{} && git push -u origin HEAD", self.command()));
+        steps.push("# Open a pull request, and merge it.".to_owned());
+        steps.push(format!("git switch {} && git pull --ff-only", quoted(target)));
+        Some(steps)
+    }
+}
+
 /// The end of the output.
-pub fn steps(
-    dir: &Path,
-    paths: &[&str],
-    subject: &str,
-    work: &HostWork,
-    cluster: &ClusterName,
-    has_several: bool,
-) -> String {
+pub fn steps(dir: &Path, commit: &Commit<'_>, work: &HostWork, cluster: &ClusterName, has_several: bool) -> String {
     let playbook = std::fs::read_to_string(dir.join(PLAYBOOK)).ok();
     let on_host = match (work, &playbook) {
         (HostWork::None, _) => None,
@@ -41,6 +77,7 @@ pub fn steps(
     };
     let (install, uninstall) = if matches!(work, HostWork::Install(_)) { (on_host, None) } else { (None, on_host) };
     let mut steps = Vec::new();
+    let mut advice = String::new();
     if dir != Path::new(".") {
         steps.push(format!("cd {}", quoted(&dir.to_string_lossy())));
     }
@@ -48,10 +85,19 @@ pub fn steps(
         // The playbook copies the manifests only to declared nodes, so a removed one has to leave first.
         steps.extend(uninstall);
         steps.push(format!("ansible-playbook {PLAYBOOK}"));
-    } else if revision::repository(dir).is_ok() {
-        let paths: Vec<String> = paths.iter().map(|path| quoted(path)).collect();
+    } else if revision::repository(dir).is_ok() || revision::has_unreadable_format(dir) {
         let cluster = if has_several { format!(" --cluster {cluster}") } else { String::new() };
-        steps.push(format!("git add -- {} && git commit -m {} && git push", paths.join(" "), quoted(subject)));
+        if let Ok(repository) = revision::repository(dir)
+            && let Some(pull_request) = commit.pull_request(&repository)
+        {
+            steps.extend(pull_request);
+        } else {
+            steps.push(format!("{} && git push", commit.command()));
+            advice = format!(
+                "If the branch is protected, push with `git push origin HEAD:{}` and merge that.\n",
+                commit.branch()
+            );
+        }
         steps.extend(install);
         steps.push(format!("rendezvip wait --repo .{cluster}"));
         steps.extend(uninstall);
@@ -59,5 +105,5 @@ pub fn steps(
         steps.push("# Copy the manifests to `source.directory` of each node.".to_owned());
         steps.extend(install.or(uninstall));
     }
-    steps.iter().fold("Next:\n".to_owned(), |text, step| format!("{text}  {step}\n"))
+    steps.iter().fold(advice + "Next:\n", |text, step| format!("{text}  {step}\n"))
 }

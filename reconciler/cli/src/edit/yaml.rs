@@ -5,6 +5,7 @@
 //!
 //! Lines end with LF, also the last one.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use rendezvip_core::manifest::diagnostic::Position;
@@ -128,6 +129,42 @@ impl Document {
         Some(())
     }
 
+    /// Adds a scalar after the last item of a list.
+    pub fn push(&mut self, path: &[&str], value: &str) -> Option<()> {
+        let list = self.get(path)?;
+        let last = self.items(&list)?.pop()?;
+        let value = self.quoted_like(&last, value);
+        let is_flow = self.is_flow(&list);
+        let has_comma = self.after(last.end).trim_start().starts_with(',');
+        if is_flow && !(has_comma && self.has_own_lines(&last)) {
+            self.text.insert_str(last.end, &format!(", {value}"));
+        } else {
+            let line = format!("{}{value}{}\n", self.before(last.start), if is_flow { "," } else { "" });
+            self.text.insert_str(self.next_line(last.end), &line);
+        }
+        Some(())
+    }
+
+    /// Edits the documents with these numbers. Each edit sees only its own part of the file, which keeps the time linear.
+    pub fn change_each(&mut self, numbers: &BTreeSet<usize>, change: impl Fn(&mut Self) -> Option<()>) -> Option<()> {
+        let offsets = Offsets::new(&self.text);
+        let documents = tree::read(&"".into(), &self.text).documents;
+        let mut text = String::new();
+        let mut copied = 0;
+        for number in numbers {
+            let root = &documents.get(*number)?.root;
+            let start = self.line(offsets.of(root.span.start)?);
+            let end = self.next_line(self.end_in(&offsets, root)?);
+            let mut part = Self { text: self.text.get(start..end)?.to_owned(), index: 0 };
+            change(&mut part)?;
+            text += self.text.get(copied..start)?;
+            text += &part.text;
+            copied = end;
+        }
+        self.text = text + &self.text[copied..];
+        Some(())
+    }
+
     /// Inserts a scalar before an item of a list.
     fn insert(&mut self, path: &[&str], at: usize, value: &str) -> Option<()> {
         let list = self.get(path)?;
@@ -171,49 +208,39 @@ impl Document {
 
     /// The bytes of each item of a list, or of each key with its value.
     fn items(&self, collection: &Node) -> Option<Vec<Range<usize>>> {
-        let lines = self.line_starts();
-        let start = |position: Position| self.offset(&lines, position);
+        let offsets = Offsets::new(&self.text);
+        let start = |position: Position| offsets.of(position);
         match &collection.value {
             Value::List(items) => {
-                items.iter().map(|it| Some(start(it.span.start)?..self.end_in(&lines, it)?)).collect()
+                items.iter().map(|it| Some(start(it.span.start)?..self.end_in(&offsets, it)?)).collect()
             }
             Value::Mapping(entries) => {
-                entries.iter().map(|(key, it)| Some(start(key.span.start)?..self.end_in(&lines, it)?)).collect()
+                entries.iter().map(|(key, it)| Some(start(key.span.start)?..self.end_in(&offsets, it)?)).collect()
             }
             Value::Scalar { .. } => None,
         }
     }
 
-    fn line_starts(&self) -> Vec<usize> {
-        std::iter::once(0).chain(self.text.match_indices('\n').map(|(at, _)| at + 1)).collect()
-    }
-
-    fn offset(&self, lines: &[usize], position: Position) -> Option<usize> {
-        let line = *lines.get((position.line as usize).checked_sub(1)?)?;
-        let mut columns = self.text[line..].char_indices().map(|(at, _)| line + at).chain([self.text.len()]);
-        columns.nth((position.column as usize).checked_sub(1)?)
-    }
-
     fn start(&self, node: &Node) -> Option<usize> {
-        self.offset(&self.line_starts(), node.span.start)
+        Offsets::new(&self.text).of(node.span.start)
     }
 
     fn end(&self, node: &Node) -> Option<usize> {
-        self.end_in(&self.line_starts(), node)
+        self.end_in(&Offsets::new(&self.text), node)
     }
 
     /// The byte after a value. The parser's span may also cover the spaces and the comment that follow.
-    fn end_in(&self, lines: &[usize], node: &Node) -> Option<usize> {
-        let start = self.offset(lines, node.span.start)?;
+    fn end_in(&self, offsets: &Offsets, node: &Node) -> Option<usize> {
+        let start = offsets.of(node.span.start)?;
         let last = match &node.value {
             Value::List(items) => items.last(),
             Value::Mapping(entries) => entries.last().map(|(_, value)| value),
             Value::Scalar { plain: false, .. } if self.text[start..].starts_with(['"', '\'']) => {
                 return closing_quote(&self.text[start..]).map(|at| start + at + 1);
             }
-            Value::Scalar { .. } => return Some(self.text[..self.offset(lines, node.span.end)?].trim_end().len()),
+            Value::Scalar { .. } => return Some(self.text[..offsets.of(node.span.end)?].trim_end().len()),
         };
-        let mut end = last.map_or(Some(start + 1), |last| self.end_in(lines, last))?;
+        let mut end = last.map_or(Some(start + 1), |last| self.end_in(offsets, last))?;
         if !self.is_bracket(node, start) {
             return Some(end);
         }
@@ -263,6 +290,34 @@ impl Document {
 
     fn after(&self, at: usize) -> &str {
         self.text[at..].split('\n').next().unwrap_or_default()
+    }
+}
+
+/// Converts the lines and columns of a text to bytes, in constant time even for a long line.
+struct Offsets {
+    /// The first byte of each character, and the end of the text.
+    characters: Vec<usize>,
+    /// The number of characters before each line.
+    lines: Vec<usize>,
+}
+
+impl Offsets {
+    fn new(text: &str) -> Self {
+        let mut characters = Vec::with_capacity(text.len() + 1);
+        let mut lines = vec![0];
+        for (at, sign) in text.char_indices() {
+            characters.push(at);
+            if sign == '\n' {
+                lines.push(characters.len());
+            }
+        }
+        characters.push(text.len());
+        Self { characters, lines }
+    }
+
+    fn of(&self, position: Position) -> Option<usize> {
+        let line = self.lines.get((position.line as usize).checked_sub(1)?)?;
+        self.characters.get(line + (position.column as usize).checked_sub(1)?).copied()
     }
 }
 

@@ -5,9 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use serde::Serialize;
 
 use rendezvip_agent::host::subnet;
@@ -17,7 +19,7 @@ use rendezvip_core::manifest::check::Check;
 use rendezvip_core::manifest::desired::{Desired, Pool};
 use rendezvip_core::name::{CheckName, NodeName, PoolName};
 use rendezvip_core::placement::node_eligibility::NodeEligibility;
-use rendezvip_core::status::snapshot::{MemberState, MemberStatus, Snapshot};
+use rendezvip_core::status::snapshot::{MemberState, MemberStatus, Snapshot, VipState};
 use rendezvip_core::status::undefined_checks::{self, UndefinedCheck};
 use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::level::Level;
@@ -28,6 +30,8 @@ pub struct Results {
     passes: BTreeMap<CheckName, BTreeMap<NodeName, bool>>,
     /// The status of each node. Empty without a running cluster.
     hosts: BTreeMap<NodeName, MemberStatus>,
+    /// Whether each VIP of the status has an owner, or is on its way to one.
+    served: Arc<BTreeMap<Vip, bool>>,
 }
 
 /// The nodes that pass a check of a pool, those that fail it, and those of which nobody knows.
@@ -51,6 +55,32 @@ fn candidates<'a>(desired: &'a Desired, pool: &Pool) -> impl Iterator<Item = &'a
 }
 
 impl Results {
+    /// Whether the results come from a running cluster.
+    pub fn has_status(&self) -> bool {
+        !self.hosts.is_empty()
+    }
+
+    /// Whether a VIP has an owner or is on its way to one, if the status lists the VIP.
+    pub fn is_served(&self, vip: Vip) -> Option<bool> {
+        self.served.get(&vip).copied()
+    }
+
+    /// Whether a check passes on a node, if the check has run there.
+    pub fn passes(&self, check: &CheckName, node: &NodeName) -> Option<bool> {
+        self.passes.get(check)?.get(node).copied()
+    }
+
+    /// The subnets that the nodes have published.
+    pub fn subnets(&self) -> BTreeSet<IpNet> {
+        self.hosts.values().flat_map(|host| host.subnets.values().flatten()).copied().collect()
+    }
+
+    /// Whether this node has published no subnets, although others have. Earlier builds publish none.
+    pub fn lacks_subnets(&self, node: &NodeName) -> bool {
+        self.hosts.get(node).is_none_or(|host| host.subnets.is_empty())
+            && self.hosts.values().any(|host| !host.subnets.is_empty())
+    }
+
     /// The failover time that a node reports.
     pub fn failover_time(&self, node: &NodeName) -> Option<Duration> {
         Some(Duration::from_millis(self.hosts.get(node)?.failover.as_ref()?.millis.into()))
@@ -59,7 +89,8 @@ impl Results {
     /// The results of the checks that run in a cluster.
     pub fn of_running(runs: &Desired, snapshot: &Snapshot) -> Self {
         let hosts = snapshot.members.iter().map(|member| (member.node.clone(), member.clone()));
-        let mut results = Self { hosts: hosts.collect(), ..Self::default() };
+        let served = snapshot.vips.iter().map(|it| (it.vip, it.actual.is_some() || it.state == VipState::Moving));
+        let mut results = Self { hosts: hosts.collect(), served: Arc::new(served.collect()), ..Self::default() };
         let mut runners: BTreeMap<&CheckName, BTreeSet<&NodeName>> = BTreeMap::new();
         for pool in runs.pools.values() {
             for check in &pool.health {
@@ -113,21 +144,22 @@ impl Results {
 
     /// The addresses that the subnets of the nodes need for themselves.
     pub fn reserved(&self) -> BTreeMap<IpAddr, String> {
-        let subnets: BTreeSet<_> = self.hosts.values().flat_map(|host| host.subnets.values().flatten()).collect();
-        subnets.into_iter().flat_map(subnet::reserved).collect()
+        self.subnets().iter().flat_map(subnet::reserved).collect()
     }
 
-    /// Connects to the nodes for checks that no node runs yet. Those of `localhost` work only on the nodes.
+    /// Connects to the nodes for checks that they do not run yet. Those of `localhost` work only on the nodes.
     pub fn try_new(&mut self, desired: &Desired) {
-        let pools = desired.pools.values();
-        let new = pools.flat_map(|pool| pool.checks.iter().map(move |(name, check)| (pool, name, check)));
-        let new = new.filter(|(_, name, check)| check.is_for_node() && !self.passes.contains_key(*name));
-        let tries: Vec<(&CheckName, &NodeName, Check)> = new
-            .flat_map(|(pool, name, check)| {
-                let on = |node: &NodeName| check.clone().on(desired.nodes[node].address.ip());
-                candidates(desired, pool).map(move |node| (name, node, on(node)))
-            })
-            .collect();
+        let mut seen = BTreeSet::new();
+        let mut tries: Vec<(&CheckName, &NodeName, Check)> = Vec::new();
+        for pool in desired.pools.values() {
+            for (name, check) in pool.checks.iter().filter(|(_, check)| check.is_for_node()) {
+                for node in candidates(desired, pool) {
+                    if self.passes(name, node).is_none() && seen.insert((name, node)) {
+                        tries.push((name, node, check.clone().on(desired.nodes[node].address.ip())));
+                    }
+                }
+            }
+        }
         /// Number of connections at a time.
         const AT_ONCE: usize = 64;
         for tries in tries.chunks(AT_ONCE) {

@@ -134,6 +134,16 @@ impl Forecast {
         senders
     }
 
+    /// The owner of a VIP.
+    pub fn owner_of(&self, vip: Vip) -> Option<&NodeName> {
+        self.placement.owner(self.ranking.index_of(vip)?)
+    }
+
+    /// Whether a VIP is served, according to the status or else to the forecast.
+    pub fn serves(&self, vip: Vip) -> bool {
+        self.results.is_served(vip).unwrap_or_else(|| self.owner_of(vip).is_some())
+    }
+
     /// The number of VIPs without an owner.
     pub fn unowned(&self) -> usize {
         (0..self.placement.len()).filter(|vip| self.placement.owner(*vip).is_none()).count()
@@ -302,6 +312,8 @@ pub struct Plan {
     pub is_held: bool,
     /// The reason why the base is not the running cluster, if that was asked for.
     pub not_running: Option<String>,
+    /// The changed files with variables of the playbook.
+    pub changed_variables: Vec<String>,
 }
 
 impl Plan {
@@ -333,10 +345,31 @@ impl Plan {
         };
         let settings = base.iter().flat_map(|(base, _)| settings::changed(&base.desired, &after.desired)).collect();
         let awaited = after.desired.cluster.rollout.after.clone();
-        let mut plan =
-            Self { after, base, moves, settings, risks: Vec::new(), awaited, is_held: false, not_running: None };
+        let mut plan = Self {
+            after,
+            base,
+            moves,
+            settings,
+            risks: Vec::new(),
+            awaited,
+            is_held: false,
+            not_running: None,
+            changed_variables: Vec::new(),
+        };
         plan.risks = risks::of(&plan);
         plan
+    }
+
+    /// Adds risks, and keeps the gravest first.
+    pub fn add_risks(&mut self, risks: impl IntoIterator<Item = Risk>) {
+        self.risks.extend(risks);
+        self.risks.sort_by_key(|risk| risk.kind);
+    }
+
+    /// The VIPs that the base serves, and that remain declared.
+    pub fn served_vips(&self) -> Vec<Vip> {
+        let Some((base, _)) = &self.base else { return Vec::new() };
+        self.after.ranking.vips().iter().map(|ranked| ranked.vip).filter(|vip| base.serves(*vip)).collect()
     }
 
     /// Whether the desired state differs from the base, or a VIP moves.
@@ -419,6 +452,10 @@ impl Plan {
         notes.extend(self.not_running.iter().map(|why| {
             format!("this plan compares only files, and assumes that every node can serve every VIP: {why}")
         }));
+        if !self.changed_variables.is_empty() {
+            let files = some(self.changed_variables.iter().map(|path| format!("`{path}`")), risks::NAMED);
+            notes.push(format!("changes to {files} reach the nodes only when you run the playbook"));
+        }
         // In git, nobody knows where the VIPs of such a pool were when it was suspended.
         let base = self.base.as_ref().map(|(base, _)| base).filter(|base| base.spares.is_none());
         for (name, pool) in base.iter().flat_map(|base| &base.desired.pools).filter(|(_, pool)| pool.suspend) {

@@ -24,7 +24,7 @@ pub fn human(plan: &Plan, owners: bool) -> String {
         text += &format!("against {base}: {}\n", plan.headline());
     }
     for risk in &plan.risks {
-        text += &format!("{}: {}\n", risk.kind.label().to_lowercase(), risk.message.replace('`', ""));
+        text += &format!("{}: {}\n", risk.label().to_lowercase(), risk.message.replace('`', ""));
     }
     for note in plan.notes() {
         text += &format!("attention: {note}\n");

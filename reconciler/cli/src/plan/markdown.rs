@@ -31,13 +31,13 @@ const NODES: usize = 100;
 pub fn risks(page: &mut Markdown, plans: &[(String, Plan)]) {
     let all = plans.iter().flat_map(|(name, plan)| plan.risks.iter().map(move |risk| (name, risk)));
     let mut risks: Vec<_> = all.collect();
-    risks.sort_by_key(|(_, risk)| risk.kind);
+    risks.sort_by_key(|(_, risk)| (risk.verdict, risk.kind));
     if !risks.is_empty() {
         page.add("\n", &[]);
     }
     for (name, risk) in risks.iter().take(RISKS) {
         let cluster = if plans.len() > 1 { format!(" in {name}") } else { String::new() };
-        page.add("- **{}{}:** {}.\n", &[&risk.kind.label(), &cluster, &Markdown::sentence(&risk.message)]);
+        page.add("- **{}{}:** {}.\n", &[&risk.label(), &cluster, &Markdown::sentence(&risk.message)]);
     }
     if risks.len() > RISKS {
         page.add("- and {} more: `rendezvip plan` shows all.\n", &[&(risks.len() - RISKS)]);
@@ -187,4 +187,16 @@ pub fn named(plan: &Plan, vip: Vip) -> Markdown {
         [] => Markdown::code(vip),
         [name, ..] => Markdown::new("{} {}", &[&Markdown::code(vip), name]),
     }
+}
+
+/// The next step after a failed `--fail-on risk`, with the trailers that would accept the risks.
+pub fn next_step(trailers: &BTreeSet<String>) -> Markdown {
+    let mut page = Markdown::new(
+        "\n**Next:** correct the change. To accept a risk instead, add its line to a commit message:\n\n",
+        &[],
+    );
+    for trailer in trailers.iter().take(RISKS) {
+        page.add("- {}\n", &[&Markdown::code(trailer)]);
+    }
+    page
 }

@@ -2,15 +2,19 @@
 //!
 //! In: a directory, a base. Out: a report on stdout. Not here: choosing owners (`placement`), reading files (`revision`).
 
+mod acceptance;
 mod bases;
 mod checks;
 mod claims;
+mod doubts;
 mod forecast;
 mod github;
+mod hazards;
 mod human;
 mod json;
 mod lock;
 mod markdown;
+mod playbook;
 mod pull_request;
 mod risks;
 mod settings;
@@ -22,22 +26,24 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
 
+pub use acceptance::{TRAILER, trailer_for};
 use bases::Bases;
 pub use checks::Results;
 pub use forecast::{Forecast, Plan};
 pub use github::github;
+pub use hazards::add_untried;
 pub use human::human;
 pub use json::json;
 pub use lock::{Difference, differences, lock};
 pub use markdown::{markdown, named, settings as settings_table};
 use pull_request::PullRequest;
-use risks::Risk;
+use risks::{FailOn, Risk};
 
 use super::clusters::{self, Clusters};
 use super::exit::Exit;
 use super::findings::{self, Report};
 use super::host_git::FETCH_LIMIT;
-use super::status_branch::StatusBranch;
+use super::status_branch::{self, StatusBranch};
 use super::{revision, terminal};
 use rendezvip_agent::source::directory::Listing;
 use rendezvip_core::failure::Failure;
@@ -86,7 +92,7 @@ pub struct PlanArgs {
     /// Assume that only these nodes are alive, before and after the change
     #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
     live: Option<Vec<NodeName>>,
-    /// Run `git fetch origin` for the status branch first
+    /// Fetch the status branch first: from the remote `rendezvip-status` if the clone has one, or else from origin
     #[arg(long, requires = "status")]
     fetch: bool,
     /// Try the checks that no node runs yet, by connecting to the nodes from here. Not for changes by strangers, who
@@ -102,9 +108,10 @@ pub struct PlanArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: findings::Format,
-    /// Exit with 1 if the plan has a risk of one of these kinds
-    #[arg(long, value_name = "KIND,…", value_enum, value_delimiter = ',')]
-    fail_on: Vec<risks::Kind>,
+    /// Exit with 1 if the plan has a risk of one of these kinds. For `risk`, a commit of the change can accept one with the
+    /// trailer `Accept-Risk: KIND [POOL|VIP]...`
+    #[arg(long, value_name = "KIND,…", value_parser = FailOn::parser(), value_delimiter = ',')]
+    fail_on: Vec<FailOn>,
     /// Exit with 2 if something changed, even if no VIP moves; 0 without a change, 1 on an error
     #[arg(long)]
     detailed_exitcode: bool,
@@ -131,6 +138,9 @@ pub fn run(args: &PlanArgs) -> Exit {
     }
     if let (Ok(Some(merged)), Some(target), findings::Format::Markdown) = (&merged, &args.merge_into, args.format) {
         terminal::print(&merged.footer(target).into_string());
+        if let Ok(branch) = StatusBranch::open(&args.dir, &args.status_branch, None) {
+            terminal::print(&branch.link().into_string());
+        }
     }
     planned.unwrap_or_else(|failure| terminal::fail(&failure))
 }
@@ -191,7 +201,7 @@ fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
             Ok((branch.running()?, branch.is_held()?))
         });
         let mut plan = plan(args, sides, &mut bases, desired, running)?;
-        plan.risks.extend(warnings.into_iter().map(|message| Risk { kind: risks::Kind::Warnings, message }));
+        plan.risks.extend(warnings.into_iter().map(|message| Risk::new(risks::Kind::Warnings, message)));
         plans.push((name, plan));
     }
     match args.format {
@@ -202,14 +212,30 @@ fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
         format => terminal::print(&several::report(&plans, &shared, format, !args.moves_only)),
     }
     let risks = plans.iter().flat_map(|(_, plan)| &plan.risks);
-    let refused: Vec<&Risk> = risks.filter(|risk| args.fail_on.contains(&risk.kind)).collect();
-    refused.iter().for_each(|risk| eprintln!("error: --fail-on: {}", risk.message));
+    let refused: Vec<&Risk> = risks.filter(|risk| args.fail_on.iter().any(|it| it.applies_to(risk))).collect();
+    print_refusals(args, &refused);
     let has_changes = plans.iter().any(|(_, plan)| plan.has_changes());
     Ok(match refused[..] {
         [] if args.detailed_exitcode && has_changes => Exit::Changes,
         [] => Exit::Fine,
         _ => Exit::Bad,
     })
+}
+
+/// Prints the risks that make the command fail, and how to accept them.
+fn print_refusals(args: &PlanArgs, refused: &[&Risk]) {
+    let mut trailers = BTreeSet::new();
+    for risk in refused {
+        eprintln!("error: --fail-on: {}", risk.message);
+        if !args.fail_on.contains(&FailOn::Kind(risk.kind)) {
+            let trailer = trailer_for(risk);
+            eprintln!("  = help: correct the change, or accept the risk with this line in a commit message: {trailer}");
+            trailers.insert(trailer);
+        }
+    }
+    if !trailers.is_empty() && matches!(args.format, findings::Format::Markdown) {
+        terminal::print(&markdown::next_step(&trailers).into_string());
+    }
 }
 
 /// Prints the findings as `validate` does.
@@ -238,11 +264,20 @@ fn plan(
         Some(Err(failure)) if args.running => return Err(failure),
         unread => {
             let mut plan = against_files(args, sides, bases, desired)?;
-            plan.not_running = unread.and_then(Result::err).map(|failure| failure.message);
+            plan.not_running = unread.and_then(Result::err).map(|failure| status_branch::why_unread(&failure));
             (plan, sides.base.as_ref().map(|(base, _)| base.clone()))
         }
     };
     plan.awaited.retain(|cluster| base.as_ref().is_none_or(|base| !bases.is_unchanged(base, cluster)));
+    add_untried(&mut plan);
+    // A pull request begins at its target branch, even if the cluster still runs an earlier commit.
+    if let Some(start) = sides.base.as_ref().map(|(start, _)| start).or(base.as_ref())
+        && !Path::new(start).is_dir()
+    {
+        let head = sides.revision.as_deref();
+        playbook::add_changes(&mut plan, &args.dir, start, head);
+        acceptance::apply(&mut plan.risks, &args.dir, start, head.unwrap_or("HEAD"));
+    }
     Ok(plan)
 }
 
@@ -376,4 +411,52 @@ fn spread_rows(plan: &Plan) -> Vec<[String; 4]> {
         [node.to_string(), weight, count(before.get(node)), count(after.get(node))]
     };
     nodes.into_iter().map(row).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, SocketAddr};
+
+    use socket2::{Domain, Socket, Type};
+
+    use super::*;
+    use rendezvip_core::manifest::{SourceFile, load};
+    use rendezvip_core::status::{WallTime, files};
+
+    /// One node and one pool. The node is on loopback, which no manifest can declare.
+    fn desired(pool: &str) -> Desired {
+        let head = "---\napiVersion: rendezvip/v1\nmetadata: {name: a}\nkind:";
+        let text = format!(
+            "{head} Cluster\n{head} Node\nspec: {{address: 10.99.0.10}}\n\
+             {head} VipPool\nspec: {{addresses: [10.99.0.100], {pool}}}\n"
+        );
+        let mut desired = load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into() }]).desired.unwrap();
+        for node in desired.nodes.values_mut() {
+            node.address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        desired
+    }
+
+    fn risks_of_check(port: u16, try_checks: bool) -> Vec<risks::Kind> {
+        let node =
+            "{apiVersion: rendezvip/v1, kind: NodeStatus, metadata: {name: a}, status: {conditions: [], state: alive}}";
+        let status = [("nodes/a.yaml".to_owned(), node.to_owned())].into();
+        let snapshot = files::parse(&status, "a".parse().unwrap(), WallTime::default()).unwrap();
+        let next = desired(&format!("ifAllFail: release, health: [{{tcp: 'node:{port}', timeout: 30s}}]"));
+        let args = PlanArgs { try_checks, ..PlanArgs::default() };
+        let mut plan = against_running(&args, next, desired(""), &snapshot).unwrap();
+        add_untried(&mut plan);
+        plan.risks.iter().map(|risk| risk.kind).collect()
+    }
+
+    #[test]
+    fn trying_a_check_decides_its_risk() {
+        let server = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        server.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into()).unwrap();
+        let port = server.local_addr().unwrap().as_socket().unwrap().port();
+        assert_eq!(risks_of_check(port, true), [risks::Kind::Unserved]);
+        server.listen(8).unwrap();
+        assert_eq!(risks_of_check(port, false), [risks::Kind::Untried]);
+        assert_eq!(risks_of_check(port, true), []);
+    }
 }

@@ -53,7 +53,7 @@ impl PullRequest {
         let parts = [Markdown::code(&self.head), Markdown::code(target)];
         let template = match self.has_conflicts {
             true => "\nFor commit {} alone: **it conflicts with {}**, whose later changes are missing here.\n",
-            false => "\nFor commit {}, merged into {}.\n",
+            false => "\nFor commit {}, as if merged into {}.\n",
         };
         Markdown::new(template, &[&parts[0], &parts[1]])
     }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use serde::Serialize;
 
 use super::forecast::{Forecast, Interruption, Plan};
@@ -15,7 +16,7 @@ use rendezvip_core::phrase::some;
 use rendezvip_core::vip::{self, Vip};
 
 /// Maximum number of VIPs or nodes that a risk names.
-const NAMED: usize = 3;
+pub const NAMED: usize = 3;
 
 /// A kind of risk, as `--fail-on` names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
@@ -29,6 +30,8 @@ pub enum Kind {
     Removed,
     /// No node can serve a VIP
     Unserved,
+    /// Neither the repository nor the status shows that the VIPs survive the change
+    Untried,
     /// Open connections end
     Connections,
     /// No node can take over a VIP from its owner
@@ -40,27 +43,131 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The word before a risk's sentence.
-    pub const fn label(self) -> &'static str {
-        if matches!(self, Self::Warnings) { "Warning" } else { "Risk" }
+    /// The word for `--fail-on` and for trailers.
+    pub fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 }
 
+/// A value of `--fail-on`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FailOn {
+    /// Each risk that blocks a change, unless a commit accepts it.
+    Risk,
+    /// Each risk of this kind, even an accepted one.
+    Kind(Kind),
+}
+
+impl FailOn {
+    /// The parser for the command line.
+    pub fn parser() -> impl TypedValueParser<Value = Self> {
+        let help = "Any of quorum, upgrade, removed, unserved, untried and unknown-check that no commit accepts";
+        let mut values = vec![PossibleValue::new("risk").help(help)];
+        values.extend(Kind::value_variants().iter().filter_map(Kind::to_possible_value));
+        PossibleValuesParser::new(values).map(|word| Kind::from_str(&word, false).map_or(Self::Risk, Self::Kind))
+    }
+
+    /// Whether this risk makes the command fail.
+    pub fn applies_to(self, risk: &Risk) -> bool {
+        match self {
+            Self::Risk => risk.blocks(),
+            Self::Kind(kind) => risk.kind == kind,
+        }
+    }
+}
+
+/// The effect of a risk on `--fail-on risk`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Verdict {
+    /// The command fails.
+    Blocks,
+    /// The command would fail, but a commit accepts the risk.
+    Accepted,
+    /// Routine work has this risk too, and no VIP stops.
+    Informs,
+}
+
 /// One consequence.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Serialize)]
 pub struct Risk {
     /// Its kind.
     pub kind: Kind,
     /// A sentence for people.
     pub message: String,
+    /// Its effect on `--fail-on risk`.
+    pub verdict: Verdict,
+    /// The pool, unless the risk affects the whole cluster.
+    #[serde(skip)]
+    pub pool: Option<PoolName>,
+    /// The VIPs at stake, if the message names any.
+    #[serde(skip)]
+    pub vips: Vec<Vip>,
+}
+
+impl Risk {
+    /// A risk of the whole cluster.
+    pub fn new(kind: Kind, message: String) -> Self {
+        let verdict = match kind {
+            Kind::Quorum | Kind::Upgrade | Kind::Removed | Kind::Unserved | Kind::Untried | Kind::UnknownCheck => {
+                Verdict::Blocks
+            }
+            Kind::Connections | Kind::NoSuccessor | Kind::Warnings => Verdict::Informs,
+        };
+        Self { kind, message, verdict, pool: None, vips: Vec::new() }
+    }
+
+    /// A doubt about these VIPs.
+    pub fn untried(doubt: &str, pool: Option<&PoolName>, vips: Vec<Vip>) -> Self {
+        let message = format!("{doubt}. At stake: {}", these_vips(pool, &vips));
+        Self { pool: pool.cloned(), vips, ..Self::new(Kind::Untried, message) }
+    }
+
+    /// Whether `--fail-on risk` fails because of this risk.
+    pub fn blocks(&self) -> bool {
+        self.verdict == Verdict::Blocks
+    }
+
+    /// The words before the message.
+    pub fn label(&self) -> &'static str {
+        match self.kind {
+            _ if self.verdict == Verdict::Accepted => "Accepted risk",
+            Kind::Warnings => "Warning",
+            Kind::Untried => "Untried",
+            _ => "Risk",
+        }
+    }
+
+    /// The risk in a few words, for a title. Routine risks have none.
+    pub fn title(&self) -> Option<&'static str> {
+        if self.verdict == Verdict::Informs {
+            return None;
+        }
+        match self.kind {
+            Kind::Quorum => Some("the quorum is at risk"),
+            Kind::Upgrade => Some("nodes need an upgrade first"),
+            Kind::Removed => Some("served VIPs stop"),
+            Kind::Unserved => Some("VIPs will be unserved"),
+            Kind::Untried => Some("an untried change puts VIPs at risk"),
+            Kind::UnknownCheck => Some("a check is unknown"),
+            Kind::Connections | Kind::NoSuccessor | Kind::Warnings => None,
+        }
+    }
+}
+
+/// The number of these VIPs, their pool, and the first addresses.
+fn these_vips(pool: Option<&PoolName>, vips: &[Vip]) -> String {
+    let named = some(vips.iter().map(|vip| format!("`{vip}`")), NAMED);
+    let pool = pool.map(|pool| format!(" of pool {pool}")).unwrap_or_default();
+    format!("{}{pool} ({named})", vip::count(vips.len()))
 }
 
 /// The risks of a plan. With a base, VIPs that had the same problem before are left out.
 pub fn of(plan: &Plan) -> Vec<Risk> {
     let mut risks = of_vips(plan);
-    risks.extend(quorum(plan).map(|message| Risk { kind: Kind::Quorum, message }));
-    risks.extend(unknown_checks(plan).into_iter().map(|message| Risk { kind: Kind::UnknownCheck, message }));
-    risks.extend(upgrades(plan).map(|message| Risk { kind: Kind::Upgrade, message }));
+    risks.extend(quorum(plan).map(|message| Risk::new(Kind::Quorum, message)));
+    risks.extend(unknown_checks(plan).into_iter().map(|message| Risk::new(Kind::UnknownCheck, message)));
+    risks.extend(upgrades(plan).map(|message| Risk::new(Kind::Upgrade, message)));
     risks.sort_by_key(|risk| risk.kind);
     risks
 }
@@ -84,6 +191,7 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
     for (at, ranked) in after.ranking.vips().iter().enumerate() {
         let Some(kind) = lack(after, at) else { continue };
         let is_new = match base {
+            Some(base) if kind == Kind::Unserved && base.serves(ranked.vip) => true,
             Some(base) => base.ranking.index_of(ranked.vip).is_none_or(|at| lack(base, at) != Some(kind)),
             None => kind == Kind::Unserved,
         };
@@ -93,8 +201,7 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
         }
     }
     let risk = |((kind, pool, what), vips): ((Kind, &PoolName, Option<&String>), Vec<Vip>)| {
-        let named = some(vips.iter().map(|vip| format!("`{vip}`")), NAMED);
-        let these = format!("{} of pool {pool} ({named})", vip::count(vips.len()));
+        let these = these_vips(Some(pool), &vips);
         let message = match kind {
             Kind::Removed => format!("the change removes {these}"),
             Kind::Connections => format!("open connections to {these} end"),
@@ -104,7 +211,12 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
                 format!("no node will serve {these}: {why}")
             }
         };
-        Risk { kind, message }
+        let mut risk = Risk { pool: Some(pool.clone()), vips, ..Risk::new(kind, message) };
+        // The revert of a mistaken addition stops nothing.
+        if kind == Kind::Removed && base.is_some_and(|base| !risk.vips.iter().any(|vip| base.serves(*vip))) {
+            risk.verdict = Verdict::Informs;
+        }
+        risk
     };
     found.into_iter().map(risk).collect()
 }

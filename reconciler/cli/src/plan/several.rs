@@ -32,7 +32,7 @@ pub fn report(plans: &[(String, Plan)], shared: &BTreeSet<Vip>, format: Format, 
             format!("{{\"clusters\":{{\n{}}}}}\n", clusters.join(","))
         }
         (Format::Markdown, _) => {
-            let mut page = Markdown::new("### {}: {}\n", &[&TITLE, &headline(plans)]);
+            let mut page = Markdown::new("### {}: {}{}\n", &[&TITLE, &gravest_risk(plans), &headline(plans)]);
             risks(&mut page, plans);
             if let [(_, plan)] = plans {
                 return markdown(page, plan, owners).into_string();
@@ -52,6 +52,17 @@ pub fn report(plans: &[(String, Plan)], shared: &BTreeSet<Vip>, format: Format, 
             text.extend(sections().map(|(name, plan)| format!("\n== {name} ==\n{}", human(plan, owners))));
             text
         }
+    }
+}
+
+/// The start of the title, if a plan has more than routine risks.
+fn gravest_risk(plans: &[(String, Plan)]) -> String {
+    let risks = plans.iter().flat_map(|(_, plan)| &plan.risks);
+    let Some(risk) = risks.min_by_key(|risk| (risk.verdict, risk.kind)) else { return String::new() };
+    match risk.title() {
+        Some(title) if risk.blocks() => format!("⚠️ {title}; "),
+        Some(title) => format!("{title} (accepted); "),
+        None => String::new(),
     }
 }
 

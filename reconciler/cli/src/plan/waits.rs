@@ -69,7 +69,8 @@ fn has_able_node(state: State<'_>, pool: &PoolName) -> bool {
     state.members.iter().any(|(node, member)| is_able(state.desired, member, node, pool))
 }
 
-fn carriers<'a>(desired: &'a Desired, pool: &Pool) -> BTreeSet<&'a NodeName> {
+/// The nodes that the manifests allow to own the pool.
+pub fn carriers<'a>(desired: &'a Desired, pool: &Pool) -> BTreeSet<&'a NodeName> {
     let carries = |node: &Node| node.weight > 0 && !node.cordon && pool.selects(node);
     desired.nodes.iter().filter(|(_, node)| carries(node)).map(|(name, _)| name).collect()
 }

@@ -14,6 +14,7 @@ use crate::status_branch::{StatusBranch, time};
 use rendezvip_core::failure::Failure;
 use rendezvip_core::history::{Event, Filter, Kind, Timeline};
 use rendezvip_core::manifest::desired::Desired;
+use rendezvip_core::name::NodeName;
 use rendezvip_core::revision::Revision;
 use rendezvip_core::status::snapshot::{Snapshot, VipState};
 use rendezvip_core::status::wall_time::WallTime;
@@ -21,7 +22,8 @@ use rendezvip_core::status::{AddressBook, message};
 
 /// Maximum number of status commits that are searched.
 const MAX_COMMITS: usize = 100_000;
-/// Maximum number of status commits before the start of a commit that are searched for its soak.
+/// Maximum number of status commits before the start of a commit that are searched for its soak, or for the
+/// status at its review.
 const MAX_EARLIER: usize = 16;
 /// Maximum number of VIPs that are read from one event: as many as a cluster can declare.
 const MAX_VIPS: usize = 65_536;
@@ -63,6 +65,12 @@ pub struct Reported {
     pub snapshot: Snapshot,
 }
 
+impl Reported {
+    fn serving_nodes(&self) -> Vec<&NodeName> {
+        self.snapshot.members.iter().filter(|member| member.takes_vips()).map(|member| &member.node).collect()
+    }
+}
+
 /// How far a cluster is with the commit.
 pub enum Course {
     /// Its status cannot be read.
@@ -77,6 +85,8 @@ pub enum Course {
 pub struct Run {
     /// The last one without the commit. A new cluster has none.
     pub before: Option<Reported>,
+    /// The last report with the manifests of `before` in which other nodes took VIPs. Reviewers may have seen its plan.
+    pub with_other_nodes: Option<Reported>,
     /// The one that counts.
     pub after: Reported,
     /// The first revision with the commit that ran.
@@ -108,6 +118,12 @@ impl Merged {
     /// Its full hash.
     pub fn hash(&self) -> String {
         self.id.to_string()
+    }
+
+    /// The command that reverts the commit.
+    pub fn revert_command(&self) -> String {
+        let is_merge = self.repository.find_commit(self.id).is_ok_and(|commit| commit.parent_count() > 1);
+        format!("git revert {}{}", if is_merge { "-m 1 " } else { "" }, &self.hash()[..12])
     }
 
     /// Whether the revision is this very commit.
@@ -180,6 +196,12 @@ impl Merged {
         let soak_seconds = earlier.filter_map(read).find_map(soaks);
 
         let is_same = before.as_ref().is_some_and(|it| it.desired.is_some() && it.desired == judged.desired);
+        let with_other_nodes = before.as_ref().and_then(|before| {
+            let reports = (count + 1..commits.len()).take(MAX_EARLIER).filter_map(read);
+            reports
+                .take_while(|report| report.desired == before.desired)
+                .find(|report| report.serving_nodes() != before.serving_nodes())
+        });
         let settled_at = after(reported_at, settle);
         let end = |report: &Reported| {
             let is_moving = report.snapshot.vips.iter().any(|vip| vip.state == VipState::Moving);
@@ -209,6 +231,7 @@ impl Merged {
         let moves = Timeline::new(&journal, &filter, until, None, &AddressBook::default()).events;
         Course::Loaded(Box::new(Run {
             before,
+            with_other_nodes,
             after: judged,
             revision,
             loaded_at,

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use super::course::Merged;
 use super::site::{Outcome, Probes, Row, Site, State};
 use crate::plan;
 use crate::status::name;
@@ -22,11 +23,15 @@ const SENTENCES: usize = 20;
 const LONGEST: usize = 600;
 
 /// The whole comment.
-pub fn page(commit: &str, state: State, summary: &str, sites: &[Site]) -> Markdown {
+pub fn page(merged: &Merged, state: State, summary: &str, sites: &[Site]) -> Markdown {
     let mut page = Markdown::new("### {} rendezvip report: {}\n", &[&sign(state), &sentence(summary)]);
     let label = |site: &Site| if site.state == State::Red { "Problem" } else { "Problem so far" };
     list(&mut page, sites, &label, |site| &site.problems);
     list(&mut page, sites, &|_| "Warning", |site| &site.warnings);
+    if state == State::Red {
+        let revert = Markdown::code(merged.revert_command());
+        page.add("\n**Next:** fix the problem, or take the change back with {} in a new pull request.\n", &[&revert]);
+    }
     page.add("\n| Cluster | Result | Commit in force since |\n| --- | --- | --- |\n", &[]);
     for site in sites {
         let result = match site.state {
@@ -53,7 +58,7 @@ pub fn page(commit: &str, state: State, summary: &str, sites: &[Site]) -> Markdo
     }
     page.add(
         "\nFor commit {}, after the merge, from the status that the nodes publish.",
-        &[&Markdown::code(&commit[..12])],
+        &[&Markdown::code(&merged.hash()[..12])],
     );
     if sites.iter().any(|site| site.state == State::Pending) {
         page.add(" The result is not final yet.", &[]);
@@ -141,6 +146,7 @@ fn actual(row: &Row) -> Markdown {
         Outcome::Moving => Markdown::new("moving", &[]),
         Outcome::Removed => Markdown::new("removed", &[]),
         Outcome::Unserved => Markdown::new("**no owner**", &[]),
+        _ if row.awaits_new_node => Markdown::new("{} (until the new node takes over)", &[&name(row.actual.as_ref())]),
         _ if row.differs() => Markdown::new("**{}** (not as planned)", &[&name(row.actual.as_ref())]),
         _ => Markdown::new("{}", &[&name(row.actual.as_ref())]),
     }

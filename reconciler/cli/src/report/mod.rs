@@ -42,7 +42,7 @@ pub struct ReportArgs {
     /// The merged commit
     #[arg(long, value_name = "REV", default_value = "HEAD")]
     revision: String,
-    /// Run `git fetch origin` for the status branch first
+    /// Fetch the status branch first: from the remote `rendezvip-status` if the clone has one, or else from origin
     #[arg(long)]
     fetch: bool,
     /// After a push: fetch and wait up to this long while the result is pending. A hold or a longer soak time ends the wait
@@ -102,7 +102,10 @@ pub fn run(args: &ReportArgs) -> Exit {
     };
     let (commit, state) = (merged.hash(), sites.iter().map(|site| site.state).max().unwrap_or(State::Green));
     let summary = summary(&sites);
-    let markdown = markdown::page(&commit, state, &summary, &sites).into_string();
+    let mut markdown = markdown::page(&merged, state, &summary, &sites).into_string();
+    if let Ok(branch) = StatusBranch::open(&args.dir, &args.status_branch, None) {
+        markdown += &branch.link().into_string();
+    }
     terminal::print(&match args.format {
         Format::Markdown => markdown,
         Format::Json => {

@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::course::{Course, Merged, Reported, Run, after};
 use super::faults::{self, Fault, Faults, Trouble};
 use crate::plan::{self, Forecast, Plan};
+use crate::status_branch;
 use rendezvip_core::duration::in_words;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::Loaded;
@@ -95,6 +96,9 @@ pub struct Row {
     pub interruption_ms: Option<u32>,
     /// The result of the probes; None without an owner.
     pub probes: Option<Probes>,
+    /// The planned owner is a node that the commit adds, and that serves nothing yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_new_node: bool,
 }
 
 /// The outcome for a VIP.
@@ -146,7 +150,7 @@ impl Site {
         };
         match course {
             Course::Unknown(failure) => {
-                site.notes.push(failure.message);
+                site.notes.push(status_branch::why_unread(&failure));
                 site.expect("no node has reported yet", merged.pushed_at, now);
             }
             Course::Behind(latest) => site.behind(desired, merged, &latest, now),
@@ -190,6 +194,7 @@ impl Site {
                 outcome: Outcome::Waiting,
                 interruption_ms: None,
                 probes: None,
+                awaits_new_node: false,
             })
             .collect();
         self.plan = plan;
@@ -248,6 +253,7 @@ impl Site {
         let is_final = now >= run.final_at || run.successor.is_some() && new.is_empty();
         new.retain(|fault, _| is_final || !matches!(fault, Fault::Vip(Trouble::Moving, _)));
         self.vips = if run.is_same { Vec::new() } else { rows(&plan, run, is_final) };
+        self.compare_with_earlier_plan(&plan, run, is_final);
         self.problems = faults::sentences(&new);
         self.warnings.extend(faults::sentences(&old));
         self.summary = if run.is_same { "nothing changed".to_owned() } else { self.changes(&plan) };
@@ -261,6 +267,21 @@ impl Site {
             self.state = State::Green;
         }
         Ok(())
+    }
+
+    /// If a node left or returned before the merge, the owners may follow the plan that reviewers saw until then.
+    fn compare_with_earlier_plan(&mut self, plan: &Plan, run: &Run, is_final: bool) {
+        let Some(report) = &run.with_other_nodes else { return };
+        if !self.vips.iter().any(Row::differs) {
+            return;
+        }
+        let Ok(earlier) = planned(plan.after.desired.clone(), Some(report)) else { return };
+        let rows = rows(&earlier, run, is_final);
+        if !rows.iter().any(Row::differs) {
+            self.vips = rows;
+            let at = report.snapshot.at.whole_second();
+            self.notes.push(format!("a node left or returned before the merge; the owners follow the plan as of {at}"));
+        }
     }
 
     /// `2 VIPs moved, 1 was added, as planned`.
@@ -283,6 +304,10 @@ impl Site {
                 (!plan.settings.is_empty()).then(|| format!("{} changed", count(plan.settings.len(), "setting"))),
             );
         }
+        let waiting = self.vips.iter().filter(|row| row.awaits_new_node).count();
+        if waiting > 0 {
+            parts.push(format!("{} will move to a new node", vip::count(waiting)));
+        }
         match self.vips.iter().filter(|row| row.differs()).count() {
             0 => format!("{}, as planned", parts.join(", ")),
             number => format!("{}; {} not as planned", parts.join(", "), vip::count(number)),
@@ -293,7 +318,9 @@ impl Site {
 impl Row {
     /// Whether the VIP ended up elsewhere than the plan said.
     pub fn differs(&self) -> bool {
-        self.planned != self.actual && !matches!(self.outcome, Outcome::Waiting | Outcome::Moving)
+        self.planned != self.actual
+            && !self.awaits_new_node
+            && !matches!(self.outcome, Outcome::Waiting | Outcome::Moving)
     }
 }
 
@@ -373,6 +400,12 @@ fn rows(plan: &Plan, run: &Run, is_final: bool) -> Vec<Row> {
             *gap = event.unanswered_ms.max(*gap);
         }
     }
+    // A node is declared first, and installed afterwards.
+    let mut idle_new_nodes = BTreeSet::new();
+    if let Some(Reported { desired: Some(old), .. }) = &run.before {
+        idle_new_nodes.extend(plan.after.desired.nodes.keys().filter(|node| !old.nodes.contains_key(*node)));
+        idle_new_nodes.retain(|node| now.values().all(|status| status.actual.as_ref() != Some(*node)));
+    }
     let row = |vip: Vip| {
         let (was, is) = (before.get(&vip), now.get(&vip));
         let pool = is.or(was).map(|status| &status.pool).or(plan.after.ranking.declaring(vip))?.clone();
@@ -396,7 +429,8 @@ fn rows(plan: &Plan, run: &Run, is_final: bool) -> Vec<Row> {
         let interruption_ms =
             gaps.get(&(vip, actual.as_ref())).copied().flatten().filter(|_| outcome == Outcome::Moved);
         let planned = index.and_then(|index| plan.after.placement.owner(index)).cloned();
-        Some(Row { vip, pool, before, planned, actual, outcome, interruption_ms, probes })
+        let awaits_new_node = actual.is_some() && planned.as_ref().is_some_and(|node| idle_new_nodes.contains(node));
+        Some(Row { vip, pool, before, planned, actual, outcome, interruption_ms, probes, awaits_new_node })
     };
     vips.into_iter().filter_map(row).collect()
 }

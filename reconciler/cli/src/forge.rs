@@ -1,0 +1,54 @@
+//! The forge that hosts a clone, as far as its pipeline files and its remote show.
+
+use git2::Repository;
+
+use rendezvip_core::manifest::agent_file::without_credentials;
+
+/// A family of forges with the same web addresses.
+#[derive(Debug, Clone, Copy)]
+pub enum Forge {
+    Github,
+    Gitlab,
+    Gitea,
+}
+
+impl Forge {
+    /// The forge of a clone. A plain git server has none.
+    pub fn of(repository: &Repository) -> Option<Self> {
+        let top = repository.workdir()?;
+        let origin = url_of(repository, "origin")?;
+        let signs = [
+            (".gitea/workflows", "gitea.com", Self::Gitea),
+            (".forgejo/workflows", "codeberg.org", Self::Gitea),
+            (".gitlab-ci.yml", "gitlab.com", Self::Gitlab),
+            (".github/workflows", "github.com", Self::Github),
+        ];
+        for (pipeline, host, forge) in signs {
+            if top.join(pipeline).exists() || origin.split(['/', '@', ':']).any(|part| part == host) {
+                return Some(forge);
+            }
+        }
+        None
+    }
+
+    /// The web page of `BRANCH/PATH` at a remote. An ssh URL does not tell the web address.
+    pub fn page(self, repository: &Repository, remote: &str, branch_and_path: &str) -> Option<String> {
+        let url = url_of(repository, remote)?;
+        let is_web = url.starts_with("https://") || url.starts_with("http://");
+        // A query may contain a token.
+        if !is_web || url.contains(['?', '#']) {
+            return None;
+        }
+        let route = match self {
+            Self::Github => "tree",
+            Self::Gitlab => "-/tree",
+            Self::Gitea => "src/branch",
+        };
+        Some(format!("{}/{route}/{branch_and_path}", url.trim_end_matches('/').trim_end_matches(".git")))
+    }
+}
+
+fn url_of(repository: &Repository, remote: &str) -> Option<String> {
+    let remote = repository.find_remote(remote).ok()?;
+    Some(without_credentials(&String::from_utf8_lossy(remote.url_bytes())))
+}

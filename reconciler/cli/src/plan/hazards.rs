@@ -1,0 +1,157 @@
+//! The risk of each field of the manifests: how a new value can stop a VIP that is served.
+//!
+//! A test fails until a new field has its row here. `doubts` has the rules that the rows name.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::doubts::{self, Change, PoolChange};
+use super::forecast::Plan;
+use super::risks::Risk;
+use crate::routers;
+use Hazard::{Forecast, Harmless, OfCluster, OfPool};
+use rendezvip_core::name::PoolName;
+use rendezvip_core::vip::Vip;
+
+/// A rule that returns what is untried about one VIP.
+type PoolRule = fn(&PoolChange<'_>, Vip) -> Option<String>;
+
+/// How a change of a field can stop a VIP.
+enum Hazard {
+    /// No value stops a VIP. A mapping whose fields have their own rows is harmless too.
+    Harmless,
+    /// The field only chooses owners, so the forecast finds each VIP that loses its owner.
+    Forecast,
+    /// All VIPs depend on facts that the status lacks. The rule returns what is untried.
+    OfCluster(fn(&Change<'_>) -> Option<String>),
+    /// A VIP of the pool depends on facts that the status lacks.
+    OfPool(PoolRule),
+}
+
+const CLUSTER: &[(&str, Hazard)] = &[
+    ("metadata.name", OfCluster(doubts::cluster_name)),
+    ("spec.placement", Forecast),
+    ("spec.failover", Harmless),
+    ("spec.failover.heartbeat", OfCluster(doubts::heartbeat)),
+    ("spec.failover.profile", OfCluster(doubts::profile)),
+    ("spec.failover.patience", OfCluster(doubts::patience)),
+    ("spec.tieBreaker", OfCluster(doubts::tie_breaker)),
+    ("spec.allowEmpty", Forecast),
+    ("spec.rollout", Harmless),
+    ("spec.rollout.after", Harmless),
+    ("spec.rollout.soak", Harmless),
+    ("spec.rollout.hold", Harmless),
+    ("spec.include", Forecast),
+];
+
+const NODE: &[(&str, Hazard)] = &[
+    ("metadata.name", OfCluster(doubts::node_names)),
+    ("spec.address", OfCluster(doubts::node_addresses)),
+    ("spec.otherAddresses", OfCluster(doubts::other_addresses)),
+    ("metadata.labels", Forecast),
+    ("spec.weight", Forecast),
+    ("spec.cordon", Forecast),
+];
+
+const POOL: &[(&str, Hazard)] = &[
+    ("metadata.name", Forecast),
+    ("metadata.annotations", Harmless),
+    ("spec.description", Harmless),
+    ("spec.addresses", Forecast),
+    ("spec.names", Harmless),
+    ("spec.avoidBuggyIPs", Forecast),
+    ("spec.interfaces", OfPool(doubts::interface)),
+    ("spec.uplink", Harmless),
+    ("spec.uplink.interface", OfPool(doubts::uplink)),
+    ("spec.uplink.subnets", OfPool(doubts::uplink)),
+    ("spec.uplink.gateways", OfPool(doubts::uplink)),
+    ("spec.nodeSelector", Harmless),
+    ("spec.nodeSelector.matchLabels", Forecast),
+    ("spec.prefer", Forecast),
+    ("spec.attach", OfPool(doubts::attach)),
+    ("spec.virtualMac", OfPool(doubts::virtual_mac)),
+    ("spec.virtualMacs", OfPool(doubts::virtual_mac)),
+    ("spec.spread", OfPool(doubts::spread)),
+    ("spec.together", Forecast),
+    ("spec.failback", Forecast),
+    ("spec.failback.after", Forecast),
+    ("spec.failover", Harmless),
+    ("spec.failover.patience", Harmless),
+    ("spec.handover", Harmless),
+    ("spec.handover.linger", Harmless),
+    ("spec.handover.finish", Harmless),
+    ("spec.gateway", Harmless),
+    ("spec.source", Harmless),
+    ("spec.source.to", Harmless),
+    ("spec.neighbours", Harmless),
+    ("spec.neighbours.ask", Harmless),
+    ("spec.neighbours.verify", Harmless),
+    ("spec.partition", OfPool(doubts::partition)),
+    ("spec.health", OfPool(doubts::checks)),
+    ("spec.ifAllFail", OfPool(doubts::checks)),
+    ("spec.suspend", Forecast),
+];
+
+/// Adds the risks that the forecast cannot decide.
+pub fn add_untried(plan: &mut Plan) {
+    let Some(change) = Change::of(plan) else { return };
+    let served = plan.served_vips();
+    let mut risks = routers_as_vips(&change);
+    // All fields that choose owners share one doubt: the forecast may rest on a node of which nothing is known.
+    let mut pool_rules: Vec<PoolRule> = vec![doubts::unknown_owner];
+    for (_, hazard) in CLUSTER.iter().chain(NODE).chain(POOL) {
+        match hazard {
+            Harmless | Forecast => {}
+            OfPool(rule) => pool_rules.push(*rule),
+            OfCluster(rule) => {
+                if !served.is_empty()
+                    && let Some(doubt) = rule(&change)
+                {
+                    risks.push(Risk::untried(&doubt, None, served.clone()));
+                }
+            }
+        }
+    }
+    let mut at_stake: BTreeMap<(&PoolName, String), BTreeSet<Vip>> = BTreeMap::new();
+    for vip in served {
+        let Some(pool) = change.pool_of(vip) else { continue };
+        for doubt in pool_rules.iter().filter_map(|rule| rule(&pool, vip)) {
+            at_stake.entry((pool.name, doubt)).or_default().insert(vip);
+        }
+    }
+    for ((pool, doubt), vips) in at_stake {
+        risks.push(Risk::untried(&doubt, Some(pool), vips.into_iter().collect()));
+    }
+    plan.add_risks(risks);
+}
+
+/// New VIPs that probably belong to a router. The status does not name the gateways of the nodes.
+fn routers_as_vips(change: &Change<'_>) -> Vec<Risk> {
+    let after = change.after;
+    let mut risks = Vec::new();
+    for (address, what) in routers::likely(&after.desired, &after.results.subnets()) {
+        let Ok(vip) = Vip::new(address) else { continue };
+        let Some(name) = after.ranking.declaring(vip) else { continue };
+        let is_new = change.before.ranking.index_of(vip).is_none();
+        let is_router_pool = after.desired.pools.get(name).is_some_and(|pool| pool.gateway);
+        if is_new && !is_router_pool && !vip.is_link_local() {
+            let doubt = format!("`{vip}` is {what}, and nodes refuse the address of their gateway");
+            risks.push(Risk::untried(&doubt, Some(name), vec![vip]));
+        }
+    }
+    risks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rendezvip_core::manifest::schema::Kind;
+
+    #[test]
+    fn every_field_declares_its_risk() {
+        for (kind, table) in [(Kind::Cluster, CLUSTER), (Kind::Node, NODE), (Kind::VipPool, POOL)] {
+            let fields: Vec<&str> = kind.fields().iter().map(|field| field.path).collect();
+            let declared: Vec<&str> = table.iter().map(|(path, _)| *path).collect();
+            assert_eq!(declared, fields, "{kind:?}");
+        }
+    }
+}

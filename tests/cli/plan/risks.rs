@@ -1,0 +1,169 @@
+//! The colour of pull requests under `--fail-on risk`, and trailers that accept a risk.
+
+use super::Change;
+use super::truth::says;
+use crate::home::Home;
+
+const DB: &str = "addresses: [10.99.0.110]\n  prefer: [edge-c]";
+
+/// A cluster that runs `main`, with the branch of a pull request checked out.
+fn running(dead: &str) -> Change {
+    let change = Change::new();
+    change.git(&["branch", "--move", "main"]);
+    change.runs(dead);
+    change.git(&["add", "--all"]);
+    change.git(&["checkout", "--quiet", "-b", "request"]);
+    change
+}
+
+impl Change {
+    /// Commits what a shell script changes in the directory of the manifests.
+    fn edit(&self, script: &str) {
+        Home::new().run(&format!("cd {}; {script}", self.dir().display()));
+        self.commit_all();
+    }
+
+    fn check(&self, fail_on: &str) -> String {
+        self.run("plan", &["--merge-into", "main", "--fail-on", fail_on, "--format", "markdown"])
+    }
+
+    fn add_trailer(&self, trailer: &str) {
+        self.git(&["commit", "--quiet", "--allow-empty", "-m", "Accept", "-m", trailer]);
+    }
+}
+
+#[test]
+fn untried_settings_of_pools_are_red() {
+    let change = running("");
+    for (setting, reason) in [
+        ("attach: none", "no host has the address"),
+        ("virtualMac: auto", "new virtual MAC address"),
+        ("spread: flows", "`spread` needs"),
+        ("uplink: {interface: eth0, subnets: [10.99.0.96/27]}", "gateway of `uplink`"),
+        ("health: [{tcp: 'localhost:8443'}]\n  ifAllFail: release", "no node has run the check"),
+        ("health: [{tcp: 'node:8443'}]\n  ifAllFail: release", "--try-checks` tries it"),
+    ] {
+        change.pool("db", &format!("{DB}\n  {setting}"));
+        change.commit_all();
+        let at_stake = "At stake: 1 VIP of pool db (`10.99.0.110`)";
+        says(&change.check("risk"), &["exit: 1", "plan: ⚠️ an untried change", reason, at_stake]);
+        says(&change.check("quorum,upgrade,removed,unserved,unknown-check"), &["exit: 0"]);
+    }
+}
+
+#[test]
+fn harmful_requests_are_red() {
+    let allow = "mkdir -p ansible/group_vars; touch ansible/.rendezvipignore; \
+                 echo 'node_allow: {prefixes: [10.99.0.96/29]}' >ansible/group_vars/all.yml";
+    for (script, reason) in [
+        ("sed -i s/10.99.0./10.99.9./ nodes/*", "no node has reached edge-a at `10.99.9.10:7847`"),
+        ("rendezvip node add edge-d=10.99.9.13", "no node has reached edge-d"),
+        ("sed -i s/edge-a/edge-x/ nodes/*", "renames edge-a"),
+        (
+            "sed -i '$a\\  cordon: true' nodes/*; rendezvip node add d=10.99.0.13",
+            "no status shows that d can take over",
+        ),
+        ("rm nodes/edge-a.yaml", "plan: ⚠️ the quorum is at risk"),
+        ("echo '  health: [hapoxy]' >>pools/db.yaml", "plan: ⚠️ a check is unknown"),
+        ("mv pools/db.yaml pools/db.ymal", "`pools/db.ymal:1:1`: no node reads this file"),
+        ("sed -i 's/110/110, 10.99.0.1/' pools/db.yaml", "a usual address for the router"),
+        ("echo 'spec: {failover: {heartbeat: 20ms}}' >>cluster.yaml", "shortens the failover time"),
+        ("sed -i s/db/renamed/ pools/db.yaml; echo '  attach: none' >>pools/db.yaml", "1 VIP of pool renamed"),
+        (allow, "once the playbook runs. At stake: 3 VIPs"),
+    ] {
+        let change = running("");
+        change.edit(script);
+        says(&change.check("risk"), &["exit: 1", reason, "**Next:**"]);
+    }
+}
+
+#[test]
+fn routine_requests_are_green() {
+    for (dead, script) in [
+        ("", "sed -i s/105/109/ pools/web.yaml"),
+        ("", "rendezvip move 10.99.0.101 edge-a"),
+        ("", "rendezvip node add edge-d=10.99.0.13"),
+        ("", "echo '  health: [haproxy, {tcp: \"localhost:80\"}]' >>pools/db.yaml"),
+        ("", "echo '  interfaces: [eth0]' >>pools/db.yaml"),
+        // No node has a subnet for this VIP.
+        ("", "sed -i 's/, \"fd99::100\"//' pools/web.yaml"),
+        ("edge-b", "rendezvip node drain edge-a"),
+        ("edge-b", "sed -i s/0.11/0.21/ nodes/edge-b.yaml"),
+    ] {
+        let change = running(dead);
+        change.edit(script);
+        let plan = change.check("risk");
+        assert!(plan.starts_with("exit: 0") && !plan.contains('⚠'), "{script}: {plan}");
+    }
+}
+
+#[test]
+fn trailer_accepts_only_its_risk() {
+    let change = running("");
+    change.edit("rm pools/db.yaml");
+    change.add_trailer("Accept-Risk: untried\nAccept-Risk: removed web 10.99.0.111\nAccept-Risk:");
+    says(&change.check("risk"), &["exit: 1", "- `Accept-Risk: removed 10.99.0.110`"]);
+    change.add_trailer("Accept-Risk: removed 10.99.0.110");
+    says(&change.check("risk"), &["exit: 0", "served VIPs stop (accepted)", "**Accepted risk:**"]);
+    says(&change.check("removed"), &["exit: 1"]);
+    change.edit("sed -i s/105/104/ pools/web.yaml");
+    says(&change.check("risk"), &["exit: 0"]);
+}
+
+#[test]
+fn merged_trailer_accepts_nothing() {
+    let change = running("");
+    change.add_trailer("Accept-Risk: removed");
+    change.git(&["branch", "--force", "main"]);
+    change.edit("rm pools/db.yaml");
+    says(&change.check("risk"), &["exit: 1"]);
+}
+
+/// The drain is harmless only if the other nodes are alive, which the status knows.
+#[test]
+fn status_in_another_repository_is_read() {
+    let change = running("");
+    let server = Home::new();
+    server.run("git init -q --bare status.git");
+    let url = server.path("status.git").display().to_string();
+    change.git(&["push", "--quiet", &url, "rendezvip/status"]);
+    change.git(&["branch", "-D", "rendezvip/status"]);
+    change.edit("rendezvip node drain edge-a");
+    says(&change.check("risk"), &["exit: 1", "no status shows", "git remote add rendezvip-status URL"]);
+    change.git(&["remote", "add", "rendezvip-status", &url]);
+    says(&change.run("plan", &["--merge-into", "main", "--fetch", "--fail-on", "risk"]), &["exit: 0"]);
+    says(&change.run("report", &["--fetch"]), &["have not loaded the commit yet"]);
+    let status = crate::run(&["status", "--repo", change.dir().to_str().unwrap()]);
+    says(&status, &["stdout -----\nthis clone's copy of the status is ", "--fetch updates it"]);
+}
+
+#[test]
+fn comments_link_to_the_status() {
+    let change = running("");
+    change.write(".gitea/workflows/rendezvip.yaml", "");
+    change.git(&["remote", "add", "origin", "https://ci:secret@git.example/team/vips.git"]);
+    let link = "[Current status](<https://git.example/team/vips/src/branch/rendezvip/status/vips/status>)";
+    says(&change.check("risk"), &[link]);
+    says(&change.run("report", &[]), &[link]);
+}
+
+/// Git before 2.45 cannot create a reftable, so the test sets what such a clone has in its configuration.
+#[test]
+fn unreadable_format_names_the_remedy() {
+    for (setting, remedy) in
+        [("refStorage = reftable", "--ref-format=files"), ("objectFormat = sha256", "--object-format=sha1")]
+    {
+        let change = Change::new();
+        change.write(".git/config", &format!("[core]\nrepositoryFormatVersion = 1\n[extensions]\n{setting}\n"));
+        says(&change.run("plan", &["--base", "HEAD"]), &["exit: 1", remedy]);
+        says(&change.run("report", &[]), &["exit: 1", remedy]);
+        says(&crate::run(&["status", "--repo", change.dir().to_str().unwrap()]), &["exit: 1", remedy]);
+    }
+}
+
+#[test]
+fn boolean_virtual_mac_suggests_auto() {
+    let change = Change::new();
+    change.pool("db", &format!("{DB}\n  virtualMac: true"));
+    says(&change.run("plan", &[]), &["exit: 1", "write `auto`"]);
+}
