@@ -43,7 +43,9 @@ pub fn is_near_miss(path: &str) -> bool {
     let name = name.strip_suffix(".txt").unwrap_or(&name);
     let Some((_, extension)) = name.rsplit_once('.') else { return false };
     let is_misspelt = ["yaml", "yml"].iter().any(|right| strsim::osa_distance(extension, right) <= 1);
-    extension == "json" || (is_misspelt && extension != "xml")
+    // An editor's backup such as `web.yaml~` is no typing error.
+    let is_word = extension.bytes().all(|byte| byte.is_ascii_alphabetic());
+    extension == "json" || (is_misspelt && is_word && extension != "xml")
 }
 
 /// Whether this text seems to declare something, in YAML or JSON. A file whose name is similar may be anything.
@@ -104,10 +106,12 @@ mod tests {
 
     #[test]
     fn similar_names_are_noticed() {
-        for similar in ["a.YAML", "x/a.Yml", "a.yaml.txt", "a.YAML.TXT", ".a.yaml", "a.json", "a.yaml "] {
+        for similar in ["a.ymal", "a.YAML", "x/a.Yml", "a.yaml.txt", "a.YAML.TXT", ".a.yaml", "a.json", "a.yaml "] {
             assert!(is_near_miss(similar) && !is_input(similar), "{similar}");
         }
-        for other in ["a.yaml", "a.txt", "a.yaml.bak", "yaml", "placement.lock.yaml", "é", "._", "a.jsonl"] {
+        for other in
+            ["a.yaml", "a.txt", "a.yaml.bak", "yaml", "a.yaml~", "a.xml", "placement.lock.yaml", "é", "._", "a.jsonl"]
+        {
             assert!(!is_near_miss(other), "{other}");
         }
     }
