@@ -5,21 +5,21 @@
 
 use std::collections::BTreeSet;
 
-/// A folder with a file of this name is ignored, with all folders below it.
+/// A directory with a file of this name is ignored, with all directories below it.
 pub const IGNORE_FILE: &str = ".rendezvipignore";
 /// The file that `rendezvip render` writes. It is never input.
 pub const LOCK_FILE: &str = "placement.lock.yaml";
-/// The folder of the status reports. It is never input.
+/// The directory of the status reports. It is never input.
 pub const STATUS_FOLDER: &str = "status";
 
-/// Whether a folder with this name may contain manifests.
+/// Whether a directory with this name may contain manifests.
 pub fn is_input_folder(name: &str) -> bool {
     !name.starts_with('.') && name != STATUS_FOLDER
 }
 
 /// Whether a file with this path is a manifest, by the path alone.
 ///
-/// It has to end in `.yaml` or `.yml`. No part may begin with a dot, no folder may be called `status`, and `placement.lock.yaml`
+/// It has to end in `.yaml` or `.yml`. No part may begin with a dot, no directory may be called `status`, and `placement.lock.yaml`
 /// does not count.
 pub fn is_input(path: &str) -> bool {
     let (folders, name) = match path.rsplit_once('/') {
@@ -33,16 +33,19 @@ pub fn is_input(path: &str) -> bool {
 }
 
 /// Whether people may take the file with this path for a manifest, though [`is_input`] does not. Windows hides the last extension and keeps
-/// capitals.
+/// capitals, and an extension may have a typing error.
 pub fn is_near_miss(path: &str) -> bool {
     let name = path.rsplit_once('/').map_or(path, |(_, name)| name);
-    let ends = |name: &str, end: &str| {
-        let start = name.len().checked_sub(end.len());
-        start.and_then(|start| name.get(start..)).is_some_and(|found| found.eq_ignore_ascii_case(end))
-    };
-    let name = name.trim_end();
-    let stem = if ends(name, ".txt") { &name[..name.len() - ".txt".len()] } else { name };
-    [".yaml", ".yml", ".json"].iter().any(|end| ends(stem, end)) && !is_input(path) && name != LOCK_FILE
+    if is_input(path) || name == LOCK_FILE {
+        return false;
+    }
+    let name = name.trim_end().to_ascii_lowercase();
+    let name = name.strip_suffix(".txt").unwrap_or(&name);
+    let Some((_, extension)) = name.rsplit_once('.') else { return false };
+    let is_misspelt = ["yaml", "yml"].iter().any(|right| strsim::osa_distance(extension, right) <= 1);
+    // An editor's backup such as `web.yaml~` is no typing error.
+    let is_word = extension.bytes().all(|byte| byte.is_ascii_alphabetic());
+    extension == "json" || (is_misspelt && is_word && extension != "xml")
 }
 
 /// Whether this text seems to declare something, in YAML or JSON. A file whose name is similar may be anything.
@@ -59,7 +62,7 @@ pub fn select<'a>(paths: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
     outside_ignored(others.into_iter().filter(|path| is_input(path)), ignores)
 }
 
-/// The paths that are in no ignored folder, sorted, each once. `ignores` has the paths of all [`IGNORE_FILE`]s.
+/// The paths that are in no ignored directory, sorted, each once. `ignores` has the paths of all [`IGNORE_FILE`]s.
 pub fn outside_ignored<'a, 'b>(
     paths: impl IntoIterator<Item = &'a str>,
     ignores: impl IntoIterator<Item = &'b str>,
@@ -103,10 +106,12 @@ mod tests {
 
     #[test]
     fn similar_names_are_noticed() {
-        for similar in ["a.YAML", "x/a.Yml", "a.yaml.txt", "a.YAML.TXT", ".a.yaml", "a.json", "a.yaml "] {
+        for similar in ["a.ymal", "a.YAML", "x/a.Yml", "a.yaml.txt", "a.YAML.TXT", ".a.yaml", "a.json", "a.yaml "] {
             assert!(is_near_miss(similar) && !is_input(similar), "{similar}");
         }
-        for other in ["a.yaml", "a.txt", "a.yaml.bak", "yaml", "placement.lock.yaml", "é", "._", "a.jsonl"] {
+        for other in
+            ["a.yaml", "a.txt", "a.yaml.bak", "yaml", "a.yaml~", "a.xml", "placement.lock.yaml", "é", "._", "a.jsonl"]
+        {
             assert!(!is_near_miss(other), "{other}");
         }
     }

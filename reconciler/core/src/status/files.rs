@@ -107,6 +107,11 @@ struct NodeBody {
 }
 
 impl NodeBody {
+    fn is_stalled(&self) -> bool {
+        self.conditions.iter().any(|it| it.kind == ConditionType::Stalled && it.status == Truth::True)
+    }
+
+    /// The node's state, also in an old file without that field.
     fn state(&self) -> MemberState {
         let ready = self.conditions.iter().any(|it| it.kind == ConditionType::Ready && it.status == Truth::True);
         self.state.unwrap_or(if ready { MemberState::Alive } else { MemberState::Dead })
@@ -115,7 +120,8 @@ impl NodeBody {
 
 /// The documents in `folder` by name, and the path of the first damaged one. Documents with another `apiVersion` are skipped.
 fn read<'f, S: for<'a> Deserialize<'a>>(files: &'f Files, folder: &str) -> (BTreeMap<String, S>, Option<&'f str>) {
-    let (mut documents, mut damaged) = (BTreeMap::new(), None);
+    let mut documents = BTreeMap::new();
+    let mut damaged = None;
     for (path, text) in files.iter().filter(|(path, _)| path.starts_with(folder)) {
         match serde_yaml::from_str::<Document<S>>(text) {
             Ok(document) if document.api_version == API_VERSION => {
@@ -166,7 +172,8 @@ pub(super) fn earlier_nodes(files: &Files) -> BTreeMap<String, EarlierNode> {
 /// The snapshot with what only the previous files know: a node that was stopped and has not joined since did not die. It may be
 /// starting, or the writer may have missed its goodbye.
 pub(super) fn after(previous: &Files, snapshot: &Snapshot) -> Snapshot {
-    let (mut snapshot, before) = (snapshot.clone(), earlier_nodes(previous));
+    let mut snapshot = snapshot.clone();
+    let before = earlier_nodes(previous);
     for member in snapshot.members.iter_mut().filter(|member| member.state == MemberState::Dead) {
         if before.get(member.node.as_str()).is_some_and(|earlier| earlier.state == MemberState::Left) {
             member.state = MemberState::Left;
@@ -185,7 +192,7 @@ fn running(pools: &BTreeMap<String, PoolBody>, nodes: &BTreeMap<String, NodeBody
     pools.next().or_else(|| nodes.values().find_map(|node| node.observed_revision.clone()))
 }
 
-/// The page for people in every folder with a report.
+/// The page for people in every directory with a report.
 pub const SUMMARY: &str = "SUMMARY.md";
 
 /// The reason of `Ready` for a pool whose VIPs are all served.
@@ -201,7 +208,7 @@ pub fn render(snapshot: &Snapshot, previous: &Files) -> Files {
     render_with_links(snapshot, previous, None)
 }
 
-/// The same, with links to commits if `web` is the address of the repository in a browser.
+/// Like [`render`], with links to commits if `web` is the address of the repository in a browser.
 pub fn render_with_links(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> Files {
     // A pair measures a push every hour. The usual variation is not worth a commit of its own.
     if let Some(steady) = with_earlier_push_times(snapshot, previous) {
@@ -300,8 +307,11 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
         files.extend(written.map(|text| (voters::FILE.to_owned(), text)));
     }
     // The page has the time of the last change, or it would differ each time.
-    let dated = previous.get(SUMMARY).filter(|_| files.iter().all(|(path, text)| previous.get(path) == Some(text)));
-    let changed = dated.and_then(|text| page::date(text)).unwrap_or(now);
+    let is_unchanged = files.iter().all(|(path, text)| previous.get(path) == Some(text));
+    let changed = match previous.get(SUMMARY) {
+        Some(text) if is_unchanged => page::date(text).unwrap_or(now),
+        _ => now,
+    };
     files.insert(SUMMARY.to_owned(), page::render(&snapshot, changed, web).into_string());
     files
 }
@@ -314,19 +324,21 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
         return Err(path);
     }
     let first = pools.values().next();
-    // Without a pool, a node that refuses the newest revision tells of it.
-    let is_stalled = |node: &&NodeBody| {
-        node.conditions.iter().any(|it| it.kind == ConditionType::Stalled && it.status == Truth::True)
-    };
-    let stalled = nodes.values().find(is_stalled).or(nodes.values().next()).filter(|_| first.is_none());
-    let conditions = first.map(|pool| &pool.conditions).or(stalled.map(|node| &node.conditions));
-    let conditions = conditions.cloned().unwrap_or_default();
-    let attempted = first.map(|pool| &pool.attempted_revision).or(stalled.map(|node| &node.attempted_revision));
+    let mut conditions = Vec::new();
+    let mut attempted = None;
+    if let Some(pool) = first {
+        conditions.clone_from(&pool.conditions);
+        attempted.clone_from(&pool.attempted_revision);
+    } else if let Some(node) = nodes.values().find(|node| node.is_stalled()).or(nodes.values().next()) {
+        // Without a pool, only the file of a node shows that the newest revision is refused.
+        conditions.clone_from(&node.conditions);
+        attempted.clone_from(&node.attempted_revision);
+    }
     let mut snapshot = Snapshot {
         node,
         cluster: None,
         revision: running(&pools, &nodes),
-        attempted: attempted.cloned().flatten(),
+        attempted,
         digest: first.and_then(|pool| pool.observed_digest),
         at,
         view: None,
@@ -435,11 +447,13 @@ pub(super) fn by_pool(vips: &[VipStatus]) -> impl Iterator<Item = (&PoolName, &[
 /// The number of VIPs of each node that serves some.
 pub(super) fn holdings(snapshot: &Snapshot) -> BTreeMap<&NodeName, usize> {
     let mut holdings = BTreeMap::new();
-    snapshot.vips.iter().filter_map(|vip| vip.actual.as_ref()).for_each(|node| *holdings.entry(node).or_default() += 1);
+    for node in snapshot.vips.iter().filter_map(|vip| vip.actual.as_ref()) {
+        *holdings.entry(node).or_default() += 1;
+    }
     holdings
 }
 
-fn of_whole(snapshot: &Snapshot, kind: ConditionType) -> Option<&Condition> {
+fn cluster_condition(snapshot: &Snapshot, kind: ConditionType) -> Option<&Condition> {
     snapshot.conditions.iter().find(|condition| condition.kind == kind)
 }
 
@@ -463,7 +477,7 @@ pub(super) fn explain(vip: &VipStatus) -> (&str, String) {
     }
 }
 
-/// The same for several VIPs: the explanation of the first one, and the number of others.
+/// The reason and message for several VIPs: the explanation of the first one, and the number of others.
 fn explain_all<'a>(vips: &[&'a VipStatus]) -> Option<(&'a str, String)> {
     let first = *vips.first()?;
     let (reason, text) = explain(first);
@@ -491,7 +505,7 @@ pub fn with_vips(snapshot: &Snapshot, troubled: &[VipStatus]) -> Vec<Condition> 
 }
 
 fn pool_conditions(snapshot: &Snapshot, vips: &[VipStatus], now: WallTime) -> Vec<Condition> {
-    let whole = |kind| of_whole(snapshot, kind);
+    let whole = |kind| cluster_condition(snapshot, kind);
     let take = |condition: &Condition| (condition.status, condition.reason.clone(), condition.message.clone());
     let mut problems: Vec<&VipStatus> = vips.iter().filter(|vip| needs_attention(vip)).collect();
     // Problems that do not end by themselves come first.
@@ -518,12 +532,12 @@ fn pool_conditions(snapshot: &Snapshot, vips: &[VipStatus], now: WallTime) -> Ve
         (Some(stalled), None) => take(stalled),
         (None, None) => (Truth::False, "NotStalled".to_owned(), String::new()),
     };
-    three(ready, reconciling, stalled, now)
+    conditions_of(ready, reconciling, stalled, now)
 }
 
 type Finding = (Truth, String, String);
 
-fn three(ready: Finding, reconciling: Finding, stalled: Finding, now: WallTime) -> Vec<Condition> {
+fn conditions_of(ready: Finding, reconciling: Finding, stalled: Finding, now: WallTime) -> Vec<Condition> {
     let kinds = [ConditionType::Ready, ConditionType::Reconciling, ConditionType::Stalled];
     let findings = [ready, reconciling, stalled];
     kinds
@@ -560,15 +574,222 @@ fn node_conditions(snapshot: &Snapshot, member: &MemberStatus, now: WallTime) ->
     };
     // All nodes that have the same newest revision refuse it for the same reason.
     let same = live && member.attempted.is_some() && member.attempted == snapshot.attempted;
-    let stalled = match of_whole(snapshot, ConditionType::Stalled) {
+    let stalled = match cluster_condition(snapshot, ConditionType::Stalled) {
         Some(stalled) if stalled.status == Truth::True && (same || member.node == snapshot.node) => {
             finding(Truth::True, &stalled.reason, stalled.message.clone())
         }
         _ => finding(Truth::False, "NotStalled", "nothing is refused".to_owned()),
     };
-    three(ready, reconciling, stalled, now)
+    conditions_of(ready, reconciling, stalled, now)
 }
 
 #[cfg(test)]
-#[path = "files_tests.rs"]
-mod tests;
+mod tests {
+    use std::sync::Arc;
+
+    use super::super::samples::*;
+    use super::*;
+
+    #[test]
+    fn files_match_the_snapshots() {
+        let files = render(&snapshot(), &Files::new());
+        let names: Vec<&str> = files.keys().map(String::as_str).collect();
+        assert_eq!(
+            names,
+            [
+                "SUMMARY.md",
+                "nodes/edge-a.yaml",
+                "nodes/edge-b.yaml",
+                "nodes/edge-c.yaml",
+                "pools/db.yaml",
+                "pools/web.yaml"
+            ]
+        );
+        insta::assert_snapshot!(files["pools/web.yaml"]);
+        insta::assert_snapshot!(files["nodes/edge-a.yaml"]);
+        insta::assert_snapshot!(files["SUMMARY.md"]);
+    }
+
+    #[test]
+    fn unchanged_status_gives_identical_files() {
+        let first = render(&snapshot(), &Files::new());
+        let mut later = snapshot();
+        later.node = NodeName::new("edge-c").unwrap();
+        later.at = WallTime::from_millis(START + 3_600_000);
+        for vip in Arc::make_mut(&mut later.vips) {
+            vip.since = later.at;
+        }
+        for condition in &mut later.conditions {
+            condition.since = later.at;
+        }
+        Arc::make_mut(&mut later.vips).reverse();
+        assert_eq!(render(&later, &first), first);
+    }
+
+    /// While all nodes are dead, the page still says that every VIP is held.
+    #[test]
+    fn summary_is_dated_by_last_change() {
+        let date = |files: &Files| files["SUMMARY.md"].lines().nth(2).unwrap().split(". ").next().unwrap().to_owned();
+        let first = render(&snapshot(), &Files::new());
+        assert_eq!(date(&first), format!("Last changed at {}", snapshot().at.whole_second()));
+        let mut later = after_a_death();
+        later.at = WallTime::from_millis(START + 3_600_000);
+        let second = render(&later, &first);
+        assert_eq!(date(&second), format!("Last changed at {}", later.at));
+        let mut last = later.clone();
+        last.at = WallTime::from_millis(START + 7_200_000);
+        assert_eq!(render(&last, &second), second);
+    }
+
+    #[test]
+    fn times_change_only_with_their_value() {
+        let first = render(&snapshot(), &Files::new());
+        let second = render(&after_a_death(), &first);
+        insta::assert_snapshot!(second["pools/web.yaml"]);
+        assert_eq!(second["pools/db.yaml"], first["pools/db.yaml"]);
+        assert!(second["nodes/edge-a.yaml"].contains("state: dead"));
+    }
+
+    #[test]
+    fn refused_commit_is_in_every_pool_and_node() {
+        let mut bad = snapshot();
+        bad.attempted = Some(revision(2));
+        for member in &mut bad.members[..2] {
+            member.attempted = Some(revision(2));
+        }
+        let message = "main@sha1:02 is refused: RV0410: pools/db.yaml:7:15: error[RV0214]: claimed twice";
+        bad.conditions[2].status = Truth::True;
+        bad.conditions[2].reason = "InvalidManifests".to_owned();
+        bad.conditions[2].message = message.to_owned();
+        let files = render(&bad, &Files::new());
+        for (path, stalled) in [
+            ("pools/web.yaml", true),
+            ("nodes/edge-a.yaml", true),
+            ("nodes/edge-b.yaml", true),
+            ("nodes/edge-c.yaml", false),
+        ] {
+            assert_eq!(files[path].contains("pools/db.yaml:7:15"), stalled, "{path}: {}", files[path]);
+        }
+        assert!(files["pools/web.yaml"].contains("attemptedRevision: main@sha1:0202"));
+        assert!(files["pools/web.yaml"].contains("observedRevision: main@sha1:0101"));
+    }
+
+    #[test]
+    fn foreign_claim_is_a_condition_of_its_pool() {
+        let mut claimed = snapshot();
+        Arc::make_mut(&mut claimed.vips)[0].state = VipState::Conflict;
+        Arc::make_mut(&mut claimed.vips)[0].note =
+            Some(Note::new(crate::note::Reason::ForeignClaim, "claimed by 02:00:00:00:00:66 | as well"));
+        let files = render(&claimed, &Files::new());
+        insta::assert_snapshot!(files["pools/web.yaml"]);
+        assert!(files["SUMMARY.md"].starts_with("# lab: 1 of 4 VIPs needs attention"), "{}", files["SUMMARY.md"]);
+        assert!(files["SUMMARY.md"].contains("66 \\| as well |"));
+    }
+
+    #[test]
+    fn files_are_parsed() {
+        for snapshot in [snapshot(), after_a_death()] {
+            let files = render(&snapshot, &Files::new());
+            let back = parse(&files, snapshot.node.clone(), snapshot.at).unwrap();
+            assert_eq!((&back.revision, back.digest), (&snapshot.revision, snapshot.digest));
+            let owners = |s: &Snapshot| {
+                let mut s = s.clone();
+                s.sort();
+                Arc::unwrap_or_clone(s.vips)
+                    .into_iter()
+                    .map(|v| (v.vip, v.pool, v.desired, v.actual, v.state))
+                    .collect::<Vec<_>>()
+            };
+            assert_eq!(owners(&back), owners(&snapshot));
+            let states = |s: &Snapshot| s.members.iter().map(|m| (m.node.clone(), m.state)).collect::<Vec<_>>();
+            assert_eq!(states(&back), states(&snapshot));
+        }
+    }
+
+    #[test]
+    fn foreign_files_are_ignored() {
+        let strange: Files = [
+            ("pools/web.yaml", "not: [ours"),
+            ("pools/db.yaml", "apiVersion: other/v1\nkind: X"),
+            ("nodes/edge-a.yaml", ""),
+            ("x", "y"),
+        ]
+        .map(|(path, text)| (path.to_owned(), text.to_owned()))
+        .into();
+        assert_eq!(render(&snapshot(), &strange), render(&snapshot(), &Files::new()));
+        // A damaged status file is an error. A document with another apiVersion is not.
+        let at = snapshot().at;
+        assert_eq!(parse(&strange, snapshot().node, at), Err("nodes/edge-a.yaml"));
+        let foreign: Files = strange.into_iter().filter(|(path, _)| path == "pools/db.yaml").collect();
+        assert!(parse(&foreign, snapshot().node, at).is_ok());
+    }
+
+    #[test]
+    fn page_shows_orders_and_links() {
+        let mut status = after_a_death();
+        status.members[1].cordoned = true;
+        status.members[1].note = Some(Note::new(Reason::Drained, "drained by hand"));
+        let page = |web| render_with_links(&status, &Files::new(), web).remove(SUMMARY).unwrap();
+        let linked = page(Some("https://git.example/ops/vips"));
+        assert!(linked.starts_with("# lab: all 4 VIPs are held, but edge-a is down\n"), "{linked}");
+        assert!(linked.contains("| edge-b | alive, drained, cordoned | 1 |"), "{linked}");
+        let link = format!("[010101010101](<https://git.example/ops/vips/commit/{}>)", revision(1).hex());
+        assert!(linked.contains(&link), "{linked}");
+        assert_eq!(page(Some("https://git.example/>)![x](y")), page(None));
+    }
+
+    #[test]
+    fn many_pools_are_drawn_by_node() {
+        let mut large = snapshot();
+        large.vips = Arc::new((1..=30).map(|n| vip(&format!("10.1.0.{n}"), &format!("p{n}"), "edge-a")).collect());
+        Arc::make_mut(&mut large.vips)[0].actual = None;
+        let text = &render(&large, &Files::new())[SUMMARY];
+        assert!(text.contains("VIPs per node\n  \"edge-a\" : 29\n  \"not served\" : 1\n```"), "{text}");
+    }
+
+    #[test]
+    fn large_pool_is_summarized() {
+        let mut large = snapshot();
+        large.vips =
+            Arc::new((0..300).map(|n| vip(&format!("10.1.{}.{}", n / 100, n % 100 + 1), "large", "edge-a")).collect());
+        let text = &render(&large, &Files::new())["SUMMARY.md"];
+        assert!(text.contains("| edge-a | 300 | 300 |"), "{text}");
+        assert!(text.lines().count() < 50);
+    }
+
+    /// Whatever people write stays text in YAML and in Markdown, and comes back unchanged.
+    #[test]
+    fn texts_of_people_survive_the_files() {
+        let texts = [
+            "=HYPERLINK(\"http://x\")",
+            "| a | b |",
+            "<img src=x onerror=alert(1)>",
+            "since: 12:30",
+            "- vip: 10.0.0.1",
+            "'\"\\`#&*!%@{[",
+            "yes",
+            "~",
+            "1e3",
+            "2001:10:20",
+            "\u{1f6d2} caf\u{e9}",
+        ];
+        let mut before = snapshot();
+        let annotations: BTreeMap<String, String> =
+            texts.iter().enumerate().map(|(at, text)| (format!("k{at}"), (*text).to_owned())).collect();
+        for text in texts {
+            let about = About { description: text.to_owned(), annotations: annotations.clone() };
+            before.pools = [("web".parse().unwrap(), about)].into();
+            Arc::make_mut(&mut before.vips)[0].names = vec!["shop.example.com".parse().unwrap()];
+            let files = render(&before, &Files::new());
+            let after = parse(&files, before.node.clone(), before.at).unwrap();
+            assert_eq!(after.pools, before.pools);
+            let named = after.vips.iter().find(|vip| !vip.names.is_empty()).unwrap();
+            assert_eq!((named.vip, &named.names), (before.vips[0].vip, &before.vips[0].names));
+            let page = &files["SUMMARY.md"];
+            assert!(
+                !page.replace("\\<", "").contains("<img") && page.contains("10.99.0.100 (shop.example.com)"),
+                "{page}"
+            );
+        }
+    }
+}
