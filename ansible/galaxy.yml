@@ -14,10 +14,7 @@ tags:
   - infrastructure
   - linux
 dependencies: {}
-repository: https://github.com/rendezvip/rendezvip
-documentation: https://github.com/rendezvip/rendezvip/tree/main/docs
-homepage: https://github.com/rendezvip/rendezvip
-issues: https://github.com/rendezvip/rendezvip/issues
+repository: ""
 build_ignore:
   - "*.tar.gz"
   - tests

@@ -18,3 +18,13 @@
       ansible.builtin.include_role:
         name: rendezvip.rendezvip.node
         tasks_from: restart
+
+- name: Check that each node has joined its cluster
+  hosts: "{{ node_hosts | default('all') }}"
+  become: true
+  gather_facts: false
+  tasks:
+    - name: Check the node
+      ansible.builtin.include_role:
+        name: rendezvip.rendezvip.node
+        tasks_from: joined

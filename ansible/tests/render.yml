@@ -121,6 +121,11 @@
       ansible.builtin.include_tasks: refusal.yml
       vars: {case: other_gossip_key, reason: run the playbook rotate_key, node_gossip_key: "rvkey1:another"}
 
+    # The variables of an include have priority over those of a task, as those of the command line do.
+    - name: Run the role with a package
+      ansible.builtin.include_tasks: refusal.yml
+      vars: {case: package_for_host_with_binary, reason: the package would not be installed, node_package_src: new.deb}
+
     - name: Run the role without git
       ansible.builtin.include_tasks: refusal.yml
       vars: {case: host_without_git, reason: Install them first, host_environment: {PATH: /nonexistent}}

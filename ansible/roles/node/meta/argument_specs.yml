@@ -24,7 +24,7 @@ argument_specs:
         choices: [present, latest]
         default: present
       node_binary_src:
-        description: The program on the controller, for hosts without apt and dnf. The role copies it to O(node_binary_path).
+        description: The program on the controller, for hosts without apt and dnf. The role copies it to O(node_binary_path). It overrides O(node_package_src).
         type: path
       node_binary_path:
         description: The path of the program on the host. The package installs it as V(/usr/bin/rendezvip).
@@ -190,6 +190,13 @@ argument_specs:
         description: Whether to fail if C(rendezvip doctor) finds that the node cannot fetch or push. Set it to V(false) while the git server is down.
         type: bool
         default: true
+      node_check_joined:
+        description: Whether the playbook C(install) fails if the node has no quorum. Set it to V(false) to install a node before its peers.
+        type: bool
+        default: true
+  joined:
+    short_description: Waits up to O(node_settle_seconds) until the node is part of its cluster, and reports the served VIPs
+    options: *options
   restart:
     short_description: Drains and restarts a node if its program or configuration changed
     description:

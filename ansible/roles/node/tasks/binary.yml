@@ -1,4 +1,22 @@
 ---
+# An inventory may name a package for a group and a binary for some of its hosts. The task's own variables hide the inventory's,
+# so the check sees only those of the command line.
+- name: Refuse a package that the binary would override
+  ansible.builtin.assert:
+    that: node_package_src == '' or node_binary_src != ''
+    fail_msg: >-
+      The inventory sets node_binary_src for this host, so the package would not be installed.
+      Name the new binary with -e node_binary_src=FILE. The release's archive has it as bin/rendezvip.
+    quiet: true
+  vars:
+    node_package_src: ""
+    node_binary_src: ""
+
+- name: Report that the binary overrides the package
+  ansible.builtin.debug:
+    msg: This host gets the binary of node_binary_src, and ignores node_package_src.
+  when: node_package_src is defined
+
 - name: Look for git and ssh
   ansible.builtin.command:
     cmd: sh -c 'git --version && ssh -V'
