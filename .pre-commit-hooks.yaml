@@ -1,4 +1,4 @@
-# Hooks for https://pre-commit.com. docs/pipelines.md shows a .pre-commit-config.yaml that uses them. They run the
+# Hooks for https://pre-commit.com. docs/pipelines.md shows the same hooks without a clone of this repository. They run the
 # installed `rendezvip`; `args` is the directory of the manifests, by default the whole repository.
 - id: rendezvip-validate
   name: rendezvip validate

@@ -7,7 +7,6 @@ version_schema: none
 release: ${RELEASE}
 section: net
 maintainer: rendezvip maintainers <maintainers@rendezvip.example>
-homepage: https://github.com/rendezvip/rendezvip
 license: MIT OR Apache-2.0
 description: |
   Virtual IP addresses declared in git
@@ -68,7 +67,7 @@ contents:
   - {src: "schemas/*.json", dst: /usr/share/rendezvip/schemas/}
   - {src: "ansible/playbooks/files/*", dst: /usr/share/rendezvip/}
   - {src: pipelines, dst: /usr/share/rendezvip/pipelines, type: tree}
-  # The playbook that `rendezvip init` writes finds the collection here.
+  # For inventories without their own copy of the collection.
   - {dst: /usr/share/ansible, type: dir}
   - {dst: /usr/share/ansible/collections, type: dir}
   - {dst: /usr/share/ansible/collections/ansible_collections, type: dir}

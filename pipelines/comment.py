@@ -15,6 +15,9 @@ change. The script needs Python 3.8 or newer and these variables, which the pipe
 
     GitHub, Gitea, Forgejo  GITHUB_API_URL, GITHUB_REPOSITORY, GITHUB_TOKEN; for a plan, GITHUB_EVENT_PATH
     GitLab                  CI_API_V4_URL, CI_PROJECT_ID, GITLAB_TOKEN (scope `api`); for a plan, CI_MERGE_REQUEST_IID
+
+On GitLab, a status on a protected branch needs a Maintainer's token. Put it into the protected variable
+GITLAB_STATUS_TOKEN, which the jobs of merge requests do not get.
 """
 
 from __future__ import annotations
@@ -37,6 +40,8 @@ MAX_DESCRIPTION = 140
 MAX_PAGES = 100
 # Number of commits whose reports are finished later.
 RECENT = 20
+# The next version of GitHub's API has no `merge_commit_sha`.
+GITHUB_API_VERSION = "2022-11-28"
 
 Json = Any
 
@@ -51,24 +56,30 @@ class Forge:
     # The names of the states of `rendezvip report`.
     states = {"pending": "pending", "green": "success", "red": "failure"}  # noqa: RUF012
     change_method = "PATCH"
+    request_ref = "refs/pull/{}/head"
+    status_remedy = "give the job the permission `statuses: write`"
+    # The job still writes its comments after a refused status, and fails at its end.
+    was_status_refused = False
 
     def __init__(self) -> None:
         self.api = os.environ["GITHUB_API_URL"].rstrip("/")
         self.project = f"{self.api}/repos/{os.environ['GITHUB_REPOSITORY']}"
         self.headers = {"Authorization": "token " + os.environ["GITHUB_TOKEN"], "Accept": "application/json"}
+        self.headers["X-GitHub-Api-Version"] = GITHUB_API_VERSION
+        self.status_headers = self.headers
 
-    def call(self, method: str, url: str, body: Json = None) -> Json:
+    def call(self, method: str, url: str, body: Json = None, headers: dict[str, str] | None = None) -> Json:
         data = None if body is None else json.dumps(body).encode()
-        headers = {"Content-Type": "application/json", "User-Agent": "rendezvip-comment", **self.headers}
+        headers = {"Content-Type": "application/json", "User-Agent": "rendezvip-comment", **(headers or self.headers)}
         request = urllib.request.Request(url, data=data, headers=headers, method=method)
         with urllib.request.urlopen(request, timeout=30) as answer:
             return json.load(answer)
 
-    def pages(self, url: str, key: str | None = None) -> Iterator[Json]:
+    def pages(self, url: str, key: str | None = None, query: str = "") -> Iterator[Json]:
         """Yields the entries of all pages. `key` names the list in an answer that is an object."""
         seen: set[int] = set()
         for page in range(1, MAX_PAGES + 1):
-            answer = self.call("GET", f"{url}?per_page=100&limit=100&page={page}")
+            answer = self.call("GET", f"{url}?{query}per_page=100&limit=100&page={page}")
             # A forge without pages returns the same entries again.
             found = [one for one in (answer.get(key) if key else answer) or [] if one["id"] not in seen]
             if not found:
@@ -78,8 +89,30 @@ class Forge:
 
     def own_request(self) -> int:
         """Returns the number of the pull request for which the job runs."""
-        with open(os.environ["GITHUB_EVENT_PATH"], encoding="utf-8") as file:
-            return int(json.load(file)["pull_request"]["number"])
+        return int(event()["pull_request"]["number"])
+
+    def expects_read_only_token(self) -> bool:
+        """The jobs of forks and of Dependabot cannot write."""
+        head = event()["pull_request"].get("head", {}).get("repo") or {}
+        is_fork = head.get("full_name") != os.environ["GITHUB_REPOSITORY"]
+        return is_fork or os.environ.get("GITHUB_ACTOR") == "dependabot[bot]"
+
+    def open_requests(self, branch: str) -> list[int]:
+        requests = self.pages(f"{self.project}/pulls", query="state=open&")
+        return [it["number"] for it in requests if it["base"]["ref"] == branch]
+
+    def request(self, number: int) -> Json:
+        return self.call("GET", f"{self.project}/pulls/{number}")
+
+    def is_open_at(self, request: Json, commit: str) -> bool:
+        return bool(request["state"] == "open" and request["head"]["sha"] == commit)
+
+    def plan_check(self) -> str:
+        """Returns the name of the plan's check. A rule that requires the job also requires a status with the job's name."""
+        return "plan"
+
+    def set_plan_status(self, request: Json, colour: str, description: str, old: Json) -> None:
+        self.set_status(request["head"]["sha"], self.plan_check(), self.states[colour], description, old)
 
     def merged_request(self, commit: str) -> int | None:
         """Returns the number of the pull request whose merge ended with this commit."""
@@ -100,11 +133,25 @@ class Forge:
     def set_status(self, commit: str, name: str, state: str, description: str, old: Json) -> None:
         if (state_of(old), old and old.get("description")) != (state, description):
             body = {"context": name, "state": state, "description": description}
-            self.call("POST", f"{self.project}/statuses/{commit}", body)
+            self.post_status(commit, body)
+
+    def post_status(self, commit: str, body: Json) -> None:
+        try:
+            self.call("POST", f"{self.project}/statuses/{commit}", body, self.status_headers)
+        except urllib.error.HTTPError as error:
+            if error.code != 403:
+                raise
+            print(f"the token has no permission to set the status of {commit[:12]}; {self.status_remedy}", file=sys.stderr)
+            self.was_status_refused = True
 
 
 class Gitea(Forge):
     """Gitea and Forgejo."""
+
+    status_remedy = "give the job the permission `contents: write`"
+
+    def plan_check(self) -> str:
+        return f"{os.environ.get('GITHUB_WORKFLOW', 'rendezvip')} / plan (pull_request)"
 
     def merged_request(self, commit: str) -> int | None:
         try:
@@ -118,6 +165,8 @@ class Gitea(Forge):
 class GitLab(Forge):
     states = {"pending": "pending", "green": "success", "red": "failed"}  # noqa: RUF012
     change_method = "PUT"
+    request_ref = "refs/merge-requests/{}/head"
+    status_remedy = "put a Maintainer's token into the protected variable GITLAB_STATUS_TOKEN"
 
     def __init__(self) -> None:
         self.api = os.environ["CI_API_V4_URL"]
@@ -125,9 +174,35 @@ class GitLab(Forge):
         project = os.environ.get("CI_MERGE_REQUEST_PROJECT_ID") or os.environ["CI_PROJECT_ID"]
         self.project = f"{self.api}/projects/{project}"
         self.headers = {"PRIVATE-TOKEN": os.environ["GITLAB_TOKEN"]}
+        self.status_headers = {"PRIVATE-TOKEN": os.environ.get("GITLAB_STATUS_TOKEN") or os.environ["GITLAB_TOKEN"]}
 
     def own_request(self) -> int:
         return int(os.environ["CI_MERGE_REQUEST_IID"])
+
+    def expects_read_only_token(self) -> bool:
+        return os.environ["CI_PROJECT_ID"] != os.environ.get("CI_MERGE_REQUEST_PROJECT_ID")
+
+    def open_requests(self, branch: str) -> list[int]:
+        requests = self.pages(f"{self.project}/merge_requests", query="state=opened&")
+        return [it["iid"] for it in requests if it["target_branch"] == branch]
+
+    def request(self, number: int) -> Json:
+        return self.call("GET", f"{self.project}/merge_requests/{number}")
+
+    def is_open_at(self, request: Json, commit: str) -> bool:
+        return bool(request["state"] == "opened" and request["sha"] == commit)
+
+    def plan_check(self) -> str:
+        return "rendezvip/plan"
+
+    def set_plan_status(self, request: Json, colour: str, description: str, old: Json) -> None:
+        """Adds the status to the request's pipeline. That of a fork or of a merged result cannot take it."""
+        pipeline = request.get("head_pipeline") or {}
+        if pipeline.get("project_id") != request["project_id"] or pipeline.get("sha") != request["sha"]:
+            return
+        if state_of(old) != self.states[colour]:
+            body = {"name": self.plan_check(), "state": self.states[colour], "description": description}
+            self.post_status(request["sha"], {**body, "pipeline_id": pipeline["id"], "ref": pipeline["ref"]})
 
     def merged_request(self, commit: str) -> int | None:
         for it in self.pages(f"{self.project}/repository/commits/{commit}/merge_requests"):
@@ -154,7 +229,13 @@ class GitLab(Forge):
         # Without these, the status goes to the newest pipeline of any branch, and an earlier one stays pending.
         place = {"ref": os.environ.get("CI_COMMIT_BRANCH"), "pipeline_id": old and old.get("pipeline_id")}
         body = {"name": name, "state": state, "description": description}
-        self.call("POST", f"{self.project}/statuses/{commit}", {**body, **{k: v for k, v in place.items() if v}})
+        self.post_status(commit, {**body, **{k: v for k, v in place.items() if v}})
+
+
+def event() -> Json:
+    """Returns the event that started the job on GitHub, Gitea or Forgejo."""
+    with open(os.environ["GITHUB_EVENT_PATH"], encoding="utf-8") as file:
+        return json.load(file)
 
 
 def state_of(status: Json) -> str | None:
@@ -201,6 +282,26 @@ def write_comment(forge: Forge, request: int, command: str, directory: str, text
         print("comment updated")
     else:
         print("comment unchanged")
+
+
+def post_plan(forge: Forge, directory: str, text: str) -> None:
+    """Writes the plan to the pull request of the job."""
+    try:
+        write_comment(forge, forge.own_request(), "plan", directory, text)
+    except urllib.error.HTTPError as error:
+        if error.code != 403 or not forge.expects_read_only_token():
+            raise
+        print(f"comment.py: the token has no permission to comment (403 {error.reason}); see the plan in the job", file=sys.stderr)
+
+
+def explain(error: Exception) -> str:
+    """Returns the message for an error that ends the job."""
+    if isinstance(error, KeyError):
+        return f"the variable {error} is not set; does the job run for a pull request or its merge?"
+    if not isinstance(error, urllib.error.HTTPError):
+        return str(error)
+    remedies = {401: "; the token is wrong or has expired, so replace it", 403: "; the token has no permission for this"}
+    return f"{error.url}: {error.code} {error.reason}{remedies.get(error.code, '')}"
 
 
 def output_of(*command: str) -> str:
@@ -266,24 +367,11 @@ def main() -> int:
         parser.error("options need --report")
     try:
         forge = forge_of_job()
-        request = None if args.report else forge.own_request()
-    except KeyError as error:
-        print(f"comment.py: the variable {error} is not set; does the job run for a pull request or its merge?", file=sys.stderr)
-        return 1
-    try:
-        if request is None:
-            return report_recent(forge, args.directory, args.wait, options)
-        write_comment(forge, request, "plan", args.directory, sys.stdin.read())
-    except urllib.error.HTTPError as error:
-        if error.code not in (401, 403):
-            print(f"comment.py: {error.url}: {error.code} {error.reason}", file=sys.stderr)
-            return 1
-        needs = "comment and to set a commit's status" if args.report else "comment"
-        print(f"comment.py: the token has no permission to {needs} ({error.code} {error.reason})", file=sys.stderr)
-        # A pull request from a fork has a read-only token. Its plan is in the job's summary.
-        return int(args.report)
-    except (OSError, ReportError) as error:
-        print(f"comment.py: {error}", file=sys.stderr)
+        if args.report:
+            return report_recent(forge, args.directory, args.wait, options) | int(forge.was_status_refused)
+        post_plan(forge, args.directory, sys.stdin.read())
+    except (KeyError, OSError, ReportError) as error:
+        print(f"comment.py: {explain(error)}", file=sys.stderr)
         return 1
     return 0
 

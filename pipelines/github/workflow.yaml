@@ -1,16 +1,24 @@
 # yaml-language-server: $schema=https://json.schemastore.org/github-workflow.json
-# Copy this file to .github/workflows/rendezvip.yaml of the repository that the nodes follow. `version` is a branch, a tag or a
-# commit of rendezvip: use that of your nodes. If your own runners have `rendezvip` on the PATH, remove the two install steps.
+# Posts the plan to each pull request, and the result after its merge. The runner needs no access to the nodes.
+# You may edit this file: `rendezvip init --update` keeps your changes.
 name: rendezvip
 on:
   pull_request:
   merge_group:
   push:
     branches: [main]
-  # These runs finish the reports of commits that a site loads later.
-  schedule:
-    - cron: "17 * * * *"
   workflow_dispatch:
+  # With `rollout.after`, these runs finish the reports of commits that a site loads later. They take 720 minutes a month.
+  # schedule: [{cron: "17 * * * *"}]
+env:
+  # The directory of the manifests, as in `source.git.path` on the nodes.
+  DIR: .
+  # Kinds of risk that fail the check instead of the default ones, or `none`. `rendezvip plan --help` lists them.
+  FAIL_ON: ""
+  # Time limit for the result after a push.
+  WAIT: 2m
+  # A cluster is judged this long after it loaded the commit. Raise it for services that start slowly.
+  SETTLE: 30s
 permissions:
   contents: read
 concurrency:
@@ -27,20 +35,11 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 50
-      - uses: rendezvip/rendezvip/pipelines/github/install@main
-        with:
-          version: main
-      - if: github.event_name == 'pull_request'
-        uses: rendezvip/rendezvip/pipelines/github@main
-        with:
-          path: .
-          fail-on: unserved
-      # A merge queue tries several pull requests together.
-      - if: github.event_name == 'merge_group'
-        run: rendezvip validate .
+          fetch-depth: 0
+      - run: python3 -Bu .rendezvip/job.py plan
+        env:
+          GITHUB_TOKEN: ${{ github.token }}
   report:
-    # The job reads the status branch, so the runner needs no access to the nodes.
     if: github.ref == 'refs/heads/main'
     runs-on: ubuntu-latest
     timeout-minutes: 30
@@ -52,9 +51,6 @@ jobs:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0
-      - uses: rendezvip/rendezvip/pipelines/github/install@main
-        with:
-          version: main
-      - uses: rendezvip/rendezvip/pipelines/github/report@main
-        with:
-          path: .
+      - run: python3 -Bu .rendezvip/job.py report
+        env:
+          GITHUB_TOKEN: ${{ github.token }}

@@ -13,6 +13,8 @@ use crate::{needs, top};
 
 const NODES: &str = "--nodes edge-a=10.99.0.10,edge-b=10.99.0.11,edge-c=10.99.0.12";
 const KEYS: &str = ".config/rendezvip/vips";
+/// Storing the real binary takes seconds. `runner_gets_only_the_committed_binary` does that.
+const SMALL_BINARY: &str = "--runner-binary /bin/sh";
 
 impl Home {
     /// Runs `init`, which must fail and leave every file as it was. Returns stderr.
@@ -22,6 +24,20 @@ impl Home {
         assert_eq!(output.status.code(), Some(code), "{arguments}: {}", text(&output.stderr));
         assert_eq!(self.files(), before, "{arguments}");
         text(&output.stderr)
+    }
+
+    fn update(&self, arguments: &str) -> String {
+        self.run(&format!("rendezvip init --update {SMALL_BINARY} {arguments}"))
+    }
+
+    /// A home with a repository that 02bb09d created for `github`, `gitea` or `gitlab`, or a `plain` one without a URL.
+    fn with_released(kind: &str) -> Self {
+        let home = Self::new();
+        let archive = top().join("tests/vectors/released/02bb09d/init.tar.gz");
+        home.run(&format!("tar -xzf {} --no-same-owner {kind}; mv {kind} vips", archive.display()));
+        home.run("git init --quiet --bare server.git; cd vips; git init --quiet; git remote add origin ../server.git");
+        home.run("cd vips; git add .; git commit --quiet -m 'Create the cluster'");
+        home
     }
 
     fn inventory(&self) -> Value {
@@ -83,11 +99,12 @@ fn keys_are_private_and_outside_the_repository() {
 
 #[test]
 fn nothing_is_overwritten() {
-    let arguments = format!("{NODES} --vips 10.99.0.100 --url https://github.com/ops/vips");
+    let arguments = format!("{NODES} --vips 10.99.0.100 --url https://github.com/ops/vips {SMALL_BINARY}");
     let home = Home::new();
     home.run(&format!("rendezvip init {arguments}"));
     assert_eq!(home.mode(&format!("{KEYS}/token")), 0o600);
-    let created = home.run("find . -name .git -prune -o -type f -print");
+    // An existing README stays, and the files of the role are too many.
+    let created = home.run(r"find . \( -name .git -o -name roles -o -name README.md \) -prune -o -type f -print");
     assert!(created.lines().count() > 12, "{created}");
     for path in created.lines() {
         let home = Home::new();
@@ -126,6 +143,11 @@ fn bad_input_creates_nothing() {
         (format!("{NODES} --vips 10.99.0.100 --keys new/../link/keys"), 1, "inside the repository"),
         (format!("{NODES} --vips 10.99.0.100 --package missing.deb"), 1, "missing.deb is not a file"),
         (format!("{NODES} --vips 10.99.0.100 --url https://bot:SEC/RET@git.example/v"), 1, "remove the password"),
+        (format!("{NODES} --vips 10.99.0.100 --url 'https://git.example/v?private_token=SECRET'"), 1, "or token"),
+        (format!("{NODES} --vips 10.99.0.100 --url 'https://git.example/v#SECRET'"), 1, "or token"),
+        (format!("{NODES} --vips 10.99.0.100 --forge gitea --runner-binary /dev/null"), 1, "not a binary"),
+        ("--update".to_owned(), 1, "has no manifests"),
+        (format!("--update {NODES}"), 64, "cannot be used with"),
     ] {
         let printed = home.refused(&arguments, code);
         assert!(printed.contains(message) && !printed.contains("SEC"), "{arguments}: {printed}");
@@ -177,12 +199,135 @@ fn forge_gets_its_pipeline() {
     for (arguments, path, source) in [
         ("--url https://github.com/o/v", ".github/workflows/rendezvip.yaml", "github/workflow.yaml"),
         ("--url https://gitlab.example/o/v", ".gitlab/rendezvip.yml", "gitlab/templates/rendezvip/template.yml"),
-        ("--url https://git.example/o/v --forge forgejo", ".gitea/workflows/comment.py", "comment.py"),
+        ("--url https://git.example/o/v --forge forgejo", ".gitea/workflows/rendezvip.yaml", "gitea/workflow.yaml"),
     ] {
         let home = Home::new();
-        home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100 {arguments}"));
+        home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100 {arguments} {SMALL_BINARY}"));
         let expected = fs::read_to_string(top().join("pipelines").join(source)).expect("a pipeline");
         assert_eq!(home.read(&format!("vips/{path}")), expected);
         assert!(home.run("rendezvip validate vips").starts_with("fine: "));
+        assert!(home.read("vips/README.md").contains("/rendezvip/status/status)"));
+        assert!(home.update("vips").starts_with("The repository already has"));
     }
+}
+
+#[test]
+fn repository_has_collection_and_schemas() {
+    let home = Home::new();
+    home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100"));
+    let collection = "vips/.rendezvip/collections/ansible_collections/rendezvip/rendezvip";
+    home.run(&format!("diff -r -x '*.md' -x tests -x '.*' {collection} {}", top().join("ansible").display()));
+    for (directory, name) in [("vips", "cluster"), ("vips/nodes", "edge-a"), ("vips/pools", "web")] {
+        home.run(&format!("cd {directory}; test -f \"$(sed -n 's/.*schema=//p' {name}.yaml)\""));
+    }
+}
+
+#[test]
+fn terminal_is_asked_for_unknown_forge() {
+    let home = Home::new();
+    let terminal = nix::pty::openpty(None, None).expect("a terminal");
+    let mut keyboard = File::from(terminal.master);
+    keyboard.write_all(b"10.99.0.100\nhttps://git.example/vips\n\nForgejo\n").expect("the answers are typed");
+    let mut shell = home.shell(&format!("rendezvip init {NODES} {SMALL_BINARY}"));
+    let asked = text(&shell.stdin(terminal.slave).output().expect("it runs").stderr);
+    assert_eq!(asked.matches("Forge, ").count(), 2, "{asked}");
+    assert!(home.path("vips/.gitea/workflows/rendezvip.yaml").exists());
+}
+
+#[test]
+fn forge_is_added_later() {
+    let home = Home::new();
+    let printed = home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100 --url https://git.example/o/v.git"));
+    assert!(printed.contains("no pipeline") && printed.contains("init --update --forge"), "{printed}");
+    home.run("echo 'lint: {script: [make]}' >vips/.gitlab-ci.yml");
+    let printed = home.update("vips --forge gitlab");
+    assert!(printed.contains("GITLAB_STATUS_TOKEN") && printed.contains("- local: .gitlab/rendezvip.yml"), "{printed}");
+    assert_eq!(home.read("vips/.gitlab-ci.yml"), "lint: {script: [make]}\n");
+    assert!(home.read("vips/README.md").contains("(https://git.example/o/v/-/tree/rendezvip/status/status)"));
+    assert!(home.path("vips/.rendezvip/job.py").exists());
+}
+
+#[test]
+fn update_replaces_only_its_own_files() {
+    let home = Home::new();
+    let forge = format!("--url /srv/vips.git --forge github {SMALL_BINARY}");
+    home.run(&format!("touch old.deb new.deb; rendezvip init {NODES} --vips 10.99.0.100 --package old.deb {forge}"));
+    home.run("cd vips; echo '# mine' | tee -a README.md ansible.cfg ansible/site.yml ansible/*/all.yml .github/*/*");
+    let before = home.files();
+    home.run("cd vips/.rendezvip; echo old | tee job.py binary.sha256 schemas/retired.json; rm comment.py");
+    home.update("vips");
+    assert!(home.files() == before);
+
+    let variables = home.read("vips/ansible/group_vars/all.yml");
+    home.update("vips --package new.deb");
+    assert_eq!(home.read("vips/ansible/group_vars/all.yml"), variables.replace("old.deb", "new.deb"));
+
+    home.run("mkdir other; touch other/mine; rm -r vips/.rendezvip; ln -s ../other vips/.rendezvip");
+    assert!(home.refused(&format!("--update vips {SMALL_BINARY}"), 1).contains("is a symbolic link"));
+}
+
+#[test]
+fn only_staged_rollouts_get_a_schedule() {
+    let home = Home::new();
+    home.run(&format!("cp -r {} vips; git init --quiet vips", top().join("examples/two-sites").display()));
+    for (spec, has_schedule) in [("", false), ("rollout: {after: [berlin]}", true)] {
+        let cluster = format!("apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: paris}}\nspec: {{{spec}}}\n");
+        fs::write(home.path("vips/paris/cluster.yaml"), cluster).expect("a file");
+        home.update("vips --forge github");
+        let workflow: Value = serde_yaml::from_str(&home.read("vips/.github/workflows/rendezvip.yaml")).expect("YAML");
+        assert_eq!(workflow["on"]["schedule"].is_array(), has_schedule, "{spec}");
+    }
+}
+
+/// After the update, the repository equals a new one, except for the user's settings.
+#[test]
+fn released_repository_is_updated() {
+    for kind in ["github", "gitea", "gitlab", "plain"] {
+        let home = Home::with_released(kind);
+        let inventory = home.inventory();
+        let printed = home.update("vips");
+        home.run(printed.split_once("Next:\n").expect("the next commands").1);
+        assert_eq!(home.run("git -C vips status --porcelain"), "");
+        assert_eq!(home.run("git -C server.git for-each-ref refs/rendezvip").is_empty(), kind == "plain");
+        assert_eq!(home.inventory(), inventory);
+        assert!(home.update("vips").starts_with("The repository already has"));
+
+        let url = if kind == "plain" { String::new() } else { format!("--url https://{kind}.example/o/v") };
+        home.run(&format!("rendezvip init new --cluster vips {NODES} --vips 10.99.0.100 {url} {SMALL_BINARY}"));
+        home.run("diff -r -x .git -x .gitlab-ci.yml -I '^# .*collection' -I runs-on -I '^node_.*_src' vips new");
+    }
+}
+
+#[test]
+fn released_workflow_keeps_its_settings() {
+    let home = Home::with_released("github");
+    let path = "vips/.github/workflows/rendezvip.yaml";
+    let edits = r"s/ubuntu-latest/[self-hosted, lan]/; s/unserved/removed/; s/path: ./path: prod/; s/\bmain\b/live/";
+    home.run(&format!("sed -i '{edits}' {path}"));
+    let edited = home.read(path);
+    assert!(home.update("vips").contains("rendezvip.yaml.old"));
+    assert_eq!(home.read(&format!("{path}.old")), edited);
+    let workflow: Value = serde_yaml::from_str(&home.read(path)).expect("YAML");
+    assert_eq!(workflow["env"], json!({"DIR": "prod", "FAIL_ON": "removed", "WAIT": "2m", "SETTLE": "30s"}));
+    assert_eq!(workflow["on"]["push"]["branches"], json!(["live"]));
+    assert_eq!(workflow["jobs"]["report"]["runs-on"], json!(["self-hosted", "lan"]));
+    assert_eq!(workflow["jobs"]["report"]["if"], "github.ref == 'refs/heads/live'");
+}
+
+/// Runs the command with which the playbook joins the manifests.
+#[test]
+fn nodes_get_no_ignored_files() {
+    let home = Home::new();
+    home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100"));
+    home.run("cd vips; mkdir drafts; touch drafts/.rendezvipignore; echo 'password: SECRET' >drafts/vault.yml");
+    home.run("cd vips; sed 's/web/draft/; s/0.100/0.101/' pools/web.yaml >drafts/pool.yaml");
+    home.run(r"printf -- '---\napiVersion: v1\nkind: Secret\ndata: {password: SECRET}' >>vips/pools/web.yaml");
+    let playbook: Value = serde_yaml::from_str(&home.read("vips/ansible/site.yml")).expect("YAML");
+    let command = playbook[0]["tasks"][1]["vars"]["join_manifests"].as_str().expect("a command");
+    let command = command.replace("{{ playbook_dir | dirname | quote }}", "vips");
+    let bundle = home.run(&format!("mkdir node; ({command}) >node/manifests.yaml; cat node/*"));
+    assert!(!bundle.contains("SECRET") && !bundle.contains("draft"), "{bundle}");
+    assert!(home.run("rendezvip validate node").starts_with("fine: cluster vips, 3 nodes, 1 pool, 1 VIP"));
+    home.run("sed -i s/0.100/0.300/ vips/pools/web.yaml");
+    assert!(home.refused("--bundle vips", 1).contains("rendezvip validate"));
 }

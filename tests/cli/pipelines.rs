@@ -6,11 +6,12 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::home::{Home, text};
 use crate::{needs, top};
 
 /// A bare repository with the pre-receive hook, and a clone that pushes to it.
@@ -172,6 +173,8 @@ pub struct Request {
     pub path: String,
     pub body: Value,
     pub is_authorized: bool,
+    /// The token, in lower case.
+    pub token: String,
     is_gitlab: bool,
 }
 
@@ -181,7 +184,8 @@ impl Request {
         let mut first = String::new();
         let _ = reader.read_line(&mut first);
         let mut length = 0;
-        let (mut is_authorized, mut is_gitlab) = (false, false);
+        let mut token = String::new();
+        let mut is_gitlab = false;
         loop {
             let mut line = String::new();
             if reader.read_line(&mut line).is_err() || line.trim().is_empty() {
@@ -189,14 +193,17 @@ impl Request {
             }
             let line = line.trim().to_ascii_lowercase();
             is_gitlab |= line.starts_with("private-token");
-            is_authorized |= line == "authorization: token secret" || line == "private-token: secret";
+            if let Some(given) = line.strip_prefix("authorization: token ").or(line.strip_prefix("private-token: ")) {
+                token = given.to_owned();
+            }
             length = line.strip_prefix("content-length: ").map_or(length, |it| it.parse().expect("a number"));
         }
         let mut body = vec![0; length];
         reader.read_exact(&mut body).expect("the body");
         let words: Vec<&str> = first.split(' ').collect();
         let body = serde_json::from_slice(&body).unwrap_or_default();
-        Self { method: words[0].to_owned(), path: words[1].to_owned(), body, is_authorized, is_gitlab }
+        let is_authorized = token == "secret" || token == "maintainer";
+        Self { method: words[0].to_owned(), path: words[1].to_owned(), body, is_authorized, token, is_gitlab }
     }
 
     pub fn reply(mut stream: &TcpStream, code: &str, answer: &Value) {
@@ -211,6 +218,7 @@ fn answer(stream: &TcpStream, comments: &Mutex<Comments>) {
     let mut comments = comments.lock().expect("nobody panics with it");
     let body = request.body["body"].as_str().map(str::to_owned);
     let (code, answer) = match (request.is_authorized, method) {
+        _ if request.token == "expired" => ("401 Unauthorized", json!({})),
         (false, _) => ("403 Forbidden", json!({"message": "no"})),
         (_, "GET") if path.ends_with("page=1") => {
             let name = if gitlab { "author" } else { "user" };
@@ -299,30 +307,42 @@ fn one_comment_is_kept_up_to_date() {
         read_only.last_mut().expect("a token").1 = "guess";
         let refused = comment(&read_only, "4 VIPs move\n");
         assert!(refused.starts_with("0 comment.py: the token has no permission to comment (403"), "{refused}");
+        // Only the job of a fork may end without its comment.
+        let own = scratch.path().join("own.json");
+        let request = json!({"pull_request": {"number": 7, "head": {"repo": {"full_name": "net/vips"}}}});
+        fs::write(&own, request.to_string()).expect("a file");
+        read_only.extend([("GITHUB_EVENT_PATH", own.to_str().expect("UTF-8")), ("CI_MERGE_REQUEST_PROJECT_ID", "12")]);
+        assert!(comment(&read_only, "4 VIPs move\n").starts_with("1 "));
+        let mut expired = environment.clone();
+        expired.last_mut().expect("a token").1 = "expired";
+        let refused = comment(&expired, "4 VIPs move\n");
+        assert!(refused.starts_with("1 ") && refused.contains("has expired"), "{refused}");
     }
     assert!(comment(&[], "x").starts_with("1 comment.py: "));
 }
 
-/// The script of a step in one of the actions for GitHub.
-fn script(action: &str, step: usize) -> String {
-    let text = fs::read_to_string(top().join("pipelines/github").join(action)).expect("an action");
-    let action: Value = serde_yaml::from_str(&text).expect("YAML");
-    action["runs"]["steps"][step]["run"].as_str().expect("a script").to_owned()
+/// Puts the scripts of the pipeline into a clone, with the checksum of the binary under test.
+pub fn add_scripts(clone: &Path) {
+    static CHECKSUM: OnceLock<String> = OnceLock::new();
+    let checksum = CHECKSUM.get_or_init(|| Home::new().run("sha256sum <\"$(command -v rendezvip)\""));
+    let directory = clone.join(".rendezvip");
+    fs::create_dir_all(&directory).expect("a directory");
+    fs::write(directory.join("binary.sha256"), checksum).expect("a file");
+    for script in ["job.py", "comment.py"] {
+        fs::copy(top().join("pipelines").join(script), directory.join(script)).expect("a script");
+    }
 }
 
 impl Forge {
     /// Runs a script as GitHub does, with these variables and files for its results.
     fn run_script(&self, script: &str, variables: &[(&str, &str)]) -> (bool, String) {
         let binary = Path::new(env!("CARGO_BIN_EXE_rendezvip")).parent().expect("a folder").display().to_string();
+        add_scripts(&self.path("work"));
         let mut bash = Command::new("bash");
         bash.args(["-e", "-c", script]).current_dir(self.path("work")).env_clear().envs(variables.iter().copied());
         bash.env("PATH", format!("{binary}:{}", std::env::var("PATH").unwrap_or_default())).env("HOME", self.path("."));
-        for (variable, file) in [
-            ("GITHUB_OUTPUT", "output"),
-            ("GITHUB_STEP_SUMMARY", "summary"),
-            ("RUNNER_TEMP", "."),
-            ("GITHUB_WORKSPACE", "work"),
-        ] {
+        for (variable, file) in [("GITHUB_STEP_SUMMARY", "summary"), ("RUNNER_TEMP", "."), ("GITHUB_WORKSPACE", "work")]
+        {
             bash.env(variable, self.path(file));
         }
         let output = bash.output().expect("bash runs");
@@ -331,61 +351,38 @@ impl Forge {
     }
 }
 
-/// A cache entry never changes. With a fixed key, every pull request was checked by the first version that was cached.
+/// GitLab's script runs in a clone of what `init` wrote, on a runner without rendezvip.
 #[test]
-fn cache_key_is_the_commit_of_the_version() {
-    let forge = Forge::new();
-    forge.commit("first");
-    assert!(forge.push(&["main"]).0);
-    let first = forge.head().trim().to_owned();
-    forge.git("work", &["tag", "--annotate", "--message", "first", "v1"]);
-    forge.pool("{addresses: [10.99.0.100]}");
-    forge.commit("second");
-    assert!(forge.push(&["main", "v1"]).0);
-    let second = forge.head().trim().to_owned();
-    let repository = forge.path("vips.git").display().to_string();
-    for (version, commit) in [("main", &second), ("v1", &first), (first.as_str(), &first)] {
-        let _ = fs::remove_file(forge.path("output"));
-        let variables = [("REPOSITORY", repository.as_str()), ("VERSION", version)];
-        let (done, said) = forge.run_script(&script("install/action.yml", 0), &variables);
-        assert!(done, "{said}");
-        assert_eq!(
-            fs::read_to_string(forge.path("output")).expect("a result"),
-            format!("commit={commit}\n"),
-            "{version}"
-        );
-    }
-}
+fn runner_gets_only_the_committed_binary() {
+    let Some(_) = needs::program("python3", "python3") else { return };
+    let home = Home::new();
+    home.run("git init --quiet --bare server.git");
+    let printed =
+        home.run("rendezvip init --nodes a=10.99.0.10 --vips 10.99.0.100 --forge gitlab --url $PWD/server.git");
+    let (_, next) = printed.split_once("Next:\n").expect("the next commands");
+    home.run(next.strip_suffix("  ansible-playbook ansible/site.yml\n").expect("the playbook comes last"));
+    home.run("git clone --quiet --no-local --branch main server.git job");
+    let kilobytes: u32 = home.run("du -sk --apparent-size job/.git | cut -f1").trim().parse().expect("a number");
+    assert!(kilobytes < 2_000, "an ordinary clone has the binary");
+    home.run("cd job; echo '    - 10.99.0.101' >>pools/web.yaml; git commit --quiet -am 'Add a VIP'");
 
-/// A release is downloaded and checked. Any other version has no files, and is built.
-#[test]
-fn released_program_is_downloaded() {
-    let Some(_) = needs::program("curl", "curl") else { return };
-    let forge = Forge::new();
-    let name = format!("rendezvip-1.2.0-{}-linux", std::env::consts::ARCH);
-    let files = forge.path("releases/download/v1.2.0");
-    fs::create_dir_all(files.join(&name).join("bin")).expect("a folder");
-    fs::write(files.join(&name).join("bin/rendezvip"), "the program").expect("a file");
-    let pack = format!("tar -czf {name}.tar.gz {name} && rm -r {name} && sha256sum * >SHA256SUMS");
-    assert!(Command::new("sh").args(["-c", &pack]).current_dir(&files).status().expect("sh runs").success());
-    let repository = format!("file://{}", forge.path(".").display());
-    let install = |version: &str| {
-        let _ = fs::remove_file(forge.path("output"));
-        let path = forge.path("path").display().to_string();
-        let variables = [("REPOSITORY", repository.as_str()), ("VERSION", version), ("GITHUB_PATH", path.as_str())];
-        let (done, said) = forge.run_script(&script("install/action.yml", 1), &variables);
-        (done, fs::read_to_string(forge.path("output")).unwrap_or_default(), said)
+    let script = commands("gitlab/templates/rendezvip/template.yml", "/rendezvip-plan/script");
+    let job = || {
+        let mut shell = home.shell(&format!("cd job; exec 2>&1; {script}"));
+        shell.env_clear().env("PATH", needs::search_path()).env("HOME", home.path("."));
+        shell.env("CI_PIPELINE_SOURCE", "merge_request_event").env("CI_MERGE_REQUEST_TARGET_BRANCH_NAME", "main");
+        text(&shell.output().expect("a shell runs").stdout)
     };
-    let (done, output, said) = install("main");
-    assert!(done && output.is_empty(), "{said}");
-    let (done, output, said) = install("v1.2.0");
-    assert!(done && output == "found=true\n", "{said}");
-    let folder = fs::read_to_string(forge.path("path")).expect("a line for PATH");
-    assert_eq!(fs::read_to_string(Path::new(folder.trim()).join("rendezvip")).expect("a program"), "the program");
+    let said = job();
+    assert!(said.contains("fetched the binary") && said.contains("1 VIP is added"), "{said}");
 
-    fs::write(files.join(format!("{name}.tar.gz")), "damaged on the way").expect("a file");
-    let (done, output, said) = install("v1.2.0");
-    assert!(!done && output.is_empty(), "{said}");
+    let reference = format!("refs/rendezvip/{}", &home.read("job/.rendezvip/binary.sha256")[..64]);
+    home.run(&format!("cd server.git; git update-ref {reference} $(git commit-tree -m other main:pools)"));
+    let said = job();
+    assert!(said.contains("does not match .rendezvip/binary.sha256") && !said.contains("VIP"), "{said}");
+    home.run(&format!("git -C server.git update-ref -d {reference}"));
+    let said = job();
+    assert!(said.contains("cannot fetch the binary") && said.contains("init --update"), "{said}");
 }
 
 /// The text of a step or a list of commands in a pipeline's file.
@@ -401,6 +398,7 @@ pub fn commands(file: &str, pointer: &str) -> String {
 /// The fork's branch lacks a commit that the project has, and the merge request contains it.
 #[test]
 fn gitlab_fork_is_compared_with_the_project() {
+    let Some(_) = needs::program("python3", "python3") else { return };
     let forge = Forge::new();
     forge.pool("{addresses: [10.99.0.100-10.99.0.103]}");
     forge.commit("first");
@@ -415,7 +413,7 @@ fn gitlab_fork_is_compared_with_the_project() {
     forge.git("work", &["remote", "set-url", "origin", &fork]);
     let variables = [
         ("DIR", "."),
-        ("CI_PROJECT_DIR", "."),
+        ("CI_PIPELINE_SOURCE", "merge_request_event"),
         ("CI_REPOSITORY_URL", fork.as_str()),
         ("CI_PROJECT_PATH", "fork"),
         ("CI_MERGE_REQUEST_PROJECT_PATH", "vips"),
@@ -430,8 +428,6 @@ fn gitlab_fork_is_compared_with_the_project() {
 fn gitea_comments_on_an_invalid_commit() {
     let Some(_) = needs::program("python3", "python3") else { return };
     let forge = Forge::new();
-    let comment = fs::read_to_string(top().join("pipelines/comment.py")).expect("the script");
-    forge.write(".gitea/workflows/comment.py", &comment);
     forge.commit("first");
     assert!(forge.push(&["main"]).0);
     let comments = Arc::new(Mutex::new(Comments::default()));
@@ -439,14 +435,13 @@ fn gitea_comments_on_an_invalid_commit() {
     fs::write(forge.path("event.json"), r#"{"pull_request": {"number": 7}}"#).expect("a file");
     let event = forge.path("event.json").display().to_string();
     let variables = [
-        ("BASE", "main"),
-        ("FAIL_ON", "unserved"),
+        ("GITHUB_BASE_REF", "main"),
         ("GITHUB_API_URL", api.as_str()),
         ("GITHUB_REPOSITORY", "net/vips"),
         ("GITHUB_EVENT_PATH", event.as_str()),
         ("GITHUB_TOKEN", "secret"),
     ];
-    let script = commands("gitea/workflow.yaml", "/jobs/plan/steps/2/run");
+    let script = commands("gitea/workflow.yaml", "/jobs/plan/steps/1/run");
     for (spec, is_valid, wanted) in
         [("{addresses: [10.99.0.100-10.99.0.108]}", true, "are added"), ("{addresses: [10.99.0.300]}", false, "error")]
     {
@@ -460,7 +455,8 @@ fn gitea_comments_on_an_invalid_commit() {
 
 /// In a container job the checkout belongs to another user, and git refuses to read it without `safe.directory`.
 #[test]
-fn action_works_in_a_container_job() {
+fn merge_queue_works_in_a_container() {
+    let Some(_) = needs::program("python3", "python3") else { return };
     let forge = Forge::new();
     forge.commit("first");
     assert!(forge.push(&["main"]).0);
@@ -470,16 +466,14 @@ fn action_works_in_a_container_job() {
     fs::write(forge.path("gitconfig"), format!("[safe]\ndirectory = {}\n", forge.path("vips.git").display()))
         .expect("a file");
     let config = forge.path("gitconfig").display().to_string();
+    fs::write(forge.path("event.json"), r#"{"merge_group": {"base_ref": "refs/heads/main"}}"#).expect("a file");
     let variables = [
         ("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1"),
         ("GIT_CONFIG_SYSTEM", config.as_str()),
-        ("GITHUB_BASE_REF", "main"),
-        ("DIR", "."),
-        ("BASE", ""),
-        ("COMMENT", "false"),
+        ("GITHUB_EVENT_NAME", "merge_group"),
+        ("GITHUB_EVENT_PATH", "../event.json"),
     ];
-    let (done, said) = forge.run_script(&script("action.yml", 0), &variables);
+    let (done, said) = forge.run_script(&commands("github/workflow.yaml", "/jobs/plan/steps/1/run"), &variables);
     assert!(done, "{said}");
-    assert_eq!(fs::read_to_string(forge.path("output")).expect("a result"), "changes=true\n");
     assert!(fs::read_to_string(forge.path("summary")).expect("a plan").contains("10.99.0.108"), "{said}");
 }

@@ -3,11 +3,18 @@
 //! In: host names and VIPs. Out: manifests, an inventory, a pipeline and keys on disk, and the commands that start the cluster.
 //! Not here: the questions (`init::settings`), the text of the files (`init::files`), ssh (`init::keys`).
 
+mod binary;
+mod bundle;
 mod creation;
+mod earlier;
 mod files;
 mod keys;
+mod pipeline;
+mod readme;
 pub mod remote;
 mod settings;
+mod update;
+mod vendored;
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -17,6 +24,7 @@ use git2::{Repository, RepositoryInitOptions};
 use super::exit::Exit;
 use super::findings::{Format, Report};
 use super::terminal;
+use binary::Binary;
 use creation::Creation;
 use files::File;
 pub use files::PLAYBOOK;
@@ -30,23 +38,49 @@ pub use settings::{Host, Init, host};
 
 /// Runs the command.
 pub fn run(args: &Init) -> Exit {
+    if args.update {
+        return print(update::run(args));
+    }
+    if args.bundle {
+        return print(bundle::of(&args.dir()));
+    }
     if let Some(flag) = args.missing_flag() {
         eprintln!("error: {flag} is required, because stdin is not a terminal\n\nFor more information, try '--help'.");
         return Exit::Usage;
     }
-    Settings::of(args).and_then(|settings| create(&settings)).unwrap_or_else(|failure| terminal::fail(&failure))
+    Settings::of(args).and_then(|settings| create(args, &settings)).unwrap_or_else(|failure| terminal::fail(&failure))
 }
 
-fn create(settings: &Settings) -> Result<Exit, Failure> {
+fn print(output: Result<String, Failure>) -> Exit {
+    match output {
+        Ok(text) => {
+            terminal::print(&text);
+            Exit::Fine
+        }
+        Err(failure) => terminal::fail(&failure),
+    }
+}
+
+fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
     let manifests = files::manifests(settings);
     if !report_problems(&manifests) {
         return Ok(Exit::Bad);
     }
     refuse_existing_cluster(settings)?;
     let known_hosts = keys::known_hosts(settings)?;
+    let binary = match settings.forge {
+        Forge::None => None,
+        _ => Some(Binary::read(args.runner_binary.as_deref())?),
+    };
     let mut files = manifests;
     files.extend(files::ansible(settings, known_hosts.as_deref()));
-    files.extend(files::pipeline(settings));
+    files.extend(pipeline::workflow(settings.forge));
+    files.extend(pipeline::entry_point(settings.forge));
+    files.extend(vendored::files(binary.as_ref()));
+    let readme = readme::of(settings.forge, settings.remote.as_ref(), settings.remote.is_some());
+    if settings.dir.join(&readme.path).symlink_metadata().is_err() {
+        files.push(readme);
+    }
 
     let mut creation = Creation::default();
     for file in &files {
@@ -54,11 +88,18 @@ fn create(settings: &Settings) -> Result<Exit, Failure> {
     }
     let deploy_key = keys::create(settings, &mut creation)?;
     let fingerprints = known_hosts.map(|_| keys::fingerprints(&settings.dir.join(files::KNOWN_HOSTS))).transpose()?;
-    if let Some(remote) = &settings.remote {
-        stage(&settings.dir, remote, &files, &mut creation)?;
+    if settings.remote.is_some() || binary.is_some() {
+        stage(settings, &files, binary.as_ref(), &mut creation)?;
     }
     creation.keep();
-    terminal::print(&next_steps(settings, &files, deploy_key.as_deref(), fingerprints.as_deref()));
+
+    let mut text = summary(settings, &files, deploy_key.as_deref(), fingerprints.as_deref());
+    if let Some(binary) = &binary {
+        for warning in pipeline::warnings(binary, args.package.as_deref()) {
+            let _ = writeln!(text, "\n{warning}");
+        }
+    }
+    terminal::print(&(text + &next_steps(settings)));
     Ok(Exit::Fine)
 }
 
@@ -83,8 +124,9 @@ fn refuse_existing_cluster(settings: &Settings) -> Result<(), Failure> {
     }
 }
 
-/// Makes `dir` a git repository unless it is one, and stages the files. The user reviews and commits them.
-fn stage(dir: &Path, remote: &Remote, files: &[File], creation: &mut Creation) -> Result<(), Failure> {
+/// Makes the directory a git repository unless it is one, and stages the files. The user reviews and commits them.
+fn stage(settings: &Settings, files: &[File], binary: Option<&Binary>, creation: &mut Creation) -> Result<(), Failure> {
+    let dir = &settings.dir;
     let failed = |error: git2::Error| creation::unwritable(&dir.join(".git"), &error.message());
     let repository = if dir.join(".git").exists() {
         Repository::open(dir)
@@ -95,17 +137,22 @@ fn stage(dir: &Path, remote: &Remote, files: &[File], creation: &mut Creation) -
     let repository = repository.map_err(failed)?;
     let mut index = repository.index().map_err(failed)?;
     files.iter().try_for_each(|file| index.add_path(Path::new(&file.path))).map_err(failed)?;
-    if repository.find_remote("origin").is_err() {
+    if let Some(binary) = binary {
+        binary.store(&repository).map_err(failed)?;
+    }
+    if let Some(remote) = &settings.remote
+        && repository.find_remote("origin").is_err()
+    {
         repository.remote("origin", &remote.url).map_err(failed)?;
     }
     index.write().map_err(failed)
 }
 
-fn next_steps(settings: &Settings, files: &[File], deploy_key: Option<&str>, fingerprints: Option<&str>) -> String {
+fn summary(settings: &Settings, files: &[File], deploy_key: Option<&str>, fingerprints: Option<&str>) -> String {
     let (dir, keys) = (settings.dir.display(), settings.keys.display());
     let mut text = format!("Created the cluster {} in {dir}:\n", settings.cluster);
-    for file in files {
-        let _ = writeln!(text, "  {}", file.path);
+    for path in vendored::shortened(files.iter().map(|file| file.path.as_str())) {
+        let _ = writeln!(text, "  {path}");
     }
     let _ = writeln!(text, "\nThe keys are in {keys}. Back them up, and never commit them.");
     if let Some(fingerprints) = fingerprints {
@@ -114,7 +161,8 @@ fn next_steps(settings: &Settings, files: &[File], deploy_key: Option<&str>, fin
     }
     if let Some(key) = deploy_key {
         let place = match settings.forge {
-            Forge::None => "to authorized_keys of the git user on the server",
+            Forge::None => "to authorized_keys of the git user on the server, or as a deploy key with write access",
+            Forge::Github => "as a deploy key with write access (an organisation must allow deploy keys first)",
             _ => "to the repository as a deploy key with write access",
         };
         let _ = writeln!(text, "\nAdd this key {place}:\n  {key}");
@@ -122,25 +170,25 @@ fn next_steps(settings: &Settings, files: &[File], deploy_key: Option<&str>, fin
     if matches!(settings.remote, Some(Remote { transport: Transport::Https, .. })) {
         let _ = writeln!(text, "\nWrite a token with write access to the repository into {keys}/{}.", keys::TOKEN);
     }
-    if settings.forge == Forge::Gitlab {
-        text += "\nPush the container image of rendezvip to the registry that .gitlab-ci.yml names.\n";
+    if settings.remote.is_some() || settings.forge != Forge::None {
+        let _ = writeln!(text, "\n{}", pipeline::setup(settings.forge));
     }
-    if !has_collection() {
-        let source = concat!("git+", env!("CARGO_PKG_REPOSITORY"), ".git#/ansible");
-        let _ = writeln!(text, "\nInstall the package of rendezvip, or only its Ansible collection:");
-        let _ = writeln!(text, "  ansible-galaxy collection install '{source}'");
+    if settings.remote.is_none() && settings.forge != Forge::None {
+        let _ = writeln!(text, "\nPush the pipeline's binary with the first commit:");
+        let _ = writeln!(text, "  git push origin HEAD:main {}", binary::REFSPEC);
     }
-    let _ = writeln!(text, "\nNext:\n  cd {}", quoted(&dir.to_string()));
-    if settings.remote.is_some() {
-        text += "  git commit -m 'Create the cluster'\n  git push -u origin HEAD:main\n";
-    }
-    let _ = writeln!(text, "  ansible-playbook {PLAYBOOK}");
     text
 }
 
-/// Whether the collection is in one of the places that the new ansible.cfg names. `cargo install` does not bring it.
-fn has_collection() -> bool {
-    let own = std::env::home_dir().map(|home| home.join(".ansible"));
-    let mut places = own.into_iter().chain(["/usr/local/share/ansible", "/usr/share/ansible"].map(Into::into));
-    places.any(|place| place.join("collections/ansible_collections/rendezvip/rendezvip").is_dir())
+fn next_steps(settings: &Settings) -> String {
+    let mut text = format!("\nNext:\n  cd {}\n", quoted(&settings.dir.to_string_lossy()));
+    if settings.remote.is_some() {
+        text += "  git commit -m 'Create the cluster'\n  git push -u origin HEAD:main";
+        if settings.forge != Forge::None {
+            let _ = write!(text, " {}", binary::REFSPEC);
+        }
+        text.push('\n');
+    }
+    let _ = writeln!(text, "  ansible-playbook {PLAYBOOK}");
+    text
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
-use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -12,8 +11,8 @@ use tempfile::TempDir;
 
 use super::{LONG_AGO, Status, Story, document, status};
 use crate::ask::git;
-use crate::pipelines::{Request, commands};
-use crate::{needs, top};
+use crate::needs;
+use crate::pipelines::{Request, add_scripts, commands};
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Kind {
@@ -31,8 +30,12 @@ struct Data {
     comments: Vec<(usize, String)>,
     /// The states that each commit got, and the last description.
     statuses: BTreeMap<String, (Vec<String>, String)>,
-    is_read_only: bool,
+    /// The head of the open pull request [`OPEN`].
+    open: Option<String>,
+    refuses_statuses: bool,
 }
+
+const OPEN: usize = 70;
 
 impl Data {
     fn answer(&mut self, kind: Kind, request: &Request) -> (&'static str, Value) {
@@ -47,14 +50,21 @@ impl Data {
         let route: Vec<&str> = path.strip_prefix(project).unwrap_or(path).split('/').collect();
         let text = |key: &str| request.body[key].as_str().unwrap().to_owned();
         let merge_of = |commit: &str| self.merges.iter().position(|it| it == commit);
+        let check_of = |commit: &str| match kind {
+            _ if self.open.as_deref() != Some(commit) => "rendezvip/report",
+            Kind::GitHub => "plan",
+            Kind::Gitea => "rendezvip / plan (pull_request)",
+            Kind::GitLab => "rendezvip/plan",
+        };
+        let open = self.open.as_ref().map(|head| open_request(kind, head));
         let latest = |commit: &str, name: &str, state: &str| {
             let other = json!({"id": 1, name: "lint", state: "success"});
             let own = self.statuses.get(commit).map(|(states, description)| {
-                json!({"id": 2, name: "rendezvip/report", state: states.last(), "description": description})
+                json!({"id": 2, name: check_of(commit), state: states.last(), "description": description})
             });
             paged([other].into_iter().chain(own).collect())
         };
-        if !request.is_authorized || self.is_read_only && request.method != "GET" {
+        if !request.is_authorized {
             return ("403 Forbidden", json!({}));
         }
         let is_gitlab = kind == Kind::GitLab;
@@ -82,12 +92,17 @@ impl Data {
                 json!({"statuses": latest(commit, "context", "status")})
             }
             ("GET", ["repository", "commits", commit, "statuses"], Kind::GitLab) => latest(commit, "name", "status"),
+            ("GET", ["pulls" | "merge_requests"], _) => paged(open.into_iter().collect()),
+            ("GET", ["pulls" | "merge_requests", _], _) => json!(open),
+            ("POST", ["statuses", _], _) if self.refuses_statuses || is_gitlab && request.token != "maintainer" => {
+                return ("403 Forbidden", json!({}));
+            }
             ("POST", ["statuses", commit], _) => {
                 let (states, description) = self.statuses.entry((*commit).to_owned()).or_default();
                 let is_known =
                     ["pending", "success", if is_gitlab { "failed" } else { "failure" }].contains(&&*text("state"));
                 let is_repeated = is_gitlab && states.last() == Some(&text("state"));
-                let is_named = text(if is_gitlab { "name" } else { "context" }) == "rendezvip/report";
+                let is_named = text(if is_gitlab { "name" } else { "context" }) == check_of(commit);
                 if !is_known || is_repeated || !is_named || text("description").chars().count() > 140 {
                     return ("400 Bad Request", json!({}));
                 }
@@ -117,6 +132,16 @@ impl Data {
     }
 }
 
+fn open_request(kind: Kind, head: &str) -> Value {
+    if kind != Kind::GitLab {
+        return json!({"id": 1, "number": OPEN, "state": "open", "base": {"ref": "main"}, "head": {"sha": head}});
+    }
+    json!({
+        "id": 1, "iid": OPEN, "state": "opened", "target_branch": "main", "sha": head, "project_id": 12,
+        "head_pipeline": {"id": 3, "project_id": 12, "sha": head, "ref": "change"},
+    })
+}
+
 /// A forge with the story's repository, and a runner.
 struct Runner {
     kind: Kind,
@@ -143,32 +168,32 @@ impl Runner {
     fn job(&self, story: &Story, event: &str) -> (bool, String) {
         let home = TempDir::new().unwrap();
         git(home.path(), &["clone", "-q", story.dir().to_str().unwrap(), "work"]);
-        let (work, script) = (home.path().join("work"), top().join("pipelines/comment.py"));
-        std::fs::create_dir_all(work.join(".gitea/workflows")).unwrap();
-        symlink(&script, work.join(".gitea/workflows/comment.py")).unwrap();
-        symlink(&script, home.path().join("rendezvip-comment")).unwrap();
+        let work = home.path().join("work");
+        add_scripts(&work);
         let (file, pointer) = match self.kind {
-            Kind::GitHub => ("github/report/action.yml", "/runs/steps/0/run"),
-            Kind::Gitea => ("gitea/workflow.yaml", "/jobs/report/steps/2/run"),
+            Kind::GitHub => ("github/workflow.yaml", "/jobs/report/steps/1/run"),
+            Kind::Gitea => ("gitea/workflow.yaml", "/jobs/report/steps/1/run"),
             Kind::GitLab => ("gitlab/templates/rendezvip/template.yml", "/rendezvip-report/script"),
         };
         let names = match self.kind {
-            Kind::GitLab => ["CI_API_V4_URL", "GITLAB_TOKEN", "CI_PIPELINE_SOURCE", "CI_PROJECT_DIR"],
-            _ => ["GITHUB_API_URL", "GITHUB_TOKEN", "GITHUB_EVENT_NAME", "GITHUB_WORKSPACE"],
+            Kind::GitLab => ["CI_API_V4_URL", "GITLAB_TOKEN", "CI_PIPELINE_SOURCE", "CI_COMMIT_BRANCH"],
+            _ => ["GITHUB_API_URL", "GITHUB_TOKEN", "GITHUB_EVENT_NAME", "GITHUB_REF_NAME"],
         };
         let binary = Path::new(env!("CARGO_BIN_EXE_rendezvip")).parent().unwrap();
-        let path = format!("{}:{}:{}", binary.display(), home.path().display(), std::env::var("PATH").unwrap());
+        let path = format!("{}:{}", binary.display(), std::env::var("PATH").unwrap());
         let mut bash = Command::new("bash");
         bash.args(["-e", "-c", &commands(file, pointer)]).current_dir(&work).env_clear();
-        bash.envs(names.into_iter().zip([&self.api, "secret", event, "."])).env("PATH", path).env("HOME", home.path());
+        bash.envs(names.into_iter().zip([&self.api, "secret", event, "main"]))
+            .env("PATH", path)
+            .env("HOME", home.path());
         bash.envs([
             ("GITHUB_REPOSITORY", "net/vips"),
             ("CI_PROJECT_ID", "12"),
-            ("DIR", "."),
+            ("GITLAB_STATUS_TOKEN", "maintainer"),
             ("WAIT", "10ms"),
             ("SETTLE", "30s"),
         ]);
-        let output = bash.env("GITHUB_ACTION_PATH", top().join("pipelines/github/report")).output().unwrap();
+        let output = bash.output().unwrap();
         (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
     }
 
@@ -222,10 +247,11 @@ fn results_come_back(kind: Kind) {
     // A push without a pull request gets only a status, and a token that cannot set it fails the job.
     let pushed = story.merge(8_000, "addresses: [10.99.0.100], prefer: [edge-b]");
     story.publish(8_005, &status(&pushed, &[("0.100", "edge-b", "")]));
-    runner.data.lock().unwrap().is_read_only = true;
+    runner.data.lock().unwrap().refuses_statuses = true;
     let (done, said) = runner.job(&story, "push");
     assert!(!done && said.contains("the token has no permission"), "{said}");
-    runner.data.lock().unwrap().is_read_only = false;
+    assert!(said.contains("rendezvip report: ") && said.contains(&invalid[..12]), "the job ended early: {said}");
+    runner.data.lock().unwrap().refuses_statuses = false;
     assert!(runner.job(&story, "push").0);
     let data = runner.data.lock().unwrap();
     assert_eq!(data.statuses[&pushed].0, ["success"]);
@@ -259,4 +285,31 @@ fn results_come_back_on_gitea() {
 #[test]
 fn results_come_back_on_gitlab() {
     results_come_back(Kind::GitLab);
+}
+
+/// A merge takes the address that an open pull request adds, and the next merge frees it.
+#[test]
+fn open_request_follows_its_target() {
+    let Some(_) = needs::program("python3", "python3") else { return };
+    for kind in [Kind::GitHub, Kind::Gitea, Kind::GitLab] {
+        let story = Story::new(LONG_AGO);
+        let runner = Runner::new(kind);
+        git(story.dir(), &["branch", "change", "main"]);
+        story.write("dns.yaml", &document("VipPool", "dns", "spec: {addresses: [10.99.0.120]}"));
+        let head = story.commit(0, "change");
+        std::fs::remove_file(story.dir().join("dns.yaml")).unwrap();
+        let requests = if kind == Kind::GitLab { "merge-requests" } else { "pull" };
+        git(story.dir(), &["update-ref", &format!("refs/{requests}/{OPEN}/head"), &head]);
+        runner.data.lock().unwrap().open = Some(head.clone());
+
+        let failure = if kind == Kind::GitLab { "failed" } else { "failure" };
+        let taken = "addresses: [10.99.0.100, 10.99.0.120]";
+        for (web, state, part) in [(taken, failure, "RV0214"), (super::WEB, "success", "1 VIP is added")] {
+            story.merge(10, web);
+            let (_, said) = runner.job(&story, "push");
+            let data = runner.data.lock().unwrap();
+            assert!(matches!(&data.comments[..], [(OPEN, body)] if body.contains(part)), "{kind:?}: {said}");
+            assert_eq!(data.statuses[&head].0.last().unwrap(), state, "{kind:?}: {said}");
+        }
+    }
 }

@@ -1,17 +1,18 @@
-# A CI/CD component for GitLab 17 and newer. Put the folder `templates` into a component project, or copy the part below
-# the line into the .gitlab-ci.yml of the repository that the nodes follow. The image of `packaging/build image` has what the
-# jobs call: `rendezvip`, git, python3, and pipelines/comment.py as `rendezvip-comment`. GITLAB_TOKEN is a project access
-# token with the scope `api`, because a job's own token cannot write comments. A pipeline schedule for the default branch finishes the
-# reports of commits that a site loads later.
+# Posts the plan to each merge request, and the result after its merge. For GitLab 17 and newer.
+# A job's own token cannot write comments, so add two project access tokens with the scope `api` as masked CI/CD variables:
+#   GITLAB_TOKEN         role Reporter, not protected: writes the comments
+#   GITLAB_STATUS_TOKEN  role Maintainer, protected: sets the status of commits on the protected branch
+# With `rollout.after`, add a pipeline schedule. It finishes the reports of commits that a site loads later.
 spec:
   inputs:
     image:
-      description: An image with rendezvip, git, python3 and rendezvip-comment
+      description: An image with git and python3
+      default: python:3
     path:
-      description: The folder of the manifests, as in `source.git.path` on the nodes
+      description: The directory of the manifests, as in `source.git.path` on the nodes
       default: .
     fail-on:
-      description: Kinds of risk that fail the job, such as `unserved,removed`; `rendezvip plan --help` lists them
+      description: Kinds of risk that fail the job instead of the default ones, or `none`; `rendezvip plan --help` lists them
       default: ""
     plan-stage:
       default: test
@@ -34,17 +35,7 @@ rendezvip-plan:
     FAIL_ON: $[[ inputs.fail-on ]]
     GIT_DEPTH: 0
   script:
-    # The runner's helper clones as another user than the image's, and git refuses the clone without this setting.
-    - git config --global --add safe.directory "$CI_PROJECT_DIR"
-    - rendezvip validate "$DIR" --prefix "$DIR" --format gitlab >gl-code-quality-report.json || bad=1
-    - rendezvip validate "$DIR" --prefix "$DIR" || true
-    # In the pipeline of a fork, origin is the fork, whose branches may be outdated.
-    - git remote set-url origin "${CI_REPOSITORY_URL%"$CI_PROJECT_PATH.git"}$CI_MERGE_REQUEST_PROJECT_PATH.git"
-    - target=$CI_MERGE_REQUEST_TARGET_BRANCH_NAME
-    - git fetch --quiet --no-tags origin "+refs/heads/$target:refs/remotes/origin/$target"
-    - rendezvip plan "$DIR" --prefix "$DIR" --merge-into "origin/$target" --fetch ${FAIL_ON:+--fail-on "$FAIL_ON"} --format markdown >plan.md || bad=1
-    - if [ -n "${GITLAB_TOKEN:-}" ]; then rendezvip-comment "$DIR" <plan.md; else cat plan.md; fi
-    - exit "${bad:-0}"
+    - python3 -Bu .rendezvip/job.py plan
   artifacts:
     when: always
     paths: [plan.md]
@@ -59,11 +50,9 @@ rendezvip-report:
     - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH && $CI_PIPELINE_SOURCE =~ /^(push|schedule|web)$/
   variables:
     DIR: $[[ inputs.path ]]
+    FAIL_ON: $[[ inputs.fail-on ]]
     WAIT: $[[ inputs.wait-timeout ]]
     SETTLE: $[[ inputs.settle ]]
     GIT_DEPTH: 0
   script:
-    - git config --global --add safe.directory "$CI_PROJECT_DIR"
-    - test "$CI_PIPELINE_SOURCE" = push || WAIT=
-    - if [ -z "${GITLAB_TOKEN:-}" ]; then exec rendezvip report "$DIR" --fetch --settle "$SETTLE" ${WAIT:+--wait "$WAIT"}; fi
-    - rendezvip-comment "$DIR" --report --settle "$SETTLE" ${WAIT:+--wait "$WAIT"}
+    - python3 -Bu .rendezvip/job.py report

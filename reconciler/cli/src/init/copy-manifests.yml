@@ -19,6 +19,5 @@
       vars:
         join_manifests: >-
           cd {{ playbook_dir | dirname | quote }} &&
-          find . \( -name '.?*' -o -path ./ansible \) -prune -o \( -name '*.yaml' -o -name '*.yml' \) -print0 |
-          sort -z | xargs -0 awk 'FNR == 1 { print "---" } { print }'
+          rendezvip init --bundle
 

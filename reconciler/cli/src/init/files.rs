@@ -1,4 +1,4 @@
-//! The text of the files in a new repository: manifests, Ansible's files and the forge's pipeline.
+//! The text of the files in a new repository: the manifests and Ansible's files.
 //!
 //! In: the settings. Out: paths and texts. Not here: writing them (`init::creation`), secrets (`init::keys`).
 
@@ -7,12 +7,14 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::keys::{DEPLOY_KEY, GOSSIP_KEY, TOKEN};
-use super::remote::{Forge, Transport};
+use super::remote::Transport;
 use super::settings::{Settings, Software};
 use rendezvip_core::manifest::{SourceFile, load};
 
 pub const PLAYBOOK: &str = "ansible/site.yml";
 pub const KNOWN_HOSTS: &str = "ansible/known_hosts";
+pub const VARIABLES: &str = "ansible/group_vars/all.yml";
+pub const COLLECTIONS: &str = ".rendezvip/collections";
 
 /// Where the playbook puts the manifests on nodes that follow no repository.
 const DIRECTORY: &str = "/srv/rendezvip-manifests";
@@ -25,7 +27,7 @@ pub struct File {
     pub mode: u32,
 }
 
-fn file(path: impl Into<String>, text: impl Into<String>) -> File {
+pub fn file(path: impl Into<String>, text: impl Into<String>) -> File {
     File { path: path.into(), text: text.into(), mode: 0o666 }
 }
 
@@ -40,7 +42,7 @@ fn literal(text: &str) -> String {
 }
 
 /// A path that also works for a colleague with another home directory.
-fn portable(path: &Path) -> String {
+pub fn portable(path: &Path) -> String {
     let home = std::env::home_dir().and_then(|home| home.canonicalize().ok()).filter(|home| home.parent().is_some());
     let below = home.and_then(|home| path.strip_prefix(home).ok());
     literal(&below.map_or_else(|| path.to_owned(), |below| Path::new("~").join(below)).to_string_lossy())
@@ -66,25 +68,29 @@ pub fn manifests(settings: &Settings) -> Vec<File> {
 
 /// The manifests with further lines for the cluster and for the pool.
 fn manifests_with(settings: &Settings, cluster: &str, pool: &str) -> Vec<File> {
-    let head = |kind: &str, name: &str| {
-        let schema =
-            format!("https://raw.githubusercontent.com/rendezvip/rendezvip/main/schemas/{}.json", kind.to_lowercase());
-        let name = string(name);
-        format!(
-            "# yaml-language-server: $schema={schema}\napiVersion: rendezvip/v1\nkind: {kind}\nmetadata: {{name: {name}}}\n"
-        )
-    };
-    let mut files = vec![file("cluster.yaml", head("Cluster", settings.cluster.as_str()) + cluster)];
+    let mut files = vec![manifest("cluster.yaml", "Cluster", settings.cluster.as_str(), cluster)];
     for node in &settings.nodes {
         let address = if node.address.is_ipv6() { format!("\"[{}]\"", node.address) } else { node.address.to_string() };
         let weight = if node.is_witness { "  weight: 0 # a witness: votes and owns no VIP\n" } else { "" };
-        let text = format!("{}spec:\n  address: {address}\n{weight}", head("Node", node.name.as_str()));
-        files.push(file(format!("nodes/{}.yaml", node.name), text));
+        let spec = format!("spec:\n  address: {address}\n{weight}");
+        files.push(manifest(&format!("nodes/{}.yaml", node.name), "Node", node.name.as_str(), &spec));
     }
     let addresses: String = settings.vips.iter().map(|vips| format!("    - {}\n", string(vips))).collect();
-    let text = format!("{}spec:\n  addresses:\n{addresses}{pool}", head("VipPool", settings.pool.as_str()));
-    files.push(file(format!("pools/{}.yaml", settings.pool), text));
+    let spec = format!("spec:\n  addresses:\n{addresses}{pool}");
+    files.push(manifest(&format!("pools/{}.yaml", settings.pool), "VipPool", settings.pool.as_str(), &spec));
     files
+}
+
+fn manifest(path: &str, kind: &str, name: &str, spec: &str) -> File {
+    let schema = schema_comment(path, &format!("{}.json", kind.to_lowercase()));
+    let name = string(name);
+    file(path, format!("{schema}\napiVersion: rendezvip/v1\nkind: {kind}\nmetadata: {{name: {name}}}\n{spec}"))
+}
+
+/// The comment that leads an editor from the manifest at `path` to a schema in the repository.
+pub fn schema_comment(path: &str, schema: &str) -> String {
+    let top = "../".repeat(path.matches('/').count());
+    format!("# yaml-language-server: $schema={top}.rendezvip/schemas/{schema}")
 }
 
 pub fn ansible(settings: &Settings, known_hosts: Option<&str>) -> Vec<File> {
@@ -97,7 +103,7 @@ pub fn ansible(settings: &Settings, known_hosts: Option<&str>) -> Vec<File> {
         file("ansible.cfg", include_str!("ansible.cfg")),
         file("ansible/.rendezvipignore", ""),
         File { mode: 0o777, ..file("ansible/inventory", inventory) },
-        file("ansible/group_vars/all.yml", variables(settings)),
+        file(VARIABLES, variables(settings)),
         file(PLAYBOOK, format!("---\n{copy}{install}")),
     ];
     files.extend(known_hosts.map(|keys| file(KNOWN_HOSTS, keys)));
@@ -130,23 +136,4 @@ fn variables(settings: &Settings) -> String {
         }
     }
     text + "node_firewall: none # nftables or firewalld: open the nodes' port there\n"
-}
-
-pub fn pipeline(settings: &Settings) -> Vec<File> {
-    match settings.forge {
-        Forge::Github => {
-            vec![file(".github/workflows/rendezvip.yaml", include_str!("../../../../pipelines/github/workflow.yaml"))]
-        }
-        Forge::Gitea => vec![
-            file(".gitea/workflows/rendezvip.yaml", include_str!("../../../../pipelines/gitea/workflow.yaml")),
-            file(".gitea/workflows/comment.py", include_str!("../../../../pipelines/comment.py")),
-        ],
-        Forge::Gitlab => {
-            let image = concat!("$CI_REGISTRY_IMAGE/rendezvip:", env!("CARGO_PKG_VERSION"));
-            let include = format!("include:\n  - local: .gitlab/rendezvip.yml\n    inputs:\n      image: {image}\n");
-            let template = include_str!("../../../../pipelines/gitlab/templates/rendezvip/template.yml");
-            vec![file(".gitlab-ci.yml", include), file(".gitlab/rendezvip.yml", template)]
-        }
-        Forge::None => Vec::new(),
-    }
 }

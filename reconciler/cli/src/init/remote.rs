@@ -43,6 +43,8 @@ impl Remote {
         let file = json!({"apiVersion": "rendezvip/v1", "kind": "Agent", "source": {"git": {"url": url}}});
         let (host, transport) = match url.split_once("://") {
             Some(("https", rest)) if rest.contains('@') => return Err(PASSWORD),
+            // Forges also take a token as a parameter.
+            _ if !url.starts_with('/') && url.contains(['?', '#']) => return Err(PASSWORD),
             Some(("ssh", rest)) if rest.rsplit_once('@').is_some_and(|(user, _)| user.contains(':')) => {
                 return Err(PASSWORD);
             }
@@ -61,6 +63,18 @@ impl Remote {
             _ => ("", Transport::Path),
         };
         Ok(Self { url: url.to_owned(), transport, forge: Forge::of_host(host) })
+    }
+
+    /// The usual address of the repository's page on a forge. `None` if a link to it would need escaping.
+    pub fn web_page(&self) -> Option<String> {
+        let page = match (&self.transport, self.url.strip_prefix("ssh://")) {
+            (Transport::Path, _) => return None,
+            (Transport::Https, _) => self.url.clone(),
+            (Transport::Ssh { host, .. }, Some(rest)) => format!("https://{host}/{}", rest.split_once('/')?.1),
+            (Transport::Ssh { host, .. }, None) => format!("https://{host}/{}", self.url.rsplit_once(':')?.1),
+        };
+        let is_plain = page.chars().all(|it| it.is_ascii_alphanumeric() || "-._~:/".contains(it));
+        is_plain.then(|| page.trim_end_matches('/').trim_end_matches(".git").to_owned())
     }
 
     /// Whether the server is a third machine: it has neither the name of one of these nodes nor one of their addresses or VIPs. A

@@ -6,22 +6,35 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::net::{IpAddr, ToSocketAddrs as _};
 use std::path::{Component, Path, PathBuf};
 
-use clap::Args;
+use clap::{ArgGroup, Args, ValueEnum as _};
 
-use super::remote::{Forge, Remote};
+use super::remote::{Forge, Remote, Transport};
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::addresses;
 use rendezvip_core::name::{ClusterName, NodeName, PoolName};
 
 /// Create the repository, an Ansible inventory and the keys for a new cluster
 ///
-/// On a terminal, asks for the nodes, the VIPs and the git URL unless --nodes and --vips are given. Overwrites nothing, changes no
+/// On a terminal, asks for the nodes, the VIPs, the git URL and the forge unless --nodes and --vips are given. Overwrites nothing, changes no
 /// host, and ends with the commands that start the cluster.
+///
+/// The repository gets its own copy of the Ansible collection, the schemas, and the pipeline with this binary. After an upgrade,
+/// --update refreshes them.
 #[derive(Debug, Args)]
+#[command(group(
+    ArgGroup::new("existing")
+        .args(["update", "bundle"])
+        .conflicts_with_all(["nodes", "witness", "vips", "url", "known_hosts", "keys", "cluster", "pool"])
+))]
 pub struct Init {
-    /// The directory for the repository
-    #[arg(default_value = "vips")]
-    dir: PathBuf,
+    /// The directory for the repository [default: vips, or . with --update and --bundle]
+    dir: Option<PathBuf>,
+    /// Bring an existing repository to this version, and keep its settings. With --forge, add a pipeline
+    #[arg(long)]
+    pub(super) update: bool,
+    /// Only print the manifests as one file, which the playbook copies to nodes without git
+    #[arg(long, conflicts_with_all = ["forge", "package", "runner_binary"])]
+    pub(super) bundle: bool,
     /// The nodes, as host names or NAME=ADDRESS
     #[arg(long, value_name = "NODE,…", value_delimiter = ',', value_parser = host)]
     nodes: Vec<Host>,
@@ -36,13 +49,16 @@ pub struct Init {
     url: Option<String>,
     /// Add the pipeline for this forge [default: guessed from the URL]
     #[arg(long, value_enum)]
-    forge: Option<Forge>,
+    pub(super) forge: Option<Forge>,
+    /// The binary for the pipeline, if this one does not run on the runners [default: this binary]
+    #[arg(long, value_name = "FILE")]
+    pub(super) runner_binary: Option<PathBuf>,
     /// The git server's ssh host keys [default: those that ssh-keyscan finds]
     #[arg(long, value_name = "FILE")]
     known_hosts: Option<PathBuf>,
     /// The .deb or .rpm to install on the nodes [default: this binary]
     #[arg(long, value_name = "FILE")]
-    package: Option<PathBuf>,
+    pub(super) package: Option<PathBuf>,
     /// The directory for the keys [default: ~/.config/rendezvip/CLUSTER]
     #[arg(long, value_name = "DIR")]
     keys: Option<PathBuf>,
@@ -91,6 +107,12 @@ pub enum Software {
 }
 
 impl Init {
+    /// The directory of the repository.
+    pub(super) fn dir(&self) -> PathBuf {
+        let default = if self.update || self.bundle { "." } else { "vips" };
+        self.dir.clone().unwrap_or_else(|| default.into())
+    }
+
     /// A required flag that is missing and cannot be asked for.
     pub(super) fn missing_flag(&self) -> Option<&'static str> {
         let flags = [("--nodes", self.nodes.is_empty()), ("--vips", self.vips.is_empty())];
@@ -119,8 +141,17 @@ impl Settings {
             })?,
             None => None,
         };
-        let forge = args.forge.or(remote.as_ref().map(|remote| remote.forge)).unwrap_or(Forge::None);
-        let real_dir = real(&args.dir)?;
+        let forge = match (args.forge, &remote) {
+            (Some(forge), _) => forge,
+            (None, Some(remote)) if is_asking && remote.forge == Forge::None && remote.transport != Transport::Path => {
+                ask("Forge, for the pipeline: github, gitlab, gitea, forgejo or none", |line| {
+                    Forge::from_str(line, true).map_err(|_| "name one of these".to_owned())
+                })?
+            }
+            (None, Some(remote)) => remote.forge,
+            (None, None) => Forge::None,
+        };
+        let real_dir = real(&args.dir())?;
         let named = real_dir.file_name().and_then(|name| name.to_str()?.to_lowercase().parse().ok());
         let nameless = || unusable("the directory's name is not a valid cluster name", "add --cluster NAME");
         let cluster: ClusterName = args.cluster.clone().or(named).ok_or_else(nameless)?;
@@ -129,7 +160,7 @@ impl Settings {
             let message = format!("the keys in {} would be inside the repository", keys.display());
             return Err(unusable(&message, "name a directory outside of it with --keys"));
         }
-        let (dir, pool, known_hosts) = (args.dir.clone(), args.pool.clone(), args.known_hosts.clone());
+        let (dir, pool, known_hosts) = (args.dir(), args.pool.clone(), args.known_hosts.clone());
         Ok(Self { dir, keys, cluster, nodes, pool, vips, remote, forge, known_hosts, software: software(args)? })
     }
 }
@@ -187,11 +218,18 @@ fn ask<T>(question: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<T
     }
 }
 
+/// The absolute path of the file of `--package`.
+pub fn package(path: &Path) -> Result<PathBuf, Failure> {
+    if !path.is_file() {
+        return Err(unusable(&format!("{} is not a file", path.display()), "name the .deb or .rpm with --package"));
+    }
+    real(path)
+}
+
 fn software(args: &Init) -> Result<Software, Failure> {
     let help = "name the .deb or .rpm with --package";
     match &args.package {
-        Some(package) if package.is_file() => real(package).map(Software::Package),
-        Some(package) => Err(unusable(&format!("{} is not a file", package.display()), help)),
+        Some(path) => package(path).map(Software::Package),
         None => std::env::current_exe()
             .map(Software::Binary)
             .map_err(|error| unusable(&format!("cannot find this binary: {error}"), help)),
@@ -225,6 +263,7 @@ fn unusable_node(message: String) -> Failure {
     unusable(&message, "write the node as NAME=ADDRESS")
 }
 
-fn unusable(message: &str, help: &str) -> Failure {
+/// The error for an argument that `init` cannot use.
+pub fn unusable(message: &str, help: &str) -> Failure {
     Failure::new("RV0680", message, help)
 }

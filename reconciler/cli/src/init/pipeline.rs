@@ -1,0 +1,89 @@
+//! The workflow of each forge, and the setup that the user has to do on the forge.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use super::binary::Binary;
+use super::files::{File, file};
+use super::remote::Forge;
+
+/// The file with the jobs. It has the user's settings, and calls `.rendezvip/job.py`.
+pub fn workflow(forge: Forge) -> Option<File> {
+    let (path, text) = match forge {
+        Forge::Github => {
+            (".github/workflows/rendezvip.yaml", include_str!("../../../../pipelines/github/workflow.yaml"))
+        }
+        Forge::Gitea => (".gitea/workflows/rendezvip.yaml", include_str!("../../../../pipelines/gitea/workflow.yaml")),
+        Forge::Gitlab => {
+            (".gitlab/rendezvip.yml", include_str!("../../../../pipelines/gitlab/templates/rendezvip/template.yml"))
+        }
+        Forge::None => return None,
+    };
+    Some(file(path, text))
+}
+
+/// The file that includes the workflow, for a forge that reads only one file.
+pub fn entry_point(forge: Forge) -> Option<File> {
+    if forge != Forge::Gitlab {
+        return None;
+    }
+    Some(file(".gitlab-ci.yml", include_str!("../../../../pipelines/gitlab/.gitlab-ci.yml")))
+}
+
+/// A paragraph about the settings that a new pipeline needs.
+pub fn setup(forge: Forge) -> &'static str {
+    match forge {
+        Forge::Github => {
+            "After the push, protect main and require the check `plan`. Private repositories need a paid plan for that."
+        }
+        Forge::Gitea => {
+            "The pipeline needs Actions, and a runner with the label ubuntu-latest.\n\
+             After the push, protect main and require the check `rendezvip / plan (pull_request)`."
+        }
+        Forge::Gitlab => {
+            "Add two project access tokens with the scope `api` as masked CI/CD variables:\n  \
+             GITLAB_TOKEN         role Reporter, not protected\n  \
+             GITLAB_STATUS_TOKEN  role Maintainer, protected"
+        }
+        Forge::None => {
+            "The repository has no pipeline, so nothing checks pull requests. To add one, run this in it:\n  \
+             rendezvip init --update --forge github    # or gitlab, gitea, forgejo"
+        }
+    }
+}
+
+/// Paragraphs about a binary that may not suit the runners or the nodes.
+pub fn warnings(binary: &Binary, package: Option<&Path>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if !binary.is_x86_64() {
+        warnings.push(
+            "The pipeline's binary is not for x86-64, which most runners have. To replace it:\n  \
+             rendezvip init --update --runner-binary FILE"
+                .to_owned(),
+        );
+    }
+    let own = env!("CARGO_PKG_VERSION");
+    if let Some(version) = package.and_then(package_version)
+        && version != own
+    {
+        warnings.push(format!(
+            "The nodes get version {version}, but this is {own}, so plans may be wrong.\n\
+             Install the nodes' package here, and run `rendezvip init --update`."
+        ));
+    }
+    warnings
+}
+
+/// The version of a package without its release number, if this host has the program that reads it.
+fn package_version(package: &Path) -> Option<String> {
+    let (program, options) = if package.extension()? == "rpm" {
+        ("rpm", ["-qp", "--queryformat=%{VERSION}"])
+    } else {
+        ("dpkg-deb", ["--show", "--showformat=${Version}"])
+    };
+    let output = Command::new(program).args(options).arg(package).stdin(Stdio::null()).output().ok()?;
+    if !output.status.success() {
+        return None;
+    }
+    String::from_utf8_lossy(&output.stdout).split('-').next().map(str::to_owned)
+}
