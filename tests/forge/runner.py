@@ -18,7 +18,7 @@ from pathlib import Path
 
 import gitea
 
-LABEL = "rendezvip"
+LABEL = "ubuntu-latest"
 CHECKOUT = Path(__file__).resolve().parent / "checkout"
 # The parts of the `github` context that act takes from variables.
 VARIABLES = {
@@ -43,12 +43,13 @@ class Job:
 
 
 class Runner:
-    """Runs one job of each repository at a time, with `rendezvip` in PATH."""
+    """Runs one job of each repository at a time. To save time, it has `rendezvip` in PATH, except for `without_binary`."""
 
     def __init__(self, server, programs, rendezvip, home):
         self.act, self.home, self.jobs = programs / "act", home, []
         (home / "bin").mkdir(parents=True)
         (home / "bin/rendezvip").symlink_to(rendezvip)
+        self.without_binary = set()
         self.headers = {}
         token = server.command("actions", "generate-runner-token").split()[-1]
         me = self.call("Register", name="test", token=token, labels=[LABEL])["runner"]
@@ -86,6 +87,8 @@ class Runner:
                    f"--local-repository=actions/checkout@v4={CHECKOUT}", "--env=GITEA_ACTIONS=true",
                    *(f"--env={name}={context[key]}" for name, key in VARIABLES.items())]
         environment = {"PATH": f"{self.home / 'bin'}:{os.environ['PATH']}", "HOME": str(home), "ACT_DISABLE_VERSION_CHECK": "1"}
+        if context["repository"] in self.without_binary:
+            environment["PATH"] = os.environ["PATH"]
         with (home / "job.log").open("w") as log:
             act = subprocess.Popen(command, cwd=home, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         while not has_ended(act):

@@ -53,6 +53,17 @@ def good_change(team):
     says(team.nodes[0].log.read_text(), "webhook received")
 
 
+def same_address(team):
+    """Two open pull requests add one address. The merge of the first turns the check of the second red."""
+    team.create()
+    first = team.propose("Add a VIP for DNS", {"pools/dns.yaml": dns(team)})
+    second = team.propose("Add a VIP for NTP", {"pools/ntp.yaml": pool("ntp", team.ip(120))})
+    second.plan("success")
+    first.merge()
+    until(lambda: second.statuses(second.head)["rendezvip / plan (pull_request)"] == "failure", "the second check turns red")
+    says(second.comment("plan"), "RV0214")
+
+
 def wrong_subnet(team):
     team.create()
     vip = team.ip(111, net=1)
@@ -242,4 +253,4 @@ def pair(team):
 
 
 STORIES = [soak, pair, settings, good_change, dead_node, fork, status_branch, second_site,
-           wrong_range, wrong_subnet, misspelt_check, wrong_api_version]
+           wrong_range, wrong_subnet, misspelt_check, wrong_api_version, same_address]

@@ -13,8 +13,8 @@ import gitea
 import node
 from load import until
 from runner import Runner
+from workstation import Workstation
 
-PIPELINES = Path(__file__).resolve().parents[2] / "pipelines"
 README = "# Our VIPs\n\nAsk the network team before you merge.\n"
 STATUS_BRANCH = "rendezvip/status"
 NODES = {"lb1": 11, "lb2": 12, "lb3": 13}
@@ -33,6 +33,16 @@ class Forge:
     colleague: gitea.User
     home: Path
     pictures: Path | None
+    # The root file system of hosts with systemd.
+    debian: Path | None
+    pipeline: dict[str, str]
+
+
+def pipeline_of_init(rendezvip, home):
+    """The files of the pipeline that `init` writes, for the stories that have manifests of their own."""
+    Workstation(rendezvip, home).type("rendezvip init vips --nodes a=10.99.0.10 --vips 10.99.0.100 --forge gitea")
+    paths = [*home.glob("vips/.gitea/workflows/*"), *home.glob("vips/.rendezvip/*.*")]
+    return {str(path.relative_to(home / "vips")): path.read_text() for path in paths}
 
 
 def manifest(kind, name, spec):
@@ -81,11 +91,7 @@ class Team:
         self.forge.owner.call("POST", "/user/repos", name=self.home.name, private=True, default_branch="main")
         self.git("init", "--quiet", "--initial-branch=main")
         self.git("remote", "add", "origin", self.url(self.forge.owner))
-        first = self.commit("Create the cluster [skip ci]", {
-            **files,
-            ".gitea/workflows/rendezvip.yaml": (PIPELINES / "gitea/workflow.yaml").read_text(),
-            ".gitea/workflows/comment.py": (PIPELINES / "comment.py").read_text(),
-        })
+        first = self.commit("Create the cluster [skip ci]", {**files, **self.forge.pipeline})
         self.git("push", "--quiet", "origin", "main")
         self.call("POST", "/branch_protections", rule_name="main", enable_push=False)
         self.call("POST", "/keys", title="nodes", key=gitea.ssh_key(self.home / "deploy_key"), read_only=False)
