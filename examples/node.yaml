@@ -1,4 +1,4 @@
-# yaml-language-server: $schema=https://raw.githubusercontent.com/rendezvip/rendezvip/main/schemas/agent.json
+# yaml-language-server: $schema=../schemas/agent.json
 # A node configuration with the common fields; docs/node.md has all of them. Only `source` is required. The values are the defaults,
 # except for `node` (the host name), `allow` (no limits), `checks` and `hooks` (none).
 apiVersion: rendezvip/v1

@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=https://json.schemastore.org/github-workflow.json
 # Publishes a release for a tag such as v0.1.0: all checks, the files of `packaging/build` for both architectures, a signed statement
-# of where each was built (`gh attestation verify FILE --repo rendezvip/rendezvip`), and the container image.
+# of where each was built (`gh attestation verify FILE --repo OWNER/NAME`), and the container image.
 name: release
 on:
   push:

@@ -199,12 +199,9 @@ fn examples_match_the_schemas() {
             }
             // A file with several documents uses the schema for all kinds.
             let named = if text.contains("\n---\n") { "manifest" } else { kind.as_str() };
-            let modeline = format!("main/schemas/{named}.json\n");
-            assert!(
-                text.starts_with("# yaml-language-server: $schema=https://") && text.contains(&modeline),
-                "{}",
-                file.display()
-            );
+            let line = text.lines().next().and_then(|line| line.strip_prefix("# yaml-language-server: $schema="));
+            let schema = file.with_file_name(line.expect("a line that names the schema"));
+            assert!(schema.is_file() && schema.ends_with(format!("schemas/{named}.json")), "{}", file.display());
         }
     }
 }

@@ -1,4 +1,4 @@
-# yaml-language-server: $schema=https://raw.githubusercontent.com/rendezvip/rendezvip/main/schemas/node.json
+# yaml-language-server: $schema=../../../schemas/node.json
 apiVersion: rendezvip/v1
 kind: Node
 metadata: {name: edge-c}

@@ -1,4 +1,4 @@
-# yaml-language-server: $schema=https://raw.githubusercontent.com/rendezvip/rendezvip/main/schemas/vippool.json
+# yaml-language-server: $schema=../../../schemas/vippool.json
 apiVersion: rendezvip/v1
 kind: VipPool
 metadata: {name: web}

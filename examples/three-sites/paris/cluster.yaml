@@ -1,4 +1,4 @@
-# yaml-language-server: $schema=https://raw.githubusercontent.com/rendezvip/rendezvip/main/schemas/cluster.json
+# yaml-language-server: $schema=../../../schemas/cluster.json
 apiVersion: rendezvip/v1
 kind: Cluster
 metadata: {name: paris}

@@ -1,4 +1,4 @@
-# yaml-language-server: $schema=https://raw.githubusercontent.com/rendezvip/rendezvip/main/schemas/manifest.json
+# yaml-language-server: $schema=../../../schemas/manifest.json
 apiVersion: rendezvip/v1
 kind: Node
 metadata: {name: staging-a}

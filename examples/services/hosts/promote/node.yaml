@@ -1,4 +1,4 @@
-# yaml-language-server: $schema=https://raw.githubusercontent.com/rendezvip/rendezvip/main/schemas/agent.json
+# yaml-language-server: $schema=../../../../schemas/agent.json
 # Add `checks` and `hooks` to /etc/rendezvip/node.yaml, on both nodes.
 apiVersion: rendezvip/v1
 kind: Agent

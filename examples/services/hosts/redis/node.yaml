@@ -1,4 +1,4 @@
-# yaml-language-server: $schema=https://raw.githubusercontent.com/rendezvip/rendezvip/main/schemas/agent.json
+# yaml-language-server: $schema=../../../../schemas/agent.json
 # Add `checks` to /etc/rendezvip/node.yaml, on each node with its own address.
 apiVersion: rendezvip/v1
 kind: Agent

@@ -13,8 +13,6 @@ use crate::explain::MANUAL;
 use rendezvip_core::manifest::diagnostic::Code;
 
 const SCHEMA: &str = "https://json.schemastore.org/sarif-2.1.0.json";
-/// The pages of the manual on the web.
-const DOCS: &str = concat!(env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/");
 
 /// A path as a relative URI (RFC 3986, 2.3 and 3.3).
 fn uri(path: &str) -> String {
@@ -28,14 +26,19 @@ fn uri(path: &str) -> String {
     })
 }
 
-/// The anchor of a code's section in the manual, built from the heading as forges do.
-fn anchor(code: Code) -> String {
-    let heading = format!("{code}: {}", code.title()).to_lowercase();
-    heading
-        .chars()
-        .filter(|c| c.is_alphanumeric() || " -".contains(*c))
-        .map(|c| if c == ' ' { '-' } else { c })
-        .collect()
+/// Replaces each link with its text, because the manual has no address on the web.
+fn without_links(markdown: &str) -> String {
+    let mut text = String::new();
+    let mut rest = markdown;
+    while let Some((start, end)) = rest.split_once("](")
+        && let Some((before, label)) = start.rsplit_once('[')
+        && let Some((_, after)) = end.split_once(')')
+    {
+        text += before;
+        text += label;
+        rest = after;
+    }
+    text + rest
 }
 
 /// The `Cause` or the `Remedy` in a code's section of the manual.
@@ -43,7 +46,7 @@ fn explanation(code: Code, part: &str) -> String {
     let section = MANUAL.split("\n## ").find(|section| section.starts_with(code.as_str())).unwrap_or_default();
     let (_, text) = section.split_once(&format!("**{part}:** ")).unwrap_or_default();
     let paragraph = text.split("\n\n").next().unwrap_or_default();
-    paragraph.replace('\n', " ").replace("](", &format!("]({DOCS}"))
+    without_links(&paragraph.replace('\n', " "))
 }
 
 /// Lists only the rules that occur. GitHub requires a full description and a help text for each. Columns count
@@ -59,7 +62,6 @@ pub(super) fn render(report: &Report<'_>) -> String {
                 "shortDescription": { "text": code.title() },
                 "fullDescription": { "text": explanation(*code, "Cause") },
                 "help": { "text": remedy, "markdown": remedy },
-                "helpUri": format!("{DOCS}errors.md#{}", anchor(*code)),
                 "defaultConfiguration": { "level": code.severity().as_str() },
             })
         })
@@ -94,7 +96,6 @@ pub(super) fn render(report: &Report<'_>) -> String {
             "tool": { "driver": {
                 "name": "rendezvip",
                 "version": env!("CARGO_PKG_VERSION"),
-                "informationUri": env!("CARGO_PKG_REPOSITORY"),
                 "rules": rules,
             }},
             "columnKind": "unicodeCodePoints",
