@@ -281,6 +281,11 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         (Breach::Unexplained, "a VIP moved without a reason      "),
         (Breach::Impatient, "a VIP did not sit out a pause     "),
         (Breach::Premature, "a commit ran before it was allowed"),
+        (Breach::FalseReady, "Ready=True hid an outage          "),
+        (Breach::UnsafeStop, "may-stop allowed an outage        "),
+        (Breach::RefusedStop, "may-stop refused a safe stop      "),
+        (Breach::EarlyHook, "a hook ran too early              "),
+        (Breach::LostLease, "too many leases were lost         "),
     ] {
         let _ = writeln!(text, "{promise} {}", verdict(report.breaches.iter().filter(|(it, _)| *it == kind).count()));
     }
@@ -326,6 +331,11 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
             Breach::Unexplained => format!("{vip} moves to node {node} without a reason"),
             Breach::Impatient => format!("{vip} moves to node {node} within the patience"),
             Breach::Premature => format!("node {node} runs a commit that has to wait"),
+            Breach::FalseReady => format!("node {node} says Ready=True although {vip} stays unreachable"),
+            Breach::UnsafeStop => format!("may-stop said yes on node {node}, and its stop leaves {vip} unreachable"),
+            Breach::RefusedStop => format!("may-stop says no on node {node} of a healthy cluster"),
+            Breach::EarlyHook => format!("node {node} runs a hook for {vip} within the patience"),
+            Breach::LostLease => format!("node {node} loses a lease, and the faults do not explain that many"),
         };
         (broken, what)
     });
@@ -333,7 +343,7 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         let seconds = broken.at.as_micros() / 1_000_000;
         let _ = writeln!(
             text,
-            "at {seconds} s: {what}\n  replay: rendezvip simulate --nodes {} --vips {} --hours {} --seed {:#x}{}{}{}{} --until {} --explain",
+            "at {seconds} s: {what}\n  replay: rendezvip simulate --nodes {} --vips {} --hours {} --seed {:#x}{}{}{}{}{} --until {} --explain",
             args.nodes,
             args.vips,
             found.hours,
@@ -341,6 +351,9 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
             args.loss.map_or(String::new(), |loss| format!(" --loss {}.{}", loss / 10, loss % 10)),
             if matches!(args.profile, Speed::Fast) { " --profile fast" } else { "" },
             args.heartbeat.map_or_else(String::new, |heartbeat| format!(" --heartbeat {}", written(heartbeat))),
+            args.tie_breaker
+                .and_then(|tie| tie.to_possible_value())
+                .map_or_else(String::new, |tie| format!(" --tie-breaker {}", tie.get_name())),
             args.faults
                 .to_possible_value()
                 .filter(|_| !matches!(args.faults, Kind::All))

@@ -14,8 +14,11 @@ use crate::name::{CheckName, InterfaceName, NodeName};
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 
-/// Number of segments, and of checks in each node configuration.
-pub(super) const TWO: usize = 2;
+/// Number of segments.
+pub(super) const SEGMENTS: usize = 2;
+
+/// Number of checks in each node configuration.
+pub(super) const CHECKS: usize = 2;
 
 /// The name of the node at an index: a, b, c, …
 pub(super) fn name(index: usize) -> NodeName {
@@ -31,7 +34,7 @@ pub(super) fn check(index: usize) -> CheckName {
 
 /// The interface on a segment.
 pub(super) fn interface_name(segment: usize) -> &'static InterfaceName {
-    static NAMES: LazyLock<[InterfaceName; TWO]> =
+    static NAMES: LazyLock<[InterfaceName; SEGMENTS]> =
         LazyLock::new(|| ["eth0", "eth1"].map(|name| InterfaceName::new(name).expect("a name")));
     &NAMES[segment]
 }
@@ -109,7 +112,7 @@ impl Deaf {
 
     /// Its interface on a segment.
     pub fn interface(self, segment: usize) -> &'static LocalInterface {
-        static ALL: LazyLock<[[LocalInterface; TWO]; 3]> = LazyLock::new(|| {
+        static ALL: LazyLock<[[LocalInterface; SEGMENTS]; 3]> = LazyLock::new(|| {
             Deaf::ALL.map(|host| std::array::from_fn(|segment| interface(200 + host as usize, segment)))
         });
         &ALL[self as usize][segment]
@@ -117,6 +120,6 @@ impl Deaf {
 
     /// Its addresses on all segments.
     pub fn addresses(self) -> impl Iterator<Item = IpAddr> {
-        (0..TWO).flat_map(move |segment| self.interface(segment).own.iter().copied())
+        (0..SEGMENTS).flat_map(move |segment| self.interface(segment).own.iter().copied())
     }
 }

@@ -38,7 +38,7 @@ pub enum Attack {
     LostDisk,
     /// Two changes of the voters cross, and the node that could decide loses its disk. Then the network splits again and again.
     LostVote,
-    /// A majority dies, and a person forms the cluster without it. Then it comes back behind a cut, partly with empty disks.
+    /// A majority dies, and an operator forms the cluster without it. Then it comes back behind a cut, partly with empty disks.
     FormedWithout,
     /// An operator forms the cluster without a majority that runs or boots behind a cut, where it cannot read the status branch.
     MistakenForm,
@@ -189,7 +189,9 @@ fn deaf_return(plan: &mut Plan, random: &mut Random, node: usize) {
 /// `owner` drains, and its VIPs go to `next`. That node loses its subnets and goes deaf, and the VIPs go on to `last`, which
 /// never saw the view in between.
 fn skipped_view(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
-    let (owner, next, last) = (roles[0], roles[1], roles[2]);
+    let owner = roles[0];
+    let next = roles[1];
+    let last = roles[2];
     plan.deafen(0, last);
     plan.at(1, Fault::Drain { node: owner, on: true });
     let second = random.between(2, 9);
@@ -205,7 +207,9 @@ fn skipped_view(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
 /// The beginning of two attacks: `third` reports `owner` as silent and hears it again. Then `voter` finds `owner` silent too,
 /// and relies on that report. Returns the time in milliseconds at which `voter` proposes to go on without it.
 fn verdict_taken_back(plan: &mut Plan, gap: u64, roles: &[usize]) -> u64 {
-    let (owner, voter, third) = (roles[0], roles[1], roles[2]);
+    let owner = roles[0];
+    let voter = roles[1];
+    let third = roles[2];
     plan.at(0, Fault::Speak(owner));
     plan.at(1, Fault::Cut(vec![(owner, third)]));
     plan.at(gap, Fault::Speak(owner));
@@ -228,7 +232,9 @@ fn heard_again(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
 
 /// `voter` went on without `owner` and hears it again, just when `third` no longer does.
 fn acked_from_outside(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
-    let (owner, voter, third) = (roles[0], roles[1], roles[2]);
+    let owner = roles[0];
+    let voter = roles[1];
+    let third = roles[2];
     let gap = random.between(45, 95);
     let out = verdict_taken_back(plan, gap, roles);
     plan.at(170 + 3, Fault::Cut(vec![(owner, third)]));
@@ -316,7 +322,9 @@ fn left_behind(plan: &mut Plan, random: &mut Random, kept: usize, apart: u64, la
 /// Three nodes vote, and then `kept` alone. `behind` misses the change, and `emptied` forgets it with its disk. Together they
 /// are a majority of the three.
 fn lost_disk(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
-    let (kept, behind, emptied) = (roles[0], roles[1], roles[2]);
+    let kept = roles[0];
+    let behind = roles[1];
+    let emptied = roles[2];
     let others: Vec<usize> = plan.others(kept);
     plan.declare(0, &roles[..3], 0..plan.nodes, 50);
     let missed = if plan.nodes == 3 { 0 } else { 8000 };
@@ -367,7 +375,8 @@ fn lost_vote(plan: &mut Plan, random: &mut Random) {
 /// Four nodes join three and are a majority without them. The three do not hear the four complete the change, and still count
 /// by the old voters while the four count by the new ones.
 fn outgrown(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
-    let (old, new) = (&roles[..3], &roles[3..7]);
+    let old = &roles[..3];
+    let new = &roles[3..7];
     plan.declare(0, old, 0..plan.nodes, 50);
     for new in new {
         let mute = old.iter().map(|old| Fault::Cut(vec![(*new, *old)])).collect();
@@ -389,7 +398,9 @@ fn lease_of_the_old_set(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     // The first node by name proposes first, and the owner would propose last.
     let mut roles = roles[..7].to_vec();
     roles.sort_unstable();
-    let (last, new, owner) = (roles[1], &roles[2..6], roles[6]);
+    let last = roles[1];
+    let new = &roles[2..6];
+    let owner = roles[6];
     plan.declare(0, &[roles[0], last, owner], 0..plan.nodes, 50);
     plan.at(8000, Fault::GitAway { node: last, on: true });
     plan.declare(9000, &roles, 0..plan.nodes, 50);
@@ -431,7 +442,8 @@ fn formed_without(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
         let all = random.below(2) == 0;
         plan.at(at, Fault::Mend(across.iter().copied().filter(|_| all || random.below(2) == 0).collect()));
         at += random.below(200);
-        let (node, down) = (left[random.pick(left.len())], Duration::from_millis(random.between(20, 500)));
+        let node = left[random.pick(left.len())];
+        let down = Duration::from_millis(random.between(20, 500));
         let loses_disk = round == 0 && left.len() > 1 && random.below(2) == 0;
         plan.at(at, if loses_disk { Fault::Reinstall { node, down } } else { Fault::KillProcess { node, down } });
         at += random.between(30, if loses_disk { 2_500 } else { 100 });

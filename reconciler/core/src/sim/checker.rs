@@ -12,10 +12,10 @@ use crate::time::Instant;
 use crate::vip::Vip;
 
 /// Maximum number of moves of one VIP within a second, whatever the faults.
-const MOST_MOVES: usize = 10;
+const MAX_MOVES: usize = 10;
 /// Maximum number of moves of one VIP within an hour in which a single cable is bad again and again. The VIP returns after 3, 6, 12, 24
 /// and 48 minutes at the earliest (`engine::failback`), and leaves again each time.
-const MOST_MOVES_AN_HOUR: usize = 12;
+const MAX_MOVES_AN_HOUR: usize = 12;
 
 /// After a mistaken `form`, each VIP has at most one owner once all nodes have reached each other for this long.
 const REUNION: Duration = Duration::from_secs(3);
@@ -54,7 +54,7 @@ pub(super) struct Checker {
     /// The last owner of each VIP, and the times of its last moves.
     owners: BTreeMap<Vip, (usize, VecDeque<Instant>)>,
     /// Maximum number of moves of one VIP, and within which time.
-    most_moves: (usize, Duration),
+    max_moves: (usize, Duration),
     /// After a mistaken `form`: the last time at which some nodes did not reach each other.
     apart_at: Option<Instant>,
     pub violations: Vec<Violation>,
@@ -66,8 +66,8 @@ impl Checker {
     /// `is_calm`: nothing happens but that one cable loses datagrams.
     pub fn new(is_calm: bool) -> Self {
         let hour = Duration::from_secs(3600);
-        let most_moves = if is_calm { (MOST_MOVES_AN_HOUR, hour) } else { (MOST_MOVES, Duration::from_secs(1)) };
-        Self { most_moves, ..Self::default() }
+        let max_moves = if is_calm { (MAX_MOVES_AN_HOUR, hour) } else { (MAX_MOVES, Duration::from_secs(1)) };
+        Self { max_moves, ..Self::default() }
     }
 
     /// An operator has formed a cluster beside nodes that may run. Two owners are possible until the nodes reach each other.
@@ -114,7 +114,7 @@ impl Checker {
             return last != node;
         }
         moves.push_back(now);
-        let (most, span) = self.most_moves;
+        let (most, span) = self.max_moves;
         if moves.len() > most && moves.pop_front().is_some_and(|first| now.since(first) < span) {
             moves.clear();
             self.restless.push(Violation { at: now, vip, nodes: [last, node] });

@@ -145,7 +145,8 @@ impl Commit {
         if self.changes_pace && random.below(2) == 0 {
             let heartbeat = Duration::from_millis([50, 100, 200][random.pick(3)]);
             let adapts = heartbeat == Failover::default().heartbeat && random.below(4) > 0;
-            let (profile, patience) = ([Profile::Default, Profile::Fast][random.pick(2)], pools::patience(random));
+            let profile = [Profile::Default, Profile::Fast][random.pick(2)];
+            let patience = pools::patience(random);
             next.failover = Failover { heartbeat, profile, adapts, patience };
             return next;
         }
@@ -180,7 +181,8 @@ impl Commit {
 
     /// Changes the few nodes: one more, one less, or another one alone.
     fn change_few(&mut self, random: &mut Random, nodes: usize) {
-        let (drawn, new) = (random.below(3), random.pick(nodes));
+        let drawn = random.below(3);
+        let new = random.pick(nodes);
         match drawn {
             0 if self.few.remove(&new) => {}
             0 => _ = self.few.insert(new),
@@ -236,7 +238,9 @@ impl Commit {
             if !pool.macs.is_empty() {
                 pool.macs = pools::macs(pool);
             }
-            pool.uplink.take_if(|_| pool.attach != Attach::Interface);
+            if pool.attach != Attach::Interface {
+                pool.uplink = None;
+            }
             !pool.addresses.is_empty()
         });
         let cluster = Cluster {

@@ -18,7 +18,11 @@ impl Disk {
     /// Queues a write. True if it begins now.
     pub fn write(&mut self, on_disk: OnDisk) -> bool {
         let idle = self.writing.is_none();
-        *(if idle { &mut self.writing } else { &mut self.waiting }) = Some(on_disk);
+        if idle {
+            self.writing = Some(on_disk);
+        } else {
+            self.waiting = Some(on_disk);
+        }
         idle
     }
 
@@ -35,9 +39,11 @@ impl Disk {
     }
 
     /// The machine dies. The current write may or may not reach the disk.
-    pub fn crash(&mut self, is_there: bool) {
+    pub fn crash(&mut self, completes_write: bool) {
         self.waiting = None;
-        if let Some(writing) = self.writing.take().filter(|_| is_there) {
+        if let Some(writing) = self.writing.take()
+            && completes_write
+        {
             self.holds = writing;
         }
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::addresses::TWO;
+use super::addresses::{CHECKS, SEGMENTS};
 use super::node::Trouble;
 use super::random::Random;
 
@@ -63,11 +63,11 @@ pub(super) enum Fault {
     Commit,
     /// A commit changes the declared nodes at random.
     SetChange,
-    /// A commit declares `names`. The nodes `by` load it within so many milliseconds.
+    /// A commit declares `names`. The nodes `by` load it in at most `within` milliseconds.
     Declare { names: BTreeSet<usize>, by: BTreeSet<usize>, within: u64 },
-    /// A commit changes the heartbeat. The nodes `by` load it within so many milliseconds.
+    /// A commit changes the heartbeat. The nodes `by` load it in at most `within` milliseconds.
     Pace { heartbeat: Duration, by: BTreeSet<usize>, within: u64 },
-    /// A person forms the cluster anew on this node, from `names`.
+    /// An operator forms the cluster again on this node, from `names`.
     Form { node: usize, names: BTreeSet<usize> },
     /// An operator forms the cluster from `names`, without making sure that the other nodes are off and stay off.
     MistakenForm { node: usize, names: BTreeSet<usize> },
@@ -106,7 +106,7 @@ impl Fault {
             8 => Self::DiskHangs(node),
             9 => Self::Trouble { node, trouble: Trouble::Check(0), on: true },
             10 => Self::Drain { node, on: true },
-            _ => Self::Trouble { node, trouble: Trouble::NoLink(random.pick(TWO)), on: true },
+            _ => Self::Trouble { node, trouble: Trouble::NoLink(random.pick(SEGMENTS)), on: true },
         };
         Some((node, fault))
     }
@@ -207,10 +207,10 @@ impl FaultRates {
             10 => Fault::SetChange,
             11 => Fault::Leave { node, down: down + Duration::from_millis(300) },
             12 => Fault::Reinstall { node, down: down + Duration::from_secs(1) },
-            13 => Fault::Trouble { node, trouble: Trouble::Check(random.pick(TWO)), on: coin },
+            13 => Fault::Trouble { node, trouble: Trouble::Check(random.pick(CHECKS)), on: coin },
             14 => match random.below(8) {
                 0 | 1 => Fault::Drain { node, on: coin },
-                2 | 3 => Fault::Trouble { node, trouble: Trouble::NoLink(random.pick(TWO)), on: coin },
+                2 | 3 => Fault::Trouble { node, trouble: Trouble::NoLink(random.pick(SEGMENTS)), on: coin },
                 4 => Fault::Flush(node),
                 other => {
                     let trouble = [Trouble::Refusing, Trouble::Limited, Trouble::Occupied][other as usize - 5];

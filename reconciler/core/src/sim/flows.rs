@@ -135,7 +135,8 @@ impl Flows {
                 let mut is_open = false;
                 for flow in self.open.iter_mut().filter(|flow| (flow.vip, flow.bucket) == (vip, Some(bucket))) {
                     if flow.server == server {
-                        (is_open, flow.ends) = (true, Instant::NEVER);
+                        is_open = true;
+                        flow.ends = Instant::NEVER;
                     } else if flow.ends == Instant::NEVER {
                         flow.ends = now + (LINGER - EARLIER);
                     }
@@ -203,7 +204,8 @@ impl Flows {
 
     /// The node at which the next packet of a flow would end it.
     fn ended_by(&self, flow: &Flow) -> Option<usize> {
-        let (Flow { vip, server, .. }, shared) = (*flow, &self.shared);
+        let Flow { vip, server, .. } = *flow;
+        let shared = &self.shared;
         let (_, owner) = *self.owners.iter().find(|(owned, _)| *owned == vip)?;
         let Some(bucket) = flow.bucket else {
             let passes_on = shared[owner].known_elsewhere.contains(&vip) && holds(&shared[owner], server, vip);

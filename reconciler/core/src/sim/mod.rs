@@ -12,10 +12,12 @@ mod checker;
 mod clients;
 mod commits;
 mod disk;
+mod failbacks;
 mod faults;
 mod flows;
 mod network;
 mod node;
+mod operator;
 mod pools;
 mod random;
 mod report;
@@ -25,6 +27,7 @@ mod world;
 pub use attacks::Attack;
 pub use report::{Breach, Outage, Report, Violation};
 pub use tickets::Tickets;
+pub use world::Script;
 
 use std::time::Duration;
 

@@ -73,6 +73,11 @@ impl Network {
         self.cuts.is_empty() && self.worn.is_empty() && self.loss == 0 && self.latency.is_zero()
     }
 
+    /// Whether datagrams are lost or late at random.
+    pub fn is_lossy(&self) -> bool {
+        !self.worn.is_empty() || self.loss > 0 || self.late > 0 || self.multicast_loss > 0
+    }
+
     /// The cable of a node loses this part of what it sends and of what it receives, in per mille.
     pub fn wear_out(&mut self, node: usize, nodes: usize, (sent, received): (u32, u32)) {
         for other in (0..nodes).filter(|other| *other != node) {
@@ -127,7 +132,7 @@ impl Network {
     }
 
     /// The delay of the copy on the second path, if that arrives.
-    pub fn carry_aside(&mut self, now: Instant, from: usize, to: usize) -> Option<Duration> {
+    pub fn carry_on_second_path(&mut self, now: Instant, from: usize, to: usize) -> Option<Duration> {
         if self.spares_second_path { Some(self.delay()) } else { self.carry(now, from, to).0 }
     }
 

@@ -58,7 +58,7 @@ pub(super) enum Deed {
     Forbid(HostState),
     /// An action.
     Act(Action),
-    /// From now on it allows everything that the state allows.
+    /// From now on the kernel allows everything that the state allows.
     Allow,
 }
 
@@ -66,7 +66,7 @@ pub(super) enum Deed {
 #[derive(Debug, Default)]
 pub(super) struct Machine {
     pub clock: Clock,
-    /// Nothing while it is down.
+    /// `None` while the daemon is down.
     pub engine: Option<Engine>,
     // These survive a crash.
     pub disk: Disk,
@@ -81,7 +81,7 @@ pub(super) struct Machine {
     pub git_away: bool,
     /// The number of the newest revision loaded.
     pub edition: u64,
-    /// The machine stands still until then.
+    /// The end of the current pause.
     pub paused_until: Option<Instant>,
     /// Events that arrived during the pause.
     pub waiting: VecDeque<Event>,
@@ -91,27 +91,25 @@ pub(super) struct Machine {
     pub pause_in_step: Option<Instant>,
     /// The number of the last tick requested. Older ones are obsolete.
     pub tick: u64,
-    /// Until then a lost lease is due to a fault.
+    /// Until when a fault explains a lost lease.
     pub excused_until: Instant,
     pub lapses_seen: u64,
-    /// The last time at which it asked for the shorter lease.
+    /// The last time at which the node asked for the shorter lease.
     pub short_lease_at: Instant,
     /// The time of the last boot.
     pub up_since: Instant,
     /// The current troubles of its host.
     pub troubles: BTreeSet<Trouble>,
-    /// It runs a build of level 1.
+    /// The running daemon is a build of level 1.
     pub has_first_level: bool,
-    /// Such a build is installed.
+    /// The next daemon will be a build of level 1.
     pub boots_first_level: bool,
-    /// Its clocks stand still since then.
+    /// When a hypervisor stopped the machine's clocks.
     pub frozen_since: Option<Instant>,
     /// Frames that the hypervisor keeps for the stopped kernel, each with its segment.
     pub queued_frames: Vec<(usize, Frame)>,
     /// VIPs that a daemon left for their connections when it stopped.
     pub kept: BTreeSet<Vip>,
-    /// The number of pools for which it was a spare after its last step.
-    pub spare_for: usize,
 }
 
 /// A state of a host that keeps VIPs from it, and leaves its vote alone.
@@ -132,7 +130,12 @@ pub(super) enum Trouble {
 }
 
 impl Machine {
-    /// The reading of its clock, which may stand still.
+    /// The engine, unless the machine is down or paused.
+    pub const fn running_engine(&self) -> Option<&Engine> {
+        if self.paused_until.is_some() { None } else { self.engine.as_ref() }
+    }
+
+    /// The reading of the machine's clock, which may be stopped.
     pub fn local(&self, world: Instant) -> Instant {
         self.clock.local(self.frozen_since.unwrap_or(world))
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use super::addresses::{Deaf, TWO, check, interface_name, name};
+use super::addresses::{CHECKS, Deaf, SEGMENTS, check, interface_name, name};
 use super::random::Random;
 use crate::manifest::check::{Check, Probe};
 use crate::manifest::desired::{Attach, Failback, IfAllFail, Partition, Pool, Spread};
@@ -39,10 +39,15 @@ pub(super) fn patience(random: &mut Random) -> Duration {
 
 /// Changes one pool, or the addresses of two.
 pub(super) fn change(pools: &mut Pools, random: &mut Random, nodes: usize) {
-    let (one, other) = (pick(pools, random), pick(pools, random));
-    let (free, mut pool) = (free_name(pools), pools.remove(&one).expect("a pool of this name"));
+    let one = pick(pools, random);
+    let other = pick(pools, random);
+    let free = free_name(pools);
+    let mut pool = pools.remove(&one).expect("a pool of this name");
     match (random.below(10), free) {
-        (0, Some(free)) => return drop(pools.insert(free, pool)),
+        (0, Some(free)) => {
+            pools.insert(free, pool);
+            return;
+        }
         (1, Some(free)) if pool.addresses.len() > 1 => {
             let addresses = pool.addresses.split_off(pool.addresses.len() / 2);
             pools.insert(free, Pool { addresses, ..pool.clone() });
@@ -65,17 +70,19 @@ pub(super) fn change(pools: &mut Pools, random: &mut Random, nodes: usize) {
 /// Gives the pool of the link-local VIP what `validate` demands of it.
 pub(super) fn fit_link_local(pools: &mut Pools) {
     for pool in pools.values_mut().filter(|pool| pool.addresses.iter().any(|vip| vip.is_link_local())) {
-        pool.interfaces = (0..TWO).map(|segment| interface_name(segment).clone()).collect();
-        (pool.attach, pool.spread) = (Attach::Interface, Spread::None);
+        pool.interfaces = (0..SEGMENTS).map(|segment| interface_name(segment).clone()).collect();
+        pool.attach = Attach::Interface;
+        pool.spread = Spread::None;
     }
 }
 
 /// Makes a change that is no reason for any VIP to move.
 pub(super) fn change_harmlessly(pools: &mut Pools, random: &mut Random) {
-    let (one, free) = (pick(pools, random), free_name(pools));
+    let one = pick(pools, random);
+    let free = free_name(pools);
     let mut pool = pools.remove(&one).expect("a pool of this name");
     // The name of a pool with `together` decides its owner.
-    let renamed = free.filter(|_| !pool.together && random.below(2) == 0);
+    let renamed = if free.is_some() && !pool.together && random.below(2) == 0 { free } else { None };
     if renamed.is_none() {
         change_host_rule(&mut pool, random);
     }
@@ -95,7 +102,8 @@ fn free_name(pools: &Pools) -> Option<PoolName> {
 fn change_host_rule(pool: &mut Pool, random: &mut Random) {
     match random.below(10) {
         8 | 9 => pool.macs = if pool.macs.is_empty() { macs(pool) } else { Macs::new() },
-        5 => pool.neighbours = Deaf::Named.addresses().filter(|_| pool.neighbours.is_empty()).collect(),
+        5 if pool.neighbours.is_empty() => pool.neighbours = Deaf::Named.addresses().collect(),
+        5 => pool.neighbours.clear(),
         6 => pool.verifies = !pool.verifies,
         7 => pool.patience = Some(patience(random)),
         0 => pool.linger = [None, Some(0), Some(1), Some(30)][random.pick(4)].map(Duration::from_secs),
@@ -117,7 +125,7 @@ fn change_host_rule(pool: &mut Pool, random: &mut Random) {
 
 fn change_health(pool: &mut Pool, random: &mut Random) {
     if random.below(2) == 0 {
-        pool.health = (0..TWO).filter(|_| random.below(3) > 0).map(check).collect();
+        pool.health = (0..CHECKS).filter(|_| random.below(3) > 0).map(check).collect();
         // The pool may declare the second check itself.
         let is_declared = pool.health.contains(&check(1)) && random.below(2) == 0;
         pool.checks = is_declared.then(|| (check(1), declared_check())).into_iter().collect();
@@ -131,8 +139,11 @@ fn change_health(pool: &mut Pool, random: &mut Random) {
 
 /// The MAC addresses of `virtualMac: auto`. A pool with `together` may have VIPs on both segments.
 pub(super) fn macs(pool: &Pool) -> Macs {
+    if pool.spread != Spread::None {
+        return Macs::new();
+    }
     let of = |vip: &Vip| (*vip, derived(if pool.together { pool.addresses[0] } else { *vip }));
-    pool.addresses.iter().filter(|_| pool.spread == Spread::None).map(of).collect()
+    pool.addresses.iter().map(of).collect()
 }
 
 /// The second segment as an uplink.
@@ -143,7 +154,8 @@ fn uplink() -> Uplink {
 }
 
 fn declared_check() -> Check {
-    let (probe, second) = (Probe::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 5432))), Duration::from_secs(1));
+    let probe = Probe::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 5432)));
+    let second = Duration::from_secs(1);
     Check { probe, interval: second, timeout: second, fall: 2, rise: 3, is_localhost: true }
 }
 
@@ -157,7 +169,8 @@ fn change_placement(pool: &mut Pool, random: &mut Random, nodes: usize) {
         3 => pool.suspend = is_on,
         4 => pool.partition = if is_on { Partition::Available } else { Partition::Strict },
         5 => pool.selector = if is_on { few() } else { BTreeMap::new() },
-        6 => pool.interfaces = (0..TWO).filter(|_| is_on).map(|segment| interface_name(segment).clone()).collect(),
+        6 if is_on => pool.interfaces = (0..SEGMENTS).map(|segment| interface_name(segment).clone()).collect(),
+        6 => pool.interfaces.clear(),
         _ if pool.sends_to.is_empty() => {
             pool.spread = if is_on { [Spread::Clients, Spread::Flows][random.pick(2)] } else { Spread::None };
             pool.attach = if is_on { Attach::Loopback } else { Attach::Interface };

@@ -22,7 +22,7 @@ pub struct Violation {
     pub nodes: [usize; 2],
 }
 
-/// A promise about the owner of a VIP, or about a commit, that was broken.
+/// A promise about an owner, a commit, a lease or the status that was broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Breach {
     /// The client sends to another host than the owner, or a link-local VIP is on the wrong segment.
@@ -35,6 +35,16 @@ pub enum Breach {
     Impatient,
     /// The node runs a commit that a hold, a soak or a rewritten history forbids.
     Premature,
+    /// The node keeps saying `Ready=True` while the VIP is unreachable.
+    FalseReady,
+    /// `may-stop` said yes on the node, and its stop left the VIP unreachable.
+    UnsafeStop,
+    /// `may-stop` says no on a node that a healthy cluster can spare.
+    RefusedStop,
+    /// The node stops a single-instance service within the patience, or starts one that the former owner still runs.
+    EarlyHook,
+    /// The node lost its lease in a flawless cluster, or the cluster has lost more leases than random loss and stalls explain.
+    LostLease,
 }
 
 /// The distribution of outages in milliseconds.
@@ -66,15 +76,17 @@ pub struct Report {
     pub lost_flows: Vec<Violation>,
     /// A connection that no node knew got no reset for a second: the owner of the VIP, and the node that kept it from that.
     pub hung_flows: Vec<Violation>,
-    /// How often a person had to form the cluster anew, because the voters had lost a majority of their disks.
+    /// How often an operator had to form the cluster again, because the voters had lost a majority of their disks.
     pub formed_by_hand: u64,
     /// Claims of a ticket that the git server took.
     pub wins: u64,
+    /// Planned stops after a yes of `may-stop` that were watched for an outage.
+    pub approved_stops: u64,
     /// VIPs taken over from a crashed owner.
     pub takeovers: u64,
     /// Leases that expired without a fault, or after a stall that they survive if the nodes exchange heartbeats in pairs.
     pub false_takeovers: u64,
-    /// Those of them that were below 165 ms. Leases of that length would have survived some of the causes.
+    /// The leases among `false_takeovers` that were below 165 ms. Leases of that length would have survived some of the causes.
     pub short_leases: u64,
     /// Times from a crash to the first answer of the successor.
     pub outages: Vec<Duration>,

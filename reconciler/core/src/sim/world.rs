@@ -8,9 +8,13 @@ mod deaf;
 mod episodes;
 mod forge;
 mod frames;
+mod hooks;
 mod host;
 mod injection;
+mod leases;
 mod recorded;
+mod script;
+mod status;
 mod verdict;
 
 use std::cmp::{Ordering, Reverse};
@@ -21,9 +25,10 @@ use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 
-use super::addresses::{LINK_LOCAL, TWO, check, index_of, name};
+use super::addresses::{CHECKS, LINK_LOCAL, check, index_of, name};
 use super::checker::{Checker, Kernel};
 use super::commits::{Commit, TIE_BREAKERS};
+use super::failbacks::Failbacks;
 use super::faults::{Fault, FaultRates};
 use super::flows::Flows;
 use super::network::Network;
@@ -54,7 +59,10 @@ use crate::wire::level::Level;
 use branch::Branch;
 use forge::Forge;
 use frames::Neighbours;
+use hooks::HookWatch;
 use recorded::Recorded;
+pub use script::Script;
+use status::StatusWatch;
 
 /// Time in which a healed cluster has to answer for every VIP.
 const HEALING: Duration = Duration::from_secs(15);
@@ -64,7 +72,7 @@ const TOGETHER: Duration = Duration::from_secs(5);
 const ALONE_WITHIN: Duration = Duration::from_secs(1);
 /// Time for which a daemon that starts keeps the connections of the one before.
 const KEPT: Duration = Duration::from_secs(10);
-/// In some runs, wall clocks are wrong by up to so many milliseconds.
+/// In some runs, wall clocks are wrong by up to this many milliseconds.
 const DAY: u64 = 86_400_000;
 /// The node whose cable is bad again and again with [`Faults::Cables`].
 const WORN: usize = 1;
@@ -79,7 +87,7 @@ enum Occurrence {
         node: usize,
         event: Event,
     },
-    /// The same, unless the node booted since.
+    /// An event reaches a daemon, unless its node has booted again after `since`.
     Report {
         node: usize,
         since: Instant,
@@ -92,7 +100,7 @@ enum Occurrence {
         frame: Arc<Frame>,
     },
     /// The reconcile loop of a node runs, unless the node booted since.
-    Tend {
+    Reconcile {
         node: usize,
         since: Instant,
     },
@@ -132,7 +140,7 @@ enum Occurrence {
         node: usize,
     },
     /// A fault that excuses no lost lease by itself.
-    Quiet(Fault),
+    UnexcusedFault(Fault),
     /// A disk has finished a write.
     Written {
         node: usize,
@@ -236,8 +244,19 @@ pub(super) struct World {
     must_stay: bool,
     /// A pause or a hiccup is no reason for these VIPs to move.
     must_wait: BTreeSet<Vip>,
-    /// The last time at which a node ended a wait for failback.
-    failback_at: Instant,
+    failbacks: Failbacks,
+    /// Nodes that served a VIP beside another node. An entry stays until all clients send to the VIP's only owner.
+    splits: BTreeSet<(Vip, usize)>,
+    status: StatusWatch,
+    hooks: HookWatch,
+    /// The last time at which a fault began, faults ended, or a node loaded a commit.
+    changed_at: Instant,
+    /// Whether the cluster was flawless for a while before `changed_at`.
+    is_single_fault: bool,
+    /// The last time at which a host or the network was not flawless.
+    impaired_at: Instant,
+    /// False if a [`Script`] chooses the faults.
+    has_episodes: bool,
     healing: bool,
     /// The highest number of a view when the faults last ended.
     view_at_healing: u64,
@@ -248,7 +267,7 @@ pub(super) struct World {
     coded: u64,
     /// Faults that happen when a node next writes voters of an odd (or an even) configuration to disk.
     armed: Vec<(usize, bool, Vec<Fault>)>,
-    /// Machines that a person keeps off after forming the cluster without them, until the status branch names the new voters.
+    /// Machines that an operator keeps off after forming the cluster without them, until the status branch names the new voters.
     kept_off: BTreeSet<usize>,
     history: History,
     recorded: Recorded,
@@ -263,7 +282,7 @@ struct Lasting {
     faulty: Vec<(usize, Fault)>,
     /// Another fault has followed since the healing.
     struck_again: bool,
-    /// A person has formed the cluster anew since the last judgement.
+    /// An operator has formed the cluster again since the last judgement.
     formed: bool,
     /// VIPs that healthy nodes served when a commit came that may have to wait for a faulty one.
     kept: Vec<usize>,
@@ -294,7 +313,10 @@ impl World {
         let mut draws = Random::new(options.seed, 10);
         // For runs with single faults all nodes are alike, so that outages are comparable.
         let mut has = |per_mille: u32| options.faults == Faults::All && draws.per_mille(per_mille);
-        let (changes_pools, has_few, has_branch, has_other_builds) = (has(700), has(500), has(400), has(400));
+        let changes_pools = has(700);
+        let has_few = has(500);
+        let has_branch = has(400);
+        let has_other_builds = has(400);
         let few = (changes_pools && has_few).then(|| draws.pick(options.nodes)).into_iter().collect();
         let changes_pace = Random::new(options.seed, 4).below(3) == 0 && options.failover.adapts;
         let mut commit =
@@ -349,7 +371,14 @@ impl World {
             were_available: commit.available().collect(),
             must_stay: false,
             must_wait: BTreeSet::new(),
-            failback_at: Instant::ZERO,
+            failbacks: Failbacks::default(),
+            splits: BTreeSet::new(),
+            status: StatusWatch::default(),
+            hooks: HookWatch::default(),
+            changed_at: Instant::ZERO,
+            is_single_fault: false,
+            impaired_at: Instant::ZERO,
+            has_episodes: true,
             first_commit: commit.clone(),
             commit,
             generation,
@@ -366,7 +395,9 @@ impl World {
             recording: None,
             options: options.clone(),
         };
-        world.branch.iter_mut().for_each(|branch| branch.push(0, world.generation.clone()));
+        if let Some(branch) = &mut world.branch {
+            branch.push(0, world.generation.clone());
+        }
         if options.faults == Faults::All && options.nodes > 2 && hosts.below(3) == 0 {
             // This host is declared, and installed only later.
             let node = hosts.pick(options.nodes);
@@ -391,21 +422,27 @@ impl World {
     }
 
     pub fn run(mut self) -> Report {
-        let end = Instant::ZERO + self.options.span;
+        self.run_until(Instant::ZERO + self.options.span);
+        self.finish()
+    }
+
+    fn run_until(&mut self, end: Instant) {
         while let Some(Reverse(entry)) = self.heap.pop() {
             if entry.at > end || (self.options.stop_at_violation && !self.is_clean()) {
+                self.heap.push(Reverse(entry));
                 break;
             }
             self.now = entry.at;
+            self.probe();
             match entry.occurrence {
                 Occurrence::Event { node, event } => self.step(node, event),
                 Occurrence::Report { node, since, .. }
-                | Occurrence::Tend { node, since }
+                | Occurrence::Reconcile { node, since }
                 | Occurrence::Fetched { node, since, .. }
                     if self.machines[node].up_since != since => {}
                 Occurrence::Report { node, event, .. } => self.step(node, event),
                 Occurrence::Frame { host, segment, frame } => self.receive_frame(host, segment, &frame),
-                Occurrence::Tend { node, .. } => self.tend(node),
+                Occurrence::Reconcile { node, .. } => self.reconcile(node),
                 Occurrence::Fetched { node, attempt, .. } => self.fetched(node, &attempt),
                 Occurrence::Load { node, .. } if self.branch.is_some() => self.fetch_now(node),
                 Occurrence::Load { node, edition, generation } => {
@@ -424,7 +461,7 @@ impl World {
                 Occurrence::Tick { .. } => {}
                 Occurrence::Boot { node } => self.boot(node),
                 Occurrence::WakeUp { node } => self.wake_up(node),
-                Occurrence::Quiet(fault) => self.apply(fault),
+                Occurrence::UnexcusedFault(fault) => self.apply(fault),
                 Occurrence::Written { node } => self.written(node),
                 Occurrence::CleanupHelper { node, epoch, words } => self.clean_up(node, epoch, &words),
                 Occurrence::NextFault { episode } => self.next_fault(episode),
@@ -447,7 +484,8 @@ impl World {
                     }
                     self.heal();
                 }
-                Occurrence::Judge => self.judge(),
+                Occurrence::Judge if self.has_episodes => self.judge(),
+                Occurrence::Judge => {}
                 Occurrence::JudgeNewcomer => self.judge_newcomer(),
                 Occurrence::JudgeKernel(node) => self.judge_kernel(node),
                 Occurrence::JudgeTrial { served } => {
@@ -456,6 +494,9 @@ impl World {
                 }
             }
         }
+    }
+
+    fn finish(mut self) -> Report {
         for machine in &self.machines {
             if machine.engine.is_some() {
                 self.report.lived += self.now.as_micros() - machine.up_since.as_micros();
@@ -466,7 +507,8 @@ impl World {
         self.report.restless = self.checker.restless;
         if let Some(mut flows) = self.flows {
             flows.judge_resets(self.now);
-            (self.report.lost_flows, self.report.hung_flows) = (flows.violations, flows.hung);
+            self.report.lost_flows = flows.violations;
+            self.report.hung_flows = flows.hung;
         }
         self.report.trace = Digest(self.trace.finalize().into());
         self.report
@@ -488,7 +530,9 @@ impl World {
         }
         // Close the fence before the node sends anything.
         self.kernels[node] = Kernel::default();
-        self.flows.iter_mut().for_each(|flows| flows.boot(node));
+        if let Some(flows) = &mut self.flows {
+            flows.boot(node);
+        }
         let local = machine.clock.local(self.now);
         let mut on_disk = machine.disk.holds.clone();
         // Hosts without a hardware clock know the time only a while after they booted.
@@ -533,7 +577,7 @@ impl World {
             if self.machines[node].ticket_seen > 0 {
                 self.step(node, Event::Ticket(Box::new(News::Seen(self.machines[node].ticket_seen))));
             }
-            self.step(node, Event::DefinedChecks((0..TWO).map(check).collect()));
+            self.step(node, Event::DefinedChecks((0..CHECKS).map(check).collect()));
         }
         if !kept.is_empty() && self.flows.is_none() {
             self.step(node, Event::Kept(kept));
@@ -555,6 +599,9 @@ impl World {
 
     /// The node has read a commit.
     fn load(&mut self, node: usize, edition: u64, generation: Arc<Generation>) {
+        if self.machines[node].edition != edition {
+            self.note_change();
+        }
         self.machines[node].edition = edition;
         self.step(node, self.may_form(edition, &generation));
         self.step(node, Event::Loaded(self.machines[node].reads(&generation)));
@@ -612,7 +659,7 @@ impl World {
     }
 
     /// Starts a write.
-    fn write_on(&mut self, node: usize) {
+    fn start_write(&mut self, node: usize) {
         if self.lasting.has(&Fault::DiskHangs(node)) {
             return;
         }
@@ -627,7 +674,7 @@ impl World {
         let Some(goes_on) = disk.written() else { return };
         let on_disk = disk.holds.clone();
         if goes_on {
-            self.write_on(node);
+            self.start_write(node);
         }
         if let Some(configuration) =
             on_disk.configuration.as_ref().filter(|configuration| Some(*configuration) != before.as_ref())
@@ -635,7 +682,9 @@ impl World {
                 self.armed.iter().position(|(at, odd, _)| *at == node && *odd == (configuration.number % 2 == 1))
         {
             let (_, _, then) = self.armed.swap_remove(at);
-            then.into_iter().for_each(|fault| self.strike(fault));
+            for fault in then {
+                self.strike(fault);
+            }
         }
         self.step(node, Event::Persisted(on_disk));
     }
@@ -691,14 +740,13 @@ impl World {
         let lapses = engine.protocol().lapses();
         let view = engine.protocol().accepted().map(|view| view.id());
         let voters = self.recorded.news(local, engine.protocol()).filter(|_| !machine.git_away);
-        let spare_for = engine.protocol().own_eligibility().spare.len();
-        if spare_for < std::mem::replace(&mut machine.spare_for, spare_for) {
-            self.failback_at = self.now;
-        }
+        self.failbacks.observe(self.now, node, machine);
+        let mut has_lost_lease = false;
         if lapses > machine.lapses_seen {
             machine.lapses_seen = lapses;
             if self.now > machine.excused_until && !has_left {
                 let is_short = self.now.since(machine.short_lease_at) < Timing::default().lease;
+                has_lost_lease = true;
                 self.report.false_takeovers += 1;
                 self.report.short_leases += u64::from(is_short);
                 if explains {
@@ -713,6 +761,9 @@ impl World {
             if !shown.is_empty() {
                 println!("{:?} {} [{event}] {shown}", self.now, name(node));
             }
+        }
+        if has_lost_lease {
+            self.judge_lost_lease(node);
         }
         if let Some(voters) = voters {
             let delay = self.recorded.writing_takes(&voters);
@@ -774,7 +825,7 @@ impl World {
     /// Carries out a step of a node. A pause may begin half-way.
     fn perform(&mut self, node: usize, deeds: Vec<Deed>) {
         let has_actions = deeds.iter().any(|deed| matches!(deed, Deed::Act(_)));
-        let strike = self.machines[node].pause_in_step.take_if(|_| has_actions);
+        let strike = if has_actions { self.machines[node].pause_in_step.take() } else { None };
         let strike_at = strike.map(|until| (self.random.pick(deeds.len()), until));
         let mut deeds = deeds.into_iter().enumerate();
         while let Some((index, deed)) = deeds.next() {
@@ -817,6 +868,7 @@ impl World {
                 self.note(1, vip);
             }
         }
+        self.judge_stopped_services(node);
         if let Some(flows) = &mut self.flows {
             flows.place(node, host.on_loopback.clone());
             if host.connections != before.connections {
@@ -827,7 +879,8 @@ impl World {
             // The kernel has an absolute time, rounded down.
             let end = |until: Option<Instant>| until.map_or(Instant::ZERO, |until| clock.world(until));
             let kernel = &mut self.kernels[node];
-            (kernel.until, kernel.alone_until) = (end(host.lease), end(host.alone));
+            kernel.until = end(host.lease);
+            kernel.alone_until = end(host.alone);
             self.judge_kernel(node);
         }
     }
@@ -844,6 +897,8 @@ impl World {
             if self.checker.started(self.now, node, vip, !self.were_available.contains(&vip)) && is_new {
                 self.judge_move(node, vip);
             }
+            self.judge_started_service(node, vip);
+            self.note_split(node, vip);
             if let Some(outage) = self.checker.found(self.now, vip) {
                 self.report.takeovers += 1;
                 self.report.outages.push(outage);
@@ -857,7 +912,7 @@ impl World {
         match action {
             Action::Persist(on_disk) => {
                 if self.machines[node].disk.write(on_disk) {
-                    self.write_on(node);
+                    self.start_write(node);
                 }
             }
             Action::Damped(damped) => self.machines[node].damped = damped,
@@ -875,7 +930,7 @@ impl World {
                 let Some(&to) = self.indices.get(&datagram.to) else { return };
                 let heartbeat = Arc::new(self.coded(datagram.heartbeat));
                 self.carry(node, to, datagram.epoch, datagram.counter, &heartbeat);
-                self.carry_aside(node, to, datagram.epoch, datagram.counter, heartbeat);
+                self.carry_on_second_path(node, to, datagram.epoch, datagram.counter, heartbeat);
             }
             Action::Multicast(datagram) => {
                 self.report.datagrams += 1;
@@ -917,10 +972,17 @@ impl World {
     }
 
     /// Sends the copy on the second path.
-    fn carry_aside(&mut self, from: usize, to: usize, epoch: u64, counter: u64, mut heartbeat: Arc<Heartbeat>) {
+    fn carry_on_second_path(
+        &mut self,
+        from: usize,
+        to: usize,
+        epoch: u64,
+        counter: u64,
+        mut heartbeat: Arc<Heartbeat>,
+    ) {
         if self.commit.has_second_path
             && [from, to].iter().all(|node| !self.machines[*node].has_first_level)
-            && let Some(after) = self.network.carry_aside(self.now, from, to)
+            && let Some(after) = self.network.carry_on_second_path(self.now, from, to)
         {
             Arc::make_mut(&mut heartbeat).came_by(1);
             let event = Event::Heartbeat { from: name(from), epoch, counter, heartbeat };
@@ -951,7 +1013,7 @@ impl World {
     }
 
     fn all_run(&self) -> bool {
-        self.machines.iter().all(|machine| machine.engine.is_some() && machine.paused_until.is_none())
+        self.machines.iter().all(|machine| machine.running_engine().is_some())
     }
 
     /// Encodes and decodes some datagrams, so that the simulation covers the codec too.

@@ -24,7 +24,7 @@ use crate::status::rollout::{Proven, Soak};
 use crate::time::Instant;
 
 /// Interval at which a node compares its source with its peers.
-const TEND: Duration = Duration::from_millis(250);
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Number of commits that the server keeps.
 const KEPT: usize = 2_048;
@@ -73,13 +73,15 @@ impl Branch {
     pub fn give_order(&mut self, hold: bool, newest: u64) {
         self.order = Some(if hold { Order::Hold(String::new()) } else { Order::Pass(revision(newest)) });
         if !hold {
-            (self.held_at, self.passed) = (None, newest);
+            self.held_at = None;
+            self.passed = newest;
         }
     }
 
     /// Nothing keeps the newest commit from running any more.
     pub fn clear(&mut self, newest: u64, nodes: usize) {
-        (self.cleared, self.is_bypassed) = (newest, false);
+        self.cleared = newest;
+        self.is_bypassed = false;
         let is_held = self.commits.get(&newest).is_some_and(|it| it.desired.cluster.rollout.hold);
         if is_held || matches!(self.order, Some(Order::Hold(_))) {
             self.give_order(false, newest);
@@ -118,7 +120,7 @@ impl World {
         let config = Config::git(Duration::from_secs(15));
         let source = Source::new(config, self.order, last, machine.clock.local(self.now));
         branch.followers.insert(node, Follower { source, reported: None });
-        self.after(Duration::ZERO, Occurrence::Tend { node, since: machine.up_since });
+        self.after(Duration::ZERO, Occurrence::Reconcile { node, since: machine.up_since });
     }
 
     /// A webhook tells the node to fetch.
@@ -132,14 +134,21 @@ impl World {
     /// Calls the source of a running node, and carries out what it asks for.
     fn with_source(&mut self, node: usize, call: impl FnOnce(&mut Source, Instant) -> Option<Load>) {
         let machine = &self.machines[node];
+        if machine.engine.is_none() {
+            return;
+        }
         let follower = self.branch.as_mut().and_then(|branch| branch.followers.get_mut(&node));
-        let Some(Follower { source, reported }) = follower.filter(|_| machine.engine.is_some()) else { return };
-        let (now, since) = (machine.local(self.now), machine.up_since);
+        let Some(Follower { source, reported }) = follower else { return };
+        let now = machine.local(self.now);
+        let since = machine.up_since;
         let load = call(source, now);
         let attempt = source.poll(now);
         let label = source.reported().map(ToString::to_string).unwrap_or_default();
-        let report = reported.as_ref().is_none_or(|it| it.revision != label);
-        let report = report.then(|| reported.insert(AgentReport { revision: label, ..AgentReport::default() }).clone());
+        let mut report = None;
+        if reported.as_ref().is_none_or(|last| last.revision != label) {
+            report = Some(AgentReport { revision: label, ..AgentReport::default() });
+            reported.clone_from(&report);
+        }
         if let Some(Load { revision, desired, .. }) = load {
             self.load(node, number(&revision), Arc::new(Generation::new(desired, revision.to_string())));
         }
@@ -193,25 +202,33 @@ impl World {
     }
 
     /// Tells the source what the cluster runs, the latest order, and what the peers have loaded, as the agent does.
-    pub(super) fn tend(&mut self, node: usize) {
-        let (nodes, machine) = (self.machines.len(), &self.machines[node]);
+    pub(super) fn reconcile(&mut self, node: usize) {
+        let nodes = self.machines.len();
+        let machine = &self.machines[node];
         let (Some(engine), Some(branch)) = (&machine.engine, &mut self.branch) else { return };
-        let (now, since, protocol) = (machine.local(self.now), machine.up_since, engine.protocol());
+        let now = machine.local(self.now);
+        let since = machine.up_since;
+        let protocol = engine.protocol();
         let heard = || protocol.peers().filter(|peer| protocol.hears(now, peer));
         let records = heard().filter_map(|peer| protocol.record_of(peer));
         let peers: Vec<(Revision, _)> =
             records.filter_map(|it| Some((it.revision.parse().ok()?, it.generation))).collect();
-        if let Some(order) = branch.order.as_ref().filter(|_| nodes == 1 || heard().next().is_some()) {
+        if let Some(order) = &branch.order
+            && (nodes == 1 || heard().next().is_some())
+        {
             branch.orders.insert(node, order.clone());
         }
         let holds = |order: Option<&Order>| matches!(order, Some(Order::Hold(_)));
         if holds(branch.order.as_ref()) && (0..nodes).all(|node| holds(branch.orders.get(&node))) {
             branch.held_at.get_or_insert(self.commit.edition);
         }
-        let (order, cleared) = (branch.orders.get(&node).cloned(), branch.cleared);
+        let order = branch.orders.get(&node).cloned();
+        let cleared = branch.cleared;
         let Some(Follower { source, .. }) = branch.followers.get_mut(&node) else { return };
         let activated = engine.in_force().filter(|generation| source.activated(generation.digest()).is_some()).cloned();
-        protocol.generation_of_leased(now).into_iter().for_each(|name| source.cluster_runs(name));
+        if let Some(digest) = protocol.generation_of_leased(now) {
+            source.cluster_runs(digest);
+        }
         let is_rewritten = source.problem().is_some_and(|problem| problem.code == Code::HistoryRewritten);
         if is_rewritten && !source.accepts(&revision(cleared).hex()) {
             source.accept_history(now, &revision(cleared).hex()).expect("a hash");
@@ -222,6 +239,6 @@ impl World {
         }
         self.with_source(node, |source, _| source.order(order));
         self.with_source(node, |source, now| source.peers_name(now, peers.iter().map(|(it, name)| (it, *name))));
-        self.after(TEND, Occurrence::Tend { node, since });
+        self.after(RECONCILE_INTERVAL, Occurrence::Reconcile { node, since });
     }
 }

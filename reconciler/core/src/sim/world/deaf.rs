@@ -12,7 +12,7 @@ use super::{Occurrence, World};
 use crate::announce::frames::{Exchange, question};
 use crate::announce::responder::answer;
 use crate::engine::event::Event;
-use crate::sim::addresses::{Deaf, TWO, interface_name, segment_of, vip};
+use crate::sim::addresses::{Deaf, SEGMENTS, interface_name, segment_of, vip};
 use crate::vip::Vip;
 use crate::wire::frame::{Body, Frame};
 
@@ -21,7 +21,7 @@ impl World {
     pub(super) fn routers() -> Event {
         let on =
             |segment| (interface_name(segment).clone(), Deaf::Router.interface(segment).own.iter().copied().collect());
-        Event::Routers((0..TWO).map(on).collect())
+        Event::Routers((0..SEGMENTS).map(on).collect())
     }
 
     /// The replies of the deaf hosts to a frame.
@@ -48,7 +48,8 @@ impl World {
 
     /// The client and the named host begin to use the VIP at an index.
     pub(super) fn use_vip(&mut self, index: usize, owner: usize) {
-        let (vip, segment) = (vip(index), segment_of(index));
+        let vip = vip(index);
+        let segment = segment_of(index);
         let Some(mac) = self.neighbours.deaf.get(&(Deaf::Router, vip)).copied() else { return };
         if !self.commit.pool(index).neighbours.is_empty() {
             self.neighbours.deaf.insert((Deaf::Named, vip), mac);
@@ -56,7 +57,7 @@ impl World {
         let is_told = self.machines.iter().all(|machine| !machine.has_first_level)
             && self.lasting.faulty.is_empty()
             && self.network.loss == 0;
-        if let Some(frame) = question(vip, Deaf::Client.interface(segment)).filter(|_| is_told) {
+        if is_told && let Some(frame) = question(vip, Deaf::Client.interface(segment)) {
             self.neighbours.deaf.insert((Deaf::Client, vip), mac);
             self.after(Duration::ZERO, Occurrence::Frame { host: owner, segment, frame: frame.into() });
         }

@@ -3,7 +3,7 @@
 //! In: the options of the run. Out: when faults come and end, and VIPs that stay unanswered. Not here: what a fault does
 //! (`injection`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{HEALING, Occurrence, WORN, World};
@@ -60,7 +60,7 @@ impl World {
             }
             Faults::Cables => {
                 let calm = Duration::from_secs(self.random.below(600));
-                self.after(calm, Occurrence::Quiet(Fault::WearOut(WORN.min(self.machines.len() - 1))));
+                self.after(calm, Occurrence::UnexcusedFault(Fault::WearOut(WORN.min(self.machines.len() - 1))));
                 let worn = Duration::from_secs(self.random.between(30, 300));
                 self.after(calm + worn, Occurrence::Heal);
             }
@@ -76,7 +76,9 @@ impl World {
                     stalls.push((after, Fault::Pause { node: draws.pick(self.machines.len()), span, in_step: false }));
                     after += Duration::from_micros(draws.below(mean * 2));
                 }
-                stalls.into_iter().for_each(|(after, stall)| self.after(after, Occurrence::Quiet(stall)));
+                for (after, stall) in stalls {
+                    self.after(after, Occurrence::UnexcusedFault(stall));
+                }
                 self.after(STALLS, Occurrence::Heal);
             }
             Faults::None => self.after(Duration::from_secs(30), Occurrence::Heal),
@@ -110,6 +112,7 @@ impl World {
             println!("{:?} all faults end but {:?}", self.now, self.lasting.faulty);
         }
         self.judge_worn();
+        self.note_change();
         self.healing = true;
         self.view_at_healing = self.highest_view();
         self.disturbed_at = self.now;
@@ -124,7 +127,9 @@ impl World {
             self.network.latency = Duration::ZERO;
             self.network.multicast_loss = 0;
         }
-        self.branch.iter_mut().for_each(|branch| branch.clear(self.commit.edition, self.machines.len()));
+        if let Some(branch) = &mut self.branch {
+            branch.clear(self.commit.edition, self.machines.len());
+        }
         let patience = self.lasting.faulty.first().cloned().map_or(Duration::ZERO, |faulty| self.make_faulty(faulty));
         // In some episodes an operator resumes every node, else only the drained ones.
         let impatient = self.random.below(2) == 0 && self.options.faults != Faults::Cables;
@@ -184,26 +189,11 @@ impl World {
     /// One machine is dead and there was no other fault: checks that the survivors serve what they may serve alone.
     pub(super) fn judge_alone(&mut self, dead: usize, since: Instant) {
         let disturbed = self.disturbed_at != since || !self.network.is_whole();
-        if disturbed || self.machines[dead].engine.is_some() {
+        if disturbed || self.machines[dead].engine.is_some() || self.neighbours.stranger.is_some() {
             return;
         }
-        let is_able = |node: usize| {
-            let machine = &self.machines[node];
-            let engine = machine.engine.as_ref().filter(|engine| {
-                !engine.protocol().is_draining()
-                    && !engine.protocol().own_eligibility().is_empty()
-                    && engine.protocol().own_eligibility().refused.is_empty()
-                    && !engine.is_stopping()
-            });
-            engine.is_some() && machine.troubles.is_empty() && self.runs_newest(node)
-        };
-        let is_wanted = |index: usize| {
-            index < self.commit.vips
-                && self.commit.carriers(index).any(is_able)
-                && self.generation.desired.wait(self.commit.pool(index)).is_zero()
-        };
-        let available = self.commit.available().filter(|_| self.neighbours.stranger.is_none());
-        let wanted: Vec<Vip> = available.filter(|vip| is_wanted(index_of(*vip))).collect();
+        let wanted: Vec<Vip> =
+            self.commit.available().filter(|vip| self.must_be_served_alone(index_of(*vip))).collect();
         let unanswered = self.checker.unanswered(self.now, &wanted, &self.kernels);
         if self.explains() && !unanswered.is_empty() {
             self.show_all();
@@ -213,13 +203,34 @@ impl World {
         }
     }
 
+    /// Whether a VIP of an `available` pool is declared, waits for no paused owner, and has a node that can serve it.
+    fn must_be_served_alone(&self, index: usize) -> bool {
+        index < self.commit.vips
+            && self.commit.carriers(index).any(|node| self.takes_any_vip(node))
+            && self.generation.desired.wait(self.commit.pool(index)).is_zero()
+    }
+
+    /// Whether the node runs the newest commit, and nothing keeps a VIP from it.
+    fn takes_any_vip(&self, node: usize) -> bool {
+        let machine = &self.machines[node];
+        let Some(engine) = &machine.engine else { return false };
+        let eligibility = engine.protocol().own_eligibility();
+        !engine.protocol().is_draining()
+            && !engine.is_stopping()
+            && !eligibility.is_empty()
+            && eligibility.refused.is_empty()
+            && machine.troubles.is_empty()
+            && self.runs_newest(node)
+    }
+
     /// Checks that the healed cluster answers for every VIP that a node may own, and goes on without a faulty node where it can.
     pub(super) fn judge(&mut self) {
         if self.explains() {
             self.show_all();
         }
         let all_vote = self.lasting.faulty.iter().all(|(_, fault)| fault.spares_the_vote());
-        if all_vote && self.needs_person() && !std::mem::replace(&mut self.lasting.formed, true) {
+        if all_vote && self.needs_operator() && !self.lasting.formed {
+            self.lasting.formed = true;
             return self.form_by_hand();
         }
         self.lasting.formed = false;
@@ -235,7 +246,7 @@ impl World {
             .filter(|(_, lasting)| !lasting.spares_the_vote())
             .map(|(node, _)| *node)
             .collect();
-        let goes_on = self.goes_on_without(&silent);
+        let goes_on = self.has_quorum_without(&silent);
         let is_judged = !waits && (silent.is_empty() || (goes_on && self.agrees_without(&silent)));
         let mut wanted: BTreeSet<usize> = (0..self.commit.vips).filter(|index| is_judged && is_wanted(index)).collect();
         let kept = std::mem::take(&mut self.lasting.kept);
@@ -250,14 +261,24 @@ impl World {
         if views > MAX_VIEWS * self.machines.len() as u64 {
             self.report.too_many_views.push((self.now, views));
         }
-        (0..self.machines.len()).for_each(|node| self.judge_kernel(node));
+        for node in 0..self.machines.len() {
+            self.judge_kernel(node);
+        }
         if faulty.is_empty() {
             self.checker.end_split();
             let is_current = self.commit.declared.iter().all(|node| self.runs_newest(*node));
             if (0..self.machines.len()).all(|node| self.runs_newest(node)) {
                 self.were_available = self.commit.available().collect();
             }
-            return if self.commit.changes_pools && is_current { self.begin_trial() } else { self.begin_episode() };
+            if is_current {
+                self.judge_refusals();
+            }
+            if self.commit.changes_pools && is_current {
+                self.begin_trial();
+            } else {
+                self.begin_episode();
+            }
+            return;
         }
         if !self.lasting.struck_again && self.lasting.draws.below(2) == 0 {
             return self.strike_again();
@@ -265,7 +286,7 @@ impl World {
         self.lasting.struck_again = false;
         for (node, lasting) in std::mem::take(&mut self.lasting.faulty) {
             if self.machines[node].disk.is_writing() {
-                self.write_on(node);
+                self.start_write(node);
             }
             // Some dead machines are replaced, and the cluster may have changed meanwhile.
             let is_replaced = lasting == Fault::Dead(node) && self.lasting.draws.below(3) == 0;
@@ -282,19 +303,21 @@ impl World {
     }
 
     /// Do the latest voters lack a majority of their disks? Nobody else can tell what was on them.
-    fn needs_person(&self) -> bool {
+    fn needs_operator(&self) -> bool {
         let full = self.with_disks();
         self.latest_voters().into_iter().any(|configuration| !self.has_enough_disks(configuration, &full))
     }
 
-    /// A person makes sure that all nodes run and hear each other, and forms the cluster anew.
+    /// An operator makes sure that all nodes run and hear each other, and forms the cluster again.
     fn form_by_hand(&mut self) {
         self.report.formed_by_hand += 1;
         if let Some(node) = self.commit.declared.first().copied() {
             let names = self.commit.declared.iter().map(|node| name(*node)).collect();
             self.step(node, Event::Form(names));
         }
-        (0..self.machines.len()).for_each(|node| self.excuse(node, HEALING));
+        for node in 0..self.machines.len() {
+            self.excuse(node, HEALING);
+        }
         self.after(self.healing(), Occurrence::Judge);
     }
 
@@ -305,22 +328,25 @@ impl World {
 
     /// Are the other nodes a majority of all voters that any node has on disk? Next voters without a possible majority do not
     /// count if a majority never wrote any.
-    fn goes_on_without(&self, silent: &BTreeSet<usize>) -> bool {
-        let silent: BTreeSet<NodeName> = silent.iter().map(|node| name(*node)).collect();
-        let full = self.with_disks();
-        let votes = |member: &NodeName| !silent.contains(member) && full.contains(member);
-        let goes_on = |configuration: &Configuration| configuration.majority(votes);
-        let on_disk = || self.machines.iter().map(|machine| machine.disk.holds.configuration.as_ref());
-        let does_without = |configuration: &Configuration| {
-            let wrote_none = |one: Option<&Configuration>| one.is_some_and(|one| one.number < configuration.number);
-            let rest: BTreeSet<NodeName> =
-                (0..).map(name).zip(on_disk()).filter(|(_, one)| wrote_none(*one)).map(|(name, _)| name).collect();
-            Configuration { next: None, ..configuration.clone() }
-                .majority(|member| rest.contains(member) && !silent.contains(member))
-        };
-        let well = || (0..).map(name).zip(on_disk()).filter(|(name, _)| !silent.contains(name));
-        on_disk().flatten().all(|configuration| goes_on(configuration) || does_without(configuration))
-            && !is_undecided(well)
+    fn has_quorum_without(&self, silent: &BTreeSet<usize>) -> bool {
+        let mut remaining = BTreeMap::new();
+        for (node, machine) in self.machines.iter().enumerate() {
+            if !silent.contains(&node)
+                && let Some(voters) = &machine.disk.holds.configuration
+            {
+                remaining.insert(name(node), voters);
+            }
+        }
+        for machine in &self.machines {
+            let Some(voters) = &machine.disk.holds.configuration else { continue };
+            let has_quorum = voters.majority(|voter| remaining.contains_key(voter));
+            let can_give_up_change = Configuration { next: None, ..voters.clone() }
+                .majority(|voter| remaining.get(voter).is_some_and(|written| written.number < voters.number));
+            if !has_quorum && !can_give_up_change {
+                return false;
+            }
+        }
+        !is_undecided(remaining)
     }
 
     /// One node has a lasting fault and the others go on without it: injects a fault there.
@@ -345,7 +371,7 @@ impl World {
             }
             1 => {
                 self.lasting.faulty.push((one, Fault::Dead(one)));
-                self.stop(one, true);
+                self.apply(Fault::Dead(one));
             }
             2 => self.apply(Fault::Leave { node: one, down: Duration::from_millis(700) }),
             _ => {
@@ -365,21 +391,24 @@ impl World {
             }
         }
         let judged = lasting.patience() + self.healing();
-        (0..self.machines.len()).for_each(|node| self.excuse(node, judged));
+        for node in 0..self.machines.len() {
+            self.excuse(node, judged);
+        }
         self.after(judged, Occurrence::Judge);
     }
 }
 
 /// Do these nodes have different next voters for one configuration, none of them with a majority of the old voters? Then only the
 /// other nodes could decide.
-fn is_undecided<'a, Nodes: Iterator<Item = (NodeName, Option<&'a Configuration>)>>(nodes: impl Fn() -> Nodes) -> bool {
-    let number = nodes().filter_map(|(_, configuration)| configuration).map(|configuration| configuration.number).max();
-    let wrote = || {
-        nodes().filter_map(|(name, configuration)| Some((name, configuration.filter(|it| Some(it.number) == number)?)))
-    };
-    let is_majority = |one: &Configuration| {
-        let alike = wrote().filter(|(name, configuration)| *configuration == one && one.current.contains(name));
-        alike.count() * 2 > one.current.len()
-    };
-    wrote().any(|(_, one)| wrote().any(|(_, other)| one != other)) && !wrote().any(|(_, one)| is_majority(one))
+fn is_undecided(mut written: BTreeMap<NodeName, &Configuration>) -> bool {
+    let latest = written.values().map(|voters| voters.number).max();
+    written.retain(|_, voters| Some(voters.number) == latest);
+    for voters in written.values() {
+        let is_unanimous = written.values().all(|other| other == voters);
+        let supporters = voters.current.iter().filter(|voter| written.get(*voter) == Some(voters)).count();
+        if is_unanimous || supporters * 2 > voters.current.len() {
+            return false;
+        }
+    }
+    !written.is_empty()
 }

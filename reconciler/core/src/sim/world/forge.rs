@@ -43,7 +43,8 @@ impl Forge {
 impl World {
     /// A request leaves a node. It arrives even if the node dies meanwhile.
     pub(super) fn ask_forge(&mut self, node: usize, request: Box<Request>) {
-        let (machine, delay) = (&self.machines[node], self.forge.delay());
+        let machine = &self.machines[node];
+        let delay = self.forge.delay();
         let since = machine.up_since;
         if machine.git_away || machine.has_first_level || self.forge.draws.per_mille(self.forge.faults) {
             return self.answer(node, since, *request, Err("no connection".to_owned()));
@@ -66,7 +67,8 @@ impl World {
     }
 
     fn answer(&mut self, node: usize, since: Instant, request: Request, found: Result<Found, String>) {
-        let (delay, event) = (self.forge.delay(), Event::Ticket(Box::new(News::Answer(request, found))));
+        let delay = self.forge.delay();
+        let event = Event::Ticket(Box::new(News::Answer(request, found)));
         self.after(delay, Occurrence::Report { node, since, event });
     }
 }

@@ -17,7 +17,7 @@ use crate::announce::schedule::{Announcement, Form};
 use crate::engine::event::{Event, LocalInterface};
 use crate::manifest::desired::Attach;
 use crate::name::InterfaceName;
-use crate::sim::addresses::{Deaf, TWO, interface, interface_name, segment_of, vip};
+use crate::sim::addresses::{Deaf, SEGMENTS, interface, interface_name, segment_of, vip};
 use crate::sim::clients::{LossyClient, Newcomer};
 use crate::sim::node::Trouble;
 use crate::sim::report::Breach;
@@ -28,7 +28,7 @@ use crate::wire::frame::Frame;
 /// The hosts on the segments.
 pub(super) struct Neighbours {
     /// The interfaces of each node, and last those of the foreign host.
-    interfaces: Vec<[LocalInterface; TWO]>,
+    interfaces: Vec<[LocalInterface; SEGMENTS]>,
     /// The client's cache.
     pub cache: BTreeMap<Vip, MacAddr>,
     pub newcomer: Newcomer,
@@ -76,7 +76,7 @@ impl World {
         Event::Interfaces(self.neighbours.interfaces[node].iter().enumerate().map(now).collect())
     }
 
-    fn has_link(&self, host: usize, segment: usize) -> bool {
+    pub(super) fn has_link(&self, host: usize, segment: usize) -> bool {
         self.machines.get(host).is_none_or(|machine| !machine.troubles.contains(&Trouble::NoLink(segment)))
     }
 
@@ -104,14 +104,17 @@ impl World {
 
     /// The foreign host announces its VIP for the last time, so that a node which missed it knows. False if there is none.
     pub(super) fn remove_stranger(&mut self) -> bool {
-        self.neighbours.stranger.into_iter().for_each(|index| self.add_stranger(index));
+        if let Some(index) = self.neighbours.stranger {
+            self.add_stranger(index);
+        }
         self.neighbours.stranger.take().is_some()
     }
 
     /// The foreign host adds the VIP at this index unless it has one, and announces its VIP. No node misses its frames.
     pub(super) fn add_stranger(&mut self, index: usize) {
         let index = *self.neighbours.stranger.get_or_insert(index);
-        let (host, segment) = (self.machines.len(), segment_of(index));
+        let host = self.machines.len();
+        let segment = segment_of(index);
         let what = Announcement { iface: interface_name(segment).clone(), vip: vip(index), form: Form::Request };
         self.switch(host, segment, announcement(&what, &self.neighbours.interfaces[host][segment]));
     }
@@ -132,8 +135,10 @@ impl World {
                 self.neighbours.lossy.receive(self.now, &claim);
             }
         }
-        for reply in if from < self.machines.len() { self.deaf_replies(segment, &frame) } else { Vec::new() } {
-            self.switch(self.machines.len(), segment, reply);
+        if from < self.machines.len() {
+            for reply in self.deaf_replies(segment, &frame) {
+                self.switch(self.machines.len(), segment, reply);
+            }
         }
         let frame = Arc::new(frame);
         let hosts = self.machines.len() + usize::from(self.neighbours.stranger.is_some());

@@ -18,7 +18,8 @@ impl World {
     /// A trouble of a host begins or ends.
     pub(super) fn set_trouble(&mut self, node: usize, trouble: Trouble, on: bool) {
         let troubles = &mut self.machines[node].troubles;
-        if !(if on { troubles.insert(trouble) } else { troubles.remove(&trouble) }) {
+        let has_changed = if on { troubles.insert(trouble) } else { troubles.remove(&trouble) };
+        if !has_changed {
             return;
         }
         let event = match trouble {
@@ -38,7 +39,8 @@ impl World {
 
     /// The kernel takes the addresses of VIPs that have started, or refuses them.
     pub(super) fn attach(&mut self, node: usize, vips: Vec<Vip>) {
-        let (soon, later) = (Duration::from_micros(50), Duration::from_micros(500));
+        let soon = Duration::from_micros(50);
+        let later = Duration::from_micros(500);
         if self.machines[node].troubles.contains(&Trouble::Refusing) {
             let refused = vips.into_iter().map(|vip| (vip, "no buffer space available".to_owned())).collect();
             return self.report_after(soon, node, Event::Refused(refused));
@@ -66,19 +68,22 @@ impl World {
         let machine = &mut self.machines[node];
         if machine.engine.is_some() && machine.paused_until.is_none() && machine.clock.offset > micros(span) * 2 {
             machine.frozen_since = Some(self.now);
-            (self.kernels[node].until, self.kernels[node].alone_until) = (Instant::ZERO, Instant::ZERO);
+            self.kernels[node].until = Instant::ZERO;
+            self.kernels[node].alone_until = Instant::ZERO;
             self.pause(node, span, false);
         }
     }
 
-    /// Its clocks continue where they stopped.
+    /// The clocks of a frozen machine continue where they stopped.
     pub(super) fn thaw(&mut self, node: usize) {
         let machine = &mut self.machines[node];
         let Some(since) = machine.frozen_since.take() else { return };
         machine.clock.offset -= micros(machine.clock.local(self.now).since(machine.clock.local(since)));
-        let (clock, kernel) = (machine.clock, &mut self.kernels[node]);
+        let clock = machine.clock;
+        let kernel = &mut self.kernels[node];
         let end = |until: Option<Instant>| until.map_or(Instant::ZERO, |until| clock.world(until));
-        (kernel.until, kernel.alone_until) = (end(kernel.wanted.lease), end(kernel.wanted.alone));
+        kernel.until = end(kernel.wanted.lease);
+        kernel.alone_until = end(kernel.wanted.alone);
         let protocol = machine.engine.as_ref().map(Engine::protocol);
         let lease = protocol.map_or(Duration::ZERO, |protocol| protocol.timing().lease.max(protocol.asked_lease()));
         let overlaps_until = end(Some(clock.local(self.now) + lease));

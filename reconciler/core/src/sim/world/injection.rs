@@ -60,7 +60,9 @@ impl World {
         let lost = self.kernels[node].held.clone();
         self.strike(fault);
         if calm {
-            lost.into_iter().for_each(|vip| self.checker.lost(self.now, vip));
+            for vip in lost {
+                self.checker.lost(self.now, vip);
+            }
             let engines = self.machines.iter().filter_map(|machine| machine.engine.as_ref());
             let slowest = engines.map(|engine| engine.protocol().asked_lease()).max();
             if down > ALONE_WITHIN && slowest <= Some(Timing::default().lease) {
@@ -77,18 +79,35 @@ impl World {
         self.disturbed_at = self.now;
         self.checker.forget();
         if !matches!(fault, Fault::Pause { span, .. } if self.is_survived(span)) {
-            (0..self.machines.len()).for_each(|node| self.excuse(node, Duration::from_secs(2)));
+            for node in 0..self.machines.len() {
+                self.excuse(node, Duration::from_secs(2));
+            }
         }
         self.apply(fault);
     }
 
+    /// A fault begins, faults end, or a node loads a commit.
+    pub(super) fn note_change(&mut self) {
+        self.is_single_fault = self.is_flawless();
+        self.changed_at = self.now;
+        self.status.forget_stop();
+    }
+
     /// Carries out a fault.
     pub(super) fn apply(&mut self, fault: Fault) {
+        match fault {
+            Fault::Leave { node, .. } => self.ask_before_stop(node),
+            // The restart is a planned stop, which comes here again.
+            Fault::OtherBuild { .. } => {}
+            _ => self.note_change(),
+        }
         let nodes = self.machines.len();
         match fault {
             Fault::KillProcess { node, down } => {
-                if let Some(engine) = self.machines[node].engine.as_ref().filter(|_| self.order.is_multiple_of(2)) {
-                    let (epoch, words) = (engine.protocol().epoch(), engine.protocol().last_words());
+                let helper_survives = self.order.is_multiple_of(2);
+                if helper_survives && let Some(engine) = &self.machines[node].engine {
+                    let epoch = engine.protocol().epoch();
+                    let words = engine.protocol().last_words();
                     let after = Duration::from_micros(self.random.between(200, 30_000));
                     self.after(after, Occurrence::CleanupHelper { node, epoch, words: Arc::new(words) });
                 }
@@ -125,7 +144,11 @@ impl World {
                 self.apply(Fault::Leave { node, down });
             }
             Fault::Hiccup(span) => self.network.silent_until = self.network.silent_until.max(self.now + span),
-            Fault::Hold(hold) => self.branch.iter_mut().for_each(|it| it.give_order(hold, self.commit.edition)),
+            Fault::Hold(hold) => {
+                if let Some(branch) = &mut self.branch {
+                    branch.give_order(hold, self.commit.edition);
+                }
+            }
             Fault::WaitingCommit { soaks } => {
                 let mut commit = self.commit.changed(&mut self.random, nodes, self.options.vips);
                 commit.rollout.hold = !soaks;
@@ -133,7 +156,9 @@ impl World {
                 self.push_to_all(commit);
             }
             Fault::Rewrite => {
-                self.branch.iter_mut().for_each(|branch| branch.rewrite(self.commit.edition + 1));
+                if let Some(branch) = &mut self.branch {
+                    branch.rewrite(self.commit.edition + 1);
+                }
                 self.apply(Fault::Commit);
             }
             Fault::Speak(node) => {
@@ -162,11 +187,12 @@ impl World {
             }
             Fault::Pace { heartbeat, by, within } => {
                 let mut commit = self.first_commit.clone();
-                (commit.failover.heartbeat, commit.failover.adapts) = (heartbeat, false);
+                commit.failover.heartbeat = heartbeat;
+                commit.failover.adapts = false;
                 self.push_to(commit, &by, within);
             }
             Fault::Form { node, names } => {
-                // The person makes sure that all others are off and stay off. An earlier fault may have started one, or may do so soon.
+                // The operator makes sure that all others are off and stay off. An earlier fault may have started one, or may do so soon.
                 let others: BTreeSet<usize> = (0..nodes).filter(|other| !names.contains(other)).collect();
                 if others.iter().all(|other| self.machines[*other].engine.is_none()) {
                     self.kept_off = others;
@@ -199,7 +225,7 @@ impl World {
         all.filter(|(_, machine)| machine.disk.holds.configuration.is_some()).map(|(node, _)| name(node)).collect()
     }
 
-    /// Do the latest voters, and those that follow, keep a majority of their disks without this one? Otherwise a person would
+    /// Do the latest voters, and those that follow, keep a majority of their disks without this one? Otherwise an operator would
     /// have to decide.
     pub(super) fn can_do_without_disk(&self, node: usize) -> bool {
         let mut full = self.with_disks();
@@ -218,8 +244,11 @@ impl World {
     /// A machine that is down gets an empty disk.
     pub(super) fn wipe(&mut self, node: usize) {
         let machine = &mut self.machines[node];
-        (machine.disk, machine.last_good) = (Disk::default(), None);
-        self.branch.iter_mut().for_each(|branch| branch.wipe(node));
+        machine.disk = Disk::default();
+        machine.last_good = None;
+        if let Some(branch) = &mut self.branch {
+            branch.wipe(node);
+        }
         machine.damped.clear();
         machine.ticket_seen = 0;
         machine.owners = crate::placement::Owners::default();
@@ -234,7 +263,7 @@ impl World {
         self.wipe(node);
     }
 
-    /// Commits this, and lets the nodes `by` load it within so many milliseconds.
+    /// Commits this, and lets the nodes `by` load it in at most `within` milliseconds.
     fn push_to(&mut self, commit: Commit, by: &BTreeSet<usize>, within: u64) {
         self.push(Commit { edition: self.commit.edition + 1, ..commit });
         for node in by {
@@ -296,7 +325,9 @@ impl World {
         self.commit = commit;
         self.generation = self.commit.generation();
         self.were_available.extend(self.commit.available());
-        self.branch.iter_mut().for_each(|branch| branch.push(self.commit.edition, self.generation.clone()));
+        if let Some(branch) = &mut self.branch {
+            branch.push(self.commit.edition, self.generation.clone());
+        }
         self.history.declared.insert(self.commit.edition, self.commit.declared.clone());
         self.history.first_declared.entry(self.commit.declared.clone()).or_insert(self.commit.edition);
     }

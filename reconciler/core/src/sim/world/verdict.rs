@@ -7,9 +7,10 @@
 
 use std::time::Duration;
 
+use super::hooks::HookWatch;
 use super::{Occurrence, World};
-use crate::manifest::desired::{IfAllFail, Partition, Pool};
-use crate::sim::addresses::{Deaf, LINK_LOCAL, TWO, check, index_of, interface_name, mac, segment_of, vip};
+use crate::manifest::desired::{IfAllFail, Partition};
+use crate::sim::addresses::{CHECKS, Deaf, LINK_LOCAL, check, index_of, interface_name, mac, name, segment_of, vip};
 use crate::sim::clients::LossyClient;
 use crate::sim::faults::Fault;
 use crate::sim::node::Trouble;
@@ -24,8 +25,8 @@ const SETTLING: Duration = Duration::from_secs(6);
 /// Time in which owners tell their peers of a new client.
 const TELLING: Duration = Duration::from_secs(1);
 
-/// Maximum time from the end of a wait for failback to the moves that follow from it.
-const FAILBACK: Duration = Duration::from_secs(2);
+/// A pause is within the patience if it ends this much earlier. The owner needs that time to get its lease back.
+const RECOVERY: Duration = Duration::from_millis(400);
 
 /// Maximum time for which a woken guest keeps a client from the owner.
 const WON_BACK: Duration = Duration::from_millis(300);
@@ -35,27 +36,45 @@ const KEPT: usize = 256;
 
 impl World {
     pub(super) fn breach(&mut self, breach: Breach, vip: Vip, node: usize) {
+        if self.explains() {
+            println!("{:?} broken promise: {breach:?}, {vip}, node {}", self.now, name(node));
+            self.show_all();
+        }
         self.report.breaches.push((breach, Violation { at: self.now, vip, nodes: [node; 2] }));
     }
 
     /// A VIP has moved to this node.
     pub(super) fn judge_move(&mut self, node: usize, vip: Vip) {
-        if self.must_stay && self.now > self.failback_at + FAILBACK {
+        if self.failbacks.is_due(self.now, vip) {
+            return;
+        }
+        if self.must_stay {
             self.breach(Breach::Unexplained, vip, node);
         }
-        if self.must_wait.contains(&vip) && self.now > self.failback_at + FAILBACK {
+        if self.must_wait.contains(&vip) {
             self.breach(Breach::Impatient, vip, node);
         }
     }
 
-    fn owner(&self, index: usize) -> Option<usize> {
+    /// The node has started a VIP. Notes the other nodes that have the VIP too, if its pool allows that.
+    pub(super) fn note_split(&mut self, node: usize, vip: Vip) {
+        for (other, kernel) in self.kernels.iter().enumerate() {
+            if other != node && kernel.held.contains(&vip) && self.were_available.contains(&vip) {
+                self.splits.extend([(vip, node), (vip, other)]);
+            }
+        }
+    }
+
+    /// The first node that answers for the VIP at an index.
+    pub(super) fn owner(&self, index: usize) -> Option<usize> {
         self.kernels.iter().position(|kernel| kernel.answers(self.now, vip(index)))
     }
 
     /// Whether the node passes the checks of a VIP's pool.
     pub(super) fn passes(&self, node: usize, index: usize) -> bool {
-        let (troubles, health) = (&self.machines[node].troubles, &self.commit.pool(index).health);
-        (0..TWO).all(|at| !troubles.contains(&Trouble::Check(at)) || !health.contains(&check(at)))
+        let troubles = &self.machines[node].troubles;
+        let health = &self.commit.pool(index).health;
+        (0..CHECKS).all(|at| !troubles.contains(&Trouble::Check(at)) || !health.contains(&check(at)))
     }
 
     /// Whether the node runs the newest commit.
@@ -78,17 +97,31 @@ impl World {
             if self.runs_newest(owner) && self.lacks_route(owner, index) {
                 self.breach(Breach::Unreached, vip(index), owner);
             }
-            let deaf = Deaf::ALL.iter().filter_map(|host| self.neighbours.deaf.get(&(*host, vip(index))));
-            // A host with a static entry.
-            let fixed = self.generation.pool_of(vip(index)).and_then(|pool| pool.macs.get(&vip(index)));
-            if deaf
-                .chain(fixed.filter(|_| self.runs_newest(owner)))
-                .chain(self.neighbours.cache.get(&vip(index)))
-                .chain(self.neighbours.lossy.settled_entry(self.now, vip(index)))
-                .any(|cached| self.misleads(index, *cached))
-            {
-                self.breach(Breach::Unreached, vip(index), owner);
-            }
+            self.judge_clients(index, owner);
+        }
+    }
+
+    /// Every client with an entry for the VIP must send to a node that answers.
+    fn judge_clients(&mut self, index: usize, owner: usize) {
+        let vip = vip(index);
+        let mut entries: Vec<MacAddr> = Vec::new();
+        entries.extend(self.neighbours.cache.get(&vip));
+        entries.extend(self.neighbours.lossy.settled_entry(self.now, vip));
+        for host in Deaf::ALL {
+            entries.extend(self.neighbours.deaf.get(&(host, vip)));
+        }
+        if self.runs_newest(owner)
+            && let Some(pool) = self.generation.pool_of(vip)
+        {
+            // A host may have a static entry with the virtual MAC address.
+            entries.extend(pool.macs.get(&vip));
+        }
+        if entries.iter().any(|cached| self.misleads(index, *cached)) {
+            self.breach(Breach::Unreached, vip, owner);
+        }
+        let holders = self.kernels.iter().filter(|kernel| kernel.held.contains(&vip)).count();
+        if holders == 1 && entries.iter().all(|cached| self.gets_answer(index, *cached)) {
+            self.splits.retain(|(split, _)| *split != vip);
         }
     }
 
@@ -102,18 +135,29 @@ impl World {
     /// Whether a client with this entry sends to a host that does not answer for the VIP. Without an entry it asks, and only the owner
     /// answers.
     fn misleads(&self, index: usize, cached: MacAddr) -> bool {
+        !self.gets_answer(index, cached) && !self.is_from_unseen_split(index, cached)
+    }
+
+    /// Whether a node accepts frames for this MAC address, and answers for the VIP.
+    fn gets_answer(&self, index: usize, cached: MacAddr) -> bool {
         let segment = segment_of(index);
-        let Some(node) = self.neighbours.host_at(segment, cached).filter(|node| *node < self.machines.len()) else {
-            return true;
-        };
+        let Some(node) = self.neighbours.host_at(segment, cached) else { return false };
+        let Some(kernel) = self.kernels.get(node) else { return false };
         let place = (interface_name(segment).clone(), cached);
-        let accepts = cached == mac(node, segment) || self.kernels[node].wanted.macs.accepted.contains(&place);
-        // No owner learns what a node served alone that is removed or stays out of reach, or that went by an earlier commit.
-        let is_unknown = self.were_available.contains(&vip(index))
-            && (!self.commit.declared.contains(&node)
-                || self.lasting.faulty.iter().any(|(_, fault)| !fault.spares_the_vote())
-                || self.commit.pool(index).partition == Partition::Strict);
-        !(is_unknown || accepts && self.kernels[node].answers(self.now, vip(index)))
+        let accepts = cached == mac(node, segment) || kernel.wanted.macs.accepted.contains(&place);
+        accepts && kernel.answers(self.now, vip(index))
+    }
+
+    /// Whether a client's entry names a node that served the VIP beside its owner, and the owner cannot know. Such a node is
+    /// removed, is still out of reach, or went by an earlier commit.
+    fn is_from_unseen_split(&self, index: usize, cached: MacAddr) -> bool {
+        let Some(node) = self.neighbours.host_at(segment_of(index), cached) else { return false };
+        if !self.splits.contains(&(vip(index), node)) || !self.were_available.contains(&vip(index)) {
+            return false;
+        }
+        !self.commit.declared.contains(&node)
+            || self.lasting.faulty.iter().any(|(_, fault)| !fault.spares_the_vote())
+            || self.commit.pool(index).partition == Partition::Strict
     }
 
     /// Makes the small change: a short loss of the link that has the link-local VIP, a pause, a commit that is no reason to move
@@ -126,9 +170,11 @@ impl World {
         let served = (0..self.commit.vips).filter(|index| self.owner(*index).is_some()).collect();
         self.neighbours.lossy = LossyClient::new(self.neighbours.cache.clone());
         let drawn = self.draws.below(3);
-        if let Some(node) = self.owner(LINK_LOCAL).filter(|_| self.draws.below(3) == 0) {
+        if let Some(node) = self.owner(LINK_LOCAL)
+            && self.draws.below(3) == 0
+        {
             for (on, after) in [(true, Duration::ZERO), (false, Duration::from_millis(500))] {
-                self.after(after, Occurrence::Quiet(Fault::Trouble { node, trouble: Trouble::NoLink(0), on }));
+                self.after(after, Occurrence::UnexcusedFault(Fault::Trouble { node, trouble: Trouble::NoLink(0), on }));
             }
         } else if drawn == 2 && self.machines.iter().all(|machine| !machine.has_first_level) {
             self.begin_pause();
@@ -142,13 +188,16 @@ impl World {
             }
         } else {
             for index in 0..self.commit.vips {
-                self.owner(index).into_iter().for_each(|owner| self.use_vip(index, owner));
+                if let Some(owner) = self.owner(index) {
+                    self.use_vip(index, owner);
+                }
             }
-            let (trouble, everywhere) = (Trouble::Check(self.draws.pick(TWO)), self.draws.below(2) == 0);
+            let trouble = Trouble::Check(self.draws.pick(CHECKS));
+            let everywhere = self.draws.below(2) == 0;
             for node in 0..self.machines.len() {
                 let on = everywhere || self.draws.below(2) == 0;
                 let after = TELLING + Duration::from_millis([0, 0, 300][self.draws.pick(3)]);
-                self.after(after, Occurrence::Quiet(Fault::Trouble { node, trouble, on }));
+                self.after(after, Occurrence::UnexcusedFault(Fault::Trouble { node, trouble, on }));
             }
         }
         if self.explains() {
@@ -160,23 +209,39 @@ impl World {
     /// A host pauses, and its single-instance pools must wait for it. Or the switch does, and all strict pools must.
     fn begin_pause(&mut self) {
         let span = Duration::from_millis([30, 70, 100, 150, 400, 2_000][self.draws.pick(6)] + self.draws.below(80));
-        let (node, kind) = (self.draws.pick(self.machines.len()), self.draws.below(3));
-        let desired = &self.generation.desired;
-        let waits = |pool: &&Pool| match kind {
-            0 => pool.partition == Partition::Strict && !desired.longest_patience().is_zero(),
-            _ => pool.partition == Partition::Strict && desired.wait(pool) > span + Duration::from_millis(400),
-        };
-        self.must_wait = desired.pools.values().filter(waits).flat_map(|pool| pool.addresses.iter().copied()).collect();
-        self.strike(match kind {
+        let node = self.draws.pick(self.machines.len());
+        let kind = self.draws.below(3);
+        let fault = match kind {
             0 => Fault::Hiccup(span),
             1 => Fault::Pause { node, span, in_step: false },
             _ => Fault::Freeze { node, span },
-        });
+        };
+        self.expect_patience(span, matches!(fault, Fault::Hiccup(_)));
+        self.strike(fault);
         if self.machines[node].frozen_since.is_some() && self.network.is_whole() && self.lasting.faulty.is_empty() {
             for index in 0..self.commit.vips {
                 self.ask_as_newcomer(span / 2, index);
             }
             self.after(span + WON_BACK, Occurrence::JudgeNewcomer);
+        }
+    }
+
+    /// Notes the VIPs that must not move, and the services that must not stop, because of a pause or a hiccup of this length.
+    pub(super) fn expect_patience(&mut self, span: Duration, is_hiccup: bool) {
+        let desired = self.generation.desired.clone();
+        for pool in desired.pools.values().filter(|pool| pool.partition == Partition::Strict) {
+            if is_hiccup && !desired.longest_patience().is_zero() {
+                self.must_wait.extend(&pool.addresses);
+            }
+            if desired.wait(pool) <= span + RECOVERY {
+                continue;
+            }
+            for vip in &pool.addresses {
+                self.must_wait.insert(*vip);
+                if let Some(owner) = self.owner(index_of(*vip)) {
+                    self.hooks.protect(owner, *vip);
+                }
+            }
         }
     }
 
@@ -191,13 +256,14 @@ impl World {
         }
     }
 
-    /// Judges that change. `served` had owners before it.
+    /// Judges the small change after an episode. The VIPs at the indices `served` had owners before the change.
     pub(super) fn judge_trial(&mut self, served: Vec<usize>) {
         if self.explains() {
             self.show_all();
         }
         self.must_stay = false;
         self.must_wait.clear();
+        self.hooks = HookWatch::default();
         for index in served.iter().copied().filter(|index| self.owner(*index).is_none()).collect::<Vec<_>>() {
             let is_released = self.commit.pool(index).if_all_fail == IfAllFail::Release
                 && !self.commit.carriers(index).any(|node| self.passes(node, index));
@@ -209,7 +275,9 @@ impl World {
         self.neighbours.lossy = LossyClient::default();
         self.neighbours.deaf.retain(|(host, _), _| *host == Deaf::Router);
         for node in 0..self.machines.len() {
-            (0..TWO).for_each(|at| self.set_trouble(node, Trouble::Check(at), false));
+            for at in 0..CHECKS {
+                self.set_trouble(node, Trouble::Check(at), false);
+            }
         }
     }
 }

@@ -1,0 +1,150 @@
+//! A simulated cluster whose faults a test chooses. A script keeps its meaning when the engine changes, and a seed does not.
+
+use std::time::Duration;
+
+use super::World;
+use super::branch::Branch;
+use crate::engine::Engine;
+use crate::manifest::desired::Pool;
+use crate::sim::addresses::vip;
+use crate::sim::faults::{Fault, links};
+use crate::sim::node::Trouble;
+use crate::sim::operator::is_ready;
+use crate::sim::{Faults, Options, Report};
+
+/// Time in which a cluster forms or activates a commit, and comes to rest.
+const SETTLING: Duration = Duration::from_secs(15);
+
+/// The simulator's world with its continuous checks, but without episodes. Nodes and VIPs are given by their indices.
+pub struct Script {
+    world: World,
+}
+
+impl Script {
+    /// A cluster at rest, whose nodes follow a branch. `options.faults` and `options.span` are ignored.
+    pub fn new(options: &Options) -> Self {
+        let mut world = World::new(&Options { faults: Faults::None, ..options.clone() });
+        world.has_episodes = false;
+        // Connections are judged only if every change is planned.
+        world.flows = None;
+        let mut branch = Branch::default();
+        branch.push(0, world.generation.clone());
+        world.branch = Some(branch);
+        let mut script = Self { world };
+        script.run(SETTLING);
+        script
+    }
+
+    /// Lets time pass.
+    pub fn run(&mut self, span: Duration) {
+        let end = self.world.now + span;
+        self.world.run_until(end);
+        self.world.now = end;
+    }
+
+    /// Commits a change of every pool, and waits until the cluster is at rest.
+    pub fn change_pools(&mut self, change: impl Fn(&mut Pool)) {
+        let mut commit = self.world.commit.next();
+        commit.pools.values_mut().for_each(change);
+        self.world.push_to_all(commit);
+        self.run(SETTLING);
+    }
+
+    /// Replaces the history of the branch. No operator accepts the new one.
+    pub fn rewrite_history(&mut self) {
+        let commit = self.world.commit.next();
+        if let Some(branch) = &mut self.world.branch {
+            branch.rewrite(commit.edition);
+        }
+        self.world.push_to_all(commit);
+    }
+
+    /// The host loses power, and stays off.
+    pub fn kill(&mut self, node: usize) {
+        self.world.strike(Fault::Dead(node));
+    }
+
+    /// The daemon stops as planned, whatever `may-stop` says, and starts again after `down`.
+    pub fn stop(&mut self, node: usize, down: Duration) {
+        self.world.strike(Fault::Leave { node, down });
+    }
+
+    /// The host loses power, and boots with an empty disk after `down`.
+    pub fn reinstall(&mut self, node: usize, down: Duration) {
+        self.world.strike(Fault::Reinstall { node, down });
+    }
+
+    /// Nothing gets from one of these nodes to the other any more.
+    pub fn cut(&mut self, one: usize, other: usize) {
+        self.world.strike(Fault::Cut(vec![(one, other), (other, one)]));
+    }
+
+    /// The node no longer reaches the git server.
+    pub fn cut_from_git(&mut self, node: usize) {
+        self.world.strike(Fault::GitAway { node, on: true });
+    }
+
+    /// The node reaches no peer any more.
+    pub fn isolate(&mut self, node: usize) {
+        let cut = links(self.world.machines.len(), |from, to| from == node || to == node);
+        self.world.strike(Fault::Cut(cut));
+    }
+
+    /// The node's interface on a segment loses its link. Heartbeats still arrive.
+    pub fn unplug(&mut self, node: usize, segment: usize) {
+        self.world.strike(Fault::Trouble { node, trouble: Trouble::NoLink(segment), on: true });
+    }
+
+    /// The node's port on a segment stops forwarding and keeps its carrier, so the node gets no event. Heartbeats still arrive.
+    pub fn block_port(&mut self, node: usize, segment: usize) {
+        self.world.machines[node].troubles.insert(Trouble::NoLink(segment));
+    }
+
+    /// The host pauses. From now on, VIPs whose patience covers the pause must stay, and run no hook.
+    pub fn pause(&mut self, node: usize, span: Duration) {
+        self.world.expect_patience(span, false);
+        self.world.strike(Fault::Pause { node, span, in_step: false });
+    }
+
+    /// The switch carries nothing for a while. From now on, strict VIPs must stay.
+    pub fn hiccup(&mut self, span: Duration) {
+        self.world.expect_patience(span, true);
+        self.world.strike(Fault::Hiccup(span));
+    }
+
+    /// From now on, only a failback that is due may move a VIP.
+    pub const fn forbid_moves(&mut self) {
+        self.world.must_stay = true;
+    }
+
+    /// The engine of a node whose daemon is up.
+    pub fn engine(&self, node: usize) -> Option<&Engine> {
+        self.world.machines[node].engine.as_ref()
+    }
+
+    /// The node whose fence allows answers for a VIP.
+    pub fn owner(&self, index: usize) -> Option<usize> {
+        self.world.owner(index)
+    }
+
+    /// Whether a client gets an answer for a VIP.
+    pub fn is_reachable(&self, index: usize) -> bool {
+        self.world.is_reachable(vip(index))
+    }
+
+    /// Whether the node says `Ready=True`.
+    pub fn is_ready(&self, node: usize) -> bool {
+        let now = self.world.machines[node].local(self.world.now);
+        self.engine(node).is_some_and(|engine| is_ready(&engine.report(now)))
+    }
+
+    /// Whether `rendezvip may-stop` says yes on the node.
+    pub fn may_stop(&self, node: usize) -> bool {
+        self.world.may_stop(node)
+    }
+
+    /// Ends the run.
+    pub fn finish(self) -> Report {
+        self.world.finish()
+    }
+}
