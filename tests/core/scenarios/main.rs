@@ -16,6 +16,7 @@
 //! | `former_owners` | do pools that stick keep their owners through restarts and a lost majority? |
 //! | `founding` | can a second cluster form beside the first? |
 //! | `growth` | can the set of voters shrink and grow? |
+//! | `judges` | are `Ready`, `may-stop`, hooks and failbacks right at the moments that matter? |
 //! | `lagging` | what if one node cannot fetch, or not write? |
 //! | `large` | do nine nodes behave like three? |
 //! | `levels` | what if nodes run different builds? |
@@ -23,6 +24,7 @@
 //! | `long_reports` | what if a report does not fit in a datagram? |
 //! | `loopback` | which VIPs does a node have on `lo`? |
 //! | `lost_vote` | what if changes of the voters crossed, and the deciding disk is lost? |
+//! | `open_faults` | do the known faults still occur? |
 //! | `pace` | how often do the nodes send, and which stalls do leases survive? |
 //! | `partial_links` | what if some nodes do not hear each other? |
 //! | `paths` | what if one of two paths fails, or a pair asks its gateway? |
@@ -53,6 +55,7 @@ mod foreign;
 mod former_owners;
 mod founding;
 mod growth;
+mod judges;
 mod ladder;
 mod lagging;
 mod lan;
@@ -64,6 +67,7 @@ mod lost_vote;
 mod mutants;
 mod neighbours;
 mod notes;
+mod open_faults;
 mod pace;
 mod partial_links;
 mod paths;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rendezvip_core::announce::frames::{announcement, question};
 use rendezvip_core::announce::schedule::{Announcement, Form};
 use rendezvip_core::engine::event::{Event, LocalInterface};
-use rendezvip_core::sim::{Options, run};
+use rendezvip_core::sim::{Options, Script};
 
 use crate::lan::{Lan, NAMES, generation_with, mac};
 
@@ -54,10 +54,13 @@ fn restarted_node_asks_earlier_clients() {
 /// The seventh VIP is link-local. Its owner loses the first of the two interfaces that the pool names.
 #[test]
 fn link_local_vip_keeps_its_segment() {
-    for seed in [3, 7] {
-        let report = run(&Options { vips: 7, seed, span: Duration::from_secs(60), ..Options::default() });
-        assert!(report.is_clean(), "seed {seed}: {:?} {:?}", report.breaches, report.unanswered);
-    }
+    let mut script = Script::new(&Options { vips: 7, ..Options::default() });
+    let owner = script.owner(6).unwrap();
+    script.unplug(owner, 0);
+    script.run(Duration::from_secs(2));
+    assert_ne!(script.owner(6), Some(owner));
+    assert!(script.is_reachable(6));
+    assert_eq!(script.finish().breaches, []);
 }
 
 /// Routers on other segments often have `fe80::1`, too. The owner reports only a host on the segment of the VIP.

@@ -13,9 +13,10 @@ fn is_clean(options: &Options) {
     let report = run(options);
     assert!(
         report.is_clean(),
-        "{} violations, {} unanswered; replay: rendezvip simulate --nodes {} --hours 1 --seed {:#x}",
+        "{} violations, {} unanswered, {:?}; replay: rendezvip simulate --nodes {} --hours 1 --seed {:#x}",
         report.violations.len(),
         report.unanswered.len(),
+        report.breaches.first(),
         options.nodes,
         options.seed
     );
@@ -35,11 +36,12 @@ fn five_nodes_keep_one_owner() {
     is_clean(&minutes(5, 11, 3));
 }
 
-/// And a planned stop costs no lease.
+/// A planned stop also costs no lease, and `may-stop` approves it.
 #[test]
 fn takeover_lasts_one_heartbeat() {
     let leaves = run(&Options { faults: Faults::Leaves, loss: Some(0), ..minutes(3, 7, 3) });
     assert!(leaves.is_clean() && leaves.false_takeovers == 0);
+    assert_eq!(leaves.approved_stops, leaves.episodes);
     let crashes = run(&Options { faults: Faults::Crashes, loss: Some(0), ..minutes(3, 7, 5) });
     assert!(crashes.is_clean() && crashes.takeovers > 0 && crashes.false_takeovers == 0);
     let outage = crashes.outage();

@@ -530,11 +530,33 @@ fn pair_keeps_one_owner() {
     assert!(wins > 20, "{wins} wins");
 }
 
-/// The loser served an `available` pool alone, and asked the router from its VIP after the winner heard it again.
+/// The winner ignores a peer that does not hear it, so it never learns that the loser served an `available` pool alone. Neighbours
+/// may follow the loser until it is clean in a view, so the winner announces again then.
 #[test]
 fn winner_outspeaks_a_returned_peer() {
-    let report = run(&Options { nodes: 2, seed: 21_437, span: Duration::from_secs(514), ..Options::default() });
-    assert!(report.is_clean(), "{:?}", report.breaches);
+    let pool = CHECKED.replace("health:", "partition: available, prefer: [edge-a], health:");
+    let with_git = |text: &str| text.replace("{name: lab}\n", "{name: lab}\nspec: {tieBreaker: git}\n");
+    let mut lan = Lan::formed_among(2, &generation_where(1, &NAMES[..2], &pool, with_git));
+    lan.forge.away.insert(1);
+    lan.isolate(0);
+    lan.run(ms(20_000));
+    assert!(lan.report(0).tie.unwrap().won_with.is_some());
+    assert_eq!(lan.report(1).held_alone.len(), VIPS);
+
+    // The loser hears the winner first, so its next heartbeat no longer says that it is alone.
+    lan.mend(0, 1);
+    lan.run(ms(500));
+    lan.join(0);
+    for _ in 0..3_000 {
+        lan.announcers.clear();
+        lan.run(ms(1));
+        if lan.report(1).lease {
+            break;
+        }
+    }
+    assert!(lan.report(1).lease, "the loser is back in a view");
+    lan.run(ms(100));
+    assert_eq!(lan.announcers.into_values().collect::<Vec<_>>(), [0; VIPS]);
 }
 
 #[test]

@@ -1,0 +1,109 @@
+//! Scripts that lead to the moments at which the simulator judges `Ready`, `may-stop`, hooks and failbacks.
+
+use std::time::Duration;
+
+use rendezvip_core::manifest::desired::{Failback, TieBreaker};
+use rendezvip_core::sim::{Options, Script};
+
+const fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+/// Three nodes with one strict pool.
+fn cluster() -> Script {
+    Script::new(&Options { available: Some(0), ..Options::default() })
+}
+
+/// Three nodes with one single-instance pool, and the owner of its first VIP.
+fn single_instance() -> (Script, usize) {
+    let mut script = cluster();
+    script.change_pools(|pool| pool.linger = Some(Duration::ZERO));
+    let owner = script.owner(0).unwrap();
+    (script, owner)
+}
+
+fn has_resting_vips(script: &Script, node: usize) -> bool {
+    !script.engine(node).unwrap().host().resting.is_empty()
+}
+
+#[test]
+fn unowned_vip_ends_readiness() {
+    let mut script = cluster();
+    for node in 0..3 {
+        assert!(script.is_ready(node));
+        script.unplug(node, 0);
+    }
+    script.run(seconds(10));
+    assert!(!script.is_reachable(0));
+    assert_eq!(script.finish().breaches, []);
+}
+
+#[test]
+fn approved_stop_causes_no_outage() {
+    let mut script = cluster();
+    script.stop(0, seconds(60));
+    script.run(seconds(10));
+    // The second stop ends the quorum, so `may-stop` must not approve it.
+    script.stop(1, seconds(60));
+    script.run(seconds(10));
+    assert!(!script.is_reachable(0));
+    let report = script.finish();
+    assert_eq!(report.breaches, []);
+    assert_eq!(report.approved_stops, 1);
+}
+
+#[test]
+fn short_pause_runs_no_hook() {
+    let (mut script, owner) = single_instance();
+    script.pause(owner, seconds(2));
+    script.run(Duration::from_millis(2_050));
+    let has_rested = has_resting_vips(&script, owner);
+    script.run(seconds(5));
+    assert_eq!(script.finish().breaches, []);
+    assert!(has_rested);
+}
+
+#[test]
+fn isolated_owner_runs_its_hook_first() {
+    let (mut script, owner) = single_instance();
+    script.isolate(owner);
+    script.run(seconds(2));
+    assert!(has_resting_vips(&script, owner));
+    script.run(seconds(5));
+    assert_ne!(script.owner(0).unwrap(), owner);
+    assert_eq!(script.finish().breaches, []);
+}
+
+#[test]
+fn failback_explains_its_moves() {
+    let mut script = cluster();
+    script.change_pools(|pool| pool.failback = Failback::After(seconds(20)));
+    let owner = script.owner(0).unwrap();
+    script.stop(owner, seconds(3));
+    script.run(seconds(2));
+    assert_ne!(script.owner(0), Some(owner));
+    script.forbid_moves();
+    script.run(seconds(25));
+    assert_eq!(script.owner(0), Some(owner));
+    assert_eq!(script.finish().breaches, []);
+}
+
+/// The hiccup ends between the lapses of the two leases, which are a few milliseconds apart.
+#[test]
+fn one_sided_lapse_moves_nothing() {
+    let options =
+        Options { nodes: 2, tie_breaker: Some(TieBreaker::Gateway), available: Some(0), ..Options::default() };
+    let mut one_sided = 0;
+    for phase in (0..100).step_by(4) {
+        let mut script = Script::new(&options);
+        script.run(Duration::from_millis(phase));
+        script.hiccup(Duration::from_millis(76));
+        script.run(seconds(4));
+        let lapses = [0, 1].map(|node| script.engine(node).unwrap().protocol().lapses());
+        if lapses[0] != lapses[1] {
+            one_sided += 1;
+        }
+        assert_eq!(script.finish().breaches, [], "{phase} ms into the heartbeat");
+    }
+    assert!(one_sided > 0, "no hiccup ended only one lease");
+}
