@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::collections::hash_map::DefaultHasher;
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rendezvip_core::digest::Digest;
@@ -33,7 +33,9 @@ pub const NODES: usize = 3;
 
 /// The name of a node.
 pub fn name(node: usize) -> NodeName {
-    NodeName::new(["a", "b", "c"][node]).expect("a name")
+    static NAMES: LazyLock<[NodeName; NODES]> =
+        LazyLock::new(|| ["a", "b", "c"].map(|name| NodeName::new(name).expect("a name")));
+    NAMES[node].clone()
 }
 
 /// The node of a name.
@@ -261,18 +263,18 @@ impl fmt::Debug for Cluster {
 }
 
 /// The eligibility of every node.
-fn eligibility() -> NodeEligibility {
+static ELIGIBILITY: LazyLock<NodeEligibility> = LazyLock::new(|| {
     let eth0 = InterfaceName::new("eth0").expect("a name");
     NodeEligibility {
         interfaces: [(eth0, ["10.1.0.0/16".parse().expect("a subnet")].into())].into(),
         ..NodeEligibility::default()
     }
-}
+});
 
 /// The owner of the VIP: the first node by name that is eligible for anything.
 fn owner(view: &View) -> Option<usize> {
-    let full = eligibility().digest();
-    view.members().iter().find(|(_, member)| member.eligibility == full).map(|(name, _)| index(name.as_str()))
+    static FULL: LazyLock<Digest> = LazyLock::new(|| ELIGIBILITY.digest());
+    view.members().iter().find(|(_, member)| member.eligibility == *FULL).map(|(name, _)| index(name.as_str()))
 }
 
 impl Node {
@@ -310,7 +312,7 @@ impl Node {
             if protocol.epoch() != epoch {
                 self.lose();
             }
-            protocol.set_eligibility(now, eligibility());
+            protocol.set_eligibility(now, ELIGIBILITY.clone());
             if protocol.is_leaving() {
                 let clean = !protocol.is_member() || protocol.lease().is_none() || protocol.is_established(now);
                 protocol.say_goodbye_if_leaving(!self.held && !self.unstarted && clean);

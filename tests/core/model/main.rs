@@ -5,8 +5,10 @@
 //! further faults a cluster comes to rest in a state that was seen before, so the search ends by itself. It must find the
 //! violation where a rule is missing, or it would prove nothing.
 //!
-//! `RENDEZVIP_MODEL=deep cargo test --test model -- --nocapture` allows more faults, and takes longer. Not here: more nodes,
-//! clock drift, changes of the declared nodes (`scenarios`).
+//! `RENDEZVIP_MODEL=deep cargo test --test model -- --include-ignored --nocapture` allows more faults, and takes longer.
+//!
+//! The model has a fixed lease, no patience and no multicast, which is not the default configuration.
+//! docs/internals/evidence.md lists all that it leaves out.
 
 mod cluster;
 mod fingerprint;
