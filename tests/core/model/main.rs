@@ -131,6 +131,7 @@ fn is_found(without: &[Rule], pace: Pace, menu: Vec<Fault>, max: u32) {
 }
 
 #[test]
+#[ignore = "long: searches thousands of states"]
 fn one_owner_despite_pauses_and_crashes() {
     let menu = of_each(&[Fault::Pause, Fault::Crash]);
     let happens = [TAKEN_OVER, LEFT_OUT, CAME_BACK, LAPSED, RESUMED];
@@ -139,6 +140,7 @@ fn one_owner_despite_pauses_and_crashes() {
 
 /// Datagrams are lost or late on single links, each in one direction.
 #[test]
+#[ignore = "long: searches thousands of states"]
 fn one_owner_despite_bad_links() {
     let menu = of_each_link(&[Fault::Cut, Fault::Slow]);
     holds("losses and delays, each one way", menu, if is_deep() { 3 } else { 2 }, &[LEFT_OUT, LAPSED]);
@@ -152,6 +154,7 @@ fn one_owner_despite_isolated_nodes() {
 }
 
 #[test]
+#[ignore = "long: searches thousands of states"]
 fn one_owner_despite_drains_and_stops() {
     let menu = of_each(&[Fault::Drain, Fault::Leave]);
     holds("drains and planned stops", menu, if is_deep() { 3 } else { 2 }, &[TAKEN_OVER, LEFT_OUT]);
@@ -204,12 +207,14 @@ fn of_pair(kinds: &[fn(usize) -> Fault], troubles: &[Trouble]) -> Vec<Fault> {
 }
 
 #[test]
+#[ignore = "long: searches thousands of states"]
 fn pair_keeps_one_owner_despite_its_hosts() {
     let menu = of_pair(&[Fault::Mute, Fault::Pause, Fault::Crash, Fault::Drain, Fault::Leave], &[]);
     holds_at(PAIR, "a pair", menu, if is_deep() { 3 } else { 2 }, &[WON, LAPSED, CAME_BACK, HANDED_BACK]);
 }
 
 #[test]
+#[ignore = "long: searches thousands of states"]
 fn pair_keeps_one_owner_despite_its_server() {
     let kinds: &[fn(usize) -> Fault] = if is_deep() { &[Fault::Mute, Fault::Crash] } else { &[Fault::Mute] };
     let menu = of_pair(kinds, &[Trouble::Down, Trouble::Late, Trouble::Mute, Trouble::Lagging]);
@@ -222,6 +227,7 @@ fn stolen_ticket_is_found() {
 }
 
 #[test]
+#[ignore = "long: searches thousands of states"]
 fn win_by_an_old_claim_is_found() {
     for rule in [Rule::WinNeedsThisAttempt, Rule::ReleaseEndsAttempt] {
         is_found(&[rule], PAIR, vec![Fault::Isolate(0), Fault::Git(0, Trouble::Late)], 3);

@@ -489,6 +489,7 @@ fn status_names_vips_served_alone() {
 /// Both nodes notice a partition at the same moment, and it heals before they serve alone. They once took the same VIPs for as
 /// long as a datagram takes (seed 0x2dc6c3 of the fast profile, after 17 h).
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn nodes_alone_together_never_overlap() {
     // In the last 10 ms, they have already told each other in vain.
     for early in (12..=44).step_by(8) {

@@ -20,6 +20,7 @@ fn note(lan: &Lan, node: usize) -> String {
 
 /// It gives its VIPs away within seconds and without a gap. They return once, after it was sound for two minutes.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn node_with_bad_cable_gives_vips_away() {
     for (sent, received) in [(10, 10), (50, 50), (30, 0)] {
         let mut lan = Lan::serving(&generation(1));

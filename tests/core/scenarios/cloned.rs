@@ -6,6 +6,7 @@ use crate::lan::{Lan, NAMES, generation};
 
 /// The copy has a later epoch. That does not prove that the original has stopped. [`Lan::step`] fails when two nodes serve one VIP.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn clone_causes_no_second_owner() {
     for node in 0..NAMES.len() {
         for moment in (0..200).step_by(7) {

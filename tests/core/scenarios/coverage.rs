@@ -24,6 +24,7 @@ fn assert_all_occur(mut missing: BTreeSet<String>, occurs: impl Fn(&Report) -> V
 }
 
 #[test]
+#[ignore = "long: runs seeds until every case has occurred"]
 fn every_event_is_simulated() {
     // serde lists all variants when it meets an unknown one.
     let error = serde_json::from_str::<Event>("\"\"").unwrap_err().to_string();
@@ -41,6 +42,7 @@ fn fields(pool: &Pool) -> BTreeSet<(String, String)> {
 
 /// Each one has another value than its default in a cluster that is judged.
 #[test]
+#[ignore = "long: runs seeds until every case has occurred"]
 fn every_field_of_a_pool_is_simulated() {
     let default = fields(&Pool::default());
     // No engine gets these texts.

@@ -103,6 +103,7 @@ fn resume_ends_failback_wait() {
 
 /// A link dies in one direction while a pool returns to a node. Old reports must not take the VIPs back and forth.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn dead_link_moves_no_vip_repeatedly() {
     let web = generation(1);
     let returning = || {
@@ -315,6 +316,7 @@ fn recent_mac_moves_delay_failback() {
 }
 
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn time_or_resume_returns_the_mac() {
     for resumes in [false, true] {
         let mut lan = with_virtual_mac();

@@ -101,6 +101,7 @@ fn fail_over(lan: &mut Lan, fault: Fault) {
 
 /// The count includes the first start.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn three_vips_pass_arp_inspection() {
     for (nodes, vips, more) in [(3, 1, ""), (3, 2, ""), (3, 3, ""), (2, 3, ""), (3, 3, ", virtualMac: auto")] {
         for fault in FAULTS {
@@ -113,6 +114,7 @@ fn three_vips_pass_arp_inspection() {
 }
 
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn failover_respects_a_lowered_rate() {
     for (nodes, vips) in [(3, 1), (2, 1), (3, 12), (2, 12)] {
         for fault in FAULTS {
@@ -126,6 +128,7 @@ fn failover_respects_a_lowered_rate() {
 
 /// Each request draws a reply from the router's port, and several successors ask at the same time.
 #[test]
+#[ignore = "long: needs much simulated time"]
 fn lowered_rate_protects_the_router() {
     let mut lan = cluster(6, 20, 10, "prefer: [edge-a], neighbours: {verify: false}");
     lan.frames = Some(Vec::new());

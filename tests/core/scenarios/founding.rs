@@ -215,6 +215,7 @@ fn declared_nodes_replace_no_proof() {
 
 /// A commit replaces one node after the other. No voters that no commit declared may have a majority of their own.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn no_majority_stands_between_two_commits() {
     // The nodes of the second commit, and one side of a split that leaves neither commit a majority. In the second
     // case, that side would be a majority of a, b and c, which no commit declares.

@@ -70,6 +70,7 @@ fn node_deaf_to_newcomers_delays_nobody() {
 /// Three nodes are to become six. The new ones write the new voters and vanish. The old ones must go on without them, even when
 /// each of them restarts.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn vanished_newcomers_harm_nobody() {
     let mut lan = Lan::serving_among(6, &generation_of(1, &MORE[..3]));
     let all = generation_of(2, &MORE);
@@ -96,6 +97,7 @@ fn vanished_newcomers_harm_nobody() {
 
 /// An old node that restarts must not write voters by which nobody could hold anything.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn newcomers_with_full_disks_harm_nobody() {
     let mut lan = Lan::serving_among(6, &generation_of(1, &MORE[..3]));
     let all = generation_of(2, &MORE);

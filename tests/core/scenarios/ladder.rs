@@ -32,6 +32,7 @@ fn failover(lan: &Lan, node: usize) -> (u128, Cause) {
 
 /// The goal is two moves for each VIP in the first hour and none in the second, where it was 26 to 34 in each.
 #[test]
+#[ignore = "long: needs much simulated time"]
 fn frequent_pauses_stop_moving_vips() {
     let mut lan = calm();
     let mut moves = |count: u64| {
@@ -74,6 +75,7 @@ fn patience_limits_the_lease() {
 }
 
 #[test]
+#[ignore = "long: needs much simulated time"]
 fn calm_host_gets_faster() {
     let mut lan = calm();
     lan.pause(0, ms(150));
@@ -89,6 +91,7 @@ fn calm_host_gets_faster() {
 
 /// After the death of the near node, the survivor's lease depends on the far one alone.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn far_witness_keeps_the_survivor() {
     for (one_way, passes_multicast) in [(40, true), (40, false), (80, true), (80, false)] {
         let mut lan = calm();

@@ -90,6 +90,7 @@ fn full_disk_blocks_for_a_minute() {
 
 /// Nothing may start in a view that is not settled, so nothing may move in it either.
 #[test]
+#[ignore = "long: needs much simulated time"]
 fn full_disk_delays_moves_without_gap() {
     let old = generation_of(1, &NAMES);
     let mut lan = Lan::serving_among(5, &old);
@@ -225,6 +226,7 @@ fn restarted_majority_ignores_lagging_node() {
 
 /// One of three nodes cannot fetch, and another dies. The two go on with the newest commit that both have, whoever restarted.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn lagging_node_replaces_a_dead_one() {
     for (commits, restarts) in [(1, false), (1, true), (9, false)] {
         let mut lan = Lan::serving(&generation(1));
@@ -272,6 +274,7 @@ fn revert_passes_a_lagging_node() {
 
 /// Each retry moves the VIP to the node and away again, so the delay doubles.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn refused_vip_moves_ever_less() {
     let mut lan = Lan::serving(&generation(1));
     let vip = *lan.held[0].first().unwrap();

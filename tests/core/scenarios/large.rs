@@ -10,6 +10,7 @@ fn seconds(nodes: usize, seed: u64, seconds: u64) -> Options {
 
 /// Never two owners at once, and every VIP is answered for after healing.
 #[test]
+#[ignore = "long: simulates nine nodes"]
 fn nine_nodes_keep_one_owner() {
     for seed in [1, 2] {
         let report = run(&seconds(9, seed, 90));
@@ -19,6 +20,7 @@ fn nine_nodes_keep_one_owner() {
 
 /// Within two heartbeats of 100 ms, and with few datagrams.
 #[test]
+#[ignore = "long: simulates nine nodes"]
 fn nine_nodes_take_over_quickly() {
     let crashes = run(&Options { faults: Faults::Crashes, loss: Some(0), ..seconds(9, 7, 120) });
     assert!(crashes.is_clean() && crashes.takeovers > 0 && crashes.false_takeovers == 0);

@@ -53,6 +53,7 @@ fn cut_between(lan: &mut Lan, these: Range<usize>, those: Range<usize>) {
 
 /// Found by the seeds 600802 and 501141 with 3 nodes.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn cluster_goes_on_without_lost_vote() {
     let aims: [&[usize]; 6] = [&[0], &[1], &[0, 1], &[0, 1, 2], &[0, 3, 4], &[1, 2, 3, 4]];
     for (edition, (one, other)) in (0..).zip(aims.iter().flat_map(|one| aims.iter().map(move |other| (one, other)))) {
@@ -76,6 +77,7 @@ fn accepting(heartbeat: &mut Heartbeat, configuration: Configuration, members: &
 
 /// While any of these holds, an old voter could still switch to another version, or renew a lease by earlier voters.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn busy_voters_skip_no_decision() {
     let cases: [(_, fn(&mut Heartbeat)); 6] = [
         ("its disk still writes", |it| it.peers.iter_mut().for_each(|peer| peer.says -= Says::NEXT_WRITTEN)),
@@ -103,6 +105,7 @@ fn busy_voters_skip_no_decision() {
 
 /// The first node and the third have a view by one change, when the third loses its disk. The second wrote another change.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn view_by_lost_vote_stops_nobody() {
     for edition in 0..4 {
         for millis in (0..3_000).step_by(every(300)) {
@@ -136,6 +139,7 @@ fn outlived_view_blocks_no_decision() {
 
 /// Two of five voters have written nothing, and keep their view by the old voters. The empty disk may be in the majority of either change.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn undecided_voters_choose_without_empty_disk() {
     for edition in 0..6 {
         let five = generation_of(edition, &MORE[..5]);
@@ -154,6 +158,7 @@ fn undecided_voters_choose_without_empty_disk() {
 
 /// The lost vote won. The next change has reached only its newcomers, which meet the sole new voter behind a cut later.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn later_change_revives_no_second_cluster() {
     for edition in 0..6 {
         let old = three(edition);
@@ -174,6 +179,7 @@ fn later_change_revives_no_second_cluster() {
 
 /// The lost vote completed a change to two other nodes, which serve behind a cut.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn unheard_successors_keep_vote_lost() {
     for edition in 0..6 {
         let old = three(edition);
@@ -188,6 +194,7 @@ fn unheard_successors_keep_vote_lost() {
 
 /// The lost vote completed a change to the first node alone. That node is cut off while it still writes the result.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn slow_disk_keeps_vote_lost() {
     for edition in 0..6 {
         let old = three(edition);

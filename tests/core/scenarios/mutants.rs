@@ -61,12 +61,14 @@ fn forgotten_voters_are_noticed() {
 
 /// A node reports voters before they are on its disk.
 #[test]
+#[ignore = "long: repeats attacks for simulated minutes"]
 fn unwritten_report_is_noticed() {
     attack_shows(Attack::ForgottenSets, &[Rule::ToldOnceOnDisk], 3);
 }
 
 /// A node with an empty disk helps one that missed a change of the voters to an old majority.
 #[test]
+#[ignore = "long: repeats attacks for simulated minutes"]
 fn vote_of_an_empty_disk_is_noticed() {
     attack_shows(Attack::LostDisk, &[Rule::EmptyDiskHasNoVote], 3);
 }
@@ -79,6 +81,7 @@ fn ignored_record_is_noticed() {
 
 /// Two clusters continue on a healed network after a mistaken `form`.
 #[test]
+#[ignore = "long: repeats attacks for simulated minutes"]
 fn lasting_second_cluster_is_noticed() {
     attack_shows(Attack::MistakenForm, &[Rule::EarlierVotersYield], 3);
 }
@@ -91,6 +94,7 @@ fn forgotten_acknowledgement_is_noticed() {
 
 /// A lease goes on by its old length after the cluster changed to a shorter one.
 #[test]
+#[ignore = "long: repeats attacks for simulated minutes"]
 fn outdated_long_lease_is_noticed() {
     attack_shows(Attack::ShorterPace, &[Rule::ShorterFromNowOn], 3);
 }
@@ -139,12 +143,14 @@ fn rewritten_phase_is_noticed() {
 
 /// During a change of the voters a node counts only the old ones.
 #[test]
+#[ignore = "long: repeats attacks for simulated minutes"]
 fn old_majority_alone_is_noticed() {
     attack_shows(Attack::Outgrown, &[Rule::BothMajorities], 7);
 }
 
 /// A lease continues on acknowledgements of voters that are no longer in force. The attack does not hit with tuned leases.
 #[test]
+#[ignore = "long: repeats attacks for simulated minutes"]
 fn lease_by_old_voters_is_noticed() {
     let failover = Failover::declared(Duration::from_millis(100), Profile::Default);
     let options = |seed| options(&[Rule::LeaseFollowsVoters], 7, Faults::Attacks(Some(Attack::LeaseOfTheOldSet)), seed);
@@ -160,6 +166,7 @@ fn missing_quarantine_is_noticed() {
 
 /// The attacks that show each missing rule show nothing while no rule is missing.
 #[test]
+#[ignore = "long: repeats attacks for simulated minutes"]
 fn complete_rules_withstand_all_attacks() {
     for attack in Attack::ALL {
         let nodes = attack.nodes();

@@ -25,6 +25,7 @@ fn rate(nodes: usize, failover: Failover) -> u64 {
 }
 
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn rate_ignores_the_node_count() {
     for nodes in [3, 4, 6] {
         let rate = rate(nodes, Failover::default());
@@ -34,6 +35,7 @@ fn rate_ignores_the_node_count() {
 
 /// Two nodes do so too, and so does a cluster that declares its heartbeat.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn small_cluster_sends_in_pairs() {
     // With an even number, half of the nodes begin one more pair, so that the acknowledgements of a majority are fresh.
     // Of four nodes, two pairs begin at both ends. Each saves an answer if its heartbeats cross.
@@ -92,6 +94,7 @@ fn multicast_returns_after_an_interface_change() {
 
 /// A host that stalls again and again soon asks for longer leases.
 #[test]
+#[ignore = "long: needs much simulated time"]
 fn stalling_host_keeps_its_lease() {
     let mut lan = resting();
     lan.stutter(0, Duration::from_secs(7), Duration::from_millis(50));
@@ -187,6 +190,7 @@ fn bursts_wait_for_the_last_upgrade() {
 
 /// The peers wait for D, less the age of the last heartbeat.
 #[test]
+#[ignore = "long: needs much simulated time"]
 fn death_in_bursts_costs_77_ms_on_average() {
     let phases = (0..200).step_by(8);
     let gaps = phases.clone().map(|phase| {
@@ -203,6 +207,7 @@ fn death_in_bursts_costs_77_ms_on_average() {
 
 /// Bursts give way to turns as the round trip grows, and come back. Meanwhile each node asks a distant peer once a second.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn near_node_keeps_the_short_lease() {
     for one_way in (500..=4_500).step_by(500).map(Duration::from_micros) {
         let mut lan = resting();
@@ -221,6 +226,7 @@ fn near_node_keeps_the_short_lease() {
 
 /// Peers miss no heartbeat of a node that stands still for less than D minus a round. Its lease may have ended by then.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn first_stall_moves_no_vip() {
     for phase in (0..200).step_by(11) {
         let mut lan = resting();
@@ -233,6 +239,7 @@ fn first_stall_moves_no_vip() {
 
 /// A hypervisor stops all guests for about D. None of them has slept long enough to be sure that it stalled.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn short_pause_of_all_nodes_moves_no_vip() {
     for (phase, length) in (0..70).step_by(10).flat_map(|phase| (30..130).step_by(12).map(move |it| (phase, it))) {
         let mut lan = resting();

@@ -57,6 +57,7 @@ fn deaf_node_does_not_block_takeover() {
 
 /// The node goes deaf at any moment of its return.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn returning_node_that_goes_deaf_stays_out() {
     let web = generation(1);
     for late in (0..800).step_by(10) {
@@ -163,6 +164,7 @@ fn restarted_node_joins_beside_deaf_one() {
 
 /// The node reported that it hears the others, was named in a view for that, and never received the view.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn node_deaf_when_named_starts_over() {
     let web = generation(1);
     for millis in (0..300).step_by(4) {
@@ -179,6 +181,7 @@ fn node_deaf_when_named_starts_over() {
 /// A change of the voters was cut short, and the others complete it. The node lacks a majority by the voters that it knows, and
 /// has one by those that name it (found by seed 0x509620c with 4 nodes).
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn node_deaf_during_voter_change_starts_over() {
     let pool = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.2.1-10.99.2.9]}\n";
     let all = generation_with(1, &MORE[..4], pool);

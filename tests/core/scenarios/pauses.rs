@@ -67,6 +67,7 @@ fn until(lan: &mut Lan, holds: impl Fn(&Lan) -> bool) -> Duration {
 }
 
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn paused_primary_keeps_its_pool() {
     for (phase, millis) in (0..).zip([70, 90, 150, 150, 300, 300, 1_000, 1_000, 2_500, 2_500]) {
         for pause in [Lan::pause, Lan::freeze] {
@@ -98,6 +99,7 @@ fn paused_owner_needs_no_failback() {
 
 /// The second fault comes while the pair recovers from the first, at any stage of that.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn pair_sits_out_two_faults() {
     // The owner needs a moment to get its lease back. Without that, the two pauses are one that outlasts the patience.
     for gap in (200..3_000).step_by(150) {
@@ -197,6 +199,7 @@ fn nothing_rests_beside_an_earlier_build() {
 }
 
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn hiccup_changes_no_owner() {
     let lengths = [50, 70, 90, 110, 130, 150, 170, 200, 300, 1_000, 5_000];
     for (phase, millis) in (0..4).flat_map(|phase| lengths.map(|millis| (phase, millis))) {

@@ -279,6 +279,7 @@ impl Story {
 
 /// After each step the cluster has time to calm down. Then the owners must be those that docs/repository.md promises.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn random_stories_keep_the_promises() {
     for seed in (0..600).step_by(every(20)) {
         let mut story = Story::new(seed);

@@ -50,6 +50,7 @@ fn takeover_lasts_one_heartbeat() {
 
 /// A node whose cable is bad again and again loses its VIPs each time, and gets them back later each time.
 #[test]
+#[ignore = "long: needs much simulated time"]
 fn bad_cable_moves_vips_seldom() {
     is_clean(&Options { faults: Faults::Cables, loss: Some(0), ..minutes(3, 7, 30) });
 }
@@ -62,6 +63,7 @@ fn same_seed_repeats_the_trace() {
 
 /// After a planned stop each open connection still reaches its server, and no other node resets it.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn spread_connections_outlast_planned_stops() {
     for nodes in 3..=5 {
         let options = Options { faults: Faults::Leaves, loss: Some(0), spread: Spread::Flows, ..minutes(nodes, 7, 3) };

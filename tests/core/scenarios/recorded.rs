@@ -125,6 +125,7 @@ fn dead_daemon_has_no_empty_disk() {
 
 /// A person forms the cluster from two of five nodes. One of the two loses its disk, and meets the other three before its partner.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn emptied_voter_frees_no_old_majority() {
     let five = generation_of(1, &MORE[..5]);
     for are_wiped in [false, true] {

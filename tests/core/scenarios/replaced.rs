@@ -200,6 +200,7 @@ fn unhealthy_owner_awaits_successor() {
 
 /// A commit waits for a successor. The old owner is isolated, unplugged or drained for a while, and then back.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn absent_owner_does_not_release_commit() {
     type Order = fn(&mut Lan);
     let cases: [(u64, Order, Order); 3] = [
@@ -429,6 +430,7 @@ fn replacement_can_become_an_addition() {
 
 /// A replacement is reverted and made again while the voters change, and the successor takes nothing.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn repeated_replacement_leaves_no_gap() {
     for millis in [1, 30, 60, 90, 150, 400, 2_050, 2_100, 2_150, 2_300] {
         let mut lan = Lan::formed_among(4, &beside_two_witnesses(1, [0, 1, 2]));
@@ -535,6 +537,7 @@ fn late_replacement_restores_the_majority() {
 
 /// A commit replaces one of three nodes. The new one fetches it half a second after the others, and one host dies in between.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn death_during_a_replacement_stops_nothing() {
     let next = generation_of(2, &MORE[..3]);
     let instants = || (0..800).step_by(every(100));

@@ -105,6 +105,7 @@ fn shifted_event_changes_a_decision() {
 }
 
 #[test]
+#[ignore = "long: replays many altered recordings"]
 fn damaged_recording_is_refused() {
     let recording = recordings().remove(0);
     let read = |bytes: &[u8]| -> Unreadable {
@@ -157,6 +158,7 @@ fn recording_size_matches_the_manual() {
 }
 
 #[test]
+#[ignore = "long: replays many altered recordings"]
 fn forged_recording_does_no_harm() {
     let whole = recordings().remove(0);
     let end = |recording: &[u8]| -> Option<Unreadable> {

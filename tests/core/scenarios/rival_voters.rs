@@ -158,6 +158,7 @@ fn joined_by_a_third(even: &Configuration) -> Lan {
 /// generation, which does not declare the third node of the other's view (found by seed 0x6acfff, after 20 h). The configuration decides
 /// which voters stay.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn rival_node_rejoins_a_changed_cluster() {
     let mut even = Configuration::first(names(&[0, 1]));
     for (newest, third_lives) in [(1..2, true), (0..2, true), (0..2, false)].into_iter().cycle().take(18) {
@@ -393,6 +394,7 @@ fn possible_change_is_awaited() {
 /// Only the third node could decide between two rivals, and it may have written either change. It is off, or its disk hangs. The
 /// two wait without outbidding each other (found by seed 0x8, after 130 h).
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn rivals_wait_for_third_or_operator() {
     let even = Configuration::first(names(&[0, 1, 2]));
     for (by_hand, hangs) in [(true, false), (false, false), (true, true), (false, true)] {

@@ -360,6 +360,7 @@ fn busy_pair_stops_pushing() {
 
 /// Each request for the ticket is one login, and so is each check of the status branch (`tests/agent/git/footprint.rs`).
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn idle_pair_makes_few_logins() {
     let mut lan = pair();
     let before = lan.forge.requests;

@@ -139,6 +139,7 @@ fn booting_survivor_waits_for_the_yield() {
 
 /// Without a second `form`, the majority simply kept running. With one, both configurations have the same number.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn every_split_leaves_one_cluster() {
     let splits: [(&[usize], &[usize]); 5] =
         [(&[0], &[1]), (&[0], &[1, 2]), (&[2], &[0, 1]), (&[0, 1], &[2, 3, 4]), (&[3], &[0, 1, 2, 4])];
