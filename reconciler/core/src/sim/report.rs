@@ -43,7 +43,7 @@ pub enum Breach {
     RefusedStop,
     /// The node stops a single-instance service within the patience, or starts one that the former owner still runs.
     EarlyHook,
-    /// The node lost its lease in a flawless cluster, or the cluster has lost more leases than random loss and stalls explain.
+    /// The node lost its lease in a flawless cluster, or the cluster has lost more leases than short stalls explain.
     LostLease,
 }
 

@@ -12,7 +12,7 @@ use crate::time::Instant;
 /// Time in which news reaches all nodes, and the cluster agrees on a view.
 const SPREADING: Duration = Duration::from_secs(2);
 
-/// Number of leases that each node may lose to random loss and short stalls in a run of any length.
+/// Number of leases that each node may lose to short stalls in a run of any length.
 const FREE_LEASES: u64 = 3;
 
 /// Each node may lose one more lease in this time.
@@ -48,18 +48,18 @@ impl World {
         self.now > self.impaired_at.max(self.changed_at) + self.detection_time()
     }
 
-    /// The node has lost a lease long after the last fault. That must never happen in a flawless cluster, and seldom in others.
+    /// The node has lost a lease long after the last fault. That must never happen in a flawless cluster, and seldom with stalls.
     pub(super) fn judge_lost_lease(&mut self, node: usize) {
         if self.is_flawless() || self.max_lost_leases().is_some_and(|max| self.report.false_takeovers > max) {
             self.breach(Breach::LostLease, vip(0), node);
         }
     }
 
-    /// The bound on lost leases so far. A run whose options choose the loss or the heartbeat measures their effect, and has none.
+    /// The bound on lost leases so far. Runs with loss, cuts or another heartbeat have none, because they can lose hundreds.
     fn max_lost_leases(&self) -> Option<u64> {
         let options = &self.options;
         let is_default = options.loss.unwrap_or(0) == 0 && options.failover == Failover::default();
-        if !is_default || !matches!(options.faults, Faults::All | Faults::Stalls) {
+        if !is_default || options.faults != Faults::Stalls {
             return None;
         }
         let earned = self.now.since(Instant::ZERO).as_secs() / TIME_PER_LEASE.as_secs();
