@@ -50,6 +50,8 @@ impl World {
 
     /// The node has lost a lease long after the last fault. That must never happen in a flawless cluster, and seldom with stalls.
     pub(super) fn judge_lost_lease(&mut self, node: usize) {
+        // An episode may have begun since the last probe.
+        self.note_impairments();
         if self.is_flawless() || self.max_lost_leases().is_some_and(|max| self.report.false_takeovers > max) {
             self.breach(Breach::LostLease, vip(0), node);
         }
