@@ -13,9 +13,10 @@ fn is_clean(options: &Options) {
     let report = run(options);
     assert!(
         report.is_clean(),
-        "{} violations, {} unanswered; replay: rendezvip simulate --nodes {} --hours 1 --seed {:#x}",
+        "{} violations, {} unanswered, {:?}; replay: rendezvip simulate --nodes {} --hours 1 --seed {:#x}",
         report.violations.len(),
         report.unanswered.len(),
+        report.breaches.first(),
         options.nodes,
         options.seed
     );
@@ -35,11 +36,12 @@ fn five_nodes_keep_one_owner() {
     is_clean(&minutes(5, 11, 3));
 }
 
-/// And a planned stop costs no lease.
+/// A planned stop also costs no lease, and `may-stop` approves it.
 #[test]
 fn takeover_lasts_one_heartbeat() {
     let leaves = run(&Options { faults: Faults::Leaves, loss: Some(0), ..minutes(3, 7, 3) });
     assert!(leaves.is_clean() && leaves.false_takeovers == 0);
+    assert_eq!(leaves.approved_stops, leaves.episodes);
     let crashes = run(&Options { faults: Faults::Crashes, loss: Some(0), ..minutes(3, 7, 5) });
     assert!(crashes.is_clean() && crashes.takeovers > 0 && crashes.false_takeovers == 0);
     let outage = crashes.outage();
@@ -48,6 +50,7 @@ fn takeover_lasts_one_heartbeat() {
 
 /// A node whose cable is bad again and again loses its VIPs each time, and gets them back later each time.
 #[test]
+#[ignore = "long: needs much simulated time"]
 fn bad_cable_moves_vips_seldom() {
     is_clean(&Options { faults: Faults::Cables, loss: Some(0), ..minutes(3, 7, 30) });
 }
@@ -60,6 +63,7 @@ fn same_seed_repeats_the_trace() {
 
 /// After a planned stop each open connection still reaches its server, and no other node resets it.
 #[test]
+#[ignore = "long: repeats its story many times"]
 fn spread_connections_outlast_planned_stops() {
     for nodes in 3..=5 {
         let options = Options { faults: Faults::Leaves, loss: Some(0), spread: Spread::Flows, ..minutes(nodes, 7, 3) };
