@@ -700,7 +700,8 @@ impl ReconcileLoop {
         }
         self.take_order();
         let before = self.source.problem().cloned();
-        let followed = self.source.handle_peer_revisions(now, loaded.iter().map(|(revision, digest)| (revision, *digest)));
+        let followed =
+            self.source.handle_peer_revisions(now, loaded.iter().map(|(revision, digest)| (revision, *digest)));
         if followed.is_some() {
             self.observed(followed);
         }

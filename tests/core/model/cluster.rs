@@ -16,7 +16,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rendezvip_core::digest::Digest;
-use rendezvip_core::membership::protocol::{Bid, Startup, Forming, OnDisk, Outgoing, Protocol, Start};
+use rendezvip_core::membership::protocol::{Bid, Forming, OnDisk, Outgoing, Protocol, Start, Startup};
 use rendezvip_core::membership::rule::Rule;
 use rendezvip_core::membership::ticket::{Request, TicketTimes};
 use rendezvip_core::membership::timing::Timing;

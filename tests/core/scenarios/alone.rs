@@ -10,7 +10,7 @@ use rendezvip_core::engine::event::{Event, LocalInterface};
 use rendezvip_core::engine::host::HostState;
 use rendezvip_core::engine::{Engine, Step};
 use rendezvip_core::manifest::{SourceFile, load};
-use rendezvip_core::membership::protocol::{Startup, Forming, OnDisk};
+use rendezvip_core::membership::protocol::{Forming, OnDisk, Startup};
 use rendezvip_core::membership::timing::Timing;
 use rendezvip_core::name::{InterfaceName, NodeName};
 use rendezvip_core::placement::generation::Generation;

@@ -273,7 +273,7 @@ mod tests {
     use super::*;
     use rendezvip_core::engine::Engine;
     use rendezvip_core::manifest::about::About;
-    use rendezvip_core::membership::protocol::{Startup, OnDisk};
+    use rendezvip_core::membership::protocol::{OnDisk, Startup};
     use rendezvip_core::membership::timing::Timing;
     use rendezvip_core::name::NodeName;
     use rendezvip_core::note::Note;

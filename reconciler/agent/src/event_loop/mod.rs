@@ -50,7 +50,7 @@ use rendezvip_core::engine::Engine;
 use rendezvip_core::engine::action::{Action, Note};
 use rendezvip_core::engine::event::{Event, Limits, LocalInterface};
 use rendezvip_core::engine::extensions::is_for_agent;
-use rendezvip_core::engine::host::{HostState, ForwardingTables};
+use rendezvip_core::engine::host::{ForwardingTables, HostState};
 use rendezvip_core::manifest::agent_file::Allow;
 use rendezvip_core::membership::heartbeat::Flags;
 use rendezvip_core::membership::protocol::Outgoing;

@@ -220,7 +220,7 @@ impl WriterThread {
 mod tests {
     use super::*;
     use rendezvip_core::engine::replay::{Next, Player};
-    use rendezvip_core::membership::protocol::{Startup, OnDisk};
+    use rendezvip_core::membership::protocol::{OnDisk, Startup};
     use rendezvip_core::membership::timing::Timing;
     use rendezvip_core::name::NodeName;
 

@@ -777,7 +777,7 @@ mod tests {
     use rendezvip_core::engine::recording::EngineConfig;
     use rendezvip_core::history::LogId;
     use rendezvip_core::manifest::{SourceFile, load};
-    use rendezvip_core::membership::protocol::{Startup, OnDisk, Pause};
+    use rendezvip_core::membership::protocol::{OnDisk, Pause, Startup};
     use rendezvip_core::membership::timing::Timing;
     use rendezvip_core::membership::view::{Configuration, Member, ViewBody};
     use rendezvip_core::placement::generation::Generation;

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
     use rendezvip_core::history::exchange::Report;
     use rendezvip_core::loss::LossCounts;
-    use rendezvip_core::membership::protocol::{Startup, OnDisk, Protocol};
+    use rendezvip_core::membership::protocol::{OnDisk, Protocol, Startup};
     use rendezvip_core::membership::timing::Timing;
     use rendezvip_core::time::Instant;
     use rendezvip_core::wire::extension::{Kind, RESERVED};

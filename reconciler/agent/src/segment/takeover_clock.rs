@@ -394,7 +394,7 @@ mod tests {
     use super::*;
     use rendezvip_core::announce::frames::{LocalInterface, announcement};
     use rendezvip_core::announce::schedule::{Announcement, Form};
-    use rendezvip_core::membership::protocol::{Startup, OnDisk, Protocol};
+    use rendezvip_core::membership::protocol::{OnDisk, Protocol, Startup};
     use rendezvip_core::membership::timing::Timing;
     use rendezvip_core::membership::view::{Configuration, Member, ViewBody};
     use rendezvip_core::wire::ethernet::MacAddr;

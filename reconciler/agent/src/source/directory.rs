@@ -16,7 +16,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 use rendezvip_core::manifest::diagnostic::{Code, Diagnostic, Span};
-use rendezvip_core::manifest::links::{self, Refusal, EntryKind};
+use rendezvip_core::manifest::links::{self, EntryKind, Refusal};
 use rendezvip_core::manifest::tree::{self, MAX_FILE_BYTES};
 use rendezvip_core::manifest::{Loaded, MAX_BYTES, MAX_FILES, SourceFile, load, load_within};
 use rendezvip_core::manifest::{include, listing, sites};
@@ -248,7 +248,9 @@ fn read_file(root: &Path, path: &str) -> Result<Option<Vec<u8>>, Refusal> {
 fn entry_at(path: &Path) -> Option<EntryKind> {
     match fs::symlink_metadata(path) {
         Ok(data) if data.is_dir() => Some(EntryKind::Folder),
-        Ok(data) if data.is_symlink() => Some(EntryKind::Link(fs::read_link(path).ok()?.to_string_lossy().into_owned())),
+        Ok(data) if data.is_symlink() => {
+            Some(EntryKind::Link(fs::read_link(path).ok()?.to_string_lossy().into_owned()))
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         // A permission error is reported when the file is read.
         Ok(_) | Err(_) => Some(EntryKind::File),

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rendezvip_core::engine::stay::{Readiness, Facts, CheckState, Phase, PoolState, continued, is_frozen, sticks};
+use rendezvip_core::engine::stay::{CheckState, Facts, Phase, PoolState, Readiness, continued, is_frozen, sticks};
 use rendezvip_core::manifest::desired::{Desired, IfAllFail, Pool};
 use rendezvip_core::name::{NodeName, PoolName};
 use rendezvip_core::placement::node_eligibility::NodeEligibility;
@@ -184,7 +184,8 @@ impl View<'_> {
             let pool = self.situation(name, pool);
             for ((node, member), pool_states) in members.iter_mut().zip(pool_states.values_mut()) {
                 let facts = pool.facts(node, member);
-                let claim = pool_states.get_mut(name).map_or(Readiness::None, |it| it.decide(now, pool.declared, facts));
+                let claim =
+                    pool_states.get_mut(name).map_or(Readiness::None, |it| it.decide(now, pool.declared, facts));
                 if claim != Readiness::None && failing(pool.declared, member) > 0 {
                     Arc::make_mut(member).despite.insert(name.clone());
                 }

@@ -55,16 +55,16 @@ pub struct Forecast {
 impl Forecast {
     /// A forecast with all declared nodes alive, or only those in `live`.
     pub fn new(desired: Desired, live: Option<&BTreeSet<NodeName>>) -> Self {
-        Self::after(desired, live, &Results::default(), None)
+        Self::with_results(desired, live, &Results::default())
     }
 
-    /// The same, but reuses the ranking of the forecast that it is compared with.
-    pub fn after(desired: Desired, live: Option<&BTreeSet<NodeName>>, checks: &Results, before: Option<&Self>) -> Self {
+    /// Like [`Self::new`], with the results of checks that a running cluster reports.
+    pub fn with_results(desired: Desired, live: Option<&BTreeSet<NodeName>>, checks: &Results) -> Self {
         let ideal = NodeEligibility::ideal(&desired);
         let alive = desired.nodes.keys().filter(|node| live.is_none_or(|live| live.contains(*node)));
         let eligible = |name| Arc::new(checks.apply(name, ideal.clone()));
         let members: BTreeMap<_, _> = alive.map(|node| (node.clone(), eligible(node))).collect();
-        let ranking = Ranking::after(&desired, before.map(|before| &before.ranking));
+        let ranking = Ranking::new(&desired);
         let placement = place(&desired, &ranking, &members);
         let down = desired.nodes.keys().filter(|node| !members.contains_key(*node)).cloned().collect();
         Self { desired, ranking, placement, down, members, is_minority: false, spares: None, results: checks.clone() }
@@ -167,7 +167,7 @@ impl Forecast {
     /// The cluster that runs `desired`, with its actual owners.
     pub fn running(desired: Desired, results: &Results, snapshot: &Snapshot) -> Self {
         let live = snapshot.members.iter().filter(|member| member.takes_vips()).map(|member| member.node.clone());
-        let mut running = Self::after(desired, Some(&live.collect()), results, None);
+        let mut running = Self::with_results(desired, Some(&live.collect()), results);
         running.count_as_up(snapshot);
         for host in snapshot.members.iter().filter(|member| !member.kept_pools.is_empty()) {
             if let Some(member) = running.members.get_mut(&host.node) {
@@ -257,7 +257,7 @@ impl Forecast {
     /// The owners that a running cluster comes to by itself.
     pub fn without_change(&self) -> Self {
         let live = self.members.keys().cloned().collect();
-        let mut same = Self::after(self.desired.clone(), Some(&live), &self.results, Some(self));
+        let mut same = Self::with_results(self.desired.clone(), Some(&live), &self.results);
         same.down.clone_from(&self.down);
         same.settle(self);
         same

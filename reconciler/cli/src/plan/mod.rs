@@ -324,7 +324,7 @@ fn against_running(args: &PlanArgs, desired: Desired, runs: Desired, snapshot: &
     if args.try_checks {
         checks.try_new(&desired);
     }
-    let mut after = Forecast::after(desired, Some(&live), &checks, Some(&before));
+    let mut after = Forecast::with_results(desired, Some(&live), &checks);
     match args.live {
         Some(_) => after = after.without_the_others(),
         None => after.count_as_up(snapshot),
@@ -368,7 +368,7 @@ fn forecasts(
     before: Option<(Desired, Option<BTreeSet<NodeName>>, String)>,
 ) -> (Forecast, Option<(Forecast, String)>) {
     let before = before.map(|(desired, live, name)| (Forecast::new(desired, live.as_ref()), name));
-    let after = Forecast::after(desired, live, &Results::default(), before.as_ref().map(|(before, _)| before));
+    let after = Forecast::new(desired, live);
     (after, before)
 }
 

@@ -224,12 +224,20 @@ impl Schedule {
 
     /// Number of ARP frames that the quiet limit still allows now on each interface.
     pub fn inspection_room(&mut self, now: Instant) -> usize {
-        self.lanes.values_mut().map(|lane| lane.inspection_room(now, self.inspection_limit)).min().unwrap_or(self.inspection_limit)
+        self.lanes
+            .values_mut()
+            .map(|lane| lane.inspection_room(now, self.inspection_limit))
+            .min()
+            .unwrap_or(self.inspection_limit)
     }
 
     /// The earliest time with room below the quiet limit on each interface. A past instant means now.
     pub fn has_inspection_room_at(&self) -> Instant {
-        self.lanes.values().map(|lane| lane.has_inspection_room_at(self.inspection_limit)).max().unwrap_or(Instant::ZERO)
+        self.lanes
+            .values()
+            .map(|lane| lane.has_inspection_room_at(self.inspection_limit))
+            .max()
+            .unwrap_or(Instant::ZERO)
     }
 
     /// Lets probes go before ARP replies on interfaces near their limit. Call this before [`Schedule::poll`]. `are_probing` reports

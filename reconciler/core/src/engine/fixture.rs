@@ -10,7 +10,7 @@ use super::event::LocalInterface;
 use super::health::Health;
 use super::ownership::{Change, Ownership};
 use crate::manifest::{SourceFile, load};
-use crate::membership::protocol::{Startup, Forming, OnDisk};
+use crate::membership::protocol::{Forming, OnDisk, Startup};
 use crate::membership::timing::Timing;
 use crate::name::{InterfaceName, NodeName};
 use crate::placement::generation::Generation;

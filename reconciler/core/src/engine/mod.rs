@@ -57,7 +57,7 @@ use routine::Routine;
 use timer::{Timer, Timers};
 
 use crate::membership::heartbeat::Heartbeat;
-use crate::membership::protocol::{Startup, Outcome, Protocol};
+use crate::membership::protocol::{Outcome, Protocol, Startup};
 use crate::membership::timing::Timing;
 use crate::membership::view::View;
 use crate::name::{InterfaceName, NodeName};
@@ -228,12 +228,15 @@ impl Engine {
     }
 
     fn is_routine(&self, now: Instant) -> bool {
-        self.routine.is_allowed(now) && self.protocol().is_on_time(now) && now < self.timers.next_except(Timer::Protocol)
+        self.routine.is_allowed(now)
+            && self.protocol().is_on_time(now)
+            && now < self.timers.next_except(Timer::Protocol)
     }
 
     fn plan_routine_steps(&mut self, now: Instant, actions: &[Action]) {
-        let is_uneventful =
-            self.protocol().is_steady_state(now) && !self.ownership.is_waiting() && actions.iter().all(Action::only_sends);
+        let is_uneventful = self.protocol().is_steady_state(now)
+            && !self.ownership.is_waiting()
+            && actions.iter().all(Action::only_sends);
         self.routine.end_full_step(now, is_uneventful, self.health.next_cable_judgement(&self.cluster));
     }
 
@@ -853,7 +856,7 @@ struct BeforeEvent {
 
 #[cfg(test)]
 mod tests {
-    use super::fixture::{at, startup, generation, interfaces};
+    use super::fixture::{at, generation, interfaces, startup};
     use super::*;
     use crate::engine::event::AgentReport;
 

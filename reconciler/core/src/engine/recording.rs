@@ -31,7 +31,7 @@ use super::event::Event;
 use super::host::HostState;
 use super::{Engine, Step};
 use crate::earlier::recording::FirstGeneration;
-use crate::membership::protocol::{Startup, OnDisk, Recorded};
+use crate::membership::protocol::{OnDisk, Recorded, Startup};
 use crate::membership::timing::Timing;
 use crate::name::NodeName;
 use crate::phrase::some;

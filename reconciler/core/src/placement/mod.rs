@@ -87,135 +87,136 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(96))]
+            #![proptest_config(ProptestConfig::with_cases(96))]
 
-        /// When the node returns, it gets the same VIPs back.
-        #[test]
-        fn failure_moves_only_dead_nodes_vips(
-            desired in clusters(), dead in prop::collection::vec(any::<prop::sample::Index>(), 1..4),
-        ) {
-            let ranking = Ranking::new(&desired);
-            let mut members = everybody(&desired);
-            let before = owners(&place(&desired, &ranking, &members));
-            let mut state = before.clone();
-            let nodes: Vec<NodeName> = desired.nodes.keys().cloned().collect();
-            for dead in dead {
-                let dead = dead.get(&nodes);
-                let gone = members.remove(dead);
-                let after = owners(&place(&desired, &ranking, &members));
-                for (was, is) in state.iter().zip(&after) {
-                    prop_assert!(was == is || was.as_ref() == Some(dead), "{was:?} -> {is:?} when {dead} died");
-                    prop_assert!(is.as_ref() != Some(dead));
+            /// When the node returns, it gets the same VIPs back.
+            #[test]
+            fn failure_moves_only_dead_nodes_vips(
+                desired in clusters(), dead in prop::collection::vec(any::<prop::sample::Index>(), 1..4),
+            ) {
+                let ranking = Ranking::new(&desired);
+                let mut members = everybody(&desired);
+                let before = owners(&place(&desired, &ranking, &members));
+                let mut state = before.clone();
+                let nodes: Vec<NodeName> = desired.nodes.keys().cloned().collect();
+                for dead in dead {
+                    let dead = dead.get(&nodes);
+                    let gone = members.remove(dead);
+                    let after = owners(&place(&desired, &ranking, &members));
+                    for (was, is) in state.iter().zip(&after) {
+                        prop_assert!(was == is || was.as_ref() == Some(dead), "{was:?} -> {is:?} when {dead} died");
+                        prop_assert!(is.as_ref() != Some(dead));
+                    }
+                    if let Some(gone) = gone {
+                        let mut back = members.clone();
+                        back.insert(dead.clone(), gone);
+                        prop_assert_eq!(&owners(&place(&desired, &ranking, &back)), &state);
+                    }
+                    state = after;
                 }
-                if let Some(gone) = gone {
-                    let mut back = members.clone();
-                    back.insert(dead.clone(), gone);
-                    prop_assert_eq!(&owners(&place(&desired, &ranking, &back)), &state);
+            }
+
+            #[test]
+            fn first_backup_takes_over(desired in clusters()) {
+                let ranking = Ranking::new(&desired);
+                let members = everybody(&desired);
+                let placement = place(&desired, &ranking, &members);
+                for vip in (0..placement.len()).step_by(7) {
+                    let Some(owner) = placement.owner(vip) else { continue };
+                    let mut without = members.clone();
+                    without.remove(owner);
+                    let after = place(&desired, &ranking, &without);
+                    prop_assert_eq!(after.owner(vip), placement.backups(vip).next());
+                    prop_assert_eq!(after.backups(vip).next(), placement.backups(vip).nth(1));
                 }
-                state = after;
             }
-        }
 
-        #[test]
-        fn first_backup_takes_over(desired in clusters()) {
-            let ranking = Ranking::new(&desired);
-            let members = everybody(&desired);
-            let placement = place(&desired, &ranking, &members);
-            for vip in (0..placement.len()).step_by(7) {
-                let Some(owner) = placement.owner(vip) else { continue };
-                let mut without = members.clone();
-                without.remove(owner);
-                let after = place(&desired, &ranking, &without);
-                prop_assert_eq!(after.owner(vip), placement.backups(vip).next());
-                prop_assert_eq!(after.backups(vip).next(), placement.backups(vip).nth(1));
-            }
-        }
-
-        #[test]
-        fn balanced_pool_respects_cap(desired in clusters()) {
-            let mut desired = desired;
-            desired.cluster.placement = PlacementMode::Balanced;
-            let ranking = Ranking::new(&desired);
-            let total = desired.nodes.values().map(|node| u64::from(node.weight)).sum();
-            for (pool_name, pool) in &desired.pools {
-                let mut held: BTreeMap<&NodeName, u64> = BTreeMap::new();
-                for (vip, _) in ranking.vips().iter().enumerate().filter(|(_, ranked)| ranked.pool == *pool_name) {
-                    if let Some(base) = ranking.base(vip) {
-                        *held.entry(base).or_default() += 1;
+            #[test]
+            fn balanced_pool_respects_cap(desired in clusters()) {
+                let mut desired = desired;
+                desired.cluster.placement = PlacementMode::Balanced;
+                let ranking = Ranking::new(&desired);
+                let total = desired.nodes.values().map(|node| u64::from(node.weight)).sum();
+                for (pool_name, pool) in &desired.pools {
+                    let mut held: BTreeMap<&NodeName, u64> = BTreeMap::new();
+                    for (vip, _) in ranking.vips().iter().enumerate().filter(|(_, ranked)| ranked.pool == *pool_name) {
+                        if let Some(base) = ranking.base(vip) {
+                            *held.entry(base).or_default() += 1;
+                        }
+                    }
+                    for (node, count) in held {
+                        let cap = cap(pool.addresses.len(), desired.nodes[node].weight, total);
+                        prop_assert!(count <= cap, "{node} has {count} of {} in {pool_name}, cap {cap}", pool.addresses.len());
                     }
                 }
-                for (node, count) in held {
-                    let cap = cap(pool.addresses.len(), desired.nodes[node].weight, total);
-                    prop_assert!(count <= cap, "{node} has {count} of {} in {pool_name}, cap {cap}", pool.addresses.len());
+            }
+
+            #[test]
+            fn changed_addresses_leave_other_pools_alone(desired in clusters(), more in 1..40u32) {
+                let before = owners_in(&desired, "db", &everybody(&desired));
+                let mut after = desired.clone();
+                after.pools.insert("web".parse().unwrap(), pool("10.0.0.1", more));
+                prop_assert_eq!(&owners_in(&after, "db", &everybody(&after)), &before);
+                after.pools.remove("web");
+                prop_assert_eq!(owners_in(&after, "db", &everybody(&after)), before);
+            }
+
+            #[test]
+            fn equal_weights_follow_metallb_order(count in 1..40usize, weight in 1..=100u8, vips in 1..20u32) {
+                let nodes: Vec<String> = (0..count).map(|at| format!("node-{at}.example={weight}")).collect();
+                let mut desired = cluster(&nodes.iter().map(String::as_str).collect::<Vec<_>>());
+                desired.cluster.placement = PlacementMode::Rendezvous;
+                desired.pools.insert("web".parse().unwrap(), pool("192.0.2.1", vips));
+                let ranking = Ranking::new(&desired);
+                let placement = place(&desired, &ranking, &everybody(&desired));
+                for (at, ranked) in ranking.vips().iter().enumerate() {
+                    // MetalLB sorts by the bytes of sha256(node + "#" + ip).
+                    let mut line: Vec<&NodeName> = desired.nodes.keys().collect();
+                    line.sort_by_key(|node| Digest::of(format!("{node}#{}", ranked.vip).as_bytes()).0);
+                    let order: Vec<&NodeName> = ranking.order(at).iter().map(|n| &ranking.nodes()[usize::from(*n)]).collect();
+                    prop_assert_eq!(&order, &line);
+                    prop_assert_eq!(placement.owner(at), line.first().copied());
                 }
             }
-        }
 
-        #[test]
-        fn changed_addresses_leave_other_pools_alone(desired in clusters(), more in 1..40u32) {
-            let before = owners_in(&desired, "db", &everybody(&desired));
-            let mut after = desired.clone();
-            after.pools.insert("web".parse().unwrap(), pool("10.0.0.1", more));
-            prop_assert_eq!(&owners_in(&after, "db", &everybody(&after)), &before);
-            after.pools.remove("web");
-            prop_assert_eq!(owners_in(&after, "db", &everybody(&after)), before);
-        }
-
-        #[test]
-        fn equal_weights_follow_metallb_order(count in 1..40usize, weight in 1..=100u8, vips in 1..20u32) {
-            let nodes: Vec<String> = (0..count).map(|at| format!("node-{at}.example={weight}")).collect();
-            let mut desired = cluster(&nodes.iter().map(String::as_str).collect::<Vec<_>>());
-            desired.cluster.placement = PlacementMode::Rendezvous;
-            desired.pools.insert("web".parse().unwrap(), pool("192.0.2.1", vips));
-            let ranking = Ranking::new(&desired);
-            let placement = place(&desired, &ranking, &everybody(&desired));
-            for (at, ranked) in ranking.vips().iter().enumerate() {
-                // MetalLB sorts by the bytes of sha256(node + "#" + ip).
-                let mut line: Vec<&NodeName> = desired.nodes.keys().collect();
-                line.sort_by_key(|node| Digest::of(format!("{node}#{}", ranked.vip).as_bytes()).0);
-                let order: Vec<&NodeName> = ranking.order(at).iter().map(|n| &ranking.nodes()[usize::from(*n)]).collect();
-                prop_assert_eq!(&order, &line);
-                prop_assert_eq!(placement.owner(at), line.first().copied());
-            }
-        }
-
-        #[test]
-        fn head_is_prefix_of_order(desired in clusters(), prefer in 0..6usize) {
-            let mut desired = desired;
-            let names: Vec<NodeName> = desired.nodes.keys().rev().take(prefer).cloned().collect();
-            desired.pools.get_mut("web").unwrap().prefer = names;
-            let ranking = Ranking::new(&desired);
-            let lazy: Vec<Vec<u16>> = (0..ranking.vips().len()).map(|vip| ranking.succession(vip).collect()).collect();
-            for (vip, lazy) in lazy.iter().enumerate() {
-                let mut line: Vec<u16> = ranking.order(vip).to_vec();
-                if let Some(base) = ranking.base(vip) {
-                    let base = ranking.nodes().iter().position(|node| node == base).unwrap() as u16;
-                    line.retain(|node| *node != base);
-                    line.insert(0, base);
+            #[test]
+            fn head_is_prefix_of_order(desired in clusters(), prefer in 0..6usize) {
+                let mut desired = desired;
+                let names: Vec<NodeName> = desired.nodes.keys().rev().take(prefer).cloned().collect();
+                desired.pools.get_mut("web").unwrap().prefer = names;
+                let ranking = Ranking::new(&desired);
+                let lazy: Vec<Vec<u16>> = (0..ranking.vips().len()).map(|vip| ranking.succession(vip).collect()).collect();
+                for (vip, lazy) in lazy.iter().enumerate() {
+                    let mut line: Vec<u16> = ranking.order(vip).to_vec();
+                    if let Some(base) = ranking.base(vip) {
+                        let base = ranking.nodes().iter().position(|node| node == base).unwrap() as u16;
+                        line.retain(|node| *node != base);
+                        line.insert(0, base);
+                    }
+                    prop_assert_eq!(lazy, &line);
                 }
-                prop_assert_eq!(lazy, &line);
+            }
+
+            #[test]
+            fn same_input_gives_same_placement(desired in clusters()) {
+                let once = place(&desired, &Ranking::new(&desired), &everybody(&desired));
+                let ranking = Ranking::new(&desired.clone());
+                // Sorting each order to its end must not change the result.
+    for vip in 0..ranking.vips().len() { ranking.order(vip); }
+                prop_assert_eq!(once, place(&desired, &ranking, &everybody(&desired)));
+            }
+
+            #[test]
+            fn heavier_node_gets_its_share(salt in 0..500u32) {
+                let mut desired = cluster(&[&format!("a{salt}=3"), &format!("b{salt}=1")]);
+                desired.cluster.placement = PlacementMode::Rendezvous;
+                desired.pools.insert("web".parse().unwrap(), pool("10.0.0.1", 2000));
+                let owners = owners_in(&desired, "web", &everybody(&desired));
+                let heavy = owners.values().flatten().filter(|node| node.as_str().starts_with('a')).count();
+                // 1,500 expected, standard deviation 19: eight of these.
+                prop_assert!((1345..=1655).contains(&heavy), "{heavy} of 2000");
             }
         }
-
-        #[test]
-        fn same_input_gives_same_placement(desired in clusters()) {
-            let once = place(&desired, &Ranking::new(&desired), &everybody(&desired));
-            let ranking = Ranking::new(&desired.clone());
-            ranking.complete();
-            prop_assert_eq!(once, place(&desired, &ranking, &everybody(&desired)));
-        }
-
-        #[test]
-        fn heavier_node_gets_its_share(salt in 0..500u32) {
-            let mut desired = cluster(&[&format!("a{salt}=3"), &format!("b{salt}=1")]);
-            desired.cluster.placement = PlacementMode::Rendezvous;
-            desired.pools.insert("web".parse().unwrap(), pool("10.0.0.1", 2000));
-            let owners = owners_in(&desired, "web", &everybody(&desired));
-            let heavy = owners.values().flatten().filter(|node| node.as_str().starts_with('a')).count();
-            // 1,500 expected, standard deviation 19: eight of these.
-            prop_assert!((1345..=1655).contains(&heavy), "{heavy} of 2000");
-        }
-    }
 
     #[test]
     fn changed_node_set_moves_few_vips() {

@@ -17,9 +17,6 @@ use crate::vip::Vip;
 /// Number of nodes of each order that are sorted at first.
 const HEAD: usize = 6;
 
-/// Maximum number of new candidates in a pool with which an earlier ranking still saves work.
-const ADDED: usize = 8;
-
 /// Stands for "no node" among node indices.
 pub(super) const NOBODY: u16 = u16::MAX;
 
@@ -107,11 +104,6 @@ impl Ranking {
     /// Ranks every VIP. This takes a SHA-256 per VIP and candidate: up to a second for 10,000 VIPs on 100 nodes. So the
     /// daemon does it when it loads a generation, and not in a step of the engine.
     pub fn new(desired: &Desired) -> Self {
-        Self::after(desired, None)
-    }
-
-    /// The same, but reuses the hashes of an earlier generation for all that did not change.
-    pub fn after(desired: &Desired, earlier: Option<&Self>) -> Self {
         // An index has 16 bits, and one value means "no node". No segment has more nodes.
         let nodes: Arc<[NodeName]> = desired.nodes.keys().take(usize::from(NOBODY)).cloned().collect();
         let mut ranking =
@@ -125,8 +117,7 @@ impl Ranking {
             } else {
                 pool.addresses.iter().map(Vip::to_string).collect()
             };
-            let known = earlier.and_then(|earlier| Known::new(&ranked, &ranking.nodes, earlier, &pool.addresses));
-            let mut lines = ranked.lines(&ranking.nodes, &texts, desired.cluster.placement, known.as_ref());
+            let mut lines = ranked.lines(&ranking.nodes, &texts, desired.cluster.placement);
             if let ([line], true) = (&lines[..], pool.together) {
                 lines = vec![line.clone(); pool.addresses.len()];
             }
@@ -189,14 +180,6 @@ impl Ranking {
         base.into_iter().chain(head.iter().copied().chain(tail).filter(move |node| Some(*node) != base))
     }
 
-    /// Sorts every order to its end, so that no later call needs a hash. The daemon calls it after it made the ranking, if few
-    /// of a pool's many candidates are eligible.
-    pub fn complete(&self) {
-        for vip in 0..self.vips.len() {
-            self.order(vip);
-        }
-    }
-
     pub(super) fn pools(&self) -> &[RankedPool] {
         &self.pools
     }
@@ -246,16 +229,10 @@ impl RankedPool {
         self.prefer.iter().copied().chain(rest).collect()
     }
 
-    /// The head of the order of some candidates, and the best score of all.
-    fn head(
-        &self,
-        nodes: &[NodeName],
-        text: &str,
-        candidates: &[(u16, u8)],
-        scratch: &mut Scratch,
-    ) -> ([u16; HEAD], Option<Score>) {
+    /// The head of the order of the candidates, and the best score of all.
+    fn head(&self, nodes: &[NodeName], text: &str, scratch: &mut Scratch) -> ([u16; HEAD], Option<Score>) {
         scratch.hashes.clear();
-        for (node, weight) in candidates {
+        for (node, weight) in &self.candidates {
             scratch.hashes.push((Hash::of(nodes[usize::from(*node)].as_str(), text), *weight, *node));
         }
         let wanted = HEAD + self.prefer.len();
@@ -288,26 +265,10 @@ impl RankedPool {
         (head, best.first().map(|(score, _)| *score))
     }
 
-    /// The head for each text.
-    fn heads(
-        &self,
-        nodes: &[NodeName],
-        texts: &[String],
-        known: Option<&Known<'_>>,
-    ) -> Vec<([u16; HEAD], Option<Score>)> {
-        let mut scratch = Scratch::default();
-        let mut few = Vec::new();
-        let mut heads = Vec::new();
-        for (index, text) in texts.iter().enumerate() {
-            let is_known = known.is_some_and(|known| known.candidates(index, &mut few));
-            heads.push(self.head(nodes, text, if is_known { &few } else { &self.candidates }, &mut scratch));
-        }
-        heads
-    }
-
     /// The candidates and the base owner for each text.
-    fn lines(&self, nodes: &[NodeName], texts: &[String], mode: PlacementMode, known: Option<&Known<'_>>) -> Vec<Line> {
-        let heads = self.heads(nodes, texts, known);
+    fn lines(&self, nodes: &[NodeName], texts: &[String], mode: PlacementMode) -> Vec<Line> {
+        let mut scratch = Scratch::default();
+        let heads: Vec<_> = texts.iter().map(|text| self.head(nodes, text, &mut scratch)).collect();
         let mut lines: Vec<Line> =
             heads.iter().map(|(head, _)| Line { base: head[0], head: *head, whole: OnceLock::new() }).collect();
         // `prefer` goes before the cap, and a pool that is `together` has no cap.
@@ -341,123 +302,9 @@ impl RankedPool {
     }
 }
 
-/// The part of an earlier ranking that still holds for a pool with nearly the same candidates.
-struct Known<'a> {
-    earlier: &'a Ranking,
-    /// The pool's VIPs in the earlier ranking.
-    range: std::ops::Range<usize>,
-    /// The new index of each earlier node; `NOBODY` if it is no longer a candidate, or has another weight.
-    now: Vec<u16>,
-    /// The weight of each candidate, by its new index.
-    weights: Vec<u8>,
-    /// The new candidates.
-    added: Vec<(u16, u8)>,
-    addresses: &'a [Vip],
-}
-
-impl<'a> Known<'a> {
-    fn new(pool: &RankedPool, nodes: &[NodeName], earlier: &'a Ranking, addresses: &'a [Vip]) -> Option<Self> {
-        let at = earlier.pools.binary_search_by(|old| old.name.cmp(&pool.name)).ok()?;
-        let old = &earlier.pools[at];
-        // `prefer` and `together` change the order, and with weights a score is more than a hash.
-        let plain = |pool: &RankedPool| !pool.together && pool.prefer.is_empty();
-        if !plain(old) || !plain(pool) || old.weighted != pool.weighted {
-            return None;
-        }
-        let mut now = vec![NOBODY; earlier.nodes.len()];
-        let mut weights = vec![0; nodes.len()];
-        let mut added = Vec::new();
-        for (node, weight) in &pool.candidates {
-            weights[usize::from(*node)] = *weight;
-            let before = earlier.nodes.binary_search(&nodes[usize::from(*node)]).ok();
-            let before = before.and_then(|at| old.candidates.binary_search_by_key(&at, |it| usize::from(it.0)).ok());
-            match before.map(|at| old.candidates[at]) {
-                Some((was, same)) if same == *weight || !pool.weighted => now[usize::from(was)] = *node,
-                _ => added.push((*node, *weight)),
-            }
-        }
-        let range = old.vips.clone();
-        (added.len() <= ADDED).then_some(Self { earlier, range, now, weights, added, addresses })
-    }
-
-    /// Fills `few` with the nodes that can be in the head for a VIP; returns false if the earlier ranking does not tell.
-    ///
-    /// These are the earlier head and all new candidates. The other nodes ranked behind the earlier head and still do, as long as no node
-    /// of that head is gone.
-    fn candidates(&self, vip: usize, few: &mut Vec<(u16, u8)>) -> bool {
-        let before = self.addresses.get(vip).and_then(|vip| self.earlier.index_of(*vip));
-        let Some(line) = before.filter(|at| self.range.contains(at)).map(|at| &self.earlier.lines[at]) else {
-            return false;
-        };
-        few.clear();
-        for node in line.head.iter().take_while(|node| **node != NOBODY) {
-            match self.now[usize::from(*node)] {
-                NOBODY => return false,
-                now => few.push((now, self.weights[usize::from(now)])),
-            }
-        }
-        few.extend(&self.added);
-        true
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::ops::Range;
-
-    use proptest::prelude::*;
-
     use super::*;
-    use crate::placement::fixture::{cluster, pool};
-
-    /// Nodes by number with their weights (0 is a witness, `None` is not declared), and the addresses of a pool.
-    fn desired(nodes: &[Option<u8>], addresses: &Range<u32>, rendezvous: bool) -> Desired {
-        let named = (0..).zip(nodes).filter_map(|(at, weight): (u32, _)| Some(format!("n{at}={}", (*weight)?)));
-        let names: Vec<String> = named.collect();
-        let mut desired = cluster(&names.iter().map(String::as_str).collect::<Vec<_>>());
-        if rendezvous {
-            desired.cluster.placement = PlacementMode::Rendezvous;
-        }
-        let first = std::net::Ipv4Addr::from(u32::from(std::net::Ipv4Addr::new(10, 0, 0, 0)) + addresses.start);
-        desired.pools.insert("web".parse().unwrap(), pool(&first.to_string(), addresses.end - addresses.start));
-        desired
-    }
-
-    fn lines(ranking: &Ranking) -> Vec<(Option<NodeName>, Vec<u16>)> {
-        (0..ranking.vips().len()).map(|at| (ranking.base(at).cloned(), ranking.succession(at).collect())).collect()
-    }
-
-    fn nodes() -> impl Strategy<Value = Vec<Option<u8>>> {
-        let weight = prop_oneof![6 => Just(Some(1)), 1 => Just(Some(3)), 1 => Just(Some(0)), 2 => Just(None)];
-        proptest::collection::vec(weight, 1..24)
-    }
-
-    proptest! {
-        #[test]
-        fn reused_ranking_equals_new_one(
-            before in nodes(),
-            after in nodes(),
-            alike: bool,
-            from in 0u32..20,
-            count in 1u32..40,
-            rendezvous: bool,
-        ) {
-            // In half of the cases one node comes and another goes, as in a typical commit.
-            let after = if alike {
-                let mut after_before = before.clone();
-                if let (Some(first), Some(given)) = (after_before.first_mut(), after.first()) {
-                    *first = *given;
-                }
-                after_before.push(after.last().copied().flatten());
-                after_before
-            } else {
-                after
-            };
-            let earlier = Ranking::new(&desired(&before, &(0..30), rendezvous));
-            let wanted = desired(&after, &(from..from + count), rendezvous);
-            prop_assert_eq!(lines(&Ranking::after(&wanted, Some(&earlier))), lines(&Ranking::new(&wanted)));
-        }
-    }
 
     /// Pools that adjoin, interleave and have gaps, in both families.
     #[test]

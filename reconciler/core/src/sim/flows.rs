@@ -245,7 +245,11 @@ mod tests {
         let kept = keeps.then_some(vip).into_iter().collect();
         flows.share(at(10), 0, ForwardingTables { kept, ..ForwardingTables::default() });
         let holders = passes_on.then(|| (name(0), [vip].into())).into_iter().collect();
-        flows.share(at(11), 1, ForwardingTables { known_elsewhere: [vip].into(), holders, ..ForwardingTables::default() });
+        flows.share(
+            at(11),
+            1,
+            ForwardingTables { known_elsewhere: [vip].into(), holders, ..ForwardingTables::default() },
+        );
         flows.start(at(11), 1, vip);
         flows
     }

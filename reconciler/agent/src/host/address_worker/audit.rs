@@ -9,7 +9,7 @@ use crate::host::netlink::Edit;
 use crate::system::audit::Audit;
 use rendezvip_core::drift::{Comparison, Part};
 use rendezvip_core::engine::event::Event;
-use rendezvip_core::engine::host::{HostState, ForwardingTables, VipOnHost, VipsOnHost};
+use rendezvip_core::engine::host::{ForwardingTables, HostState, VipOnHost, VipsOnHost};
 use rendezvip_core::manifest::desired::Attach;
 use rendezvip_core::phrase::some;
 use rendezvip_core::vip::Vip;

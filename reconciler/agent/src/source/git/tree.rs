@@ -9,7 +9,7 @@ use std::path::Path;
 
 use git2::{ErrorClass, ErrorCode, ObjectType, Oid, Repository, Tree, TreeEntry};
 
-use rendezvip_core::manifest::links::{self, Refusal, EntryKind};
+use rendezvip_core::manifest::links::{self, EntryKind, Refusal};
 use rendezvip_core::manifest::tree::{self, MAX_FILE_BYTES};
 use rendezvip_core::manifest::{MAX_FILES, declared, include, listing, sites};
 use rendezvip_core::name::ClusterName;

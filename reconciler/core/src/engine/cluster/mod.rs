@@ -32,7 +32,7 @@ use crate::manifest::desired::{Desired, Pool, Profile, TieBreaker};
 use crate::membership::heartbeat::{Flags, Heartbeat};
 use crate::membership::list::MemberList;
 use crate::membership::protocol::{
-    Startup, Forming, Multicast, OnDisk, Outcome, Outgoing, Protocol, Recorded, Strain, Tuning,
+    Forming, Multicast, OnDisk, Outcome, Outgoing, Protocol, Recorded, Startup, Strain, Tuning,
 };
 use crate::membership::record::{NodeRecord, TieRecord};
 use crate::membership::ticket::News;
@@ -636,7 +636,7 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::fixture::{SingleNode, at, startup, generation, me, peer, vip};
+    use crate::engine::fixture::{SingleNode, at, generation, me, peer, startup, vip};
 
     /// Commits arrive faster than views activate them.
     #[test]

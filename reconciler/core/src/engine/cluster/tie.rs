@@ -345,7 +345,7 @@ fn may_own_vips(desired: &Desired, name: &NodeName) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::fixture::{at, startup, generation, interfaces};
+    use crate::engine::fixture::{at, generation, interfaces, startup};
     use crate::membership::timing::Timing;
 
     #[test]

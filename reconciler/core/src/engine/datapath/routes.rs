@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 use crate::digest::Digest;
-use crate::engine::host::{VipOnHost, UplinkRoute};
+use crate::engine::host::{UplinkRoute, VipOnHost};
 use crate::engine::ownership::Vips;
 use crate::manifest::desired::Desired;
 use crate::name::InterfaceName;

@@ -337,7 +337,7 @@ fn card_of(interface: &InterfaceName) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::fixture::{at, startup, generation, interfaces, me, vip};
+    use crate::engine::fixture::{at, generation, interfaces, me, startup, vip};
     use crate::membership::timing::Timing;
     use crate::placement::interface_for;
 

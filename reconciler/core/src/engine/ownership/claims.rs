@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::failback::{Damped, MacMoves};
 use super::pool_facts::{PoolFacts, Situation};
-use super::stay::{Readiness, Phase, PoolState, continued};
+use super::stay::{Phase, PoolState, Readiness, continued};
 use crate::engine::cluster::{Cluster, Commits};
 use crate::engine::health::Health;
 use crate::name::PoolName;

@@ -145,7 +145,10 @@ impl Protocol {
 
     /// Should this node ask a silent peer between regular heartbeats?
     pub(super) fn searches_for(&self, now: Instant, peer: &Peer) -> bool {
-        self.lost_quorum_recently(now) && self.peers.len() <= MAX_SEARCHED_PEERS && !peer.goodbye && now < peer.serving_at + SEARCH
+        self.lost_quorum_recently(now)
+            && self.peers.len() <= MAX_SEARCHED_PEERS
+            && !peer.goodbye
+            && now < peer.serving_at + SEARCH
     }
 
     /// Handles the return of a peer. If it was steady before and has only paused, its next incarnation need not prove that again.

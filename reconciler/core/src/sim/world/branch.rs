@@ -238,7 +238,9 @@ impl World {
             self.machines[node].last_good = Some(generation);
         }
         self.with_source(node, |source, _| source.order(order));
-        self.with_source(node, |source, now| source.handle_peer_revisions(now, peers.iter().map(|(it, name)| (it, *name))));
+        self.with_source(node, |source, now| {
+            source.handle_peer_revisions(now, peers.iter().map(|(it, name)| (it, *name)))
+        });
         self.after(RECONCILE_INTERVAL, Occurrence::Reconcile { node, since });
     }
 }
