@@ -1,6 +1,7 @@
 //! The contenders, and how each is set up, struck and repaired.
 //!
-//! In: a contender, the number and family of its VIPs. Out: three nodes that run it on a segment, a client, a bystander.
+//! In: a contender, the number and family of its VIPs. Out: three nodes that run it on a segment, a
+//! client, a bystander.
 //! Not here: rounds (`side_by_side`), measurements (`round`), the report (`report`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +35,8 @@ pub enum Contender {
     RendezvipFast,
     /// rendezvip with the shortest heartbeat, 20 ms.
     RendezvipShort,
-    /// keepalived as a careful operator tunes it: an instance per node, priorities 50 apart, adverts each 50 ms.
+    /// keepalived as a careful operator tunes it: an instance per node, priorities 50 apart,
+    /// adverts each 50 ms.
     KeepalivedTuned,
     /// The same with its shortest interval, 10 ms: as many packets as rendezvip with 20 ms.
     KeepalivedShort,
@@ -101,11 +103,15 @@ impl Contender {
     pub fn version(self) -> Option<String> {
         let (program, argument) = match self {
             _ if self.is_ours() => return Some(format!("rendezvip {}", env!("CARGO_PKG_VERSION"))),
-            Self::KeepalivedTuned | Self::KeepalivedShort | Self::Keepalived => ("keepalived", "--version"),
+            Self::KeepalivedTuned | Self::KeepalivedShort | Self::Keepalived => {
+                ("keepalived", "--version")
+            }
             _ => ("ucarp", "--help"),
         };
         let output = Command::new(program).arg(argument).output().ok()?;
-        let said = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
+        let said = [output.stdout, output.stderr]
+            .map(|text| String::from_utf8_lossy(&text).into_owned())
+            .concat();
         said.lines().map(str::trim).find(|line| !line.is_empty()).map(str::to_owned)
     }
 }
@@ -202,7 +208,9 @@ impl Fault {
         match self {
             Self::HostDeath => true,
             // The faults that a shorter heartbeat affects.
-            _ if matches!(contender, Contender::RendezvipShort | Contender::KeepalivedShort) => false,
+            _ if matches!(contender, Contender::RendezvipShort | Contender::KeepalivedShort) => {
+                false
+            }
             Self::Drain | Self::Move => contender.is_ours(),
             _ => true,
         }
@@ -236,34 +244,59 @@ impl Runner {
         Self::start_all(contender, count, family, false)
     }
 
-    /// The same for a cluster that no fault will strike, with settings that bring thousands of VIPs to rest within seconds. rendezvip
-    /// would repeat its announcements for 20 minutes. The nodes of keepalived would miss advertisements while they add addresses, and
-    /// take the VIPs from each other without end.
+    /// The same for a cluster that no fault will strike, with settings that bring thousands of VIPs
+    /// to rest within seconds. rendezvip would repeat its announcements for 20 minutes. The nodes
+    /// of keepalived would miss advertisements while they add addresses, and take the VIPs from
+    /// each other without end.
     pub fn resting(contender: Contender, count: usize) -> Result<Self, LabError> {
         Self::start_all(contender, count, Family::V4, count > ADVERTISED * NODES.len())
     }
 
-    fn start_all(contender: Contender, count: usize, family: Family, rests_soon: bool) -> Result<Self, LabError> {
+    fn start_all(
+        contender: Contender,
+        count: usize,
+        family: Family,
+        rests_soon: bool,
+    ) -> Result<Self, LabError> {
         let short = contender == Contender::RendezvipShort;
         let layout = Layout {
             fast: contender == Contender::RendezvipFast,
             heartbeat: short.then_some(Duration::from_millis(20)),
-            agent: if rests_soon { "announce: {refresh: 3000/s}\n".to_owned() } else { String::new() },
+            agent: if rests_soon {
+                "announce: {refresh: 3000/s}\n".to_owned()
+            } else {
+                String::new()
+            },
             ..Layout::default()
         };
         let cluster = Cluster::new(&NODES, layout)?;
         let client = Client::start(cluster.segment.client())?;
-        let bystander = Bystander::start(cluster.segment.bystander(), "eth0", cluster.segment.bystander_addresses())?;
+        let bystander = Bystander::start(
+            cluster.segment.bystander(),
+            "eth0",
+            cluster.segment.bystander_addresses(),
+        )?;
         let vips: BTreeSet<IpAddr> = (0..count).map(|number| family.vip(number)).collect();
         let peers = BTreeMap::new();
-        let mut runner = Self { contender, family, vips, client, bystander, cluster, peers, moves: 0, rests_soon };
+        let mut runner = Self {
+            contender,
+            family,
+            vips,
+            client,
+            bystander,
+            cluster,
+            peers,
+            moves: 0,
+            rests_soon,
+        };
         if !rests_soon {
             runner.focus(&runner.vips);
         }
         if contender.is_ours() {
             let mut files = runner.cluster.base_manifests();
             files.push(("pools/web.yaml".to_owned(), runner.pool(None)));
-            let files: Vec<(&str, &str)> = files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+            let files: Vec<(&str, &str)> =
+                files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
             runner.cluster.repository.push("The VIPs", &files)?;
         }
         for name in NODES {
@@ -284,7 +317,10 @@ impl Runner {
 
     /// Makes client and bystander watch only these VIPs, as often as the machine can.
     pub fn focus(&self, vips: &BTreeSet<IpAddr>) {
-        self.client.pace(client::INTERVAL.max(Duration::from_micros(60) * u32::try_from(vips.len()).unwrap_or(1)));
+        self.client.pace(
+            client::INTERVAL
+                .max(Duration::from_micros(60) * u32::try_from(vips.len()).unwrap_or(1)),
+        );
         self.bystander.pace(self.pace(vips.len()));
         self.client.watch(vips);
         self.bystander.watch(vips);
@@ -309,10 +345,14 @@ impl Runner {
             }
             Contender::Ucarp => self.ucarp(name)?,
         };
-        let log = step("open a log", File::options().create(true).append(true).open(self.cluster.log(name)))?;
+        let log = step(
+            "open a log",
+            File::options().create(true).append(true).open(self.cluster.log(name)),
+        )?;
         let mut children = Vec::new();
         for mut command in commands {
-            let (out, err) = (step("share the log", log.try_clone())?, step("share the log", log.try_clone())?);
+            let (out, err) =
+                (step("share the log", log.try_clone())?, step("share the log", log.try_clone())?);
             command.stdin(Stdio::null()).stdout(out).stderr(err);
             children.push(step("start it", self.cluster.segment.node(name).host().spawn(command))?);
         }
@@ -348,13 +388,19 @@ impl Runner {
             _ if self.family == Family::V6 => (3, "1", ""),
             _ => (2, "1", ""),
         };
-        let mut text = format!("global_defs {{\n  router_id {name}\n  vrrp_version {version}\n{more}}}\n");
-        for (share, vips) in self.shares().into_iter().enumerate().filter(|(_, vips)| !vips.is_empty()) {
+        let mut text =
+            format!("global_defs {{\n  router_id {name}\n  vrrp_version {version}\n{more}}}\n");
+        for (share, vips) in
+            self.shares().into_iter().enumerate().filter(|(_, vips)| !vips.is_empty())
+        {
             // 50 apart: the skew of VRRP keeps two backups from taking over at once.
             let rank = Self::rank(name, share);
-            let (priority, state, id) = (200 - 50 * rank, if rank == 0 { "MASTER" } else { "BACKUP" }, 51 + share);
-            let mut addresses: Vec<String> =
-                vips.iter().map(|vip| if vip.is_ipv4() { format!("{vip}/16") } else { format!("{vip}/64") }).collect();
+            let (priority, state, id) =
+                (200 - 50 * rank, if rank == 0 { "MASTER" } else { "BACKUP" }, 51 + share);
+            let mut addresses: Vec<String> = vips
+                .iter()
+                .map(|vip| if vip.is_ipv4() { format!("{vip}/16") } else { format!("{vip}/64") })
+                .collect();
             if self.family == Family::V6 {
                 // RFC 5798, section 5.2.9: the first is link-local.
                 addresses.insert(0, format!("fe80::{id}/64"));
@@ -375,26 +421,37 @@ impl Runner {
         Ok(keepalived(&config))
     }
 
-    /// ucarp for each VIP, set up as its manual does: two scripts, a preferred master that takes its VIP back.
+    /// ucarp for each VIP, set up as its manual does: two scripts, a preferred master that takes
+    /// its VIP back.
     fn ucarp(&self, name: &str) -> Result<Vec<Command>, LabError> {
         use std::os::unix::fs::PermissionsExt as _;
         let node = self.cluster.segment.node(name);
         let script = |verb: &str| {
             let path = node.disk().join(format!("vip-{verb}.sh"));
             let text = format!("#!/bin/sh\nexec ip address {verb} \"$2/32\" dev \"$1\"\n");
-            let written =
-                fs::write(&path, text).and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o755)));
+            let written = fs::write(&path, text)
+                .and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o755)));
             step("write a script of ucarp", written.map(|()| path))
         };
         let (up, down) = (script("add")?, script("del")?);
         let shares = self.shares();
-        let all = shares.iter().enumerate().flat_map(|(share, vips)| vips.iter().map(move |vip| (share, vip)));
+        let all = shares
+            .iter()
+            .enumerate()
+            .flat_map(|(share, vips)| vips.iter().map(move |vip| (share, vip)));
         let commands = all.zip(1..).map(|((share, vip), id)| {
             let mut command = Command::new("ucarp");
             command.args(["--interface=eth0", "--pass=secret", "--preempt", "--shutdown"]);
-            command.args([format!("--srcip={}", node.seat().v4()), format!("--vhid={id}"), format!("--addr={vip}")]);
+            command.args([
+                format!("--srcip={}", node.seat().v4()),
+                format!("--vhid={id}"),
+                format!("--addr={vip}"),
+            ]);
             command.arg(format!("--advskew={}", 50 * Self::rank(name, share)));
-            command.args([format!("--upscript={}", up.display()), format!("--downscript={}", down.display())]);
+            command.args([
+                format!("--upscript={}", up.display()),
+                format!("--downscript={}", down.display()),
+            ]);
             command
         });
         Ok(commands.collect())
@@ -419,7 +476,11 @@ impl Runner {
     /// The VIPs that a node has.
     pub fn vips_of(&self, name: &str) -> BTreeSet<IpAddr> {
         let mac = self.mac(name);
-        self.claimants().into_iter().filter(|(_, owner)| *owner == mac).map(|(vip, _)| vip).collect()
+        self.claimants()
+            .into_iter()
+            .filter(|(_, owner)| *owner == mac)
+            .map(|(vip, _)| vip)
+            .collect()
     }
 
     /// Waits until other nodes than `victim` answer for these VIPs.
@@ -429,8 +490,11 @@ impl Runner {
         let (mac, start) = (self.mac(victim), now());
         let everywhere = || {
             let claims = self.bystander.claims(start);
-            let others: BTreeSet<IpAddr> =
-                claims.iter().filter(|one| one.claim.mac != mac).map(|one| one.claim.address).collect();
+            let others: BTreeSet<IpAddr> = claims
+                .iter()
+                .filter(|one| one.claim.mac != mac)
+                .map(|one| one.claim.address)
+                .collect();
             hit.is_subset(&others)
         };
         while !everywhere() {
@@ -466,9 +530,9 @@ impl Runner {
     fn everybody_is_well(&self, claimed: &BTreeMap<IpAddr, Mac>) -> bool {
         if self.contender.is_ours() {
             let alive = |name: &&str| {
-                self.cluster
-                    .status(name)
-                    .is_ok_and(|status| status.members.iter().all(|member| member.state == MemberState::Alive))
+                self.cluster.status(name).is_ok_and(|status| {
+                    status.members.iter().all(|member| member.state == MemberState::Alive)
+                })
             };
             return NODES.iter().all(alive);
         }
@@ -482,14 +546,15 @@ impl Runner {
 
     /// Frames that the busiest node sends within `over` on an idle segment.
     pub fn frames(&self, over: Duration) -> Result<u64, LabError> {
-        /// Neighbours verify each other for some seconds after the last question (delay and probes, RFC 4861
-        /// section 7.3.3).
+        /// Neighbours verify each other for some seconds after the last question (delay and probes,
+        /// RFC 4861 section 7.3.3).
         const QUIET: Duration = Duration::from_secs(9);
         self.client.pause(true);
         self.bystander.pause(true);
         thread::sleep(QUIET);
         let sent = || -> Result<Vec<u64>, LabError> {
-            let one = |name: &&str| self.cluster.segment.counters(name).map(|counters| counters.sent);
+            let one =
+                |name: &&str| self.cluster.segment.counters(name).map(|counters| counters.sent);
             step("count frames", NODES.iter().map(one).collect())
         };
         let before = sent()?;
@@ -500,8 +565,8 @@ impl Runner {
         Ok(before.iter().zip(after).map(|(before, after)| after - before).max().unwrap_or_default())
     }
 
-    /// The CPU time that the programs of all nodes take from now on, in nanoseconds. `None` if one of them ends or does nothing: the
-    /// kernel answers for the VIPs of a dead keepalived, too.
+    /// The CPU time that the programs of all nodes take from now on, in nanoseconds. `None` if one
+    /// of them ends or does nothing: the kernel answers for the VIPs of a dead keepalived, too.
     pub fn cpu_time_in(&self, span: Duration) -> Option<u64> {
         let look = || {
             NODES.map(|name| {
@@ -527,7 +592,9 @@ impl Runner {
             Fault::KillAll => host.kill_all(),
             Fault::Hang => host.stop_all(),
             Fault::Cable => self.cluster.segment.pull_cable(victim),
-            Fault::Switch => NODES.iter().try_for_each(|name| self.cluster.segment.pull_cable(name)),
+            Fault::Switch => {
+                NODES.iter().try_for_each(|name| self.cluster.segment.pull_cable(name))
+            }
             Fault::Drain => self.cluster.tell(victim, &["drain"]).map(drop),
             Fault::Move => return self.prefer(victim),
             Fault::KillDaemon if self.contender.is_ours() => self.cluster.kill_daemon(victim),
@@ -537,7 +604,8 @@ impl Runner {
                 let signal = if fault == Fault::Stop { Signal::SIGTERM } else { Signal::SIGKILL };
                 let peers = self.peers.entry(victim).or_default();
                 let told = peers.iter().try_for_each(|peer| {
-                    kill(nix::unistd::Pid::from_raw(peer.id().cast_signed()), signal).map_err(io::Error::from)
+                    kill(nix::unistd::Pid::from_raw(peer.id().cast_signed()), signal)
+                        .map_err(io::Error::from)
                 });
                 told.and_then(|()| peers.iter_mut().try_for_each(|peer| peer.wait().map(drop)))
             }
@@ -545,7 +613,8 @@ impl Runner {
         step(fault.name(), done)
     }
 
-    /// Commits a preference of all VIPs for another node than the victim, and notifies a node like a webhook.
+    /// Commits a preference of all VIPs for another node than the victim, and notifies a node like
+    /// a webhook.
     fn prefer(&mut self, victim: &str) -> Result<(), LabError> {
         let others: Vec<&str> = NODES.iter().copied().filter(|name| *name != victim).collect();
         let to = others[self.moves % others.len()];
@@ -566,9 +635,14 @@ impl Runner {
                 self.start(victim)
             }
             Fault::KillDaemon | Fault::KillAll | Fault::Stop => self.start(victim),
-            Fault::Hang => step("continue", self.cluster.segment.node(victim).host().continue_all()),
+            Fault::Hang => {
+                step("continue", self.cluster.segment.node(victim).host().continue_all())
+            }
             Fault::Cable => step("plug in", self.cluster.segment.plug_cable(victim)),
-            Fault::Switch => step("plug in", NODES.iter().try_for_each(|name| self.cluster.segment.plug_cable(name))),
+            Fault::Switch => step(
+                "plug in",
+                NODES.iter().try_for_each(|name| self.cluster.segment.plug_cable(name)),
+            ),
             Fault::Drain => step("resume", self.cluster.tell(victim, &["resume"]).map(drop)),
             Fault::Move => self.commit("Prefer nobody", &self.pool(None)),
         }

@@ -1,8 +1,11 @@
-//! One VIP that all nodes serve (`spread`), beside one that its owner serves: requests a second, and what a request costs.
+//! One VIP that all nodes serve (`spread`), beside one that its owner serves: requests a second,
+//! and what a request costs.
 //!
-//! In: a cluster. Out: rows of `scale`. Not here: connections that outlive a move (`tests/lab/netns/handover/connections.rs`).
+//! In: a cluster. Out: rows of `scale`. Not here: connections that outlive a move
+//! (`tests/lab/netns/handover/connections.rs`).
 //!
-//! Both VIPs belong to the first node, and clients use them in turn. A request is a new TCP connection, and its answer.
+//! Both VIPs belong to the first node, and clients use them in turn. A request is a new TCP
+//! connection, and its answer.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -28,7 +31,8 @@ const SERVICES: [(&str, Ipv4Addr, &str); 2] = [
 ];
 /// Cases with the size of their answers. Large ones leave through links of [`RATE`].
 const CASES: [(&str, usize); 2] = [(SMALL, 100), (LARGE, 100_000)];
-/// Rate of each node's link for large answers. All hosts share the machine's processors, which would be the limit otherwise.
+/// Rate of each node's link for large answers. All hosts share the machine's processors, which
+/// would be the limit otherwise.
 const RATE: &str = "200mbit";
 
 const PORT: u16 = 7002;
@@ -83,11 +87,17 @@ fn ask(host: &Host, vip: Ipv4Addr, size: usize) -> io::Result<(u64, u64)> {
     Ok(counts.into_iter().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1)))
 }
 
-/// Time in which the processors of this machine were busy, in microseconds (proc_stat(5), a tick of 10 ms).
+/// Time in which the processors of this machine were busy, in microseconds (proc_stat(5), a tick of
+/// 10 ms).
 fn busy() -> u64 {
     let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
-    let fields: Vec<u64> =
-        stat.lines().next().unwrap_or_default().split_whitespace().filter_map(|field| field.parse().ok()).collect();
+    let fields: Vec<u64> = stat
+        .lines()
+        .next()
+        .unwrap_or_default()
+        .split_whitespace()
+        .filter_map(|field| field.parse().ok())
+        .collect();
     // user, nice, system, idle, iowait, irq, softirq.
     let idle: u64 = fields.iter().skip(3).take(2).sum();
     (fields.iter().take(7).sum::<u64>() - idle) * 10_000
@@ -105,9 +115,14 @@ pub fn measure(book: &mut Book, rounds: usize) -> Result<(), LabError> {
         );
         files.push((format!("pools/pool-{number}.yaml"), text));
     }
-    let files: Vec<(&str, &str)> = files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+    let files: Vec<(&str, &str)> =
+        files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
     cluster.repository.push("Two services", &files)?;
-    let bystander = Bystander::start(cluster.segment.bystander(), "eth0", cluster.segment.bystander_addresses())?;
+    let bystander = Bystander::start(
+        cluster.segment.bystander(),
+        "eth0",
+        cluster.segment.bystander_addresses(),
+    )?;
     let vips: BTreeSet<IpAddr> = SERVICES.map(|(_, vip, _)| IpAddr::from(vip)).into();
     bystander.watch(&vips);
     let start = now();
@@ -132,16 +147,22 @@ pub fn measure(book: &mut Book, rounds: usize) -> Result<(), LabError> {
                 let limited = step("run tc", cluster.segment.node(name).host().output(limit))?;
                 if !limited.status.success() {
                     let why = String::from_utf8_lossy(&limited.stderr).into_owned();
-                    return Err(LabError::Step { what: "limit a link".to_owned(), source: io::Error::other(why) });
+                    return Err(LabError::Step {
+                        what: "limit a link".to_owned(),
+                        source: io::Error::other(why),
+                    });
                 }
             }
         }
         for round in 1..=rounds {
             for (who, vip, _) in SERVICES {
                 let (start, before) = (now(), busy());
-                let (answered, failed) = step("ask the service", ask(cluster.segment.client(), vip, size))?;
+                let (answered, failed) =
+                    step("ask the service", ask(cluster.segment.client(), vip, size))?;
                 let took = u64::try_from(now().since(start).as_millis()).unwrap_or(u64::MAX);
-                let row = Row::new(who, case, 1, "IPv4", round).with("answered", answered).with("failed", failed);
+                let row = Row::new(who, case, 1, "IPv4", round)
+                    .with("answered", answered)
+                    .with("failed", failed);
                 add(book, row.with("millis", took).with("cpu_us", busy() - before))?;
             }
         }

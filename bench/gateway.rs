@@ -1,8 +1,11 @@
-//! The death of a gateway's host: how long new connections through it fail, and what becomes of the open ones.
+//! The death of a gateway's host: how long new connections through it fail, and what becomes of the
+//! open ones.
 //!
-//! In: keepalived in PATH, conntrackd and nft from Debian's packages. Out: rows of `side-by-side`. Not here: clients of the VIPs themselves (`round`).
+//! In: keepalived in PATH, conntrackd and nft from Debian's packages. Out: rows of `side-by-side`.
+//! Not here: clients of the VIPs themselves (`round`).
 //!
-//! Two hosts have the files of the recipe for gateways. The third only votes. Clients reach a server beyond them.
+//! Two hosts have the files of the recipe for gateways. The third only votes. Clients reach a
+//! server beyond them.
 
 use std::fs::{self, File};
 use std::io;
@@ -51,7 +54,12 @@ fn shell(host: &Host, line: &str) -> Result<(), LabError> {
 }
 
 /// keepalived for both VIPs. Returns its configuration file.
-fn keepalived(cluster: &Cluster, name: &str, priority: u8, [arrival, departure]: &[PathBuf; 2]) -> io::Result<PathBuf> {
+fn keepalived(
+    cluster: &Cluster,
+    name: &str,
+    priority: u8,
+    [arrival, departure]: &[PathBuf; 2],
+) -> io::Result<PathBuf> {
     let config = cluster.segment.node(name).disk().join("keepalived.conf");
     let (tuned, arrival, departure) = (contender::TUNED, arrival.display(), departure.display());
     let text = format!(
@@ -75,11 +83,18 @@ fn round(who: &str, number: usize) -> Result<Row, LabError> {
     let [beyond, _] = cluster.segment.bystander_addresses();
     let server = cluster.segment.bystander();
     // Its answers come from the address that the client asked.
-    shell(server, &format!("ip address add {SERVER}/32 dev lo; ip route replace 10.99.0.0/16 dev eth0 src {SERVER}"))?;
+    shell(
+        server,
+        &format!(
+            "ip address add {SERVER}/32 dev lo; ip route replace 10.99.0.0/16 dev eth0 src {SERVER}"
+        ),
+    )?;
     serve(server, b's')?;
     for name in NODES {
         let redirects = "net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.eth0.send_redirects=0";
-        let routes = format!("sysctl -qw net.ipv4.ip_forward=1 {redirects}; ip route add default via {beyond}");
+        let routes = format!(
+            "sysctl -qw net.ipv4.ip_forward=1 {redirects}; ip route add default via {beyond}"
+        );
         shell(cluster.segment.node(name).host(), &routes)?;
     }
     shell(cluster.segment.client(), &format!("ip route add {SERVER} via 10.99.0.106"))?;
@@ -89,15 +104,20 @@ fn round(who: &str, number: usize) -> Result<Row, LabError> {
     if is_ours {
         let mut files = cluster.base_manifests();
         files.push(("pools/gateway.yaml".to_owned(), step("read the pool", gateways::pool())?));
-        let files: Vec<(&str, &str)> = files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+        let files: Vec<(&str, &str)> =
+            files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
         cluster.repository.push("A gateway", &files)?;
         NODES.iter().try_for_each(|name| cluster.start(name))?;
     } else {
         for (name, priority) in [("edge-a", 200), ("edge-b", 150)] {
-            let config = step("write keepalived.conf", keepalived(&cluster, name, priority, &scripts))?;
+            let config =
+                step("write keepalived.conf", keepalived(&cluster, name, priority, &scripts))?;
             let mut command = contender::keepalived(&config);
             let log = step("open a log", File::create(cluster.log(name)))?;
-            command.stdin(Stdio::null()).stderr(step("share the log", log.try_clone())?).stdout(log);
+            command
+                .stdin(Stdio::null())
+                .stderr(step("share the log", log.try_clone())?)
+                .stdout(log);
             step("start keepalived", cluster.segment.node(name).host().spawn(command))?;
         }
     }
@@ -106,7 +126,9 @@ fn round(who: &str, number: usize) -> Result<Row, LabError> {
 
     let (client, servers) = (cluster.segment.client(), [IpAddr::from(SERVER)]);
     let row = Row::new(who, GATEWAY, 2, "IPv4", number);
-    let Ok(connections) = OpenConnections::open(client, servers, COUNT) else { return Ok(row.with("never", 1)) };
+    let Ok(connections) = OpenConnections::open(client, servers, COUNT) else {
+        return Ok(row.with("never", 1));
+    };
     let flows = OpenConnections::open_flows(client, servers, COUNT)?;
     thread::sleep(Duration::from_secs(3) + out_of_step(number));
     let end = now() + WATCH;
@@ -116,7 +138,8 @@ fn round(who: &str, number: usize) -> Result<Row, LabError> {
         (cluster.segment.power_off("edge-a"), client.join())
     });
     step("power edge-a off", died)?;
-    let pause = step("connect", pauses.unwrap_or_else(|_| Err(io::Error::other("the client panicked"))))?;
+    let pause =
+        step("connect", pauses.unwrap_or_else(|_| Err(io::Error::other("the client panicked"))))?;
     let pause = pause.into_iter().max().unwrap_or(PATIENCE);
     let lost = |one: &OpenConnections| u64::try_from(one.report().lost()).unwrap_or(u64::MAX);
     let row = row.with("outage_us", micros(pause)).with("tcp_lost", lost(&connections));
@@ -127,7 +150,10 @@ fn round(who: &str, number: usize) -> Result<Row, LabError> {
 fn longest_pause(end: Instant) -> Duration {
     let (mut last, mut longest) = (now(), Duration::ZERO);
     while now() < end {
-        let opened = TcpStream::connect_timeout(&SocketAddr::from((SERVER, PORT)), Duration::from_millis(10));
+        let opened = TcpStream::connect_timeout(
+            &SocketAddr::from((SERVER, PORT)),
+            Duration::from_millis(10),
+        );
         if opened.is_ok() {
             longest = longest.max(now().since(last));
             last = now();

@@ -1,6 +1,7 @@
 //! The limits that the README states: the most VIPs, the most checks, many nodes.
 //!
-//! In: sizes. Out: rows for a cold start and for a fault. Not here: the options (`scale`), the page (`report`).
+//! In: sizes. Out: rows for a cold start and for a fault. Not here: the options (`scale`), the page
+//! (`report`).
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -21,10 +22,12 @@ use crate::report::{CHECKS, MANY_NODES, MOST_VIPS, REFERENCE};
 use crate::results::{Book, Row};
 use crate::{MANY, NODES, add, all_claimed, family, micros, ran, resident};
 
-/// Time after the last announcement that counts as part of the cold start: the daemons still write their status.
+/// Time after the last announcement that counts as part of the cold start: the daemons still write
+/// their status.
 const AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The heartbeat of `vips`, as `validate` advises, and of `nodes`, whose daemons share the CPUs of one machine.
+/// The heartbeat of `vips`, as `validate` advises, and of `nodes`, whose daemons share the CPUs of
+/// one machine.
 const SLOW: Duration = Duration::from_secs(1);
 
 /// The `announce.rate` of `vips`. With the default, a third of the most VIPs takes 2.2 s.
@@ -55,7 +58,10 @@ impl Sizes {
 
 /// The lab's own /16 has no room for the most VIPs.
 fn vip(number: usize) -> IpAddr {
-    Ipv4Addr::from_bits(Ipv4Addr::new(10, 100, 0, 0).to_bits() + u32::try_from(number).unwrap_or_default()).into()
+    Ipv4Addr::from_bits(
+        Ipv4Addr::new(10, 100, 0, 0).to_bits() + u32::try_from(number).unwrap_or_default(),
+    )
+    .into()
 }
 
 fn pool(name: &str, addresses: &str, more: &str) -> String {
@@ -65,11 +71,15 @@ fn pool(name: &str, addresses: &str, more: &str) -> String {
     )
 }
 
-/// Lets the bystander read before the daemons send. They share its CPUs, and its socket holds only 10,000 frames.
+/// Lets the bystander read before the daemons send. They share its CPUs, and its socket holds only
+/// 10,000 frames.
 fn hurry_bystander() -> std::io::Result<()> {
     for task in fs::read_dir("/proc/self/task")?.flatten() {
         if fs::read_to_string(task.path().join("comm")).is_ok_and(|name| name == "bystander\n") {
-            let raised = Command::new("chrt").args(["--fifo", "--pid", "20"]).arg(task.file_name()).status()?;
+            let raised = Command::new("chrt")
+                .args(["--fifo", "--pid", "20"])
+                .arg(task.file_name())
+                .status()?;
             if !raised.success() {
                 eprintln!("  the bystander has no real-time priority, and may miss announcements");
             }
@@ -93,22 +103,37 @@ impl Trial {
         let cluster = Cluster::new(names, layout)?;
         for name in names {
             let text = step("read a node configuration", fs::read_to_string(cluster.config(name)))?;
-            step("allow the VIPs", fs::write(cluster.config(name), text.replace("10.99.0.0/16", "10.100.0.0/16")))?;
+            step(
+                "allow the VIPs",
+                fs::write(cluster.config(name), text.replace("10.99.0.0/16", "10.100.0.0/16")),
+            )?;
         }
         let mut files = cluster.base_manifests();
         files.push(("pools.yaml".to_owned(), pools));
-        cluster
-            .repository
-            .push("The VIPs", &files.iter().map(|(path, text)| (&**path, &**text)).collect::<Vec<_>>())?;
-        let bystander = Bystander::start(cluster.segment.bystander(), "eth0", cluster.segment.bystander_addresses())?;
+        cluster.repository.push(
+            "The VIPs",
+            &files.iter().map(|(path, text)| (&**path, &**text)).collect::<Vec<_>>(),
+        )?;
+        let bystander = Bystander::start(
+            cluster.segment.bystander(),
+            "eth0",
+            cluster.segment.bystander_addresses(),
+        )?;
         step("run `chrt`", hurry_bystander())?;
         let vips = (0..row.vips).map(vip).collect();
         bystander.pause(true);
         bystander.watch(&vips);
-        Ok(Self { cluster, bystander, names: names.iter().map(ToString::to_string).collect(), vips, row })
+        Ok(Self {
+            cluster,
+            bystander,
+            names: names.iter().map(ToString::to_string).collect(),
+            vips,
+            row,
+        })
     }
 
-    /// Starts all nodes, then strikes one of them. Measures until each VIP is announced, and until those of that node are again.
+    /// Starts all nodes, then strikes one of them. Measures until each VIP is announced, and until
+    /// those of that node are again.
     fn run(
         mut self,
         book: &mut Book,
@@ -116,30 +141,45 @@ impl Trial {
     ) -> Result<(), LabError> {
         let start = now();
         self.names.iter().try_for_each(|name| self.cluster.start(name))?;
-        let Some(last) = all_claimed(&self.bystander, &self.vips, start, None) else { return self.give_up(book) };
+        let Some(last) = all_claimed(&self.bystander, &self.vips, start, None) else {
+            return self.give_up(book);
+        };
         thread::sleep(AFTERMATH);
-        let daemons: Vec<u32> = self.names.iter().filter_map(|name| self.cluster.process(name)).collect();
+        let daemons: Vec<u32> =
+            self.names.iter().filter_map(|name| self.cluster.process(name)).collect();
         let cpu = daemons.iter().map(|daemon| ran(&family(*daemon))).max().unwrap_or_default();
         self.row = self.row.with("start_us", micros(last.since(start))).with("cpu_us", cpu / 1_000);
 
         let victim = &self.names[self.row.round % self.names.len()];
         let mac = self.cluster.segment.node(victim).seat().mac();
         let wanted = step("run `rendezvip plan`", self.cluster.wanted())?;
-        let hit: BTreeSet<IpAddr> = wanted.into_iter().filter(|(_, owner)| *owner == mac).map(|(vip, _)| vip).collect();
+        let hit: BTreeSet<IpAddr> =
+            wanted.into_iter().filter(|(_, owner)| *owner == mac).map(|(vip, _)| vip).collect();
         let witness = &self.names[(self.row.round + 1) % self.names.len()];
-        let view = || self.cluster.status(witness).map(|status| status.view.map_or(0, |view| view.number));
+        let view =
+            || self.cluster.status(witness).map(|status| status.view.map_or(0, |view| view.number));
         let before = step("read the status", view())?;
         let struck = now();
         step("strike", strike(&self.cluster, victim))?;
-        let Some(last) = all_claimed(&self.bystander, &hit, struck, Some(mac)) else { return self.give_up(book) };
+        let Some(last) = all_claimed(&self.bystander, &hit, struck, Some(mac)) else {
+            return self.give_up(book);
+        };
         let views = step("read the status", view())? - before;
-        let peak = daemons.iter().map(|daemon| resident(*daemon, "VmHWM:")).max().unwrap_or_default();
-        let row = self.row.with("hit", hit.len() as u64).with("repair_us", micros(last.since(struck)));
-        add(book, row.with("nodes", self.names.len() as u64).with("views", views).with("peak_kib", peak))
+        let peak =
+            daemons.iter().map(|daemon| resident(*daemon, "VmHWM:")).max().unwrap_or_default();
+        let row =
+            self.row.with("hit", hit.len() as u64).with("repair_us", micros(last.since(struck)));
+        add(
+            book,
+            row.with("nodes", self.names.len() as u64).with("views", views).with("peak_kib", peak),
+        )
     }
 
     fn give_up(self, book: &mut Book) -> Result<(), LabError> {
-        self.names.iter().take(NODES.len()).for_each(|name| eprintln!("-- {name}\n{}", self.cluster.log_tail(name)));
+        self.names
+            .iter()
+            .take(NODES.len())
+            .for_each(|name| eprintln!("-- {name}\n{}", self.cluster.log_tail(name)));
         add(book, self.row.with("never", 1))
     }
 }
@@ -153,7 +193,8 @@ fn death(book: &mut Book, names: &[&str], layout: Layout, row: Row) -> Result<()
 
 /// The most VIPs on three nodes, after ten thousand for comparison.
 pub fn vips(book: &mut Book, sizes: &Sizes, round: usize) -> Result<(), LabError> {
-    let layout = || Layout { agent: format!("announce: {{rate: {}/s}}\n", sizes.rate), ..sizes.layout() };
+    let layout =
+        || Layout { agent: format!("announce: {{rate: {}/s}}\n", sizes.rate), ..sizes.layout() };
     death(book, &NODES, layout(), Row::new("rendezvip", REFERENCE, MANY, "IPv4", round))?;
     death(book, &NODES, layout(), Row::new("rendezvip", MOST_VIPS, sizes.vips, "IPv4", round))
 }
@@ -162,17 +203,30 @@ pub fn vips(book: &mut Book, sizes: &Sizes, round: usize) -> Result<(), LabError
 pub fn nodes(book: &mut Book, sizes: &Sizes, round: usize) -> Result<(), LabError> {
     let names: Vec<String> = (0..sizes.nodes).map(|number| format!("node-{number:03}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
-    death(book, &names, sizes.layout(), Row::new("rendezvip", MANY_NODES, sizes.nodes * 10, "IPv4", round))
+    death(
+        book,
+        &names,
+        sizes.layout(),
+        Row::new("rendezvip", MANY_NODES, sizes.nodes * 10, "IPv4", round),
+    )
 }
 
-/// Pools with a VIP and a check each. All checks connect to one service, which then ends on one node.
+/// Pools with a VIP and a check each. All checks connect to one service, which then ends on one
+/// node.
 pub fn checks(book: &mut Book, sizes: &Sizes, round: usize) -> Result<(), LabError> {
     let mut pools = String::new();
     for number in 0..sizes.pools {
-        let health = format!(", health: [{{tcp: \"127.0.{}.{}:{PORT}\"}}]", number / 250, number % 250 + 1);
-        let _ = write!(pools, "{}", pool(&format!("pool-{number}"), &vip(number).to_string(), &health));
+        let health =
+            format!(", health: [{{tcp: \"127.0.{}.{}:{PORT}\"}}]", number / 250, number % 250 + 1);
+        let _ =
+            write!(pools, "{}", pool(&format!("pool-{number}"), &vip(number).to_string(), &health));
     }
-    let trial = Trial::new(&NODES, sizes.layout(), pools, Row::new("rendezvip", CHECKS, sizes.pools, "IPv4", round))?;
+    let trial = Trial::new(
+        &NODES,
+        sizes.layout(),
+        pools,
+        Row::new("rendezvip", CHECKS, sizes.pools, "IPv4", round),
+    )?;
     let services = NODES.map(|name| trial.cluster.segment.node(name).host().run(listen));
     let services: Vec<Arc<Socket>> = step("start a service", services.into_iter().collect())?;
     for service in &services {

@@ -1,6 +1,7 @@
 //! A month in a busy cluster with 10,000 VIPs, as the journal that each node keeps.
 //!
-//! In: the time at which it ends. Out: a [`Journal`]. Not here: the question how quickly a node answers from it (`scale`).
+//! In: the time at which it ends. Out: a [`Journal`]. Not here: the question how quickly a node
+//! answers from it (`scale`).
 
 use std::net::IpAddr;
 
@@ -14,18 +15,21 @@ const DAY_MS: u64 = 86_400_000;
 /// Times that a health check fails each day. With these the journal is nearly full.
 const FAILURES: u64 = 220;
 
-/// The journal of `node` at `end`. Each day a check fails and passes all the time, which moves a VIP away and back, and a node
-/// dies that has a third of all VIPs.
+/// The journal of `node` at `end`. Each day a check fails and passes all the time, which moves a
+/// VIP away and back, and a node dies that has a third of all VIPs.
 pub fn journal(node: &str, end: WallTime, vips: &[IpAddr]) -> Journal {
     let name = |text: &str| NodeName::new(text).expect("a valid name");
     let pool = PoolName::new("web").expect("a valid name");
-    let list = |vips: &[IpAddr]| vips.iter().filter_map(|vip| Vip::new(*vip).ok()).collect::<VipList>();
-    let mut journal = Journal::new(LogId { node: name(node), epoch: end.as_millis() - 30 * DAY_MS });
+    let list =
+        |vips: &[IpAddr]| vips.iter().filter_map(|vip| Vip::new(*vip).ok()).collect::<VipList>();
+    let mut journal =
+        Journal::new(LogId { node: name(node), epoch: end.as_millis() - 30 * DAY_MS });
     let one = list(&vips[..1]);
     for day in 0..30 {
         let start = end.as_millis() - (30 - day) * DAY_MS;
         let record = |after: u64, kind, about: &str, cause: &str| {
-            let record = Record::new(WallTime::from_millis(start + after), kind, Some(&name(about)));
+            let record =
+                Record::new(WallTime::from_millis(start + after), kind, Some(&name(about)));
             Record { cause: cause.to_owned(), ..record }
         };
         let moved = |after, from: &str, to: &str, cause: &str, vips: VipList| Record {
@@ -40,7 +44,10 @@ pub fn journal(node: &str, end: WallTime, vips: &[IpAddr]) -> Journal {
         journal.append(Record { key: life.clone(), ..record(0, Kind::Died, "edge-a", &life) });
         // Nobody can guess which VIPs a node has.
         let share = |rest: usize| {
-            let mine = vips.iter().enumerate().filter(|(at, _)| at.wrapping_mul(2_654_435_761) / 64 % 6 == rest);
+            let mine = vips
+                .iter()
+                .enumerate()
+                .filter(|(at, _)| at.wrapping_mul(2_654_435_761) / 64 % 6 == rest);
             list(&mine.map(|(_, vip)| *vip).collect::<Vec<_>>())
         };
         for (rest, to) in [(0, "edge-b"), (1, "edge-c")] {

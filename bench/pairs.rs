@@ -1,7 +1,8 @@
-//! Two hosts with a VIP each, beside keepalived: the death of either, and a cut of their link in each direction.
+//! Two hosts with a VIP each, beside keepalived: the death of either, and a cut of their link in
+//! each direction.
 //!
-//! In: `cargo bench --bench pairs [-- ROUNDS [CONTENDER...]]`. Out: one line for each contender and fault. Not here: a forge over the network
-//! (`tests/forge`), three hosts (`side_by_side`).
+//! In: `cargo bench --bench pairs [-- ROUNDS [CONTENDER...]]`. Out: one line for each contender and
+//! fault. Not here: a forge over the network (`tests/forge`), three hosts (`side_by_side`).
 
 mod lab;
 
@@ -18,7 +19,8 @@ use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::stage::Stage;
 use rendezvip_lab::{LabError, now};
 
-const USAGE: &str = "usage: pairs [ROUNDS [CONTENDER...]]   deaths of each host for each contender, 2 by default";
+const USAGE: &str =
+    "usage: pairs [ROUNDS [CONTENDER...]]   deaths of each host for each contender, 2 by default";
 
 const NODES: [&str; 2] = ["edge-a", "edge-b"];
 const LIMIT: Duration = Duration::from_secs(20);
@@ -37,8 +39,13 @@ enum Contender {
     Keepalived,
 }
 
-const ALL: [Contender; 5] =
-    [Contender::Git, Contender::SlowGit, Contender::Available, Contender::Fast, Contender::Keepalived];
+const ALL: [Contender; 5] = [
+    Contender::Git,
+    Contender::SlowGit,
+    Contender::Available,
+    Contender::Fast,
+    Contender::Keepalived,
+];
 
 /// The VIP of a node.
 fn vip(node: usize) -> IpAddr {
@@ -47,9 +54,13 @@ fn vip(node: usize) -> IpAddr {
 
 fn main() -> ExitCode {
     let options = |words: &[String]| {
-        let rounds = words.first().map_or(Ok(2), |word| word.parse().map_err(|_| format!("`{word}` is no number")))?;
+        let rounds = words
+            .first()
+            .map_or(Ok(2), |word| word.parse().map_err(|_| format!("`{word}` is no number")))?;
         let named = |word: &String| {
-            ALL.into_iter().find(|it| format!("{it:?}") == *word).ok_or_else(|| format!("`{word}` is none of {ALL:?}"))
+            ALL.into_iter()
+                .find(|it| format!("{it:?}") == *word)
+                .ok_or_else(|| format!("`{word}` is none of {ALL:?}"))
         };
         let chosen = words.iter().skip(1).map(named).collect::<Result<Vec<_>, _>>()?;
         Ok((rounds, if chosen.is_empty() { ALL.to_vec() } else { chosen }))
@@ -59,10 +70,15 @@ fn main() -> ExitCode {
 
 fn bench((rounds, contenders): (usize, Vec<Contender>)) -> Result<(), LabError> {
     for contender in contenders {
-        let deaths = (0..rounds * 2).map(|round| death(contender, round % 2)).collect::<io::Result<Vec<_>>>();
-        let (mut outages, lost): (Vec<u128>, Vec<u64>) = lab::step("measure a death", deaths)?.into_iter().unzip();
+        let deaths = (0..rounds * 2)
+            .map(|round| death(contender, round % 2))
+            .collect::<io::Result<Vec<_>>>();
+        let (mut outages, lost): (Vec<u128>, Vec<u64>) =
+            lab::step("measure a death", deaths)?.into_iter().unzip();
         outages.sort_unstable();
-        println!("{contender:?} | death: outages {outages:?} ms | lost probes of the survivor's VIP {lost:?}");
+        println!(
+            "{contender:?} | death: outages {outages:?} ms | lost probes of the survivor's VIP {lost:?}"
+        );
         println!(
             "{contender:?} | owners after a cut a to b, b to a, both: {:?}",
             lab::step("measure a cut", cuts(contender))?
@@ -89,9 +105,14 @@ fn start(contender: Contender) -> io::Result<Stage> {
             let text = format!("apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec: {spec}\n");
             (format!("pools/{name}.yaml"), text)
         }));
-        let files: Vec<(&str, &str)> = files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+        let files: Vec<(&str, &str)> =
+            files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
         stage.cluster.repository.push("The VIPs", &files).map_err(io::Error::other)?;
-        stage.cluster.repository.before_each_push(if contender == Contender::SlowGit { "sleep 1" } else { "true" })?;
+        stage.cluster.repository.before_each_push(if contender == Contender::SlowGit {
+            "sleep 1"
+        } else {
+            "true"
+        })?;
         stage.start_all().map_err(io::Error::other)?;
     }
     let is_armed = |status: &Snapshot| status.tie().is_some_and(|tie| tie.is_armed);
@@ -100,7 +121,11 @@ fn start(contender: Contender) -> io::Result<Stage> {
     // The fault comes at any time between two heartbeats.
     sleep(Duration::from_micros(1_500_000 + now().as_micros() % 100_000));
     let is_home = |node: usize| stage.claimed().get(&vip(node)) == Some(&stage.mac(NODES[node]));
-    if is_ready && is_home(0) && is_home(1) { Ok(stage) } else { Err(io::Error::other(stage.logs())) }
+    if is_ready && is_home(0) && is_home(1) {
+        Ok(stage)
+    } else {
+        Err(io::Error::other(stage.logs()))
+    }
 }
 
 fn start_keepalived(cluster: &Cluster, node: usize) -> io::Result<()> {
@@ -135,15 +160,21 @@ fn death(contender: Contender, dead: usize) -> io::Result<(u128, u64)> {
     Ok((report[&vip(dead)].longest.as_millis(), report[&vip(1 - dead)].lost))
 }
 
-/// For each cut, the highest number of hosts that answer for one VIP three seconds later. Both reach the client.
+/// For each cut, the highest number of hosts that answer for one VIP three seconds later. Both
+/// reach the client.
 fn cuts(contender: Contender) -> io::Result<Vec<usize>> {
     let owners = |deaf: &[usize]| {
         let mut stage = start(contender)?;
-        deaf.iter().try_for_each(|node| stage.cluster.segment.deafen(NODES[*node], NODES[1 - node]))?;
+        deaf.iter()
+            .try_for_each(|node| stage.cluster.segment.deafen(NODES[*node], NODES[1 - node]))?;
         sleep(Duration::from_secs(3));
         let claims = stage.bystander.claims(now().before(Duration::from_millis(500)));
         let of = |node| {
-            claims.iter().filter(|it| it.claim.address == vip(node)).map(|it| it.claim.mac).collect::<BTreeSet<_>>()
+            claims
+                .iter()
+                .filter(|it| it.claim.address == vip(node))
+                .map(|it| it.claim.mac)
+                .collect::<BTreeSet<_>>()
         };
         Ok(of(0).len().max(of(1).len()))
     };

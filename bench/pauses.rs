@@ -1,6 +1,8 @@
-//! Disturbances that are no fault: a host pauses, the switch hiccups or drops multicast, a port is full.
+//! Disturbances that are no fault: a host pauses, the switch hiccups or drops multicast, a port is
+//! full.
 //!
-//! In: a healthy contender. Out: a row with broken connections, moves and the outage. Not here: faults (`round`), the report (`report`).
+//! In: a healthy contender. Out: a row with broken connections, moves and the outage. Not here:
+//! faults (`round`), the report (`report`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
@@ -65,15 +67,32 @@ impl Disturbance {
             }
             Self::FullPort => {
                 let mut limit = Command::new("tc");
-                limit.args(["qdisc", "add", "dev", &segment.node(victim).port(), "root", "tbf", "rate", "20mbit"]);
+                limit.args([
+                    "qdisc",
+                    "add",
+                    "dev",
+                    &segment.node(victim).port(),
+                    "root",
+                    "tbf",
+                    "rate",
+                    "20mbit",
+                ]);
                 limit.args(["burst", "32kb", "latency", "120ms"]);
                 let limited = segment.switch().output(limit)?;
                 if !limited.status.success() {
-                    return Err(io::Error::other(String::from_utf8_lossy(&limited.stderr).into_owned()));
+                    return Err(io::Error::other(
+                        String::from_utf8_lossy(&limited.stderr).into_owned(),
+                    ));
                 }
-                let listener = segment.node(victim).host().run(|| TcpListener::bind(("0.0.0.0", UPLOAD_PORT)))?;
-                thread::spawn(move || listener.accept().and_then(|(mut from, _)| io::copy(&mut from, &mut io::sink())));
-                let mut upload = segment.client().run(move || TcpStream::connect((vip, UPLOAD_PORT)))?;
+                let listener = segment
+                    .node(victim)
+                    .host()
+                    .run(|| TcpListener::bind(("0.0.0.0", UPLOAD_PORT)))?;
+                thread::spawn(move || {
+                    listener.accept().and_then(|(mut from, _)| io::copy(&mut from, &mut io::sink()))
+                });
+                let mut upload =
+                    segment.client().run(move || TcpStream::connect((vip, UPLOAD_PORT)))?;
                 upload.set_write_timeout(Some(LASTS))?;
                 let end = now() + LASTS;
                 // A move may end the upload, and the row shows that move.
@@ -87,12 +106,20 @@ impl Disturbance {
 /// How often a VIP got another owner since then, for all VIPs together.
 fn moves(runner: &Runner, mut owners: BTreeMap<IpAddr, [u8; 6]>, since: Instant) -> u64 {
     let claims = runner.bystander.claims(since).into_iter();
-    claims.filter(|one| owners.insert(one.claim.address, one.claim.mac) != Some(one.claim.mac)).count() as u64
+    claims
+        .filter(|one| owners.insert(one.claim.address, one.claim.mac) != Some(one.claim.mac))
+        .count() as u64
 }
 
 /// Disturbs a contender that has just started, so that it has learned nothing from earlier rounds.
-pub fn round(runner: &mut Runner, disturbance: Disturbance, case: &str, number: usize) -> Result<Row, LabError> {
-    let row = Row::new(runner.contender.name(), case, runner.vips.len(), runner.family.name(), number);
+pub fn round(
+    runner: &mut Runner,
+    disturbance: Disturbance,
+    case: &str,
+    number: usize,
+) -> Result<Row, LabError> {
+    let row =
+        Row::new(runner.contender.name(), case, runner.vips.len(), runner.family.name(), number);
     for (name, initial) in NODES.into_iter().zip(*b"abc") {
         serve(runner.cluster.segment.node(name).host(), initial)?;
     }
@@ -109,13 +136,16 @@ pub fn round(runner: &mut Runner, disturbance: Disturbance, case: &str, number: 
     let start = now();
     step(case, disturbance.apply(runner, victim, vip))?;
     thread::sleep(AFTER);
-    let outage = runner.client.report().values().map(|one| micros(one.longest)).max().unwrap_or_default();
-    let row = row.with("open", CONNECTIONS as u64).with("broken", connections.report().lost() as u64);
+    let outage =
+        runner.client.report().values().map(|one| micros(one.longest)).max().unwrap_or_default();
+    let row =
+        row.with("open", CONNECTIONS as u64).with("broken", connections.report().lost() as u64);
     let row = row.with("outage_us", outage).with("moves", moves(runner, owners, start));
     if !runner.contender.is_ours() {
         return Ok(row);
     }
-    let history = step("read the history", runner.cluster.tell(victim, &["history", "--format", "json"]))?;
+    let history =
+        step("read the history", runner.cluster.tell(victim, &["history", "--format", "json"]))?;
     let incidents = history.replace(' ', "").matches("\"level\":\"incident\"").count();
     Ok(row.with("incidents", incidents as u64))
 }

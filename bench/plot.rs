@@ -1,4 +1,5 @@
-//! Plots as SVG: a dot per round on a logarithmic axis of milliseconds, and lines by the number of VIPs.
+//! Plots as SVG: a dot per round on a logarithmic axis of milliseconds, and lines by the number of
+//! VIPs.
 //!
 //! In: figures by name. Out: the text of an SVG file without external fonts, scripts or styles.
 //! Not here: the choice of figures (`report`).
@@ -54,7 +55,11 @@ fn escape(text: &str) -> String {
 }
 
 fn text(out: &mut String, x: f64, y: f64, anchor: &str, more: &str, said: &str) {
-    let _ = writeln!(out, "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\"{more}>{}</text>", escape(said));
+    let _ = writeln!(
+        out,
+        "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\"{more}>{}</text>",
+        escape(said)
+    );
 }
 
 fn line(out: &mut String, from: (f64, f64), to: (f64, f64), stroke: &str, width: f64) {
@@ -76,7 +81,8 @@ pub fn strips(sections: &[Section]) -> String {
     let rows: usize = sections.iter().map(|section| section.strips.len()).sum();
     let body = sections.len() as f64 * HEAD + rows as f64 * ROW;
     let mut out = open(LEFT + WIDTH + RIGHT, body + 40.0);
-    for (millis, label) in [(1.0, "≤ 1 ms"), (10.0, "10 ms"), (100.0, "100 ms"), (1_000.0, "1 s"), (10_000.0, "10 s")]
+    for (millis, label) in
+        [(1.0, "≤ 1 ms"), (10.0, "10 ms"), (100.0, "100 ms"), (1_000.0, "1 s"), (10_000.0, "10 s")]
     {
         line(&mut out, (place(millis), 8.0), (place(millis), body + 10.0), "#bbb", 1.0);
         text(&mut out, place(millis), body + 26.0, "middle", "", label);
@@ -110,7 +116,14 @@ pub fn strips(sections: &[Section]) -> String {
                 let x = place(*median);
                 line(&mut out, (x, middle - 9.0), (x, middle + 9.0), colour, 2.5);
             }
-            text(&mut out, LEFT + WIDTH + 8.0, middle + 4.0, "start", " font-size=\"11\"", &strip.note);
+            text(
+                &mut out,
+                LEFT + WIDTH + 8.0,
+                middle + 4.0,
+                "start",
+                " font-size=\"11\"",
+                &strip.note,
+            );
             y += ROW;
         }
     }
@@ -146,7 +159,8 @@ pub fn lines(all: &[(String, Vec<(f64, f64)>)]) -> String {
     // Contenders with the same rate would hide each other's name.
     let mut taken: Vec<f64> = Vec::new();
     for (who, points) in all {
-        let path: Vec<String> = points.iter().map(|(vips, rate)| format!("{:.1},{:.1}", x(*vips), y(*rate))).collect();
+        let path: Vec<String> =
+            points.iter().map(|(vips, rate)| format!("{:.1},{:.1}", x(*vips), y(*rate))).collect();
         let colour = colour(who);
         let _ = writeln!(
             out,
@@ -154,8 +168,12 @@ pub fn lines(all: &[(String, Vec<(f64, f64)>)]) -> String {
             path.join(" ")
         );
         for (vips, rate) in points {
-            let _ =
-                writeln!(out, "<circle cx=\"{:.1}\" cy=\"{:.1}\" r=\"3.5\" fill=\"{colour}\"/>", x(*vips), y(*rate));
+            let _ = writeln!(
+                out,
+                "<circle cx=\"{:.1}\" cy=\"{:.1}\" r=\"3.5\" fill=\"{colour}\"/>",
+                x(*vips),
+                y(*rate)
+            );
         }
         if let Some((_, rate)) = points.last() {
             let mut at = y(*rate) + 4.0;

@@ -13,7 +13,8 @@ pub fn family(process: u32) -> Vec<u32> {
         stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()
     };
     let all = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let mut all: Vec<u32> = all.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    let mut all: Vec<u32> =
+        all.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
     all.sort_unstable();
     for one in all {
         if parent(one).is_some_and(|parent| found.contains(&parent)) {
@@ -25,10 +26,16 @@ pub fn family(process: u32) -> Vec<u32> {
 
 /// Processor time of these processes in nanoseconds (proc(5), schedstat).
 pub fn ran(processes: &[u32]) -> u64 {
-    let threads =
-        processes.iter().flat_map(|process| fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten());
+    let threads = processes
+        .iter()
+        .flat_map(|process| fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten());
     let spent = threads.flatten().filter_map(|thread| {
-        fs::read_to_string(thread.path().join("schedstat")).ok()?.split_whitespace().next()?.parse::<u64>().ok()
+        fs::read_to_string(thread.path().join("schedstat"))
+            .ok()?
+            .split_whitespace()
+            .next()?
+            .parse::<u64>()
+            .ok()
     });
     spent.sum()
 }

@@ -1,4 +1,5 @@
-//! Compares binaries of rendezvip in one run: failover times, and the time to list a large firewall beside the daemon.
+//! Compares binaries of rendezvip in one run: failover times, and the time to list a large firewall
+//! beside the daemon.
 
 mod lab;
 
@@ -45,7 +46,9 @@ fn options(words: &[String]) -> Result<Options, String> {
         "firewall" => firewall,
         _ => return Err(format!("unknown part {part}")),
     };
-    let Ok(rounds @ 1..) = rounds.parse() else { return Err(format!("`{rounds}` is no number of rounds")) };
+    let Ok(rounds @ 1..) = rounds.parse() else {
+        return Err(format!("`{rounds}` is no number of rounds"));
+    };
     Ok(Options { measure, rounds, binaries: words[2..].iter().map(PathBuf::from).collect() })
 }
 
@@ -69,7 +72,8 @@ fn cluster(binary: &Path, more: &str) -> Result<Stage, LabError> {
 /// The median and the range.
 fn summary(mut times: Vec<Duration>) -> String {
     times.sort_unstable();
-    let [shortest, median, longest] = [0, times.len() / 2, times.len() - 1].map(|place| times[place].as_millis());
+    let [shortest, median, longest] =
+        [0, times.len() / 2, times.len() - 1].map(|place| times[place].as_millis());
     format!("{median} ms ({shortest} to {longest})")
 }
 
@@ -82,9 +86,16 @@ fn failover(rounds: u32, binaries: &[PathBuf]) -> Result<(), LabError> {
                 // The faults are spread over a heartbeat.
                 thread::sleep(Duration::from_millis(100) * round / rounds);
                 let damage = stage.strike(NODES[0], PATIENCE, |cluster| {
-                    if is_host_death { cluster.segment.power_off(NODES[0]) } else { cluster.kill_daemon(NODES[0]) }
+                    if is_host_death {
+                        cluster.segment.power_off(NODES[0])
+                    } else {
+                        cluster.kill_daemon(NODES[0])
+                    }
                 })?;
-                times.push(step("take over", damage.takeover.ok_or_else(|| io::Error::other(stage.logs())))?);
+                times.push(step(
+                    "take over",
+                    damage.takeover.ok_or_else(|| io::Error::other(stage.logs())),
+                )?);
             }
         }
         for (binary, times) in binaries.iter().zip(takeovers) {
@@ -110,7 +121,12 @@ fn time_of(host: &Host, words: &[&str]) -> Result<Duration, LabError> {
 fn firewall(rounds: u32, binaries: &[PathBuf]) -> Result<(), LabError> {
     let mut rules = "*filter\n:LARGE - [0:0]\n".to_owned();
     for number in 0..RULES {
-        let _ = writeln!(rules, "-A LARGE -s 198.18.{}.{} -p tcp --dport 80 -j DROP", number >> 8, number & 255);
+        let _ = writeln!(
+            rules,
+            "-A LARGE -s 198.18.{}.{} -p tcp --dport 80 -j DROP",
+            number >> 8,
+            number & 255
+        );
     }
     rules += "COMMIT\n";
     for binary in binaries {

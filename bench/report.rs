@@ -1,6 +1,7 @@
 //! The benchmark's page: tables, plots, and the environment of the measurements.
 //!
-//! In: the books of both benchmarks. Out: `benchmark.md`, with its plots beside the books in `benchmark/`.
+//! In: the books of both benchmarks. Out: `benchmark.md`, with its plots beside the books in
+//! `benchmark/`.
 //! Not here: measuring. Every figure covers all rounds, and the page names rounds that failed.
 
 use std::collections::BTreeSet;
@@ -39,7 +40,10 @@ const PEER: &str = "keepalived, tuned";
 
 /// Each case with its description.
 const FAULTS: [(&str, &str); 8] = [
-    ("host death", "The node loses power: its link and its processes disappear at the same instant."),
+    (
+        "host death",
+        "The node loses power: its link and its processes disappear at the same instant.",
+    ),
     ("kill -9 of the daemon", "the main process; for ucarp, all processes"),
     ("kill -9 of everything", "the kernel keeps running, with its addresses"),
     ("SIGSTOP of everything", "the kernel keeps running, with its addresses"),
@@ -65,7 +69,8 @@ pub const CPU: &str = "CPU at rest";
 
 /// Death of a gateway's host, and who takes part.
 pub const GATEWAY: &str = "death of a gateway";
-pub const GATEWAYS: [&str; 3] = ["rendezvip", "rendezvip with conntrackd", "keepalived, tuned, with conntrackd"];
+pub const GATEWAYS: [&str; 3] =
+    ["rendezvip", "rendezvip with conntrackd", "keepalived, tuned, with conntrackd"];
 
 /// Writes the page and its plots to `folder`, or the page alone to stdout.
 pub fn write(folder: Option<&Path>, measured: &Book) -> io::Result<()> {
@@ -88,7 +93,8 @@ struct Sample(Vec<u64>);
 
 impl Sample {
     fn of<'a>(rows: impl IntoIterator<Item = &'a Row>, figure: &str) -> Self {
-        let mut found: Vec<u64> = rows.into_iter().filter_map(|row| row.figures.get(figure)).copied().collect();
+        let mut found: Vec<u64> =
+            rows.into_iter().filter_map(|row| row.figures.get(figure)).copied().collect();
         found.sort_unstable();
         Self(found)
     }
@@ -126,7 +132,9 @@ fn of<'a>(book: &'a Book, who: &str, case: &str) -> Vec<&'a Row> {
 }
 
 fn of_many<'a>(book: &'a Book, who: &str, family: &str) -> Vec<&'a Row> {
-    let mine = |row: &&Row| row.who == who && row.case == "host death" && row.vips > 100 && row.family == family;
+    let mine = |row: &&Row| {
+        row.who == who && row.case == "host death" && row.vips > 100 && row.family == family
+    };
     book.rows.iter().filter(mine).collect()
 }
 
@@ -134,7 +142,8 @@ fn sum(rows: &[&Row], figure: &str) -> u64 {
     rows.iter().filter_map(|row| row.figures.get(figure)).sum()
 }
 
-/// Rounds in which a second one claimed a VIP: what the victim said after its successor spoke, or claims interleaved.
+/// Rounds in which a second one claimed a VIP: what the victim said after its successor spoke, or
+/// claims interleaved.
 fn doubled(rows: &[&Row]) -> usize {
     let figure = |row: &Row, name: &str| row.figures.get(name).copied().unwrap_or_default();
     rows.iter().filter(|row| figure(row, "second_us") > 0 || figure(row, "overlaps") > 0).count()
@@ -161,8 +170,11 @@ fn second(rows: &[&Row]) -> String {
 }
 
 fn strip(who: &str, rows: &[&Row], figure: &str) -> Option<Strip> {
-    let dots: Vec<f64> =
-        rows.iter().filter_map(|row| row.figures.get(figure)).map(|one| *one as f64 / 1_000.0).collect();
+    let dots: Vec<f64> = rows
+        .iter()
+        .filter_map(|row| row.figures.get(figure))
+        .map(|one| *one as f64 / 1_000.0)
+        .collect();
     let sample = Sample::of(rows.iter().copied(), figure);
     let doubled = doubled(rows);
     let twice = if doubled > 0 { format!(", two owners in {doubled}") } else { String::new() };
@@ -171,7 +183,8 @@ fn strip(who: &str, rows: &[&Row], figure: &str) -> Option<Strip> {
 }
 
 fn section(book: &Book, title: &str, case: &str, figure: &str) -> Section {
-    let strips = CONTENDERS.iter().filter_map(|who| strip(who, &of(book, who, case), figure)).collect();
+    let strips =
+        CONTENDERS.iter().filter_map(|who| strip(who, &of(book, who, case), figure)).collect();
     Section { title: title.to_owned(), strips }
 }
 
@@ -188,7 +201,8 @@ fn host_death(book: &Book) -> Vec<Section> {
 }
 
 fn faults(book: &Book) -> Vec<Section> {
-    let titled = |(case, _): &(&str, &str)| section(book, &format!("{case}: failover"), case, "takeover_us");
+    let titled =
+        |(case, _): &(&str, &str)| section(book, &format!("{case}: failover"), case, "takeover_us");
     FAULTS.iter().skip(1).map(titled).filter(|section| !section.strips.is_empty()).collect()
 }
 
@@ -204,7 +218,10 @@ fn many(book: &Book) -> Vec<Section> {
                 "500 VIPs, {family}, host death: {what}{}",
                 if figure == "outage_us" { "" } else { " VIP announced" }
             );
-            let strips = CONTENDERS.iter().filter_map(|who| strip(who, &of_many(book, who, family), figure)).collect();
+            let strips = CONTENDERS
+                .iter()
+                .filter_map(|who| strip(who, &of_many(book, who, family), figure))
+                .collect();
             sections.push(Section { title, strips });
         }
     }
@@ -251,7 +268,11 @@ fn limits(book: &Book) -> Vec<Measurement<'_>> {
     let mut found = Vec::new();
     for (case, start, fault) in [
         (MOST_VIPS, "Most VIPs, `attach: none`: cold start", "Most VIPs: death of a node"),
-        (CHECKS, "Most checks, a pool for each: cold start", "Most checks: the service stops on a node"),
+        (
+            CHECKS,
+            "Most checks, a pool for each: cold start",
+            "Most checks: the service stops on a node",
+        ),
         (MANY_NODES, "Many nodes on one machine: cold start", "Many nodes: death of a node"),
     ] {
         let rows = of_case(book, case);
@@ -265,7 +286,8 @@ fn limits(book: &Book) -> Vec<Measurement<'_>> {
             mebibytes(&sample(case, "peak_kib"))
         );
         let reference = sample(REFERENCE, "cpu_us").median().filter(|_| case == MOST_VIPS);
-        let times = cpu.median().zip(reference).map(|(cpu, reference)| cpu as f64 / reference as f64);
+        let times =
+            cpu.median().zip(reference).map(|(cpu, reference)| cpu as f64 / reference as f64);
         result.extend(times.map(|times| format!("; {times:.1} times the CPU of 10,000 VIPs")));
         found.push(Measurement { name: start, result, rows: rows.clone() });
         let result = format!("last VIP announced after {} ms", sample(case, "repair_us").text());
@@ -278,18 +300,27 @@ fn alone(book: &Book) -> Vec<Measurement<'_>> {
     let rows = |case: &str| of_case(book, case);
     let sample = |case: &str, figure: &str| Sample::of(rows(case), figure);
     let time = |case: &str, figure: &str| format!("{} ms", sample(case, figure).text());
-    let timed = |name, case: &str, figure: &str| Measurement { name, result: time(case, figure), rows: rows(case) };
+    let timed = |name, case: &str, figure: &str| Measurement {
+        name,
+        result: time(case, figure),
+        rows: rows(case),
+    };
     let memory = |figure: &str| mebibytes(&sample("memory", figure));
     let cpu_percent = |row: &Row| {
         let figure = |name: &str| row.figures.get(name).copied().unwrap_or_default() as f64;
         figure("cpu_us") / 10_000.0 / figure("seconds").max(1.0)
     };
-    let soaks: Vec<&Row> = rows(SOAK).into_iter().filter(|row| row.figures.get("loss") == Some(&5)).collect();
+    let soaks: Vec<&Row> =
+        rows(SOAK).into_iter().filter(|row| row.figures.get("loss") == Some(&5)).collect();
     vec![
         timed("10,000 VIPs on 3 nodes: cold start", "cold start", "last_us"),
         Measurement {
             name: "10,000 VIPs: death of a node with 3,333",
-            result: format!("first announced {}, last {}", time("death", "first_us"), time("death", "last_us")),
+            result: format!(
+                "first announced {}, last {}",
+                time("death", "first_us"),
+                time("death", "last_us")
+            ),
             rows: rows("death"),
         },
         Measurement {
@@ -304,7 +335,10 @@ fn alone(book: &Book) -> Vec<Measurement<'_>> {
         },
         Measurement {
             name: "10,000 VIPs: CPU of an idle node, with child processes",
-            result: format!("{:.2} % of a core", rows("idle").into_iter().map(cpu_percent).fold(0.0, f64::max)),
+            result: format!(
+                "{:.2} % of a core",
+                rows("idle").into_iter().map(cpu_percent).fold(0.0, f64::max)
+            ),
             rows: rows("idle"),
         },
         Measurement {
@@ -315,8 +349,16 @@ fn alone(book: &Book) -> Vec<Measurement<'_>> {
             ),
             rows: rows(REST),
         },
-        timed("From a changed file to the announcement, `source.directory`", "commit to wire, directory", "wire_us"),
-        timed("From `git push` and `rendezvip reconcile` to the announcement", "commit to wire, git", "wire_us"),
+        timed(
+            "From a changed file to the announcement, `source.directory`",
+            "commit to wire, directory",
+            "wire_us",
+        ),
+        timed(
+            "From `git push` and `rendezvip reconcile` to the announcement",
+            "commit to wire, git",
+            "wire_us",
+        ),
         timed("`rendezvip plan` for 10,000 VIPs in 100 pools, and 100 nodes", "plan", "took_us"),
         timed(
             "`rendezvip plan --running` for a cordon, against the status of that cluster",
@@ -324,11 +366,23 @@ fn alone(book: &Book) -> Vec<Measurement<'_>> {
             "took_us",
         ),
         timed("The same with 1,000 pools", "plan, 1000 pools", "took_us"),
-        timed("`rendezvip validate` for 100 clusters of 10 nodes and 100 VIPs", "sites, validate", "took_us"),
-        timed("`rendezvip plan` for these clusters, against the previous commit", "sites, plan", "took_us"),
+        timed(
+            "`rendezvip validate` for 100 clusters of 10 nodes and 100 VIPs",
+            "sites, validate",
+            "took_us",
+        ),
+        timed(
+            "`rendezvip plan` for these clusters, against the previous commit",
+            "sites, plan",
+            "took_us",
+        ),
         Measurement {
             name: "`rendezvip history` after a month with 10,000 VIPs",
-            result: format!("{} (one VIP: {})", time("history", "whole_us"), time("history", "vip_us")),
+            result: format!(
+                "{} (one VIP: {})",
+                time("history", "whole_us"),
+                time("history", "vip_us")
+            ),
             rows: rows("history"),
         },
         Measurement {
@@ -365,14 +419,20 @@ fn page(rounds: &Book, scale: &Book) -> String {
          `--parts report` writes the page without measuring.\n",
     );
     let [(death, description), others @ ..] = FAULTS;
-    let _ = write!(page, "\n## Host death\n\n{description}\n\n![Host death](benchmark/host-death.svg)\n\n");
+    let _ = write!(
+        page,
+        "\n## Host death\n\n{description}\n\n![Host death](benchmark/host-death.svg)\n\n"
+    );
     page.push_str("| | rounds | failover, ms | outage, ms | lost probes | two owners |\n");
     page.push_str("| --- | --- | --- | --- | --- | --- |\n");
     page.extend(fault_rows(rounds, death).iter().map(|row| format!("{row}\n")));
     let outage = |who: &str| Sample::of(of(rounds, who, death), "outage_us").median();
     if let Some((ours, peer)) = outage(OURS).zip(outage(PEER)) {
         let ratio = ours as f64 / peer as f64;
-        let _ = writeln!(page, "\nThe median outage of rendezvip is {ratio:.2} times that of tuned keepalived.");
+        let _ = writeln!(
+            page,
+            "\nThe median outage of rendezvip is {ratio:.2} times that of tuned keepalived."
+        );
     }
     unrecovered(&mut page, rounds, death);
 
@@ -381,7 +441,8 @@ fn page(rounds: &Book, scale: &Book) -> String {
     page.push_str("| --- | --- | --- | --- | --- | --- | --- |\n");
     for (case, description) in others {
         for (number, row) in fault_rows(rounds, case).iter().enumerate() {
-            let fault = if number == 0 { format!("**{case}** ({description}) ") } else { String::new() };
+            let fault =
+                if number == 0 { format!("**{case}** ({description}) ") } else { String::new() };
             let _ = writeln!(page, "| {fault}{row}");
         }
     }
@@ -404,17 +465,26 @@ fn page(rounds: &Book, scale: &Book) -> String {
 
 fn disturbances(page: &mut String, book: &Book) {
     page.push_str("\n## Pauses\n\nNothing is broken here, so nothing should change. Moves are the sum for all VIPs and rounds.\n\n");
-    page.push_str("| disturbance | | rounds | broken connections | moves | outage, ms | incidents |\n");
+    page.push_str(
+        "| disturbance | | rounds | broken connections | moves | outage, ms | incidents |\n",
+    );
     page.push_str("| --- | --- | --- | --- | --- | --- | --- |\n");
     for case in DISTURBANCES {
-        let measured = CONTENDERS.iter().map(|who| (who, of(book, who, case))).filter(|(_, rows)| !rows.is_empty());
+        let measured = CONTENDERS
+            .iter()
+            .map(|who| (who, of(book, who, case)))
+            .filter(|(_, rows)| !rows.is_empty());
         for (number, (who, rows)) in measured.enumerate() {
             let title = if number == 0 { format!("**{case}** ") } else { String::new() };
-            let [broken, open, moves] = ["broken", "open", "moves"].map(|figure| sum(&rows, figure));
-            let incidents = if *who == OURS { sum(&rows, "incidents").to_string() } else { "–".to_owned() };
+            let [broken, open, moves] =
+                ["broken", "open", "moves"].map(|figure| sum(&rows, figure));
+            let incidents =
+                if *who == OURS { sum(&rows, "incidents").to_string() } else { "–".to_owned() };
             let (rounds, outage) = (rows.len(), Sample::of(rows, "outage_us").text());
-            let _ =
-                writeln!(page, "| {title}| {who} | {rounds} | {broken} of {open} | {moves} | {outage} | {incidents} |");
+            let _ = writeln!(
+                page,
+                "| {title}| {who} | {rounds} | {broken} of {open} | {moves} | {outage} | {incidents} |"
+            );
         }
     }
 }
@@ -422,11 +492,17 @@ fn disturbances(page: &mut String, book: &Book) {
 fn cpu(page: &mut String, book: &Book) {
     page.push_str("\nCPU time of an idle node at the same packet rate, in per cent of a core.\n\n");
     let _ = writeln!(page, "| VIPs | {OURS} | {PEER} | ratio |\n| --- | --- | --- | --- |");
-    for vips in book.rows.iter().filter(|row| row.case == CPU).map(|row| row.vips).collect::<BTreeSet<_>>() {
+    for vips in
+        book.rows.iter().filter(|row| row.case == CPU).map(|row| row.vips).collect::<BTreeSet<_>>()
+    {
         let [ours, peer] = [OURS, PEER].map(|who| {
-            let rows: Vec<&Row> =
-                book.rows.iter().filter(|it| it.case == CPU && it.vips == vips && it.who == who).collect();
-            Some(sum(&rows, "cpu_us") as f64 / sum(&rows, "seconds") as f64 / 10_000.0).filter(|it| it.is_finite())
+            let rows: Vec<&Row> = book
+                .rows
+                .iter()
+                .filter(|it| it.case == CPU && it.vips == vips && it.who == who)
+                .collect();
+            Some(sum(&rows, "cpu_us") as f64 / sum(&rows, "seconds") as f64 / 10_000.0)
+                .filter(|it| it.is_finite())
         });
         let [ours, peer, ratio] = [ours, peer, ours.zip(peer).map(|(ours, peer)| ours / peer)]
             .map(|figure| figure.map_or_else(|| "–".to_owned(), |figure| format!("{figure:.2}")));
@@ -440,7 +516,8 @@ fn at_scale(page: &mut String, book: &Book) {
         if rows.is_empty() {
             continue;
         }
-        let failed = rows.iter().filter(|row| sum(&[row], "never") + sum(&[row], "failed") > 0).count();
+        let failed =
+            rows.iter().filter(|row| sum(&[row], "never") + sum(&[row], "failed") > 0).count();
         let failed = if failed > 0 { format!(", **{failed} failed**") } else { String::new() };
         let _ = writeln!(page, "| {name} | {result} | {}{failed} |", rows.len());
     }
@@ -459,7 +536,11 @@ fn gateways(page: &mut String, book: &Book) {
         let rows = of(book, who, GATEWAY);
         let [open, tcp, udp] = ["open", "tcp_lost", "udp_lost"].map(|figure| sum(&rows, figure));
         let pause = Sample::of(rows.iter().copied(), "outage_us").text();
-        let _ = writeln!(page, "| {who} | {} | {pause} | {tcp} of {open} | {udp} of {open} |", rows.len());
+        let _ = writeln!(
+            page,
+            "| {who} | {} | {pause} | {tcp} of {open} | {udp} of {open} |",
+            rows.len()
+        );
     }
 }
 
@@ -480,14 +561,18 @@ fn spread(page: &mut String, book: &Book) {
     page.push_str("| | one node | three nodes |\n| --- | --- | --- |\n");
     let rate = |who: &&str, case: &str| {
         let rows = rows(who, case);
-        format!("{:.0}", sum(&rows, "answered") as f64 * 1_000.0 / sum(&rows, "millis").max(1) as f64)
+        format!(
+            "{:.0}",
+            sum(&rows, "answered") as f64 * 1_000.0 / sum(&rows, "millis").max(1) as f64
+        )
     };
     let cost = |who: &&str| {
         let rows = rows(who, SMALL);
         format!("{} µs", sum(&rows, "cpu_us") / sum(&rows, "answered").max(1))
     };
-    let failed =
-        |who: &&str| [SMALL, LARGE].map(|case| sum(&rows(who, case), "failed")).iter().sum::<u64>().to_string();
+    let failed = |who: &&str| {
+        [SMALL, LARGE].map(|case| sum(&rows(who, case), "failed")).iter().sum::<u64>().to_string()
+    };
     let mut line = |what: &str, [one, three]: [String; 2]| {
         let _ = writeln!(page, "| {what} | {one} | {three} |");
     };
@@ -496,7 +581,10 @@ fn spread(page: &mut String, book: &Book) {
         whom.each_ref().map(|who| rate(who, LARGE)),
     );
     line("Requests a second, replies of 100 bytes", whom.each_ref().map(|who| rate(who, SMALL)));
-    line("CPU time for such a request, of clients and all nodes together", whom.each_ref().map(cost));
+    line(
+        "CPU time for such a request, of clients and all nodes together",
+        whom.each_ref().map(cost),
+    );
     line("Requests without a complete reply", whom.each_ref().map(failed));
 }
 
@@ -504,7 +592,8 @@ fn facts(page: &mut String, rounds: &Book, scale: &Book) {
     page.push_str("| | `side-by-side` | `scale` |\n| --- | --- | --- |\n");
     let names: BTreeSet<&String> = rounds.facts.keys().chain(scale.facts.keys()).collect();
     for name in names {
-        let [one, other] = [rounds, scale].map(|book| book.facts.get(name).map_or("", String::as_str));
+        let [one, other] =
+            [rounds, scale].map(|book| book.facts.get(name).map_or("", String::as_str));
         let _ = writeln!(page, "| {name} | {one} | {other} |");
     }
     let [one, other] = [rounds, scale].map(loads);
@@ -520,7 +609,9 @@ fn loads(book: &Book) -> String {
     let mut loads: Vec<f64> = book.rows.iter().filter_map(|row| row.load.parse().ok()).collect();
     loads.sort_by(f64::total_cmp);
     match (loads.first(), loads.last()) {
-        (Some(first), Some(last)) => format!("{first:.1} to {last:.1}, median {:.1}", loads[loads.len() / 2]),
+        (Some(first), Some(last)) => {
+            format!("{first:.1} to {last:.1}, median {:.1}", loads[loads.len() / 2])
+        }
         _ => String::new(),
     }
 }
@@ -531,7 +622,8 @@ fn fault_rows(book: &Book, case: &str) -> Vec<String> {
         let rows = Some(of(book, who, case)).filter(|rows| !rows.is_empty())?;
         let figure = |name: &str| Sample::of(rows.iter().copied(), name).text();
         let never = sum(&rows, "never");
-        let missed = if never > 0 { format!(", **no failover in {never}**") } else { String::new() };
+        let missed =
+            if never > 0 { format!(", **no failover in {never}**") } else { String::new() };
         Some(format!(
             "| {who} | {}{missed} | {} | {} | {} | {} |",
             rows.len(),
@@ -547,7 +639,11 @@ fn fault_rows(book: &Book, case: &str) -> Vec<String> {
 fn unrecovered(page: &mut String, book: &Book, case: &str) {
     let spoilt = book.rows.iter().filter(|row| row.case == "not well again");
     for row in spoilt.filter(|row| row.figures.contains_key(&case.replace(' ', "-"))) {
-        let _ = writeln!(page, "\n{}, {case}, round {}: did not recover within 30 s.", row.who, row.round);
+        let _ = writeln!(
+            page,
+            "\n{}, {case}, round {}: did not recover within 30 s.",
+            row.who, row.round
+        );
     }
 }
 
@@ -571,22 +667,33 @@ fn dark(page: &mut String, book: &Book) {
         let rows = of(book, who, "cable out and back");
         if !rows.is_empty() {
             let back = Sample::of(rows.iter().copied(), "back_us");
-            let _ = writeln!(page, "| {who} | {} of {} | {} |", back.0.len(), rows.len(), back.text());
+            let _ =
+                writeln!(page, "| {who} | {} of {} | {} |", back.0.len(), rows.len(), back.text());
         }
     }
 }
 
 fn at_rest(page: &mut String, book: &Book) {
     page.push_str("\n## At rest\n\n![Frames a second](benchmark/rest.svg)\n\nFrames a second from the busiest node while no client sends requests.\n\n");
-    let counts: BTreeSet<usize> = book.rows.iter().filter(|row| row.case == REST).map(|row| row.vips).collect();
+    let counts: BTreeSet<usize> =
+        book.rows.iter().filter(|row| row.case == REST).map(|row| row.vips).collect();
     let heads: Vec<String> = counts.iter().map(usize::to_string).collect();
-    let _ = writeln!(page, "| VIPs | {} |\n| --- |{}", heads.join(" | "), " --- |".repeat(counts.len()));
+    let _ = writeln!(
+        page,
+        "| VIPs | {} |\n| --- |{}",
+        heads.join(" | "),
+        " --- |".repeat(counts.len())
+    );
     for (who, points) in rest(book) {
         let cell = |vips: &usize| {
             let found = points.iter().find(|(at, _)| *at as usize == *vips);
             found.map_or_else(|| "–".to_owned(), |(_, rate)| format!("{rate:.1}"))
         };
-        let _ = writeln!(page, "| {who} | {} |", counts.iter().map(cell).collect::<Vec<_>>().join(" | "));
+        let _ = writeln!(
+            page,
+            "| {who} | {} |",
+            counts.iter().map(cell).collect::<Vec<_>>().join(" | ")
+        );
     }
     page.push_str("\nucarp advertises each VIP, and keepalived each instance.\n");
     let started: Vec<String> = book
@@ -605,7 +712,9 @@ fn at_rest(page: &mut String, book: &Book) {
 }
 
 fn five_hundred(page: &mut String, book: &Book) {
-    page.push_str("\n## Death of a node with a third of 500 VIPs\n\n![500 VIPs](benchmark/many.svg)\n\n");
+    page.push_str(
+        "\n## Death of a node with a third of 500 VIPs\n\n![500 VIPs](benchmark/many.svg)\n\n",
+    );
     page.push_str("| | rounds | first VIP announced, ms | last VIP announced, ms | longest outage, ms | two owners |\n| --- | --- | --- | --- | --- | --- |\n");
     for family in ["IPv4", "IPv6"] {
         for who in CONTENDERS {

@@ -1,6 +1,8 @@
-//! Measurements: one line per round, stored as text beside the report, so that anybody can recalculate it.
+//! Measurements: one line per round, stored as text beside the report, so that anybody can
+//! recalculate it.
 //!
-//! In: rows as they are measured. Out: a file of tab-separated lines under a few `# fact: value` lines.
+//! In: rows as they are measured. Out: a file of tab-separated lines under a few `# fact: value`
+//! lines.
 //! Not here: their interpretation (`report`).
 
 use std::collections::BTreeMap;
@@ -36,7 +38,15 @@ impl Row {
         let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
         let load = load.split(' ').next().unwrap_or_default().to_owned();
         let figures = BTreeMap::new();
-        Self { who: who.to_owned(), case: case.to_owned(), vips, family: family.to_owned(), round, load, figures }
+        Self {
+            who: who.to_owned(),
+            case: case.to_owned(),
+            vips,
+            family: family.to_owned(),
+            round,
+            load,
+            figures,
+        }
     }
 
     /// Adds a figure.
@@ -46,7 +56,8 @@ impl Row {
     }
 
     fn line(&self) -> String {
-        let figures: Vec<String> = self.figures.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let figures: Vec<String> =
+            self.figures.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let Self { who, case, vips, family, round, load, .. } = self;
         format!("{who}\t{case}\t{vips}\t{family}\t{round}\t{load}\t{}", figures.join(" "))
     }
@@ -58,12 +69,15 @@ impl Row {
         let (round, load) = (word()?.parse().ok()?, word()?);
         let figures = word()?;
         let figures = figures.split_whitespace().filter_map(|one| one.split_once('='));
-        let figures = figures.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect();
+        let figures = figures
+            .filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?)))
+            .collect();
         Some(Self { who, case, vips, family, round, load, figures })
     }
 }
 
-/// A path relative to the folder in which the user started `cargo bench`: cargo runs benchmarks in that of the package.
+/// A path relative to the folder in which the user started `cargo bench`: cargo runs benchmarks in
+/// that of the package.
 pub fn folder(path: &str) -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.join("../..").join(path)
@@ -130,16 +144,22 @@ impl Book {
     pub fn machine(&mut self) -> io::Result<()> {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let (processor, kernel) = (read("/proc/cpuinfo"), read("/proc/sys/kernel/osrelease"));
-        let model = processor.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-        let model = model.map_or_else(|| "unknown processor".to_owned(), |(_, model)| model.trim().to_owned());
+        let model =
+            processor.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+        let model = model
+            .map_or_else(|| "unknown processor".to_owned(), |(_, model)| model.trim().to_owned());
         let guest = if processor.contains(" hypervisor") { ", a virtual machine" } else { "" };
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let memory = read("/proc/meminfo");
-        let memory: Option<u64> = memory.lines().next().and_then(|line| line.split_whitespace().nth(1)?.parse().ok());
+        let memory: Option<u64> =
+            memory.lines().next().and_then(|line| line.split_whitespace().nth(1)?.parse().ok());
         let memory = memory.unwrap_or_default() / 1_048_576;
         self.fact("machine", format!("{model}, {cores} cores, {memory} GiB{guest}"))?;
         let kernel = kernel.trim();
-        self.fact("kernel", format!("Linux {}", kernel.split_once('-').map_or(kernel, |(version, _)| version)))?;
+        self.fact(
+            "kernel",
+            format!("Linux {}", kernel.split_once('-').map_or(kernel, |(version, _)| version)),
+        )?;
         let day = jiff::Timestamp::now().strftime("%Y-%m-%d").to_string();
         self.fact("measured", day)
     }

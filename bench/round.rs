@@ -1,6 +1,7 @@
 //! One round: a fault, and its measurements by the client and the bystander.
 //!
-//! In: a healthy contender. Out: a row, and the contender healthy again. Not here: the choice of rounds (`side_by_side`).
+//! In: a healthy contender. Out: a row, and the contender healthy again. Not here: the choice of
+//! rounds (`side_by_side`).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -21,7 +22,8 @@ const WATCH: Duration = Duration::from_millis(1_100);
 /// Time limit of a contender. ucarp's defaults need some 4 s.
 pub const PATIENCE: Duration = Duration::from_secs(15);
 
-/// From this number of VIPs on, client and bystander watch only those of the victim, or they would cause the load.
+/// From this number of VIPs on, client and bystander watch only those of the victim, or they would
+/// cause the load.
 const MANY: usize = 100;
 
 /// Time from the last change of the members until rendezvip uses its short lease.
@@ -45,15 +47,26 @@ pub fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Strikes the contender, measures and repairs it. Returns false with the row if the contender did not recover.
+/// Strikes the contender, measures and repairs it. Returns false with the row if the contender did
+/// not recover.
 pub fn round(runner: &mut Runner, fault: Fault, number: usize) -> Result<(Row, bool), LabError> {
-    let row = Row::new(runner.contender.name(), fault.name(), runner.vips.len(), runner.family.name(), number);
+    let row = Row::new(
+        runner.contender.name(),
+        fault.name(),
+        runner.vips.len(),
+        runner.family.name(),
+        number,
+    );
     let victim = runner.busiest();
     if runner.contender == Contender::Rendezvip && fault == Fault::HostDeath {
         thread::sleep(CLOSE_AFTER);
     }
     thread::sleep(out_of_step(number));
-    let row = if fault == Fault::Switch { dark(runner, row)? } else { strike(runner, fault, victim, row)? };
+    let row = if fault == Fault::Switch {
+        dark(runner, row)?
+    } else {
+        strike(runner, fault, victim, row)?
+    };
     let well = runner.settle(PATIENCE * 2);
     Ok((row, well))
 }
@@ -70,18 +83,25 @@ fn dark(runner: &mut Runner, row: Row) -> Result<Row, LabError> {
     }
     let back = micros(now().since(start));
     thread::sleep(WATCH);
-    Ok(row.with("back_us", back).with("overlaps", overlaps(runner, &runner.bystander.claims(start))))
+    Ok(row
+        .with("back_us", back)
+        .with("overlaps", overlaps(runner, &runner.bystander.claims(start))))
 }
 
 /// Claims of a VIP that another node claimed at the same time.
 ///
-/// Each owner answers every question, so the answers of two owners alternate. With a heartbeat of 20 ms a VIP may
-/// move away and back within half a second without ever having two owners.
+/// Each owner answers every question, so the answers of two owners alternate. With a heartbeat of
+/// 20 ms a VIP may move away and back within half a second without ever having two owners.
 fn overlaps(runner: &Runner, claims: &[Seen]) -> u64 {
     count(bystander::overlaps(claims, runner.fresh().min(bystander::WINDOW)).len())
 }
 
-fn strike(runner: &mut Runner, fault: Fault, victim: &'static str, row: Row) -> Result<Row, LabError> {
+fn strike(
+    runner: &mut Runner,
+    fault: Fault,
+    victim: &'static str,
+    row: Row,
+) -> Result<Row, LabError> {
     let (hit, mac) = (runner.vips_of(victim), runner.mac(victim));
     if runner.vips.len() > MANY {
         runner.focus(&hit);
@@ -115,9 +135,13 @@ fn strike(runner: &mut Runner, fault: Fault, victim: &'static str, row: Row) -> 
     }
     // How long the victim still claimed VIPs that another node had claimed.
     let second = claims.iter().filter(|one| one.claim.mac == mac);
-    let second = second.filter_map(|one| Some((one.at, *firsts.get(&one.claim.address).filter(|at| one.at > **at)?)));
+    let second = second.filter_map(|one| {
+        Some((one.at, *firsts.get(&one.claim.address).filter(|at| one.at > **at)?))
+    });
     if let Some((last, since)) = second.max_by_key(|(at, since)| at.since(*since)) {
-        row = row.with("second_us", micros(last.since(since))).with("second_until_us", micros(last.since(start)));
+        row = row
+            .with("second_us", micros(last.since(since)))
+            .with("second_until_us", micros(last.since(start)));
         row = row.with("second_lasts", u64::from(end.since(last) < runner.fresh()));
     }
     if runner.vips.len() > MANY {

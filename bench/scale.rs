@@ -1,6 +1,8 @@
-//! Scale: ten thousand VIPs, the time from a commit to the network, plans, the simulator, and a VIP that all nodes serve.
+//! Scale: ten thousand VIPs, the time from a commit to the network, plans, the simulator, and a VIP
+//! that all nodes serve.
 //!
-//! In: `cargo bench --bench scale [-- OPTION…]`, see [`USAGE`]. Out: a line per measurement, and their part of the report.
+//! In: `cargo bench --bench scale [-- OPTION…]`, see [`USAGE`]. Out: a line per measurement, and
+//! their part of the report.
 //! Not here: comparisons with other software (`side_by_side`), the report (`report`).
 
 mod flows;
@@ -81,19 +83,30 @@ fn options(words: &[String]) -> Result<Options, String> {
         beside: Vec::new(),
         out: None,
         keep: false,
-        sizes: Sizes { vips: MAX_VIPS, pools: MAX_DECLARED, nodes: 32, heartbeat: None, rate: limits::RATE },
+        sizes: Sizes {
+            vips: MAX_VIPS,
+            pools: MAX_DECLARED,
+            nodes: 32,
+            heartbeat: None,
+            rate: limits::RATE,
+        },
     };
     let mut words = words.iter();
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or_else(|| format!("{word} needs a value"));
-        let number =
-            |text: &String| text.parse().map(NonZeroUsize::get).map_err(|_| format!("{word} needs a number above 0"));
+        let number = |text: &String| {
+            text.parse()
+                .map(NonZeroUsize::get)
+                .map_err(|_| format!("{word} needs a number above 0"))
+        };
         match word.as_str() {
             "--rounds" => options.rounds = number(value()?)?,
             "--vips" => options.sizes.vips = number(value()?)?,
             "--pools" => options.sizes.pools = number(value()?)?,
             "--nodes" => options.sizes.nodes = number(value()?)?,
-            "--heartbeat" => options.sizes.heartbeat = Some(Duration::from_millis(number(value()?)? as u64)),
+            "--heartbeat" => {
+                options.sizes.heartbeat = Some(Duration::from_millis(number(value()?)? as u64))
+            }
             "--rate" => options.sizes.rate = number(value()?)?,
             "--parts" => options.parts.clone_from(value()?),
             "--out" => options.out = Some(results::folder(value()?)),
@@ -107,7 +120,8 @@ fn options(words: &[String]) -> Result<Options, String> {
 
 fn bench(options: Options) -> Result<(), LabError> {
     let has = |part: &str| options.parts.split(',').any(|one| one == part);
-    let mut book = options.out.as_deref().map_or_else(Book::default, |out| Book::read(out, report::SCALE));
+    let mut book =
+        options.out.as_deref().map_or_else(Book::default, |out| Book::read(out, report::SCALE));
     if !has("report") {
         if !options.keep {
             step("begin the book", book.forget(|row| row.case != report::SOAK))?;
@@ -116,7 +130,10 @@ fn bench(options: Options) -> Result<(), LabError> {
         for round in 1..=options.rounds {
             if has("many") {
                 many(&mut book, round, Path::new(BINARY))?;
-                options.beside.iter().try_for_each(|program| many(&mut Book::default(), round, program))?;
+                options
+                    .beside
+                    .iter()
+                    .try_for_each(|program| many(&mut Book::default(), round, program))?;
             }
             if has("vips") {
                 limits::vips(&mut book, &options.sizes, round)?;
@@ -131,7 +148,9 @@ fn bench(options: Options) -> Result<(), LabError> {
         if has("history") {
             history(&mut book, options.rounds * 3)?;
         }
-        for (directory, case) in [(true, "commit to wire, directory"), (false, "commit to wire, git")] {
+        for (directory, case) in
+            [(true, "commit to wire, directory"), (false, "commit to wire, git")]
+        {
             if has("commit") {
                 commit(&mut book, directory, case, options.rounds * 3)?;
             }
@@ -179,13 +198,18 @@ fn cluster(layout: Layout, vips: usize) -> Result<Cluster, LabError> {
     let cluster = Cluster::new(&NODES, layout)?;
     let mut files = cluster.base_manifests();
     files.push(("pools/web.yaml".to_owned(), pool("web", 0, vips)));
-    let files: Vec<(&str, &str)> = files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+    let files: Vec<(&str, &str)> =
+        files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
     cluster.repository.push("The VIPs", &files)?;
     Ok(cluster)
 }
 
 /// The first claim of each VIP since `since` by any host except `but`.
-fn firsts(bystander: &Bystander, since: Instant, but: Option<Mac>) -> BTreeMap<IpAddr, (Instant, Mac)> {
+fn firsts(
+    bystander: &Bystander,
+    since: Instant,
+    but: Option<Mac>,
+) -> BTreeMap<IpAddr, (Instant, Mac)> {
     let mut firsts = BTreeMap::new();
     for one in bystander.claims(since) {
         if Some(one.claim.mac) != but {
@@ -195,11 +219,18 @@ fn firsts(bystander: &Bystander, since: Instant, but: Option<Mac>) -> BTreeMap<I
     firsts
 }
 
-/// Waits until any host except `but` has claimed each of `vips` since `since`. Returns the time of the last first claim.
+/// Waits until any host except `but` has claimed each of `vips` since `since`. Returns the time of
+/// the last first claim.
 ///
-/// The kernel's queues between the hosts of a lab hold a thousand frames, so some announcements of ten thousand are
-/// lost on their way to the bystander. Once no more arrive, it asks for the missing VIPs, and the answers count.
-fn all_claimed(bystander: &Bystander, vips: &BTreeSet<IpAddr>, since: Instant, but: Option<Mac>) -> Option<Instant> {
+/// The kernel's queues between the hosts of a lab hold a thousand frames, so some announcements of
+/// ten thousand are lost on their way to the bystander. Once no more arrive, it asks for the
+/// missing VIPs, and the answers count.
+fn all_claimed(
+    bystander: &Bystander,
+    vips: &BTreeSet<IpAddr>,
+    since: Instant,
+    but: Option<Mac>,
+) -> Option<Instant> {
     const QUIET: Duration = Duration::from_millis(100);
     const AT_ONCE: usize = 200;
     let mut last = (0, now());
@@ -207,7 +238,10 @@ fn all_claimed(bystander: &Bystander, vips: &BTreeSet<IpAddr>, since: Instant, b
     while now().since(since) < PATIENCE {
         for one in bystander.claims(read_until) {
             read_until = one.at;
-            if Some(one.claim.mac) != but && missing.remove(&one.claim.address) && missing.is_empty() {
+            if Some(one.claim.mac) != but
+                && missing.remove(&one.claim.address)
+                && missing.is_empty()
+            {
                 return Some(one.at);
             }
         }
@@ -221,7 +255,8 @@ fn all_claimed(bystander: &Bystander, vips: &BTreeSet<IpAddr>, since: Instant, b
     None
 }
 
-/// Ten thousand VIPs: cold start, memory, processor time, frames of an idle cluster, death of a node.
+/// Ten thousand VIPs: cold start, memory, processor time, frames of an idle cluster, death of a
+/// node.
 fn many(book: &mut Book, round: usize, program: &Path) -> Result<(), LabError> {
     /// Time after which the daemons are idle.
     const CALM: Duration = Duration::from_secs(10);
@@ -230,7 +265,11 @@ fn many(book: &mut Book, round: usize, program: &Path) -> Result<(), LabError> {
     let row = |case: &str| Row::new(&build, case, MANY, "IPv4", round);
     let mut cluster = cluster(Layout::default(), MANY)?;
     NODES.iter().for_each(|name| cluster.install(name, program));
-    let bystander = Bystander::start(cluster.segment.bystander(), "eth0", cluster.segment.bystander_addresses())?;
+    let bystander = Bystander::start(
+        cluster.segment.bystander(),
+        "eth0",
+        cluster.segment.bystander_addresses(),
+    )?;
     let vips: BTreeSet<IpAddr> = (0..MANY).map(vip).collect();
     // The bystander only listens, because questions would load the starting nodes.
     bystander.pause(true);
@@ -262,28 +301,58 @@ fn many(book: &mut Book, round: usize, program: &Path) -> Result<(), LabError> {
     }
     thread::sleep(CALM);
 
-    let processes: Vec<Vec<u32>> = NODES.iter().filter_map(|name| cluster.process(name).map(family)).collect();
+    let processes: Vec<Vec<u32>> =
+        NODES.iter().filter_map(|name| cluster.process(name).map(family)).collect();
     let frames = || -> io::Result<Vec<u64>> {
-        NODES.iter().map(|name| cluster.segment.counters(name).map(|counters| counters.sent)).collect()
+        NODES
+            .iter()
+            .map(|name| cluster.segment.counters(name).map(|counters| counters.sent))
+            .collect()
     };
-    let (before, sent) = (processes.iter().map(|one| ran(one)).collect::<Vec<u64>>(), step("count frames", frames())?);
+    let (before, sent) = (
+        processes.iter().map(|one| ran(one)).collect::<Vec<u64>>(),
+        step("count frames", frames())?,
+    );
     thread::sleep(OVER);
     let after: Vec<u64> = processes.iter().map(|one| ran(one)).collect();
     let used = before.iter().zip(after).map(|(before, after)| after.saturating_sub(*before)).max();
-    add(book, row("idle").with("cpu_us", used.unwrap_or_default() / 1_000).with("seconds", OVER.as_secs()))?;
-    let sent = sent.iter().zip(step("count frames", frames())?).map(|(before, after)| after - before).max();
-    add(book, row("at rest").with("frames", sent.unwrap_or_default()).with("seconds", OVER.as_secs()))?;
+    add(
+        book,
+        row("idle")
+            .with("cpu_us", used.unwrap_or_default() / 1_000)
+            .with("seconds", OVER.as_secs()),
+    )?;
+    let sent = sent
+        .iter()
+        .zip(step("count frames", frames())?)
+        .map(|(before, after)| after - before)
+        .max();
+    add(
+        book,
+        row("at rest").with("frames", sent.unwrap_or_default()).with("seconds", OVER.as_secs()),
+    )?;
     let memory = |field: &str| {
-        let daemon = processes.iter().filter_map(|one| one.first()).map(|process| resident(*process, field)).max();
-        let all = processes.iter().map(|one| one.iter().map(|process| resident(*process, field)).sum::<u64>()).max();
+        let daemon = processes
+            .iter()
+            .filter_map(|one| one.first())
+            .map(|process| resident(*process, field))
+            .max();
+        let all = processes
+            .iter()
+            .map(|one| one.iter().map(|process| resident(*process, field)).sum::<u64>())
+            .max();
         (daemon.unwrap_or_default(), all.unwrap_or_default())
     };
     let ((daemon, all), (peak, _)) = (memory("VmRSS:"), memory("VmHWM:"));
-    add(book, row("memory").with("daemon_kib", daemon).with("all_kib", all).with("daemon_peak_kib", peak))?;
+    add(
+        book,
+        row("memory").with("daemon_kib", daemon).with("all_kib", all).with("daemon_peak_kib", peak),
+    )?;
 
     let victim = NODES[round % NODES.len()];
     let mac = cluster.segment.node(victim).seat().mac();
-    let hit: BTreeSet<IpAddr> = owners.iter().filter(|(_, (_, owner))| *owner == mac).map(|(vip, _)| *vip).collect();
+    let hit: BTreeSet<IpAddr> =
+        owners.iter().filter(|(_, (_, owner))| *owner == mac).map(|(vip, _)| *vip).collect();
     let struck = now();
     step("strike", cluster.segment.power_off(victim))?;
     let row = row("death").with("hit", u64::try_from(hit.len()).unwrap_or_default());
@@ -291,8 +360,13 @@ fn many(book: &mut Book, round: usize, program: &Path) -> Result<(), LabError> {
         return add(book, row.with("never", 1));
     };
     let first = firsts(&bystander, struck, Some(mac));
-    let first = hit.iter().filter_map(|vip| first.get(vip)).map(|(at, _)| *at).min().unwrap_or(last);
-    add(book, row.with("first_us", micros(first.since(struck))).with("last_us", micros(last.since(struck))))
+    let first =
+        hit.iter().filter_map(|vip| first.get(vip)).map(|(at, _)| *at).min().unwrap_or(last);
+    add(
+        book,
+        row.with("first_us", micros(first.since(struck)))
+            .with("last_us", micros(last.since(struck))),
+    )
 }
 
 /// A field of a process's status, in KiB.
@@ -302,7 +376,8 @@ fn resident(process: u32, field: &str) -> u64 {
     line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or_default()
 }
 
-/// `rendezvip history` on a node after a month with ten thousand VIPs, including the start of the process.
+/// `rendezvip history` on a node after a month with ten thousand VIPs, including the start of the
+/// process.
 fn history(book: &mut Book, rounds: usize) -> Result<(), LabError> {
     let mut cluster = cluster(Layout::default(), MANY)?;
     let vips: Vec<IpAddr> = (0..MANY).map(vip).collect();
@@ -310,7 +385,10 @@ fn history(book: &mut Book, rounds: usize) -> Result<(), LabError> {
     for name in NODES {
         let state = State::open(&cluster.segment.node(name).disk().join("state"));
         let saved = state.and_then(|state| state.save_history(&month));
-        step("save a month of history", saved.map_err(|problem| io::Error::other(problem.to_string())))?;
+        step(
+            "save a month of history",
+            saved.map_err(|problem| io::Error::other(problem.to_string())),
+        )?;
     }
     for name in NODES {
         cluster.start(name)?;
@@ -346,7 +424,11 @@ fn history(book: &mut Book, rounds: usize) -> Result<(), LabError> {
 fn commit(book: &mut Book, directory: bool, case: &str, rounds: usize) -> Result<(), LabError> {
     const VIPS: usize = 6;
     let mut cluster = cluster(Layout { directory, ..Layout::default() }, VIPS)?;
-    let bystander = Bystander::start(cluster.segment.bystander(), "eth0", cluster.segment.bystander_addresses())?;
+    let bystander = Bystander::start(
+        cluster.segment.bystander(),
+        "eth0",
+        cluster.segment.bystander_addresses(),
+    )?;
     bystander.watch(&(0..VIPS + rounds).map(vip).collect());
     let start = now();
     for name in NODES {
@@ -360,11 +442,14 @@ fn commit(book: &mut Book, directory: bool, case: &str, rounds: usize) -> Result
         thread::sleep(Duration::from_secs(3));
         let row = Row::new("rendezvip", case, VIPS + round, "IPv4", round);
         let added = VIPS + round - 1;
-        let (name, text) = (format!("pools/more-{round}.yaml"), pool(&format!("more-{round}"), added, 1));
+        let (name, text) =
+            (format!("pools/more-{round}.yaml"), pool(&format!("more-{round}"), added, 1));
         let start = if directory {
             // Like an editor: write a new file, then rename it.
-            let (beside, place) =
-                (cluster.repository.clone_dir().join(".new"), cluster.repository.clone_dir().join(&name));
+            let (beside, place) = (
+                cluster.repository.clone_dir().join(".new"),
+                cluster.repository.clone_dir().join(&name),
+            );
             step("write a pool", fs::write(&beside, text))?;
             let start = now();
             step("put a pool in place", fs::rename(beside, place))?;
@@ -389,7 +474,10 @@ fn commit(book: &mut Book, directory: bool, case: &str, rounds: usize) -> Result
 /// The simulator's speed, and one simulated hour at 5 % loss.
 fn simulate(book: &mut Book) -> Result<(), LabError> {
     let mut command = Command::new(BINARY);
-    command.args(["simulate", "--nodes", "3", "--vips", "6", "--format", "json", "--hours", "5", "--seed", "7"]);
+    command.args([
+        "simulate", "--nodes", "3", "--vips", "6", "--format", "json", "--hours", "5", "--seed",
+        "7",
+    ]);
     let output = step("run `rendezvip simulate`", command.output())?;
     let said: serde_json::Value = step(
         "read the output of `rendezvip simulate`",

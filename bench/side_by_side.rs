@@ -1,8 +1,9 @@
-//! Comparison of rendezvip, keepalived and ucarp on the same segment, with the same faults and the same client.
+//! Comparison of rendezvip, keepalived and ucarp on the same segment, with the same faults and the
+//! same client.
 //!
-//! In: `cargo bench --bench side-by-side [-- OPTION…]`, see [`USAGE`]; keepalived and ucarp in PATH. Out: a line per
-//! round, and the report with its plots. Contenders take turns, each time on a new segment, so that other load on
-//! the machine affects them alike.
+//! In: `cargo bench --bench side-by-side [-- OPTION…]`, see [`USAGE`]; keepalived and ucarp in
+//! PATH. Out: a line per round, and the report with its plots. Contenders take turns, each time on
+//! a new segment, so that other load on the machine affects them alike.
 //! Not here: faults and measurements (`rendezvip_lab`, `round`), the report (`report`).
 
 mod contender;
@@ -39,10 +40,11 @@ usage: side-by-side [--rounds N] [--others N] [--many N] [--parts LIST] [--only 
 /// Rounds per segment, so that starting clusters takes less time than the rounds.
 const TURN: usize = 2;
 
-/// Rounds of host death for a contender that takes seconds. The first already tells it from the others.
+/// Rounds of host death for a contender that takes seconds. The first already tells it from the
+/// others.
 ///
-/// The others need a hundred. If outages are spread evenly from 70 to 170 ms, the median of twenty is off by
-/// 10 ms one time in three, which is too much for the ratio to keepalived.
+/// The others need a hundred. If outages are spread evenly from 70 to 170 ms, the median of twenty
+/// is off by 10 ms one time in three, which is too much for the ratio to keepalived.
 const SLOW: usize = 20;
 
 /// VIPs of the rounds.
@@ -71,9 +73,9 @@ impl Options {
 
     /// Whether a contender takes part.
     fn admits(&self, name: &str) -> bool {
-        self.only
-            .split('+')
-            .any(|only| only.strip_prefix('=').map_or_else(|| name.starts_with(only), |whole| name == whole))
+        self.only.split('+').any(|only| {
+            only.strip_prefix('=').map_or_else(|| name.starts_with(only), |whole| name == whole)
+        })
     }
 
     /// Whether to measure this row now.
@@ -102,11 +104,21 @@ fn main() -> ExitCode {
 
 fn options(words: &[String]) -> Result<Options, String> {
     let parts = "death,others,pauses,rest,cpu,many,gateway".to_owned();
-    let mut options = Options { rounds: 100, others: 10, many: 20, parts, only: String::new(), out: None, keep: false };
+    let mut options = Options {
+        rounds: 100,
+        others: 10,
+        many: 20,
+        parts,
+        only: String::new(),
+        out: None,
+        keep: false,
+    };
     let mut words = words.iter();
     while let Some(word) = words.next() {
         let mut value = || words.next().ok_or_else(|| format!("{word} needs a value"));
-        let number = |value: &String| value.parse().map_err(|_| format!("{word} needs a number, not `{value}`"));
+        let number = |value: &String| {
+            value.parse().map_err(|_| format!("{word} needs a number, not `{value}`"))
+        };
         match word.as_str() {
             "--rounds" => options.rounds = number(value()?)?,
             "--others" => options.others = number(value()?)?,
@@ -129,7 +141,8 @@ struct Bench {
 }
 
 fn bench(options: Options) -> Result<(), LabError> {
-    let mut book = options.out.as_deref().map_or_else(Book::default, |out| Book::read(out, report::ROUNDS));
+    let mut book =
+        options.out.as_deref().map_or_else(Book::default, |out| Book::read(out, report::ROUNDS));
     if !options.has("report") {
         if !options.keep {
             lab::step("begin the book", book.forget(|row| options.covers(row)))?;
@@ -149,7 +162,10 @@ fn bench(options: Options) -> Result<(), LabError> {
         }
         let mut bench = Bench { options, contenders, book };
         bench.measure()?;
-        return lab::step("write the page", report::write(bench.options.out.as_deref(), &bench.book));
+        return lab::step(
+            "write the page",
+            report::write(bench.options.out.as_deref(), &bench.book),
+        );
     }
     lab::step("write the page", report::write(options.out.as_deref(), &book))
 }
@@ -164,7 +180,8 @@ impl Bench {
                     self.contenders.retain(|one| !one.is_slow());
                 }
                 let numbers = turn * TURN..((turn + 1) * TURN).min(rounds);
-                let blows: Vec<(Fault, usize)> = numbers.map(|number| (Fault::HostDeath, number + 1)).collect();
+                let blows: Vec<(Fault, usize)> =
+                    numbers.map(|number| (Fault::HostDeath, number + 1)).collect();
                 self.turn(turn, FEW, Family::V4, &blows)?;
             }
             self.contenders = everybody;
@@ -180,7 +197,8 @@ impl Bench {
         }
         if self.options.has("many") {
             for family in [Family::V4, Family::V6] {
-                // One on each segment: the nodes that take over keep their VIPs, and the next to die would have more than a third.
+                // One on each segment: the nodes that take over keep their VIPs, and the next to
+                // die would have more than a third.
                 let everybody = self.contenders.clone();
                 for turn in 0..many {
                     if turn == many.div_ceil(4) {
@@ -210,8 +228,15 @@ impl Bench {
         Ok(())
     }
 
-    /// These faults for every contender, each on a new segment. A different contender starts each time.
-    fn turn(&mut self, turn: usize, vips: usize, family: Family, blows: &[(Fault, usize)]) -> Result<(), LabError> {
+    /// These faults for every contender, each on a new segment. A different contender starts each
+    /// time.
+    fn turn(
+        &mut self,
+        turn: usize,
+        vips: usize,
+        family: Family,
+        blows: &[(Fault, usize)],
+    ) -> Result<(), LabError> {
         let mut contenders = self.contenders.clone();
         if vips > FEW {
             // The number of VIPs does not change the outages of the slow defaults.
@@ -230,7 +255,8 @@ impl Bench {
                 self.add(row)?;
                 if !is_well {
                     eprintln!("  after {}: not well again\n{}", fault.name(), well.log_tails());
-                    let row = Row::new(contender.name(), "not well again", vips, family.name(), *number);
+                    let row =
+                        Row::new(contender.name(), "not well again", vips, family.name(), *number);
                     self.add(row.with(&fault.name().replace(' ', "-"), 1))?;
                     runner = self.settled(contender, vips, family)?;
                 }
@@ -239,7 +265,12 @@ impl Bench {
         Ok(())
     }
 
-    fn settled(&mut self, contender: Contender, vips: usize, family: Family) -> Result<Option<Runner>, LabError> {
+    fn settled(
+        &mut self,
+        contender: Contender,
+        vips: usize,
+        family: Family,
+    ) -> Result<Option<Runner>, LabError> {
         let runner = Runner::new(contender, vips, family)?;
         if runner.settle(PATIENCE * 2) {
             return Ok(Some(runner));
@@ -251,9 +282,11 @@ impl Bench {
 
     /// Frames of an idle node, by the number of VIPs.
     fn rest(&mut self) -> Result<(), LabError> {
-        /// Long enough to count adverts of one second to a few percent, usually with one refresh of the switches' tables.
+        /// Long enough to count adverts of one second to a few percent, usually with one refresh of
+        /// the switches' tables.
         const OVER: Duration = Duration::from_secs(20);
-        /// A node that starts with many VIPs repeats its announcements for up to a minute, and is idle only after that.
+        /// A node that starts with many VIPs repeats its announcements for up to a minute, and is
+        /// idle only after that.
         const ANNOUNCED: Duration = Duration::from_secs(20);
         for vips in [1, FEW, 100, MANY] {
             for contender in self.contenders.clone() {
@@ -268,9 +301,15 @@ impl Bench {
                 }
                 let Some(runner) = self.settled(contender, vips, Family::V4)? else { continue };
                 let announces = contender == Contender::Rendezvip && vips > FEW;
-                for case in if announces { [report::STARTED, report::REST].as_slice() } else { &[report::REST] } {
+                for case in if announces {
+                    [report::STARTED, report::REST].as_slice()
+                } else {
+                    &[report::REST]
+                } {
                     let row = Row::new(contender.name(), case, vips, Family::V4.name(), 1);
-                    self.add(row.with("frames", runner.frames(OVER)?).with("seconds", OVER.as_secs()))?;
+                    self.add(
+                        row.with("frames", runner.frames(OVER)?).with("seconds", OVER.as_secs()),
+                    )?;
                     if *case == report::STARTED {
                         std::thread::sleep(ANNOUNCED);
                     }
@@ -283,12 +322,15 @@ impl Bench {
     /// Each disturbance, on a new segment each time.
     fn pauses(&mut self, rounds: usize) -> Result<(), LabError> {
         let mut contenders = self.contenders.clone();
-        contenders
-            .retain(|one| matches!(one, Contender::Rendezvip | Contender::KeepalivedTuned | Contender::Keepalived));
+        contenders.retain(|one| {
+            matches!(one, Contender::Rendezvip | Contender::KeepalivedTuned | Contender::Keepalived)
+        });
         for number in 1..=rounds {
             for (disturbance, case) in Disturbance::ALL.into_iter().zip(report::DISTURBANCES) {
                 for contender in &contenders {
-                    let Some(mut runner) = self.settled(*contender, FEW, Family::V4)? else { continue };
+                    let Some(mut runner) = self.settled(*contender, FEW, Family::V4)? else {
+                        continue;
+                    };
                     self.add(pauses::round(&mut runner, disturbance, case, number)?)?;
                 }
             }
@@ -320,7 +362,9 @@ impl Bench {
                 runner.bystander.pause(true);
                 std::thread::sleep(SETTLE);
                 self.add(match (0..TRIES).find_map(|_| runner.cpu_time_in(OVER)) {
-                    Some(spent) => row.with("cpu_us", spent / 3_000).with("seconds", OVER.as_secs()),
+                    Some(spent) => {
+                        row.with("cpu_us", spent / 3_000).with("seconds", OVER.as_secs())
+                    }
                     None => row.with("never", 1),
                 })?;
             }

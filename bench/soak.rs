@@ -1,7 +1,8 @@
 //! Soak test: a cluster runs for a long time on a bad network. No node dies, so no VIP may move.
 //!
-//! In: `cargo bench --bench soak [-- OPTION…]`, see [`USAGE`]. Out: a line per minute and a summary; exit code 1 if a VIP
-//! was claimed by another node than its owner. Not here: faults and their outages (`side_by_side`).
+//! In: `cargo bench --bench soak [-- OPTION…]`, see [`USAGE`]. Out: a line per minute and a
+//! summary; exit code 1 if a VIP was claimed by another node than its owner. Not here: faults and
+//! their outages (`side_by_side`).
 
 mod lab;
 mod plot;
@@ -31,7 +32,8 @@ usage: soak [--minutes N] [--loss PERCENT] [--nodes N] [--profile default|fast] 
   --profile NAME  of the cluster (default)
   --out FOLDER    writes what was measured into the page there (`docs`, seen from the workspace)";
 
-const NAMES: [&str; 9] = ["edge-a", "edge-b", "edge-c", "edge-d", "edge-e", "edge-f", "edge-g", "edge-h", "edge-i"];
+const NAMES: [&str; 9] =
+    ["edge-a", "edge-b", "edge-c", "edge-d", "edge-e", "edge-f", "edge-g", "edge-h", "edge-i"];
 
 const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  addresses: \
                     [10.99.0.100-10.99.0.105, \"fd99::100-fd99::102\"]\n";
@@ -66,8 +68,13 @@ fn options(words: &[String]) -> Result<Options, String> {
         match word.as_str() {
             "--minutes" => options.minutes = number(10_000)?,
             "--loss" => options.loss = u8::try_from(number(50)?).unwrap_or_default(),
-            "--nodes" => options.nodes = usize::try_from(number(NAMES.len() as u64)?).unwrap_or_default().max(2),
-            "--profile" if ["default", "fast"].contains(&value.as_str()) => options.fast = value == "fast",
+            "--nodes" => {
+                options.nodes =
+                    usize::try_from(number(NAMES.len() as u64)?).unwrap_or_default().max(2)
+            }
+            "--profile" if ["default", "fast"].contains(&value.as_str()) => {
+                options.fast = value == "fast"
+            }
             "--out" => options.out = Some(results::folder(value)),
             "--profile" => return Err(format!("no profile `{value}`")),
             _ => return Err(format!("unknown option {word}")),
@@ -102,7 +109,10 @@ fn soak(options: Options) -> Result<(), LabError> {
     stage.bystander.pace(PACE);
     stage.settle(PATIENCE).map_err(|wrong| failed("serve all VIPs", &wrong))?;
     for name in names {
-        step("lose frames", stage.cluster.segment.lose(name, Direction::In, Frames::All, options.loss))?;
+        step(
+            "lose frames",
+            stage.cluster.segment.lose(name, Direction::In, Frames::All, options.loss),
+        )?;
     }
     stage.client.mark();
     let (began, first) = (now(), Counts::of(&stage));
@@ -136,8 +146,11 @@ fn soak(options: Options) -> Result<(), LabError> {
     println!("claims in the midst of another's   {}", overlaps.len());
     println!("leases lost                        {}", counts.lapses - first.lapses);
     if let Some((vip, one)) = silence {
-        let (silent, share) = (one.longest.as_millis(), one.lost as f64 * 100.0 / one.sent.max(1) as f64);
-        println!("longest silence for the client     {silent} ms ({vip}; {share:.1} % of its probes got lost)");
+        let (silent, share) =
+            (one.longest.as_millis(), one.lost as f64 * 100.0 / one.sent.max(1) as f64);
+        println!(
+            "longest silence for the client     {silent} ms ({vip}; {share:.1} % of its probes got lost)"
+        );
     }
     let rate = (counts.sent - first.sent) as f64 / seconds / names.len() as f64;
     println!("datagrams a node sends, a second   {rate:.1}");
@@ -166,8 +179,12 @@ fn soak(options: Options) -> Result<(), LabError> {
 fn claims_of_others(stage: &Stage, began: Instant, from: Instant, until: Instant) -> Vec<String> {
     let wanted = stage.wanted();
     let claims = stage.bystander.claims(from);
-    let others = claims.iter().filter(|one| one.at < until && wanted.get(&one.claim.address) != Some(&one.claim.mac));
-    let told = |vip: IpAddr, at: Instant, who: String| format!("{vip} by {who}, {} ms in", at.since(began).as_millis());
+    let others = claims
+        .iter()
+        .filter(|one| one.at < until && wanted.get(&one.claim.address) != Some(&one.claim.mac));
+    let told = |vip: IpAddr, at: Instant, who: String| {
+        format!("{vip} by {who}, {} ms in", at.since(began).as_millis())
+    };
     others.map(|one| told(one.claim.address, one.at, stage.name(one.claim.mac))).collect()
 }
 

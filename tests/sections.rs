@@ -1,7 +1,7 @@
 //! Reads the sections and examples of docs/errors.md, for the tests that run them.
 //!
-//! A fenced block whose info string begins with `yaml` or `sh` is an example. The next block of `text` is its expected
-//! output.
+//! A fenced block whose info string begins with `yaml` or `sh` is an example. The next block of
+//! `text` is its expected output.
 
 use std::path::{Path, PathBuf};
 
@@ -34,9 +34,15 @@ impl Section {
         let inputs = self.blocks.iter().enumerate().filter(|(_, (kind, _))| is_example(kind));
         let example = |(at, (kind, input)): (usize, &(String, String))| {
             let output = self.blocks.get(at + 1).filter(|(kind, _)| kind == "text");
-            let (_, output) = output.unwrap_or_else(|| panic!("{}: the output follows the input", self.heading));
-            assert!(output.contains(self.code()), "{}: the example shows another code", self.heading);
-            let [heading, kind, input, output] = [&self.heading, kind, input, output].map(Clone::clone);
+            let (_, output) =
+                output.unwrap_or_else(|| panic!("{}: the output follows the input", self.heading));
+            assert!(
+                output.contains(self.code()),
+                "{}: the example shows another code",
+                self.heading
+            );
+            let [heading, kind, input, output] =
+                [&self.heading, kind, input, output].map(Clone::clone);
             Example { heading, kind, input, output }
         };
         inputs.map(example).collect()
@@ -47,9 +53,11 @@ fn page() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/errors.md")
 }
 
-/// Compares the output of examples with the page. `INSTA_UPDATE=always` updates the page instead of failing.
+/// Compares the output of examples with the page. `INSTA_UPDATE=always` updates the page instead of
+/// failing.
 pub fn compare(printed: &[(Example, String)]) {
-    let wrong: Vec<_> = printed.iter().filter(|(example, found)| *found != example.output).collect();
+    let wrong: Vec<_> =
+        printed.iter().filter(|(example, found)| *found != example.output).collect();
     if !wrong.is_empty() && std::env::var("INSTA_UPDATE").is_ok_and(|update| update == "always") {
         let mut text = std::fs::read_to_string(page()).expect("docs/errors.md");
         for (example, found) in wrong {
@@ -59,7 +67,8 @@ pub fn compare(printed: &[(Example, String)]) {
         std::fs::write(page(), text).expect("docs/errors.md is written");
         return;
     }
-    let wrong: Vec<String> = wrong.iter().map(|(example, found)| format!("## {}\n{found}", example.heading)).collect();
+    let wrong: Vec<String> =
+        wrong.iter().map(|(example, found)| format!("## {}\n{found}", example.heading)).collect();
     assert!(wrong.is_empty(), "docs/errors.md shows something else than\n{}", wrong.join("\n"));
 }
 

@@ -1,4 +1,5 @@
-//! Datagrams: none opens without the key, a sealed payload comes back whole, and a changed datagram is refused.
+//! Datagrams: none opens without the key, a sealed payload comes back whole, and a changed datagram
+//! is refused.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

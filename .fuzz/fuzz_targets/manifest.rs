@@ -1,4 +1,5 @@
-//! Manifests and the node configuration: the result is valid values or errors, and the same for the same bytes.
+//! Manifests and the node configuration: the result is valid values or errors, and the same for the
+//! same bytes.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

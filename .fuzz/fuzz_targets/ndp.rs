@@ -1,5 +1,5 @@
-//! IPv6 packets: a message that parses can be written and parses to the same value. The target corrects the checksum first, which a
-//! fuzzer does not guess.
+//! IPv6 packets: a message that parses can be written and parses to the same value. The target
+//! corrects the checksum first, which a fuzzer does not guess.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

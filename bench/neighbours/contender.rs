@@ -1,7 +1,7 @@
 //! rendezvip and keepalived, each with and without a virtual MAC address.
 //!
-//! In: a contender, a segment, its VIPs. Out: running programs with all VIPs on the first node, and their faults. Not here: neighbours
-//! and measurements (`main`).
+//! In: a contender, a segment, its VIPs. Out: running programs with all VIPs on the first node, and
+//! their faults. Not here: neighbours and measurements (`main`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -39,7 +39,8 @@ pub enum Fault {
     /// SIGTERM.
     Stop,
     Death,
-    /// The provider passes no frames, and the link stays up. keepalived has no script that would notice.
+    /// The provider passes no frames, and the link stays up. keepalived has no script that would
+    /// notice.
     DeadUplink,
 }
 
@@ -55,7 +56,8 @@ impl fmt::Display for Contender {
 }
 
 impl Contender {
-    pub const ALL: [Self; 4] = [Self::Rendezvip, Self::RendezvipWithMac, Self::Keepalived, Self::KeepalivedWithMac];
+    pub const ALL: [Self; 4] =
+        [Self::Rendezvip, Self::RendezvipWithMac, Self::Keepalived, Self::KeepalivedWithMac];
 
     const fn is_ours(self) -> bool {
         matches!(self, Self::Rendezvip | Self::RendezvipWithMac)
@@ -73,10 +75,12 @@ impl Contender {
     pub fn adapt(self, text: &str) -> String {
         match self {
             Self::Rendezvip | Self::Keepalived => text.to_owned(),
-            Self::RendezvipWithMac => text.replace("AdvSendAdvert on;", "AdvSendAdvert on; AdvSourceLLAddress off;"),
-            Self::KeepalivedWithMac => {
-                text.replace("interface eth0", "interface vrrp6").replace("iifname \"eth0\"", "iifname \"vrrp*\"")
+            Self::RendezvipWithMac => {
+                text.replace("AdvSendAdvert on;", "AdvSendAdvert on; AdvSourceLLAddress off;")
             }
+            Self::KeepalivedWithMac => text
+                .replace("interface eth0", "interface vrrp6")
+                .replace("iifname \"eth0\"", "iifname \"vrrp*\""),
         }
     }
 }
@@ -92,17 +96,31 @@ pub struct Running {
 
 impl Running {
     /// Three nodes with these VIPs.
-    pub fn serving(contender: Contender, cluster: Cluster, vips: &BTreeSet<IpAddr>) -> io::Result<Self> {
+    pub fn serving(
+        contender: Contender,
+        cluster: Cluster,
+        vips: &BTreeSet<IpAddr>,
+    ) -> io::Result<Self> {
         let addresses: Vec<String> = vips.iter().map(IpAddr::to_string).collect();
         let pool = format!(
             "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  addresses: {addresses:?}\n  \
              together: true\n  prefer: [edge-a, edge-b]\n"
         );
-        let instances = [(true, 16, ""), (false, 64, "fe80::51/64\n")].map(|(is_v4, prefix, first)| {
-            let vips = vips.iter().filter(|vip| vip.is_ipv4() == is_v4).map(|vip| format!("{vip}/{prefix}\n"));
-            format!("virtual_ipaddress {{\n{first}{}}}\n", vips.collect::<Vec<_>>().concat())
-        });
-        let running = Self { cluster, contender, vips: vips.clone(), keepalived: BTreeMap::new(), provider: None };
+        let instances =
+            [(true, 16, ""), (false, 64, "fe80::51/64\n")].map(|(is_v4, prefix, first)| {
+                let vips = vips
+                    .iter()
+                    .filter(|vip| vip.is_ipv4() == is_v4)
+                    .map(|vip| format!("{vip}/{prefix}\n"));
+                format!("virtual_ipaddress {{\n{first}{}}}\n", vips.collect::<Vec<_>>().concat())
+            });
+        let running = Self {
+            cluster,
+            contender,
+            vips: vips.clone(),
+            keepalived: BTreeMap::new(),
+            provider: None,
+        };
         running.start(&NODES, pool, &instances)
     }
 
@@ -119,16 +137,32 @@ impl Running {
             )
         });
         let vips = BTreeSet::from([[10, 99, 0, 1].into(), [0xfe80, 0, 0, 0, 0, 0, 0, 1].into()]);
-        let running = Self { cluster, contender, vips, keepalived: BTreeMap::new(), provider: Some(provider) };
+        let running = Self {
+            cluster,
+            contender,
+            vips,
+            keepalived: BTreeMap::new(),
+            provider: Some(provider),
+        };
         running.start(&NODES[..2], routers::read("pools/router.yaml")?, &instances)
     }
 
-    fn start(mut self, owners: &[&'static str], mut pool: String, instances: &[String; 2]) -> io::Result<Self> {
+    fn start(
+        mut self,
+        owners: &[&'static str],
+        mut pool: String,
+        instances: &[String; 2],
+    ) -> io::Result<Self> {
         if self.contender.is_ours() {
-            pool.extend(self.contender.has_virtual_mac().then(|| format!("  virtualMac: \"{}\"\n", MACS[0])));
+            pool.extend(
+                self.contender
+                    .has_virtual_mac()
+                    .then(|| format!("  virtualMac: \"{}\"\n", MACS[0])),
+            );
             let mut files = self.cluster.base_manifests();
             files.push(("pools/all.yaml".to_owned(), pool));
-            let files: Vec<(&str, &str)> = files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+            let files: Vec<(&str, &str)> =
+                files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
             self.cluster.repository.push("The VIPs", &files).map_err(io::Error::other)?;
             NODES.iter().try_for_each(|name| self.cluster.start(name)).map_err(io::Error::other)?;
         } else {
@@ -137,27 +171,40 @@ impl Running {
                 self.keepalived.insert(name, child);
             }
         }
-        self.wait(|| Ok(self.has_vips(NODES[0])? && !self.has_vips(NODES[1])? && !self.has_vips(NODES[2])?))?;
+        self.wait(|| {
+            Ok(self.has_vips(NODES[0])? && !self.has_vips(NODES[1])? && !self.has_vips(NODES[2])?)
+        })?;
         Ok(self)
     }
 
-    fn start_keepalived(&self, name: &str, priority: u8, instances: &[String; 2]) -> io::Result<Child> {
+    fn start_keepalived(
+        &self,
+        name: &str,
+        priority: u8,
+        instances: &[String; 2],
+    ) -> io::Result<Child> {
         let mut text =
             "global_defs {\nvrrp_version 3\nvrrp_rt_priority 50\nvrrp_rlimit_rttime 1000000\nvrrp_no_swap\n}\n\
                         vrrp_sync_group both {\ngroup {\nv4\nv6\n}\n}\n"
                 .to_owned();
         for (family, addresses) in [4, 6].into_iter().zip(instances) {
-            let mac = if self.contender.has_virtual_mac() { format!("use_vmac vrrp{family}\n") } else { String::new() };
+            let mac = if self.contender.has_virtual_mac() {
+                format!("use_vmac vrrp{family}\n")
+            } else {
+                String::new()
+            };
             text += &format!(
                 "vrrp_instance v{family} {{\ninterface eth0\nvirtual_router_id 51\npriority {priority}\n\
                  advert_int 0.05\n{mac}{addresses}}}\n"
             );
         }
         let node = self.cluster.segment.node(name);
-        let (config, log) = (node.disk().join("keepalived.conf"), File::create(self.cluster.log(name))?);
+        let (config, log) =
+            (node.disk().join("keepalived.conf"), File::create(self.cluster.log(name))?);
         fs::write(&config, text)?;
         if self.contender.has_virtual_mac() {
-            // Otherwise the kernel's own requests tell neighbours the host's MAC address for the VIP.
+            // Otherwise the kernel's own requests tell neighbours the host's MAC address for the
+            // VIP.
             shell(node.host(), "sysctl -qw net.ipv4.conf.all.arp_announce=2")?;
         }
         let mut command = Command::new("keepalived");
@@ -179,7 +226,10 @@ impl Running {
         while !condition()? {
             if now() > end {
                 let logs = NODES.map(|name| self.cluster.log_tail(name)).join("\n");
-                return Err(io::Error::other(format!("{}: the VIPs did not arrive\n{logs}", self.contender)));
+                return Err(io::Error::other(format!(
+                    "{}: the VIPs did not arrive\n{logs}",
+                    self.contender
+                )));
             }
             thread::sleep(Duration::from_millis(20));
         }
@@ -192,7 +242,8 @@ impl Running {
             Fault::Drain => self.cluster.tell(name, &["resume"]).map(drop)?,
             _ => self.cluster.start(name).map_err(io::Error::other)?,
         }
-        let members = || self.cluster.status(name).ok().and_then(|status| Some(status.view?.members.len()));
+        let members =
+            || self.cluster.status(name).ok().and_then(|status| Some(status.view?.members.len()));
         self.wait(|| Ok(members() == Some(NODES.len())))
     }
 
@@ -200,7 +251,9 @@ impl Running {
         match (fault, self.keepalived.get(name)) {
             (Fault::Drain, _) => self.cluster.tell(name, &["drain"]).map(drop),
             (Fault::Stop, None) => self.cluster.stop_daemon(name).map(drop),
-            (Fault::Stop, Some(child)) => Ok(kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM)?),
+            (Fault::Stop, Some(child)) => {
+                Ok(kill(Pid::from_raw(child.id().cast_signed()), Signal::SIGTERM)?)
+            }
             (Fault::Death, _) => self.cluster.segment.power_off(name),
             (Fault::DeadUplink, _) => {
                 let provider = self.provider.as_ref().ok_or(io::ErrorKind::NotFound)?;

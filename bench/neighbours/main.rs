@@ -1,7 +1,9 @@
-//! Neighbours that ignore announcements, virtual MAC addresses and a pair of routers, beside keepalived with and without `use_vmac`.
+//! Neighbours that ignore announcements, virtual MAC addresses and a pair of routers, beside
+//! keepalived with and without `use_vmac`.
 //!
-//! In: `cargo bench --bench neighbours [-- PART…]`, see [`USAGE`]. Out: one line for each measurement, each from a new segment. Not
-//! here: the set-up of the programs (`contender`), ordinary clients in many rounds (`side_by_side`).
+//! In: `cargo bench --bench neighbours [-- PART…]`, see [`USAGE`]. Out: one line for each
+//! measurement, each from a new segment. Not here: the set-up of the programs (`contender`),
+//! ordinary clients in many rounds (`side_by_side`).
 
 mod contender;
 #[path = "../lab.rs"]
@@ -37,7 +39,11 @@ usage: neighbours [PART...]
 type Part = fn(Contender) -> io::Result<()>;
 
 const PARTS: [(&str, &str, Part); 5] = [
-    ("moves", "neighbour | fault | IPv4 outage, lost probes | IPv6 | status names the router after", moves),
+    (
+        "moves",
+        "neighbour | fault | IPv4 outage, lost probes | IPv6 | status names the router after",
+        moves,
+    ),
     ("rolling", "fault | IPv4 outage, lost probes | IPv6", rolling),
     ("hang", "frames from the virtual MAC address at the old port, in 2 s", hang),
     ("routers", "fault | IPv4 outage, lost probes | IPv6", router_pair),
@@ -48,7 +54,8 @@ const PARTS: [(&str, &str, Part); 5] = [
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// Makes a host ignore announcements.
-const HARDEN: &str = "sysctl -qw net.ipv4.conf.eth0.drop_gratuitous_arp=1 net.ipv6.conf.eth0.drop_unsolicited_na=1";
+const HARDEN: &str =
+    "sysctl -qw net.ipv4.conf.eth0.drop_gratuitous_arp=1 net.ipv6.conf.eth0.drop_unsolicited_na=1";
 
 /// A host that uses the VIPs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +68,10 @@ enum Neighbour {
 }
 
 fn main() -> ExitCode {
-    let options = |words: &[String]| match words.iter().find(|word| PARTS.iter().all(|(name, ..)| name != *word)) {
+    let options = |words: &[String]| match words
+        .iter()
+        .find(|word| PARTS.iter().all(|(name, ..)| name != *word))
+    {
         Some(word) => Err(format!("unknown part {word}")),
         None => Ok(words.to_vec()),
     };
@@ -72,7 +82,9 @@ fn bench(parts: &[String]) -> Result<(), LabError> {
     for (name, heading, part) in PARTS {
         if parts.is_empty() || parts.iter().any(|wanted| wanted == name) {
             println!("program | {heading}");
-            Contender::ALL.into_iter().try_for_each(|contender| lab::step(name, part(contender)))?;
+            Contender::ALL
+                .into_iter()
+                .try_for_each(|contender| lab::step(name, part(contender)))?;
         }
     }
     Ok(())
@@ -84,7 +96,9 @@ fn cluster() -> io::Result<Cluster> {
 
 /// This number of VIPs in each family.
 fn vips(count: u8) -> BTreeSet<IpAddr> {
-    let of = |number: u8| [[10, 99, 4, number].into(), [0xfd99, 0, 0, 0, 0, 0, 4, u16::from(number)].into()];
+    let of = |number: u8| {
+        [[10, 99, 4, number].into(), [0xfd99, 0, 0, 0, 0, 0, 4, u16::from(number)].into()]
+    };
     (1..=count).flat_map(of).collect()
 }
 
@@ -92,12 +106,22 @@ fn vips(count: u8) -> BTreeSet<IpAddr> {
 fn gateway(cluster: &Cluster) -> io::Result<Host> {
     let router = Host::new("router").map_err(io::Error::other)?;
     let inner = router.network().try_clone()?;
-    cluster.segment.switch().run(move || Links::open()?.veth("lan-60", "eth0", [2, 0, 0, 0, 0, 60], &inner))?;
+    cluster
+        .segment
+        .switch()
+        .run(move || Links::open()?.veth("lan-60", "eth0", [2, 0, 0, 0, 0, 60], &inner))?;
     shell(cluster.segment.switch(), "ip link set lan-60 up master lan")?;
-    let addresses = "ip address add 10.99.0.60/16 dev eth0; ip address add fd99::60/64 dev eth0 nodad";
-    shell(&router, &format!("sysctl -qw net.ipv6.conf.eth0.accept_dad=0; ip link set eth0 up; {addresses}"))?;
+    let addresses =
+        "ip address add 10.99.0.60/16 dev eth0; ip address add fd99::60/64 dev eth0 nodad";
+    shell(
+        &router,
+        &format!("sysctl -qw net.ipv6.conf.eth0.accept_dad=0; ip link set eth0 up; {addresses}"),
+    )?;
     for node in cluster.segment.nodes() {
-        shell(node.host(), "ip route add default via 10.99.0.60; ip route add default via fd99::60")?;
+        shell(
+            node.host(),
+            "ip route add default via 10.99.0.60; ip route add default via fd99::60",
+        )?;
     }
     Ok(router)
 }
@@ -126,15 +150,23 @@ fn outage(client: &Client, addresses: &BTreeSet<IpAddr>) -> String {
     cells.collect::<Vec<_>>().join(" | ")
 }
 
-/// Only one neighbour probes at a time: an owner's ARP request for one would also correct the others.
+/// Only one neighbour probes at a time: an owner's ARP request for one would also correct the
+/// others.
 fn moves(contender: Contender) -> io::Result<()> {
     let vips = vips(1);
     for neighbour in [Neighbour::Ordinary, Neighbour::Hardened, Neighbour::StaticRouter] {
-        for fault in [Fault::Drain, Fault::Stop, Fault::Death].into_iter().filter(|fault| contender.has(*fault)) {
+        for fault in [Fault::Drain, Fault::Stop, Fault::Death]
+            .into_iter()
+            .filter(|fault| contender.has(*fault))
+        {
             let cluster = cluster()?;
             let router = gateway(&cluster)?;
             let mut running = Running::serving(contender, cluster, &vips)?;
-            let host = if neighbour == Neighbour::StaticRouter { &router } else { running.cluster.segment.client() };
+            let host = if neighbour == Neighbour::StaticRouter {
+                &router
+            } else {
+                running.cluster.segment.client()
+            };
             if neighbour == Neighbour::Hardened {
                 shell(host, HARDEN)?;
             }
@@ -152,19 +184,25 @@ fn moves(contender: Contender) -> io::Result<()> {
             let mut named = String::new();
             if neighbour == Neighbour::StaticRouter && contender == Contender::Rendezvip {
                 let names = |status: &Snapshot| {
-                    status.vips.iter().all(|vip| vip.note.as_ref().is_some_and(|it| it.message.contains("the router")))
+                    status.vips.iter().all(|vip| {
+                        vip.note.as_ref().is_some_and(|it| it.message.contains("the router"))
+                    })
                 };
                 let status = running.cluster.wait_status(NODES[2], LIMIT, names);
                 let after = now().since(client.marked()).as_secs_f64();
                 named = status.map_or_else(|| "never".to_owned(), |_| format!("{after:.1} s"));
             }
-            println!("{contender} | {neighbour:?} | {fault:?} | {} | {named}", outage(&client, &vips));
+            println!(
+                "{contender} | {neighbour:?} | {fault:?} | {} | {named}",
+                outage(&client, &vips)
+            );
         }
     }
     Ok(())
 }
 
-/// Each move follows at once when the last node is back. The client probes ten times as often as elsewhere, so that short gaps show.
+/// Each move follows at once when the last node is back. The client probes ten times as often as
+/// elsewhere, so that short gaps show.
 fn rolling(contender: Contender) -> io::Result<()> {
     if !contender.has(Fault::Drain) {
         return Ok(());
@@ -176,7 +214,10 @@ fn rolling(contender: Contender) -> io::Result<()> {
     let client = client(running.cluster.segment.client(), &vips)?;
     client.pace(INTERVAL / 10);
     for fault in [Fault::Stop, Fault::Stop, Fault::Drain].repeat(4) {
-        let owner = NODES.into_iter().find(|name| running.has_vips(name).unwrap_or(false)).unwrap_or(NODES[0]);
+        let owner = NODES
+            .into_iter()
+            .find(|name| running.has_vips(name).unwrap_or(false))
+            .unwrap_or(NODES[0]);
         client.mark();
         running.strike(fault, owner)?;
         println!("{contender} | {fault:?} | {}", outage(&client, &vips));
@@ -192,8 +233,8 @@ fn hang(contender: Contender) -> io::Result<()> {
     let vips = vips(1);
     let running = Running::serving(contender, cluster()?, &vips)?;
     let segment = &running.cluster.segment;
-    let bystander =
-        Bystander::start(segment.bystander(), "eth0", segment.bystander_addresses()).map_err(io::Error::other)?;
+    let bystander = Bystander::start(segment.bystander(), "eth0", segment.bystander_addresses())
+        .map_err(io::Error::other)?;
     bystander.watch(&vips);
     let _client = client(segment.client(), &vips)?;
     segment.node(NODES[0]).host().stop_all()?;
@@ -215,7 +256,9 @@ fn router_pair(contender: Contender) -> io::Result<()> {
             continue;
         }
         let cluster = cluster()?;
-        let provider = routers::connect(&cluster, Path::new("/usr/sbin/radvd"), |text| contender.adapt(&text))?;
+        let provider = routers::connect(&cluster, Path::new("/usr/sbin/radvd"), |text| {
+            contender.adapt(&text)
+        })?;
         let mut running = Running::routing(contender, cluster, provider)?;
         let client = client(running.cluster.segment.client(), &server)?;
         client.mark();
@@ -231,8 +274,12 @@ fn rest(contender: Contender) -> io::Result<()> {
         let cluster = cluster()?;
         let _router = gateway(&cluster)?;
         let running = Running::serving(contender, cluster, &vips)?;
-        let sent =
-            || NODES.iter().map(|name| Ok(running.cluster.segment.counters(name)?.sent)).sum::<io::Result<u64>>();
+        let sent = || {
+            NODES
+                .iter()
+                .map(|name| Ok(running.cluster.segment.counters(name)?.sent))
+                .sum::<io::Result<u64>>()
+        };
         // Announcements, the checks of the router and its own neighbour probes must be over.
         sleep(Duration::from_secs(50));
         let before = sent()?;

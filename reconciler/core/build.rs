@@ -1,14 +1,17 @@
-//! Names the build by a digest of the sources that decide, so that a recording tells which build made it.
+//! Names the build by a digest of the sources that decide, so that a recording tells which build
+//! made it.
 //!
-//! In: the sources of this crate, and the versions of its dependencies. Out: `RENDEZVIP_SOURCES` for the compiler. Not here: commits: a
-//! tarball and a package have none.
+//! In: the sources of this crate, and the versions of its dependencies. Out: `RENDEZVIP_SOURCES`
+//! for the compiler. Not here: commits: a tarball and a package have none.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 /// FNV-1a with 64 bits, which needs no dependency.
 fn add(digest: u64, bytes: &[u8]) -> u64 {
-    bytes.iter().fold(digest, |digest, byte| (digest ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+    bytes
+        .iter()
+        .fold(digest, |digest, byte| (digest ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
 fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
@@ -34,7 +37,8 @@ fn main() {
         files.push(lock);
     }
     let digest = files.iter().fold(0xcbf2_9ce4_8422_2325, |digest, path| {
-        let name = path.strip_prefix(&root).expect("below the crate").to_string_lossy().into_owned();
+        let name =
+            path.strip_prefix(&root).expect("below the crate").to_string_lossy().into_owned();
         add(add(digest, name.as_bytes()), &fs::read(path).expect("a source can be read"))
     });
     println!("cargo::rustc-env=RENDEZVIP_SOURCES={:012x}", digest >> 16);

@@ -1,4 +1,5 @@
-//! `rendezvip status`, `why`, `diff`, `wait` and the control commands, with a simulated node and with a clone.
+//! `rendezvip status`, `why`, `diff`, `wait` and the control commands, with a simulated node and
+//! with a clone.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
@@ -32,7 +33,10 @@ impl Canned {
                 let path = request.split(' ').nth(1).unwrap_or_default();
                 let reply = match answer(path) {
                     Some(body) => format!("HTTP/1.1 200 OK\r\n\r\n{body}"),
-                    None => "HTTP/1.1 404 Not Found\r\n\r\nerror[RV0609]: no pool declares 10.99.0.99\n".to_owned(),
+                    None => {
+                        "HTTP/1.1 404 Not Found\r\n\r\nerror[RV0609]: no pool declares 10.99.0.99\n"
+                            .to_owned()
+                    }
                 };
                 let _ = stream.write_all(reply.as_bytes());
             }
@@ -91,18 +95,22 @@ fn status_shows_problems() {
 #[test]
 fn status_json_is_unchanged() {
     let shown = node().run(&["status", "--format", "json"]);
-    assert_eq!(shown, format!("exit: 0\n----- stdout -----\n{}\n----- stderr -----\n", STATUS.trim_end()));
+    assert_eq!(
+        shown,
+        format!("exit: 0\n----- stdout -----\n{}\n----- stderr -----\n", STATUS.trim_end())
+    );
 }
 
 #[test]
 fn watch_prints_changes_and_survives_a_restart() {
     let asked = std::sync::atomic::AtomicUsize::new(0);
-    let node = Canned::new(move |_| match asked.fetch_add(1, std::sync::atomic::Ordering::SeqCst) {
-        // The same status twice, then an error as during a restart, then a change.
-        0 | 1 => Some(STATUS.to_owned()),
-        2 => None,
-        _ => Some(healthy()),
-    });
+    let node =
+        Canned::new(move |_| match asked.fetch_add(1, std::sync::atomic::Ordering::SeqCst) {
+            // The same status twice, then an error as during a restart, then a change.
+            0 | 1 => Some(STATUS.to_owned()),
+            2 => None,
+            _ => Some(healthy()),
+        });
     let mut command = rendezvip();
     command.args(["status", "--watch", "--format", "json", "--config"]).arg(node.config());
     let mut watch = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -146,15 +154,21 @@ fn why_names_the_node_of_a_client() {
     let dir = folder.path();
     git(dir, &["checkout", "-q", "rendezvip/status"]);
     let pool = std::fs::read_to_string(dir.join("vips/web.yaml")).unwrap();
-    std::fs::write(dir.join("vips/web.yaml"), pool.replace("spec: {", "spec: {spread: flows, ")).unwrap();
+    std::fs::write(dir.join("vips/web.yaml"), pool.replace("spec: {", "spec: {spread: flows, "))
+        .unwrap();
     git(dir, &["commit", "-qam", "spread [skip ci]\n\nRendezvip-Scribe: edge-b\n"]);
-    let why = |client: &str| run(&["why", "10.99.0.100", "--client", client, "--repo", dir.to_str().unwrap()]);
+    let why = |client: &str| {
+        run(&["why", "10.99.0.100", "--client", client, "--repo", dir.to_str().unwrap()])
+    };
     // Of the two nodes one is dead.
     let served = why("198.51.100.7:40312");
     assert!(served.contains("\n198.51.100.7:40312 is served by edge-b\n"), "{served}");
     assert!(why("198.51.100.7").contains("198.51.100.7 is served by edge-b, except for TCP"));
     let wrong = why("198.51.100.7:");
-    assert!(wrong.starts_with("exit: 64") && wrong.contains("`198.51.100.7:` is not of the form"), "{wrong}");
+    assert!(
+        wrong.starts_with("exit: 64") && wrong.contains("`198.51.100.7:` is not of the form"),
+        "{wrong}"
+    );
 }
 
 #[test]
@@ -165,7 +179,8 @@ fn undeclared_vip_is_an_error() {
 
 #[test]
 fn history_indents_consequences() {
-    let node = Canned::new(|path| (path == "/history?since=12h&vips=0").then(|| HISTORY.to_owned()));
+    let node =
+        Canned::new(|path| (path == "/history?since=12h&vips=0").then(|| HISTORY.to_owned()));
     insta::assert_snapshot!(node.run(&["history", "--since", "12h"]));
     for wrong in [["--since", "yesterday"], ["--kind", "birthday"], ["--vip", "web"]] {
         assert!(node.run(&["history", wrong[0], wrong[1]]).starts_with("exit: 64"), "{wrong:?}");
@@ -220,7 +235,8 @@ fn accept_commands(node: &Canned) {
     });
 }
 
-/// A node has only the branch that it follows, so it cannot tell a squashed commit from one that is merged later.
+/// A node has only the branch that it follows, so it cannot tell a squashed commit from one that is
+/// merged later.
 #[test]
 fn wait_tells_that_the_branch_has_no_such_commit() {
     let node = Canned::new(|path| match path {
@@ -230,7 +246,10 @@ fn wait_tells_that_the_branch_has_no_such_commit() {
     });
     accept_commands(&node);
     let shown = node.run(&["wait", "--revision", "abcdef12", "--timeout", "6s"]);
-    assert!(shown.contains("warning: the branch that the node follows has no commit abcdef12"), "{shown}");
+    assert!(
+        shown.contains("warning: the branch that the node follows has no commit abcdef12"),
+        "{shown}"
+    );
 }
 
 #[test]
@@ -242,7 +261,10 @@ fn wait_names_an_unreadable_source() {
     });
     accept_commands(&node);
     let shown = node.run(&["wait", "--revision", "abcdef12", "--timeout", "6s"]);
-    assert!(shown.contains("warning: the node cannot read its source") && !shown.contains("squashed"), "{shown}");
+    assert!(
+        shown.contains("warning: the node cannot read its source") && !shown.contains("squashed"),
+        "{shown}"
+    );
 }
 
 #[test]
@@ -251,7 +273,8 @@ fn slow_drain_reports_the_vips_left() {
     accept_commands(&node);
     // A real drain ends too soon for this test, so the VIPs of this node never move.
     let shown = node.run(&["drain", "--wait", "--timeout", "1ms"]);
-    let error = shown.strip_prefix("exit: 1\n----- stdout -----\n----- stderr -----\n").expect(&shown);
+    let error =
+        shown.strip_prefix("exit: 1\n----- stdout -----\n----- stderr -----\n").expect(&shown);
     let manual = std::fs::read_to_string(top().join("docs/errors.md")).unwrap();
     assert!(manual.contains(&format!("```text\n{}```", error.replace("1ms", "60s"))), "{error}");
 }
@@ -272,8 +295,14 @@ fn stopped_node_and_missing_file_are_distinct_errors() {
 pub fn git(dir: &Path, arguments: &[&str]) -> String {
     let mut command = Command::new("git");
     let at = "2026-05-04T12:00:00Z";
-    command.args(["-c", "user.name=edge-b", "-c", "user.email=rendezvip@edge-b"]).args(arguments).current_dir(dir);
-    command.env("GIT_AUTHOR_DATE", at).env("GIT_COMMITTER_DATE", at).env("GIT_CONFIG_GLOBAL", "/dev/null");
+    command
+        .args(["-c", "user.name=edge-b", "-c", "user.email=rendezvip@edge-b"])
+        .args(arguments)
+        .current_dir(dir);
+    command
+        .env("GIT_AUTHOR_DATE", at)
+        .env("GIT_COMMITTER_DATE", at)
+        .env("GIT_CONFIG_GLOBAL", "/dev/null");
     let output = command.output().expect("git runs");
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
@@ -305,7 +334,8 @@ pub fn clone() -> (TempDir, String) {
     let commit = git(dir, &["rev-parse", "HEAD"]);
     git(dir, &["checkout", "-qb", "rendezvip/status"]);
     let mut history = String::new();
-    let moves = [("edge-a", "it had no owner", ""), ("edge-b", "edge-a is dead", r#""from":"edge-a","#)];
+    let moves =
+        [("edge-a", "it had no owner", ""), ("edge-b", "edge-a is dead", r#""from":"edge-a","#)];
     for (number, (owner, reason, from)) in moves.into_iter().enumerate() {
         history += &format!(
             r#"{{"log":["{owner}",1,1],"at":"2026-05-04T12:00:0{number}Z","kind":"moved","node":"{owner}",{from}"pool":"web","vips":["10.99.0.100"],"reason":"{reason}"}}"#
@@ -353,7 +383,8 @@ fn clone_gives_the_same_answers_as_a_node() {
             run(&all)
         };
         let status = ask(&["status", "--format", "json"]);
-        let json: serde_json::Value = serde_json::from_str(status.lines().nth(2).unwrap()).expect(&status);
+        let json: serde_json::Value =
+            serde_json::from_str(status.lines().nth(2).unwrap()).expect(&status);
         assert_eq!(json["node"], "edge-b");
         assert_eq!(json["revision"], format!("main@sha1:{commit}"));
         assert_eq!(json["members"][0]["state"], "dead");
@@ -361,9 +392,14 @@ fn clone_gives_the_same_answers_as_a_node() {
         assert!(ask(&["status"]).contains("10.99.0.100"));
 
         let why = ask(&["why", "10.99.0.100", "--format", "json"]);
-        let json: serde_json::Value = serde_json::from_str(why.lines().nth(2).unwrap()).expect(&why);
-        let ranking: Vec<_> =
-            json["ranking"].as_array().unwrap().iter().map(|rank| (&rank["node"], &rank["eligible"])).collect();
+        let json: serde_json::Value =
+            serde_json::from_str(why.lines().nth(2).unwrap()).expect(&why);
+        let ranking: Vec<_> = json["ranking"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|rank| (&rank["node"], &rank["eligible"]))
+            .collect();
         assert_eq!(ranking.len(), 2, "{why}");
         assert!(ranking.contains(&(&"edge-a".into(), &false.into())), "{why}");
         assert!(ranking.contains(&(&"edge-b".into(), &true.into())), "{why}");
@@ -379,7 +415,8 @@ fn clone_gives_the_same_answers_as_a_node() {
     }
 }
 
-/// A drained node must not appear as the next owner, and the moves of a VIP must survive a new name of its pool.
+/// A drained node must not appear as the next owner, and the moves of a VIP must survive a new name
+/// of its pool.
 #[test]
 fn clone_knows_drained_nodes_and_renamed_pools() {
     let (folder, _) = clone();
@@ -399,13 +436,25 @@ fn clone_knows_drained_nodes_and_renamed_pools() {
         edit(path, &[("name: web", "name: front")]);
         git(dir, &["mv", path, &path.replace("web", "front")]);
     }
-    git(dir, &["commit", "-qam", "main@sha1:010101010101 runs [skip ci]\n\nRendezvip-Scribe: edge-b\n"]);
+    git(
+        dir,
+        &["commit", "-qam", "main@sha1:010101010101 runs [skip ci]\n\nRendezvip-Scribe: edge-b\n"],
+    );
     let repository = dir.to_str().unwrap();
     let why = run(&["why", "10.99.0.100", "--format", "json", "--repo", repository]);
     let json: serde_json::Value = serde_json::from_str(why.lines().nth(2).unwrap()).expect(&why);
-    let drained = json["ranking"].as_array().unwrap().iter().find(|rank| rank["node"] == "edge-a").expect(&why);
-    assert_eq!((&drained["eligible"], &drained["reason"]), (&false.into(), &"drained by hand".into()));
-    let causes: Vec<_> = json["moves"].as_array().unwrap().iter().map(|one| &one["cause"]).collect();
+    let drained = json["ranking"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|rank| rank["node"] == "edge-a")
+        .expect(&why);
+    assert_eq!(
+        (&drained["eligible"], &drained["reason"]),
+        (&false.into(), &"drained by hand".into())
+    );
+    let causes: Vec<_> =
+        json["moves"].as_array().unwrap().iter().map(|one| &one["cause"]).collect();
     assert_eq!(causes, ["it had no owner", "edge-a is dead"]);
     let plan = run(&["plan", &format!("{repository}/vips"), "--running"]);
     assert!(plan.contains("no VIP moves"), "{plan}");
@@ -413,7 +462,10 @@ fn clone_knows_drained_nodes_and_renamed_pools() {
     // A VIP that all nodes refuse has no eligible node, and does not appear as a move in the plan.
     let refused = "desired: null, actual: null, state: refused, note: {reason: Refused, message: 'edge-b: no subnet'}";
     edit("vips/status/pools/front.yaml", &[("desired: edge-b, actual: edge-b", refused)]);
-    git(dir, &["commit", "-qam", "edge-b lost 10.99.0.100 [skip ci]\n\nRendezvip-Scribe: edge-b\n"]);
+    git(
+        dir,
+        &["commit", "-qam", "edge-b lost 10.99.0.100 [skip ci]\n\nRendezvip-Scribe: edge-b\n"],
+    );
     let why = run(&["why", "10.99.0.100", "--repo", repository]);
     assert!(!why.contains("yes") && why.contains("edge-b: no subnet"), "{why}");
     let plan = run(&["plan", &format!("{repository}/vips"), "--running"]);

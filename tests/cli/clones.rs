@@ -1,4 +1,5 @@
-//! Commands in clones and work trees as people have them: partial, shallow and sparse ones, with submodules, links and capitals.
+//! Commands in clones and work trees as people have them: partial, shallow and sparse ones, with
+//! submodules, links and capitals.
 
 use std::path::Path;
 use std::process::Command;
@@ -22,7 +23,15 @@ impl Server {
         std::fs::create_dir(&work).unwrap();
         git(&work, &["init", "-q", "-b", "main"]);
         let example = top().join("examples/minimal-lab");
-        assert!(Command::new("cp").arg("-r").arg(example).arg(work.join("vips")).status().unwrap().success());
+        assert!(
+            Command::new("cp")
+                .arg("-r")
+                .arg(example)
+                .arg(work.join("vips"))
+                .status()
+                .unwrap()
+                .success()
+        );
         let server = Self { folder };
         git(server.path(), &["init", "-q", "--bare", "-b", "main", "bare.git"]);
         git(&server.path().join("bare.git"), &["config", "uploadpack.allowFilter", "true"]);
@@ -99,7 +108,10 @@ fn names_that_differ_in_case_are_warnings() {
     let server = Server::new();
     server.write("pools/Web.yaml", DB);
     let shown = in_folder("validate", &server.path().join("work/vips").display().to_string(), &[]);
-    assert!(shown.contains("pools/web.yaml:1:1: warning[RV0117]") && shown.contains("`pools/Web.yaml`"), "{shown}");
+    assert!(
+        shown.contains("pools/web.yaml:1:1: warning[RV0117]") && shown.contains("`pools/Web.yaml`"),
+        "{shown}"
+    );
 }
 
 #[test]
@@ -117,15 +129,19 @@ fn folder_as_submodule_or_link_is_a_warning() {
     server.commit();
     let dir = vips.display().to_string();
     let on_disk = in_folder("validate", &dir, &[]);
-    for warning in
-        ["extra:1:1: warning[RV0117]: this symbolic link", "pools:1:1: warning[RV0117]: this directory is a submodule"]
-    {
+    for warning in [
+        "extra:1:1: warning[RV0117]: this symbolic link",
+        "pools:1:1: warning[RV0117]: this directory is a submodule",
+    ] {
         assert!(on_disk.contains(warning), "{on_disk}");
     }
     assert_eq!(in_folder("validate", &dir, &["--revision", "HEAD"]), on_disk);
     // Pipelines clone without the submodules.
     let cloned = in_folder("validate", &server.clone("plain", &[]), &[]);
-    assert!(cloned.contains("pools:1:1: warning[RV0117]: this directory is a submodule"), "{cloned}");
+    assert!(
+        cloned.contains("pools:1:1: warning[RV0117]: this directory is a submodule"),
+        "{cloned}"
+    );
 }
 
 #[test]
@@ -168,8 +184,11 @@ fn shallow_clone_is_told_what_to_fetch() {
     let advised = |name: &str, options: &[&str], base: &str| {
         let dir = server.clone(name, options);
         let plan = in_folder("plan", &dir, &["--base", base]);
-        let command =
-            plan.split('`').find(|part| part.starts_with("git fetch ")).unwrap_or_else(|| panic!("{plan}")).to_owned();
+        let command = plan
+            .split('`')
+            .find(|part| part.starts_with("git fetch "))
+            .unwrap_or_else(|| panic!("{plan}"))
+            .to_owned();
         git(Path::new(&dir), &command.split(' ').skip(1).collect::<Vec<_>>());
         let plan = in_folder("plan", &dir, &["--base", base]);
         assert!(plan.starts_with("exit: 0"), "{command}: {plan}");
@@ -190,25 +209,40 @@ fn work_tree_that_differs_from_its_commit_is_a_warning() {
     let dir = server.clone("sparse", &["--sparse"]);
     git(Path::new(&dir).parent().unwrap(), &["sparse-checkout", "set", "vips/nodes", "vips/pools"]);
     let shown = in_folder("validate", &dir, &[]);
-    assert!(shown.contains("more/db.yaml:1:1: warning[RV0117]: this sparse checkout lacks the file"), "{shown}");
+    assert!(
+        shown.contains("more/db.yaml:1:1: warning[RV0117]: this sparse checkout lacks the file"),
+        "{shown}"
+    );
 
     let dir = server.clone("lfs", &[]);
-    std::fs::write(Path::new(&dir).join("pools/.gitattributes"), "*.yaml filter=lfs diff=lfs merge=lfs -text\n")
-        .unwrap();
+    std::fs::write(
+        Path::new(&dir).join("pools/.gitattributes"),
+        "*.yaml filter=lfs diff=lfs merge=lfs -text\n",
+    )
+    .unwrap();
     let shown = in_folder("validate", &dir, &[]);
-    assert!(shown.contains("pools/web.yaml:1:1: warning[RV0117]: git LFS keeps this file"), "{shown}");
+    assert!(
+        shown.contains("pools/web.yaml:1:1: warning[RV0117]: git LFS keeps this file"),
+        "{shown}"
+    );
 }
 
 /// A forge that squashes at the merge leaves the commit out of the branch for good.
 #[test]
 fn wait_for_squashed_commit_ends_at_once() {
     let (folder, commit) = clone();
-    let squashed = git(folder.path(), &["commit-tree", "-m", "before the merge", &format!("{commit}^{{tree}}")]);
+    let squashed = git(
+        folder.path(),
+        &["commit-tree", "-m", "before the merge", &format!("{commit}^{{tree}}")],
+    );
     let dir = folder.path().display().to_string();
     // The time limit of the command is a minute.
     let shown = run(&["wait", "--revision", &squashed[..12], "--repo", &dir]);
-    let expected =
-        format!("the cluster will not run {}: main@sha1:{} has its changes without it", &squashed[..12], &commit[..12]);
+    let expected = format!(
+        "the cluster will not run {}: main@sha1:{} has its changes without it",
+        &squashed[..12],
+        &commit[..12]
+    );
     assert!(shown.contains(&expected), "{shown}");
     // The branch was rewritten to it, and the nodes wait for a person.
     git(folder.path(), &["update-ref", "refs/remotes/origin/main", &squashed]);

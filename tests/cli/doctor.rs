@@ -1,4 +1,5 @@
-//! `rendezvip doctor` on the machine of the test: it ends, changes nothing, and writes consistent JSON.
+//! `rendezvip doctor` on the machine of the test: it ends, changes nothing, and writes consistent
+//! JSON.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
@@ -21,7 +22,10 @@ fn holds_together(code: i32, json: &serde_json::Value) {
     let mend = findings.iter().any(|finding| finding["state"] == "mend");
     let verdict = if mend { (1, "mend") } else { (0, "fine") };
     assert_eq!((code, json["verdict"].as_str().unwrap_or_default()), verdict);
-    assert!(findings.iter().all(|finding| (finding["state"] == "mend") == finding["code"].is_string()), "{json}");
+    assert!(
+        findings.iter().all(|finding| (finding["state"] == "mend") == finding["code"].is_string()),
+        "{json}"
+    );
     for check in ["gate", "lateness", "clock", "memory"] {
         assert!(findings.iter().any(|finding| finding["check"] == check), "{check}: {json}");
     }
@@ -53,7 +57,8 @@ fn without_rights_it_says_what_it_could_not_look_at() {
 }
 
 fn is_root() -> bool {
-    std::fs::read_to_string("/proc/self/status").is_ok_and(|text| text.contains("\nUid:\t0\t0\t0\t0\n"))
+    std::fs::read_to_string("/proc/self/status")
+        .is_ok_and(|text| text.contains("\nUid:\t0\t0\t0\t0\n"))
 }
 
 #[test]
@@ -61,12 +66,17 @@ fn unresponsive_daemon_must_be_mended() {
     let folder = tempfile::tempdir().unwrap();
     let config = folder.path().join("node.yaml");
     let text = "apiVersion: rendezvip/v1\nkind: Agent\nnode: edge-a\nhttp: 127.0.0.1:1\n";
-    let text = format!("{text}source: {{directory: {0}}}\nstateDir: {0}\n", folder.path().display());
+    let text =
+        format!("{text}source: {{directory: {0}}}\nstateDir: {0}\n", folder.path().display());
     std::fs::write(&config, text).unwrap();
     let is_missed_beside = |name: &str| {
         let program = folder.path().join(name);
         std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
-        let mut other = Command::new(program).args(["-c", "read line", "run"]).stdin(Stdio::piped()).spawn().unwrap();
+        let mut other = Command::new(program)
+            .args(["-c", "read line", "run"])
+            .stdin(Stdio::piped())
+            .spawn()
+            .unwrap();
         std::fs::write(folder.path().join("lock"), other.id().to_string()).unwrap();
         let (code, json) = ask(&["--config", config.to_str().unwrap()], None);
         drop(other.stdin.take());

@@ -1,4 +1,5 @@
-//! `rendezvip node` and `rendezvip move`. `tests/rollout/first_pool.py` applies their changes to real hosts.
+//! `rendezvip node` and `rendezvip move`. `tests/rollout/first_pool.py` applies their changes to
+//! real hosts.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,14 +19,18 @@ fn example(name: &str) -> Home {
 /// Three nodes, and the pool `web` with this spec.
 fn with_pool(spec: &str) -> Home {
     let home = example("minimal-lab");
-    fs::write(home.path("pools/web.yaml"), format!("{POOL}metadata: {{name: web}}\nspec:{spec}")).expect("written");
+    fs::write(home.path("pools/web.yaml"), format!("{POOL}metadata: {{name: web}}\nspec:{spec}"))
+        .expect("written");
     home
 }
 
 /// The owner of each VIP, from `rendezvip plan`.
 fn owners(home: &Home) -> BTreeMap<String, String> {
     let plan = home.run("rendezvip plan");
-    let rows = plan.split("\nOwners\n").skip(1).flat_map(|table| table.lines().skip(1).take_while(|it| !it.is_empty()));
+    let rows = plan
+        .split("\nOwners\n")
+        .skip(1)
+        .flat_map(|table| table.lines().skip(1).take_while(|it| !it.is_empty()));
     let words = rows.map(|row| row.split_whitespace().collect::<Vec<_>>());
     words.map(|row| (row[0].to_owned(), row[2].to_owned())).collect()
 }
@@ -48,7 +53,9 @@ fn drain_empties_a_node_until_resume() {
         let printed = home.run(&format!("rendezvip node drain {node}"));
         assert!(printed.contains("\nMoves\n") && printed.contains("cordoned"), "{printed}");
         assert!(owners(&home).values().all(|owner| *owner != node && owner != "-"));
-        assert!(home.run(&format!("rendezvip node cordon {node}")).starts_with("Nothing to change"));
+        assert!(
+            home.run(&format!("rendezvip node cordon {node}")).starts_with("Nothing to change")
+        );
         home.run(&format!("rendezvip node resume {node}"));
         assert!(home.files() == before, "{name}");
     }
@@ -65,12 +72,17 @@ fn encoding_mode_and_comments_stay() {
     };
     fs::write(home.path("nodes/edge-a.yaml"), node(true)).expect("written");
     home.run("chmod 640 nodes/edge-a.yaml; rendezvip node resume edge-a");
-    assert_eq!((home.read("nodes/edge-a.yaml"), home.mode("nodes/edge-a.yaml")), (node(false), 0o640));
+    assert_eq!(
+        (home.read("nodes/edge-a.yaml"), home.mode("nodes/edge-a.yaml")),
+        (node(false), 0o640)
+    );
 }
 
 #[test]
 fn removal_undoes_an_addition() {
-    for (name, first_line) in [("minimal-lab", "Created nodes/edge-d.yaml\n"), ("one-file", "Changed vips.yaml\n")] {
+    for (name, first_line) in
+        [("minimal-lab", "Created nodes/edge-d.yaml\n"), ("one-file", "Changed vips.yaml\n")]
+    {
         let home = example(name);
         let before = home.files();
         let printed = home.run("rendezvip node add edge-d=fd99::13 --witness --label rack=no");
@@ -88,28 +100,39 @@ fn uninstall_finds_a_removed_node() {
     home.run("rendezvip init vips --nodes a=10.99.0.10,b=10.99.0.11,c=10.99.0.12,d=fd99::13 --vips 10.99.0.100");
     let before = home.run("vips/ansible/inventory");
     let printed = home.run("rendezvip node remove d --dir vips");
-    let (variable, _) =
-        printed.lines().find_map(|line| line.split_once(" ansible-playbook rendezvip.")).expect("a step");
+    let (variable, _) = printed
+        .lines()
+        .find_map(|line| line.split_once(" ansible-playbook rendezvip."))
+        .expect("a step");
     assert_ne!(home.run("vips/ansible/inventory"), before);
     assert_eq!(home.run(&format!("{variable} vips/ansible/inventory")), before);
-    assert!(home.run("RENDEZVIP_REMOVED=d vips/ansible/inventory 2>&1 || true").starts_with("error[RV0646]"));
+    assert!(
+        home.run("RENDEZVIP_REMOVED=d vips/ansible/inventory 2>&1 || true")
+            .starts_with("error[RV0646]")
+    );
 }
 
 #[test]
 fn removed_node_leaves_all_preferences() {
-    let other = format!("---\n{POOL}metadata: {{name: b}}\nspec: {{prefer: [edge-c], addresses: [10.99.0.101]}}\n");
-    let home = with_pool(&format!("\n  addresses: [10.99.0.100]\n  prefer: [edge-c, edge-b] # fast\n{other}"));
+    let other = format!(
+        "---\n{POOL}metadata: {{name: b}}\nspec: {{prefer: [edge-c], addresses: [10.99.0.101]}}\n"
+    );
+    let home = with_pool(&format!(
+        "\n  addresses: [10.99.0.100]\n  prefer: [edge-c, edge-b] # fast\n{other}"
+    ));
     let before = home.read("pools/web.yaml");
     let printed = home.run("rendezvip node remove edge-c");
     assert!(printed.contains("witness") && printed.contains("risk: "), "{printed}");
-    assert_eq!(home.read("pools/web.yaml"), before.replace("prefer: [edge-c], ", "").replace("edge-c, ", ""));
+    assert_eq!(
+        home.read("pools/web.yaml"),
+        before.replace("prefer: [edge-c], ", "").replace("edge-c, ", "")
+    );
     assert_eq!(owners(&home)["10.99.0.100"], "edge-b");
 }
 
 #[test]
 fn each_vip_lands_on_the_named_node() {
-    let spec =
-        "\n  addresses: [10.99.0.100/30, 10.99.0.110, 'FD99::0:1-fd99::2']\n  names: {'fd99::0:2': a.example.org}\n";
+    let spec = "\n  addresses: [10.99.0.100/30, 10.99.0.110, 'FD99::0:1-fd99::2']\n  names: {'fd99::0:2': a.example.org}\n";
     for node in ["edge-a", "edge-c"] {
         let home = with_pool(spec);
         let vips: Vec<String> = owners(&home).into_keys().collect();
@@ -119,7 +142,8 @@ fn each_vip_lands_on_the_named_node() {
             assert_eq!(owners(&home)[vip], node);
         }
         home.run("rendezvip move fd99::2 edge-b");
-        let expected = |vip: &String| (vip.clone(), if vip == "fd99::2" { "edge-b" } else { node }.to_owned());
+        let expected =
+            |vip: &String| (vip.clone(), if vip == "fd99::2" { "edge-b" } else { node }.to_owned());
         assert_eq!(owners(&home), vips.iter().map(expected).collect());
         assert!(home.run("rendezvip export hosts").contains("a.example.org"));
     }
@@ -149,7 +173,9 @@ fn moved_vip_keeps_settings_and_comments() {
 #[test]
 fn whole_pool_moves_by_name_or_together() {
     for (what, together) in [("web", false), ("10.99.0.101", true)] {
-        let home = with_pool(&format!(" {{addresses: [10.99.0.100/30], together: {together}, prefer: [edge-a]}}\n"));
+        let home = with_pool(&format!(
+            " {{addresses: [10.99.0.100/30], together: {together}, prefer: [edge-a]}}\n"
+        ));
         home.run(&format!("rendezvip move {what} edge-b"));
         assert!(home.read("pools/web.yaml").ends_with(" prefer: [edge-b, edge-a]}\n"));
         assert_eq!(owners(&home).into_values().collect::<Vec<_>>(), ["edge-b"; 4]);
@@ -165,11 +191,19 @@ fn next_commands_commit_the_lock_file() {
     );
     home.run("cd 'my vips'; git remote add origin ../origin; git push -qu origin main");
     let paris = home.run("rendezvip plan 'my vips/paris'");
-    let node = paris.lines().last().and_then(|row| row.split_whitespace().nth(2)).expect("an owner");
+    let node =
+        paris.lines().last().and_then(|row| row.split_whitespace().nth(2)).expect("an owner");
     let printed = home.run(&format!("rendezvip node drain {node} --dir 'my vips'"));
     let steps = printed.split_once("Next:\n").expect("next steps").1;
-    home.run(steps.strip_suffix("  rendezvip wait --repo . --cluster paris\n").expect("the last step waits"));
-    assert_eq!(home.run("git -C origin diff --name-only main~ main"), "paris/nodes.yaml\nparis/placement.lock.yaml\n");
+    home.run(
+        steps
+            .strip_suffix("  rendezvip wait --repo . --cluster paris\n")
+            .expect("the last step waits"),
+    );
+    assert_eq!(
+        home.run("git -C origin diff --name-only main~ main"),
+        "paris/nodes.yaml\nparis/placement.lock.yaml\n"
+    );
     home.run("rendezvip render --check 'my vips'");
 }
 
@@ -183,7 +217,11 @@ fn refusals_name_place_and_remedy() {
         ("", "true", "node add edge-d=10.99.0.13 --cluster other"),
         ("", "echo '# notes' >nodes/edge-d.yaml", "node add edge-d=10.99.0.13"),
         ("", "mv nodes/edge-a.yaml a.txt; ln -s ../a.txt nodes/edge-a.yaml", "node drain edge-a"),
-        ("", "rendezvip render .; mv placement.lock.yaml a.txt; ln -s a.txt placement.lock.yaml", "node drain edge-a"),
+        (
+            "",
+            "rendezvip render .; mv placement.lock.yaml a.txt; ln -s a.txt placement.lock.yaml",
+            "node drain edge-a",
+        ),
         (", wrong: 1", "true", "node drain edge-a"),
         ("", "true", "move 10.99.0.99 edge-a"),
         ("", "rendezvip node drain edge-a", "move web edge-a"),
@@ -207,7 +245,10 @@ fn change_must_suit_all_clusters() {
     let home = example("three-sites");
     let node = owners(&home).into_values().next().expect("an owner");
     let printed = refused(&home, &format!("move dns {node}"));
-    assert!(printed.contains("common/dns.yaml") && printed.contains("is not declared"), "{printed}");
+    assert!(
+        printed.contains("common/dns.yaml") && printed.contains("is not declared"),
+        "{printed}"
+    );
 }
 
 #[test]
@@ -222,7 +263,10 @@ fn vip_removal_undoes_an_addition() {
         for vip in ["10.99.0.50", "fd99::50"] {
             home.run(&format!("rendezvip vip add {vip} --name b.example.org --name c.example.org"));
             let hosts = home.run("rendezvip export hosts");
-            assert!(hosts.lines().any(|line| line.starts_with(vip) && line.contains("c.example.org")), "{hosts}");
+            assert!(
+                hosts.lines().any(|line| line.starts_with(vip) && line.contains("c.example.org")),
+                "{hosts}"
+            );
             home.run(&format!("rendezvip vip remove {vip}"));
             assert_eq!(home.read("pools/web.yaml"), before);
         }
@@ -232,9 +276,14 @@ fn vip_removal_undoes_an_addition() {
 #[test]
 fn picked_address_is_free() {
     let home = with_pool(" {addresses: [10.99.0.2-10.99.0.8], neighbours: {ask: [10.99.0.9]}}\n");
-    for (from, picked) in [("10.99.0.0/24", "10.99.0.13"), ("10.99.0.96/27", "10.99.0.97"), ("fd99::/64", "fd99::2")] {
+    for (from, picked) in
+        [("10.99.0.0/24", "10.99.0.13"), ("10.99.0.96/27", "10.99.0.97"), ("fd99::/64", "fd99::2")]
+    {
         let printed = home.run(&format!("rendezvip vip add --pool web --from {from}"));
-        assert!(printed.contains(&format!("Picked {picked}.")) && owners(&home).contains_key(picked), "{printed}");
+        assert!(
+            printed.contains(&format!("Picked {picked}.")) && owners(&home).contains_key(picked),
+            "{printed}"
+        );
     }
 }
 
@@ -266,8 +315,7 @@ fn steps_work_with_a_protected_branch() {
          git remote add origin .origin; git push -qu origin main; mkdir -p .origin/hooks; \
          printf '#!/bin/sh\\n[ $1 != refs/heads/main ]\\n' >.origin/hooks/update; chmod +x .origin/hooks/update",
     );
-    let review =
-        "rendezvip plan --merge-into origin/main --fail-on risk; git -C .origin branch -f main $(git rev-parse HEAD)";
+    let review = "rendezvip plan --merge-into origin/main --fail-on risk; git -C .origin branch -f main $(git rev-parse HEAD)";
     for vip in ["10.99.0.101", "10.99.0.110"] {
         let printed = home.run(&format!("rendezvip vip remove {vip}"));
         let steps = printed.split_once("Next:\n").expect("next steps").1;
@@ -275,7 +323,10 @@ fn steps_work_with_a_protected_branch() {
         home.run(&steps.replace("# Open a pull request, and merge it.", review));
         assert_eq!(home.run("git status -sb -uno"), "## main...origin/main\n");
     }
-    assert_eq!(owners(&home).into_keys().collect::<Vec<_>>(), ["10.99.0.100", "10.99.0.102", "10.99.0.103"]);
+    assert_eq!(
+        owners(&home).into_keys().collect::<Vec<_>>(),
+        ["10.99.0.100", "10.99.0.102", "10.99.0.103"]
+    );
 }
 
 #[test]
@@ -285,7 +336,10 @@ fn moved_vip_keeps_its_virtual_mac() {
     );
     for (vip, mac) in [("10.99.0.100", "02:76:0a:63:00:64"), ("10.99.0.101", "02:00:00:00:00:07")] {
         let printed = home.run(&format!("rendezvip move {vip} edge-b"));
-        assert!(printed.contains(&format!(" {vip}={mac}\n")) && !printed.contains("untried"), "{printed}");
+        assert!(
+            printed.contains(&format!(" {vip}={mac}\n")) && !printed.contains("untried"),
+            "{printed}"
+        );
         assert_eq!(owners(&home)[vip], "edge-b");
     }
 }

@@ -8,8 +8,8 @@
 //! | `sh` | a script in a copy of `examples/minimal-lab` |
 //! | `sh recordings` | the same, with a recording of a simulated node and one that leads to other actions |
 //!
-//! The next block of `text` is the expected output. `tests/lab/netns/operation/errors.rs` runs the examples that need a daemon or a
-//! kernel.
+//! The next block of `text` is the expected output. `tests/lab/netns/operation/errors.rs` runs the
+//! examples that need a daemon or a kernel.
 
 use std::path::Path;
 use std::process::Command;
@@ -23,11 +23,15 @@ use crate::{needs, top};
 /// The blocks that `tests/lab/netns/operation/errors.rs` runs.
 const ON_HOSTS: [&str; 2] = ["sh host", "sh cluster"];
 
-/// Codes whose examples cannot run here, and the reason. Unit tests compare the manual with most of their messages.
+/// Codes whose examples cannot run here, and the reason. Unit tests compare the manual with most of
+/// their messages.
 const NOT_PROVOKED: [(&str, &str); 17] = [
     ("RV0305", "the kernel has to have no nf_tables"),
     ("RV0306", "the kernel has to lack hooks of nftables"),
-    ("RV0320", "another process has to block the host at real-time priority, which no user namespace allows"),
+    (
+        "RV0320",
+        "another process has to block the host at real-time priority, which no user namespace allows",
+    ),
     ("RV0323", "the host's wall clock has to be set back by years, and namespaces share it"),
     ("RV0330", "the rate of the host's clocks has to change, and namespaces share them"),
     ("RV0331", "the kernel has to lack modules"),
@@ -36,7 +40,10 @@ const NOT_PROVOKED: [(&str, &str); 17] = [
     ("RV0340", "a service manager has to start a process as its service"),
     ("RV0350", "the one host has no address of the repository that it could lose"),
     ("RV0351", "the wall clocks of two hosts have to differ, and namespaces share one"),
-    ("RV0360", "a process has to own an nftables table, as in `refused_connection_table_is_not_ready`"),
+    (
+        "RV0360",
+        "a process has to own an nftables table, as in `refused_connection_table_is_not_ready`",
+    ),
     ("RV0442", "the cluster has to be a pair, as in `pair_needs_no_server_until_a_tie`"),
     ("RV0601", "a command has to arrive at the moment in which the daemon ends"),
     ("RV0612", "a handover has to take longer than the wait for it"),
@@ -84,8 +91,10 @@ fn output(info: &str, block: &str) -> String {
         }
         "sh" | "sh recordings" => {
             if info == "sh recordings" {
-                std::fs::write(root.path().join("edge-b.recording"), recording()).expect("it is written");
-                std::fs::write(root.path().join("another.recording"), of_another_engine()).expect("it is written");
+                std::fs::write(root.path().join("edge-b.recording"), recording())
+                    .expect("it is written");
+                std::fs::write(root.path().join("another.recording"), of_another_engine())
+                    .expect("it is written");
             }
             let path = std::env::var("PATH").unwrap_or_default();
             let folder = binary.parent().expect("a folder").display().to_string();
@@ -104,7 +113,8 @@ fn examples_print_the_output_in_the_manual() {
     let printed: Vec<(Example, String)> = examples
         .filter(|example| !ON_HOSTS.contains(&&*example.kind))
         .filter(|example| {
-            !example.output.contains("ssh-keygen") || needs::program("openssh-client", "ssh-keygen").is_some()
+            !example.output.contains("ssh-keygen")
+                || needs::program("openssh-client", "ssh-keygen").is_some()
         })
         .map(|example| {
             let found = output(&example.kind, &example.input);

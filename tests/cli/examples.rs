@@ -10,10 +10,17 @@ fn examples_are_valid_without_warnings() {
             continue;
         }
         examples += 1;
-        assert!(entry.path().join("README.md").is_file(), "{} has no README.md", entry.path().display());
+        assert!(
+            entry.path().join("README.md").is_file(),
+            "{} has no README.md",
+            entry.path().display()
+        );
         let output = rendezvip().arg("validate").arg(entry.path()).output().expect("it runs");
         let stdout = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success() && stdout.starts_with("fine: ") && !stdout.contains("warning"), "{stdout}");
+        assert!(
+            output.status.success() && stdout.starts_with("fine: ") && !stdout.contains("warning"),
+            "{stdout}"
+        );
     }
     assert!(examples >= 4);
 }

@@ -6,9 +6,13 @@ use crate::sections::sections;
 /// The output of a run that succeeds.
 fn printed(arguments: &[&str]) -> String {
     let shown = run(arguments);
-    let stdout =
-        shown.strip_prefix("exit: 0\n----- stdout -----\n").unwrap_or_else(|| panic!("{arguments:?}: {shown}"));
-    stdout.strip_suffix("----- stderr -----\n").unwrap_or_else(|| panic!("{arguments:?}: {shown}")).to_owned()
+    let stdout = shown
+        .strip_prefix("exit: 0\n----- stdout -----\n")
+        .unwrap_or_else(|| panic!("{arguments:?}: {shown}"));
+    stdout
+        .strip_suffix("----- stderr -----\n")
+        .unwrap_or_else(|| panic!("{arguments:?}: {shown}"))
+        .to_owned()
 }
 
 #[test]
@@ -27,11 +31,13 @@ fn explain_accepts_short_codes() {
 #[test]
 fn explain_lists_every_code_with_its_title() {
     let listed = printed(&["explain"]);
-    let expected: Vec<String> = sections().iter().map(|section| section.heading.replacen(": ", "  ", 1)).collect();
+    let expected: Vec<String> =
+        sections().iter().map(|section| section.heading.replacen(": ", "  ", 1)).collect();
     assert_eq!(listed.lines().collect::<Vec<_>>(), expected);
 }
 
-/// Each page has all parts and no markup, and fits the width of a terminal, except for the output of programs.
+/// Each page has all parts and no markup, and fits the width of a terminal, except for the output
+/// of programs.
 #[test]
 fn every_page_is_plain_text() {
     for section in sections() {
@@ -40,7 +46,10 @@ fn every_page_is_plain_text() {
             assert!(page.contains(part), "{part:?} is missing:\n{page}");
         }
         for line in page.lines().filter(|line| !line.starts_with("    ")) {
-            assert!(!["<a ", "**", "](", "```"].iter().any(|markup| line.contains(markup)), "markup: {line}");
+            assert!(
+                !["<a ", "**", "](", "```"].iter().any(|markup| line.contains(markup)),
+                "markup: {line}"
+            );
             assert!(line.chars().count() <= 80, "more than 80 columns: {line}");
         }
     }

@@ -17,7 +17,11 @@ fn output(file: &str, text: &str, arguments: &[&str]) -> String {
 }
 
 fn run(folder: &Path, arguments: &[&str]) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_rendezvip")).current_dir(folder).args(arguments).output().unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_rendezvip"))
+        .current_dir(folder)
+        .args(arguments)
+        .output()
+        .unwrap();
     String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
 }
 
@@ -37,14 +41,23 @@ fn markup(page: &str) -> String {
 
 #[test]
 fn comments_get_no_markup() {
-    let pool = format!("{HEAD}metadata: {{name: x}}\nspec: {{addresses: [10.99.0.9], \"a` ![i](u) @all `\": 1}}\n");
-    let findings = output("a`<img src=u> @all`.yaml", &pool, &["validate", ".", "--format", "markdown"]);
-    let pool =
-        format!("{HEAD}metadata: {{name: x}}\nspec: {{addresses: [10.99.0.9], description: \"~~~ @all ![i](u)\"}}\n");
-    let plan = output("x.yaml", &pool, &["plan", ".", "--live", "edge-a,edge-c", "--format", "markdown"]);
+    let pool = format!(
+        "{HEAD}metadata: {{name: x}}\nspec: {{addresses: [10.99.0.9], \"a` ![i](u) @all `\": 1}}\n"
+    );
+    let findings =
+        output("a`<img src=u> @all`.yaml", &pool, &["validate", ".", "--format", "markdown"]);
+    let pool = format!(
+        "{HEAD}metadata: {{name: x}}\nspec: {{addresses: [10.99.0.9], description: \"~~~ @all ![i](u)\"}}\n"
+    );
+    let plan =
+        output("x.yaml", &pool, &["plan", ".", "--live", "edge-a,edge-c", "--format", "markdown"]);
     for page in [findings, plan] {
         let markup = markup(&page);
-        assert!(page.contains("all") && !["<img", "![", "@all", "~~~"].iter().any(|it| markup.contains(it)), "{page}");
+        assert!(
+            page.contains("all")
+                && !["<img", "![", "@all", "~~~"].iter().any(|it| markup.contains(it)),
+            "{page}"
+        );
     }
 }
 
@@ -70,18 +83,31 @@ fn status_branch_sends_no_escape_sequence() {
                 version: \"\\e[2Jv\"\n  note: {reason: \"\\e[31m\", message: \"\\e]0;title\\a\\x9b2J\"}\n  conditions: []\n";
     std::fs::create_dir_all(root.path().join("status/nodes")).unwrap();
     std::fs::write(root.path().join("status/nodes/edge-a.yaml"), node).unwrap();
-    let commit =
-        ["-c", "user.name=a", "-c", "user.email=a@lab.example", "commit", "-qm", "x\n\nRendezvip-Scribe: edge-a"];
+    let commit = [
+        "-c",
+        "user.name=a",
+        "-c",
+        "user.email=a@lab.example",
+        "commit",
+        "-qm",
+        "x\n\nRendezvip-Scribe: edge-a",
+    ];
     for arguments in [&["init", "-q", "-b", "rendezvip/status"][..], &["add", "-A"], &commit] {
         let mut git = Command::new("git");
         assert!(
-            git.current_dir(&root).env("GIT_CONFIG_GLOBAL", "/dev/null").args(arguments).status().unwrap().success()
+            git.current_dir(&root)
+                .env("GIT_CONFIG_GLOBAL", "/dev/null")
+                .args(arguments)
+                .status()
+                .unwrap()
+                .success()
         );
     }
     for format in ["human", "json"] {
         let shown = run(root.path(), &["status", "--repo", ".", "--format", format]);
         assert!(
-            shown.contains("title") && !shown.contains(|sign: char| sign.is_control() && sign != '\n'),
+            shown.contains("title")
+                && !shown.contains(|sign: char| sign.is_control() && sign != '\n'),
             "{shown:?}"
         );
     }

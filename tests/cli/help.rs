@@ -5,8 +5,10 @@ use crate::{run, top};
 /// The commands in the tables of docs/commands.md.
 fn documented() -> Vec<String> {
     let page = std::fs::read_to_string(top().join("docs/commands.md")).expect("the page exists");
-    let names: Vec<String> =
-        page.lines().filter_map(|line| Some(line.strip_prefix("| `")?.split_once('`')?.0.to_owned())).collect();
+    let names: Vec<String> = page
+        .lines()
+        .filter_map(|line| Some(line.strip_prefix("| `")?.split_once('`')?.0.to_owned()))
+        .collect();
     assert!(names.len() > 20, "{names:?}");
     names
 }
@@ -18,7 +20,9 @@ fn overview_groups_commands_by_place() {
     assert_eq!(help, run(&["help"]));
     let group = |command: &str| {
         let group = help.split("\n\n").find(|group| group.contains(&format!("\n  {command} ")));
-        group.and_then(|group| group.lines().next()).unwrap_or_else(|| panic!("{command} is missing: {help}"))
+        group
+            .and_then(|group| group.lines().next())
+            .unwrap_or_else(|| panic!("{command} is missing: {help}"))
     };
     assert_eq!(group("plan"), "On a workstation or in a pipeline:");
     assert_eq!(group("drain"), "On a node, as root:");

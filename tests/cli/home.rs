@@ -30,13 +30,19 @@ impl Home {
 
     /// A shell with the binary in its PATH, and a umask that hides nothing.
     pub fn shell(&self, script: &str) -> Command {
-        let binaries = Path::new(env!("CARGO_BIN_EXE_rendezvip")).parent().expect("a directory").display();
+        let binaries =
+            Path::new(env!("CARGO_BIN_EXE_rendezvip")).parent().expect("a directory").display();
         let mut shell = Command::new("sh");
-        shell.args(["-ec", &format!("umask 0; {script}")]).current_dir(self.0.path()).stdin(Stdio::null());
+        shell
+            .args(["-ec", &format!("umask 0; {script}")])
+            .current_dir(self.0.path())
+            .stdin(Stdio::null());
         shell.env("PATH", format!("{binaries}:{}", std::env::var("PATH").unwrap_or_default()));
         shell.env("HOME", self.0.path()).env_remove("XDG_CONFIG_HOME");
         for role in ["AUTHOR", "COMMITTER"] {
-            shell.env(format!("GIT_{role}_NAME"), "operator").env(format!("GIT_{role}_EMAIL"), "operator@example.org");
+            shell
+                .env(format!("GIT_{role}_NAME"), "operator")
+                .env(format!("GIT_{role}_EMAIL"), "operator@example.org");
         }
         shell
     }
@@ -49,7 +55,10 @@ impl Home {
 
     /// All paths, with the content of those that are files.
     pub fn files(&self) -> BTreeMap<String, Option<Vec<u8>>> {
-        self.run("find .").lines().map(|path| (path.to_owned(), fs::read(self.path(path)).ok())).collect()
+        self.run("find .")
+            .lines()
+            .map(|path| (path.to_owned(), fs::read(self.path(path)).ok()))
+            .collect()
     }
 }
 

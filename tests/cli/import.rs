@@ -66,7 +66,10 @@ fn report(from: &str, arguments: &[String]) -> String {
         shown += &format!("\n----- {file} -----\n{text}");
         if file.starts_with("hosts/") && file.ends_with(".yaml") {
             let path = out.join(&file);
-            assert!(run(&["validate", "--agent", path.to_str().unwrap()]).starts_with("exit: 0"), "{file}");
+            assert!(
+                run(&["validate", "--agent", path.to_str().unwrap()]).starts_with("exit: 0"),
+                "{file}"
+            );
         }
     }
     if shown.starts_with("exit: 0") {
@@ -78,8 +81,9 @@ fn report(from: &str, arguments: &[String]) -> String {
 
 /// The text of one written file.
 fn file<'a>(report: &'a str, path: &str) -> &'a str {
-    let (_, after) =
-        report.split_once(&format!("----- {path} -----\n")).unwrap_or_else(|| panic!("no {path}:\n{report}"));
+    let (_, after) = report
+        .split_once(&format!("----- {path} -----\n"))
+        .unwrap_or_else(|| panic!("no {path}:\n{report}"));
     after.split("\n----- ").next().unwrap_or(after)
 }
 
@@ -106,16 +110,23 @@ fn list(folder: &Path, files: &mut Vec<String>) {
 
 #[test]
 fn pair_keeps_its_master() {
-    insta::assert_snapshot!("keepalived-pair", import("keepalived", &["pair/lb1.conf", "pair/lb2.conf"]));
+    insta::assert_snapshot!(
+        "keepalived-pair",
+        import("keepalived", &["pair/lb1.conf", "pair/lb2.conf"])
+    );
 }
 
 #[test]
 fn third_machine_breaks_the_tie() {
     for (url, has_git) in [("git@10.250.0.1:vips.git", true), ("git@lb2:vips.git", false)] {
-        let report = import_with_plan("keepalived", &["pair/lb1.conf", "pair/lb2.conf", "--url", url]);
+        let report =
+            import_with_plan("keepalived", &["pair/lb1.conf", "pair/lb2.conf", "--url", url]);
         assert_eq!(file(&report, "cluster.yaml").contains("tieBreaker: git"), has_git, "{report}");
         assert_eq!(report.contains("partition: available"), !has_git, "{report}");
-        assert!(file(&report, "hosts/lb1.yaml").contains(url) && !report.contains("git.example"), "{report}");
+        assert!(
+            file(&report, "hosts/lb1.yaml").contains(url) && !report.contains("git.example"),
+            "{report}"
+        );
     }
 }
 
@@ -127,7 +138,12 @@ fn crossed_instances_keep_their_masters() {
 
 #[test]
 fn sync_group_moves_as_one() {
-    let nodes = ["sync/gw1.conf", "sync/gw2.conf", "--nodes", "gw1=192.0.2.11,gw2=192.0.2.12,witness=192.0.2.13"];
+    let nodes = [
+        "sync/gw1.conf",
+        "sync/gw2.conf",
+        "--nodes",
+        "gw1=192.0.2.11,gw2=192.0.2.12,witness=192.0.2.13",
+    ];
     insta::assert_snapshot!("keepalived-sync", import("keepalived", &nodes));
 }
 
@@ -143,32 +159,46 @@ fn both_families_are_carried_over() {
 /// The peers, whose files are not given, become nodes too.
 #[test]
 fn scripts_become_checks_of_nodes() {
-    insta::assert_snapshot!("keepalived-script", import("keepalived", &["script/keepalived-api-1.conf"]));
+    insta::assert_snapshot!(
+        "keepalived-script",
+        import("keepalived", &["script/keepalived-api-1.conf"])
+    );
 }
 
 #[test]
 fn includes_and_definitions_are_followed() {
-    let shown = import("keepalived", &["include/node-a/keepalived.conf", "include/node-b/keepalived.conf"]);
+    let shown =
+        import("keepalived", &["include/node-a/keepalived.conf", "include/node-b/keepalived.conf"]);
     insta::assert_snapshot!("keepalived-include", shown);
 }
 
 #[test]
 fn conditions_name_several_hosts() {
-    insta::assert_snapshot!("keepalived-conditions", import("keepalived", &["conditions/keepalived.conf"]));
+    insta::assert_snapshot!(
+        "keepalived-conditions",
+        import("keepalived", &["conditions/keepalived.conf"])
+    );
 }
 
 #[test]
 fn metallb_owners_and_addresses_stay() {
-    insta::assert_snapshot!("metallb-current", import("metallb", &["current.yaml", "cluster.yaml"]));
+    insta::assert_snapshot!(
+        "metallb-current",
+        import("metallb", &["current.yaml", "cluster.yaml"])
+    );
 }
 
 #[test]
 fn metallb_without_services_takes_pools() {
     let nodes = "worker-1=10.0.0.2,worker-2=10.0.0.3,cp-1=10.0.0.1";
-    insta::assert_snapshot!("metallb-pools", import("metallb", &["current.yaml", "--nodes", nodes]));
+    insta::assert_snapshot!(
+        "metallb-pools",
+        import("metallb", &["current.yaml", "--nodes", nodes])
+    );
 }
 
-/// A `router_id` often differs from the host name. The importer used to create two nodes more than there are.
+/// A `router_id` often differs from the host name. The importer used to create two nodes more than
+/// there are.
 #[test]
 fn named_nodes_win_over_router_id() {
     let files = ["ids/lb1.conf", "ids/lb2.conf", "--nodes", "lb1=10.0.0.2,lb2=10.0.0.3"];
@@ -181,7 +211,8 @@ fn named_nodes_win_over_router_id() {
 /// A /64 is an ordinary pool of MetalLB, and more than a repository holds.
 #[test]
 fn wide_pool_keeps_used_addresses() {
-    let written = import("metallb", &["wide.yaml", "--nodes", "a=10.20.0.1,b=10.20.0.2,c=10.20.0.3"]);
+    let written =
+        import("metallb", &["wide.yaml", "--nodes", "a=10.20.0.1,b=10.20.0.2,c=10.20.0.3"]);
     for address in ["2001:db8:1::7", "10.22.0.7"] {
         assert!(written.contains(address), "{written}");
     }
@@ -199,7 +230,10 @@ fn old_metallb_config_map_is_read() {
 
 #[test]
 fn missing_nodes_become_marked_examples() {
-    insta::assert_snapshot!("keepalived-multicast", import("keepalived", &["multicast/keepalived.conf"]));
+    insta::assert_snapshot!(
+        "keepalived-multicast",
+        import("keepalived", &["multicast/keepalived.conf"])
+    );
     insta::assert_snapshot!("metallb-alone", import("metallb", &["alone.yaml"]));
 }
 
@@ -222,8 +256,15 @@ fn refusals_name_the_remedy() {
     let scratch = TempDir::new().unwrap();
     fs::write(scratch.path().join("empty.conf"), "global_defs { router_id a }\n").unwrap();
     let (file, out) = (scratch.path().join("empty.conf"), scratch.path().join("out"));
-    let arguments =
-        ["import", "keepalived", file.to_str().unwrap(), "--nodes", "a=10.0.0.1", "--out", out.to_str().unwrap()];
+    let arguments = [
+        "import",
+        "keepalived",
+        file.to_str().unwrap(),
+        "--nodes",
+        "a=10.0.0.1",
+        "--out",
+        out.to_str().unwrap(),
+    ];
     insta::assert_snapshot!(run(&arguments), @r#"
             exit: 1
             ----- stdout -----
@@ -232,8 +273,12 @@ fn refusals_name_the_remedy() {
               = help: name the files that declare the VIPs
             "#);
     fs::create_dir_all(out.join(".git")).unwrap();
-    let into_new = ["import", "metallb", "tests/cli/cases/metallb/alone.yaml", "--out", out.to_str().unwrap()];
-    assert!(run(&into_new).starts_with("exit: 0"), "a repository that was just made is as good as empty");
+    let into_new =
+        ["import", "metallb", "tests/cli/cases/metallb/alone.yaml", "--out", out.to_str().unwrap()];
+    assert!(
+        run(&into_new).starts_with("exit: 0"),
+        "a repository that was just made is as good as empty"
+    );
     assert!(run(&into_new).contains("error[RV0652]"), "and is not any more");
     let wrong = ["import", "keepalived", "x", "--nodes", "a", "--out", "y"];
     assert!(run(&wrong).starts_with("exit: 64"));
@@ -241,7 +286,9 @@ fn refusals_name_the_remedy() {
 
 /// An instance of keepalived as a host has it.
 fn instance(name: &str, router: u8, body: &str) -> String {
-    format!("vrrp_instance {name} {{\n    interface eth0\n    virtual_router_id {router}\n{body}\n}}\n")
+    format!(
+        "vrrp_instance {name} {{\n    interface eth0\n    virtual_router_id {router}\n{body}\n}}\n"
+    )
 }
 
 const PAIR: [&str; 2] = [" state MASTER\n priority 150", " state BACKUP\n priority 90"];
@@ -251,11 +298,13 @@ fn pair() -> [String; 2] {
     PAIR.map(|body| instance("web", 3, &format!("{body}\n virtual_ipaddress {{\n  10.5.0.9\n }}")))
 }
 
-/// `ssh lb1 cat … > lb1.conf` in Windows PowerShell writes UTF-16, and so does `kubectl get … > cluster.yaml`.
+/// `ssh lb1 cat … > lb1.conf` in Windows PowerShell writes UTF-16, and so does
+/// `kubectl get … > cluster.yaml`.
 #[test]
 fn utf16_is_read() {
-    let utf16 =
-        |text: &str| -> Vec<u8> { format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect() };
+    let utf16 = |text: &str| -> Vec<u8> {
+        format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+    };
     let scratch = TempDir::new().expect("a scratch directory");
     let path = |name: &str| scratch.path().join(name).to_str().expect("UTF-8").to_owned();
     fs::write(path("one.conf"), utf16(&pair()[0].replace('\n', "\r\n"))).expect("a file");
@@ -273,29 +322,55 @@ fn plan(report: &str) -> &str {
 
 #[test]
 fn plan_leads_from_keepalived_to_last_pool() {
-    let nodes = ["pair/lb1.conf", "pair/lb2.conf", "--nodes", "lb1=10.20.0.11,lb2=10.20.0.12,witness=10.20.0.13"];
+    let nodes = [
+        "pair/lb1.conf",
+        "pair/lb2.conf",
+        "--nodes",
+        "lb1=10.20.0.11,lb2=10.20.0.12,witness=10.20.0.13",
+    ];
     insta::assert_snapshot!("plan-keepalived", plan(&import_with_plan("keepalived", &nodes)));
 }
 
 #[test]
 fn plan_leads_from_metallb_to_last_pool() {
-    insta::assert_snapshot!("plan-metallb", plan(&import_with_plan("metallb", &["current.yaml", "cluster.yaml"])));
+    insta::assert_snapshot!(
+        "plan-metallb",
+        plan(&import_with_plan("metallb", &["current.yaml", "cluster.yaml"]))
+    );
 }
 
 /// The report names a VIP that no node would serve or take over, with the reason.
 #[test]
 fn open_questions_are_named() {
     let [one, two] = pair();
-    let sound = import_texts("keepalived", &[("one.conf", &one), ("two.conf", &two)], &["--format", "json"]);
+    let sound = import_texts(
+        "keepalived",
+        &[("one.conf", &one), ("two.conf", &two)],
+        &["--format", "json"],
+    );
     let json = |report: &str| -> serde_json::Value {
-        let text = report.split("----- stdout -----\n").nth(1).and_then(|text| text.split("----- stderr").next());
+        let text = report
+            .split("----- stdout -----\n")
+            .nth(1)
+            .and_then(|text| text.split("----- stderr").next());
         serde_json::from_str(text.expect("stdout")).expect("JSON")
     };
     assert_eq!(json(&sound)["plan"]["open"], serde_json::json!([]));
     let odd = one.replace("  10.5.0.9\n", "  10.5.0.9\n  fe80::9\n");
     let alone = import_texts("keepalived", &[("one.conf", &odd)], &["--format", "json"]);
     let open = &json(&alone)["plan"]["open"];
-    assert_eq!((&open[0]["addresses"][0], &open[0]["lacks"]), (&"fe80::9".into(), &"owner".into()), "{open}");
-    assert_eq!((&open[1]["addresses"][0], &open[1]["lacks"]), (&"10.5.0.9".into(), &"successor".into()), "{open}");
-    assert!(open[1]["reason"].as_str().is_some_and(|why| why.starts_with("one is the only node")), "{open}");
+    assert_eq!(
+        (&open[0]["addresses"][0], &open[0]["lacks"]),
+        (&"fe80::9".into(), &"owner".into()),
+        "{open}"
+    );
+    assert_eq!(
+        (&open[1]["addresses"][0], &open[1]["lacks"]),
+        (&"10.5.0.9".into(), &"successor".into()),
+        "{open}"
+    );
+    assert!(
+        open[1]["reason"].as_str().is_some_and(|why| why.starts_with("one is the only node")),
+        "{open}"
+    );
 }

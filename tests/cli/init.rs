@@ -1,4 +1,5 @@
-//! `rendezvip init`, and the inventory that it sets up. `tests/rollout/first_pool.py` starts real hosts from its output.
+//! `rendezvip init`, and the inventory that it sets up. `tests/rollout/first_pool.py` starts real
+//! hosts from its output.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -20,7 +21,8 @@ impl Home {
     /// Runs `init`, which must fail and leave every file as it was. Returns stderr.
     fn refused(&self, arguments: &str, code: i32) -> String {
         let before = self.files();
-        let output = self.shell(&format!("rendezvip init {arguments}")).output().expect("a shell runs");
+        let output =
+            self.shell(&format!("rendezvip init {arguments}")).output().expect("a shell runs");
         assert_eq!(output.status.code(), Some(code), "{arguments}: {}", text(&output.stderr));
         assert_eq!(self.files(), before, "{arguments}");
         text(&output.stderr)
@@ -30,7 +32,8 @@ impl Home {
         self.run(&format!("rendezvip init --update {SMALL_BINARY} {arguments}"))
     }
 
-    /// A home with a repository that 02bb09d created for `github`, `gitea` or `gitlab`, or a `plain` one without a URL.
+    /// A home with a repository that 02bb09d created for `github`, `gitea` or `gitlab`, or a
+    /// `plain` one without a URL.
     fn with_released(kind: &str) -> Self {
         let home = Self::new();
         let archive = top().join("tests/vectors/released/02bb09d/init.tar.gz");
@@ -49,14 +52,24 @@ impl Home {
 fn printed_commands_push_a_valid_cluster() {
     let home = Home::new();
     home.run("git init --quiet --bare server.git");
-    let printed =
-        home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100-10.99.0.102,fd99::1 --url $PWD/server.git"));
+    let printed = home.run(&format!(
+        "rendezvip init {NODES} --vips 10.99.0.100-10.99.0.102,fd99::1 --url $PWD/server.git"
+    ));
     let (_, next) = printed.split_once("Next:\n").expect("the next commands");
-    home.run(next.strip_suffix("  ansible-playbook ansible/site.yml\n").expect("the playbook comes last"));
+    home.run(
+        next.strip_suffix("  ansible-playbook ansible/site.yml\n")
+            .expect("the playbook comes last"),
+    );
     home.run("git clone --quiet --branch main server.git clone");
-    assert!(home.run("rendezvip validate clone").starts_with("fine: cluster vips, 3 nodes, 1 pool, 4 VIPs"));
+    assert!(
+        home.run("rendezvip validate clone")
+            .starts_with("fine: cluster vips, 3 nodes, 1 pool, 4 VIPs")
+    );
     assert!(home.run("rendezvip plan clone").contains("fd99::1"));
-    assert_eq!(home.run("clone/ansible/inventory --list"), home.run("vips/ansible/inventory --list"));
+    assert_eq!(
+        home.run("clone/ansible/inventory --list"),
+        home.run("vips/ansible/inventory --list")
+    );
     assert_eq!(home.run("git -C vips status --porcelain"), "");
 }
 
@@ -70,9 +83,15 @@ fn two_nodes_can_do_without_each_other() {
         ("", false),
     ] {
         let home = Home::new();
-        home.run(&format!("rendezvip init --nodes edge-a=10.99.0.10,edge-b=10.99.0.11 --vips 10.99.0.100 {url}"));
+        home.run(&format!(
+            "rendezvip init --nodes edge-a=10.99.0.10,edge-b=10.99.0.11 --vips 10.99.0.100 {url}"
+        ));
         assert_eq!(home.read("vips/cluster.yaml").contains("tieBreaker: git"), has_git, "{url}");
-        assert_eq!(home.read("vips/pools/web.yaml").contains("partition: available"), !has_git, "{url}");
+        assert_eq!(
+            home.read("vips/pools/web.yaml").contains("partition: available"),
+            !has_git,
+            "{url}"
+        );
         assert!(!home.run("rendezvip validate vips 2>&1").contains("warning"), "{url}");
     }
 }
@@ -88,7 +107,10 @@ fn keys_are_private_and_outside_the_repository() {
     assert!(KeyRing::parse(&home.read(&format!("{KEYS}/gossip.key"))).is_ok());
     assert!(printed.contains(home.read(&format!("{KEYS}/id_ed25519.pub")).trim()), "{printed}");
     assert!(printed.contains("SHA256:"), "{printed}");
-    assert_eq!(home.read("vips/ansible/known_hosts"), format!("git.example {}", home.read("host.pub")));
+    assert_eq!(
+        home.read("vips/ansible/known_hosts"),
+        format!("git.example {}", home.read("host.pub"))
+    );
     let public = home.run("find vips -name .git -prune -o -type f -exec cat {} +") + &printed;
     for key in ["gossip.key", "id_ed25519"].map(|name| format!("{KEYS}/{name}")) {
         assert_eq!(home.mode(&key), 0o600);
@@ -99,12 +121,14 @@ fn keys_are_private_and_outside_the_repository() {
 
 #[test]
 fn nothing_is_overwritten() {
-    let arguments = format!("{NODES} --vips 10.99.0.100 --url https://github.com/ops/vips {SMALL_BINARY}");
+    let arguments =
+        format!("{NODES} --vips 10.99.0.100 --url https://github.com/ops/vips {SMALL_BINARY}");
     let home = Home::new();
     home.run(&format!("rendezvip init {arguments}"));
     assert_eq!(home.mode(&format!("{KEYS}/token")), 0o600);
     // An existing README stays, and the files of the role are too many.
-    let created = home.run(r"find . \( -name .git -o -name roles -o -name README.md \) -prune -o -type f -print");
+    let created = home
+        .run(r"find . \( -name .git -o -name roles -o -name README.md \) -prune -o -type f -print");
     assert!(created.lines().count() > 12, "{created}");
     for path in created.lines() {
         let home = Home::new();
@@ -112,14 +136,19 @@ fn nothing_is_overwritten() {
         assert!(home.refused(&arguments, 1).contains("RV0681"), "{path}");
     }
     let home = Home::new();
-    home.run(&format!("mkdir vips; cp {} vips/other.yaml", top().join("examples/minimal-lab/cluster.yaml").display()));
+    home.run(&format!(
+        "mkdir vips; cp {} vips/other.yaml",
+        top().join("examples/minimal-lab/cluster.yaml").display()
+    ));
     assert!(home.refused(&arguments, 1).contains("vips/other.yaml already exists"));
 }
 
 #[test]
 fn existing_clone_keeps_its_files_and_remote() {
     let home = Home::new();
-    home.run("git init --quiet vips; cd vips; echo mine >README.md; git remote add origin /srv/mine.git");
+    home.run(
+        "git init --quiet vips; cd vips; echo mine >README.md; git remote add origin /srv/mine.git",
+    );
     home.run(&format!("cd vips; rendezvip init . {NODES} --vips 10.99.0.100 --url /srv/vips.git"));
     assert_eq!(home.read("vips/README.md"), "mine\n");
     assert_eq!(home.run("git -C vips remote get-url origin"), "/srv/mine.git\n");
@@ -141,11 +170,29 @@ fn bad_input_creates_nothing() {
         (format!("{NODES} --vips 10.99.0.10"), 1, "RV0215"),
         (format!("{NODES} --vips 10.99.0.100 --keys vips/keys"), 1, "inside the repository"),
         (format!("{NODES} --vips 10.99.0.100 --keys new/../link/keys"), 1, "inside the repository"),
-        (format!("{NODES} --vips 10.99.0.100 --package missing.deb"), 1, "missing.deb is not a file"),
-        (format!("{NODES} --vips 10.99.0.100 --url https://bot:SEC/RET@git.example/v"), 1, "remove the password"),
-        (format!("{NODES} --vips 10.99.0.100 --url 'https://git.example/v?private_token=SECRET'"), 1, "or token"),
+        (
+            format!("{NODES} --vips 10.99.0.100 --package missing.deb"),
+            1,
+            "missing.deb is not a file",
+        ),
+        (
+            format!("{NODES} --vips 10.99.0.100 --url https://bot:SEC/RET@git.example/v"),
+            1,
+            "remove the password",
+        ),
+        (
+            format!(
+                "{NODES} --vips 10.99.0.100 --url 'https://git.example/v?private_token=SECRET'"
+            ),
+            1,
+            "or token",
+        ),
         (format!("{NODES} --vips 10.99.0.100 --url 'https://git.example/v#SECRET'"), 1, "or token"),
-        (format!("{NODES} --vips 10.99.0.100 --forge gitea --runner-binary /dev/null"), 1, "not a binary"),
+        (
+            format!("{NODES} --vips 10.99.0.100 --forge gitea --runner-binary /dev/null"),
+            1,
+            "not a binary",
+        ),
         ("--update".to_owned(), 1, "has no manifests"),
         (format!("--update {NODES}"), 64, "cannot be used with"),
     ] {
@@ -160,7 +207,8 @@ fn server_without_host_keys_is_an_error() {
     let server = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = server.local_addr().expect("an address");
     std::thread::spawn(move || server.incoming().for_each(drop));
-    let printed = Home::new().refused(&format!("{NODES} --vips 10.99.0.100 --url ssh://git@{address}/vips.git"), 1);
+    let printed = Home::new()
+        .refused(&format!("{NODES} --vips 10.99.0.100 --url ssh://git@{address}/vips.git"), 1);
     assert!(printed.contains("RV0682") && printed.contains("--known-hosts"), "{printed}");
 }
 
@@ -169,11 +217,21 @@ fn terminal_is_asked_until_answers_fit() {
     let home = Home::new();
     let terminal = nix::pty::openpty(None, None).expect("a terminal");
     let mut keyboard = File::from(terminal.master);
-    keyboard.write_all(b"\nno=10.99.0.10 12=10.99.0.11\nten\n10.99.0.100\n\n").expect("the answers are typed");
-    let output = home.shell("rendezvip init --witness w=10.99.0.12").stdin(terminal.slave).output().expect("it runs");
+    keyboard
+        .write_all(b"\nno=10.99.0.10 12=10.99.0.11\nten\n10.99.0.100\n\n")
+        .expect("the answers are typed");
+    let output = home
+        .shell("rendezvip init --witness w=10.99.0.12")
+        .stdin(terminal.slave)
+        .output()
+        .expect("it runs");
     let asked = text(&output.stderr);
     assert!(output.status.success(), "{asked}");
-    assert_eq!(["Nodes, ", "VIPs, ", "URL of"].map(|question| asked.matches(question).count()), [2, 2, 1], "{asked}");
+    assert_eq!(
+        ["Nodes, ", "VIPs, ", "URL of"].map(|question| asked.matches(question).count()),
+        [2, 2, 1],
+        "{asked}"
+    );
     assert!(home.run("rendezvip validate vips").starts_with("fine: cluster vips, 3 nodes"));
     assert!(home.read("vips/nodes/w.yaml").contains("weight: 0"));
     assert!(home.read("vips/ansible/group_vars/all.yml").contains("directory: /"));
@@ -187,23 +245,42 @@ fn inventory_follows_the_manifests() {
     home.run(r"cd vips/nodes; sed 's/{name: .*/{name: d}/; s/::c\]/::d]:7000/' c.yaml >d.yaml; rm c.yaml");
     let inventory = home.inventory();
     assert_eq!(inventory["rendezvip_vips"]["hosts"], json!(["a", "b.example", "d"]));
-    let expected = json!({"ansible_host": "fd99::d", "node_name": "d", "node_gossip_bind": "[::]:7000"});
+    let expected =
+        json!({"ansible_host": "fd99::d", "node_name": "d", "node_gossip_bind": "[::]:7000"});
     assert_eq!(inventory["_meta"]["hostvars"]["d"], expected);
 
-    home.run("rendezvip init other --nodes a=10.0.0.1 --vips 10.0.0.9; mkdir sites; mv other vips sites");
-    assert!(home.run("! rendezvip export ansible sites 2>&1").contains("several clusters declare the node a"));
+    home.run(
+        "rendezvip init other --nodes a=10.0.0.1 --vips 10.0.0.9; mkdir sites; mv other vips sites",
+    );
+    assert!(
+        home.run("! rendezvip export ansible sites 2>&1")
+            .contains("several clusters declare the node a")
+    );
 }
 
 #[test]
 fn forge_gets_its_pipeline() {
     for (arguments, path, source) in [
-        ("--url https://github.com/o/v", ".github/workflows/rendezvip.yaml", "github/workflow.yaml"),
-        ("--url https://gitlab.example/o/v", ".gitlab/rendezvip.yml", "gitlab/templates/rendezvip/template.yml"),
-        ("--url https://git.example/o/v --forge forgejo", ".gitea/workflows/rendezvip.yaml", "gitea/workflow.yaml"),
+        (
+            "--url https://github.com/o/v",
+            ".github/workflows/rendezvip.yaml",
+            "github/workflow.yaml",
+        ),
+        (
+            "--url https://gitlab.example/o/v",
+            ".gitlab/rendezvip.yml",
+            "gitlab/templates/rendezvip/template.yml",
+        ),
+        (
+            "--url https://git.example/o/v --forge forgejo",
+            ".gitea/workflows/rendezvip.yaml",
+            "gitea/workflow.yaml",
+        ),
     ] {
         let home = Home::new();
         home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100 {arguments} {SMALL_BINARY}"));
-        let expected = fs::read_to_string(top().join("pipelines").join(source)).expect("a pipeline");
+        let expected =
+            fs::read_to_string(top().join("pipelines").join(source)).expect("a pipeline");
         assert_eq!(home.read(&format!("vips/{path}")), expected);
         assert!(home.run("rendezvip validate vips").starts_with("fine: "));
         assert!(home.read("vips/README.md").contains("/rendezvip/status/status)"));
@@ -216,8 +293,12 @@ fn repository_has_collection_and_schemas() {
     let home = Home::new();
     home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100"));
     let collection = "vips/.rendezvip/collections/ansible_collections/rendezvip/rendezvip";
-    home.run(&format!("diff -r -x '*.md' -x tests -x '.*' {collection} {}", top().join("ansible").display()));
-    for (directory, name) in [("vips", "cluster"), ("vips/nodes", "edge-a"), ("vips/pools", "web")] {
+    home.run(&format!(
+        "diff -r -x '*.md' -x tests -x '.*' {collection} {}",
+        top().join("ansible").display()
+    ));
+    for (directory, name) in [("vips", "cluster"), ("vips/nodes", "edge-a"), ("vips/pools", "web")]
+    {
         home.run(&format!("cd {directory}; test -f \"$(sed -n 's/.*schema=//p' {name}.yaml)\""));
     }
 }
@@ -227,7 +308,9 @@ fn terminal_is_asked_for_unknown_forge() {
     let home = Home::new();
     let terminal = nix::pty::openpty(None, None).expect("a terminal");
     let mut keyboard = File::from(terminal.master);
-    keyboard.write_all(b"10.99.0.100\nhttps://git.example/vips\n\nForgejo\n").expect("the answers are typed");
+    keyboard
+        .write_all(b"10.99.0.100\nhttps://git.example/vips\n\nForgejo\n")
+        .expect("the answers are typed");
     let mut shell = home.shell(&format!("rendezvip init {NODES} {SMALL_BINARY}"));
     let asked = text(&shell.stdin(terminal.slave).output().expect("it runs").stderr);
     assert_eq!(asked.matches("Forge, ").count(), 2, "{asked}");
@@ -237,13 +320,25 @@ fn terminal_is_asked_for_unknown_forge() {
 #[test]
 fn forge_is_added_later() {
     let home = Home::new();
-    let printed = home.run(&format!("rendezvip init {NODES} --vips 10.99.0.100 --url https://git.example/o/v.git"));
-    assert!(printed.contains("no pipeline") && printed.contains("init --update --forge"), "{printed}");
+    let printed = home.run(&format!(
+        "rendezvip init {NODES} --vips 10.99.0.100 --url https://git.example/o/v.git"
+    ));
+    assert!(
+        printed.contains("no pipeline") && printed.contains("init --update --forge"),
+        "{printed}"
+    );
     home.run("echo 'lint: {script: [make]}' >vips/.gitlab-ci.yml");
     let printed = home.update("vips --forge gitlab");
-    assert!(printed.contains("GITLAB_STATUS_TOKEN") && printed.contains("- local: .gitlab/rendezvip.yml"), "{printed}");
+    assert!(
+        printed.contains("GITLAB_STATUS_TOKEN")
+            && printed.contains("- local: .gitlab/rendezvip.yml"),
+        "{printed}"
+    );
     assert_eq!(home.read("vips/.gitlab-ci.yml"), "lint: {script: [make]}\n");
-    assert!(home.read("vips/README.md").contains("(https://git.example/o/v/-/tree/rendezvip/status/status)"));
+    assert!(
+        home.read("vips/README.md")
+            .contains("(https://git.example/o/v/-/tree/rendezvip/status/status)")
+    );
     assert!(home.path("vips/.rendezvip/job.py").exists());
 }
 
@@ -251,7 +346,9 @@ fn forge_is_added_later() {
 fn update_replaces_only_its_own_files() {
     let home = Home::new();
     let forge = format!("--url /srv/vips.git --forge github {SMALL_BINARY}");
-    home.run(&format!("touch old.deb new.deb; rendezvip init {NODES} --vips 10.99.0.100 --package old.deb {forge}"));
+    home.run(&format!(
+        "touch old.deb new.deb; rendezvip init {NODES} --vips 10.99.0.100 --package old.deb {forge}"
+    ));
     home.run("cd vips; echo '# mine' | tee -a README.md ansible.cfg ansible/site.yml ansible/*/all.yml .github/*/*");
     let before = home.files();
     home.run("cd vips/.rendezvip; echo old | tee job.py binary.sha256 schemas/retired.json; rm comment.py");
@@ -260,21 +357,35 @@ fn update_replaces_only_its_own_files() {
 
     let variables = home.read("vips/ansible/group_vars/all.yml");
     home.update("vips --package new.deb");
-    assert_eq!(home.read("vips/ansible/group_vars/all.yml"), variables.replace("old.deb", "new.deb"));
+    assert_eq!(
+        home.read("vips/ansible/group_vars/all.yml"),
+        variables.replace("old.deb", "new.deb")
+    );
 
-    home.run("mkdir other; touch other/mine; rm -r vips/.rendezvip; ln -s ../other vips/.rendezvip");
-    assert!(home.refused(&format!("--update vips {SMALL_BINARY}"), 1).contains("is a symbolic link"));
+    home.run(
+        "mkdir other; touch other/mine; rm -r vips/.rendezvip; ln -s ../other vips/.rendezvip",
+    );
+    assert!(
+        home.refused(&format!("--update vips {SMALL_BINARY}"), 1).contains("is a symbolic link")
+    );
 }
 
 #[test]
 fn only_staged_rollouts_get_a_schedule() {
     let home = Home::new();
-    home.run(&format!("cp -r {} vips; git init --quiet vips", top().join("examples/two-sites").display()));
+    home.run(&format!(
+        "cp -r {} vips; git init --quiet vips",
+        top().join("examples/two-sites").display()
+    ));
     for (spec, has_schedule) in [("", false), ("rollout: {after: [berlin]}", true)] {
-        let cluster = format!("apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: paris}}\nspec: {{{spec}}}\n");
+        let cluster = format!(
+            "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: paris}}\nspec: {{{spec}}}\n"
+        );
         fs::write(home.path("vips/paris/cluster.yaml"), cluster).expect("a file");
         home.update("vips --forge github");
-        let workflow: Value = serde_yaml::from_str(&home.read("vips/.github/workflows/rendezvip.yaml")).expect("YAML");
+        let workflow: Value =
+            serde_yaml::from_str(&home.read("vips/.github/workflows/rendezvip.yaml"))
+                .expect("YAML");
         assert_eq!(workflow["on"]["schedule"].is_array(), has_schedule, "{spec}");
     }
 }
@@ -288,12 +399,21 @@ fn released_repository_is_updated() {
         let printed = home.update("vips");
         home.run(printed.split_once("Next:\n").expect("the next commands").1);
         assert_eq!(home.run("git -C vips status --porcelain"), "");
-        assert_eq!(home.run("git -C server.git for-each-ref refs/rendezvip").is_empty(), kind == "plain");
+        assert_eq!(
+            home.run("git -C server.git for-each-ref refs/rendezvip").is_empty(),
+            kind == "plain"
+        );
         assert_eq!(home.inventory(), inventory);
         assert!(home.update("vips").starts_with("The repository already has"));
 
-        let url = if kind == "plain" { String::new() } else { format!("--url https://{kind}.example/o/v") };
-        home.run(&format!("rendezvip init new --cluster vips {NODES} --vips 10.99.0.100 {url} {SMALL_BINARY}"));
+        let url = if kind == "plain" {
+            String::new()
+        } else {
+            format!("--url https://{kind}.example/o/v")
+        };
+        home.run(&format!(
+            "rendezvip init new --cluster vips {NODES} --vips 10.99.0.100 {url} {SMALL_BINARY}"
+        ));
         home.run("diff -r -x .git -x .gitlab-ci.yml -I '^# .*collection' -I runs-on -I '^node_.*_src' vips new");
     }
 }
@@ -308,7 +428,10 @@ fn released_workflow_keeps_its_settings() {
     assert!(home.update("vips").contains("rendezvip.yaml.old"));
     assert_eq!(home.read(&format!("{path}.old")), edited);
     let workflow: Value = serde_yaml::from_str(&home.read(path)).expect("YAML");
-    assert_eq!(workflow["env"], json!({"DIR": "prod", "FAIL_ON": "removed", "WAIT": "2m", "SETTLE": "30s"}));
+    assert_eq!(
+        workflow["env"],
+        json!({"DIR": "prod", "FAIL_ON": "removed", "WAIT": "2m", "SETTLE": "30s"})
+    );
     assert_eq!(workflow["on"]["push"]["branches"], json!(["live"]));
     assert_eq!(workflow["jobs"]["report"]["runs-on"], json!(["self-hosted", "lan"]));
     assert_eq!(workflow["jobs"]["report"]["if"], "github.ref == 'refs/heads/live'");
@@ -327,7 +450,10 @@ fn nodes_get_no_ignored_files() {
     let command = command.replace("{{ playbook_dir | dirname | quote }}", "vips");
     let bundle = home.run(&format!("mkdir node; ({command}) >node/manifests.yaml; cat node/*"));
     assert!(!bundle.contains("SECRET") && !bundle.contains("draft"), "{bundle}");
-    assert!(home.run("rendezvip validate node").starts_with("fine: cluster vips, 3 nodes, 1 pool, 1 VIP"));
+    assert!(
+        home.run("rendezvip validate node")
+            .starts_with("fine: cluster vips, 3 nodes, 1 pool, 1 VIP")
+    );
     home.run("sed -i s/0.100/0.300/ vips/pools/web.yaml");
     assert!(home.refused("--bundle vips", 1).contains("rendezvip validate"));
 }

@@ -1,4 +1,5 @@
-//! `rendezvip validate` on large repositories: its CPU time grows with their size, and beyond a limit it names the limit.
+//! `rendezvip validate` on large repositories: its CPU time grows with their size, and beyond a
+//! limit it names the limit.
 
 use std::fs;
 use std::path::Path;
@@ -31,17 +32,23 @@ fn repository(pools: &str) -> TempDir {
     folder
 }
 
-/// The CPU time of a successful `validate` in milliseconds. The shell counts only its own child, and not those of other tests.
+/// The CPU time of a successful `validate` in milliseconds. The shell counts only its own child,
+/// and not those of other tests.
 fn cpu_ms(dir: &Path) -> u64 {
     let mut shell = Command::new("bash");
-    shell.args(["-c", r#"TIMEFORMAT='%3U %3S'; time "$0" validate "$1""#, env!("CARGO_BIN_EXE_rendezvip")]);
+    shell.args([
+        "-c",
+        r#"TIMEFORMAT='%3U %3S'; time "$0" validate "$1""#,
+        env!("CARGO_BIN_EXE_rendezvip"),
+    ]);
     let output = shell.arg(dir).output().expect("bash runs");
     assert!(output.status.success(), "{output:?}");
     let times = String::from_utf8_lossy(&output.stderr).replace(['.', ','], "");
     times.split_whitespace().map(|time| time.parse::<u64>().expect("a time")).sum()
 }
 
-/// Eight times the size takes 8 times as long if the work is linear, and 64 times if it is quadratic.
+/// Eight times the size takes 8 times as long if the work is linear, and 64 times if it is
+/// quadratic.
 #[track_caller]
 fn assert_linear(size: usize, repository: impl Fn(usize) -> TempDir) {
     let [small, large] = [size / 8, size].map(|size| cpu_ms(repository(size).path()));
@@ -59,7 +66,10 @@ fn long_lists_take_linear_time() {
     for (key, item) in lists {
         assert_linear(65_536, |size| {
             let items: String = (0..size).map(|number| format!("\n    {}", item(number))).collect();
-            repository(&pool("web", &format!("addresses: [{}-{}]\n  {key}{items}", address(0), address(size - 1))))
+            repository(&pool(
+                "web",
+                &format!("addresses: [{}-{}]\n  {key}{items}", address(0), address(size - 1)),
+            ))
         });
     }
 }
@@ -69,10 +79,15 @@ fn chain_of_sites_takes_linear_time() {
     assert_linear(2_000, |size| {
         let folder = TempDir::new().expect("a scratch directory");
         for site in 0..size {
-            let after = if site == 0 { String::new() } else { format!("rollout: {{after: [s{}]}}", site - 1) };
+            let after = if site == 0 {
+                String::new()
+            } else {
+                format!("rollout: {{after: [s{}]}}", site - 1)
+            };
             let dir = folder.path().join(format!("s{site}"));
             fs::create_dir(&dir).expect("a directory");
-            let text = cluster(&format!("s{site}"), &after) + &pool("web", "addresses: [10.99.0.100]");
+            let text =
+                cluster(&format!("s{site}"), &after) + &pool("web", "addresses: [10.99.0.100]");
             fs::write(dir.join("all.yaml"), text).expect("a file");
         }
         folder
@@ -82,13 +97,24 @@ fn chain_of_sites_takes_linear_time() {
 #[test]
 fn too_many_checks_are_refused() {
     let validate = |count: usize| {
-        let spec =
-            |number: usize| format!("addresses: [{}]\n  health: [{{tcp: \"node:{}\"}}]", address(number), number + 1);
-        let folder =
-            repository(&(0..count).map(|number| pool(&format!("p{number}"), &spec(number))).collect::<String>());
+        let spec = |number: usize| {
+            format!(
+                "addresses: [{}]\n  health: [{{tcp: \"node:{}\"}}]",
+                address(number),
+                number + 1
+            )
+        };
+        let folder = repository(
+            &(0..count)
+                .map(|number| pool(&format!("p{number}"), &spec(number)))
+                .collect::<String>(),
+        );
         run(&["validate", folder.path().to_str().expect("a path of UTF-8")])
     };
     assert!(validate(2_000).starts_with("exit: 0"));
     let refused = validate(2_001);
-    assert!(refused.starts_with("exit: 1") && refused.contains("at most 2000 different checks"), "{refused}");
+    assert!(
+        refused.starts_with("exit: 1") && refused.contains("at most 2000 different checks"),
+        "{refused}"
+    );
 }

@@ -16,20 +16,30 @@ fn needrestart_never_restarts_the_daemon() {
             my @rules = grep { $unit =~ $_ } keys %{$nrconf{override_rc}};
             print "$unit: ", (@rules ? $nrconf{override_rc}{$rules[0]} : "restart"), "\n";
         }"#;
-    let output = Command::new(perl).args(["-e", script]).arg(top().join("packaging/needrestart.conf")).output();
+    let output = Command::new(perl)
+        .args(["-e", script])
+        .arg(top().join("packaging/needrestart.conf"))
+        .output();
     let output = output.expect("perl runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert_eq!(String::from_utf8_lossy(&output.stdout), "rendezvip.service: 0\nssh.service: restart\n");
+    assert_eq!(
+        String::from_utf8_lossy(&output.stdout),
+        "rendezvip.service: 0\nssh.service: restart\n"
+    );
 }
 
 /// The cases say which alerts fire when nodes, VIPs and commits fail.
 #[test]
 fn alerts_fire_for_their_faults_only() {
     let Some(promtool) = needs::program("prometheus", "promtool") else { return };
-    let output =
-        Command::new(promtool).args(["test", "rules", "tests/cli/cases/alerts.yml"]).current_dir(top()).output();
+    let output = Command::new(promtool)
+        .args(["test", "rules", "tests/cli/cases/alerts.yml"])
+        .current_dir(top())
+        .output();
     let output = output.expect("promtool runs");
-    let said = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text).into_owned()).concat();
+    let said = [&output.stdout, &output.stderr]
+        .map(|text| String::from_utf8_lossy(text).into_owned())
+        .concat();
     assert!(output.status.success() && said.contains("SUCCESS"), "{said}");
 }
 

@@ -27,8 +27,15 @@ impl Forge {
         let hook = forge.folder.path().join("vips.git/hooks/pre-receive");
         fs::copy(top().join("pipelines/hooks/pre-receive"), hook).expect("the hook is laid");
         forge.git("work", &["checkout", "--quiet", "-B", "main"]);
-        for file in ["cluster.yaml", "nodes/edge-a.yaml", "nodes/edge-b.yaml", "nodes/edge-c.yaml", "pools/web.yaml"] {
-            let text = fs::read_to_string(top().join("examples/minimal-lab").join(file)).expect("an example");
+        for file in [
+            "cluster.yaml",
+            "nodes/edge-a.yaml",
+            "nodes/edge-b.yaml",
+            "nodes/edge-c.yaml",
+            "pools/web.yaml",
+        ] {
+            let text = fs::read_to_string(top().join("examples/minimal-lab").join(file))
+                .expect("an example");
             forge.write(file, &text);
         }
         forge
@@ -45,13 +52,19 @@ impl Forge {
     }
 
     fn pool(&self, spec: &str) {
-        let pool = format!("apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {spec}\n");
+        let pool = format!(
+            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {spec}\n"
+        );
         self.write("pools/web.yaml", &pool);
     }
 
     /// Runs git. Returns whether it succeeded, and its errors.
     fn git(&self, folder: &str, arguments: &[&str]) -> (bool, String) {
-        let binary = Path::new(env!("CARGO_BIN_EXE_rendezvip")).parent().expect("a folder").display().to_string();
+        let binary = Path::new(env!("CARGO_BIN_EXE_rendezvip"))
+            .parent()
+            .expect("a folder")
+            .display()
+            .to_string();
         let path = format!("{binary}:{}", std::env::var("PATH").unwrap_or_default());
         let mut git = Command::new("git");
         for (name, value) in [("user.name", "somebody"), ("user.email", "somebody@example.org")] {
@@ -63,7 +76,10 @@ impl Forge {
             .env("PATH", path)
             .env("GIT_CONFIG_GLOBAL", "/dev/null")
             .env("LC_ALL", "C")
-            .envs([("GIT_AUTHOR_DATE", "2026-01-05T08:00:00Z"), ("GIT_COMMITTER_DATE", "2026-01-05T08:00:00Z")])
+            .envs([
+                ("GIT_AUTHOR_DATE", "2026-01-05T08:00:00Z"),
+                ("GIT_COMMITTER_DATE", "2026-01-05T08:00:00Z"),
+            ])
             .output()
             .expect("git runs");
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
@@ -74,15 +90,21 @@ impl Forge {
         assert!(self.git("work", &["commit", "--quiet", "--message", message]).0);
     }
 
-    /// Pushes. Returns whether the server accepted it, and the output of the hook without git's prefix and padding.
+    /// Pushes. Returns whether the server accepted it, and the output of the hook without git's
+    /// prefix and padding.
     fn push(&self, arguments: &[&str]) -> (bool, String) {
         let (done, said) = self.git("work", &[&["push", "--quiet", "origin"], arguments].concat());
-        let lines = said.lines().filter_map(|line| line.strip_prefix("remote: ").or(line.strip_prefix("remote:")));
+        let lines = said
+            .lines()
+            .filter_map(|line| line.strip_prefix("remote: ").or(line.strip_prefix("remote:")));
         (done, lines.map(|line| format!("{}\n", line.trim_end())).collect())
     }
 
     fn head(&self) -> String {
-        let output = Command::new("git").args(["rev-parse", "main"]).current_dir(self.path("vips.git")).output();
+        let output = Command::new("git")
+            .args(["rev-parse", "main"])
+            .current_dir(self.path("vips.git"))
+            .output();
         String::from_utf8(output.expect("git runs").stdout).expect("a hash")
     }
 }
@@ -131,7 +153,8 @@ fn hook_protects_only_the_followed_branch() {
     assert!(done && forge.head() != before, "{said}");
 }
 
-/// Attributes and links can change what a checkout contains. The nodes read the commit itself, and so does the hook.
+/// Attributes and links can change what a checkout contains. The nodes read the commit itself, and
+/// so does the hook.
 #[test]
 fn hook_reads_the_commit_itself() {
     let forge = Forge::new();
@@ -141,7 +164,8 @@ fn hook_reads_the_commit_itself() {
     let (done, said) = forge.push(&["main"]);
     assert!(!done && said.contains("pools/hidden.yaml:1:1: error[RV0121]"), "{said}");
     fs::remove_file(forge.path("work/pools/hidden.yaml")).expect("it was there");
-    std::os::unix::fs::symlink("../../web.yaml", forge.path("work/pools/link.yaml")).expect("a link");
+    std::os::unix::fs::symlink("../../web.yaml", forge.path("work/pools/link.yaml"))
+        .expect("a link");
     forge.commit("a link");
     let (done, said) = forge.push(&["main"]);
     assert!(!done && said.contains("pools/link.yaml:1:1: error[RV0115]"), "{said}");
@@ -193,28 +217,44 @@ impl Request {
             }
             let line = line.trim().to_ascii_lowercase();
             is_gitlab |= line.starts_with("private-token");
-            if let Some(given) = line.strip_prefix("authorization: token ").or(line.strip_prefix("private-token: ")) {
+            if let Some(given) =
+                line.strip_prefix("authorization: token ").or(line.strip_prefix("private-token: "))
+            {
                 token = given.to_owned();
             }
-            length = line.strip_prefix("content-length: ").map_or(length, |it| it.parse().expect("a number"));
+            length = line
+                .strip_prefix("content-length: ")
+                .map_or(length, |it| it.parse().expect("a number"));
         }
         let mut body = vec![0; length];
         reader.read_exact(&mut body).expect("the body");
         let words: Vec<&str> = first.split(' ').collect();
         let body = serde_json::from_slice(&body).unwrap_or_default();
         let is_authorized = token == "secret" || token == "maintainer";
-        Self { method: words[0].to_owned(), path: words[1].to_owned(), body, is_authorized, token, is_gitlab }
+        Self {
+            method: words[0].to_owned(),
+            path: words[1].to_owned(),
+            body,
+            is_authorized,
+            token,
+            is_gitlab,
+        }
     }
 
     pub fn reply(mut stream: &TcpStream, code: &str, answer: &Value) {
         let text = answer.to_string();
-        let _ = write!(stream, "HTTP/1.1 {code}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}", text.len());
+        let _ = write!(
+            stream,
+            "HTTP/1.1 {code}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}",
+            text.len()
+        );
     }
 }
 
 fn answer(stream: &TcpStream, comments: &Mutex<Comments>) {
     let request = Request::read(stream);
-    let (method, path, gitlab) = (request.method.as_str(), request.path.as_str(), request.is_gitlab);
+    let (method, path, gitlab) =
+        (request.method.as_str(), request.path.as_str(), request.is_gitlab);
     let mut comments = comments.lock().expect("nobody panics with it");
     let body = request.body["body"].as_str().map(str::to_owned);
     let (code, answer) = match (request.is_authorized, method) {
@@ -224,8 +264,11 @@ fn answer(stream: &TcpStream, comments: &Mutex<Comments>) {
             let name = if gitlab { "author" } else { "user" };
             // The first 40 comments are by other people.
             let author = |id: u64| json!({"id": u64::from(id < 41), "login": if id < 41 { "mallory" } else { "github-actions[bot]" }});
-            let all =
-                comments.bodies.iter().map(|(id, body)| json!({"id": id, "body": body, name: author(*id)})).collect();
+            let all = comments
+                .bodies
+                .iter()
+                .map(|(id, body)| json!({"id": id, "body": body, name: author(*id)}))
+                .collect();
             ("200 OK", Value::Array(all))
         }
         (_, "GET") if path == "/user" && gitlab => ("200 OK", json!({"id": 0})),
@@ -259,7 +302,12 @@ fn comment(python: &Path, environment: &[(&str, &str)], text: &str) -> String {
     child.stdin.take().expect("a pipe").write_all(text.as_bytes()).expect("it reads");
     let output = child.wait_with_output().expect("it ends");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    format!("{} {}{}", output.status.code().unwrap_or(-1), text(&output.stdout), text(&output.stderr))
+    format!(
+        "{} {}{}",
+        output.status.code().unwrap_or(-1),
+        text(&output.stdout),
+        text(&output.stderr)
+    )
 }
 
 #[test]
@@ -270,15 +318,24 @@ fn one_comment_is_kept_up_to_date() {
     let event = scratch.path().join("event.json");
     fs::write(&event, r#"{"pull_request": {"number": 7}}"#).expect("a file");
     for (gitlab, created, changed) in [
-        (false, "POST /repos/net/vips/issues/7/comments", "PATCH /repos/net/vips/issues/comments/41"),
-        (true, "POST /projects/12/merge_requests/7/notes", "PUT /projects/12/merge_requests/7/notes/41"),
+        (
+            false,
+            "POST /repos/net/vips/issues/7/comments",
+            "PATCH /repos/net/vips/issues/comments/41",
+        ),
+        (
+            true,
+            "POST /projects/12/merge_requests/7/notes",
+            "PUT /projects/12/merge_requests/7/notes/41",
+        ),
     ] {
         let others = BTreeMap::from([
             (1, "looks good".to_owned()),
             (2, "<!-- rendezvip plan of db -->\nx".to_owned()),
             (3, "<!-- rendezvip plan of vips -->\na copied mark".to_owned()),
         ]);
-        let comments = Arc::new(Mutex::new(Comments { bodies: others.clone(), changes: Vec::new() }));
+        let comments =
+            Arc::new(Mutex::new(Comments { bodies: others.clone(), changes: Vec::new() }));
         let api = format!("http://127.0.0.1:{}", serve(Arc::clone(&comments)));
         let environment: Vec<(&str, &str)> = if gitlab {
             vec![
@@ -301,17 +358,27 @@ fn one_comment_is_kept_up_to_date() {
         let comments = comments.lock().expect("nobody panics with it");
         assert_eq!(comments.changes, [created, changed]);
         assert_eq!(comments.bodies[&41], "<!-- rendezvip plan of vips -->\n3 VIPs move\n");
-        assert!(others.iter().all(|(id, body)| comments.bodies[id] == *body), "other people's comments stay");
+        assert!(
+            others.iter().all(|(id, body)| comments.bodies[id] == *body),
+            "other people's comments stay"
+        );
         drop(comments);
         let mut read_only = environment.clone();
         read_only.last_mut().expect("a token").1 = "guess";
         let refused = comment(&read_only, "4 VIPs move\n");
-        assert!(refused.starts_with("0 comment.py: the token has no permission to comment (403"), "{refused}");
+        assert!(
+            refused.starts_with("0 comment.py: the token has no permission to comment (403"),
+            "{refused}"
+        );
         // Only the job of a fork may end without its comment.
         let own = scratch.path().join("own.json");
-        let request = json!({"pull_request": {"number": 7, "head": {"repo": {"full_name": "net/vips"}}}});
+        let request =
+            json!({"pull_request": {"number": 7, "head": {"repo": {"full_name": "net/vips"}}}});
         fs::write(&own, request.to_string()).expect("a file");
-        read_only.extend([("GITHUB_EVENT_PATH", own.to_str().expect("UTF-8")), ("CI_MERGE_REQUEST_PROJECT_ID", "12")]);
+        read_only.extend([
+            ("GITHUB_EVENT_PATH", own.to_str().expect("UTF-8")),
+            ("CI_MERGE_REQUEST_PROJECT_ID", "12"),
+        ]);
         assert!(comment(&read_only, "4 VIPs move\n").starts_with("1 "));
         let mut expired = environment.clone();
         expired.last_mut().expect("a token").1 = "expired";
@@ -324,7 +391,8 @@ fn one_comment_is_kept_up_to_date() {
 /// Puts the scripts of the pipeline into a clone, with the checksum of the binary under test.
 pub fn add_scripts(clone: &Path) {
     static CHECKSUM: OnceLock<String> = OnceLock::new();
-    let checksum = CHECKSUM.get_or_init(|| Home::new().run("sha256sum <\"$(command -v rendezvip)\""));
+    let checksum =
+        CHECKSUM.get_or_init(|| Home::new().run("sha256sum <\"$(command -v rendezvip)\""));
     let directory = clone.join(".rendezvip");
     fs::create_dir_all(&directory).expect("a directory");
     fs::write(directory.join("binary.sha256"), checksum).expect("a file");
@@ -336,17 +404,28 @@ pub fn add_scripts(clone: &Path) {
 impl Forge {
     /// Runs a script as GitHub does, with these variables and files for its results.
     fn run_script(&self, script: &str, variables: &[(&str, &str)]) -> (bool, String) {
-        let binary = Path::new(env!("CARGO_BIN_EXE_rendezvip")).parent().expect("a folder").display().to_string();
+        let binary = Path::new(env!("CARGO_BIN_EXE_rendezvip"))
+            .parent()
+            .expect("a folder")
+            .display()
+            .to_string();
         add_scripts(&self.path("work"));
         let mut bash = Command::new("bash");
-        bash.args(["-e", "-c", script]).current_dir(self.path("work")).env_clear().envs(variables.iter().copied());
-        bash.env("PATH", format!("{binary}:{}", std::env::var("PATH").unwrap_or_default())).env("HOME", self.path("."));
-        for (variable, file) in [("GITHUB_STEP_SUMMARY", "summary"), ("RUNNER_TEMP", "."), ("GITHUB_WORKSPACE", "work")]
+        bash.args(["-e", "-c", script])
+            .current_dir(self.path("work"))
+            .env_clear()
+            .envs(variables.iter().copied());
+        bash.env("PATH", format!("{binary}:{}", std::env::var("PATH").unwrap_or_default()))
+            .env("HOME", self.path("."));
+        for (variable, file) in
+            [("GITHUB_STEP_SUMMARY", "summary"), ("RUNNER_TEMP", "."), ("GITHUB_WORKSPACE", "work")]
         {
             bash.env(variable, self.path(file));
         }
         let output = bash.output().expect("bash runs");
-        let text = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
+        let text = [output.stdout, output.stderr]
+            .map(|text| String::from_utf8_lossy(&text).into_owned())
+            .concat();
         (output.status.success(), text)
     }
 }
@@ -360,26 +439,39 @@ fn runner_gets_only_the_committed_binary() {
     let printed =
         home.run("rendezvip init --nodes a=10.99.0.10 --vips 10.99.0.100 --forge gitlab --url $PWD/server.git");
     let (_, next) = printed.split_once("Next:\n").expect("the next commands");
-    home.run(next.strip_suffix("  ansible-playbook ansible/site.yml\n").expect("the playbook comes last"));
+    home.run(
+        next.strip_suffix("  ansible-playbook ansible/site.yml\n")
+            .expect("the playbook comes last"),
+    );
     home.run("git clone --quiet --no-local --branch main server.git job");
-    let kilobytes: u32 = home.run("du -sk --apparent-size job/.git | cut -f1").trim().parse().expect("a number");
+    let kilobytes: u32 =
+        home.run("du -sk --apparent-size job/.git | cut -f1").trim().parse().expect("a number");
     assert!(kilobytes < 2_000, "an ordinary clone has the binary");
-    home.run("cd job; echo '    - 10.99.0.101' >>pools/web.yaml; git commit --quiet -am 'Add a VIP'");
+    home.run(
+        "cd job; echo '    - 10.99.0.101' >>pools/web.yaml; git commit --quiet -am 'Add a VIP'",
+    );
 
     let script = commands("gitlab/templates/rendezvip/template.yml", "/rendezvip-plan/script");
     let job = || {
         let mut shell = home.shell(&format!("cd job; exec 2>&1; {script}"));
         shell.env_clear().env("PATH", needs::search_path()).env("HOME", home.path("."));
-        shell.env("CI_PIPELINE_SOURCE", "merge_request_event").env("CI_MERGE_REQUEST_TARGET_BRANCH_NAME", "main");
+        shell
+            .env("CI_PIPELINE_SOURCE", "merge_request_event")
+            .env("CI_MERGE_REQUEST_TARGET_BRANCH_NAME", "main");
         text(&shell.output().expect("a shell runs").stdout)
     };
     let said = job();
     assert!(said.contains("fetched the binary") && said.contains("1 VIP is added"), "{said}");
 
     let reference = format!("refs/rendezvip/{}", &home.read("job/.rendezvip/binary.sha256")[..64]);
-    home.run(&format!("cd server.git; git update-ref {reference} $(git commit-tree -m other main:pools)"));
+    home.run(&format!(
+        "cd server.git; git update-ref {reference} $(git commit-tree -m other main:pools)"
+    ));
     let said = job();
-    assert!(said.contains("does not match .rendezvip/binary.sha256") && !said.contains("VIP"), "{said}");
+    assert!(
+        said.contains("does not match .rendezvip/binary.sha256") && !said.contains("VIP"),
+        "{said}"
+    );
     home.run(&format!("git -C server.git update-ref -d {reference}"));
     let said = job();
     assert!(said.contains("cannot fetch the binary") && said.contains("init --update"), "{said}");
@@ -388,9 +480,12 @@ fn runner_gets_only_the_committed_binary() {
 /// The text of a step or a list of commands in a pipeline's file.
 pub fn commands(file: &str, pointer: &str) -> String {
     let text = fs::read_to_string(top().join("pipelines").join(file)).expect("a pipeline");
-    let last: Value = serde_yaml::from_str(text.rsplit("\n---\n").next().expect("a document")).expect("YAML");
+    let last: Value =
+        serde_yaml::from_str(text.rsplit("\n---\n").next().expect("a document")).expect("YAML");
     match last.pointer(pointer).expect("a script") {
-        Value::Array(lines) => lines.iter().map(|line| format!("{}\n", line.as_str().expect("a command"))).collect(),
+        Value::Array(lines) => {
+            lines.iter().map(|line| format!("{}\n", line.as_str().expect("a command"))).collect()
+        }
         script => script.as_str().expect("a script").to_owned(),
     }
 }
@@ -442,18 +537,23 @@ fn gitea_comments_on_an_invalid_commit() {
         ("GITHUB_TOKEN", "secret"),
     ];
     let script = commands("gitea/workflow.yaml", "/jobs/plan/steps/1/run");
-    for (spec, is_valid, wanted) in
-        [("{addresses: [10.99.0.100-10.99.0.108]}", true, "are added"), ("{addresses: [10.99.0.300]}", false, "error")]
-    {
+    for (spec, is_valid, wanted) in [
+        ("{addresses: [10.99.0.100-10.99.0.108]}", true, "are added"),
+        ("{addresses: [10.99.0.300]}", false, "error"),
+    ] {
         forge.pool(spec);
         forge.commit("a change");
         let (done, said) = forge.run_script(&script, &variables);
         let body = comments.lock().expect("nobody panics with it").bodies[&41].clone();
-        assert!(done == is_valid && body.contains(wanted) && body.contains("For commit `"), "{body}\n{said}");
+        assert!(
+            done == is_valid && body.contains(wanted) && body.contains("For commit `"),
+            "{body}\n{said}"
+        );
     }
 }
 
-/// In a container job the checkout belongs to another user, and git refuses to read it without `safe.directory`.
+/// In a container job the checkout belongs to another user, and git refuses to read it without
+/// `safe.directory`.
 #[test]
 fn merge_queue_works_in_a_container() {
     let Some(_) = needs::program("python3", "python3") else { return };
@@ -463,17 +563,25 @@ fn merge_queue_works_in_a_container() {
     forge.pool("{addresses: [10.99.0.100-10.99.0.108]}");
     forge.commit("a change");
     // Only the server's own repository is safe already.
-    fs::write(forge.path("gitconfig"), format!("[safe]\ndirectory = {}\n", forge.path("vips.git").display()))
-        .expect("a file");
+    fs::write(
+        forge.path("gitconfig"),
+        format!("[safe]\ndirectory = {}\n", forge.path("vips.git").display()),
+    )
+    .expect("a file");
     let config = forge.path("gitconfig").display().to_string();
-    fs::write(forge.path("event.json"), r#"{"merge_group": {"base_ref": "refs/heads/main"}}"#).expect("a file");
+    fs::write(forge.path("event.json"), r#"{"merge_group": {"base_ref": "refs/heads/main"}}"#)
+        .expect("a file");
     let variables = [
         ("GIT_TEST_ASSUME_DIFFERENT_OWNER", "1"),
         ("GIT_CONFIG_SYSTEM", config.as_str()),
         ("GITHUB_EVENT_NAME", "merge_group"),
         ("GITHUB_EVENT_PATH", "../event.json"),
     ];
-    let (done, said) = forge.run_script(&commands("github/workflow.yaml", "/jobs/plan/steps/1/run"), &variables);
+    let (done, said) =
+        forge.run_script(&commands("github/workflow.yaml", "/jobs/plan/steps/1/run"), &variables);
     assert!(done, "{said}");
-    assert!(fs::read_to_string(forge.path("summary")).expect("a plan").contains("10.99.0.108"), "{said}");
+    assert!(
+        fs::read_to_string(forge.path("summary")).expect("a plan").contains("10.99.0.108"),
+        "{said}"
+    );
 }

@@ -13,7 +13,8 @@ mod green;
 mod risks;
 mod truth;
 
-/// A repository with three nodes and two pools, committed as `HEAD`. Tests then change its work tree.
+/// A repository with three nodes and two pools, committed as `HEAD`. Tests then change its work
+/// tree.
 struct Change {
     folder: TempDir,
 }
@@ -22,7 +23,10 @@ impl Change {
     fn new() -> Self {
         let folder = TempDir::new().expect("a scratch directory");
         let change = Self { folder };
-        change.write("vips/cluster.yaml", "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: lab}\n");
+        change.write(
+            "vips/cluster.yaml",
+            "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: lab}\n",
+        );
         for (at, node) in ["edge-a", "edge-b", "edge-c"].iter().enumerate() {
             change.node(node, &format!("address: 10.99.0.{}", 10 + at));
         }
@@ -33,7 +37,9 @@ impl Change {
         index.add_all(["*"], IndexAddOption::DEFAULT, None).expect("files are added");
         let tree = repository.find_tree(index.write_tree().expect("a tree")).expect("the tree");
         let somebody = Signature::now("somebody", "somebody@example.org").expect("a signature");
-        repository.commit(Some("HEAD"), &somebody, &somebody, "first", &tree, &[]).expect("a commit");
+        repository
+            .commit(Some("HEAD"), &somebody, &somebody, "first", &tree, &[])
+            .expect("a commit");
         change
     }
 
@@ -44,12 +50,16 @@ impl Change {
     }
 
     fn node(&self, name: &str, spec: &str) {
-        let text = format!("apiVersion: rendezvip/v1\nkind: Node\nmetadata: {{name: {name}}}\nspec:\n  {spec}\n");
+        let text = format!(
+            "apiVersion: rendezvip/v1\nkind: Node\nmetadata: {{name: {name}}}\nspec:\n  {spec}\n"
+        );
         self.write(&format!("vips/nodes/{name}.yaml"), &text);
     }
 
     fn pool(&self, name: &str, spec: &str) {
-        let text = format!("apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n  {spec}\n");
+        let text = format!(
+            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n  {spec}\n"
+        );
         self.write(&format!("vips/pools/{name}.yaml"), &text);
     }
 
@@ -66,7 +76,14 @@ impl Change {
     }
 
     fn code(&self, arguments: &[&str]) -> Option<i32> {
-        rendezvip().arg("plan").arg(self.dir()).args(arguments).output().expect("the binary runs").status.code()
+        rendezvip()
+            .arg("plan")
+            .arg(self.dir())
+            .args(arguments)
+            .output()
+            .expect("the binary runs")
+            .status
+            .code()
     }
 }
 
@@ -87,8 +104,8 @@ fn change_in_every_format() {
     }
 }
 
-/// A failed export leaves an empty file or none, and a pipeline commits the result. Nodes refuse both, so every command
-/// must refuse them too.
+/// A failed export leaves an empty file or none, and a pipeline commits the result. Nodes refuse
+/// both, so every command must refuse them too.
 #[test]
 fn commit_without_vips_is_refused() {
     let change = Change::new();
@@ -97,11 +114,13 @@ fn commit_without_vips_is_refused() {
         let repository = Repository::open(change.folder.path()).expect("the repository");
         repository.set_head(&format!("refs/heads/{branch}")).expect("the branch");
     };
-    let all = |arguments: &[&str]| ["validate", "plan"].map(|command| change.run(command, arguments));
+    let all =
+        |arguments: &[&str]| ["validate", "plan"].map(|command| change.run(command, arguments));
     change.write("vips/pools/web.yaml", "");
     for shown in all(&[]) {
         assert!(
-            shown.starts_with("exit: 1\n") && shown.contains("pools/web.yaml:1:1: error[RV0116]: the file is empty"),
+            shown.starts_with("exit: 1\n")
+                && shown.contains("pools/web.yaml:1:1: error[RV0116]: the file is empty"),
             "{shown}"
         );
     }
@@ -111,7 +130,8 @@ fn commit_without_vips_is_refused() {
     let refused = |arguments: &[&str]| {
         for shown in all(arguments) {
             assert!(
-                shown.starts_with("exit: 1\n") && shown.contains("error[RV0218]: no VIP is declared, and 8 VIPs"),
+                shown.starts_with("exit: 1\n")
+                    && shown.contains("error[RV0218]: no VIP is declared, and 8 VIPs"),
                 "{shown}"
             );
         }
@@ -168,7 +188,8 @@ fn plan_names_shares() {
     change
         .pool("web", "addresses: [10.99.0.100, \"fd99::100\"]\n  together: true\n  prefer: [edge-b]\n  spread: flows");
     let shown = change.run("plan", &[]);
-    let shares = "\nClients\n  web: answers: edge-b; serves: edge-a 36 %, edge-b 33 %, edge-c 31 %\n";
+    let shares =
+        "\nClients\n  web: answers: edge-b; serves: edge-a 36 %, edge-b 33 %, edge-c 31 %\n";
     assert!(shown.contains(shares), "{shown}");
     let shown = change.run("plan", &["--live", "edge-b,edge-c", "--format", "json"]);
     let shares = r#""shares":[
@@ -202,7 +223,8 @@ fn base_may_be_a_directory() {
     let before = Change::new();
     let after = busy();
     let by_revision = after.run("plan", &["--base", "HEAD", "--format", "json"]);
-    let by_directory = after.run("plan", &["--base", before.dir().to_str().unwrap(), "--format", "json"]);
+    let by_directory =
+        after.run("plan", &["--base", before.dir().to_str().unwrap(), "--format", "json"]);
     assert_eq!(by_revision, by_directory);
 }
 
@@ -220,12 +242,18 @@ fn live_counts_for_both_sides() {
 #[test]
 fn suspended_pool_keeps_its_owners() {
     let change = Change::new();
-    change.pool("web", "addresses: [10.99.0.100-10.99.0.105, \"fd99::100\"]\n  suspend: true\n  prefer: [edge-b]");
+    change.pool(
+        "web",
+        "addresses: [10.99.0.100-10.99.0.105, \"fd99::100\"]\n  suspend: true\n  prefer: [edge-b]",
+    );
     let shown = change.run("plan", &["--base", "HEAD"]);
     assert!(shown.contains("no VIP moves"), "{shown}");
     // Renaming the pool moves nothing either.
     fs::remove_file(change.dir().join("pools/web.yaml")).unwrap();
-    change.pool("www", "addresses: [10.99.0.100-10.99.0.105, \"fd99::100\"]\n  suspend: true\n  prefer: [edge-b]");
+    change.pool(
+        "www",
+        "addresses: [10.99.0.100-10.99.0.105, \"fd99::100\"]\n  suspend: true\n  prefer: [edge-b]",
+    );
     let shown = change.run("plan", &["--base", "HEAD"]);
     assert!(shown.contains("no VIP moves"), "{shown}");
 }
@@ -264,10 +292,18 @@ fn manual_failback_returns_nothing() {
     // A returned node stays a spare, and so does a new node.
     change.node("edge-a", "address: 10.99.0.10");
     change.node("edge-d", "address: 10.99.0.13");
-    assert!(against("cordoned").contains("against cordoned: no VIP moves"), "{}", against("cordoned"));
+    assert!(
+        against("cordoned").contains("against cordoned: no VIP moves"),
+        "{}",
+        against("cordoned")
+    );
     // With automatic failback, the VIPs return.
     change.pool("web", web);
-    assert!(against("cordoned").contains("node edge-a no longer cordoned"), "{}", against("cordoned"));
+    assert!(
+        against("cordoned").contains("node edge-a no longer cordoned"),
+        "{}",
+        against("cordoned")
+    );
     // Between nodes that were present all along, a change of the manifests still moves VIPs.
     change.node("edge-a", "address: 10.99.0.10\n  cordon: true");
     fs::remove_file(change.dir().join("nodes/edge-d.yaml")).unwrap();
@@ -280,7 +316,8 @@ fn manual_failback_keeps_running_owners() {
     let change = Change::new();
     let db = "addresses: [10.99.0.110]\n  prefer: [edge-c]";
     change.pool("db", &format!("{db}\n  failback: manual"));
-    // edge-c is back, but edge-a still has its VIP. The status files contain only fields that the manual documents.
+    // edge-c is back, but edge-a still has its VIP. The status files contain only fields that the
+    // manual documents.
     let status = |kind: &str, name: &str, vips: &str| {
         let at = "'2026-05-04T12:00:00Z'";
         format!(
@@ -295,7 +332,10 @@ fn manual_failback_keeps_running_owners() {
     change.write("vips/status/pools/db.yaml", &status("PoolStatus", "db", held));
     change.commit("rendezvip/status");
     let plan = change.run("plan", &["--running"]);
-    assert!(plan.contains("which runs: no VIP moves") || plan.contains("what runs: no VIP moves"), "{plan}");
+    assert!(
+        plan.contains("which runs: no VIP moves") || plan.contains("what runs: no VIP moves"),
+        "{plan}"
+    );
     change.pool("db", db);
     let plan = change.run("plan", &["--running"]);
     assert!(plan.contains("failback of pool db changed"), "{plan}");
@@ -327,7 +367,9 @@ fn checks_of_the_running_cluster_decide() {
     change.commit("rendezvip/status");
     change.pool("db", &format!("{db}, {{tcp: \"localhost:5432\"}}]"));
     insta::assert_snapshot!(change.run("plan", &["--running", "--moves-only"]));
-    insta::assert_snapshot!(change.run("plan", &["--running", "--moves-only", "--format", "markdown"]));
+    insta::assert_snapshot!(
+        change.run("plan", &["--running", "--moves-only", "--format", "markdown"])
+    );
 }
 
 #[test]
@@ -350,7 +392,9 @@ fn directory_equals_its_commit() {
     let name = std::ffi::OsStr::from_bytes(b"b\xe4d");
     fs::rename(change.dir().join("b\u{e4}d"), change.dir().join(name)).unwrap();
     change.write("elsewhere.yaml", mail);
-    for (link, target) in [("out", "../../elsewhere.yaml"), ("gone", "nowhere.yaml"), ("loop", "loop.yaml")] {
+    for (link, target) in
+        [("out", "../../elsewhere.yaml"), ("gone", "nowhere.yaml"), ("loop", "loop.yaml")]
+    {
         symlink(target, change.dir().join(format!("pools/{link}.yaml"))).unwrap();
     }
     change.commit("refused");
@@ -434,8 +478,17 @@ fn range_ignores_the_work_tree() {
     change.write("vips/cluster.yaml", "kind: Nonsense\n");
     assert_eq!(change.run("plan", &["--base", "HEAD..feature", "--format", "json"]), on_disk);
     assert_eq!(change.run("plan", &["--base", "..feature", "--format", "json"]), on_disk);
-    assert_eq!(change.run("plan", &["--base", "feature...feature", "--format", "json"]).matches("\"from\"").count(), 0);
-    assert_eq!(change.run("plan", &["--revision", "feature", "--base", "HEAD", "--format", "json"]), on_disk);
+    assert_eq!(
+        change
+            .run("plan", &["--base", "feature...feature", "--format", "json"])
+            .matches("\"from\"")
+            .count(),
+        0
+    );
+    assert_eq!(
+        change.run("plan", &["--revision", "feature", "--base", "HEAD", "--format", "json"]),
+        on_disk
+    );
     let missing = change.run("plan", &["--base", "HEAD...nowhere"]);
     assert!(missing.starts_with("exit: 1\n") && missing.contains("error[RV0641]"), "{missing}");
     assert!(change.run("validate", &["--revision", "feature"]).starts_with("exit: 0"));
@@ -502,7 +555,9 @@ fn failed_comparison_suggests_a_remedy() {
     let broken = Change::new();
     broken.write("vips/cluster.yaml", "kind: Cluster\n");
     let dir = broken.dir();
-    let shown = change.run("plan", &["--base", dir.to_str().unwrap()]).replace(dir.to_str().unwrap(), "BASE");
+    let shown = change
+        .run("plan", &["--base", dir.to_str().unwrap()])
+        .replace(dir.to_str().unwrap(), "BASE");
     insta::assert_snapshot!(shown, @r#"
             exit: 1
             ----- stdout -----
@@ -539,14 +594,18 @@ fn render_writes_and_checks_lock_file() {
             placement.lock.yaml written: 8 VIPs
             ----- stderr -----
             "#);
-    insta::assert_snapshot!("lock", fs::read_to_string(change.dir().join("placement.lock.yaml")).unwrap());
+    insta::assert_snapshot!(
+        "lock",
+        fs::read_to_string(change.dir().join("placement.lock.yaml")).unwrap()
+    );
     insta::assert_snapshot!(change.run("render", &["--check"]), @r#"
             exit: 0
             ----- stdout -----
             placement.lock.yaml is up to date: 8 VIPs
             ----- stderr -----
             "#);
-    let windows = fs::read_to_string(change.dir().join("placement.lock.yaml")).unwrap().replace('\n', "\r\n");
+    let windows =
+        fs::read_to_string(change.dir().join("placement.lock.yaml")).unwrap().replace('\n', "\r\n");
     change.write("vips/placement.lock.yaml", &windows);
     assert!(change.run("render", &["--check"]).starts_with("exit: 0"));
 

@@ -15,7 +15,8 @@ pub fn recording() -> Vec<u8> {
     simulate(&options).recordings.remove(0)
 }
 
-/// The same recording, made by an engine that released its lease at the point where the current engine takes it.
+/// The same recording, made by an engine that released its lease at the point where the current
+/// engine takes it.
 pub fn of_another_engine() -> Vec<u8> {
     let whole = recording();
     let (mut reader, config) = Reader::open(&whole[..]).unwrap();
@@ -26,7 +27,9 @@ pub fn of_another_engine() -> Vec<u8> {
         match &mut entry {
             Entry::End(ending) => return writer.end(*ending).unwrap(),
             Entry::Step { decided: Some(decided), .. } if !changed => {
-                if let Some(lease) = decided.iter_mut().find(|one| one.words.starts_with("lease for")) {
+                if let Some(lease) =
+                    decided.iter_mut().find(|one| one.words.starts_with("lease for"))
+                {
                     *lease = Decided { words: "no lease".to_owned(), check: [0; 4] };
                     changed = true;
                 }
@@ -81,7 +84,10 @@ fn a_recording_plays_to_the_same_actions() {
     insta::assert_snapshot!(kept.play(&[]));
     insta::assert_snapshot!(kept.play(&["--format", "json"]));
     let explained = kept.play(&["--explain"]);
-    assert!(explained.contains("[a deadline passed]") && explained.contains("accepted view "), "{explained}");
+    assert!(
+        explained.contains("[a deadline passed]") && explained.contains("accepted view "),
+        "{explained}"
+    );
 }
 
 #[test]
@@ -99,7 +105,8 @@ fn unreadable_recording_is_refused() {
     damaged[middle] ^= 1;
     let format_9 = [b"rendezvip recording 9\n".as_slice(), &whole[22..]].concat();
     let cut = whole[..whole.len() - 5].to_vec();
-    let cases = [whole[..30].to_vec(), cut, damaged, format_9, b"kind: VipPool\n".to_vec(), Vec::new()];
+    let cases =
+        [whole[..30].to_vec(), cut, damaged, format_9, b"kind: VipPool\n".to_vec(), Vec::new()];
     let shown: Vec<String> = cases.iter().map(|bytes| Kept::new(bytes).play(&[])).collect();
     insta::assert_snapshot!(shown.join("\n"));
     insta::assert_snapshot!(run(&["simulate", "--replay", "no/such/file"]));

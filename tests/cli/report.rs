@@ -18,7 +18,8 @@ const LONG_AGO: i64 = 1_746_360_000;
 const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
 const WEB: &str = "addresses: [10.99.0.100], prefer: [edge-a, edge-b]";
 
-/// A clone whose cluster `lab` runs the first commit: edge-a serves 10.99.0.100. Times are seconds after `start`.
+/// A clone whose cluster `lab` runs the first commit: edge-a serves 10.99.0.100. Times are seconds
+/// after `start`.
 struct Story {
     folder: TempDir,
     start: i64,
@@ -41,9 +42,17 @@ struct Status {
 }
 
 fn status(runs: &str, vips: &[(&str, &'static str, &'static str)]) -> Status {
-    let vips = vips.iter().map(|(vip, owner, more)| (format!("10.99.{vip}"), *owner, *more)).collect();
+    let vips =
+        vips.iter().map(|(vip, owner, more)| (format!("10.99.{vip}"), *owner, *more)).collect();
     let nodes = ["state: alive, subnets: {eth0: [10.99.0.0/24]}"; 3];
-    Status { folder: ".", runs: runs.to_owned(), more: "conditions: []".to_owned(), vips, nodes, files: Vec::new() }
+    Status {
+        folder: ".",
+        runs: runs.to_owned(),
+        more: "conditions: []".to_owned(),
+        vips,
+        nodes,
+        files: Vec::new(),
+    }
 }
 
 fn document(kind: &str, name: &str, body: &str) -> String {
@@ -76,19 +85,28 @@ impl Story {
     }
 
     fn cluster(&self, folder: &str, name: &str, spec: &str) {
-        self.write(&format!("{folder}/cluster.yaml"), &document("Cluster", name, &format!("spec: {{{spec}}}")));
+        self.write(
+            &format!("{folder}/cluster.yaml"),
+            &document("Cluster", name, &format!("spec: {{{spec}}}")),
+        );
         for (at, node) in NODES.iter().enumerate() {
             let text = document("Node", node, &format!("spec: {{address: 10.99.0.1{at}}}"));
             self.write(&format!("{folder}/{node}.yaml"), &text);
         }
-        self.write(&format!("{folder}/web.yaml"), &document("VipPool", "web", &format!("spec: {{{WEB}}}")));
+        self.write(
+            &format!("{folder}/web.yaml"),
+            &document("VipPool", "web", &format!("spec: {{{WEB}}}")),
+        );
     }
 
     /// Commits the work tree to a branch.
     fn commit(&self, at: i64, branch: &str) -> String {
         git(self.dir(), &["add", "-A"]);
         let tree = git(self.dir(), &["write-tree"]);
-        let parent = git(self.dir(), &["for-each-ref", "--format=%(objectname)", &format!("refs/heads/{branch}")]);
+        let parent = git(
+            self.dir(),
+            &["for-each-ref", "--format=%(objectname)", &format!("refs/heads/{branch}")],
+        );
         let mut command = Command::new("git");
         command.args([
             "-c",
@@ -102,7 +120,10 @@ impl Story {
         ]);
         command.args(["-p", &parent].iter().filter(|_| !parent.is_empty())).current_dir(self.dir());
         let date = format!("{} +0000", self.start + at);
-        command.env("GIT_AUTHOR_DATE", &date).env("GIT_COMMITTER_DATE", &date).env("GIT_CONFIG_GLOBAL", "/dev/null");
+        command
+            .env("GIT_AUTHOR_DATE", &date)
+            .env("GIT_COMMITTER_DATE", &date)
+            .env("GIT_CONFIG_GLOBAL", "/dev/null");
         let commit = String::from_utf8(command.output().unwrap().stdout).unwrap().trim().to_owned();
         git(self.dir(), &["update-ref", &format!("refs/heads/{branch}"), &commit]);
         commit
@@ -124,20 +145,32 @@ impl Story {
         for Status { folder, runs, more, vips, nodes, files } in all {
             git(self.dir(), &["checkout", runs, "--", folder]);
             let line = |(vip, owner, more): &(String, &str, &str)| {
-                let desired = if more.contains("desired") { String::new() } else { format!("desired: {owner}, ") };
-                format!("{{vip: {vip}, {desired}actual: {owner}, since: '2025-05-04T12:00:00Z', {more}}}")
+                let desired = if more.contains("desired") {
+                    String::new()
+                } else {
+                    format!("desired: {owner}, ")
+                };
+                format!(
+                    "{{vip: {vip}, {desired}actual: {owner}, since: '2025-05-04T12:00:00Z', {more}}}"
+                )
             };
             let vips = vips.iter().map(line).collect::<Vec<_>>().join(", ");
             let tree = git(self.dir(), &["rev-parse", &format!("{runs}^{{tree}}")]);
             let body = format!(
                 "status: {{observedRevision: 'main@sha1:{runs}', observedDigest: 'sha256:{tree:0<64}', vips: [{vips}], {more}}}"
             );
-            self.write(&format!("{folder}/status/pools/web.yaml"), &document("PoolStatus", "web", &body));
+            self.write(
+                &format!("{folder}/status/pools/web.yaml"),
+                &document("PoolStatus", "web", &body),
+            );
             for (node, fields) in NODES.iter().zip(nodes) {
-                let text = document("NodeStatus", node, &format!("status: {{conditions: [], {fields}}}"));
+                let text =
+                    document("NodeStatus", node, &format!("status: {{conditions: [], {fields}}}"));
                 self.write(&format!("{folder}/status/nodes/{node}.yaml"), &text);
             }
-            files.iter().for_each(|(path, text)| self.write(&format!("{folder}/status/{path}"), text));
+            files
+                .iter()
+                .for_each(|(path, text)| self.write(&format!("{folder}/status/{path}"), text));
         }
         self.commit(at, "rendezvip/status");
         git(self.dir(), &["reset", "-q", "--hard", "main"]);
@@ -153,7 +186,10 @@ impl Story {
         let shown = self.markdown(&["--revision", commit, "--format", "json", "--settle", "10m"]);
         let json: Value = serde_json::from_str(shown.lines().nth(2).unwrap()).expect(&shown);
         let page = json["markdown"].as_str().unwrap();
-        assert!(json["state"] == state && parts.iter().all(|part| page.contains(part)), "{state} {parts:#?}\n{page}");
+        assert!(
+            json["state"] == state && parts.iter().all(|part| page.contains(part)),
+            "{state} {parts:#?}\n{page}"
+        );
         assert!(shown.starts_with(if state == "red" { "exit: 1" } else { "exit: 0" }), "{shown}");
         json
     }
@@ -164,7 +200,10 @@ fn plan_and_facts_stand_side_by_side() {
     let story = Story::new(LONG_AGO);
     let commit = story.merge(0, "addresses: [10.99.0.100-10.99.0.102], prefer: [edge-b, edge-a]");
     story.publish(8, &status(&commit, &[("0.100", "edge-a", "desired: edge-b")]));
-    let mut done = status(&commit, &[("0.100", "edge-b", ""), ("0.101", "edge-b", ""), ("0.102", "edge-c", "")]);
+    let mut done = status(
+        &commit,
+        &[("0.100", "edge-b", ""), ("0.101", "edge-b", ""), ("0.102", "edge-c", "")],
+    );
     let history = format!(
         r#"{{"log":["edge-a",1,1],"at":"2025-05-04T12:00:06Z","kind":"activated","revision":"main@sha1:{commit}"}}
 {{"log":["edge-b",1,1],"at":"2025-05-04T12:00:07Z","kind":"moved","node":"edge-b","from":"edge-a","pool":"web","vips":["10.99.0.100"],"unanswered_ms":15}}
@@ -189,13 +228,17 @@ fn refused_vips_are_red() {
     let spec = "addresses: [10.99.0.100, 10.99.1.1-10.99.1.50], prefer: [edge-a]";
     let commit = story.merge(0, spec);
     let mut report = status(&commit, &[("0.100", "edge-a", "")]);
-    let refused = "state: refused, note: {reason: Refused, message: 'edge-a: no interface has its subnet'}";
+    let refused =
+        "state: refused, note: {reason: Refused, message: 'edge-a: no interface has its subnet'}";
     report.vips.extend((1..=50).map(|last| (format!("10.99.1.{last}"), "null", refused)));
     story.publish(5, &report);
-    let problem =
-        "no node serves 50 VIPs of pool web (`10.99.1.1`, `10.99.1.2`, `10.99.1.3` and 47 more): edge-a: no interface";
+    let problem = "no node serves 50 VIPs of pool web (`10.99.1.1`, `10.99.1.2`, `10.99.1.3` and 47 more): edge-a: no interface";
     let row = "and 47 more | web | - | no owner | **no owner** | never served | - |";
-    story.says(&commit, "red", &["report: no node serves 50 VIPs\n", &format!("**Problem:** {problem}"), row]);
+    story.says(
+        &commit,
+        "red",
+        &["report: no node serves 50 VIPs\n", &format!("**Problem:** {problem}"), row],
+    );
 
     report.runs = story.merge(1_000, &format!("{spec}, handover: {{linger: 30s}}"));
     story.publish(1_005, &report);
@@ -244,7 +287,11 @@ fn failed_probe_is_red_after_the_settle_time() {
         story.publish(1, &status(&commit, &[("0.100", "edge-a", ""), ("0.101", "edge-a", "")]));
         let silent = "note: {reason: Unresolved, message: 'edge-b asked: nobody answered'}";
         story.publish(9, &status(&commit, &[("0.100", "edge-a", ""), ("0.101", "edge-a", silent)]));
-        story.says(&commit, state, &[&format!("**{label}:** probes on the network fail"), "| **wrong or no reply** |"]);
+        story.says(
+            &commit,
+            state,
+            &[&format!("**{label}:** probes on the network fail"), "| **wrong or no reply** |"],
+        );
     }
 }
 
@@ -266,7 +313,11 @@ fn removal_beside_a_dead_node_is_red() {
     report.nodes[1] = "state: dead";
     story.publish(-50, &report);
     fs::remove_file(story.dir().join("edge-c.yaml")).unwrap();
-    story.says(&story.commit(0, "main"), "red", &["only 1 of 2 declared nodes are alive", "down: edge-b"]);
+    story.says(
+        &story.commit(0, "main"),
+        "red",
+        &["only 1 of 2 declared nodes are alive", "down: edge-b"],
+    );
 }
 
 #[test]
@@ -300,7 +351,11 @@ fn commits_loaded_together_share_their_result() {
 fn refusal_is_red_and_stays_text() {
     let story = Story::today();
     let commit = story.merge(0, "addresses: [10.99.0.100], prefer: [edge-b]");
-    story.says(&commit, "pending", &["have not loaded the commit yet", "| edge-a | edge-b | not yet |", "not final"]);
+    story.says(
+        &commit,
+        "pending",
+        &["have not loaded the commit yet", "| edge-a | edge-b | not yet |", "not final"],
+    );
     let mut report = status(&story.first, &[("0.100", "edge-a", "")]);
     report.more = format!(
         "attemptedRevision: 'main@sha1:{commit}', conditions: [{{type: Stalled, status: 'True', reason: NotVerified, \
@@ -308,7 +363,8 @@ fn refusal_is_red_and_stays_text() {
         "é".repeat(70_000)
     );
     story.publish(5, &report);
-    let json = story.says(&commit, "red", &[r"unsigned /merge &lt;img src=x\> @&#8203;all \[a\](b) é"]);
+    let json =
+        story.says(&commit, "red", &[r"unsigned /merge &lt;img src=x\> @&#8203;all \[a\](b) é"]);
     assert!(json["markdown"].as_str().unwrap().len() < 3_000);
 }
 
@@ -330,7 +386,8 @@ fn waiting_site_keeps_the_result_pending() {
     story.cluster("prod", "lab", "rollout: {after: [stage], soak: 1h}");
     story.cluster("stage", "stage", "");
     let split = story.commit(0, "main");
-    let site = |folder, runs: &str, owner| Status { folder, ..status(runs, &[("0.100", owner, "")]) };
+    let site =
+        |folder, runs: &str, owner| Status { folder, ..status(runs, &[("0.100", owner, "")]) };
     story.publish_all(5, &[site("prod", &split, "edge-a"), site("stage", &split, "edge-a")]);
     story.says(&split, "green", &["lab: no VIP moved", "stage: 1 VIP was added, as planned"]);
 
@@ -347,14 +404,26 @@ fn waiting_site_keeps_the_result_pending() {
     // The command returns at once, because the soak time is longer than its limit.
     insta::assert_snapshot!(story.markdown(&["--wait", "50m"]));
     story.publish_all(4_610, &[site("prod", &commit, "edge-b"), site("stage", &commit, "edge-b")]);
-    story.says(&commit, "green", &["| lab | ✅ succeeded | 2025-05-04 13:16:50 UTC, 60 min 10 s after the commit |"]);
+    story.says(
+        &commit,
+        "green",
+        &["| lab | ✅ succeeded | 2025-05-04 13:16:50 UTC, 60 min 10 s after the commit |"],
+    );
     assert!(!story.markdown(&[]).contains("did not wait"));
 }
 
 #[test]
 fn wait_gives_each_reason_and_skips_moves() {
     let story = Story::new(LONG_AGO);
-    let wait = ["wait", "--repo", story.dir().to_str().unwrap(), "--revision", "main", "--timeout", "10ms"];
+    let wait = [
+        "wait",
+        "--repo",
+        story.dir().to_str().unwrap(),
+        "--revision",
+        "main",
+        "--timeout",
+        "10ms",
+    ];
     let refused = "state: refused, note: {reason: Refused, message: not allowed}";
     let mut report = status(&story.first, &[("0.100", "null", "desired: edge-b")]);
     story.publish(0, &report);
@@ -377,7 +446,10 @@ fn quick_successor_leaves_time_to_start() {
         let story = Story::new(LONG_AGO);
         let commit = story.merge(0, spec);
         story.publish(2, &status(&commit, &[("0.100", "edge-a", ""), ("0.101", "null", "")]));
-        story.write("edge-c.yaml", &document("Node", "edge-c", "spec: {address: 10.99.0.12, cordon: true}"));
+        story.write(
+            "edge-c.yaml",
+            &document("Node", "edge-c", "spec: {address: 10.99.0.12, cordon: true}"),
+        );
         let next = story.merge(3, next_spec);
         let served = [("0.100", "edge-a", ""), ("0.101", "edge-a", "")];
         story.publish(6, &status(&next, &served[..if state == "green" { 2 } else { 1 }]));
@@ -393,7 +465,11 @@ fn commit_without_a_change_is_not_to_blame() {
     let mut report = status(&story.commit(0, "main"), &[("0.100", "null", "desired: edge-b")]);
     report.nodes[0] = "state: dead";
     story.publish(1, &report);
-    story.says(&report.runs, "green", &["nothing changed", "**Warning:** node edge-a sends no heartbeats"]);
+    story.says(
+        &report.runs,
+        "green",
+        &["nothing changed", "**Warning:** node edge-a sends no heartbeats"],
+    );
 }
 
 #[test]
@@ -402,10 +478,14 @@ fn missing_branch_names_the_fetch_error() {
     git(story.dir(), &["branch", "-D", "rendezvip/status"]);
     git(story.dir(), &["remote", "add", "origin", "gone.git"]);
     let shown = story.markdown(&["--fetch"]);
-    assert!(shown.starts_with("exit: 0") && shown.contains("⏳") && shown.contains("cannot be fetched"), "{shown}");
+    assert!(
+        shown.starts_with("exit: 0") && shown.contains("⏳") && shown.contains("cannot be fetched"),
+        "{shown}"
+    );
 }
 
-/// The reviewed plan chose edge-c, because edge-b was dead. edge-b returns before the merge, and still waits for its failback.
+/// The reviewed plan chose edge-c, because edge-b was dead. edge-b returns before the merge, and
+/// still waits for its failback.
 #[test]
 fn returning_node_keeps_the_reviewed_plan() {
     let story = Story::new(LONG_AGO);
@@ -415,7 +495,11 @@ fn returning_node_keeps_the_reviewed_plan() {
     story.publish(-5, &status(&story.first, &[("0.100", "edge-a", "")]));
     let commit = story.merge(0, "addresses: [10.99.0.100], prefer: [edge-b, edge-c]");
     story.publish(5, &status(&commit, &[("0.100", "edge-c", "")]));
-    story.says(&commit, "green", &["1 VIP moved, as planned", "the plan as of 2025-05-04T11:59:10Z"]);
+    story.says(
+        &commit,
+        "green",
+        &["1 VIP moved, as planned", "the plan as of 2025-05-04T11:59:10Z"],
+    );
 }
 
 #[test]

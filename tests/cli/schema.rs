@@ -1,4 +1,5 @@
-//! `rendezvip schema`: the files in `schemas/` are up to date, accept every example and refuse wrong manifests.
+//! `rendezvip schema`: the files in `schemas/` are up to date, accept every example and refuse
+//! wrong manifests.
 
 use std::path::Path;
 
@@ -7,8 +8,8 @@ use serde_json::{Value, json};
 
 use crate::{rendezvip, run, top};
 
-/// Validates a value for the keywords that our schemas use. An unknown keyword fails, so that none is ignored. CI also
-/// runs an independent validator.
+/// Validates a value for the keywords that our schemas use. An unknown keyword fails, so that none
+/// is ignored. CI also runs an independent validator.
 fn check(root: &Value, schema: &Value, value: &Value, path: &str, problems: &mut Vec<String>) {
     let Value::Object(keywords) = schema else { panic!("{path}: {schema} is no schema") };
     let mut problem = |what: String| problems.push(format!("{path}: {what}"));
@@ -19,10 +20,14 @@ fn check(root: &Value, schema: &Value, value: &Value, path: &str, problems: &mut
     };
     for (keyword, rule) in keywords {
         match keyword.as_str() {
-            "$schema" | "$defs" | "title" | "description" | "default" | "format" | "then" | "else" => {}
+            "$schema" | "$defs" | "title" | "description" | "default" | "format" | "then"
+            | "else" => {}
             "$ref" => {
-                let pointer = rule.as_str().and_then(|r| r.strip_prefix('#')).expect("a local reference");
-                passes(root.pointer(pointer).expect("it is defined")).into_iter().for_each(&mut problem);
+                let pointer =
+                    rule.as_str().and_then(|r| r.strip_prefix('#')).expect("a local reference");
+                passes(root.pointer(pointer).expect("it is defined"))
+                    .into_iter()
+                    .for_each(&mut problem);
             }
             "type" => {
                 let name = match value {
@@ -33,13 +38,17 @@ fn check(root: &Value, schema: &Value, value: &Value, path: &str, problems: &mut
                     Value::Array(_) => "array",
                     Value::Object(_) => "object",
                 };
-                if rule != name && !rule.as_array().is_some_and(|names| names.contains(&json!(name))) {
+                if rule != name
+                    && !rule.as_array().is_some_and(|names| names.contains(&json!(name)))
+                {
                     problem(format!("{name} is not {rule}"));
                 }
             }
             "const" if value != rule => problem(format!("{value} is not {rule}")),
             "const" => {}
-            "enum" if !rule.as_array().expect("a list").contains(value) => problem(format!("{value} is not of {rule}")),
+            "enum" if !rule.as_array().expect("a list").contains(value) => {
+                problem(format!("{value} is not of {rule}"))
+            }
             "enum" => {}
             "pattern" => {
                 let pattern = Regex::new(rule.as_str().expect("a text")).expect("a pattern");
@@ -48,8 +57,11 @@ fn check(root: &Value, schema: &Value, value: &Value, path: &str, problems: &mut
                 }
             }
             "minimum" | "maximum" => {
-                let (bound, value) = (rule.as_i64().expect("a number"), value.as_i64().unwrap_or_default());
-                if (keyword == "minimum" && value < bound) || (keyword == "maximum" && value > bound) {
+                let (bound, value) =
+                    (rule.as_i64().expect("a number"), value.as_i64().unwrap_or_default());
+                if (keyword == "minimum" && value < bound)
+                    || (keyword == "maximum" && value > bound)
+                {
                     problem(format!("{value} is out of bounds"));
                 }
             }
@@ -61,7 +73,9 @@ fn check(root: &Value, schema: &Value, value: &Value, path: &str, problems: &mut
                     _ => continue,
                 };
                 let bound = rule.as_u64().expect("a number") as usize;
-                if (keyword.starts_with("min") && size < bound) || (keyword.starts_with("max") && size > bound) {
+                if (keyword.starts_with("min") && size < bound)
+                    || (keyword.starts_with("max") && size > bound)
+                {
                     problem(format!("its size {size} is out of bounds"));
                 }
             }
@@ -85,7 +99,12 @@ fn check(root: &Value, schema: &Value, value: &Value, path: &str, problems: &mut
                 }
             }
             "anyOf" | "oneOf" => {
-                let fit = rule.as_array().expect("a list").iter().filter(|schema| passes(schema).is_empty()).count();
+                let fit = rule
+                    .as_array()
+                    .expect("a list")
+                    .iter()
+                    .filter(|schema| passes(schema).is_empty())
+                    .count();
                 if fit == 0 || (keyword == "oneOf" && fit > 1) {
                     problem(format!("{fit} of {keyword} fit {value}"));
                 }
@@ -103,7 +122,9 @@ fn check(root: &Value, schema: &Value, value: &Value, path: &str, problems: &mut
         Value::Object(keys) => {
             for (key, value) in keys {
                 let path = format!("{path}/{key}");
-                if let Some(schema) = keywords.get("properties").and_then(|properties| properties.get(key)) {
+                if let Some(schema) =
+                    keywords.get("properties").and_then(|properties| properties.get(key))
+                {
                     check(root, schema, value, &path, problems);
                 } else {
                     match keywords.get("additionalProperties") {
@@ -126,7 +147,8 @@ fn check(root: &Value, schema: &Value, value: &Value, path: &str, problems: &mut
 }
 
 fn problems(schema: &str, value: &Value) -> Vec<String> {
-    let text = std::fs::read_to_string(top().join("schemas").join(schema)).expect("it is checked in");
+    let text =
+        std::fs::read_to_string(top().join("schemas").join(schema)).expect("it is checked in");
     let schema: Value = serde_json::from_str(&text).expect("it is JSON");
     let mut problems = Vec::new();
     check(&schema, &schema, value, "", &mut problems);
@@ -155,13 +177,19 @@ fn yaml_files(folder: &Path, found: &mut Vec<std::path::PathBuf>) {
 #[test]
 fn checked_in_schemas_are_up_to_date() {
     let folder = tempfile::tempdir().expect("a folder");
-    let status = rendezvip().args(["schema", "--out"]).arg(folder.path()).status().expect("it runs");
+    let status =
+        rendezvip().args(["schema", "--out"]).arg(folder.path()).status().expect("it runs");
     assert!(status.success());
     let mut files = 0;
     for entry in std::fs::read_dir(folder.path()).expect("a folder").flatten() {
         let fresh = std::fs::read_to_string(entry.path()).expect("it is read");
-        let checked_in = std::fs::read_to_string(top().join("schemas").join(entry.file_name())).unwrap_or_default();
-        assert!(fresh == checked_in, "{:?} is stale: `rendezvip schema --out schemas`", entry.file_name());
+        let checked_in = std::fs::read_to_string(top().join("schemas").join(entry.file_name()))
+            .unwrap_or_default();
+        assert!(
+            fresh == checked_in,
+            "{:?} is stale: `rendezvip schema --out schemas`",
+            entry.file_name()
+        );
         files += 1;
     }
     assert_eq!(files, 5);
@@ -173,13 +201,16 @@ fn manual_tables_are_up_to_date() {
     let folder = tempfile::tempdir().expect("a folder");
     let pages = ["repository.md", "node.md", "import-reference.md", "commands.md"];
     for page in pages {
-        std::fs::copy(top().join("docs").join(page), folder.path().join(page)).expect("it is copied");
+        std::fs::copy(top().join("docs").join(page), folder.path().join(page))
+            .expect("it is copied");
     }
-    let status = rendezvip().args(["schema", "--pages"]).arg(folder.path()).status().expect("it runs");
+    let status =
+        rendezvip().args(["schema", "--pages"]).arg(folder.path()).status().expect("it runs");
     assert!(status.success());
     for page in pages {
         let fresh = std::fs::read_to_string(folder.path().join(page)).expect("it is read");
-        let checked_in = std::fs::read_to_string(top().join("docs").join(page)).expect("it is read");
+        let checked_in =
+            std::fs::read_to_string(top().join("docs").join(page)).expect("it is read");
         assert!(fresh == checked_in, "docs/{page} is stale: `rendezvip schema --pages docs`");
         assert!(fresh.contains("<!-- end of "), "docs/{page} has no generated table");
     }
@@ -199,14 +230,22 @@ fn examples_match_the_schemas() {
             }
             // A file with several documents uses the schema for all kinds.
             let named = if text.contains("\n---\n") { "manifest" } else { kind.as_str() };
-            let line = text.lines().next().and_then(|line| line.strip_prefix("# yaml-language-server: $schema="));
+            let line = text
+                .lines()
+                .next()
+                .and_then(|line| line.strip_prefix("# yaml-language-server: $schema="));
             let schema = file.with_file_name(line.expect("a line that names the schema"));
-            assert!(schema.is_file() && schema.ends_with(format!("schemas/{named}.json")), "{}", file.display());
+            assert!(
+                schema.is_file() && schema.ends_with(format!("schemas/{named}.json")),
+                "{}",
+                file.display()
+            );
         }
     }
 }
 
-/// Otherwise a pipeline that checks all files of a repository would refuse those that `render` and the nodes write.
+/// Otherwise a pipeline that checks all files of a repository would refuse those that `render` and
+/// the nodes write.
 #[test]
 fn ignored_documents_match_the_schema() {
     let document = |api: &str, kind: &str| json!({"apiVersion": api, "kind": kind, "vips": {}});
@@ -216,7 +255,12 @@ fn ignored_documents_match_the_schema() {
     for kind in ["PlacementLock", "PoolStatus", "NodeStatus", "ClusterStatus"] {
         assert_eq!(problems("manifest.json", &document("rendezvip/v1", kind)), [""; 0]);
     }
-    for wrong in [document("rendezvip/v1", "Pool"), document("", "VipPool"), json!({"kind": "VipPool"}), json!([1])] {
+    for wrong in [
+        document("rendezvip/v1", "Pool"),
+        document("", "VipPool"),
+        json!({"kind": "VipPool"}),
+        json!([1]),
+    ] {
         assert_ne!(problems("manifest.json", &wrong), [""; 0], "{wrong}");
     }
 }
@@ -257,7 +301,8 @@ fn kind_ignores_case() {
     assert!(run(&["schema"]).contains("\"then\""));
 }
 
-/// Each file has one error, which its first line names. CI also checks them with `check-jsonschema`.
+/// Each file has one error, which its first line names. CI also checks them with
+/// `check-jsonschema`.
 #[test]
 fn schema_and_validate_refuse_wrong_files() {
     let mut files = Vec::new();
@@ -269,9 +314,15 @@ fn schema_and_validate_refuse_wrong_files() {
         assert!(text.starts_with("# "), "{shown} says what is wrong");
         for document in documents(&file) {
             let kind = document["kind"].as_str().expect("a kind").to_lowercase();
-            assert!(!problems("manifest.json", &document).is_empty(), "{shown} passes the schema of all");
+            assert!(
+                !problems("manifest.json", &document).is_empty(),
+                "{shown} passes the schema of all"
+            );
             if top().join(format!("schemas/{kind}.json")).exists() {
-                assert!(!problems(&format!("{kind}.json"), &document).is_empty(), "{shown} passes its own schema");
+                assert!(
+                    !problems(&format!("{kind}.json"), &document).is_empty(),
+                    "{shown} passes its own schema"
+                );
             }
             let said = if kind == "agent" {
                 run(&["validate", "--agent", file.to_str().expect("UTF-8")])
@@ -289,7 +340,10 @@ fn schema_and_validate_refuse_wrong_files() {
                 let place = if kind == "cluster" { "cluster.yaml" } else { "wrong.yaml" };
                 std::fs::write(folder.path().join(place), &text).expect("it is written");
                 let said = run(&["validate", folder.path().to_str().expect("UTF-8")]);
-                assert!(said.contains(&format!("\n{place}:")) && said.contains("\n1 error\n"), "{shown}: {said}");
+                assert!(
+                    said.contains(&format!("\n{place}:")) && said.contains("\n1 error\n"),
+                    "{shown}: {said}"
+                );
                 said
             };
             assert!(said.starts_with("exit: 1\n"), "{shown}: {said}");

@@ -2,7 +2,8 @@
 
 use std::process::Command;
 
-/// The first URLs are refused because git would show the password. The last ones are valid, and another mistake is in their line.
+/// The first URLs are refused because git would show the password. The last ones are valid, and
+/// another mistake is in their line.
 #[test]
 fn password_is_shown_nowhere() {
     let folder = tempfile::tempdir().unwrap();
@@ -20,11 +21,18 @@ fn password_is_shown_nowhere() {
         r#"{git: {url: "https://bot:PASS@127.0.0.1:1/v.git", pol: 1s}}"#,
         r#"{git: {url: "https://bot:PASS@127.0.0.1:1/v.git}}"#,
     ] {
-        std::fs::write(&file, format!("apiVersion: rendezvip/v1\nkind: Agent\nsource: {source}\n")).unwrap();
-        for arguments in
-            [&["validate", "--agent"][..], &["validate", "--format", "json", "--agent"], &["status", "--config"]]
-        {
-            let output = Command::new(env!("CARGO_BIN_EXE_rendezvip")).args(arguments).arg(&file).output().unwrap();
+        std::fs::write(&file, format!("apiVersion: rendezvip/v1\nkind: Agent\nsource: {source}\n"))
+            .unwrap();
+        for arguments in [
+            &["validate", "--agent"][..],
+            &["validate", "--format", "json", "--agent"],
+            &["status", "--config"],
+        ] {
+            let output = Command::new(env!("CARGO_BIN_EXE_rendezvip"))
+                .args(arguments)
+                .arg(&file)
+                .output()
+                .unwrap();
             let shown = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
             assert_eq!(output.status.code(), Some(1), "{source}: {shown}");
             assert!(

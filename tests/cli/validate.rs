@@ -7,7 +7,10 @@ const BROKEN: &str = "tests/cli/cases/broken";
 #[test]
 fn findings_in_every_format() {
     for format in ["human", "json", "github", "gitlab", "sarif", "markdown"] {
-        insta::assert_snapshot!(format!("broken-{format}"), run(&["validate", BROKEN, "--format", format]));
+        insta::assert_snapshot!(
+            format!("broken-{format}"),
+            run(&["validate", BROKEN, "--format", format])
+        );
     }
 }
 
@@ -62,7 +65,11 @@ fn missing_directory_exits_1() {
 
 #[test]
 fn wrong_command_line_exits_64() {
-    for arguments in [&["validate", "--format", "xml", "."][..], &["validate", ".", "--agent", "x"], &["frobnicate"]] {
+    for arguments in [
+        &["validate", "--format", "xml", "."][..],
+        &["validate", ".", "--agent", "x"],
+        &["frobnicate"],
+    ] {
         assert!(
             run(arguments).starts_with("exit: 64\n----- stdout -----\n----- stderr -----\nerror: "),
             "{arguments:?}"
@@ -90,8 +97,11 @@ fn agent_option_checks_node_file() {
         "apiVersion: rendezvip/v1\nkind: Agent\nnode: edge-a\nsource:\n  git:\n    url: http://u:secret@git.example/vips.git\n    poll: 15\nhtpp: 127.0.0.1:9747\n",
     )
     .expect("it is written");
-    let output =
-        rendezvip().args(["validate", "--agent", "node.yaml"]).current_dir(dir.path()).output().expect("it runs");
+    let output = rendezvip()
+        .args(["validate", "--agent", "node.yaml"])
+        .current_dir(dir.path())
+        .output()
+        .expect("it runs");
     assert_eq!(output.status.code(), Some(1));
     insta::assert_snapshot!(String::from_utf8_lossy(&output.stdout), @r#"
         node.yaml:6:10: error[RV0508]: url cannot be `http://git.example/vips.git`
@@ -116,8 +126,10 @@ fn agent_option_checks_node_file() {
 #[test]
 fn node_file_in_repository_is_refused() {
     let dir = tempfile::tempdir().expect("a directory");
-    std::fs::copy(crate::top().join("examples/node.yaml"), dir.path().join("node.yaml")).expect("it is copied");
-    let output = rendezvip().args(["validate", "."]).current_dir(dir.path()).output().expect("it runs");
+    std::fs::copy(crate::top().join("examples/node.yaml"), dir.path().join("node.yaml"))
+        .expect("it is copied");
+    let output =
+        rendezvip().args(["validate", "."]).current_dir(dir.path()).output().expect("it runs");
     assert_eq!(output.status.code(), Some(1));
     insta::assert_snapshot!(String::from_utf8_lossy(&output.stdout), @r#"
         node.yaml:5:7: error[RV0113]: an Agent is a node configuration, which nodes never take from git
@@ -132,27 +144,40 @@ fn node_file_in_repository_is_refused() {
 /// Writes the manifests of `examples/minimal-lab` by `write`, and validates them.
 fn validate_rewritten(write: impl Fn(&str) -> Vec<u8>) -> String {
     let dir = tempfile::tempdir().expect("a folder");
-    for path in ["cluster.yaml", "nodes/edge-a.yaml", "nodes/edge-b.yaml", "nodes/edge-c.yaml", "pools/web.yaml"] {
-        let text = std::fs::read_to_string(top().join("examples/minimal-lab").join(path)).expect("a manifest");
-        std::fs::create_dir_all(dir.path().join(path).parent().expect("a folder")).expect("a folder");
+    for path in [
+        "cluster.yaml",
+        "nodes/edge-a.yaml",
+        "nodes/edge-b.yaml",
+        "nodes/edge-c.yaml",
+        "pools/web.yaml",
+    ] {
+        let text = std::fs::read_to_string(top().join("examples/minimal-lab").join(path))
+            .expect("a manifest");
+        std::fs::create_dir_all(dir.path().join(path).parent().expect("a folder"))
+            .expect("a folder");
         std::fs::write(dir.path().join(path), write(&text)).expect("it is written");
     }
     run(&["validate", dir.path().to_str().expect("UTF-8")])
 }
 
-/// Windows PowerShell writes UTF-16 when it redirects output. The digest is that of the same text in UTF-8, and
-/// findings show the right line.
+/// Windows PowerShell writes UTF-16 when it redirects output. The digest is that of the same text
+/// in UTF-8, and findings show the right line.
 #[test]
 fn utf16_equals_utf8() {
     let wrong = |text: &str| text.replace("addresses:", "adresses:");
-    let utf8 = [validate_rewritten(|text| text.into()), validate_rewritten(|text| wrong(text).into())];
+    let utf8 =
+        [validate_rewritten(|text| text.into()), validate_rewritten(|text| wrong(text).into())];
     assert!(utf8[0].contains("fine: cluster lab") && utf8[1].contains("adresses: ["), "{utf8:?}");
     for unit in [u16::to_le_bytes, u16::to_be_bytes] {
         let utf16 = |text: &str| format!("\u{feff}{text}").encode_utf16().flat_map(unit).collect();
-        assert_eq!([validate_rewritten(utf16), validate_rewritten(|text| utf16(&wrong(text)))], utf8);
+        assert_eq!(
+            [validate_rewritten(utf16), validate_rewritten(|text| utf16(&wrong(text)))],
+            utf8
+        );
     }
     let cut = validate_rewritten(|text| {
-        [b"\xff\xfe".to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).skip(1).collect()].concat()
+        [b"\xff\xfe".to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).skip(1).collect()]
+            .concat()
     });
     assert!(cut.contains("is half a character of UTF-16"), "{cut}");
 }
@@ -160,21 +185,29 @@ fn utf16_equals_utf8() {
 /// Text from a web page can contain spaces that YAML treats as letters.
 #[test]
 fn non_breaking_space_is_named() {
-    for (place, odd) in [("kind: ", "kind:\u{a0}"), ("metadata: {", "metadata:\u{a0}{"), ("{name: ", "{name:\u{a0}")] {
+    for (place, odd) in [
+        ("kind: ", "kind:\u{a0}"),
+        ("metadata: {", "metadata:\u{a0}{"),
+        ("{name: ", "{name:\u{a0}"),
+    ] {
         let shown = validate_rewritten(|text| text.replace(place, odd).into());
         assert!(shown.contains("a non-breaking space (U+00A0)"), "{odd:?}: {shown}");
     }
-    let shown = validate_rewritten(|text| text.replace("{name: web}", "{name: Web} #\u{a0}a remark").into());
+    let shown = validate_rewritten(|text| {
+        text.replace("{name: web}", "{name: Web} #\u{a0}a remark").into()
+    });
     assert!(shown.contains("RV0124") && !shown.contains("non-breaking"), "{shown}");
 }
 
 /// The importer writes these addresses for nodes whose address is in none of the files.
 #[test]
 fn placeholders_are_warnings() {
-    let shown = validate_rewritten(|text| text.replace("address: 10.99.0.11", "address: 192.0.2.1").into());
+    let shown =
+        validate_rewritten(|text| text.replace("address: 10.99.0.11", "address: 192.0.2.1").into());
     assert!(shown.starts_with("exit: 0") && shown.contains("with 1 warning"), "{shown}");
     assert!(
-        shown.contains("nodes/edge-b.yaml:") && shown.contains("warning[RV0298]: `192.0.2.1` is a placeholder"),
+        shown.contains("nodes/edge-b.yaml:")
+            && shown.contains("warning[RV0298]: `192.0.2.1` is a placeholder"),
         "{shown}"
     );
 }
@@ -189,18 +222,33 @@ fn typing_mistakes_are_named() {
     };
     let db = pool("db", "10.99.0.110");
     for (text, cause) in [
-        (db.clone() + &pool("mail", "10.99.0.111"), "x.yaml:5:1: error[RV0107]: a second manifest begins here"),
-        (format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{}}\n{db}"), "put a line with `---` above this one"),
-        (pool("db", "10.99.0.110\u{2013}10.99.0.112"), "a typographic dash instead of `-` (U+2013)"),
+        (
+            db.clone() + &pool("mail", "10.99.0.111"),
+            "x.yaml:5:1: error[RV0107]: a second manifest begins here",
+        ),
+        (
+            format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{}}\n{db}"),
+            "put a line with `---` above this one",
+        ),
+        (
+            pool("db", "10.99.0.110\u{2013}10.99.0.112"),
+            "a typographic dash instead of `-` (U+2013)",
+        ),
         (pool("db", "10.99.0.110\u{2014}10.99.0.112"), "write `10.99.0.110-10.99.0.112`"),
         (pool("db", "\u{201c}fd99::1\u{201d}"), "a typographic quote"),
-        (db.replace("rendezvip", "rendevip"), "error[RV0114]: apiVersion `rendevip/v1` is not that of a VipPool"),
+        (
+            db.replace("rendezvip", "rendevip"),
+            "error[RV0114]: apiVersion `rendevip/v1` is not that of a VipPool",
+        ),
         (db.replace("rendezvip", "rendezvip.io"), "did you mean `rendezvip/v1`?"),
     ] {
         let folder = tempfile::tempdir().expect("a scratch directory");
         crate::sections::copy(&top().join("examples/minimal-lab"), folder.path());
         std::fs::write(folder.path().join("x.yaml"), text).expect("a file");
         let shown = run(&["validate", folder.path().to_str().expect("a path of UTF-8")]);
-        assert!(shown.starts_with("exit: 1") && shown.contains(cause) && shown.contains("\n1 error"), "{shown}");
+        assert!(
+            shown.starts_with("exit: 1") && shown.contains(cause) && shown.contains("\n1 error"),
+            "{shown}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The client and the service of the test bed. Python would be too slow for them in an emulated machine.
+//! The client and the service of the test bed. Python would be too slow for them in an emulated
+//! machine.
 //!
 //! ```text
 //! probe serve LETTER   sends the letter on each new connection, then echoes; also echoes pings, which are UDP

@@ -18,7 +18,12 @@ fn paths(tree: &str) -> Vec<String> {
         match sign {
             '{' => prefixes.push(prefix + std::mem::take(&mut current).trim()),
             ',' | '}' => {
-                all.extend(std::mem::take(&mut current).split_whitespace().next().map(|last| prefix + last));
+                all.extend(
+                    std::mem::take(&mut current)
+                        .split_whitespace()
+                        .next()
+                        .map(|last| prefix + last),
+                );
                 prefixes.truncate(prefixes.len() - usize::from(sign == '}'));
             }
             _ => current.push(sign),
@@ -34,7 +39,9 @@ fn target(from: &Module, path: &str, files: &BTreeMap<Module, String>) -> Module
         match part {
             "crate" => module.clear(),
             "super" => drop(module.pop()),
-            _ if files.contains_key(&[&module[..], &[part.to_owned()]].concat()) => module.push(part.to_owned()),
+            _ if files.contains_key(&[&module[..], &[part.to_owned()]].concat()) => {
+                module.push(part.to_owned())
+            }
             _ => break,
         }
     }
@@ -43,7 +50,8 @@ fn target(from: &Module, path: &str, files: &BTreeMap<Module, String>) -> Module
 
 /// The groups of more than two files in which each reaches all others by imports.
 fn circles(files: &BTreeMap<Module, String>) -> BTreeSet<String> {
-    let path = Regex::new(r"(?m)^[^/\n]*?\b((?:crate|super)::(?:\w+::)*(?:\{[^;]*\}|\w+))").unwrap();
+    let path =
+        Regex::new(r"(?m)^[^/\n]*?\b((?:crate|super)::(?:\w+::)*(?:\{[^;]*\}|\w+))").unwrap();
     let imports = |from: &Module| -> BTreeSet<Module> {
         let named = path.captures_iter(&files[from]).flat_map(|found| paths(&found[1]));
         named
@@ -51,7 +59,8 @@ fn circles(files: &BTreeMap<Module, String>) -> BTreeSet<String> {
             .filter(|to| !from.starts_with(to) && !to.starts_with(from))
             .collect()
     };
-    let imports: BTreeMap<&Module, BTreeSet<Module>> = files.keys().map(|from| (from, imports(from))).collect();
+    let imports: BTreeMap<&Module, BTreeSet<Module>> =
+        files.keys().map(|from| (from, imports(from))).collect();
     let reached = |from: &Module| {
         let (mut seen, mut next) = (BTreeSet::new(), vec![from.clone()]);
         while let Some(one) = next.pop() {
@@ -59,11 +68,21 @@ fn circles(files: &BTreeMap<Module, String>) -> BTreeSet<String> {
         }
         seen
     };
-    let reached: BTreeMap<&Module, BTreeSet<Module>> = files.keys().map(|from| (from, reached(from))).collect();
+    let reached: BTreeMap<&Module, BTreeSet<Module>> =
+        files.keys().map(|from| (from, reached(from))).collect();
     let circle = |from: &Module| -> Vec<String> {
-        reached[from].iter().filter(|to| reached[to].contains(from)).map(|to| to.join("/")).collect()
+        reached[from]
+            .iter()
+            .filter(|to| reached[to].contains(from))
+            .map(|to| to.join("/"))
+            .collect()
     };
-    files.keys().map(circle).filter(|circle| circle.len() > 2).map(|circle| circle.join(", ")).collect()
+    files
+        .keys()
+        .map(circle)
+        .filter(|circle| circle.len() > 2)
+        .map(|circle| circle.join(", "))
+        .collect()
 }
 
 fn module(path: &str) -> Module {
@@ -73,11 +92,14 @@ fn module(path: &str) -> Module {
 
 #[test]
 fn no_circle_has_three_files() {
-    for src in ["agent", "cli", "core", "import", "lab"].map(|name| format!("reconciler/{name}/src/")) {
-        let files = sources(&src).into_iter().filter(|file| !file.path.ends_with("tests.rs")).map(|file| {
-            let code = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-            (module(&file.path[src.len()..]), code.to_owned())
-        });
+    for src in
+        ["agent", "cli", "core", "import", "lab"].map(|name| format!("reconciler/{name}/src/"))
+    {
+        let files =
+            sources(&src).into_iter().filter(|file| !file.path.ends_with("tests.rs")).map(|file| {
+                let code = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+                (module(&file.path[src.len()..]), code.to_owned())
+            });
         none(&circles(&files.collect()).into_iter().collect::<Vec<_>>(), "circles of imports");
     }
 }

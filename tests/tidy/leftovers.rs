@@ -22,8 +22,13 @@ fn no_stubs_or_disabled_tests() {
 
 #[test]
 fn no_local_paths() {
-    let path = Regex::new(&format!("(?:^|[^a-z./])/(?:{})/[a-z.]", ["work", "root", "home"].join("|"))).unwrap();
-    assert!(path.is_match(&format!("cd /{}/me", "home")) && !path.is_match("https://git.example/work/vips.git"));
+    let path =
+        Regex::new(&format!("(?:^|[^a-z./])/(?:{})/[a-z.]", ["work", "root", "home"].join("|")))
+            .unwrap();
+    assert!(
+        path.is_match(&format!("cd /{}/me", "home"))
+            && !path.is_match("https://git.example/work/vips.git")
+    );
     let mut found = Vec::new();
     for file in files("") {
         for (at, line) in file.text.lines().enumerate() {

@@ -1,8 +1,9 @@
 //! Rules of this source tree, and statements about it in `ARCHITECTURE.md` and the manual.
 //!
-//! `modules`, `circles`: headers, imports, and the limits of the core. `manual`: error codes, paths, tests and fields that the
-//! documentation names. `leftovers`: text that must not be committed. `install`: the packages that
-//! `cargo install --git` finds. `guards`: the tests in which each guard refuses.
+//! `modules`, `circles`: headers, imports, and the limits of the core. `manual`: error codes,
+//! paths, tests and fields that the documentation names. `leftovers`: text that must not be
+//! committed. `install`: the packages that `cargo install --git` finds. `guards`: the tests in
+//! which each guard refuses.
 
 mod circles;
 mod guards;
@@ -23,7 +24,10 @@ pub struct File {
 
 /// The top of the repository.
 pub fn top() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the crate is in a workspace")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../..")
+        .canonicalize()
+        .expect("the crate is in a workspace")
 }
 
 /// The text of one file.
@@ -31,8 +35,8 @@ pub fn read(path: &str) -> String {
     std::fs::read_to_string(top().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// All text files below `folder`, ordered by path, without build output. `folder` is relative to the top of the
-/// repository, and empty for all.
+/// All text files below `folder`, ordered by path, without build output. `folder` is relative to
+/// the top of the repository, and empty for all.
 pub fn files(folder: &str) -> Vec<File> {
     let mut found = Vec::new();
     collect(&top().join(folder), &mut found);
@@ -53,7 +57,11 @@ fn collect(folder: &Path, found: &mut Vec<File>) {
         } else if name != ".git"
             && let Ok(text) = std::fs::read_to_string(&path)
         {
-            let path = path.strip_prefix(top()).expect("below the top").to_string_lossy().replace('\\', "/");
+            let path = path
+                .strip_prefix(top())
+                .expect("below the top")
+                .to_string_lossy()
+                .replace('\\', "/");
             found.push(File { path, text });
         }
     }

@@ -1,4 +1,5 @@
-//! The documentation names all error codes, fields and metrics, and only paths, tests and sections that exist.
+//! The documentation names all error codes, fields and metrics, and only paths, tests and sections
+//! that exist.
 
 use std::collections::BTreeSet;
 
@@ -15,17 +16,23 @@ fn error_codes_match_the_manual() {
     let manual = codes(&read("docs/errors.md"), r"(?m)^## (RV\d{4}): ");
     let used: BTreeSet<String> =
         sources("reconciler").iter().flat_map(|file| codes(&file.text, r"\b(RV\d{4})\b")).collect();
-    let missing: Vec<String> = used.difference(&manual).map(|code| format!("{code} has no section")).collect();
-    let idle: Vec<String> = manual.difference(&used).map(|code| format!("no message uses {code}")).collect();
+    let missing: Vec<String> =
+        used.difference(&manual).map(|code| format!("{code} has no section")).collect();
+    let idle: Vec<String> =
+        manual.difference(&used).map(|code| format!("no message uses {code}")).collect();
     none(&[missing, idle].concat(), "docs/errors.md differs from the source");
 }
 
 /// Checks code spans that look like paths, in the pages about the source.
 #[test]
 fn architecture_names_existing_paths() {
-    let text = ["ARCHITECTURE.md", "docs/internals/evidence.md", "docs/internals/protocol.md"].map(read).concat();
-    let span =
-        Regex::new(r"`([a-z0-9_.*/-]+(?:/|\.(?:rs|md|toml|yaml|json|txt|py))|[a-z0-9_.-]+/[a-z0-9_./-]+)`").unwrap();
+    let text = ["ARCHITECTURE.md", "docs/internals/evidence.md", "docs/internals/protocol.md"]
+        .map(read)
+        .concat();
+    let span = Regex::new(
+        r"`([a-z0-9_.*/-]+(?:/|\.(?:rs|md|toml|yaml|json|txt|py))|[a-z0-9_.-]+/[a-z0-9_./-]+)`",
+    )
+    .unwrap();
     let mut found = Vec::new();
     let mut seen = 0;
     for path in span.captures_iter(&text).map(|span| span[1].to_owned()) {
@@ -57,11 +64,17 @@ fn invariants_name_existing_tests() {
     let span = Regex::new(r"`(\w+_\w+_\w+)`").unwrap();
     let mut found = Vec::new();
     for row in row.find_iter(&text) {
-        let guards: Vec<String> = span.captures_iter(row.as_str()).map(|span| span[1].to_owned()).collect();
+        let guards: Vec<String> =
+            span.captures_iter(row.as_str()).map(|span| span[1].to_owned()).collect();
         if guards.is_empty() && !row.as_str().contains(".rs`") {
             found.push(format!("no test for {}", row.as_str()));
         }
-        found.extend(guards.into_iter().filter(|name| !tests.contains(name)).map(|name| format!("no test {name}")));
+        found.extend(
+            guards
+                .into_iter()
+                .filter(|name| !tests.contains(name))
+                .map(|name| format!("no test {name}")),
+        );
     }
     none(&found, "invariants without a check");
 }
@@ -102,7 +115,8 @@ fn linked_sections_exist() {
     for file in files("").into_iter().filter(|file| file.path.ends_with(".md")) {
         let folder = top().join(&file.path).parent().expect("a folder").to_path_buf();
         for link in link.captures_iter(&file.text) {
-            let page = if link[1].is_empty() { top().join(&file.path) } else { folder.join(&link[1]) };
+            let page =
+                if link[1].is_empty() { top().join(&file.path) } else { folder.join(&link[1]) };
             let text = std::fs::read_to_string(page).unwrap_or_default();
             seen += 1;
             if !anchors(&text).contains(&link[2]) {
@@ -137,18 +151,26 @@ fn manual_explains_every_field() {
     let mut found = Vec::new();
     for (page, schemas) in [
         ("docs/node.md", &["schemas/agent.json"][..]),
-        ("docs/repository.md", &["schemas/cluster.json", "schemas/node.json", "schemas/vippool.json"]),
+        (
+            "docs/repository.md",
+            &["schemas/cluster.json", "schemas/node.json", "schemas/vippool.json"],
+        ),
     ] {
         let text = read(page);
         let mut fields = BTreeSet::new();
         for schema in schemas {
-            properties(&serde_json::from_str(&read(schema)).expect("a schema is JSON"), &mut fields);
+            properties(
+                &serde_json::from_str(&read(schema)).expect("a schema is JSON"),
+                &mut fields,
+            );
         }
         assert!(fields.len() > 15, "{page}: only {} fields were found", fields.len());
         // A field appears in a code span, alone or as part of a path.
         let spans = codes(&text, r"`([^`\n]+)`");
-        let words: BTreeSet<&str> =
-            spans.iter().flat_map(|span| span.split(|c: char| !c.is_ascii_alphanumeric())).collect();
+        let words: BTreeSet<&str> = spans
+            .iter()
+            .flat_map(|span| span.split(|c: char| !c.is_ascii_alphanumeric()))
+            .collect();
         for field in fields.iter().filter(|field| !words.contains(field.as_str())) {
             found.push(format!("{page}: `{field}` is not explained"));
         }
@@ -162,7 +184,8 @@ fn manual_lists_every_metric() {
     let source = read("reconciler/agent/src/api/metrics.rs");
     let names = codes(&source, r#""(rendezvip_[a-z_]+)""#);
     assert!(names.len() > 10, "{names:?}");
-    let missing: Vec<String> = names.into_iter().filter(|name| !page.contains(name.as_str())).collect();
+    let missing: Vec<String> =
+        names.into_iter().filter(|name| !page.contains(name.as_str())).collect();
     none(&missing, "metrics that docs/metrics.md does not list");
 }
 
@@ -179,7 +202,9 @@ fn search_words_lead_to_their_page() {
         ("vmware", "docs/comparison.md"),
         ("aws", "docs/comparison.md"),
     ] {
-        let is_listed = |row: &str| row.starts_with('|') && row.contains(page) && row.to_lowercase().contains(word);
+        let is_listed = |row: &str| {
+            row.starts_with('|') && row.contains(page) && row.to_lowercase().contains(word)
+        };
         assert!(readme.lines().any(is_listed), "the README does not list `{word}` under {page}");
         assert!(read(page).to_lowercase().contains(word), "{page} does not mention `{word}`");
     }
@@ -190,5 +215,8 @@ fn readme_links_every_page() {
     let readme = read("README.md");
     let pages = files("docs").into_iter().map(|file| file.path);
     let pages = pages.filter(|path| path.ends_with(".md") && path.matches('/').count() == 1);
-    none(&pages.filter(|path| !readme.contains(path)).collect::<Vec<_>>(), "pages that the README does not link");
+    none(
+        &pages.filter(|path| !readme.contains(path)).collect::<Vec<_>>(),
+        "pages that the README does not link",
+    );
 }

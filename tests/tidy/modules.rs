@@ -9,9 +9,10 @@ use crate::{File, none, read, sources};
 const CORE: &str = "reconciler/core/src/";
 const AGENT: &str = "reconciler/agent/src/";
 
-/// The crates whose modules are checked, and the heading of their table in ARCHITECTURE.md. The compiler checks the order of the
-/// crates.
-const CRATES: [(&str, &str); 2] = [(CORE, "\n## Modules of the core\n"), (AGENT, "\n## Modules of the agent\n")];
+/// The crates whose modules are checked, and the heading of their table in ARCHITECTURE.md. The
+/// compiler checks the order of the crates.
+const CRATES: [(&str, &str); 2] =
+    [(CORE, "\n## Modules of the core\n"), (AGENT, "\n## Modules of the agent\n")];
 
 /// The modules below a heading of ARCHITECTURE.md, in the order of the table.
 fn modules(heading: &str) -> Vec<String> {
@@ -30,7 +31,11 @@ fn module_of<'a>(file: &'a File, src: &str) -> &'a str {
 /// The lines of a file without comments, numbered from 1.
 fn code(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.lines().enumerate().map(|(at, line)| {
-        let end = if line.trim_start().starts_with("//") { 0 } else { line.find(" // ").unwrap_or(line.len()) };
+        let end = if line.trim_start().starts_with("//") {
+            0
+        } else {
+            line.find(" // ").unwrap_or(line.len())
+        };
         (at + 1, &line[..end])
     })
 }
@@ -41,7 +46,8 @@ fn architecture_lists_every_module_once() {
     for (src, heading) in CRATES {
         let listed = modules(heading);
         let root = read(&format!("{src}lib.rs"));
-        let declared: BTreeSet<String> = module.captures_iter(&root).map(|found| found[1].to_owned()).collect();
+        let declared: BTreeSet<String> =
+            module.captures_iter(&root).map(|found| found[1].to_owned()).collect();
         assert_eq!(listed.iter().cloned().collect::<BTreeSet<_>>(), declared);
         assert_eq!(listed.len(), declared.len(), "a module is listed twice: {listed:?}");
     }
@@ -111,7 +117,8 @@ fn imports_point_down_the_list() {
     let mut wrong = Vec::new();
     for (src, heading) in CRATES {
         let names = modules(heading);
-        let rank: BTreeMap<&str, usize> = names.iter().enumerate().map(|(at, name)| (name.as_str(), at)).collect();
+        let rank: BTreeMap<&str, usize> =
+            names.iter().enumerate().map(|(at, name)| (name.as_str(), at)).collect();
         let mut right = 0;
         for file in sources(src) {
             let Some(own) = rank.get(module_of(&file, src)) else { continue };
@@ -119,7 +126,10 @@ fn imports_point_down_the_list() {
                 if rank[import.to.as_str()] > *own {
                     right += 1;
                 } else {
-                    wrong.push(format!("{}: `{}` imports `{}`", import.place, import.from, import.to));
+                    wrong.push(format!(
+                        "{}: `{}` imports `{}`",
+                        import.place, import.from, import.to
+                    ));
                 }
             }
         }
@@ -142,7 +152,10 @@ fn all_forms_of_imports_are_found() {
     assert_eq!(seen("wire/mod.rs", "use super::engine;"), ["engine"]);
     assert_eq!(seen("wire/mod.rs", "mod tests {\n    use super::engine;\n}\n"), [""; 0]);
     assert_eq!(seen("wire/mod.rs", "mod tests {\n    use super::super::engine;\n}\n"), ["engine"]);
-    assert_eq!(seen("wire/arp.rs", "use crate::wire::ndp; // crate::engine\n// use crate::engine;"), [""; 0]);
+    assert_eq!(
+        seen("wire/arp.rs", "use crate::wire::ndp; // crate::engine\n// use crate::engine;"),
+        [""; 0]
+    );
 }
 
 #[test]
@@ -154,7 +167,10 @@ fn core_uses_no_io_or_random_order() {
         r"|(?:Udp|Unix)(?:Socket|Datagram|Stream|Listener)|Tcp(?:Stream|Listener)|from_secs_f(?:32|64))\b",
     ))
     .unwrap();
-    assert!(forbidden.is_match("use std::collections::{BTreeMap, HashMap};") && forbidden.is_match("fs::read(path)"));
+    assert!(
+        forbidden.is_match("use std::collections::{BTreeMap, HashMap};")
+            && forbidden.is_match("fs::read(path)")
+    );
     assert!(!forbidden.is_match("now: Instant, offset::<u8>(at)"));
     let mut found = Vec::new();
     for file in sources(CORE) {
@@ -173,9 +189,9 @@ fn unsafe_code_stays_in_agent() {
     let word = Regex::new(r"(?:^|[^!])\bunsafe(_code)?\b").unwrap();
     let files = ["reconciler", "tests", "bench"].into_iter().flat_map(sources);
     let mut found = Vec::new();
-    for file in
-        files.filter(|file| !file.path.starts_with("reconciler/agent/") && !file.path.starts_with("tests/tidy/"))
-    {
+    for file in files.filter(|file| {
+        !file.path.starts_with("reconciler/agent/") && !file.path.starts_with("tests/tidy/")
+    }) {
         let lines = code(&file.text).filter(|(_, line)| word.is_match(line));
         found.extend(lines.map(|(at, line)| format!("{}:{at}: {}", file.path, line.trim())));
     }

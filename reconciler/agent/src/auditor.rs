@@ -1,5 +1,5 @@
-//! Audits the fence and the multicast group. The event loop sets both up and starts their repairs, but must not wait for
-//! a comparison. `system::audit` lists the other parts of the host.
+//! Audits the fence and the multicast group. The event loop sets both up and starts their repairs,
+//! but must not wait for a comparison. `system::audit` lists the other parts of the host.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::system::clock;
 use rendezvip_core::drift::Part;
 use rendezvip_core::note::Note;
 
-/// A difference of the fence. It counts if the event loop wanted the same fence before and after the comparison.
+/// A difference of the fence. It counts if the event loop wanted the same fence before and after
+/// the comparison.
 #[derive(Debug)]
 struct Suspicion {
     /// The state that was compared, with the time at which the comparison ended.
@@ -38,7 +39,14 @@ pub struct Auditor {
 impl Auditor {
     /// Records its results in `audit`, and asks for repairs through `inlet`.
     pub const fn new(audit: Audit, inlet: Inlet) -> Self {
-        Self { audit, inlet, suspicion: None, verified: None, has_logged_rewrites: false, note: None }
+        Self {
+            audit,
+            inlet,
+            suspicion: None,
+            verified: None,
+            has_logged_rewrites: false,
+            note: None,
+        }
     }
 
     /// Audits the parts that are due.
@@ -48,7 +56,9 @@ impl Auditor {
             let comparison = match &wanted.multicast {
                 None => Ok(()),
                 Some((membership, None)) => membership.compare(),
-                Some((membership, Some(error))) => Err(format!("cannot join the group {}: {error}", membership.group)),
+                Some((membership, Some(error))) => {
+                    Err(format!("cannot join the group {}: {error}", membership.group))
+                }
             };
             comparison.inspect_err(|_| self.inlet.repair(Repair::Multicast))
         });
@@ -81,18 +91,28 @@ impl Auditor {
         if self.suspicion.is_some() || !self.audit.is_due(Part::Fence) {
             return;
         }
-        if !self.has_logged_rewrites && wanted.fence.as_ref().is_some_and(WantedFence::skips_rewrites) {
+        if !self.has_logged_rewrites
+            && wanted.fence.as_ref().is_some_and(WantedFence::skips_rewrites)
+        {
             self.has_logged_rewrites = true;
-            tracing::warn!("the kernel refuses to rewrite neighbour advertisements; {WITHOUT_REWRITES}");
+            tracing::warn!(
+                "the kernel refuses to rewrite neighbour advertisements; {WITHOUT_REWRITES}"
+            );
         }
         let verified = self.verified.take();
-        match clock::cpu_time_of(|| wanted.fence.as_ref().map_or(Ok(()), |fence| fence.compare(verified.as_ref()))) {
+        match clock::cpu_time_of(|| {
+            wanted.fence.as_ref().map_or(Ok(()), |fence| fence.compare(verified.as_ref()))
+        }) {
             (Ok(()), cost) => {
                 self.verified = wanted.fence;
                 self.audit.record(Part::Fence, Ok(()), cost);
             }
             (Err(difference), cost) => {
-                self.suspicion = Some(Suspicion { compared: Wanted { at: clock::now(), ..wanted }, difference, cost });
+                self.suspicion = Some(Suspicion {
+                    compared: Wanted { at: clock::now(), ..wanted },
+                    difference,
+                    cost,
+                });
             }
         }
     }

@@ -1,9 +1,10 @@
 //! The node's name, which is the host's name unless the node configuration has another.
 //!
-//! In: the host's name, whether the desired state declares this node. Out: the node's name, and whether the daemon must start again
-//! under another one. Not here: the new start (`cli`).
+//! In: the host's name, whether the desired state declares this node. Out: the node's name, and
+//! whether the daemon must start again under another one. Not here: the new start (`cli`).
 //!
-//! Many hosts are called `localhost` until DHCP or cloud-init names them, which may happen after the daemon has started.
+//! Many hosts are called `localhost` until DHCP or cloud-init names them, which may happen after
+//! the daemon has started.
 
 use std::time::Duration;
 
@@ -47,8 +48,8 @@ impl HostNameWatch {
         Self { me: file.node.is_none().then(|| me.clone()), look_at: clock::now(), logged: None }
     }
 
-    /// Whether the daemon must start again, because the host has another name and no node is declared by the old one. A declared node
-    /// keeps its name, and its VIPs, while it runs.
+    /// Whether the daemon must start again, because the host has another name and no node is
+    /// declared by the old one. A declared node keeps its name, and its VIPs, while it runs.
     pub fn must_start_again(&mut self, shared: &SharedState) -> bool {
         let now = clock::now();
         let Some(me) = self.me.as_ref().filter(|_| now >= self.look_at) else { return false };

@@ -1,8 +1,10 @@
-//! The reconcile loop: the thread for everything that may take time, so that the event loop never waits.
+//! The reconcile loop: the thread for everything that may take time, so that the event loop never
+//! waits.
 //!
-//! In: reports of the event loop, results of git jobs, changes of a directory, commands of operators. Out: generations for
-//! the engine, the status branch, the published status. Not here: the choice of a revision (`source`), the time of a status
-//! commit (`status::scribe`), git (`git`), times and causes in the status (`status_history`).
+//! In: reports of the event loop, results of git jobs, changes of a directory, commands of
+//! operators. Out: generations for the engine, the status branch, the published status. Not here:
+//! the choice of a revision (`source`), the time of a status commit (`status::scribe`), git
+//! (`git`), times and causes in the status (`status_history`).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -56,19 +58,20 @@ use rendezvip_core::wire::version::Skew;
 
 /// After a failed push, this node does not write the status for this time, so that another one can.
 const PUSH_PAUSE: Duration = Duration::from_secs(60);
-/// A failed push stays in the status for this time. If no node can push, each one tries again earlier.
+/// A failed push stays in the status for this time. If no node can push, each one tries again
+/// earlier.
 const PUSH_PROBLEM_LIFETIME: Duration = Duration::from_secs(600);
 /// Maximum number of loaded revisions that are kept until the cluster runs one of them.
 const MAX_LOADED: usize = 16;
-/// Interval at which a node without a majority reads which voters the status branch names: a person may have formed the cluster
-/// without it.
+/// Interval at which a node without a majority reads which voters the status branch names: a person
+/// may have formed the cluster without it.
 const RECORD_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval at which a node of a pair finds the addresses through which it reaches its ticket.
 const WAY_INTERVAL: Duration = Duration::from_secs(600);
 /// The answer to `rollout pass` without a reason for it.
-const NO_COMMIT_WAITS: &str =
-    "error[RV0619]: no commit waits here\n  = help: `rendezvip rollout` shows what a cluster waits for";
-/// Maximum time that a stop waits for the push of the last status. It prolongs the outage of a restart.
+const NO_COMMIT_WAITS: &str = "error[RV0619]: no commit waits here\n  = help: `rendezvip rollout` shows what a cluster waits for";
+/// Maximum time that a stop waits for the push of the last status. It prolongs the outage of a
+/// restart.
 const LAST_PUSH: Duration = Duration::from_secs(3);
 /// Maximum time between two rounds of the loop.
 const MAX_IDLE: Duration = Duration::from_secs(5);
@@ -165,7 +168,9 @@ impl ReconcileLoop {
             let now = clock::now();
             let due = self.source.next_deadline().min(self.scribe.next_deadline());
             match self.inbox.recv_timeout(due.since(now).min(MAX_IDLE)) {
-                Err(RecvTimeoutError::Disconnected) => return self.history.finish(&self.state_writer),
+                Err(RecvTimeoutError::Disconnected) => {
+                    return self.history.finish(&self.state_writer);
+                }
                 Ok(Message::Stop(report, had_quorum)) => {
                     self.history.finish(&self.state_writer);
                     return self.write_last_status(Arc::new(*report), had_quorum);
@@ -183,7 +188,8 @@ impl ReconcileLoop {
         }
     }
 
-    /// Renews the status after a new record. The record may be an operator's order, which must not wait for a quiet node's next report.
+    /// Renews the status after a new record. The record may be an operator's order, which must not
+    /// wait for a quiet node's next report.
     fn follow_journal(&mut self) {
         let changes = self.shared.journal().changes();
         if std::mem::replace(&mut self.state.journal_changes, changes) != changes {
@@ -216,16 +222,21 @@ impl ReconcileLoop {
             }
             Message::SharedNames(shared) => {
                 for name in &shared {
-                    tracing::error!("{name}; give one of them another name and stop its daemon until then");
+                    tracing::error!(
+                        "{name}; give one of them another name and stop its daemon until then"
+                    );
                 }
                 self.state.shared_names = shared;
             }
             Message::HostNotes(notes) => self.state.host_notes = notes,
             Message::Audit(wanted) => self.auditor.audit(*wanted),
             Message::Settings(changed) => {
-                let changed = changed.into_iter().map(|it| (it.path, (it.old, it.new.to_owned()))).collect();
+                let changed =
+                    changed.into_iter().map(|it| (it.path, (it.old, it.new.to_owned()))).collect();
                 self.state_writer
-                    .save("after a crash, the kernel settings are not restored", |state| state.save_settings(changed));
+                    .save("after a crash, the kernel settings are not restored", |state| {
+                        state.save_settings(changed)
+                    });
             }
             Message::Damped(damped) => {
                 let consequence = "after a restart, this node may take VIPs back too early";
@@ -236,7 +247,8 @@ impl ReconcileLoop {
                 self.state_writer.save(consequence, move |state| state.save_strains(&strains));
             }
             Message::Owners(owners) => {
-                let consequence = "after a restart, this node may not know which VIPs it owned last";
+                let consequence =
+                    "after a restart, this node may not know which VIPs it owned last";
                 self.state_writer.save(consequence, move |state| state.save_owners(&owners));
             }
             Message::Ticket(cluster, request) => self.ask_ticket(now, cluster, request),
@@ -255,10 +267,14 @@ impl ReconcileLoop {
                 let load = self.source.observe(now, UNASKED, seen);
                 self.observed(load);
             }
-            Message::Git(Outcome::StatusWritten(written, problem)) => self.status_written(now, written, problem),
+            Message::Git(Outcome::StatusWritten(written, problem)) => {
+                self.status_written(now, written, problem)
+            }
             Message::Git(Outcome::History(names, history)) => self.allow_forming(names, history),
             Message::Git(Outcome::Voters(file)) => self.take_record(file),
-            Message::Git(Outcome::Descends(id, descends)) => self.state.ancestry.answer(now, id, descends.ok()),
+            Message::Git(Outcome::Descends(id, descends)) => {
+                self.state.ancestry.answer(now, id, descends.ok())
+            }
             Message::Runs(revision, newest, reply) => {
                 let _ = reply.send(self.runs(now, &revision, newest));
             }
@@ -266,7 +282,9 @@ impl ReconcileLoop {
                 let _ = reply.send(self.execute(command));
             }
             Message::Took(takeovers) => self.history.took(takeovers),
-            Message::Checked(check, passes, last_pass) => self.history.checked(now, &check, passes, last_pass),
+            Message::Checked(check, passes, last_pass) => {
+                self.history.checked(now, &check, passes, last_pass)
+            }
             Message::Mail(from, bytes) => {
                 if !self.shared.peer_reports().receive(now, &from, &bytes) {
                     self.history.receive(now, &from, &bytes);
@@ -279,8 +297,14 @@ impl ReconcileLoop {
     /// Passes a request on to git, and looks at the way there now and then.
     fn ask_ticket(&mut self, now: Instant, cluster: ClusterName, request: Box<Request>) {
         let Some(git) = self.git.as_ref().filter(|git| git.ticket(cluster, request.clone())) else {
-            let why = if self.git.is_some() { "git is busy" } else { "the node configuration names no git repository" };
-            return self.inlet.put(Event::Ticket(Box::new(News::Answer(*request, Err(why.to_owned())))));
+            let why = if self.git.is_some() {
+                "git is busy"
+            } else {
+                "the node configuration names no git repository"
+            };
+            return self
+                .inlet
+                .put(Event::Ticket(Box::new(News::Answer(*request, Err(why.to_owned())))));
         };
         if now >= self.state.find_way_at && git.find_way() {
             self.state.find_way_at = now + WAY_INTERVAL;
@@ -314,8 +338,13 @@ impl ReconcileLoop {
             ControlCommand::Reconcile { accept_history: Some(revision) } => {
                 match self.source.accept_history(now, &revision) {
                     Ok(()) => {
-                        tracing::warn!(revision, "an operator accepted a rewritten history that contains this commit");
-                        Ok(format!("accepted: the node follows a rewritten history that contains {revision}"))
+                        tracing::warn!(
+                            revision,
+                            "an operator accepted a rewritten history that contains this commit"
+                        );
+                        Ok(format!(
+                            "accepted: the node follows a rewritten history that contains {revision}"
+                        ))
                     }
                     Err(problem) => Err(problem.report()),
                 }
@@ -343,7 +372,8 @@ impl ReconcileLoop {
         let waiting = self.source.rollout().and_then(|rollout| rollout.waiting);
         let (order, answer) = match waiting {
             _ if hold => {
-                let answer = "held: the nodes load no new commit until `rendezvip rollout pass`".to_owned();
+                let answer =
+                    "held: the nodes load no new commit until `rendezvip rollout pass`".to_owned();
                 (Order::Hold(reason.to_owned()), answer)
             }
             Some(waiting) => {
@@ -374,16 +404,21 @@ impl ReconcileLoop {
 
     fn runs(&mut self, now: Instant, revision: &str, newest: bool) -> Option<bool> {
         let running = || self.shared.published().and_then(|it| it.snapshot.revision.clone());
-        let Some(running) = (if newest { self.source.attempted().cloned() } else { running() }) else {
+        let Some(running) = (if newest { self.source.attempted().cloned() } else { running() })
+        else {
             return Some(false);
         };
         if running.matches(revision) {
             return Some(true);
         }
-        let (Some(commit), Some(ancestor), Some(git)) = (running.commit(), running.prefix(revision), &self.git) else {
+        let (Some(commit), Some(ancestor), Some(git)) =
+            (running.commit(), running.prefix(revision), &self.git)
+        else {
             return Some(false);
         };
-        self.state.ancestry.is_ancestor(now, ancestor, commit, |id, ancestor| git.descends(id, ancestor, commit))
+        self.state
+            .ancestry
+            .is_ancestor(now, ancestor, commit, |id, ancestor| git.descends(id, ancestor, commit))
     }
 
     /// Continues after the source was read: loads a new revision, or logs why there is none.
@@ -392,8 +427,9 @@ impl ReconcileLoop {
         let Some(load) = load else {
             // The source is read again and again, so each problem is logged once.
             let problem = self.source.problem().cloned();
-            if let Some(problem) =
-                problem.as_ref().filter(|problem| self.state.logged_problem.as_ref() != Some(problem))
+            if let Some(problem) = problem
+                .as_ref()
+                .filter(|problem| self.state.logged_problem.as_ref() != Some(problem))
             {
                 tracing::warn!(%problem, "cannot load a new revision; the current one stays in effect");
             }
@@ -423,7 +459,8 @@ impl ReconcileLoop {
     fn learn_lifelines(&mut self) {
         let Some(way) = self.git.as_ref().and_then(GitPort::take_way) else { return };
         let pools = || self.state.loaded.iter().flat_map(|(_, desired)| desired.pools.values());
-        let was_vip = |address| pools().any(|pool| pool.addresses.iter().any(|vip| vip.address() == address));
+        let was_vip =
+            |address| pools().any(|pool| pool.addresses.iter().any(|vip| vip.address() == address));
         self.set_lifelines(self.state.lifelines.after(way, was_vip));
     }
 
@@ -439,7 +476,10 @@ impl ReconcileLoop {
     /// A commit may wait for hours, and is logged once.
     fn log_waiting(&mut self) {
         let rollout = self.source.rollout();
-        let waiting = rollout.as_ref().and_then(|rollout| rollout.waiting.as_ref()).map(|it| it.revision.clone());
+        let waiting = rollout
+            .as_ref()
+            .and_then(|rollout| rollout.waiting.as_ref())
+            .map(|it| it.revision.clone());
         if let Some(revision) = waiting.as_ref().filter(|_| waiting != self.state.logged_waiting) {
             let why = rollout.and_then(|rollout| rollout.sentence(None)).unwrap_or_default();
             tracing::info!(%revision, why, "a new revision waits; the current one stays in effect");
@@ -455,10 +495,15 @@ impl ReconcileLoop {
             tracing::warn!(%problem, "this node holds no VIPs until a Node of its name is committed, or `node` in the node configuration is changed");
         }
         self.run_declared_checks(&desired);
-        let required = desired.pools.values().flat_map(|pool| pool.health.iter().map(move |check| (pool, check)));
-        let is_undefined =
-            |(pool, check): &(&Pool, &CheckName)| !pool.checks.contains_key(*check) && !self.checks.are_in_file(check);
-        let undefined: BTreeSet<&CheckName> = required.filter(is_undefined).map(|(_, check)| check).collect();
+        let required = desired
+            .pools
+            .values()
+            .flat_map(|pool| pool.health.iter().map(move |check| (pool, check)));
+        let is_undefined = |(pool, check): &(&Pool, &CheckName)| {
+            !pool.checks.contains_key(*check) && !self.checks.are_in_file(check)
+        };
+        let undefined: BTreeSet<&CheckName> =
+            required.filter(is_undefined).map(|(_, check)| check).collect();
         for check in undefined {
             tracing::warn!(%check, "pools require a check that the node configuration does not define; it counts as failing");
             self.inlet.put(Event::Check { check: check.clone(), passes: false });
@@ -466,21 +511,28 @@ impl ReconcileLoop {
         self.inlet.put(Event::Loaded(Arc::new(Generation::new(desired, revision.to_string()))));
     }
 
-    /// Runs the checks that the repository declares for this node, in `newest` and in the state that the cluster runs.
+    /// Runs the checks that the repository declares for this node, in `newest` and in the state
+    /// that the cluster runs.
     fn run_declared_checks(&self, newest: &Desired) {
-        let running = self.state.loaded.iter().find(|(_, desired)| Some(desired.digest) == self.state.running);
+        let running = self
+            .state
+            .loaded
+            .iter()
+            .find(|(_, desired)| Some(desired.digest) == self.state.running);
         let all = running.into_iter().map(|(_, desired)| &**desired).chain([newest]);
         self.checks.declare(&self.me, all);
     }
 
-    /// Saves the running state. After a restart the node continues with it, and only accepts its descendants.
+    /// Saves the running state. After a restart the node continues with it, and only accepts its
+    /// descendants.
     fn save_last_good(&self, revision: &Revision, desired: &Arc<Desired>) {
         let (revision, desired) = (revision.clone(), desired.clone());
         let consequence = "after a restart, the node needs its source before it can serve";
         self.state_writer.save(consequence, move |state| state.save_last_good(&revision, &desired));
     }
 
-    /// The rules for forming a first cluster depend on all nodes that the branch ever declared. A directory has no history.
+    /// The rules for forming a first cluster depend on all nodes that the branch ever declared. A
+    /// directory has no history.
     fn ask_who_may_form(&mut self, load: &Load) {
         let names: BTreeSet<NodeName> = load.desired.nodes.keys().cloned().collect();
         if self.state.forming_asked == names {
@@ -554,18 +606,20 @@ impl ReconcileLoop {
         {
             let id = attempt.id;
             if !git.pull(attempt) {
-                let problem = Problem::new(Code::TimedOut, "earlier questions to git are not answered yet");
+                let problem =
+                    Problem::new(Code::TimedOut, "earlier questions to git are not answered yet");
                 self.source.observe(now, id, Seen::Failed(problem));
             }
             self.update_record();
         }
         if self.scribe.poll(now) {
-            let is_started = self.shared.published().zip(self.git.as_ref()).is_some_and(|(published, git)| {
-                let conditions = self.state.history.conditions().to_vec();
-                let soak = self.state.soak.clone();
-                let snapshot = Snapshot { conditions, soak, ..(*published.snapshot).clone() };
-                git.write_status_with(snapshot, self.history.files())
-            });
+            let is_started =
+                self.shared.published().zip(self.git.as_ref()).is_some_and(|(published, git)| {
+                    let conditions = self.state.history.conditions().to_vec();
+                    let soak = self.state.soak.clone();
+                    let snapshot = Snapshot { conditions, soak, ..(*published.snapshot).clone() };
+                    git.write_status_with(snapshot, self.history.files())
+                });
             self.state.is_writing = is_started;
             if !is_started {
                 self.scribe.done(now, Written::Failed);
@@ -573,11 +627,13 @@ impl ReconcileLoop {
         }
     }
 
-    /// Without a quorum no node is the scribe. So the node whose stop ends the quorum reports that, and so does each later one.
+    /// Without a quorum no node is the scribe. So the node whose stop ends the quorum reports that,
+    /// and so does each later one.
     fn write_last_status(&mut self, report: Arc<Report>, had_quorum: bool) {
         let now = clock::now();
         let snapshot = Snapshot { soak: self.state.soak.clone(), ..self.snapshot(now, &report) };
-        let git = self.git.as_ref().filter(|_| self.writes_status && now >= self.state.push_pause_until);
+        let git =
+            self.git.as_ref().filter(|_| self.writes_status && now >= self.state.push_pause_until);
         let Some((git, last)) = git.zip(last_status(&report, had_quorum, snapshot)) else { return };
         if !git.write_status_with(last, self.history.files()) {
             return;
@@ -589,11 +645,15 @@ impl ReconcileLoop {
             jobs -= 1;
             match problem {
                 _ if jobs > 0 => {}
-                Some(problem) => return tracing::warn!(%problem, "cannot write this stop to the status branch"),
+                Some(problem) => {
+                    return tracing::warn!(%problem, "cannot write this stop to the status branch");
+                }
                 None => return,
             }
         }
-        tracing::warn!("git did not take the last status in time; the status branch may not show this stop");
+        tracing::warn!(
+            "git did not take the last status in time; the status branch may not show this stop"
+        );
     }
 
     fn status_written(&mut self, now: Instant, written: Written, problem: Option<Problem>) {
@@ -608,18 +668,25 @@ impl ReconcileLoop {
         self.scribe.done(now, written);
     }
 
-    /// Gives the engine the part of this node's record that it cannot know itself. Peers receive the record with the
-    /// heartbeats.
+    /// Gives the engine the part of this node's record that it cannot know itself. Peers receive
+    /// the record with the heartbeats.
     fn update_record(&mut self) {
         let now = clock::now();
-        let label = |revision: Option<&Revision>| revision.map(ToString::to_string).unwrap_or_default();
+        let label =
+            |revision: Option<&Revision>| revision.map(ToString::to_string).unwrap_or_default();
         let unwritten = self.state.push_problem.as_ref().filter(|(_, until)| now < *until);
-        let unwritten =
-            unwritten.map(|(problem, _)| Note::new(Reason::StatusNotWritten, format!("status not written: {problem}")));
-        let stalled = self.source.problem().map(|problem| Note::new(Reason::Stalled, problem.to_string()));
+        let unwritten = unwritten.map(|(problem, _)| {
+            Note::new(Reason::StatusNotWritten, format!("status not written: {problem}"))
+        });
+        let stalled =
+            self.source.problem().map(|problem| Note::new(Reason::Stalled, problem.to_string()));
         let notes = stalled.into_iter().chain(self.state.host_notes.iter().cloned());
         let drift = self.shared.audit.ledger().notes();
-        let notes = notes.chain(drift).chain(self.auditor.note()).chain(self.ruleset_watch.note(now)).chain(unwritten);
+        let notes = notes
+            .chain(drift)
+            .chain(self.auditor.note())
+            .chain(self.ruleset_watch.note(now))
+            .chain(unwritten);
         let record = AgentReport {
             build: env!("CARGO_PKG_VERSION").to_owned(),
             revision: label(self.source.reported()),
@@ -637,25 +704,31 @@ impl ReconcileLoop {
     /// Publishes the status for a new report.
     fn publish(&mut self, report: Report) {
         let now = clock::now();
-        if std::mem::replace(&mut self.state.established, report.established) && !report.established {
+        if std::mem::replace(&mut self.state.established, report.established) && !report.established
+        {
             self.state.read_voters_at = now + RECORD_INTERVAL;
         }
         self.state.multicast_log.observe(now, report.multicast);
-        self.state.traffic.measure(now, &report).into_iter().for_each(|bytes| self.inlet.put(Event::Load(bytes)));
+        self.state
+            .traffic
+            .measure(now, &report)
+            .into_iter()
+            .for_each(|bytes| self.inlet.put(Event::Load(bytes)));
         self.note_running(&report);
         self.compare_with_peers(now, &report);
         let report = Arc::new(report);
         let mut snapshot = self.snapshot(now, &report);
-        let is_served =
-            |address| snapshot.vips.iter().any(|it| it.vip.address() == address && it.state == VipState::Held);
+        let is_served = |address| {
+            snapshot.vips.iter().any(|it| it.vip.address() == address && it.state == VipState::Held)
+        };
         self.set_lifelines(self.state.lifelines.without(is_served));
         let can_write = report.nodes.iter().filter(|(_, peer)| {
-            peer.state == MemberState::Alive && peer.record.as_ref().is_some_and(|record| record.can_push)
+            peer.state == MemberState::Alive
+                && peer.record.as_ref().is_some_and(|record| record.can_push)
         });
-        let elected = snapshot
-            .cluster
-            .as_ref()
-            .and_then(|cluster| elect(cluster, report.established, can_write.map(|(name, _)| name)));
+        let elected = snapshot.cluster.as_ref().and_then(|cluster| {
+            elect(cluster, report.established, can_write.map(|(name, _)| name))
+        });
         self.scribe.observe(now, &snapshot, elected == Some(&self.me));
         self.history.observe(now, &report, &snapshot, self.source.problem());
         self.state.history.add_vip_conditions(&mut snapshot);
@@ -681,12 +754,15 @@ impl ReconcileLoop {
         }
     }
 
-    /// Tells the source which revision the cluster runs, the latest order, and which revisions the peers have loaded.
+    /// Tells the source which revision the cluster runs, the latest order, and which revisions the
+    /// peers have loaded.
     fn compare_with_peers(&mut self, now: Instant, report: &Report) {
-        // Before it joins, a node counts nobody as alive. Without the newest revision, it needs what they have loaded.
+        // Before it joins, a node counts nobody as alive. Without the newest revision, it needs
+        // what they have loaded.
         let needs_peers = report.view.is_none() && self.source.lacks_newest();
         let is_heard = |state| state == MemberState::Alive || needs_peers;
-        let peers = report.nodes.iter().filter(|(name, peer)| is_heard(peer.state) && **name != self.me);
+        let peers =
+            report.nodes.iter().filter(|(name, peer)| is_heard(peer.state) && **name != self.me);
         let loaded: Vec<(Revision, Digest)> = peers
             .filter_map(|(_, peer)| {
                 let record = peer.record.as_ref()?;
@@ -700,29 +776,32 @@ impl ReconcileLoop {
         }
         self.take_order();
         let before = self.source.problem().cloned();
-        let followed =
-            self.source.handle_peer_revisions(now, loaded.iter().map(|(revision, digest)| (revision, *digest)));
+        let followed = self.source.handle_peer_revisions(
+            now,
+            loaded.iter().map(|(revision, digest)| (revision, *digest)),
+        );
         if followed.is_some() {
             self.observed(followed);
         }
-        if let Some(problem) = self.source.problem().filter(|problem| before.as_ref() != Some(problem)) {
+        if let Some(problem) =
+            self.source.problem().filter(|problem| before.as_ref() != Some(problem))
+        {
             tracing::error!(%problem, "a peer has loaded another declared state for the same revision");
         }
     }
 
-    /// Accepts a rewritten history that an operator accepted on a peer. Only a node that refuses a history does so: an old
-    /// acceptance must not apply to a later rewrite.
+    /// Accepts a rewritten history that an operator accepted on a peer. Only a node that refuses a
+    /// history does so: an old acceptance must not apply to a later rewrite.
     fn accept_history_of_peers(&mut self, report: &Report) {
-        let is_refused = self
-            .source
-            .problem()
-            .is_some_and(|problem| matches!(problem.code, Code::HistoryRewritten | Code::OlderCommit));
+        let is_refused = self.source.problem().is_some_and(|problem| {
+            matches!(problem.code, Code::HistoryRewritten | Code::OlderCommit)
+        });
         if !is_refused {
             return;
         }
         let accepted = report.nodes.iter().filter_map(|(name, peer)| {
-            // The peer's state does not matter. A node that returns sees all others as dead until it joins their view, and
-            // for that it needs their history.
+            // The peer's state does not matter. A node that returns sees all others as dead until
+            // it joins their view, and for that it needs their history.
             let record = peer.record.as_ref().filter(|_| *name != self.me)?;
             (!record.accepted_history.is_empty()).then_some((name, &record.accepted_history))
         });
@@ -741,7 +820,8 @@ impl ReconcileLoop {
         // The first reason stays.
         report.note_served_alone(&mut conditions);
         report.note_waiting_commit(&mut conditions);
-        // A node that was removed from git soon has no quorum, because the others no longer talk to it.
+        // A node that was removed from git soon has no quorum, because the others no longer talk to
+        // it.
         self.add_undeclared(report, &mut conditions);
         report.note_no_quorum(&mut conditions);
         report.note_undefined_checks(&mut conditions);
@@ -750,7 +830,8 @@ impl ReconcileLoop {
         let mut snapshot = self.state.history.add(wall, report, conditions);
         snapshot.attempted = self.source.attempted().cloned();
         snapshot.rollout = self.source.rollout();
-        // A later commit without a change of the manifests has the same generation. The status names the later one.
+        // A later commit without a change of the manifests has the same generation. The status
+        // names the later one.
         if snapshot.digest.is_some() && snapshot.digest == self.state.running {
             snapshot.revision = self.source.running().cloned().or(snapshot.revision);
         }
@@ -758,7 +839,8 @@ impl ReconcileLoop {
             let skew = self.state.skewed.iter().find(|skew| skew.peer == member.node);
             let shared = self.state.shared_names.iter().find(|shared| shared.node == member.node);
             member.add_notes(skew.map(|skew| Note::new(Reason::ProtocolSkew, skew.to_string())));
-            member.add_notes(shared.map(|shared| Note::new(Reason::NameShared, shared.to_string())));
+            member
+                .add_notes(shared.map(|shared| Note::new(Reason::NameShared, shared.to_string())));
             member.add_notes(self.history.note_of_clock(&member.node));
         }
         snapshot

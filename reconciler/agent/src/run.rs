@@ -1,6 +1,8 @@
-//! The daemon from start to stop: opens the interfaces to the host, starts the threads, and ends them in order.
+//! The daemon from start to stop: opens the interfaces to the host, starts the threads, and ends
+//! them in order.
 //!
-//! In: the node configuration. Out: an error with a code if the node cannot start; otherwise it runs until a signal stops it.
+//! In: the node configuration. Out: an error with a code if the node cannot start; otherwise it
+//! runs until a signal stops it.
 //! Not here: the work of the threads (`event_loop`, `address_worker`, `reconcile_loop`).
 
 use std::collections::BTreeMap;
@@ -68,8 +70,8 @@ const HOOKS_AT_STOP: Duration = Duration::from_secs(5);
 /// Maximum time to wait until other nodes have taken over all VIPs.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Runs the daemon until a signal stops it. `versions` are the protocol versions to use, `record` is a file for a recording,
-/// and `serve` starts the server for clients.
+/// Runs the daemon until a signal stops it. `versions` are the protocol versions to use, `record`
+/// is a file for a recording, and `serve` starts the server for clients.
 pub fn run(
     file: &AgentFile,
     versions: Versions,
@@ -154,11 +156,14 @@ fn start(
     let ring = keys.read()?;
     let mut git_config = GitConfig::new(file, &me);
 
-    // This fails if another daemon uses the port, so it comes before any change of the host, whose VIPs may be served.
+    // This fails if another daemon uses the port, so it comes before any change of the host, whose
+    // VIPs may be served.
     let (shared, inbox) = SharedState::new();
-    let gossip = Gossip::open(file.gossip.bind, me.clone(), ring, versions, shared.counters.clone())?;
+    let gossip =
+        Gossip::open(file.gossip.bind, me.clone(), ring, versions, shared.counters.clone())?;
 
-    // After a crash the kernel may still answer for VIPs. That must end before this node sends its first datagram.
+    // After a crash the kernel may still answer for VIPs. That must end before this node sends its
+    // first datagram.
     let Kernel { fence, no_fence, source_routes, netlink, connections, kept } = open_kernel()?;
 
     let now = clock::now();
@@ -167,7 +172,8 @@ fn start(
     let epoch = next_epoch(on_disk.epoch, wall, getrandom::u32().unwrap_or_default());
     *shared.journal() = Journal::restore(LogId { node: me.clone(), epoch }, &state.history());
     let last_alive = state.last_alive().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-    let last_alive = last_alive.map(|at| WallTime::from_millis(u64::try_from(at.as_millis()).unwrap_or_default()));
+    let last_alive = last_alive
+        .map(|at| WallTime::from_millis(u64::try_from(at.as_millis()).unwrap_or_default()));
     let last_good = state.last_good()?;
     let last_loaded = last_good.as_ref().map(|good| (good.revision.clone(), &good.desired));
     let own_cluster = OwnCluster::new(me.clone(), last_good.as_ref().map(|good| &good.desired));
@@ -184,7 +190,8 @@ fn start(
         let inlet = inlet.clone();
         move |event| inlet.put(event)
     };
-    let (hooks, hooks_ended) = Hooks::start(file.hooks.clone()).map_err(|error| no_thread(&error))?;
+    let (hooks, hooks_ended) =
+        Hooks::start(file.hooks.clone()).map_err(|error| no_thread(&error))?;
     let damped = state.damped()?.into_iter().map(|(pool, until)| {
         let left = Duration::from_millis(until.saturating_sub(wall));
         (pool, now + left)
@@ -192,14 +199,21 @@ fn start(
     inlet.put(Event::Damped(damped.collect()));
     inlet.put(Event::Owners(state.owners()?));
     inlet.put(Event::Strains(state.strains()));
-    state.ticket_seen().into_iter().for_each(|serial| inlet.put(Event::Ticket(Box::new(News::Seen(serial)))));
+    state
+        .ticket_seen()
+        .into_iter()
+        .for_each(|serial| inlet.put(Event::Ticket(Box::new(News::Seen(serial)))));
     inlet.put(Event::DefinedChecks(file.checks.keys().cloned().collect()));
     if !kept.is_empty() {
-        tracing::info!(vips = kept.len(), "open connections from before the restart stay open on this node");
+        tracing::info!(
+            vips = kept.len(),
+            "open connections from before the restart stay open on this node"
+        );
         inlet.put(Event::Kept(kept.into_iter().map(|(vip, left)| (vip, now + left)).collect()));
     }
-    let address_worker = AddressWorker::start(netlink, source_routes, connections, hooks, deliver.clone())
-        .map_err(|error| no_thread(&error))?;
+    let address_worker =
+        AddressWorker::start(netlink, source_routes, connections, hooks, deliver.clone())
+            .map_err(|error| no_thread(&error))?;
     let connection_watch = {
         let shared = shared.clone();
         let in_force = move || shared.published()?.report.generation.clone();
@@ -209,7 +223,8 @@ fn start(
         let inlet = inlet.clone();
         FenceWorker::start(fence, move || inlet.wake()).map_err(|error| no_thread(&error))?
     };
-    let durable_writer = DurableWriter::start(state.clone(), deliver.clone()).map_err(|error| no_thread(&error))?;
+    let durable_writer =
+        DurableWriter::start(state.clone(), deliver.clone()).map_err(|error| no_thread(&error))?;
 
     let writes_status = git_config.status.is_some();
     let git = if git_config.source.is_some() || writes_status {
@@ -222,7 +237,8 @@ fn start(
         agent_file::Source::Git(git) => (Config::git(git.poll), None),
         agent_file::Source::Directory(path) => {
             let shared = shared.clone();
-            let watch = Watch::new(path, own_cluster, move |seen| shared.send(Message::Directory(seen)))?;
+            let watch =
+                Watch::new(path, own_cluster, move |seen| shared.send(Message::Directory(seen)))?;
             (Config::directory(), Some(watch))
         }
     };
@@ -235,8 +251,8 @@ fn start(
             deliver(event);
         }
     };
-    let checks =
-        Checks::start(file.checks.clone(), &file.allow, next_hop::ask, checked).map_err(|error| no_thread(&error))?;
+    let checks = Checks::start(file.checks.clone(), &file.allow, next_hop::ask, checked)
+        .map_err(|error| no_thread(&error))?;
     let reconcile_loop = ReconcileLoop {
         me: me.clone(),
         source: Source::new(config, seed, last_loaded, now),
@@ -259,17 +275,28 @@ fn start(
         checks,
         ruleset_watch: RulesetWatch::default(),
         auditor: Auditor::new(shared.audit.clone(), inlet.clone()),
-        state: LoopState::new(last_good.map(|good| (good.revision, Arc::new(good.desired))), state.lifelines()),
+        state: LoopState::new(
+            last_good.map(|good| (good.revision, Arc::new(good.desired))),
+            state.lifelines(),
+        ),
     };
 
     let engine_config = EngineConfig {
         build: BUILD.to_owned(),
         wall_ms: wall,
-        incarnation: Startup { me: me.clone(), epoch, on_disk, at: clock::now(), without: Vec::new() },
+        incarnation: Startup {
+            me: me.clone(),
+            epoch,
+            on_disk,
+            at: clock::now(),
+            without: Vec::new(),
+        },
         timing: Timing::default(),
         rates: (file.announce.rate, file.announce.refresh),
     };
-    let recording = recording_file.map(|file| file.start(&engine_config, shared.counters.clone())).transpose()?;
+    let recording = recording_file
+        .map(|file| file.start(&engine_config, shared.counters.clone()))
+        .transpose()?;
     let (recorder, recorded) = recording.unzip();
     let (prepared, is_prepared) = channel();
     let event_loop = EventLoop {
@@ -293,8 +320,8 @@ fn start(
     };
     tracing::info!(node = %me, incarnation = epoch, "started");
 
-    let reconcile_loop =
-        thread::start("reconcile_loop", move || reconcile_loop.run()).map_err(|error| no_thread(&error))?;
+    let reconcile_loop = thread::start("reconcile_loop", move || reconcile_loop.run())
+        .map_err(|error| no_thread(&error))?;
     let (ended, event_loop_ended) = channel();
     let ended = Ended(ended, shared.clone());
     let event_thread = std::thread::Builder::new()
@@ -307,8 +334,17 @@ fn start(
             event_loop.run()
         })
         .map_err(|error| no_thread(&error))?;
-    let daemon =
-        Daemon { state, shared, inlet, server, event_thread, event_loop_ended, reconcile_loop, hooks_ended, recorded };
+    let daemon = Daemon {
+        state,
+        shared,
+        inlet,
+        server,
+        event_thread,
+        event_loop_ended,
+        reconcile_loop,
+        hooks_ended,
+        recorded,
+    };
     Ok((daemon, is_prepared))
 }
 
@@ -346,7 +382,8 @@ impl Daemon {
             hooks_ended,
             recorded,
         } = self;
-        let generation = shared.published().and_then(|published| published.report.generation.clone());
+        let generation =
+            shared.published().and_then(|published| published.report.generation.clone());
         if let Ok(connected) = connection_count::connected(generation.as_deref()) {
             inlet.put(Event::Connected(connected));
         }
@@ -357,7 +394,10 @@ impl Daemon {
         }
         if event_loop_ended.recv_timeout(HANDOVER_TIMEOUT) == Err(RecvTimeoutError::Timeout) {
             // One of a pair may only be waiting for a push.
-            if !shared.published().is_some_and(|it| it.report.tie.is_some() && it.report.attached.is_empty()) {
+            if !shared
+                .published()
+                .is_some_and(|it| it.report.tie.is_some() && it.report.attached.is_empty())
+            {
                 tracing::warn!(
                     "other nodes have not taken over all VIPs in time; this node releases them now and stops"
                 );
@@ -365,18 +405,24 @@ impl Daemon {
             inlet.put(Event::Abandon);
         }
         let Ok(mut event_loop) = event_thread.join() else {
-            // The event loop has panicked. The recording contains the event that caused it, so it has to be complete first.
+            // The event loop has panicked. The recording contains the event that caused it, so it
+            // has to be complete first.
             recorded.iter().for_each(Finished::wait);
             std::process::abort()
         };
         event_loop.recorder.take().into_iter().for_each(Recorder::finish);
         let last_report = Box::new(event_loop.engine.report(clock::now()));
         let vips_stay = release_host(event_loop);
-        shared.send(Message::Stop(last_report, before_leaving.is_some_and(|it| it.report.established)));
+        shared.send(Message::Stop(
+            last_report,
+            before_leaving.is_some_and(|it| it.report.established),
+        ));
         let _ = reconcile_loop.join();
         recorded.iter().for_each(Finished::wait);
         let settings = state.settings();
-        restore_settings(settings.iter().map(|(path, (old, new))| (path.as_str(), old.as_str(), new.as_str())));
+        restore_settings(
+            settings.iter().map(|(path, (old, new))| (path.as_str(), old.as_str(), new.as_str())),
+        );
         state.delete_settings();
         if vips_stay {
             stay_silent(&state);
@@ -405,7 +451,8 @@ fn no_thread(error: &std::io::Error) -> CannotRun {
 fn stay_silent(state: &State) {
     match silence_loopback() {
         Ok(changed) => {
-            let changed = changed.into_iter().map(|it| (it.path, (it.old, it.new.to_owned()))).collect();
+            let changed =
+                changed.into_iter().map(|it| (it.path, (it.old, it.new.to_owned()))).collect();
             if let Err(error) = state.save_settings(changed) {
                 tracing::warn!(%error, "cannot save the old arp_ignore and arp_announce: they will not be restored");
             }
@@ -418,7 +465,8 @@ fn stay_silent(state: &State) {
 
 /// Ends all parts of the event loop. Returns whether VIPs with open connections stay on the host.
 fn release_host(event_loop: EventLoop) -> bool {
-    let vips_stay = between_runs::leave(&event_loop.engine, event_loop.address_worker, event_loop.fence);
+    let vips_stay =
+        between_runs::leave(&event_loop.engine, event_loop.address_worker, event_loop.fence);
     if let Err(error) = event_loop.cleanup.dismiss() {
         tracing::warn!(%error, "the cleanup helper did not answer and was killed");
     }

@@ -1,8 +1,9 @@
 //! Workflow commands of GitHub Actions, which shows them beside the lines of a pull request.
 //!
-//! In: a level, properties, a message. Out: one line that `terminal` lets pass; it disarms every other line of this form. Not here: what is
-//! annotated (`findings`, `plan`).
-//! Source: docs.github.com, "Workflow commands for GitHub Actions"; escapes as in actions/toolkit, `command.ts`.
+//! In: a level, properties, a message. Out: one line that `terminal` lets pass; it disarms every
+//! other line of this form. Not here: what is annotated (`findings`, `plan`). Source:
+//! docs.github.com, "Workflow commands for GitHub Actions"; escapes as in actions/toolkit,
+//! `command.ts`.
 
 use std::fmt::{self, Display};
 
@@ -20,10 +21,21 @@ pub struct Annotation<'a> {
 
 impl Display for Annotation<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let property = |value: &dyn Display| data(&value.to_string()).replace(':', "%3A").replace(',', "%2C");
-        let properties: Vec<String> =
-            self.properties.iter().map(|(key, value)| format!("{key}={}", property(value))).collect();
-        writeln!(f, "{}{} {}::{}", Own::Command, self.level, properties.join(","), data(self.message))
+        let property =
+            |value: &dyn Display| data(&value.to_string()).replace(':', "%3A").replace(',', "%2C");
+        let properties: Vec<String> = self
+            .properties
+            .iter()
+            .map(|(key, value)| format!("{key}={}", property(value)))
+            .collect();
+        writeln!(
+            f,
+            "{}{} {}::{}",
+            Own::Command,
+            self.level,
+            properties.join(","),
+            data(self.message)
+        )
     }
 }
 

@@ -1,6 +1,7 @@
 //! Arguments that several commands share: the output format, and time limits.
 //!
-//! In: text from the command line. Out: values. Not here: arguments of one command (each command's file).
+//! In: text from the command line. Out: values. Not here: arguments of one command (each command's
+//! file).
 
 use std::time::Duration;
 
@@ -20,5 +21,6 @@ pub enum Format {
 
 /// Parses a time limit, written as durations are in manifests: `60s`.
 pub fn time_limit(text: &str) -> Result<Duration, String> {
-    duration(text).map_err(|why| format!("`{text}` {why}: write an integer and ms, s, m or h, such as `60s`"))
+    duration(text)
+        .map_err(|why| format!("`{text}` {why}: write an integer and ms, s, m or h, such as `60s`"))
 }

@@ -1,7 +1,7 @@
 //! The clusters of a directory: usually one, or one for each folder with a Cluster document.
 //!
-//! In: the manifests of a directory, the name from `--cluster`. Out: the manifests of each cluster. Not here: which folder is a cluster
-//! (`manifest::sites`).
+//! In: the manifests of a directory, the name from `--cluster`. Out: the manifests of each cluster.
+//! Not here: which folder is a cluster (`manifest::sites`).
 
 use rendezvip_agent::source::directory::Listing;
 use rendezvip_core::failure::Failure;
@@ -38,7 +38,11 @@ pub fn divide(listing: &Listing, name: Option<&str>) -> Result<Clusters, Failure
     {
         let known: Vec<&str> = sites.iter().map(|site| site.name.as_str()).take(20).collect();
         let message = format!("--cluster names {}, which is no declared cluster", quoted(name));
-        return Err(Failure::new("RV0646", message, format!("declared: {}", printable(&known.join(", ")))));
+        return Err(Failure::new(
+            "RV0646",
+            message,
+            format!("declared: {}", printable(&known.join(", "))),
+        ));
     }
     if sites.len() < 2 {
         let name = sites.pop().map(|site| site.name).unwrap_or_default();
@@ -71,8 +75,8 @@ pub fn divide(listing: &Listing, name: Option<&str>) -> Result<Clusters, Failure
     Ok(Clusters { each, findings })
 }
 
-/// The manifests of this cluster at another time or place; none if it was not declared there. A cluster that is alone may have had another
-/// name.
+/// The manifests of this cluster at another time or place; none if it was not declared there. A
+/// cluster that is alone may have had another name.
 pub fn counterpart<'a>(clusters: &'a [ClusterListing], name: &str) -> Option<&'a Listing> {
     match clusters {
         [only] => Some(&only.listing),

@@ -1,6 +1,7 @@
 //! `rendezvip diff`: the differences between the declared state and the running cluster.
 //!
-//! In: a node's snapshot, or the status branch of a clone. Out: the differences; exit code 0 without any, else 1.
+//! In: a node's snapshot, or the status branch of a clone. Out: the differences; exit code 0
+//! without any, else 1.
 //! Not here: the effect of a commit that is not merged yet (`plan`).
 
 use clap::Args;
@@ -77,7 +78,12 @@ pub fn run(args: &Diff) -> Exit {
             let difference = Difference::new(&snapshot);
             terminal::print(&match args.format {
                 Format::Human => {
-                    let page = human(&snapshot, &difference, source.now(snapshot.at), Paint(terminal::colour()));
+                    let page = human(
+                        &snapshot,
+                        &difference,
+                        source.now(snapshot.at),
+                        Paint(terminal::colour()),
+                    );
                     page + &source.age(&snapshot).unwrap_or_default()
                 }
                 Format::Json => serde_json::to_string(&difference).unwrap_or_default() + "\n",
@@ -89,10 +95,18 @@ pub fn run(args: &Diff) -> Exit {
 }
 
 /// The differences as text.
-pub fn human(snapshot: &Snapshot, difference: &Difference<'_>, now: WallTime, paint: Paint) -> String {
+pub fn human(
+    snapshot: &Snapshot,
+    difference: &Difference<'_>,
+    now: WallTime,
+    paint: Paint,
+) -> String {
     let short = |revision: &Revision| printable(&revision.short()).into_owned();
     if difference.is_empty() {
-        let runs = snapshot.revision.as_ref().map_or_else(String::new, |it| format!("{} runs, ", short(it)));
+        let runs = snapshot
+            .revision
+            .as_ref()
+            .map_or_else(String::new, |it| format!("{} runs, ", short(it)));
         let vips = match snapshot.vips.len() {
             1 => "the VIP is on its planned node".to_owned(),
             count => format!("all {count} VIPs are on their planned nodes"),

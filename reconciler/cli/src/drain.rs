@@ -1,7 +1,7 @@
 //! `rendezvip drain`: moves this node's VIPs to other nodes.
 //!
-//! In: the node configuration. Out: a line; with `--wait` only once the node holds no VIP. Not here: the
-//! connection to the node (`node_client`), the handover (`engine`).
+//! In: the node configuration. Out: a line; with `--wait` only once the node holds no VIP. Not
+//! here: the connection to the node (`node_client`), the handover (`engine`).
 
 use std::time::Duration;
 
@@ -22,9 +22,10 @@ use rendezvip_core::status::snapshot::Snapshot;
 
 /// Move this node's VIPs to other nodes, and accept none until `resume`
 ///
-/// Clients notice nothing: another node takes over each VIP before this one releases it. A VIP that no other node can
-/// own is released as well. The command warns if `may-stop` says no, and drains nevertheless. A restart ends the drain.
-/// To drain another node, or across restarts, run `rendezvip node drain` in a clone.
+/// Clients notice nothing: another node takes over each VIP before this one releases it. A VIP that
+/// no other node can own is released as well. The command warns if `may-stop` says no, and drains
+/// nevertheless. A restart ends the drain. To drain another node, or across restarts, run
+/// `rendezvip node drain` in a clone.
 #[derive(Debug, Args)]
 pub struct Drain {
     #[command(flatten)]
@@ -83,12 +84,17 @@ fn wait(node: &NodeClient, limit: Duration, connections: bool) -> Result<(), Fai
             return Ok(());
         }
         if held == 0 && clock::now().since(start) >= limit {
-            let message = format!("{} still has {open} open connections after {}", snapshot.node, written(limit));
+            let message = format!(
+                "{} still has {open} open connections after {}",
+                snapshot.node,
+                written(limit)
+            );
             let help = "the drain continues, and they stay open for the pool's `handover.linger`; `ss -tn` lists them";
             return Err(Failure::new("RV0612", message, help));
         }
         if clock::now().since(start) >= limit {
-            let message = format!("{} still holds {held} VIPs after {}", snapshot.node, written(limit));
+            let message =
+                format!("{} still holds {held} VIPs after {}", snapshot.node, written(limit));
             let help = "the drain continues: `rendezvip status` shows the VIPs; `rendezvip resume` cancels the drain";
             return Err(Failure::new("RV0612", message, help));
         }
@@ -101,7 +107,11 @@ fn open(snapshot: &Snapshot) -> Result<usize, Failure> {
     let member = snapshot.members.iter().find(|member| member.node == snapshot.node);
     member.and_then(|member| member.connections).ok_or_else(|| {
         let message = format!("{} cannot count open connections", snapshot.node);
-        Failure::new("RV0310", message, "its kernel does not list sockets: `ss -tn` on that host names the reason")
+        Failure::new(
+            "RV0310",
+            message,
+            "its kernel does not list sockets: `ss -tn` on that host names the reason",
+        )
     })
 }
 

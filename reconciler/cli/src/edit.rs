@@ -1,6 +1,8 @@
-//! A change to the manifests in a clone, for `rendezvip node`, `vip` and `move`: all files change, or none.
+//! A change to the manifests in a clone, for `rendezvip node`, `vip` and `move`: all files change,
+//! or none.
 //!
-//! In: a directory, edits of documents, the desired state that they must yield. Out: the files, the plan and the next commands.
+//! In: a directory, edits of documents, the desired state that they must yield. Out: the files, the
+//! plan and the next commands.
 //! Not here: which edits a command makes (`node`, `move_vip`), the text of an edit (`edit::yaml`).
 
 mod disk;
@@ -60,7 +62,8 @@ pub enum Kind {
 /// Valid manifests, and the edits so far.
 #[derive(Debug)]
 pub struct Edit {
-    /// The desired state of the cluster. A command changes it along with the files, which must load as exactly this state.
+    /// The desired state of the cluster. A command changes it along with the files, which must load
+    /// as exactly this state.
     pub desired: Desired,
     dir: PathBuf,
     listing: Listing,
@@ -82,7 +85,8 @@ struct Clusters {
 impl Clusters {
     /// Prints the findings if one is an error.
     fn load(listing: &Listing) -> Result<Option<Self>, Failure> {
-        let clusters::Clusters { each: all, findings: mut diagnostics } = clusters::divide(listing, None)?;
+        let clusters::Clusters { each: all, findings: mut diagnostics } =
+            clusters::divide(listing, None)?;
         let (count, mut each) = (all.len(), Vec::new());
         for cluster in all {
             let loaded = cluster.listing.load();
@@ -93,7 +97,12 @@ impl Clusters {
         if each.len() == count && !diagnostics.iter().any(Diagnostic::is_error) {
             return Ok(Some(Self { each, warnings: diagnostics }));
         }
-        plan::print_findings(listing, &Loaded { diagnostics, ..Loaded::default() }, findings::Format::Human, "");
+        plan::print_findings(
+            listing,
+            &Loaded { diagnostics, ..Loaded::default() },
+            findings::Format::Human,
+            "",
+        );
         Ok(None)
     }
 }
@@ -104,29 +113,49 @@ impl Edit {
         Self::open_where(target, node, |desired| desired.nodes.contains_key(node))
     }
 
-    /// Reads the manifests. Of several clusters, it chooses the one that `declares` the subject of the command.
+    /// Reads the manifests. Of several clusters, it chooses the one that `declares` the subject of
+    /// the command.
     pub fn open_where(
         target: &Target,
         subject: &dyn Display,
         declares: impl Fn(&Desired) -> bool,
     ) -> Result<Self, Failure> {
         let listing = directory::read(&target.dir);
-        let invalid = || refusal("the manifests have errors", "fix them first, or name their directory with --dir");
+        let invalid = || {
+            refusal(
+                "the manifests have errors",
+                "fix them first, or name their directory with --dir",
+            )
+        };
         let before = Clusters::load(&listing)?.ok_or_else(invalid)?;
         let is_meant = |(cluster, desired): &&(ClusterListing, Desired)| match &target.cluster {
             Some(name) => cluster.name == *name,
             None => before.each.len() == 1 || declares(desired),
         };
-        let [(cluster, desired)] = before.each.iter().filter(is_meant).collect::<Vec<_>>()[..] else {
+        let [(cluster, desired)] = before.each.iter().filter(is_meant).collect::<Vec<_>>()[..]
+        else {
             let message = match &target.cluster {
                 Some(name) => format!("--cluster names `{name}`, which is no declared cluster"),
                 None => format!("cannot tell the cluster of {subject}"),
             };
             let known = some(before.each.iter().map(|(cluster, _)| &cluster.name), LISTED);
-            return Err(Failure::new("RV0646", message, format!("name one with --cluster: {known}")));
+            return Err(Failure::new(
+                "RV0646",
+                message,
+                format!("name one with --cluster: {known}"),
+            ));
         };
-        let (desired, documents) = (desired.clone(), cluster.listing.files.iter().flat_map(documents).collect());
-        Ok(Self { desired, dir: target.dir.clone(), listing, before, documents, changed: Files::new(), trailer: None })
+        let (desired, documents) =
+            (desired.clone(), cluster.listing.files.iter().flat_map(documents).collect());
+        Ok(Self {
+            desired,
+            dir: target.dir.clone(),
+            listing,
+            before,
+            documents,
+            changed: Files::new(),
+            trailer: None,
+        })
     }
 
     /// All clusters of the directory, before the change.
@@ -136,7 +165,9 @@ impl Edit {
 
     /// The cluster's status, if the clone has one.
     pub fn status(&self) -> Option<Snapshot> {
-        let branch = StatusBranch::open(&self.dir, STATUS_BRANCH, Some(self.desired.cluster.name.as_str())).ok()?;
+        let branch =
+            StatusBranch::open(&self.dir, STATUS_BRANCH, Some(self.desired.cluster.name.as_str()))
+                .ok()?;
         branch.read().ok().map(|(_, snapshot)| snapshot)
     }
 
@@ -154,14 +185,18 @@ impl Edit {
 
     /// File, line and column of a document's name, for a message.
     pub fn place(&self, kind: Kind, name: &str) -> String {
-        self.documents.get(&(kind, name.to_owned())).map(|(place, _)| place.to_string()).unwrap_or_default()
+        self.documents
+            .get(&(kind, name.to_owned()))
+            .map(|(place, _)| place.to_string())
+            .unwrap_or_default()
     }
 
     /// The path and the current text of a document's file.
     pub fn read(&self, kind: Kind, name: &str) -> Result<(String, Document), Failure> {
         let missing = || uneditable(name, &"its document was not found");
         let (place, index) = self.documents.get(&(kind, name.to_owned())).ok_or_else(missing)?;
-        let text = str::from_utf8(self.bytes(&place.file)).map_err(|_| uneditable(&place.file, &"it is not UTF-8"))?;
+        let text = str::from_utf8(self.bytes(&place.file))
+            .map_err(|_| uneditable(&place.file, &"it is not UTF-8"))?;
         let mut text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         if text.contains('\r') {
             return Err(uneditable(&place.file, &"a line ends with CR alone"));
@@ -170,7 +205,8 @@ impl Edit {
         Ok((place.file.to_string(), Document { text, index: *index }))
     }
 
-    /// Edits a document. Its file keeps the byte order mark and CR LF, and is removed if no text is left.
+    /// Edits a document. Its file keeps the byte order mark and CR LF, and is removed if no text is
+    /// left.
     pub fn change(
         &mut self,
         kind: Kind,
@@ -181,7 +217,8 @@ impl Edit {
         change(&mut document).ok_or_else(|| unsupported(&path))?;
         let old = String::from_utf8_lossy(self.bytes(&path));
         let mark = if old.starts_with('\u{feff}') { "\u{feff}" } else { "" };
-        let text = if old.contains("\r\n") { document.text.replace('\n', "\r\n") } else { document.text };
+        let text =
+            if old.contains("\r\n") { document.text.replace('\n', "\r\n") } else { document.text };
         self.changed.insert(path, (!text.is_empty()).then(|| format!("{mark}{text}").into_bytes()));
         Ok(())
     }
@@ -197,7 +234,8 @@ impl Edit {
         let mut files = BTreeMap::new();
         for name in names {
             if let Some((place, number)) = self.documents.get(&(kind, name.clone())) {
-                let (_, numbers) = files.entry(place.file.clone()).or_insert((name, BTreeSet::new()));
+                let (_, numbers) =
+                    files.entry(place.file.clone()).or_insert((name, BTreeSet::new()));
                 numbers.insert(*number);
             }
         }
@@ -228,11 +266,13 @@ impl Edit {
     }
 
     fn bytes(&self, path: &str) -> &[u8] {
-        let original = || self.listing.files.iter().find(|file| file.path == path).map(|file| &file.text[..]);
+        let original =
+            || self.listing.files.iter().find(|file| file.path == path).map(|file| &file.text[..]);
         self.changed.get(path).map_or_else(original, Option::as_deref).unwrap_or_default()
     }
 
-    /// Checks the result, writes the files, and prints the plan and the next commands. `subject` is the commit's message.
+    /// Checks the result, writes the files, and prints the plan and the next commands. `subject` is
+    /// the commit's message.
     pub fn finish(self, subject: &str, notes: &[String], work: &HostWork) -> Result<(), Failure> {
         let after = self.checked()?;
         let followed = match self.status().and_then(|status| status.revision) {
@@ -242,15 +282,24 @@ impl Edit {
         let (mut files, mut plans) = (self.changed, String::new());
         let has_several = after.each.len() > 1;
         // A shared file changes several clusters.
-        for ((cluster, new), (_, old)) in after.each.into_iter().zip(self.before.each).filter(|(a, b)| a.1 != b.1) {
+        for ((cluster, new), (_, old)) in
+            after.each.into_iter().zip(self.before.each).filter(|(a, b)| a.1 != b.1)
+        {
             let forecast = Forecast::new(new, None);
             let lock = Path::new(&cluster.folder).join(LOCK_FILE);
             if self.dir.join(&lock).exists() {
-                files.insert(lock.to_string_lossy().into_owned(), Some(plan::lock(&forecast).into_bytes()));
+                files.insert(
+                    lock.to_string_lossy().into_owned(),
+                    Some(plan::lock(&forecast).into_bytes()),
+                );
             }
-            let mut plan = Plan::new(forecast, Some((Forecast::new(old, None), "the previous files".to_owned())));
+            let mut plan = Plan::new(
+                forecast,
+                Some((Forecast::new(old, None), "the previous files".to_owned())),
+            );
             plan::add_untried(&mut plan);
-            let title = if has_several { format!("Cluster {}: ", cluster.name) } else { String::new() };
+            let title =
+                if has_several { format!("Cluster {}: ", cluster.name) } else { String::new() };
             plans += &format!("\n{title}{}", plan::human(&plan, false));
         }
         let mut text = String::new();
@@ -260,29 +309,39 @@ impl Edit {
         }
         disk::write(&self.dir, &files)?;
 
-        let is_new = |it: &&Diagnostic| self.before.warnings.iter().all(|old| old.message != it.message);
+        let is_new =
+            |it: &&Diagnostic| self.before.warnings.iter().all(|old| old.message != it.message);
         for warning in after.warnings.iter().filter(is_new) {
             text += &format!("{warning}\n");
             text.extend(warning.help.iter().map(|help| format!("  = help: {help}\n")));
         }
         text.extend(notes.iter().map(|note| format!("{note}\n")));
         text += &plans;
-        if StatusBranch::open(&self.dir, STATUS_BRANCH, None).is_ok_and(|branch| branch.has_origin()) {
-            text +=
-                "\nThis plan assumes healthy nodes. `rendezvip plan --running --fetch` compares with the cluster.\n";
+        if StatusBranch::open(&self.dir, STATUS_BRANCH, None)
+            .is_ok_and(|branch| branch.has_origin())
+        {
+            text += "\nThis plan assumes healthy nodes. `rendezvip plan --running --fetch` compares with the cluster.\n";
         }
         let paths: Vec<&str> = files.keys().map(String::as_str).collect();
-        let commit =
-            next::Commit { paths: &paths, subject, trailer: self.trailer.as_deref(), followed: followed.as_deref() };
+        let commit = next::Commit {
+            paths: &paths,
+            subject,
+            trailer: self.trailer.as_deref(),
+            followed: followed.as_deref(),
+        };
         let steps = next::steps(&self.dir, &commit, work, &self.desired.cluster.name, has_several);
         terminal::print(&format!("{text}\n{steps}"));
         Ok(())
     }
 
-    /// Whether the files declare what the command intends. Digests and virtual MAC addresses follow from the rest.
+    /// Whether the files declare what the command intends. Digests and virtual MAC addresses follow
+    /// from the rest.
     fn is_intended(&self, found: &Desired) -> bool {
-        let mut intended =
-            Desired { digest: found.digest, incomplete_digest: found.incomplete_digest, ..self.desired.clone() };
+        let mut intended = Desired {
+            digest: found.digest,
+            incomplete_digest: found.incomplete_digest,
+            ..self.desired.clone()
+        };
         for (pool, found) in intended.pools.values_mut().zip(found.pools.values()) {
             pool.macs.clone_from(&found.macs);
         }
@@ -293,10 +352,16 @@ impl Edit {
     fn checked(&self) -> Result<Clusters, Failure> {
         let mut listing = self.listing.clone();
         listing.files.retain(|file| !self.changed.contains_key(&file.path));
-        let written = self.changed.iter().filter_map(|(path, text)| Some((path.clone(), text.clone()?)));
+        let written =
+            self.changed.iter().filter_map(|(path, text)| Some((path.clone(), text.clone()?)));
         listing.files.extend(written.map(|(path, text)| SourceFile { path, text }));
         listing.files.sort_by(|a, b| a.path.cmp(&b.path));
-        let invalid = || refusal("the change would cause these errors", "no file was changed; remove the cause first");
+        let invalid = || {
+            refusal(
+                "the change would cause these errors",
+                "no file was changed; remove the cause first",
+            )
+        };
         let after = Clusters::load(&listing)?.ok_or_else(invalid)?;
         if after.each.iter().any(|(_, found)| self.is_intended(found)) {
             return Ok(after);
@@ -316,7 +381,10 @@ fn documents(file: &SourceFile) -> Vec<((Kind, String), (Location, usize))> {
             _ => return None,
         };
         let name = root.get("metadata")?.get("name")?;
-        Some(((kind, text_of(name)?.to_owned()), (Location { file: path.clone(), span: name.span }, index)))
+        Some((
+            (kind, text_of(name)?.to_owned()),
+            (Location { file: path.clone(), span: name.span }, index),
+        ))
     };
     documents.into_iter().enumerate().filter_map(entry).collect()
 }

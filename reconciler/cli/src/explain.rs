@@ -1,7 +1,7 @@
 //! `rendezvip explain`: the manual's page of one error code, without a browser.
 //!
-//! In: a code. Out: its cause, remedy and example, from the docs/errors.md that is built into the binary. Not here: which
-//! errors exist, and who reports them.
+//! In: a code. Out: its cause, remedy and example, from the docs/errors.md that is built into the
+//! binary. Not here: which errors exist, and who reports them.
 
 use std::fmt::Write as _;
 
@@ -48,7 +48,10 @@ pub fn run(args: &Explain) -> Exit {
         return Exit::Fine;
     }
     let message = format!("there is no error code `{asked}`");
-    let help = format!("the nearest codes are {}; `rendezvip explain` lists all of them", nearest(&wanted).join(", "));
+    let help = format!(
+        "the nearest codes are {}; `rendezvip explain` lists all of them",
+        nearest(&wanted).join(", ")
+    );
     eprintln!("{}", Failure::new("RV0670", message, help));
     Exit::Usage
 }
@@ -79,7 +82,9 @@ fn canonical(asked: &str) -> String {
 fn nearest(wanted: &str) -> Vec<&'static str> {
     let number = |code: &str| code.trim_start_matches("RV").parse::<u32>().unwrap_or_default();
     let mut codes: Vec<&str> = pages().map(|page| page.code).collect();
-    codes.sort_by_key(|code| (strsim::osa_distance(wanted, code), number(wanted).abs_diff(number(code))));
+    codes.sort_by_key(|code| {
+        (strsim::osa_distance(wanted, code), number(wanted).abs_diff(number(code)))
+    });
     codes.truncate(SUGGESTIONS);
     codes
 }
@@ -88,13 +93,18 @@ fn nearest(wanted: &str) -> Vec<&'static str> {
 fn text(page: &Page) -> String {
     let mut out = format!("{}: {}\n", page.code, page.title);
     let (mut paragraph, mut in_code, mut has_example) = (String::new(), false, false);
-    // The anchor of the next section follows the last block, and an empty line ends the last paragraph.
+    // The anchor of the next section follows the last block, and an empty line ends the last
+    // paragraph.
     let lines = page.body.lines().filter(|line| !line.starts_with("<a id=")).chain([""]);
     for line in lines {
         if let Some(kind) = line.strip_prefix("```") {
             in_code = !in_code;
             if in_code {
-                out.push_str(if has_example && kind == "text" { "\nOutput:\n" } else { "\nExample:\n" });
+                out.push_str(if has_example && kind == "text" {
+                    "\nOutput:\n"
+                } else {
+                    "\nExample:\n"
+                });
                 has_example = true;
             }
         } else if in_code {

@@ -1,7 +1,7 @@
 //! `rendezvip export`: the names and owners of all VIPs, for other systems.
 //!
-//! In: a directory. Out: lines for /etc/hosts, records for a DNS zone, or JSON for an IPAM. Not here: the names themselves
-//! (`manifest::about`), the records (`export::zone`).
+//! In: a directory. Out: lines for /etc/hosts, records for a DNS zone, or JSON for an IPAM. Not
+//! here: the names themselves (`manifest::about`), the records (`export::zone`).
 
 mod ansible;
 mod zone;
@@ -25,7 +25,8 @@ use rendezvip_core::vip::{self, Vip};
 
 /// Write the VIPs for /etc/hosts, DNS or an IPAM, or the nodes for Ansible
 ///
-/// Equal manifests give equal bytes. Errors in the manifests go to stderr, and nothing is written then.
+/// Equal manifests give equal bytes. Errors in the manifests go to stderr, and nothing is written
+/// then.
 #[derive(Debug, Args)]
 pub struct Export {
     #[command(subcommand)]
@@ -42,7 +43,8 @@ enum Target {
     Json(Common),
     /// The nodes, as the output of an inventory script for Ansible
     ///
-    /// RENDEZVIP_REMOVED=CLUSTER/NODE/ADDRESS:PORT in the environment adds a node that is no longer declared, to uninstall it.
+    /// RENDEZVIP_REMOVED=CLUSTER/NODE/ADDRESS:PORT in the environment adds a node that is no longer
+    /// declared, to uninstall it.
     Ansible(Common),
 }
 
@@ -63,7 +65,8 @@ struct Common {
 struct Zone {
     #[command(flatten)]
     common: Common,
-    /// Only the records of this zone, such as example.com or 0.99.10.in-addr.arpa. A server ignores all others
+    /// Only the records of this zone, such as example.com or 0.99.10.in-addr.arpa. A server ignores
+    /// all others
     #[arg(long, value_name = "ZONE")]
     zone: Option<String>,
 }
@@ -82,9 +85,10 @@ struct Entry<'a> {
 /// Runs the command.
 pub fn run(args: &Export) -> Exit {
     let common = match &args.target {
-        Target::Hosts(common) | Target::Json(common) | Target::Ansible(common) | Target::Zone(Zone { common, .. }) => {
-            common
-        }
+        Target::Hosts(common)
+        | Target::Json(common)
+        | Target::Ansible(common)
+        | Target::Zone(Zone { common, .. }) => common,
     };
     let declared = match declared(common) {
         Ok(Some(declared)) => declared,
@@ -114,7 +118,8 @@ pub fn run(args: &Export) -> Exit {
 /// The desired state of each cluster; `None` after printing why one is not valid.
 fn declared(common: &Common) -> Result<Option<Vec<Desired>>, Failure> {
     let listing = revision::listing(&common.dir, common.revision.as_deref(), None)?;
-    let Clusters { each, findings: mut diagnostics } = clusters::divide(&listing, common.cluster.as_deref())?;
+    let Clusters { each, findings: mut diagnostics } =
+        clusters::divide(&listing, common.cluster.as_deref())?;
     let mut declared = Vec::new();
     for cluster in each {
         let loaded = cluster.listing.load();
@@ -126,9 +131,14 @@ fn declared(common: &Common) -> Result<Option<Vec<Desired>>, Failure> {
     if diagnostics.is_empty() {
         return Ok(Some(declared));
     }
-    let files: Vec<(&str, &[u8])> = listing.files.iter().map(|file| (file.path.as_str(), &file.text[..])).collect();
+    let files: Vec<(&str, &[u8])> =
+        listing.files.iter().map(|file| (file.path.as_str(), &file.text[..])).collect();
     // The output may be a file that a server reads.
-    eprint!("{}", Report { diagnostics: &diagnostics, files: &files, success: "" }.render(Format::Human, false));
+    eprint!(
+        "{}",
+        Report { diagnostics: &diagnostics, files: &files, success: "" }
+            .render(Format::Human, false)
+    );
     Ok(None)
 }
 
@@ -164,7 +174,9 @@ fn comment(entry: &Entry<'_>) -> String {
 /// One VIP per line, so that `diff` can compare two exports.
 fn json(entries: &[Entry<'_>]) -> String {
     // Names, addresses and plain texts always serialize.
-    let lines: Vec<String> =
-        entries.iter().map(|entry| format!("\n  {}", serde_json::to_string(entry).unwrap_or_default())).collect();
+    let lines: Vec<String> = entries
+        .iter()
+        .map(|entry| format!("\n  {}", serde_json::to_string(entry).unwrap_or_default()))
+        .collect();
     format!("{{\"vips\":[{}]}}\n", lines.join(","))
 }

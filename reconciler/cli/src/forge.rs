@@ -24,7 +24,8 @@ impl Forge {
             (".github/workflows", "github.com", Self::Github),
         ];
         for (pipeline, host, forge) in signs {
-            if top.join(pipeline).exists() || origin.split(['/', '@', ':']).any(|part| part == host) {
+            if top.join(pipeline).exists() || origin.split(['/', '@', ':']).any(|part| part == host)
+            {
                 return Some(forge);
             }
         }
@@ -32,7 +33,12 @@ impl Forge {
     }
 
     /// The web page of `BRANCH/PATH` at a remote. An ssh URL does not tell the web address.
-    pub fn page(self, repository: &Repository, remote: &str, branch_and_path: &str) -> Option<String> {
+    pub fn page(
+        self,
+        repository: &Repository,
+        remote: &str,
+        branch_and_path: &str,
+    ) -> Option<String> {
         let url = url_of(repository, remote)?;
         let is_web = url.starts_with("https://") || url.starts_with("http://");
         // A query may contain a token.
@@ -44,7 +50,10 @@ impl Forge {
             Self::Gitlab => "-/tree",
             Self::Gitea => "src/branch",
         };
-        Some(format!("{}/{route}/{branch_and_path}", url.trim_end_matches('/').trim_end_matches(".git")))
+        Some(format!(
+            "{}/{route}/{branch_and_path}",
+            url.trim_end_matches('/').trim_end_matches(".git")
+        ))
     }
 }
 

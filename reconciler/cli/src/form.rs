@@ -1,7 +1,7 @@
 //! `rendezvip form`: forms the cluster again from the named nodes, after a confirmation.
 //!
-//! In: the node configuration, node names, a confirmation. Out: a line. Not here: the connection to the node
-//! (`node_client`), the new membership (`membership`).
+//! In: the node configuration, node names, a confirmation. Out: a line. Not here: the connection to
+//! the node (`node_client`), the new membership (`membership`).
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
@@ -19,8 +19,9 @@ use rendezvip_core::name::NodeName;
 
 /// Form the cluster again from the named nodes
 ///
-/// Use it for a first start while declared nodes are missing, or after a majority is lost for good. Nodes that you do
-/// not name no longer count. If one of them still runs, a VIP can have two owners: make sure that they are off.
+/// Use it for a first start while declared nodes are missing, or after a majority is lost for good.
+/// Nodes that you do not name no longer count. If one of them still runs, a VIP can have two
+/// owners: make sure that they are off.
 #[derive(Debug, Args)]
 pub struct Form {
     #[command(flatten)]
@@ -52,28 +53,45 @@ pub fn run(args: &Form) -> Exit {
             Err(failure) => return terminal::fail(&failure),
         }
     }
-    control::send(&args.node, &ControlCommand::Form { nodes: nodes.into_iter().collect() }, args.format)
+    control::send(
+        &args.node,
+        &ControlCommand::Form { nodes: nodes.into_iter().collect() },
+        args.format,
+    )
 }
 
-/// A misspelt name would count as a member that never starts. A node that does not answer, or has loaded no revision
-/// yet, cannot check the names, and the command goes on: it is needed exactly when things are broken.
+/// A misspelt name would count as a member that never starts. A node that does not answer, or has
+/// loaded no revision yet, cannot check the names, and the command goes on: it is needed exactly
+/// when things are broken.
 fn undeclared(node: &NodeArgs, nodes: &BTreeSet<NodeName>) -> Option<Failure> {
     let (snapshot, _) = node.client().ok()?.status().ok()?;
     snapshot.cluster.as_ref()?;
     if !nodes.contains(&snapshot.node) {
         let message = format!("--nodes must include {}, which forms the cluster", snapshot.node);
-        return Some(Failure::new("RV0640", message, "run the command on one of the nodes that it names"));
+        return Some(Failure::new(
+            "RV0640",
+            message,
+            "run the command on one of the nodes that it names",
+        ));
     }
     let declared: Vec<&str> = snapshot.members.iter().map(|member| member.node.as_str()).collect();
     let unknown = nodes.iter().find(|node| !declared.contains(&node.as_str()))?;
     let help = format!("declared: {}", declared.join(", "));
-    Some(Failure::new("RV0640", format!("--nodes names {unknown}, which is no declared node"), help))
+    Some(Failure::new(
+        "RV0640",
+        format!("--nodes names {unknown}, which is no declared node"),
+        help,
+    ))
 }
 
 fn is_confirmed(nodes: &BTreeSet<NodeName>) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         let help = "run the command on a terminal, or add --yes";
-        return Err(Failure::new("RV0611", "`form` needs a confirmation, and stdin is not a terminal", help));
+        return Err(Failure::new(
+            "RV0611",
+            "`form` needs a confirmation, and stdin is not a terminal",
+            help,
+        ));
     }
     eprint!("{}", question(nodes));
     let _ = io::stderr().flush();

@@ -1,7 +1,8 @@
-//! The overview of all commands: their groups in `--help`, their exit codes, and the manual's page of both.
+//! The overview of all commands: their groups in `--help`, their exit codes, and the manual's page
+//! of both.
 //!
-//! In: the definition of the command line. Out: the same with its help texts; Markdown. Not here: the options of a command (its
-//! own file).
+//! In: the definition of the command line. Out: the same with its help texts; Markdown. Not here:
+//! the options of a command (its own file).
 
 use std::fmt::Write as _;
 
@@ -64,15 +65,22 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
 
 /// Adds the groups to the overview, and the exit codes to each command's help.
 pub fn grouped(mut command: Command) -> Command {
-    let width = command.get_subcommands().filter(|it| !it.is_hide_set()).map(|it| it.get_name().len()).max();
+    let width = command
+        .get_subcommands()
+        .filter(|it| !it.is_hide_set())
+        .map(|it| it.get_name().len())
+        .max();
     let (width, header) = (width.unwrap_or_default(), *command.get_styles().get_header());
     let mut overview = String::new();
     for (group, commands) in GROUPS {
         let _ = writeln!(overview, "{header}{group}:{header:#}");
         for (name, failure) in commands {
             let _ = writeln!(overview, "  {name:width$}  {}", summary(&command, name));
-            let changes = if *name == "plan" { "\n   2  --detailed-exitcode found a change" } else { "" };
-            let codes = format!("Exit codes:\n   0  success\n   1  {failure}{changes}\n  64  wrong arguments");
+            let changes =
+                if *name == "plan" { "\n   2  --detailed-exitcode found a change" } else { "" };
+            let codes = format!(
+                "Exit codes:\n   0  success\n   1  {failure}{changes}\n  64  wrong arguments"
+            );
             command = command.mut_subcommand(name, |it| it.after_long_help(codes));
         }
         overview.push('\n');
@@ -84,7 +92,11 @@ pub fn grouped(mut command: Command) -> Command {
 }
 
 fn summary(command: &Command, name: &str) -> String {
-    command.find_subcommand(name).and_then(Command::get_about).map(ToString::to_string).unwrap_or_default()
+    command
+        .find_subcommand(name)
+        .and_then(Command::get_about)
+        .map(ToString::to_string)
+        .unwrap_or_default()
 }
 
 /// The page with its table of commands updated, or the marker that is wrong.
@@ -92,7 +104,10 @@ pub fn page(text: &str, command: &Command) -> Result<String, String> {
     between_markers(text, "<!-- commands: ", "<!-- end of commands -->", |_| {
         let mut tables = String::new();
         for (group, commands) in GROUPS {
-            let _ = write!(tables, "\n## {group}\n\n| command | purpose | exits with 1 if |\n| --- | --- | --- |\n");
+            let _ = write!(
+                tables,
+                "\n## {group}\n\n| command | purpose | exits with 1 if |\n| --- | --- | --- |\n"
+            );
             for (name, failure) in commands {
                 let _ = writeln!(tables, "| `{name}` | {} | {failure} |", summary(command, name));
             }
@@ -110,11 +125,18 @@ mod tests {
     #[test]
     fn every_command_has_one_group() {
         let command = crate::Cli::command();
-        let mut visible: Vec<&str> =
-            command.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name).collect();
-        let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|(_, all)| all.iter().map(|(name, _)| *name)).collect();
+        let mut visible: Vec<&str> = command
+            .get_subcommands()
+            .filter(|it| !it.is_hide_set())
+            .map(Command::get_name)
+            .collect();
+        let mut grouped: Vec<&str> =
+            GROUPS.iter().flat_map(|(_, all)| all.iter().map(|(name, _)| *name)).collect();
         visible.sort_unstable();
         grouped.sort_unstable();
-        assert_eq!(grouped, visible, "add the command to GROUPS, then run `rendezvip schema --pages docs`");
+        assert_eq!(
+            grouped, visible,
+            "add the command to GROUPS, then run `rendezvip schema --pages docs`"
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! `rendezvip history`: what happened in the cluster, the same lines on every node.
 //!
-//! In: a node's answer, or the status branch of a clone. Out: a line for each event, or JSON. Not here: the events and their
-//! words (`history::timeline`).
+//! In: a node's answer, or the status branch of a clone. Out: a line for each event, or JSON. Not
+//! here: the events and their words (`history::timeline`).
 
 use std::borrow::Cow;
 
@@ -94,8 +94,8 @@ pub fn run(args: &History) -> Exit {
     }
 }
 
-/// The part of a [`Timeline`](rendezvip_core::history::Timeline) that the lines show. A month has tens of thousands of events, so
-/// their texts are not copied.
+/// The part of a [`Timeline`](rendezvip_core::history::Timeline) that the lines show. A month has
+/// tens of thousands of events, so their texts are not copied.
 #[derive(Deserialize)]
 struct Timeline<'a> {
     omitted: usize,
@@ -142,7 +142,8 @@ fn human(timeline: &Timeline<'_>, paint: Paint) -> String {
 /// Appends `2026-12-21 03:00:00.250Z`: the same width for all times.
 fn stamp(text: &mut String, time: &str) {
     let (date, time) = time.split_once('T').unwrap_or((time, ""));
-    let (time, fraction) = if time.contains('.') { (time, "") } else { (time.trim_end_matches('Z'), ".000Z") };
+    let (time, fraction) =
+        if time.contains('.') { (time, "") } else { (time.trim_end_matches('Z'), ".000Z") };
     text.extend([date, " ", time, fraction]);
 }
 
@@ -162,7 +163,9 @@ mod tests {
     #[test]
     fn times_are_aligned() {
         let mut text = String::new();
-        ["2026-12-21T03:00:00Z", "2026-12-21T03:00:00.250Z"].iter().for_each(|time| stamp(&mut text, time));
+        ["2026-12-21T03:00:00Z", "2026-12-21T03:00:00.250Z"]
+            .iter()
+            .for_each(|time| stamp(&mut text, time));
         assert_eq!(text, "2026-12-21 03:00:00.000Z2026-12-21 03:00:00.250Z");
     }
 }

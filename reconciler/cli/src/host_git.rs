@@ -1,6 +1,8 @@
-//! Runs the user's `git` for what libgit2 cannot do: fetch with this user's credentials, and complete a partial clone.
+//! Runs the user's `git` for what libgit2 cannot do: fetch with this user's credentials, and
+//! complete a partial clone.
 //!
-//! In: a repository, a command. Out: nothing, or the first line of git's error message. Not here: reading the objects.
+//! In: a repository, a command. Out: nothing, or the first line of git's error message. Not here:
+//! reading the objects.
 
 use std::io::{self, Read as _};
 use std::process::{Command, Stdio};
@@ -19,7 +21,8 @@ const EMPTY_TREE: &str = "4b825dc642cb6eb9a060e54bf8d69288fbee4904";
 
 /// Runs a command for at most `limit`. Returns the first line of its error message if it fails.
 pub fn run_within(command: &mut Command, limit: Duration) -> io::Result<Option<String>> {
-    let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+    let mut child =
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
     let start = clock::now();
     let status = loop {
         if let Some(status) = child.try_wait()? {
@@ -47,15 +50,25 @@ fn is_partial(repository: &Repository) -> bool {
     repository.config().and_then(has_promisor).unwrap_or(false)
 }
 
-/// Fetches the manifests and status files below `tree`, which has the form `REV:PATH`, if this clone lacks them. A comparison with
-/// the empty tree makes git fetch all of them at once. Whoever reads them reports what is still missing, with [`remedy`].
+/// Fetches the manifests and status files below `tree`, which has the form `REV:PATH`, if this
+/// clone lacks them. A comparison with the empty tree makes git fetch all of them at once. Whoever
+/// reads them reports what is still missing, with [`remedy`].
 pub fn complete(repository: &Repository, tree: &str) {
     if !is_partial(repository) {
         return;
     }
     let mut git = Command::new("git");
     git.arg("--git-dir").arg(repository.path());
-    git.args(["diff", "--numstat", "--no-renames", "--no-ext-diff", "--no-textconv", EMPTY_TREE, tree, "--"]);
+    git.args([
+        "diff",
+        "--numstat",
+        "--no-renames",
+        "--no-ext-diff",
+        "--no-textconv",
+        EMPTY_TREE,
+        tree,
+        "--",
+    ]);
     git.args(["*.yaml", "*.yml", "*.jsonl", "*.md", "*.rendezvipignore"]);
     let _ = run_within(&mut git, FETCH_LIMIT);
 }
@@ -64,7 +77,9 @@ pub fn complete(repository: &Repository, tree: &str) {
 pub fn format_remedy(error: &git2::Error) -> Option<&'static str> {
     let message = error.message().to_lowercase();
     if message.contains("extensions.refstorage") {
-        Some("rendezvip cannot read the reftable format: clone again with `git clone --ref-format=files`")
+        Some(
+            "rendezvip cannot read the reftable format: clone again with `git clone --ref-format=files`",
+        )
     } else if message.contains("object format") {
         Some(
             "rendezvip needs SHA-1: create a repository with `git init --object-format=sha1`, and copy the history \

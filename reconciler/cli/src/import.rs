@@ -1,8 +1,10 @@
-//! `rendezvip import`: writes manifests from the configuration of keepalived or MetalLB, and pools from NetBox (`import::netbox`).
+//! `rendezvip import`: writes manifests from the configuration of keepalived or MetalLB, and pools
+//! from NetBox (`import::netbox`).
 //!
-//! In: keepalived.conf, or MetalLB's objects. Out: manifests in a directory, and a report of the settings that were not
-//! carried over, the owner of each VIP before and after, and the next steps. With `--try`, the cluster also starts in namespaces, where
-//! each host fails once. Not here: the parsers (`keepalived`, `metallb`).
+//! In: keepalived.conf, or MetalLB's objects. Out: manifests in a directory, and a report of the
+//! settings that were not carried over, the owner of each VIP before and after, and the next steps.
+//! With `--try`, the cluster also starts in namespaces, where each host fails once. Not here: the
+//! parsers (`keepalived`, `metallb`).
 
 mod netbox;
 mod report;
@@ -31,8 +33,9 @@ use rendezvip_lab::{LabError, namespace};
 
 /// Write manifests from the configuration of keepalived or MetalLB, or pools from NetBox
 ///
-/// Reports each setting that cannot be carried over, with file and line, the owner of each VIP before and after, and all steps from
-/// here to the last pool. With --try, it also starts the new cluster in namespaces of this machine and lets each host fail once.
+/// Reports each setting that cannot be carried over, with file and line, the owner of each VIP
+/// before and after, and all steps from here to the last pool. With --try, it also starts the new
+/// cluster in namespaces of this machine and lets each host fail once.
 #[derive(Debug, Args)]
 pub struct Import {
     #[command(subcommand)]
@@ -45,8 +48,8 @@ enum From {
     Program(Program),
     /// From the IP addresses of NetBox: the VIPs alone, as one file for an existing repository
     ///
-    /// The same addresses give the same file, so a nightly job can commit it. Addresses with another role or status are left out and
-    /// counted.
+    /// The same addresses give the same file, so a nightly job can commit it. Addresses with
+    /// another role or status are left out and counted.
     Netbox(netbox::Netbox),
 }
 
@@ -55,13 +58,14 @@ enum From {
 enum Program {
     /// From the keepalived.conf of each host
     ///
-    /// The name of a node is the file's `router_id`, else the name of the file (edge-a.conf) or of its directory
-    /// (edge-a/keepalived.conf). A file with conditions (@edge-a priority 150) describes all hosts that it names.
+    /// The name of a node is the file's `router_id`, else the name of the file (edge-a.conf) or of
+    /// its directory (edge-a/keepalived.conf). A file with conditions (@edge-a priority 150)
+    /// describes all hosts that it names.
     Keepalived(Common),
     /// From MetalLB's IPAddressPools and L2Advertisements, or its old ConfigMap
     ///
-    /// Add the output of `kubectl get nodes,services -A -o yaml` as another file. It contains the nodes, their labels and
-    /// the addresses in use.
+    /// Add the output of `kubectl get nodes,services -A -o yaml` as another file. It contains the
+    /// nodes, their labels and the addresses in use.
     Metallb(Common),
 }
 
@@ -73,15 +77,18 @@ struct Common {
     /// The output directory: it must not exist yet, be empty, or be a new repository
     #[arg(long, value_name = "DIR", required_unless_present = "attempt")]
     out: Option<PathBuf>,
-    /// Start the new cluster in namespaces of this machine, let each host fail once, and show who serves each VIP
+    /// Start the new cluster in namespaces of this machine, let each host fail once, and show who
+    /// serves each VIP
     ///
-    /// Needs no root and changes nothing on any host. Exits with 1 if a VIP is not served although a host is left for it.
+    /// Needs no root and changes nothing on any host. Exits with 1 if a VIP is not served although
+    /// a host is left for it.
     #[arg(long = "try")]
     attempt: bool,
     /// Names and addresses of the nodes
     #[arg(long, value_name = "NAME=ADDRESS,…", value_delimiter = ',', value_parser = node)]
     nodes: Vec<(NodeName, IpAddr)>,
-    /// The git repository that the nodes will follow. If it is on a third machine, it breaks the tie of two hosts
+    /// The git repository that the nodes will follow. If it is on a third machine, it breaks the
+    /// tie of two hosts
     #[arg(long, value_name = "URL")]
     url: Option<String>,
     /// The name of the cluster
@@ -93,7 +100,8 @@ struct Common {
 }
 
 fn node(text: &str) -> Result<(NodeName, IpAddr), String> {
-    let (name, address) = text.split_once('=').ok_or("a node is written as NAME=ADDRESS, as in edge-a=10.0.0.1")?;
+    let (name, address) =
+        text.split_once('=').ok_or("a node is written as NAME=ADDRESS, as in edge-a=10.0.0.1")?;
     let name = name.parse().map_err(|error| format!("{error}"))?;
     let address = address.trim_matches(['[', ']']);
     Ok((name, address.parse().map_err(|_| format!("`{address}` is not an IP address"))?))
@@ -138,7 +146,8 @@ fn take_over(program: &Program) -> Exit {
 
 /// Runs this command again inside namespaces.
 fn enter() -> Exit {
-    let command: Vec<_> = std::iter::once(namespace::BINARY.into()).chain(std::env::args_os().skip(1)).collect();
+    let command: Vec<_> =
+        std::iter::once(namespace::BINARY.into()).chain(std::env::args_os().skip(1)).collect();
     match namespace::enter(&command) {
         Ok(0) => Exit::Fine,
         Ok(_) => Exit::Bad,
@@ -146,7 +155,8 @@ fn enter() -> Exit {
     }
 }
 
-/// Tries the import in a new process, as only one without threads may enter namespaces. Returns what it wrote to `stdout`.
+/// Tries the import in a new process, as only one without threads may enter namespaces. Returns
+/// what it wrote to `stdout`.
 fn attempt(program: &Program, common: &Common, stdout: Stdio) -> (Exit, Vec<u8>) {
     let mut command = Command::new("/proc/self/exe");
     let name = if matches!(program, Program::Keepalived(_)) { "keepalived" } else { "metallb" };
@@ -175,7 +185,8 @@ impl keepalived::Files for Disk {
         if fs::metadata(path).is_ok_and(|it| it.len() > MAX_FILE_BYTES as u64) {
             return Err(format!("{} has more than {MAX_FILE_BYTES} bytes", path.display()));
         }
-        let bytes = fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        let bytes =
+            fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         // Comments may be in an older encoding.
         Ok(decode(&bytes).0.into_owned())
     }
@@ -184,15 +195,21 @@ impl keepalived::Files for Disk {
         let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
         let entries = fs::read_dir(folder).into_iter().flatten().flatten();
         // Reading from a pipe without a writer would block.
-        let is_readable =
-            |entry: &fs::DirEntry| entry.metadata().is_ok_and(|it| it.is_file() || it.is_dir() || it.is_symlink());
-        entries.filter(is_readable).filter_map(|entry| entry.file_name().into_string().ok()).collect()
+        let is_readable = |entry: &fs::DirEntry| {
+            entry.metadata().is_ok_and(|it| it.is_file() || it.is_dir() || it.is_symlink())
+        };
+        entries
+            .filter(is_readable)
+            .filter_map(|entry| entry.file_name().into_string().ok())
+            .collect()
     }
 }
 
 fn draft(from: &Program, common: &Common) -> Result<Draft, Failure> {
     let mut draft = match from {
-        Program::Keepalived(_) => keepalived::import(&Disk, &common.files, &common.nodes, common.cluster.clone())?,
+        Program::Keepalived(_) => {
+            keepalived::import(&Disk, &common.files, &common.nodes, common.cluster.clone())?
+        }
         Program::Metallb(_) => {
             let read = |path: &PathBuf| {
                 let unreadable = |error| {
@@ -201,7 +218,8 @@ fn draft(from: &Program, common: &Common) -> Result<Draft, Failure> {
                 };
                 Ok((path.display().to_string(), fs::read(path).map_err(unreadable)?))
             };
-            let files: Vec<(String, Vec<u8>)> = common.files.iter().map(read).collect::<Result<_, Failure>>()?;
+            let files: Vec<(String, Vec<u8>)> =
+                common.files.iter().map(read).collect::<Result<_, Failure>>()?;
             metallb::import(&files, &common.nodes, common.cluster.clone())?
         }
     };
@@ -209,9 +227,10 @@ fn draft(from: &Program, common: &Common) -> Result<Draft, Failure> {
         return Err(without_pools(&draft, from));
     }
     if let Some(url) = &common.url {
-        let remote =
-            Remote::parse(url).map_err(|help| Failure::new("RV0650", "the nodes cannot follow this URL", help))?;
-        let is_third = trial::desired(&draft, "").is_ok_and(|desired| remote.is_third_machine(&desired));
+        let remote = Remote::parse(url)
+            .map_err(|help| Failure::new("RV0650", "the nodes cannot follow this URL", help))?;
+        let is_third =
+            trial::desired(&draft, "").is_ok_and(|desired| remote.is_third_machine(&desired));
         draft.follow(remote.url, is_third);
     }
     Ok(draft)
@@ -222,7 +241,8 @@ fn without_pools(draft: &Draft, from: &Program) -> Failure {
     let lost = || draft.notes.iter().filter(|note| note.fate == Fate::Lost);
     let only_addresses = lost().any(|note| note.is_left_out);
     let notes = lost().filter(|note| !only_addresses || note.is_left_out);
-    let notes: String = notes.map(|note| format!("\n  {}:{}: {}", note.file, note.line, note.message)).collect();
+    let notes: String =
+        notes.map(|note| format!("\n  {}:{}: {}", note.file, note.line, note.message)).collect();
     let message = format!("these files declare no address that rendezvip can take over{notes}");
     let help = match from {
         Program::Keepalived(_) if only_addresses => {
@@ -244,12 +264,20 @@ struct Written {
 }
 
 impl Written {
-    fn show(&self, draft: &Draft, before: &str, format: Format, trial: Option<serde_json::Value>) -> String {
+    fn show(
+        &self,
+        draft: &Draft,
+        before: &str,
+        format: Format,
+        trial: Option<serde_json::Value>,
+    ) -> String {
         let owners = report::owners(draft, &self.forecast);
         let shown = self.out.display().to_string();
         let plan = steps::plan(draft, &self.forecast, &shown, self.out.join(".git").exists());
         match format {
-            Format::Human => report::human(draft, &self.paths, &shown, before, &owners) + &plan.human(),
+            Format::Human => {
+                report::human(draft, &self.paths, &shown, before, &owners) + &plan.human()
+            }
             Format::Json => report::json(draft, &self.paths, &owners, &plan, trial),
         }
     }
@@ -260,11 +288,16 @@ fn write(draft: Draft, out: &Path, from: &str) -> Result<(Draft, Written), Failu
         let message = format!("cannot write {}: {error}", path.display());
         Failure::new("RV0652", message, "choose another directory with --out")
     };
-    // Names that start with a dot, such as the `.git` of a new repository, are never read as manifests.
+    // Names that start with a dot, such as the `.git` of a new repository, are never read as
+    // manifests.
     let counts = |entry: fs::DirEntry| !entry.file_name().as_encoded_bytes().starts_with(b".");
     if fs::read_dir(out).is_ok_and(|entries| entries.flatten().any(counts)) {
         let message = format!("{} is not empty", out.display());
-        return Err(Failure::new("RV0652", message, "choose a directory that does not exist yet with --out"));
+        return Err(Failure::new(
+            "RV0652",
+            message,
+            "choose a directory that does not exist yet with --out",
+        ));
     }
     let files = draft.files(from);
     for (path, text) in &files {
@@ -276,11 +309,20 @@ fn write(draft: Draft, out: &Path, from: &str) -> Result<(Draft, Written), Failu
     // Load the files from disk as `validate` does, to be sure that they are valid.
     let loaded = directory::read(out).load();
     let Some(desired) = loaded.desired else {
-        let found: Vec<String> = loaded.diagnostics.iter().map(|diagnostic| format!("\n  {diagnostic}")).collect();
-        let message = format!("the manifests written to {} are not valid{}", out.display(), found.concat());
-        return Err(Failure::new("RV0654", message, "correct them by hand, then run `rendezvip validate`"));
+        let found: Vec<String> =
+            loaded.diagnostics.iter().map(|diagnostic| format!("\n  {diagnostic}")).collect();
+        let message =
+            format!("the manifests written to {} are not valid{}", out.display(), found.concat());
+        return Err(Failure::new(
+            "RV0654",
+            message,
+            "correct them by hand, then run `rendezvip validate`",
+        ));
     };
-    let written =
-        Written { paths: files.into_keys().collect(), out: out.to_owned(), forecast: Forecast::new(desired, None) };
+    let written = Written {
+        paths: files.into_keys().collect(),
+        out: out.to_owned(),
+        forecast: Forecast::new(desired, None),
+    };
     Ok((draft, written))
 }

@@ -1,7 +1,9 @@
 //! `rendezvip init`: creates a repository and keys for a new cluster.
 //!
-//! In: host names and VIPs. Out: manifests, an inventory, a pipeline and keys on disk, and the commands that start the cluster.
-//! Not here: the questions (`init::settings`), the text of the files (`init::files`), ssh (`init::keys`).
+//! In: host names and VIPs. Out: manifests, an inventory, a pipeline and keys on disk, and the
+//! commands that start the cluster.
+//! Not here: the questions (`init::settings`), the text of the files (`init::files`), ssh
+//! (`init::keys`).
 
 mod binary;
 mod bundle;
@@ -45,10 +47,14 @@ pub fn run(args: &Init) -> Exit {
         return print(bundle::of(&args.dir()));
     }
     if let Some(flag) = args.missing_flag() {
-        eprintln!("error: {flag} is required, because stdin is not a terminal\n\nFor more information, try '--help'.");
+        eprintln!(
+            "error: {flag} is required, because stdin is not a terminal\n\nFor more information, try '--help'."
+        );
         return Exit::Usage;
     }
-    Settings::of(args).and_then(|settings| create(args, &settings)).unwrap_or_else(|failure| terminal::fail(&failure))
+    Settings::of(args)
+        .and_then(|settings| create(args, &settings))
+        .unwrap_or_else(|failure| terminal::fail(&failure))
 }
 
 fn print(output: Result<String, Failure>) -> Exit {
@@ -87,7 +93,9 @@ fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
         creation.file(&settings.dir.join(&file.path), &file.text, file.mode)?;
     }
     let deploy_key = keys::create(settings, &mut creation)?;
-    let fingerprints = known_hosts.map(|_| keys::fingerprints(&settings.dir.join(files::KNOWN_HOSTS))).transpose()?;
+    let fingerprints = known_hosts
+        .map(|_| keys::fingerprints(&settings.dir.join(files::KNOWN_HOSTS)))
+        .transpose()?;
     if settings.remote.is_some() || binary.is_some() {
         stage(settings, &files, binary.as_ref(), &mut creation)?;
     }
@@ -103,12 +111,15 @@ fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
     Ok(Exit::Fine)
 }
 
-/// Prints the errors and warnings that `validate` would print. Returns whether the manifests are valid.
+/// Prints the errors and warnings that `validate` would print. Returns whether the manifests are
+/// valid.
 fn report_problems(manifests: &[File]) -> bool {
-    let source = |file: &File| SourceFile { path: file.path.clone(), text: file.text.clone().into_bytes() };
+    let source =
+        |file: &File| SourceFile { path: file.path.clone(), text: file.text.clone().into_bytes() };
     let loaded = manifest::load(&manifests.iter().map(source).collect::<Vec<_>>());
     if !loaded.diagnostics.is_empty() {
-        let files: Vec<(&str, &[u8])> = manifests.iter().map(|file| (&*file.path, file.text.as_bytes())).collect();
+        let files: Vec<(&str, &[u8])> =
+            manifests.iter().map(|file| (&*file.path, file.text.as_bytes())).collect();
         let report = Report { diagnostics: &loaded.diagnostics, files: &files, success: "" };
         eprintln!("{}", report.render(Format::Human, false).trim_end());
     }
@@ -124,8 +135,14 @@ fn refuse_existing_cluster(settings: &Settings) -> Result<(), Failure> {
     }
 }
 
-/// Makes the directory a git repository unless it is one, and stages the files. The user reviews and commits them.
-fn stage(settings: &Settings, files: &[File], binary: Option<&Binary>, creation: &mut Creation) -> Result<(), Failure> {
+/// Makes the directory a git repository unless it is one, and stages the files. The user reviews
+/// and commits them.
+fn stage(
+    settings: &Settings,
+    files: &[File],
+    binary: Option<&Binary>,
+    creation: &mut Creation,
+) -> Result<(), Failure> {
     let dir = &settings.dir;
     let failed = |error: git2::Error| creation::unwritable(&dir.join(".git"), &error.message());
     let repository = if dir.join(".git").exists() {
@@ -148,7 +165,12 @@ fn stage(settings: &Settings, files: &[File], binary: Option<&Binary>, creation:
     index.write().map_err(failed)
 }
 
-fn summary(settings: &Settings, files: &[File], deploy_key: Option<&str>, fingerprints: Option<&str>) -> String {
+fn summary(
+    settings: &Settings,
+    files: &[File],
+    deploy_key: Option<&str>,
+    fingerprints: Option<&str>,
+) -> String {
     let (dir, keys) = (settings.dir.display(), settings.keys.display());
     let mut text = format!("Created the cluster {} in {dir}:\n", settings.cluster);
     for path in vendored::shortened(files.iter().map(|file| file.path.as_str())) {
@@ -156,19 +178,30 @@ fn summary(settings: &Settings, files: &[File], deploy_key: Option<&str>, finger
     }
     let _ = writeln!(text, "\nThe keys are in {keys}. Back them up, and never commit them.");
     if let Some(fingerprints) = fingerprints {
-        let _ = writeln!(text, "\nCompare the git server's host keys with those that its administrator publishes:");
+        let _ = writeln!(
+            text,
+            "\nCompare the git server's host keys with those that its administrator publishes:"
+        );
         text.extend(fingerprints.lines().map(|line| format!("  {line}\n")));
     }
     if let Some(key) = deploy_key {
         let place = match settings.forge {
-            Forge::None => "to authorized_keys of the git user on the server, or as a deploy key with write access",
-            Forge::Github => "as a deploy key with write access (an organisation must allow deploy keys first)",
+            Forge::None => {
+                "to authorized_keys of the git user on the server, or as a deploy key with write access"
+            }
+            Forge::Github => {
+                "as a deploy key with write access (an organisation must allow deploy keys first)"
+            }
             _ => "to the repository as a deploy key with write access",
         };
         let _ = writeln!(text, "\nAdd this key {place}:\n  {key}");
     }
     if matches!(settings.remote, Some(Remote { transport: Transport::Https, .. })) {
-        let _ = writeln!(text, "\nWrite a token with write access to the repository into {keys}/{}.", keys::TOKEN);
+        let _ = writeln!(
+            text,
+            "\nWrite a token with write access to the repository into {keys}/{}.",
+            keys::TOKEN
+        );
     }
     if settings.remote.is_some() || settings.forge != Forge::None {
         let _ = writeln!(text, "\n{}", pipeline::setup(settings.forge));

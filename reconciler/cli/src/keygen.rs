@@ -1,6 +1,7 @@
 //! `rendezvip keygen`: prints a new gossip key.
 //!
-//! In: random bytes from the kernel. Out: one line for the key file. Not here: the format of that line (`wire::key`).
+//! In: random bytes from the kernel. Out: one line for the key file. Not here: the format of that
+//! line (`wire::key`).
 
 use std::io::Write as _;
 
@@ -12,9 +13,10 @@ use rendezvip_core::wire::key::Key;
 
 /// Print a new gossip key: one line for the key file of every node
 ///
-/// All nodes of a cluster have the same key file (gossip.keyFile, by default /etc/rendezvip/gossip.key). A node
-/// encrypts with the key on the first line and accepts all keys. To rotate without a gap: append the new line on all
-/// nodes, move it to the top on all nodes, then remove the old line. Run `rendezvip reload` after each change.
+/// All nodes of a cluster have the same key file (gossip.keyFile, by default
+/// /etc/rendezvip/gossip.key). A node encrypts with the key on the first line and accepts all keys.
+/// To rotate without a gap: append the new line on all nodes, move it to the top on all nodes, then
+/// remove the old line. Run `rendezvip reload` after each change.
 #[derive(Debug, Args)]
 pub struct Keygen {}
 

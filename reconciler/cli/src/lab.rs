@@ -1,8 +1,9 @@
 //! `rendezvip lab`: a demonstration cluster in network namespaces, without root and without set-up.
 //!
-//! In: keys, or `--script`. Out: a live screen, or a text report and an exit code that is 1 if a promise was broken.
-//! Not here: the demonstration (`lab::story`, `lab::screen`), the creation of namespaces (`lab::namespace`), which starts
-//! the two hidden commands below.
+//! In: keys, or `--script`. Out: a live screen, or a text report and an exit code that is 1 if a
+//! promise was broken.
+//! Not here: the demonstration (`lab::story`, `lab::screen`), the creation of namespaces
+//! (`lab::namespace`), which starts the two hidden commands below.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Write as _};
@@ -16,9 +17,9 @@ use rendezvip_lab::{LabError, namespace, screen, story};
 
 /// Run a test cluster on this machine, inject faults, and see what a client notices
 ///
-/// Creates a bridge, three nodes, a client and a git repository in their own namespaces. It needs no root and no
-/// set-up, changes nothing on the host and leaves nothing behind. Keys crash, freeze, disconnect, drain and restart a
-/// node, or commit a pool.
+/// Creates a bridge, three nodes, a client and a git repository in their own namespaces. It needs
+/// no root and no set-up, changes nothing on the host and leaves nothing behind. Keys crash,
+/// freeze, disconnect, drain and restart a node, or commit a pool.
 #[derive(Debug, Args)]
 pub struct Lab {
     /// Run all faults once and report them as text; exits with 1 if a promise was broken
@@ -60,7 +61,9 @@ fn outside(script: bool) -> ExitCode {
         let _ = nix::sys::termios::tcsetattr(&stdin, nix::sys::termios::SetArg::TCSANOW, &before);
         if !matches!(result, Ok(0 | 1)) {
             // The terminal may be closed, which is no error here.
-            let _ = io::stdout().write_all(screen::LEAVE.as_bytes()).and_then(|()| io::stdout().flush());
+            let _ = io::stdout()
+                .write_all(screen::LEAVE.as_bytes())
+                .and_then(|()| io::stdout().flush());
         }
     }
     end(result)
@@ -95,7 +98,11 @@ pub fn enter(args: &Enter) -> ExitCode {
 
 /// Runs the first process of new namespaces.
 pub fn init(args: &Init) -> ExitCode {
-    end(if args.place { namespace::init_of_a_place() } else { namespace::init(&args.parent, &args.command) })
+    end(if args.place {
+        namespace::init_of_a_place()
+    } else {
+        namespace::init(&args.parent, &args.command)
+    })
 }
 
 fn end(result: Result<i32, LabError>) -> ExitCode {

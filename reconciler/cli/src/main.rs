@@ -1,6 +1,7 @@
 //! The command line: one file for each command, one renderer for each output format.
 //!
-//! In: arguments. Out: text and an exit code. Not here: functions that a second program could use (the other crates).
+//! In: arguments. Out: text and an exit code. Not here: functions that a second program could use
+//! (the other crates).
 
 // First, so that its macros replace `print!` and its kin in all other modules.
 #[macro_use]
@@ -131,7 +132,10 @@ fn main() -> ExitCode {
         cleanup::main();
         return Exit::Fine.into();
     }
-    let exit = match command_line().try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let exit = match command_line()
+        .try_get_matches()
+        .and_then(|matches| Cli::from_arg_matches(&matches))
+    {
         // These commands return the exit code of the process that they ran.
         Ok(Cli { command: Command::Lab(args) }) => return lab::run(&args),
         Ok(Cli { command: Command::LabEnter(args) }) => return lab::enter(&args),

@@ -1,7 +1,7 @@
 //! `rendezvip manual`: writes the man pages and shell completions for a package.
 //!
-//! In: the definition of the command line. Out: files in a folder. Not here: their place on a host (packaging/). Hidden
-//! from `--help`, because only packagers need it.
+//! In: the definition of the command line. Out: files in a folder. Not here: their place on a host
+//! (packaging/). Hidden from `--help`, because only packagers need it.
 
 use std::fs;
 use std::io;
@@ -26,7 +26,8 @@ pub fn run(args: &Manual, command: Command) -> Exit {
     match write(&args.out, command) {
         Ok(()) => Exit::Fine,
         Err(error) => {
-            let message = format!("the manual cannot be written into {}: {error}", args.out.display());
+            let message =
+                format!("the manual cannot be written into {}: {error}", args.out.display());
             eprintln!("{}", Failure::new("RV0660", message, "name a writable directory"));
             Exit::Bad
         }
@@ -46,8 +47,10 @@ fn write(folder: &Path, mut command: Command) -> io::Result<()> {
 
 /// The command line without its hidden commands.
 fn visible(command: &Command) -> Command {
-    let shown = command.get_subcommands().filter(|it| !it.is_hide_set()).cloned().collect::<Vec<_>>();
-    let mut visible = Command::new("rendezvip").version(env!("CARGO_PKG_VERSION")).disable_help_subcommand(true);
+    let shown =
+        command.get_subcommands().filter(|it| !it.is_hide_set()).cloned().collect::<Vec<_>>();
+    let mut visible =
+        Command::new("rendezvip").version(env!("CARGO_PKG_VERSION")).disable_help_subcommand(true);
     if let Some(about) = command.get_about() {
         visible = visible.about(about.clone());
     }

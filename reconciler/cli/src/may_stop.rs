@@ -1,7 +1,7 @@
 //! `rendezvip may-stop`: whether this node can stop now without an outage.
 //!
-//! In: the node configuration, the running daemon. Out: a line or JSON; exit code 1 unless the answer is yes. Not here: the decision
-//! (`engine::may_stop`).
+//! In: the node configuration, the running daemon. Out: a line or JSON; exit code 1 unless the
+//! answer is yes. Not here: the decision (`engine::may_stop`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,13 +26,15 @@ use rendezvip_core::name::NodeName;
 
 /// Tell whether this node can stop now without an outage
 ///
-/// The answer is yes if the other nodes keep a quorum and can take over every VIP of this one. Exits with 0 for yes, and
-/// with 1 for no or if the daemon does not answer. Changes nothing. Ask before you drain, stop or reboot a node.
+/// The answer is yes if the other nodes keep a quorum and can take over every VIP of this one.
+/// Exits with 0 for yes, and with 1 for no or if the daemon does not answer. Changes nothing. Ask
+/// before you drain, stop or reboot a node.
 #[derive(Debug, Args)]
 pub struct MayStop {
     #[command(flatten)]
     node: NodeArgs,
-    /// Accept an outage for these reasons: NoQuorum, TooFewVoters, Unsettled, NoSuccessor, OnlyOwner
+    /// Accept an outage for these reasons: NoQuorum, TooFewVoters, Unsettled, NoSuccessor,
+    /// OnlyOwner
     #[arg(long, value_name = "REASON", value_delimiter = ',', value_parser = reason)]
     #[allow(clippy::doc_markdown, reason = "this is help text")]
     ignore: Vec<StopReason>,
@@ -49,7 +51,9 @@ pub struct MayStop {
 
 fn reason(word: &str) -> Result<StopReason, String> {
     match StopReason::from(word) {
-        StopReason::Unknown(_) => Err(format!("write one of {}", words(StopReason::ALL.iter(), ", "))),
+        StopReason::Unknown(_) => {
+            Err(format!("write one of {}", words(StopReason::ALL.iter(), ", ")))
+        }
         known => Ok(known),
     }
 }
@@ -89,7 +93,8 @@ pub fn run(args: &MayStop) -> Exit {
         }
         std::thread::sleep(POLL_INTERVAL);
     };
-    let (ignored, obstacles): (Vec<Obstacle>, Vec<Obstacle>) = found.into_iter().partition(is_ignored);
+    let (ignored, obstacles): (Vec<Obstacle>, Vec<Obstacle>) =
+        found.into_iter().partition(is_ignored);
     let ok = obstacles.is_empty();
     let message = match (ok, ignored.is_empty()) {
         (true, true) => format!("{node} may stop: no VIP depends on it"),
@@ -100,7 +105,13 @@ pub fn run(args: &MayStop) -> Exit {
         Format::Human if ok => answer::print(args.format, ok, &message),
         Format::Human => {}
         Format::Json => {
-            let json = JsonAnswer { ok, message: &message, node: &node, obstacles: &obstacles, ignored: &ignored };
+            let json = JsonAnswer {
+                ok,
+                message: &message,
+                node: &node,
+                obstacles: &obstacles,
+                ignored: &ignored,
+            };
             terminal::print(&(serde_json::to_string(&json).unwrap_or_default() + "\n"));
         }
     }
@@ -108,13 +119,20 @@ pub fn run(args: &MayStop) -> Exit {
         return Exit::Fine;
     }
     let reasons = words(obstacles.iter().map(|obstacle| &obstacle.reason), ",");
-    let help = format!("`rendezvip status` shows the other nodes; `--ignore {reasons}` accepts the outage");
+    let help = format!(
+        "`rendezvip status` shows the other nodes; `--ignore {reasons}` accepts the outage"
+    );
     terminal::fail(&Failure::new("RV0630", message, help))
 }
 
-/// Lets both nodes of a pair push a trial ticket, and waits until a failure would show. The last trial may be an hour old.
+/// Lets both nodes of a pair push a trial ticket, and waits until a failure would show. The last
+/// trial may be an hour old.
 fn try_tickets(client: &NodeClient) {
-    let ties = client.status().into_iter().flat_map(|(status, _)| status.members).filter_map(|member| member.tie);
+    let ties = client
+        .status()
+        .into_iter()
+        .flat_map(|(status, _)| status.members)
+        .filter_map(|member| member.tie);
     if let Some(millis) = ties.filter_map(|tie| tie.push_millis).max()
         && client.send(&ControlCommand::Reconcile { accept_history: None }).is_ok()
     {
@@ -124,7 +142,8 @@ fn try_tickets(client: &NodeClient) {
     }
 }
 
-/// The warning for a command that prepares a stop, if the node may not stop. The command itself reports a daemon that does not answer.
+/// The warning for a command that prepares a stop, if the node may not stop. The command itself
+/// reports a daemon that does not answer.
 pub fn warning(node: &NodeArgs) -> Option<String> {
     let (node, found) = ask(&node_file(&node.config).ok()?).ok()?;
     (!found.is_empty()).then(|| format!("warning[RV0630]: {}", refusal(&node, &found)))

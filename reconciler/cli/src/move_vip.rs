@@ -1,8 +1,10 @@
 //! `rendezvip move`: makes a node the preferred owner of a VIP or a pool by editing the manifests.
 //!
-//! In: a VIP or a pool, and a node. Out: edits of the pool's document. Not here: checking and writing them (`edit`).
+//! In: a VIP or a pool, and a node. Out: edits of the pool's document. Not here: checking and
+//! writing them (`edit`).
 //!
-//! `prefer` applies to a whole pool. So a VIP that is to move alone gets a pool of its own, with the same settings.
+//! `prefer` applies to a whole pool. So a VIP that is to move alone gets a pool of its own, with
+//! the same settings.
 
 use clap::Args;
 
@@ -21,8 +23,9 @@ const PREFER: &[&str] = &["spec", "prefer"];
 
 /// Move a VIP or a pool to a node, as a change to commit
 ///
-/// Puts the node first in the pool's `prefer`, so other nodes still take over if it fails. A VIP that shares its pool gets a pool
-/// of its own with the same settings, unless the pool has `together: true`. Prints the moves, and the commands that apply the change.
+/// Puts the node first in the pool's `prefer`, so other nodes still take over if it fails. A VIP
+/// that shares its pool gets a pool of its own with the same settings, unless the pool has
+/// `together: true`. Prints the moves, and the commands that apply the change.
 #[derive(Debug, Args)]
 pub struct Move {
     /// An address, or the name of a pool
@@ -36,7 +39,8 @@ pub struct Move {
 
 /// Runs the command.
 pub fn run(args: &Move) -> Exit {
-    let result = Edit::open(&args.target, &args.node).and_then(|edit| move_to(edit, &args.what, &args.node));
+    let result =
+        Edit::open(&args.target, &args.node).and_then(|edit| move_to(edit, &args.what, &args.node));
     result.map_or_else(|failure| terminal::fail(&failure), |()| Exit::Fine)
 }
 
@@ -44,7 +48,10 @@ fn move_to(mut edit: Edit, what: &str, node: &NodeName) -> Result<(), Failure> {
     let (name, pool, vip) = find(&edit, what)?;
     check(&mut edit, &name, &pool, node)?;
     if pool.prefer.first() == Some(node) {
-        println!("Nothing to change: pool {name} already prefers {node} in {}.", edit.place(Kind::Pool, name.as_str()));
+        println!(
+            "Nothing to change: pool {name} already prefers {node} in {}.",
+            edit.place(Kind::Pool, name.as_str())
+        );
         return Ok(());
     }
     let mut notes = Vec::new();
@@ -66,8 +73,13 @@ fn move_to(mut edit: Edit, what: &str, node: &NodeName) -> Result<(), Failure> {
             edit.desired.pools.extend([(name, rest), (own, moved)]);
         }
         one_of_several => {
-            edit.change(Kind::Pool, name.as_str(), |document| document.put_first(PREFER, node.as_str()))?;
-            notes.extend(one_of_several.map(|_| format!("Pool {name} has `together: true`, so all its VIPs move.")));
+            edit.change(Kind::Pool, name.as_str(), |document| {
+                document.put_first(PREFER, node.as_str())
+            })?;
+            notes.extend(
+                one_of_several
+                    .map(|_| format!("Pool {name} has `together: true`, so all its VIPs move.")),
+            );
             edit.desired.pools.insert(name, moved);
         }
     }
@@ -85,7 +97,10 @@ fn find(edit: &Edit, what: &str) -> Result<(PoolName, Pool, Option<Vip>), Failur
         None => name.as_str() == what,
     };
     let (name, pool) = edit.desired.pools.iter().find(is_meant).ok_or_else(|| {
-        let help = format!("`rendezvip plan` lists the VIPs; pools: {}", some(edit.desired.pools.keys(), LISTED));
+        let help = format!(
+            "`rendezvip plan` lists the VIPs; pools: {}",
+            some(edit.desired.pools.keys(), LISTED)
+        );
         refusal(format!("`{what}` is neither a declared VIP nor a pool"), help)
     })?;
     Ok((name.clone(), pool.clone(), vip))
@@ -94,11 +109,18 @@ fn find(edit: &Edit, what: &str) -> Result<(PoolName, Pool, Option<Vip>), Failur
 /// Refuses a move that `prefer` would not cause.
 fn check(edit: &mut Edit, name: &PoolName, pool: &Pool, node: &NodeName) -> Result<(), Failure> {
     let fields = edit.node(node)?.clone();
-    let (at_node, at_pool) = (edit.place(Kind::Node, node.as_str()), edit.place(Kind::Pool, name.as_str()));
+    let (at_node, at_pool) =
+        (edit.place(Kind::Node, node.as_str()), edit.place(Kind::Pool, name.as_str()));
     let (message, help) = if fields.weight == 0 {
-        (format!("{at_node}: {node} is a witness"), "choose another node, or give it a weight above 0".to_owned())
+        (
+            format!("{at_node}: {node} is a witness"),
+            "choose another node, or give it a weight above 0".to_owned(),
+        )
     } else if fields.cordon {
-        (format!("{at_node}: {node} is cordoned"), format!("run `rendezvip node resume {node}` first"))
+        (
+            format!("{at_node}: {node} is cordoned"),
+            format!("run `rendezvip node resume {node}` first"),
+        )
     } else if !pool.selects(&fields) {
         let help = "choose another node, or give it the labels in `nodeSelector`";
         (format!("{at_pool}: pool {name} does not select {node}"), help.to_owned())
@@ -106,8 +128,14 @@ fn check(edit: &mut Edit, name: &PoolName, pool: &Pool, node: &NodeName) -> Resu
         (format!("{at_pool}: pool {name} is suspended"), "remove `suspend: true` first".to_owned())
     } else if pool.failback == Failback::Manual {
         // A node that has restarted stays a spare for such a pool, whatever `prefer` says.
-        let help = "drain the current owner with `rendezvip node drain`, or remove that setting first";
-        (format!("{at_pool}: pool {name} has `failback: manual`, so its VIPs stay with their owners"), help.to_owned())
+        let help =
+            "drain the current owner with `rendezvip node drain`, or remove that setting first";
+        (
+            format!(
+                "{at_pool}: pool {name} has `failback: manual`, so its VIPs stay with their owners"
+            ),
+            help.to_owned(),
+        )
     } else {
         return Ok(());
     };
@@ -124,16 +152,29 @@ fn check_split(edit: &Edit, name: &PoolName, pool: &Pool, node: &NodeName) -> Re
         return Ok(());
     };
     let place = edit.place(Kind::Pool, name.as_str());
-    let message = format!("{place}: pool {name} has `{setting}`, so one of its VIPs cannot move alone");
-    Err(refusal(message, format!("move the whole pool with `rendezvip move {name} {node}`, or split it by hand")))
+    let message =
+        format!("{place}: pool {name} has `{setting}`, so one of its VIPs cannot move alone");
+    Err(refusal(
+        message,
+        format!("move the whole pool with `rendezvip move {name} {node}`, or split it by hand"),
+    ))
 }
 
 /// A free name for the pool of one VIP, such as `web-10-99-0-100`.
 fn own_name(edit: &Edit, pool: &PoolName, vip: Vip) -> Result<PoolName, Failure> {
     let address = vip.to_string().replace(['.', ':'], "-");
-    let names = [pool.as_str(), "vip"].map(|stem| format!("{stem}-{}", address.trim_end_matches('-')));
-    let free = names.iter().filter_map(|name| name.parse().ok()).find(|name| !edit.desired.pools.contains_key(name));
-    free.ok_or_else(|| refusal(format!("the name {} for the VIP's own pool is taken", names[1]), "rename that pool"))
+    let names =
+        [pool.as_str(), "vip"].map(|stem| format!("{stem}-{}", address.trim_end_matches('-')));
+    let free = names
+        .iter()
+        .filter_map(|name| name.parse().ok())
+        .find(|name| !edit.desired.pools.contains_key(name));
+    free.ok_or_else(|| {
+        refusal(
+            format!("the name {} for the VIP's own pool is taken", names[1]),
+            "rename that pool",
+        )
+    })
 }
 
 /// Takes a VIP and its DNS names out of a pool, and adds a copy of the pool that has only this VIP.

@@ -1,6 +1,7 @@
 //! `rendezvip node`: adds, removes, drains and resumes a node by editing the manifests.
 //!
-//! In: a node's name. Out: edits of documents. Not here: checking and writing them (`edit`), draining this host (`drain`).
+//! In: a node's name. Out: edits of documents. Not here: checking and writing them (`edit`),
+//! draining this host (`drain`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -21,7 +22,8 @@ use rendezvip_core::yaml::scalar;
 
 /// Add, remove, drain or resume a node, as a change to commit
 ///
-/// Edits the manifests and keeps their comments. Prints the moves, and the commands that apply the change.
+/// Edits the manifests and keeps their comments. Prints the moves, and the commands that apply the
+/// change.
 #[derive(Debug, Args)]
 pub struct NodeCommand {
     #[command(subcommand)]
@@ -80,27 +82,44 @@ pub fn run(args: &NodeCommand) -> Exit {
     result.map_or_else(|failure| terminal::fail(&failure), |()| Exit::Fine)
 }
 
-/// Follows the layout of the last node: a file of its own beside that node's, or another document in the same file.
+/// Follows the layout of the last node: a file of its own beside that node's, or another document
+/// in the same file.
 fn add(mut edit: Edit, args: &Add) -> Result<(), Failure> {
     let name = &args.node.name;
     if edit.desired.nodes.contains_key(name) {
-        let message = format!("{}: node {name} is already declared", edit.place(Kind::Node, name.as_str()));
-        return Err(refusal(message, "choose another name; a reinstalled host needs no change here"));
+        let message =
+            format!("{}: node {name} is already declared", edit.place(Kind::Node, name.as_str()));
+        return Err(refusal(
+            message,
+            "choose another name; a reinstalled host needs no change here",
+        ));
     }
-    let address = args.node.resolve().map_err(|why| refusal(why, "write the node as NAME=ADDRESS"))?.address;
+    let address =
+        args.node.resolve().map_err(|why| refusal(why, "write the node as NAME=ADDRESS"))?.address;
     // If all nodes use one port, firewalls allow only that one.
-    let ports: BTreeSet<u16> = edit.desired.nodes.values().map(|node| node.address.port()).collect();
+    let ports: BTreeSet<u16> =
+        edit.desired.nodes.values().map(|node| node.address.port()).collect();
     let port = ports.first().filter(|_| ports.len() == 1).copied().unwrap_or(DEFAULT_PORT);
     let labels: BTreeMap<String, String> = args.label.iter().cloned().collect();
-    let node = Node { labels, weight: u8::from(!args.witness), ..Node::at(SocketAddr::new(address, port)) };
+    let node = Node {
+        labels,
+        weight: u8::from(!args.witness),
+        ..Node::at(SocketAddr::new(address, port))
+    };
     let text = document(name, &node);
 
     let last = edit.desired.nodes.keys().next_back().map(NodeName::to_string).unwrap_or_default();
     let (path, neighbour) = edit.read(Kind::Node, &last)?;
     if neighbour.is_alone() {
-        let schema = neighbour.text.split_inclusive('\n').find(|line| line.starts_with("# yaml-language-server:"));
+        let schema = neighbour
+            .text
+            .split_inclusive('\n')
+            .find(|line| line.starts_with("# yaml-language-server:"));
         let path = Path::new(&path).with_file_name(format!("{name}.yaml"));
-        edit.create(path.to_string_lossy().into_owned(), format!("{}{text}", schema.unwrap_or_default()))?;
+        edit.create(
+            path.to_string_lossy().into_owned(),
+            format!("{}{text}", schema.unwrap_or_default()),
+        )?;
     } else {
         edit.change(Kind::Node, &last, |neighbour| neighbour.append(&text))?;
     }
@@ -109,11 +128,17 @@ fn add(mut edit: Edit, args: &Add) -> Result<(), Failure> {
 }
 
 fn document(name: &NodeName, node: &Node) -> String {
-    let labels: Vec<String> = node.labels.iter().map(|(key, it)| format!("{}: {}", scalar(key), scalar(it))).collect();
-    let labels = if labels.is_empty() { String::new() } else { format!(", labels: {{{}}}", labels.join(", ")) };
+    let labels: Vec<String> =
+        node.labels.iter().map(|(key, it)| format!("{}: {}", scalar(key), scalar(it))).collect();
+    let labels = if labels.is_empty() {
+        String::new()
+    } else {
+        format!(", labels: {{{}}}", labels.join(", "))
+    };
     let address = node.address.to_string();
     let address = scalar(address.strip_suffix(&format!(":{DEFAULT_PORT}")).unwrap_or(&address));
-    let weight = if node.weight == 0 { "  weight: 0 # a witness: votes and owns no VIP\n" } else { "" };
+    let weight =
+        if node.weight == 0 { "  weight: 0 # a witness: votes and owns no VIP\n" } else { "" };
     let name = scalar(name.as_str());
     format!(
         "apiVersion: {API_VERSION}\nkind: Node\nmetadata: {{name: {name}{labels}}}\nspec:\n  address: {address}\n{weight}"
@@ -144,7 +169,10 @@ fn cordon(mut edit: Edit, name: &NodeName, is_wanted: bool) -> Result<(), Failur
     const CORDON: &[&str] = &["spec", "cordon"];
     if std::mem::replace(&mut edit.node(name)?.cordon, is_wanted) == is_wanted {
         let state = if is_wanted { "already" } else { "not" };
-        println!("Nothing to change: {name} is {state} cordoned in {}.", edit.place(Kind::Node, name.as_str()));
+        println!(
+            "Nothing to change: {name} is {state} cordoned in {}.",
+            edit.place(Kind::Node, name.as_str())
+        );
         return Ok(());
     }
     edit.change(Kind::Node, name.as_str(), |node| {
@@ -154,5 +182,9 @@ fn cordon(mut edit: Edit, name: &NodeName, is_wanted: bool) -> Result<(), Failur
             node.unset(CORDON)
         }
     })?;
-    edit.finish(&format!("{} node {name}", if is_wanted { "Drain" } else { "Resume" }), &[], &HostWork::None)
+    edit.finish(
+        &format!("{} node {name}", if is_wanted { "Drain" } else { "Resume" }),
+        &[],
+        &HostWork::None,
+    )
 }

@@ -1,7 +1,7 @@
 //! A client for the node on this host: its status over HTTP, commands over its control socket.
 //!
-//! In: the node configuration, which says where it listens. Out: its answers, or a [`Failure`] that names the
-//! remedy. Not here: the meaning of the answers (each command's file).
+//! In: the node configuration, which says where it listens. Out: its answers, or a [`Failure`] that
+//! names the remedy. Not here: the meaning of the answers (each command's file).
 
 use std::io::{self, Read, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
@@ -67,7 +67,8 @@ impl NodeArgs {
     }
 }
 
-/// The address to connect to for a listener on `address`: loopback where it listens on all addresses.
+/// The address to connect to for a listener on `address`: loopback where it listens on all
+/// addresses.
 fn reachable(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -90,21 +91,31 @@ impl NodeClient {
 
     /// The timing of the node's event loop.
     pub fn loop_timing(&self) -> Result<LoopTiming, Failure> {
-        serde_json::from_str(&self.get("/pace")?).map_err(|error| self.unexpected(&error.to_string()))
+        serde_json::from_str(&self.get("/pace")?)
+            .map_err(|error| self.unexpected(&error.to_string()))
     }
 
     /// The node's published snapshot, parsed and as the JSON that the node sent.
     pub fn status(&self) -> Result<(Snapshot, String), Failure> {
         let text = self.get("/status")?;
-        let snapshot = serde_json::from_str(&text).map_err(|error| self.unexpected(&error.to_string()))?;
+        let snapshot =
+            serde_json::from_str(&text).map_err(|error| self.unexpected(&error.to_string()))?;
         Ok((snapshot, text))
     }
 
-    /// Why a VIP is on its node, and who serves a client, parsed and as the JSON that the node sent.
-    pub fn explain(&self, vip: Vip, client: Option<Client>) -> Result<(VipExplanation, String), Failure> {
-        let client = client.map(|client| format!("&client={}", escaped(&client.to_string()))).unwrap_or_default();
+    /// Why a VIP is on its node, and who serves a client, parsed and as the JSON that the node
+    /// sent.
+    pub fn explain(
+        &self,
+        vip: Vip,
+        client: Option<Client>,
+    ) -> Result<(VipExplanation, String), Failure> {
+        let client = client
+            .map(|client| format!("&client={}", escaped(&client.to_string())))
+            .unwrap_or_default();
         let text = self.get(&format!("/why?vip={vip}{client}"))?;
-        let explanation = serde_json::from_str(&text).map_err(|error| self.unexpected(&error.to_string()))?;
+        let explanation =
+            serde_json::from_str(&text).map_err(|error| self.unexpected(&error.to_string()))?;
         Ok((explanation, text))
     }
 
@@ -115,13 +126,15 @@ impl NodeClient {
         self.get(&format!("/history?{}", conditions.join("&")))
     }
 
-    /// Whether the cluster runs this revision or a descendant of it. `None` until the node has asked git.
+    /// Whether the cluster runs this revision or a descendant of it. `None` until the node has
+    /// asked git.
     pub fn runs(&self, revision: &str) -> Result<Option<bool>, Failure> {
         let text = self.get(&format!("/runs?revision={}", escaped(revision)))?;
         serde_json::from_str(&text).map_err(|error| self.unexpected(&error.to_string()))
     }
 
-    /// Whether the newest revision in the node's source is this one or a descendant of it. `None` until the node has asked git.
+    /// Whether the newest revision in the node's source is this one or a descendant of it. `None`
+    /// until the node has asked git.
     pub fn has(&self, revision: &str) -> Result<Option<bool>, Failure> {
         let text = self.get(&format!("/runs?revision={}&newest=true", escaped(revision)))?;
         serde_json::from_str(&text).map_err(|error| self.unexpected(&error.to_string()))
@@ -131,16 +144,26 @@ impl NodeClient {
     pub fn get(&self, path: &str) -> Result<String, Failure> {
         let no_answer = |error: &dyn std::fmt::Display| {
             let help = "is the daemon running? `systemctl status rendezvip`; `http:` in the node configuration sets the address";
-            Failure::new("RV0605", format!("the node does not answer at http://{}: {error}", self.http), help)
+            Failure::new(
+                "RV0605",
+                format!("the node does not answer at http://{}: {error}", self.http),
+                help,
+            )
         };
         let deadline = clock::now() + ANSWER_TIMEOUT;
-        let stream = TcpStream::connect_timeout(&self.http, CONNECT_TIMEOUT).map_err(|error| no_answer(&error))?;
-        let response = request(stream, self.http, path, deadline).map_err(|error| no_answer(&error))?;
+        let stream = TcpStream::connect_timeout(&self.http, CONNECT_TIMEOUT)
+            .map_err(|error| no_answer(&error))?;
+        let response =
+            request(stream, self.http, path, deadline).map_err(|error| no_answer(&error))?;
         match response {
             Response { code: 200, body } => Ok(body),
             Response { code: 503, body } => {
                 let help = "the node has just started; try again in a moment";
-                Err(Failure::new("RV0606", format!("the node has no status yet: {}", body.trim()), help))
+                Err(Failure::new(
+                    "RV0606",
+                    format!("the node has no status yet: {}", body.trim()),
+                    help,
+                ))
             }
             // Only `/why` names an object that may not exist.
             Response { code: 404, body } if body.starts_with("error[RV0609]: ") => {
@@ -186,10 +209,18 @@ struct Response {
     body: String,
 }
 
-fn request(mut stream: TcpStream, address: SocketAddr, path: &str, deadline: Instant) -> io::Result<Response> {
+fn request(
+    mut stream: TcpStream,
+    address: SocketAddr,
+    path: &str,
+    deadline: Instant,
+) -> io::Result<Response> {
     stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
-    // In HTTP/1.0 the body ends with the connection (RFC 1945, section 7.2.2), so no length has to be parsed.
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes())?;
+    // In HTTP/1.0 the body ends with the connection (RFC 1945, section 7.2.2), so no length has to
+    // be parsed.
+    stream.write_all(
+        format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes(),
+    )?;
     let mut bytes = Vec::new();
     let mut chunk = vec![0; 64 * 1024];
     loop {
@@ -202,7 +233,9 @@ fn request(mut stream: TcpStream, address: SocketAddr, path: &str, deadline: Ins
             Ok(0) => break,
             Ok(count) => bytes.extend_from_slice(&chunk[..count]),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Err(io::ErrorKind::TimedOut.into()),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
             Err(error) => return Err(error),
         }
         if bytes.len() as u64 > MAX_ANSWER_BYTES {
@@ -216,7 +249,8 @@ fn parse_response(bytes: Vec<u8>) -> io::Result<Response> {
     let invalid = || io::Error::new(io::ErrorKind::InvalidData, "the answer is not HTTP");
     let mut text = String::from_utf8(bytes).map_err(|_| invalid())?;
     let (head, _) = text.split_once("\r\n\r\n").ok_or_else(invalid)?;
-    let status = head.strip_prefix("HTTP/1.").and_then(|rest| rest.get(2..5)).ok_or_else(invalid)?;
+    let status =
+        head.strip_prefix("HTTP/1.").and_then(|rest| rest.get(2..5)).ok_or_else(invalid)?;
     let code = status.parse().map_err(|_| invalid())?;
     // Does not copy the body: a month of history is several megabytes.
     text.drain(..head.len() + 4);
@@ -245,7 +279,10 @@ mod tests {
 
     #[test]
     fn body_follows_the_first_empty_line() {
-        assert_eq!(server(b"HTTP/1.1 200 OK\r\na: b\r\n\r\nhello\r\n\r\nx").get("/").unwrap(), "hello\r\n\r\nx");
+        assert_eq!(
+            server(b"HTTP/1.1 200 OK\r\na: b\r\n\r\nhello\r\n\r\nx").get("/").unwrap(),
+            "hello\r\n\r\nx"
+        );
     }
 
     #[test]
@@ -265,17 +302,21 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         // The port of a client's socket: no other program can listen on it meanwhile.
         let peer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let client =
-            NodeClient { http: peer.local_addr().unwrap(), control: PathBuf::from("/nonexistent/control.sock") };
+        let client = NodeClient {
+            http: peer.local_addr().unwrap(),
+            control: PathBuf::from("/nonexistent/control.sock"),
+        };
         assert_eq!(client.get("/status").unwrap_err().code, "RV0605");
         assert_eq!(client.send(&ControlCommand::Drain).unwrap_err().code, "RV0608");
     }
 
     #[test]
     fn wildcard_listener_is_reached_by_loopback() {
-        for (listens, asked) in
-            [("0.0.0.0:9747", "127.0.0.1:9747"), ("[::]:1", "[::1]:1"), ("10.99.0.10:9747", "10.99.0.10:9747")]
-        {
+        for (listens, asked) in [
+            ("0.0.0.0:9747", "127.0.0.1:9747"),
+            ("[::]:1", "[::1]:1"),
+            ("10.99.0.10:9747", "10.99.0.10:9747"),
+        ] {
             assert_eq!(reachable(listens.parse().unwrap()), asked.parse().unwrap());
         }
     }

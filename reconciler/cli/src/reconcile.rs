@@ -1,7 +1,7 @@
 //! `rendezvip reconcile`: makes the node fetch its source now, or accept a rewritten history.
 //!
-//! In: the node configuration, optionally a revision. Out: a line. Not here: the connection to the node
-//! (`node_client`), which revisions a node accepts (`source`).
+//! In: the node configuration, optionally a revision. Out: a line. Not here: the connection to the
+//! node (`node_client`), which revisions a node accepts (`source`).
 
 use clap::Args;
 
@@ -13,8 +13,8 @@ use rendezvip_agent::shared::message::ControlCommand;
 
 /// Fetch the source now instead of at the next poll
 ///
-/// Nodes only follow a branch forward. After a force-push they keep the old revision until you accept the new history
-/// with --accept-history on one node. The other nodes follow that one.
+/// Nodes only follow a branch forward. After a force-push they keep the old revision until you
+/// accept the new history with --accept-history on one node. The other nodes follow that one.
 #[derive(Debug, Args)]
 pub struct Reconcile {
     #[command(flatten)]

@@ -1,7 +1,7 @@
 //! `rendezvip reload`: makes the daemon read its key file again.
 //!
-//! In: the node configuration. Out: a line with the ids of the keys, or the error in the key file. Not here: the
-//! connection to the node (`node_client`), the format of the key file (`wire::key`).
+//! In: the node configuration. Out: a line with the ids of the keys, or the error in the key file.
+//! Not here: the connection to the node (`node_client`), the format of the key file (`wire::key`).
 
 use clap::Args;
 
@@ -13,8 +13,9 @@ use rendezvip_agent::shared::message::ControlCommand;
 
 /// Read the gossip keys again, without a restart
 ///
-/// The node encrypts with the first key of the file and accepts all of them. A file with an error changes nothing. To
-/// replace a key: append the new one on every node, move it to the top on every node, then remove the old one.
+/// The node encrypts with the first key of the file and accepts all of them. A file with an error
+/// changes nothing. To replace a key: append the new one on every node, move it to the top on every
+/// node, then remove the old one.
 #[derive(Debug, Args)]
 pub struct Reload {
     #[command(flatten)]

@@ -1,6 +1,7 @@
 //! `rendezvip render`: writes `placement.lock.yaml`, or checks whether it is up to date.
 //!
-//! In: a directory. Out: the file beside the manifests, a report on stdout. Not here: its text (`plan::lock`).
+//! In: a directory. Out: the file beside the manifests, a report on stdout. Not here: its text
+//! (`plan::lock`).
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -82,7 +83,11 @@ fn render(args: &Render, place: &Path, forecast: &Forecast) -> Result<Exit, Fail
     // A link may lead anywhere, and a commit may hold one; a pipe would keep us waiting for ever.
     if fs::symlink_metadata(&path).is_ok_and(|data| !data.is_file()) {
         let message = format!("{} is not a plain file", path.display());
-        return Err(Failure::new("RV0645", message, "remove it; `rendezvip render` then writes a file of its own"));
+        return Err(Failure::new(
+            "RV0645",
+            message,
+            "remove it; `rendezvip render` then writes a file of its own",
+        ));
     }
     let found = match fs::read(&path) {
         Ok(bytes) => Some(String::from_utf8_lossy(&bytes).into_owned()),
@@ -95,7 +100,9 @@ fn render(args: &Render, place: &Path, forecast: &Forecast) -> Result<Exit, Fail
         fs::write(&path, &wanted).map_err(|error| failed("write", error))?;
     }
     terminal::print(&match args.format {
-        Format::Human => human(args, file, found.is_some(), stale.as_deref(), forecast.placement.len()),
+        Format::Human => {
+            human(args, file, found.is_some(), stale.as_deref(), forecast.placement.len())
+        }
         Format::Json => {
             let differs = stale.as_deref().unwrap_or_default();
             let report = Json { file, fresh: stale.is_none() || written, written, differs };
@@ -105,7 +112,13 @@ fn render(args: &Render, place: &Path, forecast: &Forecast) -> Result<Exit, Fail
     Ok(if args.check && stale.is_some() { Exit::Bad } else { Exit::Fine })
 }
 
-fn human(args: &Render, file: &str, existed: bool, stale: Option<&[Difference]>, count: usize) -> String {
+fn human(
+    args: &Render,
+    file: &str,
+    existed: bool,
+    stale: Option<&[Difference]>,
+    count: usize,
+) -> String {
     let mut text = match (stale, args.check) {
         (None, _) => return format!("{file} is up to date: {}\n", vip::count(count)),
         (Some(_), true) if !existed => format!("{file} is missing\n"),
@@ -113,13 +126,18 @@ fn human(args: &Render, file: &str, existed: bool, stale: Option<&[Difference]>,
         (Some(differs), true) => format!("{file} is stale: {}\n", differ(differs.len())),
         (Some(_), false) if !existed => return format!("{file} written: {}\n", vip::count(count)),
         (Some(differs), false) => {
-            format!("{file} written: {}, {} from before\n", vip::count(count), differ(differs.len()))
+            format!(
+                "{file} written: {}, {} from before\n",
+                vip::count(count),
+                differ(differs.len())
+            )
         }
     };
     if existed {
         for one in stale.unwrap_or_default() {
             let entry = |entry: &Option<String>| entry.as_deref().unwrap_or("nothing").to_owned();
-            text += &format!("  {}: {} is now {}\n", one.vip, entry(&one.found), entry(&one.wanted));
+            text +=
+                &format!("  {}: {} is now {}\n", one.vip, entry(&one.found), entry(&one.wanted));
         }
     }
     if args.check {

@@ -1,6 +1,7 @@
 //! `rendezvip simulate --replay`: replays the recording of a node, and compares its decisions.
 //!
-//! In: a recording. Out: the result as text or JSON. Not here: the replay itself (`engine::replay`), recording (`agent`).
+//! In: a recording. Out: the result as text or JSON. Not here: the replay itself
+//! (`engine::replay`), recording (`agent`).
 
 use std::fs::File;
 use std::io::BufReader;
@@ -58,7 +59,11 @@ pub fn run(path: &Path, explain: bool, json: bool) -> Exit {
         }
     };
     let (found, failure) = play(path, &mut player, explain);
-    let text = if json { serde_json::to_string_pretty(&found).unwrap_or_default() + "\n" } else { human(&found) };
+    let text = if json {
+        serde_json::to_string_pretty(&found).unwrap_or_default() + "\n"
+    } else {
+        human(&found)
+    };
     let written = terminal::write(&text);
     for failure in failure.iter().chain(written.as_ref().err()) {
         eprintln!("{failure}");
@@ -67,7 +72,11 @@ pub fn run(path: &Path, explain: bool, json: bool) -> Exit {
 }
 
 /// Replays up to the end, to the first difference or to where the file is unreadable.
-fn play(path: &Path, player: &mut Player<BufReader<File>>, explain: bool) -> (Found, Option<Failure>) {
+fn play(
+    path: &Path,
+    player: &mut Player<BufReader<File>>,
+    explain: bool,
+) -> (Found, Option<Failure>) {
     let EngineConfig { incarnation, build, wall_ms, .. } = player.config().clone();
     let (mut actions, mut ended, mut difference, mut unread) = (0, None, None, None);
     while ended.is_none() && difference.is_none() {
@@ -146,10 +155,14 @@ fn seconds(span: Duration) -> String {
 }
 
 fn human(found: &Found) -> String {
-    let mut text =
-        format!("{}@{}, recorded by rendezvip {} since {}\n", found.node, found.epoch, found.build, found.recorded);
+    let mut text = format!(
+        "{}@{}, recorded by rendezvip {} since {}\n",
+        found.node, found.epoch, found.build, found.recorded
+    );
     if found.build != BUILD {
-        text.push_str(&format!("played by rendezvip {BUILD}, which may decide differently on purpose\n"));
+        text.push_str(&format!(
+            "played by rendezvip {BUILD}, which may decide differently on purpose\n"
+        ));
     }
     if let Some(difference) = &found.difference {
         let list = |decided: &Option<Vec<String>>, died: &str| match decided.as_deref() {
@@ -175,7 +188,10 @@ fn human(found: &Found) -> String {
     }
     let span = seconds(Duration::from_millis(found.span_ms));
     let span = span.trim_end_matches("000 s");
-    text.push_str(&format!("{} events over {span} s, {} actions: all the same\n", found.events, found.actions));
+    text.push_str(&format!(
+        "{} events over {span} s, {} actions: all the same\n",
+        found.events, found.actions
+    ));
     text.push_str(match found.ended {
         Some("full") => "the recording reached its maximum size\n",
         Some("overrun") => "the recording ended because the disk was too slow\n",
@@ -199,7 +215,9 @@ fn failure(path: &Path, unreadable: &Unreadable, read: Option<(u64, Duration)>) 
         ),
         Unreadable::Format(format) => Failure::new(
             "RV0663",
-            format!("{path} is a recording of format {format}; this build plays formats 1 to {FORMAT}"),
+            format!(
+                "{path} is a recording of format {format}; this build plays formats 1 to {FORMAT}"
+            ),
             "play it with the rendezvip that recorded it",
         ),
         Unreadable::Cut => Failure::new(
@@ -212,8 +230,10 @@ fn failure(path: &Path, unreadable: &Unreadable, read: Option<(u64, Duration)>) 
             format!("{path} is damaged at byte {at}, {after}"),
             "copy the file again, unchanged: the rest of this copy is unreliable",
         ),
-        Unreadable::Io(error) => {
-            Failure::new("RV0666", format!("{path} cannot be read: {error}"), "name a file that this user may read")
-        }
+        Unreadable::Io(error) => Failure::new(
+            "RV0666",
+            format!("{path} cannot be read: {error}"),
+            "name a file that this user may read",
+        ),
     }
 }

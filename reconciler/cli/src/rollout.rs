@@ -1,7 +1,9 @@
-//! `rendezvip rollout`: what the newest commit waits for, and the orders to hold new commits or to let one pass.
+//! `rendezvip rollout`: what the newest commit waits for, and the orders to hold new commits or to
+//! let one pass.
 //!
-//! In: a node's snapshot, or the status branch of a clone; for an order, the node configuration. Out: a line. Not here: whether a commit has
-//! to wait (`source::rollout`), the connection to the node (`node_client`).
+//! In: a node's snapshot, or the status branch of a clone; for an order, the node configuration.
+//! Out: a line. Not here: whether a commit has to wait (`source::rollout`), the connection to the
+//! node (`node_client`).
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -20,8 +22,8 @@ use rendezvip_core::status::wall_time::WallTime;
 
 /// Show what the newest commit waits for, hold new commits, or let one pass
 ///
-/// A Cluster with `rollout` loads a commit only after other clusters have run it. VIPs never wait: the cluster keeps
-/// the previous commit. `hold` and `pass` apply to the whole cluster.
+/// A Cluster with `rollout` loads a commit only after other clusters have run it. VIPs never wait:
+/// the cluster keeps the previous commit. `hold` and `pass` apply to the whole cluster.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct RolloutCommand {
@@ -69,7 +71,11 @@ pub fn run(args: &RolloutCommand) -> Exit {
         Some(OrderCommand::Pass(order)) => (false, order),
         Some(OrderCommand::Hold(order)) => (true, order),
     };
-    control::send(&order.node, &ControlCommand::Rollout { hold, reason: order.reason.clone() }, order.format)
+    control::send(
+        &order.node,
+        &ControlCommand::Rollout { hold, reason: order.reason.clone() },
+        order.format,
+    )
 }
 
 fn show(args: &RolloutCommand) -> Exit {
@@ -79,9 +85,11 @@ fn show(args: &RolloutCommand) -> Exit {
     };
     match source.status() {
         Ok((snapshot, _)) => {
-            let runs = snapshot.revision.as_ref().map_or_else(|| "no commit".to_owned(), |it| it.short());
-            let message = waits(&snapshot, source.now(snapshot.at))
-                .unwrap_or_else(|| format!("no commit waits: the cluster runs {}", printable(&runs)));
+            let runs =
+                snapshot.revision.as_ref().map_or_else(|| "no commit".to_owned(), |it| it.short());
+            let message = waits(&snapshot, source.now(snapshot.at)).unwrap_or_else(|| {
+                format!("no commit waits: the cluster runs {}", printable(&runs))
+            });
             terminal::print(&match args.format {
                 Format::Human => format!("{message}\n"),
                 Format::Json => {

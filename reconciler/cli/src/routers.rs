@@ -8,7 +8,8 @@ use ipnet::IpNet;
 use rendezvip_core::manifest::check::{NextHop, Probe};
 use rendezvip_core::manifest::desired::Desired;
 
-/// The routers that the manifests name and the usual ones of these subnets, each with a description.
+/// The routers that the manifests name and the usual ones of these subnets, each with a
+/// description.
 pub fn likely(desired: &Desired, subnets: &BTreeSet<IpNet>) -> BTreeMap<IpAddr, String> {
     let mut routers = BTreeMap::new();
     for subnet in subnets {
@@ -24,7 +25,8 @@ pub fn likely(desired: &Desired, subnets: &BTreeSet<IpNet>) -> BTreeMap<IpAddr, 
             named.extend(&uplink.gateways);
         }
         for check in pool.checks.values() {
-            if let Probe::NextHop(NextHop::Towards(address) | NextHop::On(address, _)) = check.probe {
+            if let Probe::NextHop(NextHop::Towards(address) | NextHop::On(address, _)) = check.probe
+            {
                 named.insert(address);
             }
         }

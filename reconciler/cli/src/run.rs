@@ -1,6 +1,7 @@
 //! `rendezvip run`: the daemon.
 //!
-//! In: the node configuration. Out: a log on stderr, and an exit code. Not here: its work (`agent`).
+//! In: the node configuration. Out: a log on stderr, and an exit code. Not here: its work
+//! (`agent`).
 
 use std::io::IsTerminal as _;
 use std::os::unix::process::CommandExt as _;
@@ -28,8 +29,8 @@ const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Run the daemon on this node
 ///
-/// The node follows the repository, agrees with the other nodes on the owner of each VIP, and serves its own VIPs. On
-/// SIGTERM or SIGINT it hands its VIPs over to other nodes, then stops.
+/// The node follows the repository, agrees with the other nodes on the owner of each VIP, and
+/// serves its own VIPs. On SIGTERM or SIGINT it hands its VIPs over to other nodes, then stops.
 #[derive(Debug, Args)]
 pub struct Run {
     /// The node configuration
@@ -37,8 +38,9 @@ pub struct Run {
     config: PathBuf,
     /// Record every event of this node for `rendezvip simulate --replay`
     ///
-    /// You can attach the file to a bug report: it contains names, addresses and pools, but no key. An existing recording
-    /// is renamed to FILE.old. The recording ends at 1 GiB; the daemon continues without it.
+    /// You can attach the file to a bug report: it contains names, addresses and pools, but no key.
+    /// An existing recording is renamed to FILE.old. The recording ends at 1 GiB; the daemon
+    /// continues without it.
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
     /// The newest protocol version to use, to test an upgrade between versions
@@ -81,7 +83,8 @@ pub fn run(args: &Run) -> Exit {
     }
 }
 
-/// Replaces this process by a new daemon with the same arguments. A service manager sees the same process. Returns only an error.
+/// Replaces this process by a new daemon with the same arguments. A service manager sees the same
+/// process. Returns only an error.
 fn start_again() -> std::io::Error {
     match std::env::current_exe() {
         Ok(program) => Command::new(program).args(std::env::args_os().skip(1)).exec(),

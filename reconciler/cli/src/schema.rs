@@ -1,6 +1,7 @@
 //! `rendezvip schema`: JSON Schemas of the files that users write.
 //!
-//! In: a kind. Out: its schema on stdout, or all of them in a folder; for the manual, its tables of fields.
+//! In: a kind. Out: its schema on stdout, or all of them in a folder; for the manual, its tables of
+//! fields.
 //! Not here: the text of either (`manifest::schema`, `manifest::reference`).
 
 use std::path::{Path, PathBuf};
@@ -44,7 +45,9 @@ enum KindName {
 pub fn run(args: &SchemaCommand, command: &Command) -> Exit {
     if args.out.is_some() || args.pages.is_some() {
         let schemas = args.out.as_deref().map_or(Ok(()), write_schemas);
-        return match schemas.and_then(|()| args.pages.as_deref().map_or(Ok(()), |pages| write_pages(pages, command))) {
+        return match schemas.and_then(|()| {
+            args.pages.as_deref().map_or(Ok(()), |pages| write_pages(pages, command))
+        }) {
             Ok(()) => Exit::Fine,
             Err(failure) => {
                 eprintln!("{failure}");
@@ -73,18 +76,26 @@ fn unusable(path: &Path, verb: &str, error: &dyn std::fmt::Display) -> Failure {
 }
 
 fn write_schemas(folder: &Path) -> Result<(), Failure> {
-    schema::files().into_iter().try_for_each(|(name, schema)| write(&folder.join(name), &format!("{schema:#}\n")))
+    schema::files()
+        .into_iter()
+        .try_for_each(|(name, schema)| write(&folder.join(name), &format!("{schema:#}\n")))
 }
 
 fn write_pages(folder: &Path, command: &Command) -> Result<(), Failure> {
     let entries = std::fs::read_dir(folder).map_err(|error| unusable(folder, "read", &error))?;
-    for path in entries.flatten().map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|it| it == "md"))
+    for path in entries
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|path| path.extension().is_some_and(|it| it == "md"))
     {
-        let old = std::fs::read_to_string(&path).map_err(|error| unusable(&path, "read", &error))?;
+        let old =
+            std::fs::read_to_string(&path).map_err(|error| unusable(&path, "read", &error))?;
         let new = reference::page(&old)
             .and_then(|page| outcome::page(&page))
             .and_then(|page| help::page(&page, command))
-            .map_err(|marker| unusable(&path, "written", &format!("no kind or no end: {marker}")))?;
+            .map_err(|marker| {
+                unusable(&path, "written", &format!("no kind or no end: {marker}"))
+            })?;
         if new != old {
             write(&path, &new)?;
         }

@@ -22,11 +22,12 @@ const EXPLAINED: Duration = Duration::from_secs(600);
 
 /// Simulate a cluster under faults, with the engine that runs on the nodes
 ///
-/// Nodes crash, hang, lose their disks and restart with other builds; datagrams and frames are lost, duplicated and
-/// delayed; links fail in one direction or both; commits change pools and nodes, and wait for holds and soaks; clocks
-/// run 1 % apart or stop; the git server of a pair loses and delays pushes. A checker outside the nodes verifies that
-/// two nodes never answer for one VIP, and that a client reaches a healthy owner of every VIP once the faults end. The
-/// same arguments give the same trace. Exits 1 if a check fails.
+/// Nodes crash, hang, lose their disks and restart with other builds; datagrams and frames are
+/// lost, duplicated and delayed; links fail in one direction or both; commits change pools and
+/// nodes, and wait for holds and soaks; clocks run 1 % apart or stop; the git server of a pair
+/// loses and delays pushes. A checker outside the nodes verifies that two nodes never answer for
+/// one VIP, and that a client reaches a healthy owner of every VIP once the faults end. The same
+/// arguments give the same trace. Exits 1 if a check fails.
 #[derive(Debug, Args)]
 pub struct Simulate {
     /// Number of nodes
@@ -50,7 +51,8 @@ pub struct Simulate {
     /// Failover profile
     #[arg(long, value_enum, default_value_t = Speed::Default)]
     profile: Speed,
-    /// Heartbeat that the repository declares, such as 100ms [default: the nodes choose shorter leases where they can]
+    /// Heartbeat that the repository declares, such as 100ms [default: the nodes choose shorter
+    /// leases where they can]
     #[arg(long, value_name = "DURATION", value_parser = heartbeat)]
     heartbeat: Option<Duration>,
     /// Tie-breaker of the cluster [default: random, and commits change it]
@@ -64,8 +66,9 @@ pub struct Simulate {
     explain: bool,
     /// Replay a recording of `rendezvip run --record FILE`, and compare the decisions
     ///
-    /// Instead of a simulation, the engine of one node takes in the recorded events at the recorded times. Exits 1 at
-    /// the first event that leads to other actions, and if the file is incomplete.
+    /// Instead of a simulation, the engine of one node takes in the recorded events at the recorded
+    /// times. Exits 1 at the first event that leads to other actions, and if the file is
+    /// incomplete.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "vips", "hours", "seed", "loss", "faults", "profile", "heartbeat", "tie_breaker", "until"])]
     replay: Option<PathBuf>,
     /// Output format
@@ -124,7 +127,8 @@ fn millionths(text: &str) -> Result<u64, String> {
 }
 
 fn hours(text: &str) -> Result<Span, String> {
-    let micros = millionths(text)?.checked_mul(3600).filter(|micros| *micros > 0 && *micros <= 1 << 56);
+    let micros =
+        millionths(text)?.checked_mul(3600).filter(|micros| *micros > 0 && *micros <= 1 << 56);
     let span = Duration::from_micros(micros.ok_or("more than 0 hours, and fewer than a million")?);
     Ok(Span { hours: text.parse().map_err(|_| format!("`{text}` is not a number"))?, span })
 }
@@ -135,12 +139,17 @@ fn seconds(text: &str) -> Result<Duration, String> {
 
 fn heartbeat(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_millis(20)..=Duration::from_secs(10);
-    time_limit(text).and_then(|it| allowed.contains(&it).then_some(it).ok_or("a heartbeat is 20ms to 10s".to_owned()))
+    time_limit(text).and_then(|it| {
+        allowed.contains(&it).then_some(it).ok_or("a heartbeat is 20ms to 10s".to_owned())
+    })
 }
 
 fn per_mille(text: &str) -> Result<u32, String> {
     let per_mille = millionths(text)? / 100_000;
-    u32::try_from(per_mille).ok().filter(|loss| *loss <= 1000).ok_or_else(|| "a loss is 0 to 100".to_owned())
+    u32::try_from(per_mille)
+        .ok()
+        .filter(|loss| *loss <= 1000)
+        .ok_or_else(|| "a loss is 0 to 100".to_owned())
 }
 
 fn number(text: &str) -> Result<u64, String> {
@@ -187,7 +196,10 @@ impl From<Outage> for Percentiles {
 }
 
 /// Runs the simulation and prints the result.
-#[expect(clippy::disallowed_methods, reason = "the speed is shown to people, and is no part of the simulation")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the speed is shown to people, and is no part of the simulation"
+)]
 pub fn run(args: &Simulate) -> Exit {
     if let Some(recording) = &args.replay {
         return replay::run(recording, args.explain, matches!(args.format, Format::Json));
@@ -214,7 +226,9 @@ pub fn run(args: &Simulate) -> Exit {
             Kind::Stalls => Faults::Stalls,
             Kind::None => Faults::None,
         },
-        failover: args.heartbeat.map_or(failover, |heartbeat| Failover::declared(heartbeat, profile)),
+        failover: args
+            .heartbeat
+            .map_or(failover, |heartbeat| Failover::declared(heartbeat, profile)),
         tie_breaker: args.tie_breaker.map(|tie| match tie {
             Tie::None => TieBreaker::None,
             Tie::Git => TieBreaker::Git,
@@ -223,7 +237,9 @@ pub fn run(args: &Simulate) -> Exit {
         spread: Spread::None,
         without: Vec::new(),
         stop_at_violation: true,
-        explain_from: args.explain.then(|| Instant::ZERO + args.until.unwrap_or_default().saturating_sub(EXPLAINED)),
+        explain_from: args
+            .explain
+            .then(|| Instant::ZERO + args.until.unwrap_or_default().saturating_sub(EXPLAINED)),
         record: None,
     };
     let started = std::time::Instant::now();
@@ -272,9 +288,13 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         "seed {:#x}: {} nodes, {} VIPs, {} h in {} episodes, {} times faster than real time",
         args.seed, args.nodes, args.vips, found.hours, report.episodes, found.speedup
     );
-    let verdict = |count: usize| if count == 0 { "never".to_owned() } else { format!("BROKEN, {count} times") };
-    let _ = writeln!(text, "two nodes answered for one VIP     {}", verdict(report.violations.len()));
-    let _ = writeln!(text, "a VIP unanswered after healing     {}", verdict(report.unanswered.len()));
+    let verdict = |count: usize| {
+        if count == 0 { "never".to_owned() } else { format!("BROKEN, {count} times") }
+    };
+    let _ =
+        writeln!(text, "two nodes answered for one VIP     {}", verdict(report.violations.len()));
+    let _ =
+        writeln!(text, "a VIP unanswered after healing     {}", verdict(report.unanswered.len()));
     let _ = writeln!(text, "a VIP went back and forth          {}", verdict(report.restless.len()));
     for (kind, promise) in [
         (Breach::Unreached, "a client sent to a former owner   "),
@@ -288,18 +308,28 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         (Breach::EarlyHook, "a hook ran too early              "),
         (Breach::LostLease, "too many leases were lost         "),
     ] {
-        let _ = writeln!(text, "{promise} {}", verdict(report.breaches.iter().filter(|(it, _)| *it == kind).count()));
+        let _ = writeln!(
+            text,
+            "{promise} {}",
+            verdict(report.breaches.iter().filter(|(it, _)| *it == kind).count())
+        );
     }
-    let first = report.too_many_views.first().map(|(at, views)| format!(": {views} views until {at:?}"));
+    let first =
+        report.too_many_views.first().map(|(at, views)| format!(": {views} views until {at:?}"));
     let too_many = verdict(report.too_many_views.len()) + &first.unwrap_or_default();
     let _ = writeln!(text, "too many views after healing       {too_many}");
     if matches!(args.faults, Kind::Leaves | Kind::None) {
         let lost = verdict(report.lost_flows.len());
         let _ = writeln!(text, "connections that a planned move ended {lost}");
-        let _ = writeln!(text, "clients of a dead node without a reset {}", verdict(report.hung_flows.len()));
+        let _ = writeln!(
+            text,
+            "clients of a dead node without a reset {}",
+            verdict(report.hung_flows.len())
+        );
     }
     if report.formed_by_hand > 0 {
-        let _ = writeln!(text, "lost disks needed `rendezvip form` {} times", report.formed_by_hand);
+        let _ =
+            writeln!(text, "lost disks needed `rendezvip form` {} times", report.formed_by_hand);
     }
     let outage = &found.outage_ms;
     let _ = writeln!(
@@ -308,35 +338,53 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
         report.takeovers, outage.p50, outage.p99, outage.max
     );
     let (lost, short) = (report.false_takeovers, report.short_leases);
-    let _ = writeln!(text, "leases lost for no reason          {lost}, of these {short} short ones");
+    let _ =
+        writeln!(text, "leases lost for no reason          {lost}, of these {short} short ones");
     let _ = writeln!(text, "datagrams a node sends, a second   {}", found.packets_per_node_s);
     let _ = writeln!(text, "trace                              {}", found.trace);
     let names = |broken: &Violation| broken.nodes.map(|node| char::from(b'a' + node as u8));
-    let answers = report.violations.iter().chain(&report.unanswered).map(|broken| match names(broken) {
-        [one, other] if one == other => (broken, format!("nobody answers for {}", broken.vip)),
-        [one, other] => (broken, format!("nodes {one} and {other} both answer for {}", broken.vip)),
-    });
+    let answers =
+        report.violations.iter().chain(&report.unanswered).map(|broken| match names(broken) {
+            [one, other] if one == other => (broken, format!("nobody answers for {}", broken.vip)),
+            [one, other] => {
+                (broken, format!("nodes {one} and {other} both answer for {}", broken.vip))
+            }
+        });
     let lost = report.lost_flows.iter().map(|broken| {
         let [one, other] = names(broken);
         (broken, format!("node {other} does not pass a connection to {} on to {one}", broken.vip))
     });
     let hung = report.hung_flows.iter().map(|broken| {
         let [one, other] = names(broken);
-        (broken, format!("node {one} cannot reset a connection to {}, as {other} says nothing about it", broken.vip))
+        (
+            broken,
+            format!(
+                "node {one} cannot reset a connection to {}, as {other} says nothing about it",
+                broken.vip
+            ),
+        )
     });
     let breaches = report.breaches.iter().map(|(kind, broken)| {
         let ([node, _], vip) = (names(broken), broken.vip);
         let what = match kind {
-            Breach::Unreached => format!("the client does not send to node {node}, which owns {vip}"),
+            Breach::Unreached => {
+                format!("the client does not send to node {node}, which owns {vip}")
+            }
             Breach::Unhealthy => format!("node {node} owns {vip} although its check fails"),
             Breach::Unexplained => format!("{vip} moves to node {node} without a reason"),
             Breach::Impatient => format!("{vip} moves to node {node} within the patience"),
             Breach::Premature => format!("node {node} runs a commit that has to wait"),
-            Breach::FalseReady => format!("node {node} says Ready=True although {vip} stays unreachable"),
-            Breach::UnsafeStop => format!("may-stop said yes on node {node}, and its stop leaves {vip} unreachable"),
+            Breach::FalseReady => {
+                format!("node {node} says Ready=True although {vip} stays unreachable")
+            }
+            Breach::UnsafeStop => {
+                format!("may-stop said yes on node {node}, and its stop leaves {vip} unreachable")
+            }
             Breach::RefusedStop => format!("may-stop says no on node {node} of a healthy cluster"),
             Breach::EarlyHook => format!("node {node} runs a hook for {vip} within the patience"),
-            Breach::LostLease => format!("node {node} loses a lease, and the faults do not explain that many"),
+            Breach::LostLease => {
+                format!("node {node} loses a lease, and the faults do not explain that many")
+            }
         };
         (broken, what)
     });
@@ -351,7 +399,10 @@ fn human(args: &Simulate, report: &Report, found: &Found) -> String {
             args.seed,
             args.loss.map_or(String::new(), |loss| format!(" --loss {}.{}", loss / 10, loss % 10)),
             if matches!(args.profile, Speed::Fast) { " --profile fast" } else { "" },
-            args.heartbeat.map_or_else(String::new, |heartbeat| format!(" --heartbeat {}", written(heartbeat))),
+            args.heartbeat.map_or_else(String::new, |heartbeat| format!(
+                " --heartbeat {}",
+                written(heartbeat)
+            )),
             args.tie_breaker
                 .and_then(|tie| tie.to_possible_value())
                 .map_or_else(String::new, |tie| format!(" --tie-breaker {}", tie.get_name())),

@@ -1,6 +1,7 @@
 //! `rendezvip status`: nodes, VIPs and conditions of the cluster.
 //!
-//! In: a node's snapshot, or the status branch of a clone. Out: tables for people, the snapshot's JSON for programs.
+//! In: a node's snapshot, or the status branch of a clone. Out: tables for people, the snapshot's
+//! JSON for programs.
 //! Not here: the content of the snapshot (`status`).
 
 use std::collections::BTreeMap;
@@ -60,10 +61,14 @@ pub fn run(args: &Status) -> Exit {
                         let mut page = String::new();
                         if args.source.may_be_stale(&source) {
                             let age = now.age_of(snapshot.at);
-                            page += &format!("this clone's copy of the status is {age} old; --fetch updates it\n\n");
+                            page += &format!(
+                                "this clone's copy of the status is {age} old; --fetch updates it\n\n"
+                            );
                         }
                         page += &human(&snapshot, now, Paint(terminal::colour()));
-                        page + &source.age(&snapshot).map_or_else(String::new, |age| format!("\n{age}"))
+                        page + &source
+                            .age(&snapshot)
+                            .map_or_else(String::new, |age| format!("\n{age}"))
                     }
                     Format::Json => json.trim_end().to_owned() + "\n",
                 };
@@ -119,14 +124,21 @@ pub fn human(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
         text += &format!("{kind}={} {}: {message}\n", condition.status, condition.reason);
     }
     let members = snapshot.members.iter().map(|member| {
-        let holds = snapshot.vips.iter().filter(|vip| vip.actual.as_ref() == Some(&member.node)).count();
+        let holds =
+            snapshot.vips.iter().filter(|vip| vip.actual.as_ref() == Some(&member.node)).count();
         [
             member.node.to_string(),
             paint.member(member.state),
             now.age_of(member.since),
             holds.to_string(),
-            member.revision.as_ref().map_or_else(String::new, |revision| printable(&revision.short()).into_owned()),
-            member.version.as_deref().map_or_else(String::new, |version| printable(version).into_owned()),
+            member
+                .revision
+                .as_ref()
+                .map_or_else(String::new, |revision| printable(&revision.short()).into_owned()),
+            member
+                .version
+                .as_deref()
+                .map_or_else(String::new, |version| printable(version).into_owned()),
             member.notes().map(|note| printable(&note.message)).collect::<Vec<_>>().join("; "),
         ]
     });
@@ -151,11 +163,16 @@ pub fn human(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
     }
     let pools = snapshot.pools.iter().map(|(pool, about)| [pool.to_string(), described(about)]);
     text += &table(["POOL", "DESCRIPTION"], pools);
-    let shares = snapshot.shares.iter().map(|(pool, shares)| [pool.to_string(), shares.to_string()]);
+    let shares =
+        snapshot.shares.iter().map(|(pool, shares)| [pool.to_string(), shares.to_string()]);
     text += &table(["POOL", "CLIENTS SERVED BY"], shares);
-    let open = snapshot.members.iter().filter_map(|member| Some((member, member.connections.filter(|it| *it > 0)?)));
-    let open =
-        open.map(|(member, open)| format!("{} to VIPs on {}\n", count(open, "open TCP connection"), member.node));
+    let open = snapshot
+        .members
+        .iter()
+        .filter_map(|member| Some((member, member.connections.filter(|it| *it > 0)?)));
+    let open = open.map(|(member, open)| {
+        format!("{} to VIPs on {}\n", count(open, "open TCP connection"), member.node)
+    });
     let open: String = open.collect();
     if open.is_empty() { text } else { text + "\n" + &open }
 }
@@ -165,30 +182,48 @@ fn failover_times(snapshot: &Snapshot) -> String {
     let live = || snapshot.members.iter().filter(|member| member.state == MemberState::Alive);
     let mut nodes: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for (member, time) in live().filter_map(|member| Some((member, member.failover.as_ref()?))) {
-        nodes.entry(printable(&time.to_string()).into_owned()).or_default().push(member.node.as_str());
+        nodes
+            .entry(printable(&time.to_string()).into_owned())
+            .or_default()
+            .push(member.node.as_str());
     }
     let line = |(time, names): (String, Vec<&str>)| {
-        let names = if names.len() == live().count() { "every node".to_owned() } else { names.join(", ") };
+        let names =
+            if names.len() == live().count() { "every node".to_owned() } else { names.join(", ") };
         format!("failover of {names}: {time}\n")
     };
     nodes.into_iter().map(line).collect()
 }
 
 fn headline(snapshot: &Snapshot, paint: Paint) -> String {
-    let cluster =
-        snapshot.cluster.as_ref().map_or_else(|| "no cluster yet".to_owned(), |name| format!("cluster {name}"));
-    let mut text = format!("{}, seen by {}: {}\n", paint.strong(&cluster), snapshot.node, summary(snapshot, paint));
+    let cluster = snapshot
+        .cluster
+        .as_ref()
+        .map_or_else(|| "no cluster yet".to_owned(), |name| format!("cluster {name}"));
+    let mut text = format!(
+        "{}, seen by {}: {}\n",
+        paint.strong(&cluster),
+        snapshot.node,
+        summary(snapshot, paint)
+    );
     match (&snapshot.revision, &snapshot.digest) {
         (Some(revision), _) => text += &format!("runs {}", printable(&revision.short())),
         (None, Some(digest)) => text += &format!("runs sha256:{}", digest.short()),
         (None, None) => text += "runs no revision yet",
     }
-    if let Some(attempted) = snapshot.attempted.as_ref().filter(|it| Some(*it) != snapshot.revision.as_ref()) {
+    if let Some(attempted) =
+        snapshot.attempted.as_ref().filter(|it| Some(*it) != snapshot.revision.as_ref())
+    {
         text += &format!(", newest is {}", printable(&attempted.short()));
     }
     if let Some(view) = &snapshot.view {
-        let established = if view.established { paint.good("established") } else { paint.bad("not established") };
-        text += &format!("; view {} with {}, {established}", view.number, count(view.members.len(), "node"));
+        let established =
+            if view.established { paint.good("established") } else { paint.bad("not established") };
+        text += &format!(
+            "; view {} with {}, {established}",
+            view.number,
+            count(view.members.len(), "node")
+        );
         if let Some(level) = view.level {
             text += &format!("; level {level}");
         }
@@ -223,9 +258,17 @@ fn summary(snapshot: &Snapshot, paint: Paint) -> String {
     if all > 0 && of(VipState::Held) == all {
         return format!("{}, {}", count(all, "VIP"), paint.good("all held"));
     }
-    let states = [VipState::Held, VipState::Moving, VipState::Unowned, VipState::Conflict, VipState::Refused];
-    let parts =
-        states.into_iter().filter(|state| of(*state) > 0).map(|state| format!(", {} {}", of(state), paint.vip(state)));
+    let states = [
+        VipState::Held,
+        VipState::Moving,
+        VipState::Unowned,
+        VipState::Conflict,
+        VipState::Refused,
+    ];
+    let parts = states
+        .into_iter()
+        .filter(|state| of(*state) > 0)
+        .map(|state| format!(", {} {}", of(state), paint.vip(state)));
     parts.fold(count(all, "VIP"), |text, part| text + &part)
 }
 
@@ -235,7 +278,9 @@ pub fn note(vip: &VipStatus) -> String {
         return printable(&note.message).into_owned();
     }
     match (&vip.desired, &vip.actual) {
-        (Some(desired), actual) if actual.as_ref() != Some(desired) => format!("moving to {desired}"),
+        (Some(desired), actual) if actual.as_ref() != Some(desired) => {
+            format!("moving to {desired}")
+        }
         (None, None) => "no eligible node".to_owned(),
         _ => String::new(),
     }

@@ -1,6 +1,7 @@
 //! Reads the cluster's status from the status branch of a clone, without a connection to any node.
 //!
-//! In: a clone, a branch. Out: a snapshot, the explanation of one VIP from the branch's history, the declared state.
+//! In: a clone, a branch. Out: a snapshot, the explanation of one VIP from the branch's history,
+//! the declared state.
 //! Not here: the format of the files and messages (`status::files`, `status::message`).
 
 use std::cell::RefCell;
@@ -38,12 +39,17 @@ const MAX_HISTORY: usize = 64;
 /// Maximum number of owner changes that are reported.
 const MAX_OWNER_CHANGES: usize = 8;
 
-/// The remote for a status in a repository of its own. Without this remote, the status is at origin.
+/// The remote for a status in a repository of its own. Without this remote, the status is at
+/// origin.
 const STATUS_REMOTE: &str = "rendezvip-status";
 
-/// The reason for a comment that has no status. The status may be missing because it is in another repository.
+/// The reason for a comment that has no status. The status may be missing because it is in another
+/// repository.
 pub fn why_unread(failure: &Failure) -> String {
-    format!("{}; a status in another repository needs `git remote add {STATUS_REMOTE} URL`", failure.message)
+    format!(
+        "{}; a status in another repository needs `git remote add {STATUS_REMOTE} URL`",
+        failure.message
+    )
 }
 
 /// The status branch of a clone.
@@ -60,14 +66,17 @@ pub struct StatusBranch {
 }
 
 impl StatusBranch {
-    /// The branch in the clone that contains `dir`. `cluster` chooses one of several that report there.
+    /// The branch in the clone that contains `dir`. `cluster` chooses one of several that report
+    /// there.
     pub fn open(dir: &Path, branch: &str, cluster: Option<&str>) -> Result<Self, Failure> {
         let repository = repository_of(dir).map_err(|error| {
-            let message = format!("cannot find a git repository at {}: {}", dir.display(), error.message());
+            let message =
+                format!("cannot find a git repository at {}: {}", dir.display(), error.message());
             let help = "`--repo DIR` names a clone of the repository that the cluster follows";
             Failure::new("RV0610", message, host_git::format_remedy(&error).unwrap_or(help))
         })?;
-        let (dir, branch, cluster) = (dir.to_owned(), branch.to_owned(), cluster.map(str::to_owned));
+        let (dir, branch, cluster) =
+            (dir.to_owned(), branch.to_owned(), cluster.map(str::to_owned));
         Ok(Self { repository, dir, branch, cluster, folder: RefCell::default(), pinned: None })
     }
 
@@ -101,7 +110,8 @@ impl StatusBranch {
         if self.repository.find_remote(STATUS_REMOTE).is_ok() { STATUS_REMOTE } else { "origin" }
     }
 
-    /// A paragraph that links to the status at the forge. It is empty if the web address is unknown.
+    /// A paragraph that links to the status at the forge. It is empty if the web address is
+    /// unknown.
     pub fn link(&self) -> Markdown {
         match self.web_page() {
             Some(url) => Markdown::new("\n{}\n", &[&Markdown::link("Current status", &url)]),
@@ -117,8 +127,8 @@ impl StatusBranch {
         forge.page(&self.repository, self.remote(), &format!("{}/{}", self.branch, path.display()))
     }
 
-    /// Fetches the branch with the `git` command, which uses this user's credentials. A server may never answer, so it gets
-    /// `limit`.
+    /// Fetches the branch with the `git` command, which uses this user's credentials. A server may
+    /// never answer, so it gets `limit`.
     pub fn fetch(&self, limit: Duration) -> Result<(), Failure> {
         let remote = self.remote();
         let refspec = format!("+refs/heads/{0}:refs/remotes/{remote}/{0}", self.branch);
@@ -129,9 +139,14 @@ impl StatusBranch {
             Ok(Some(why)) => why,
             Err(error) => error.to_string(),
         };
-        let message =
-            format!("the branch {} cannot be fetched into {}: {}", self.branch, self.dir.display(), printable(&why));
-        let help = format!("does `git -C {} fetch {remote} {}` work?", self.dir.display(), self.branch);
+        let message = format!(
+            "the branch {} cannot be fetched into {}: {}",
+            self.branch,
+            self.dir.display(),
+            printable(&why)
+        );
+        let help =
+            format!("does `git -C {} fetch {remote} {}` work?", self.dir.display(), self.branch);
         Err(Failure::new("RV0614", message, help))
     }
 
@@ -158,7 +173,8 @@ impl StatusBranch {
         Ok((desired, snapshot))
     }
 
-    /// The head of the followed branch, if it asks for something else than the newest revision in the status.
+    /// The head of the followed branch, if it asks for something else than the newest revision in
+    /// the status.
     pub fn unreported(&self, snapshot: &Snapshot) -> Option<Revision> {
         let reported = snapshot.attempted.as_ref().or(snapshot.revision.as_ref())?;
         let Revision::Git { branch, commit } = reported else { return None };
@@ -185,9 +201,14 @@ impl StatusBranch {
         // The history has megabytes, and few orders.
         let kinds = [Kind::Held, Kind::Passed].map(|kind| format!("\"kind\":\"{kind}\""));
         let lines = files.values().flat_map(|text| text.lines());
-        let orders: Vec<String> =
-            lines.filter(|line| kinds.iter().any(|it| line.contains(it))).map(str::to_owned).collect();
-        Ok(history::files::parse(&orders).newest().next().is_some_and(|order| order.kind == Kind::Held))
+        let orders: Vec<String> = lines
+            .filter(|line| kinds.iter().any(|it| line.contains(it)))
+            .map(str::to_owned)
+            .collect();
+        Ok(history::files::parse(&orders)
+            .newest()
+            .next()
+            .is_some_and(|order| order.kind == Kind::Held))
     }
 
     /// Why a VIP is on its node, and who serves a client, as far as the branch shows.
@@ -195,15 +216,22 @@ impl StatusBranch {
         let (desired, snapshot) = self.read()?;
         let Some(status) = snapshot.vips.iter().find(|status| status.vip == vip).cloned() else {
             let message = format!("the status branch does not contain {vip}");
-            return Err(Failure::new("RV0609", message, "`rendezvip status --repo DIR` lists all VIPs"));
+            return Err(Failure::new(
+                "RV0609",
+                message,
+                "`rendezvip status --repo DIR` lists all VIPs",
+            ));
         };
-        let sends_to = desired.as_ref().map(|desired| VipExplanation::sends_to(desired, &snapshot, &status));
+        let sends_to =
+            desired.as_ref().map(|desired| VipExplanation::sends_to(desired, &snapshot, &status));
         let cluster = desired.map(|desired| {
             let results = Results::of_running(&desired, &snapshot);
             Forecast::running(desired, &results, &snapshot).without_change()
         });
-        let served = cluster.as_ref().zip(client).map(|(cluster, client)| served(cluster, &status, client));
-        let ranking = cluster.map_or_else(Vec::new, |cluster| ranking(&cluster, &snapshot, &status));
+        let served =
+            cluster.as_ref().zip(client).map(|(cluster, client)| served(cluster, &status, client));
+        let ranking =
+            cluster.map_or_else(Vec::new, |cluster| ranking(&cluster, &snapshot, &status));
         Ok(VipExplanation {
             about: snapshot.pools.get(&status.pool).cloned().unwrap_or_default(),
             client: served,
@@ -224,40 +252,51 @@ impl StatusBranch {
         if running.matches(revision) {
             return Ok(true);
         }
-        let (Some(commit), Some(prefix)) = (running.commit(), running.prefix(revision)) else { return Ok(false) };
+        let (Some(commit), Some(prefix)) = (running.commit(), running.prefix(revision)) else {
+            return Ok(false);
+        };
         let Ok(ancestor) = self.repository.find_commit_by_prefix(&prefix) else { return Ok(false) };
         let commit = Oid::from_bytes(&commit.0).map_err(|error| self.git_error(&error))?;
         Ok(self.repository.graph_descendant_of(commit, ancestor.id()).unwrap_or(false))
     }
 
-    /// The running revision, if it has all changes of the commit `revision` without that commit itself: a forge squashed or rebased
-    /// them, so no later revision will descend from it either.
+    /// The running revision, if it has all changes of the commit `revision` without that commit
+    /// itself: a forge squashed or rebased them, so no later revision will descend from it either.
     pub fn replaced(&self, revision: &str) -> Option<Revision> {
         let head = self.head(&self.branch).ok()?;
         let running = self.snapshot(&head, &head.tree().ok()?).ok()?.revision?;
         let wanted = self.repository.find_commit_by_prefix(&running.prefix(revision)?).ok()?;
         let runs = self.repository.find_commit(Oid::from_bytes(&running.commit()?.0).ok()?).ok()?;
         let has = |commit, ancestor| {
-            commit == ancestor || self.repository.graph_descendant_of(commit, ancestor).unwrap_or(true)
+            commit == ancestor
+                || self.repository.graph_descendant_of(commit, ancestor).unwrap_or(true)
         };
         // The branch may have been rewritten, and then its nodes wait until a person accepts that.
         let Revision::Git { branch, .. } = &running else { return None };
-        let followed = self.repository.find_reference(&format!("refs/remotes/origin/{branch}")).ok();
+        let followed =
+            self.repository.find_reference(&format!("refs/remotes/origin/{branch}")).ok();
         let followed = followed.and_then(|reference| reference.target());
         let is_merged = followed.is_some_and(|followed| has(followed, wanted.id()));
         if is_merged || has(runs.id(), wanted.id()) || has(wanted.id(), runs.id()) {
             return None;
         }
         let mut merged = self.repository.merge_commits(&runs, &wanted, None).ok()?;
-        let is_in = !merged.has_conflicts() && merged.write_tree_to(&self.repository).ok()? == runs.tree_id();
+        let is_in = !merged.has_conflicts()
+            && merged.write_tree_to(&self.repository).ok()? == runs.tree_id();
         is_in.then_some(running)
     }
 
     fn unreadable(&self, reason: &str) -> Failure {
-        let message = format!("the branch {} of {} cannot be read: {reason}", self.branch, self.dir.display());
+        let message = format!(
+            "the branch {} of {} cannot be read: {reason}",
+            self.branch,
+            self.dir.display()
+        );
         let (dir, branch) = (self.dir.display(), &self.branch);
         let remote = self.remote();
-        let help = format!("`git -C {dir} fetch {remote} {branch}:refs/remotes/{remote}/{branch}` fetches it");
+        let help = format!(
+            "`git -C {dir} fetch {remote} {branch}:refs/remotes/{remote}/{branch}` fetches it"
+        );
         Failure::new("RV0610", message, help)
     }
 
@@ -269,15 +308,20 @@ impl StatusBranch {
         failure
     }
 
-    /// The newest commit of a branch. The remote branch counts first: a local one of that name may be older.
+    /// The newest commit of a branch. The remote branch counts first: a local one of that name may
+    /// be older.
     fn head(&self, branch: &str) -> Result<Commit<'_>, Failure> {
         let remote = if branch == self.branch { self.remote() } else { "origin" };
         let names = [format!("refs/remotes/{remote}/{branch}"), format!("refs/heads/{branch}")];
         let found = names.iter().find_map(|name| self.repository.find_reference(name).ok());
         let reference = found.ok_or_else(|| self.unreadable("there is no such branch"))?;
-        let pinned = self.pinned.filter(|_| branch == self.branch).map(|id| self.repository.find_commit(id));
-        let commit = pinned.unwrap_or_else(|| reference.peel_to_commit()).map_err(|error| self.git_error(&error))?;
-        // The manifests are beside `status/`, or above it if the tree has another folder of that name.
+        let pinned =
+            self.pinned.filter(|_| branch == self.branch).map(|id| self.repository.find_commit(id));
+        let commit = pinned
+            .unwrap_or_else(|| reference.peel_to_commit())
+            .map_err(|error| self.git_error(&error))?;
+        // The manifests are beside `status/`, or above it if the tree has another folder of that
+        // name.
         host_git::complete(&self.repository, &format!("{}:", commit.id()));
         Ok(commit)
     }
@@ -299,18 +343,24 @@ impl StatusBranch {
         revision::files(&self.repository, tree, &folder.to_string_lossy())
     }
 
-    /// The folder that contains `status/`: that of the cluster by name, else that of `--repo DIR`, else the top, else the only one in the
-    /// tree.
+    /// The folder that contains `status/`: that of the cluster by name, else that of `--repo DIR`,
+    /// else the top, else the only one in the tree.
     fn folder(&self, tree: &Tree<'_>) -> Result<PathBuf, Failure> {
         if let Some(folder) = self.folder.borrow().as_ref() {
             return Ok(folder.clone());
         }
         let has_status = |folder: &Path| {
             let status = folder.join("status");
-            ["SUMMARY.md", "pools", "nodes"].iter().any(|name| tree.get_path(&status.join(name)).is_ok())
+            ["SUMMARY.md", "pools", "nodes"]
+                .iter()
+                .any(|name| tree.get_path(&status.join(name)).is_ok())
         };
-        let here = revision::place(&self.repository, &self.dir).ok().filter(|_| self.cluster.is_none());
-        let near = here.into_iter().chain([PathBuf::new()]).find(|folder| self.cluster.is_none() && has_status(folder));
+        let here =
+            revision::place(&self.repository, &self.dir).ok().filter(|_| self.cluster.is_none());
+        let near = here
+            .into_iter()
+            .chain([PathBuf::new()])
+            .find(|folder| self.cluster.is_none() && has_status(folder));
         let folder = match near {
             Some(folder) => folder,
             None => self.reporting(tree, has_status)?,
@@ -320,7 +370,11 @@ impl StatusBranch {
     }
 
     /// The folder of the cluster by name, or that of the only one that reports on the branch.
-    fn reporting(&self, tree: &Tree<'_>, has_status: impl Fn(&Path) -> bool) -> Result<PathBuf, Failure> {
+    fn reporting(
+        &self,
+        tree: &Tree<'_>,
+        has_status: impl Fn(&Path) -> bool,
+    ) -> Result<PathBuf, Failure> {
         let mut folders = Vec::new();
         let walked = tree.walk(TreeWalkMode::PreOrder, |parent, entry| {
             let is_status = entry.kind() == Some(ObjectType::Tree) && entry.name() == Ok("status");
@@ -336,17 +390,25 @@ impl StatusBranch {
         if let ([only], None) = (&folders[..], &self.cluster) {
             return Ok(only.clone());
         }
-        let name = |folder: &PathBuf| sites::find(&self.manifests_in(tree, folder).ok()?.files).pop().map(|it| it.name);
+        let name = |folder: &PathBuf| {
+            sites::find(&self.manifests_in(tree, folder).ok()?.files).pop().map(|it| it.name)
+        };
         let named: Vec<(String, PathBuf)> =
             folders.iter().filter_map(|folder| Some((name(folder)?, folder.clone()))).collect();
-        let is_meant = |(name, _): &&(String, PathBuf)| self.cluster.as_ref().is_none_or(|cluster| cluster == name);
+        let is_meant = |(name, _): &&(String, PathBuf)| {
+            self.cluster.as_ref().is_none_or(|cluster| cluster == name)
+        };
         let mut meant = named.iter().filter(is_meant);
         if let (Some((_, folder)), None) = (meant.next(), meant.next()) {
             return Ok(folder.clone());
         }
         let names: Vec<&str> = named.iter().map(|(name, _)| name.as_str()).take(20).collect();
         let message = match &self.cluster {
-            Some(cluster) => format!("no cluster named {} reports on the branch {}", quoted(cluster), self.branch),
+            Some(cluster) => format!(
+                "no cluster named {} reports on the branch {}",
+                quoted(cluster),
+                self.branch
+            ),
             None => format!("several clusters report on the branch {}", self.branch),
         };
         let help = format!("add `--cluster NAME`: {}", printable(&names.join(", ")));
@@ -377,12 +439,19 @@ impl StatusBranch {
     /// The status in the files of a commit.
     fn snapshot(&self, commit: &Commit<'_>, tree: &Tree<'_>) -> Result<Snapshot, Failure> {
         let files = self.files(tree, |path| path.ends_with(".yaml"))?;
-        // A squashed branch has no commit message of a node any more: its author counts as the reporter.
-        let author = || NodeName::new(&String::from_utf8_lossy(commit.author().name_bytes()).to_lowercase()).ok();
-        let node = scribe(commit).or_else(author).ok_or_else(|| self.unreadable("no commit of a node is in it"))?;
+        // A squashed branch has no commit message of a node any more: its author counts as the
+        // reporter.
+        let author = || {
+            NodeName::new(&String::from_utf8_lossy(commit.author().name_bytes()).to_lowercase())
+                .ok()
+        };
+        let node = scribe(commit)
+            .or_else(author)
+            .ok_or_else(|| self.unreadable("no commit of a node is in it"))?;
         let mut snapshot = files::parse(&files, node, time(commit))
             .map_err(|path| self.unreadable(&format!("{path} is not a valid status file")))?;
-        // Only the files of pools tell which revision runs: those of nodes have the one that each has loaded.
+        // Only the files of pools tell which revision runs: those of nodes have the one that each
+        // has loaded.
         if snapshot.vips.is_empty() {
             let text = String::from_utf8_lossy(commit.message_bytes()).into_owned();
             snapshot.revision = message::revision_of(&text).or(snapshot.revision);
@@ -399,7 +468,8 @@ impl StatusBranch {
         // Early releases wrote no history beside the status, so the commits have to tell.
         let find = |tree: &Tree<'_>, wanted: &dyn Fn(&str) -> bool| {
             let files = self.files(tree, wanted).ok()?;
-            let snapshot = files::parse(&files, NodeName::new("unknown").ok()?, WallTime::default()).ok()?;
+            let snapshot =
+                files::parse(&files, NodeName::new("unknown").ok()?, WallTime::default()).ok()?;
             snapshot.vips.iter().find(|status| status.vip == vip).cloned()
         };
         let mut owner = |commit: &Commit<'_>| -> Option<Option<NodeName>> {
@@ -436,11 +506,20 @@ impl StatusBranch {
 
 /// The node that serves a client of a VIP.
 fn served(cluster: &Forecast, status: &VipStatus, client: Client) -> Served {
-    let (buckets, eligibility) = (Buckets::new(&cluster.desired), |node: &NodeName| cluster.member(node));
-    Service::new(&cluster.desired, Some(&buckets), &status.pool, status.actual.as_ref(), eligibility).of(client)
+    let (buckets, eligibility) =
+        (Buckets::new(&cluster.desired), |node: &NodeName| cluster.member(node));
+    Service::new(
+        &cluster.desired,
+        Some(&buckets),
+        &status.pool,
+        status.actual.as_ref(),
+        eligibility,
+    )
+    .of(client)
 }
 
-/// The ranking of the nodes for a VIP. A node whose build publishes no subnets counts as eligible, unless the status says that no node is.
+/// The ranking of the nodes for a VIP. A node whose build publishes no subnets counts as eligible,
+/// unless the status says that no node is.
 fn ranking(cluster: &Forecast, snapshot: &Snapshot, status: &VipStatus) -> Vec<Rank> {
     let drained = |node: &NodeName| {
         let member = snapshot.members.iter().find(|member| member.node == *node)?;
@@ -453,7 +532,9 @@ fn ranking(cluster: &Forecast, snapshot: &Snapshot, status: &VipStatus) -> Vec<R
         } else if status.desired.is_none() {
             (
                 false,
-                refused().unwrap_or_else(|| "no node is eligible; the branch does not contain the reason".to_owned()),
+                refused().unwrap_or_else(|| {
+                    "no node is eligible; the branch does not contain the reason".to_owned()
+                }),
             )
         } else {
             (true, candidate.to_string())
@@ -468,8 +549,10 @@ pub fn time(commit: &Commit<'_>) -> WallTime {
     WallTime::from_millis(u64::try_from(commit.time().seconds()).unwrap_or(0).saturating_mul(1000))
 }
 
-/// The node that wrote the newest status commit at or before this one; people may have committed on top.
+/// The node that wrote the newest status commit at or before this one; people may have committed on
+/// top.
 fn scribe(commit: &Commit<'_>) -> Option<NodeName> {
-    let mut line = std::iter::successors(Some(commit.clone()), |commit| commit.parent(0).ok()).take(MAX_HISTORY);
+    let mut line = std::iter::successors(Some(commit.clone()), |commit| commit.parent(0).ok())
+        .take(MAX_HISTORY);
     line.find_map(|commit| message::scribe_of(&String::from_utf8_lossy(commit.message_bytes())))
 }

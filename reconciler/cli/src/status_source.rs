@@ -1,7 +1,9 @@
-//! Where a command reads the cluster's status: from the running node, or from the status branch of a clone.
+//! Where a command reads the cluster's status: from the running node, or from the status branch of
+//! a clone.
 //!
-//! In: `--config FILE` or `--repo DIR`. Out: a snapshot, the explanation of one VIP, whether a revision runs. Not here:
-//! the connection to a node (`node_client`), reading git (`status_branch`), the output (each command's file).
+//! In: `--config FILE` or `--repo DIR`. Out: a snapshot, the explanation of one VIP, whether a
+//! revision runs. Not here: the connection to a node (`node_client`), reading git
+//! (`status_branch`), the output (each command's file).
 
 use std::path::{Path, PathBuf};
 
@@ -29,17 +31,20 @@ use rendezvip_core::vip::Vip;
 pub struct StatusSourceArgs {
     #[command(flatten)]
     node: NodeArgs,
-    /// Read the status branch in this clone instead of asking the node. Add --fetch to update it. On a host that is
-    /// not set up as a node, the default is the clone that contains the working directory
+    /// Read the status branch in this clone instead of asking the node. Add --fetch to update it.
+    /// On a host that is not set up as a node, the default is the clone that contains the working
+    /// directory
     #[arg(long, value_name = "DIR", conflicts_with = "config")]
     repo: Option<PathBuf>,
     /// The name of the status branch [default: rendezvip/status]
     #[arg(long, value_name = "BRANCH", conflicts_with = "config")]
     status_branch: Option<String>,
-    /// Choose a cluster by name, if several report on the branch. `--repo DIR` with the cluster's directory does the same
+    /// Choose a cluster by name, if several report on the branch. `--repo DIR` with the cluster's
+    /// directory does the same
     #[arg(long, value_name = "NAME", conflicts_with = "config")]
     cluster: Option<String>,
-    /// Fetch the status branch first, from the remote `rendezvip-status` or else from origin. `wait` always does so
+    /// Fetch the status branch first, from the remote `rendezvip-status` or else from origin.
+    /// `wait` always does so
     #[arg(long, conflicts_with = "config")]
     fetch: bool,
 }
@@ -55,11 +60,15 @@ pub enum StatusSource {
 impl StatusSourceArgs {
     /// Opens the source.
     pub fn open(&self) -> Result<StatusSource, CannotRun> {
-        let (dir, name) = (self.repo.as_deref().unwrap_or(Path::new(".")), self.status_branch.as_deref());
-        let open = || StatusBranch::open(dir, name.unwrap_or(STATUS_BRANCH), self.cluster.as_deref());
-        let wants_branch = self.repo.is_some() || name.is_some() || self.cluster.is_some() || self.fetch;
+        let (dir, name) =
+            (self.repo.as_deref().unwrap_or(Path::new(".")), self.status_branch.as_deref());
+        let open =
+            || StatusBranch::open(dir, name.unwrap_or(STATUS_BRANCH), self.cluster.as_deref());
+        let wants_branch =
+            self.repo.is_some() || name.is_some() || self.cluster.is_some() || self.fetch;
         let is_no_node = self.node.config == Path::new(DEFAULT_PATH) && !is_node(&self.node.config);
-        let has_branch = || open().is_ok_and(|branch| branch.exists()) || revision::has_unreadable_format(dir);
+        let has_branch =
+            || open().is_ok_and(|branch| branch.exists()) || revision::has_unreadable_format(dir);
         let reads_branch = wants_branch || (is_no_node && has_branch());
         if !reads_branch {
             return self.node.client().map(StatusSource::Node);
@@ -83,7 +92,8 @@ impl StatusSourceArgs {
     }
 }
 
-/// Whether this user can ask a node with this configuration. The package also installs one on a workstation, but no key.
+/// Whether this user can ask a node with this configuration. The package also installs one on a
+/// workstation, but no key.
 fn is_node(config: &Path) -> bool {
     match node_file(config) {
         Ok(file) => !matches!(file.gossip.key_file.try_exists(), Ok(false)),
@@ -105,7 +115,8 @@ impl StatusSource {
         }
     }
 
-    /// A revision in the clone that no node has reported yet: the nodes may not have fetched it, or may be down.
+    /// A revision in the clone that no node has reported yet: the nodes may not have fetched it, or
+    /// may be down.
     pub fn unreported(&self, snapshot: &Snapshot) -> Option<Revision> {
         match self {
             Self::Node(_) => None,
@@ -113,8 +124,8 @@ impl StatusSource {
         }
     }
 
-    /// The time from which ages are counted: the node's clock for its own status, this host's clock for a branch, which
-    /// may be old.
+    /// The time from which ages are counted: the node's clock for its own status, this host's clock
+    /// for a branch, which may be old.
     pub fn now(&self, reported_at: WallTime) -> WallTime {
         match self {
             Self::Node(_) => reported_at,
@@ -122,8 +133,8 @@ impl StatusSource {
         }
     }
 
-    /// The age of a branch's status, as a line for people: a branch without new commits does not show that the cluster
-    /// still runs.
+    /// The age of a branch's status, as a line for people: a branch without new commits does not
+    /// show that the cluster still runs.
     pub fn age(&self, snapshot: &Snapshot) -> Option<String> {
         match self {
             Self::Node(_) => None,
@@ -135,7 +146,11 @@ impl StatusSource {
     }
 
     /// Why a VIP is on its node, and who serves a client, parsed and as JSON.
-    pub fn explain(&self, vip: Vip, client: Option<Client>) -> Result<(VipExplanation, String), Failure> {
+    pub fn explain(
+        &self,
+        vip: Vip,
+        client: Option<Client>,
+    ) -> Result<(VipExplanation, String), Failure> {
         match self {
             Self::Node(node) => node.explain(vip, client),
             Self::Branch(branch) => {
@@ -150,7 +165,9 @@ impl StatusSource {
     pub fn unexpected(&self, error: &serde_json::Error) -> Failure {
         match self {
             Self::Node(node) => node.unexpected(&error.to_string()),
-            Self::Branch(_) => Failure::new("RV0607", format!("unexpected text: {error}"), "please report it"),
+            Self::Branch(_) => {
+                Failure::new("RV0607", format!("unexpected text: {error}"), "please report it")
+            }
         }
     }
 
@@ -168,12 +185,20 @@ impl StatusSource {
                     let vips = snapshot.vips.iter().filter(|vip| vip.pool == *pool);
                     filter.vips_of_pool = vips.map(|vip| vip.vip).collect();
                 }
-                Ok(Timeline::new(&branch.journal()?, &filter, now, None, &AddressBook::of(&snapshot)).to_json())
+                Ok(Timeline::new(
+                    &branch.journal()?,
+                    &filter,
+                    now,
+                    None,
+                    &AddressBook::of(&snapshot),
+                )
+                .to_json())
             }
         }
     }
 
-    /// The hash of the commit with this name, such as `HEAD`, in the clone or else in the working directory.
+    /// The hash of the commit with this name, such as `HEAD`, in the clone or else in the working
+    /// directory.
     pub fn commit_named(&self, name: &str) -> Result<String, Failure> {
         let dir = match self {
             Self::Node(_) => Path::new("."),
@@ -184,7 +209,8 @@ impl StatusSource {
         Ok(commit.map_err(|error| revision::unknown(&repository, name, &error))?.id().to_string())
     }
 
-    /// Whether the cluster runs this revision or a descendant of it. `None` while the source cannot tell yet.
+    /// Whether the cluster runs this revision or a descendant of it. `None` while the source cannot
+    /// tell yet.
     pub fn runs(&self, revision: &str) -> Result<Option<bool>, Failure> {
         match self {
             Self::Node(node) => node.runs(revision),
@@ -204,7 +230,8 @@ mod tests {
         let key = directory.path().join("gossip.key");
         assert!(!is_node(&config));
         let packaged = include_str!("../../../packaging/node.yaml");
-        std::fs::write(&config, format!("{packaged}gossip: {{keyFile: {}}}\n", key.display())).unwrap();
+        std::fs::write(&config, format!("{packaged}gossip: {{keyFile: {}}}\n", key.display()))
+            .unwrap();
         assert!(!is_node(&config));
         std::fs::write(key, "").unwrap();
         assert!(is_node(&config));

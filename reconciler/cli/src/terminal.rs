@@ -1,8 +1,10 @@
 //! Writing to stdout and stderr: colour, foreign text, closed pipes, full disks.
 //!
-//! In: text. Out: bytes on stdout, errors on stderr. Not here: the text itself (each command's file).
+//! In: text. Out: bytes on stdout, errors on stderr. Not here: the text itself (each command's
+//! file).
 //!
-//! All output passes [`disarmed`], so no command can forget to. Only [`Own`] makes an escape sequence or a command of GitHub Actions.
+//! All output passes [`disarmed`], so no command can forget to. Only [`Own`] makes an escape
+//! sequence or a command of GitHub Actions.
 
 use std::fmt::{self, Display, Write as _};
 use std::io::{IsTerminal as _, Write as _};
@@ -31,8 +33,10 @@ macro_rules! eprintln {
     ($($format:tt)*) => { $crate::terminal::print_error(&(format!($($format)*) + "\n")) };
 }
 
-/// Starts each [`Own`]. Foreign text cannot guess it. It begins with ESC and has no `m`, so that tables give a colour no width.
-static MARK: LazyLock<String> = LazyLock::new(|| format!("\u{1b}{:016x}", getrandom::u64().unwrap_or_default()));
+/// Starts each [`Own`]. Foreign text cannot guess it. It begins with ESC and has no `m`, so that
+/// tables give a colour no width.
+static MARK: LazyLock<String> =
+    LazyLock::new(|| format!("\u{1b}{:016x}", getrandom::u64().unwrap_or_default()));
 
 /// A sequence with an effect that this program intends.
 #[derive(Debug, Clone, Copy)]
@@ -49,12 +53,14 @@ impl Display for Own {
     }
 }
 
-/// The text with `\u` and a number for each character that would control a terminal or a CI job. In JSON that is the same text.
+/// The text with `\u` and a number for each character that would control a terminal or a CI job. In
+/// JSON that is the same text.
 fn disarmed(text: &str) -> String {
     let own = [(Own::Escape.to_string(), "\u{1b}"), (Own::Command.to_string(), "::")];
     let (mut out, mut rest, mut begins_line) = (String::with_capacity(text.len()), text, true);
     while let Some(sign) = rest.chars().next() {
-        let marked = || own.iter().find_map(|(mark, meant)| Some((rest.strip_prefix(mark)?, meant)));
+        let marked =
+            || own.iter().find_map(|(mark, meant)| Some((rest.strip_prefix(mark)?, meant)));
         if let Some((after, meant)) = (sign == '\u{1b}').then(marked).flatten() {
             out += meant;
             (rest, begins_line) = (after, false);
@@ -80,10 +86,13 @@ fn disarmed(text: &str) -> String {
 /// Whether to colour stdout: it is a terminal, and `NO_COLOR` is unset or empty (no-color.org).
 pub fn colour() -> bool {
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
-    std::io::stdout().is_terminal() && set("NO_COLOR").is_none() && set("TERM").is_none_or(|term| term != "dumb")
+    std::io::stdout().is_terminal()
+        && set("NO_COLOR").is_none()
+        && set("TERM").is_none_or(|term| term != "dumb")
 }
 
-/// Writes to stdout. False if the reader has closed the pipe, as `| head` does; an error on a full disk.
+/// Writes to stdout. False if the reader has closed the pipe, as `| head` does; an error on a full
+/// disk.
 pub fn write(text: &str) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
     match out.write_all(disarmed(text).as_bytes()).and_then(|()| out.flush()) {
@@ -127,7 +136,10 @@ mod tests {
 
     #[test]
     fn only_own_sequences_pass() {
-        assert_eq!(disarmed(&Paint(true).bad("\u{1b}[0m\r\u{202e}")), "\u{1b}[31m\\u001b[0m\\u000d\\u202e\u{1b}[0m");
+        assert_eq!(
+            disarmed(&Paint(true).bad("\u{1b}[0m\r\u{202e}")),
+            "\u{1b}[31m\\u001b[0m\\u000d\\u202e\u{1b}[0m"
+        );
         assert_eq!(
             disarmed(&format!("{}error::a\n ::error::fd99::1", Own::Command)),
             "::error::a\n \\u003a:error::fd99::1"

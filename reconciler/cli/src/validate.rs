@@ -33,11 +33,12 @@ pub struct Validate {
     /// Read DIR from this revision instead of the disk, as a node does
     #[arg(long, value_name = "REV", conflicts_with = "agent")]
     revision: Option<String>,
-    /// Put this path in front of the paths in findings, for annotations in a forge: usually the path of DIR in the
-    /// repository
+    /// Put this path in front of the paths in findings, for annotations in a forge: usually the
+    /// path of DIR in the repository
     #[arg(long, value_name = "PATH", conflicts_with = "agent")]
     prefix: Option<String>,
-    /// A node configuration; repeat the option for more nodes. Warns about VIPs that none of them allows
+    /// A node configuration; repeat the option for more nodes. Warns about VIPs that none of them
+    /// allows
     #[arg(long, value_name = "FILE", conflicts_with = "agent")]
     node_file: Vec<PathBuf>,
     /// Check only the cluster with this name, if DIR has several
@@ -52,7 +53,9 @@ pub struct Validate {
 pub fn run(args: &Validate) -> Exit {
     match &args.agent {
         Some(file) => validate_agent(file, args.format),
-        None => validate_directory(args, &args.dir).unwrap_or_else(|failure| terminal::fail(&failure)),
+        None => {
+            validate_directory(args, &args.dir).unwrap_or_else(|failure| terminal::fail(&failure))
+        }
     }
 }
 
@@ -61,7 +64,8 @@ fn finish(report: &Report<'_>, format: Format) -> Exit {
     if report.is_bad() { Exit::Bad } else { Exit::Fine }
 }
 
-/// The prefixes that the node configurations allow together; `None` if one of them allows all, or no file is given.
+/// The prefixes that the node configurations allow together; `None` if one of them allows all, or
+/// no file is given.
 fn allowed(files: &[PathBuf]) -> Result<Option<Vec<IpNet>>, CannotRun> {
     let mut all = Vec::new();
     for file in files {
@@ -78,7 +82,8 @@ fn allowed(files: &[PathBuf]) -> Result<Option<Vec<IpNet>>, CannotRun> {
 fn validate_directory(args: &Validate, dir: &Path) -> Result<Exit, CannotRun> {
     let listing = revision::listing(dir, args.revision.as_deref(), args.prefix.as_deref())?;
     let allowed = allowed(&args.node_file)?;
-    let Clusters { each, findings: mut diagnostics } = clusters::divide(&listing, args.cluster.as_deref())?;
+    let Clusters { each, findings: mut diagnostics } =
+        clusters::divide(&listing, args.cluster.as_deref())?;
     let mut success = Vec::new();
     for cluster in each {
         let mut loaded = cluster.listing.load_within(allowed.as_deref());
@@ -89,7 +94,10 @@ fn validate_directory(args: &Validate, dir: &Path) -> Result<Exit, CannotRun> {
     let diagnostics = in_order(diagnostics);
     let files: Vec<(&str, &[u8])> =
         listing.files.iter().map(|file| (file.path.as_str(), file.text.as_slice())).collect();
-    Ok(finish(&Report { diagnostics: &diagnostics, files: &files, success: &success.join("\n") }, args.format))
+    Ok(finish(
+        &Report { diagnostics: &diagnostics, files: &files, success: &success.join("\n") },
+        args.format,
+    ))
 }
 
 fn summary(desired: &Desired) -> String {
@@ -112,15 +120,21 @@ fn validate_agent(file: &Path, format: Format) -> Exit {
         }
         Err(error) => {
             let message = format!("cannot read this file: {error}");
-            let unreadable = Diagnostic::new(Code::Unreadable, &Arc::from(&*path), Span::FIRST, message);
+            let unreadable =
+                Diagnostic::new(Code::Unreadable, &Arc::from(&*path), Span::FIRST, message);
             (Vec::new(), Err(vec![unreadable]))
         }
     };
     let success = match &result {
         Ok(agent) => {
-            let node = agent.node.as_ref().map_or_else(|| "the host's name".to_owned(), |name| format!("node {name}"));
+            let node = agent
+                .node
+                .as_ref()
+                .map_or_else(|| "the host's name".to_owned(), |name| format!("node {name}"));
             let source = match &agent.source {
-                Source::Git(git) => format!("{} of {}", git.branch, without_credentials(&git.remote.url)),
+                Source::Git(git) => {
+                    format!("{} of {}", git.branch, without_credentials(&git.remote.url))
+                }
                 Source::Directory(directory) => directory.display().to_string(),
             };
             format!("fine: {node} follows {source}")
@@ -136,7 +150,8 @@ fn validate_agent(file: &Path, format: Format) -> Exit {
     finish(&Report { diagnostics: &diagnostics, files: &files, success: &success }, format)
 }
 
-/// A warning if the URL of the repository is still that of a manual. No server has a name in `.example` (RFC 2606).
+/// A warning if the URL of the repository is still that of a manual. No server has a name in
+/// `.example` (RFC 2606).
 fn url_placeholder(file: &Arc<str>, bytes: &[u8]) -> Option<Diagnostic> {
     let text = tree::text(file, bytes).ok()?;
     let root = tree::read(file, &text).documents.into_iter().next()?.root;

@@ -1,4 +1,5 @@
-//! `rendezvip vip`: adds and removes a VIP by editing the manifests. `edit` checks and writes the result.
+//! `rendezvip vip`: adds and removes a VIP by editing the manifests. `edit` checks and writes the
+//! result.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -19,7 +20,8 @@ use rendezvip_core::vip::Vip;
 
 /// Add or remove a VIP, as a change to commit
 ///
-/// Edits the manifests and keeps their comments. Prints the moves, and the commands that apply the change.
+/// Edits the manifests and keeps their comments. Prints the moves, and the commands that apply the
+/// change.
 #[derive(Debug, Args)]
 pub struct VipCommand {
     #[command(subcommand)]
@@ -70,13 +72,17 @@ impl Supply {
         {
             return Ok(Self::Network(network));
         }
-        addresses::parse(text).map(Self::Range).map_err(|fault| format!("{}; {}", fault.message, fault.help))
+        addresses::parse(text)
+            .map(Self::Range)
+            .map_err(|fault| format!("{}; {}", fault.message, fault.help))
     }
 
     /// The first addresses, which are more than a repository can use.
     fn candidates(self) -> Vec<Vip> {
         match self {
-            Self::Network(network) => network.hosts().take(2 * MAX_VIPS).filter_map(|it| Vip::new(it).ok()).collect(),
+            Self::Network(network) => {
+                network.hosts().take(2 * MAX_VIPS).filter_map(|it| Vip::new(it).ok()).collect()
+            }
             Self::Range(range) => range.vips(false).collect(),
         }
     }
@@ -107,7 +113,8 @@ fn add(target: &Target, args: &Add) -> Result<(), Failure> {
         (None, None) => return Err(refusal("the address is missing", "name one, or add --from")),
     };
     if let Some(other) = pool_of(&edit.desired, vip) {
-        let message = format!("{}: {vip} is already in pool {other}", edit.place(Kind::Pool, other.as_str()));
+        let message =
+            format!("{}: {vip} is already in pool {other}", edit.place(Kind::Pool, other.as_str()));
         return Err(refusal(message, "choose another address, or let --from pick one"));
     }
     if is_buggy(vip) && pool::avoids_buggy(&edit.read(Kind::Pool, name.as_str())?.1) {
@@ -130,7 +137,12 @@ fn add(target: &Target, args: &Add) -> Result<(), Failure> {
 fn chosen_pool(desired: &Desired, wanted: Option<&PoolName>) -> Result<PoolName, Failure> {
     let pools: Vec<&PoolName> = desired.pools.keys().collect();
     let message = match (wanted, &pools[..]) {
-        (_, []) => return Err(refusal("no pool is declared", "add a file with `kind: VipPool` and the first address")),
+        (_, []) => {
+            return Err(refusal(
+                "no pool is declared",
+                "add a file with `kind: VipPool` and the first address",
+            ));
+        }
         (None, [only]) => return Ok((*only).clone()),
         (Some(name), _) if pools.contains(&name) => return Ok(name.clone()),
         (Some(name), _) => format!("{name} is not a declared pool"),
@@ -141,8 +153,11 @@ fn chosen_pool(desired: &Desired, wanted: Option<&PoolName>) -> Result<PoolName,
 
 /// The first free address. All clusters of the directory count, because they may share a segment.
 fn pick(edit: &Edit, supply: Supply) -> Result<Vip, Failure> {
-    let nodes: Vec<IpAddr> =
-        edit.clusters().flat_map(|it| it.nodes.values()).flat_map(|node| node.addresses()).collect();
+    let nodes: Vec<IpAddr> = edit
+        .clusters()
+        .flat_map(|it| it.nodes.values())
+        .flat_map(|node| node.addresses())
+        .collect();
     let candidates = supply.candidates();
     let mut subnets = BTreeSet::new();
     if let Some(status) = edit.status() {
@@ -167,7 +182,9 @@ fn pick(edit: &Edit, supply: Supply) -> Result<Vip, Failure> {
     subnets.extend(uplinks.flat_map(|uplink| &uplink.subnets));
     used.extend(subnets.iter().flat_map(subnet::reserved).map(|(address, _)| address));
     let free = candidates.into_iter().find(|vip| !used.contains(&vip.address()) && !is_buggy(*vip));
-    free.ok_or_else(|| refusal("--from has no free address that can be a VIP", "name another network or range"))
+    free.ok_or_else(|| {
+        refusal("--from has no free address that can be a VIP", "name another network or range")
+    })
 }
 
 /// Whether some equipment takes the address for that of a network or a broadcast.
@@ -176,13 +193,20 @@ fn is_buggy(vip: Vip) -> bool {
 }
 
 fn pool_of(desired: &Desired, vip: Vip) -> Option<PoolName> {
-    desired.pools.iter().find(|(_, pool)| pool.addresses.contains(&vip)).map(|(name, _)| name.clone())
+    desired
+        .pools
+        .iter()
+        .find(|(_, pool)| pool.addresses.contains(&vip))
+        .map(|(name, _)| name.clone())
 }
 
 fn remove(target: &Target, vip: Vip) -> Result<(), Failure> {
     let mut edit = Edit::open_where(target, &vip, |desired| pool_of(desired, vip).is_some())?;
     let Some(name) = pool_of(&edit.desired, vip) else {
-        return Err(refusal(format!("{vip} is not a declared VIP"), "`rendezvip plan` lists the VIPs"));
+        return Err(refusal(
+            format!("{vip} is not a declared VIP"),
+            "`rendezvip plan` lists the VIPs",
+        ));
     };
     if edit.desired.vips() == 1 && !edit.desired.cluster.allow_empty {
         let message = format!("{vip} is the last VIP, so the nodes would refuse the commit");

@@ -1,7 +1,8 @@
 //! `rendezvip wait`: waits until the cluster runs a revision or a descendant of it.
 //!
-//! In: a revision, a time limit. Out: a line; exit code 0 once it runs, 1 after the time limit or when the nodes refuse or hold the
-//! revision. Not here: the source of the status (`status_source`).
+//! In: a revision, a time limit. Out: a line; exit code 0 once it runs, 1 after the time limit or
+//! when the nodes refuse or hold the revision. Not here: the source of the status
+//! (`status_source`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,19 +48,23 @@ pub struct Wait {
     format: Format,
 }
 
-/// Pause between two fetches into a clone. Forges limit requests, and nodes push a status at most every few seconds.
+/// Pause between two fetches into a clone. Forges limit requests, and nodes push a status at most
+/// every few seconds.
 pub const FETCH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A refusal counts as final after this time. A shorter one may be the state before the node's next fetch.
+/// A refusal counts as final after this time. A shorter one may be the state before the node's next
+/// fetch.
 const REFUSAL_IS_FINAL: Duration = Duration::from_secs(3);
 
-/// A node that was told to fetch has the newest commit after this time, also from a forge whose copies lag behind.
+/// A node that was told to fetch has the newest commit after this time, also from a forge whose
+/// copies lag behind.
 const FETCH_TIME: Duration = Duration::from_secs(5);
 
 /// Whether the text can be the start of a commit's hash.
 fn is_hash(text: &str) -> bool {
     let digits = text.rsplit_once('@').map_or(text, |(_, hash)| hash);
-    let digits = digits.strip_prefix("sha1:").or_else(|| digits.strip_prefix("sha256:")).unwrap_or(digits);
+    let digits =
+        digits.strip_prefix("sha1:").or_else(|| digits.strip_prefix("sha256:")).unwrap_or(digits);
     (4..=64).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
@@ -69,7 +74,11 @@ pub fn run(args: &Wait) -> Exit {
         Ok(source) => source,
         Err(error) => return terminal::fail(&error),
     };
-    let named = if is_hash(&args.revision) { Ok(args.revision.clone()) } else { source.commit_named(&args.revision) };
+    let named = if is_hash(&args.revision) {
+        Ok(args.revision.clone())
+    } else {
+        source.commit_named(&args.revision)
+    };
     // Outside a clone, too, a name that is no commit is a wrong argument.
     let revision = match named {
         Ok(revision) => revision,
@@ -87,18 +96,22 @@ pub fn run(args: &Wait) -> Exit {
     }
 }
 
-/// The VIPs that no node serves, by reason. None if all are served. A VIP on its way to an owner does not count.
+/// The VIPs that no node serves, by reason. None if all are served. A VIP on its way to an owner
+/// does not count.
 fn unserved(snapshot: &Snapshot) -> Option<String> {
     /// Maximum number of VIPs that are named for one reason.
     const NAMED: usize = 3;
     /// Maximum number of reasons.
     const REASONS: usize = 10;
     let mut reasons: BTreeMap<String, Vec<Vip>> = BTreeMap::new();
-    for vip in snapshot.vips.iter().filter(|vip| vip.actual.is_none() && vip.state != VipState::Moving) {
+    for vip in
+        snapshot.vips.iter().filter(|vip| vip.actual.is_none() && vip.state != VipState::Moving)
+    {
         reasons.entry(status::note(vip)).or_default().push(vip.vip);
     }
-    let group =
-        |(why, vips): (&String, &Vec<Vip>)| format!("{} ({}): {why}", vip::count(vips.len()), some(vips, NAMED));
+    let group = |(why, vips): (&String, &Vec<Vip>)| {
+        format!("{} ({}): {why}", vip::count(vips.len()), some(vips, NAMED))
+    };
     let mut groups: Vec<String> = reasons.iter().take(REASONS).map(group).collect();
     let others: usize = reasons.values().skip(REASONS).map(Vec::len).sum();
     groups.extend((others > 0).then(|| format!("{others} more for other reasons")));
@@ -107,14 +120,23 @@ fn unserved(snapshot: &Snapshot) -> Option<String> {
 
 /// A check that no node defines. Its pool may still be served, but has no failover.
 fn undefined_check(snapshot: &Snapshot) -> Option<String> {
-    let ready = snapshot.conditions.iter().find(|it| it.reason == Reason::UndefinedCheck.as_str() && it.is_bad());
+    let ready = snapshot
+        .conditions
+        .iter()
+        .find(|it| it.reason == Reason::UndefinedCheck.as_str() && it.is_bad());
     ready.map(|ready| printable(&ready.message).into_owned())
 }
 
 /// The VIPs that are on their way to an owner. None if all have arrived.
 fn moving(snapshot: &Snapshot) -> Option<String> {
-    let count = snapshot.vips.iter().filter(|vip| vip.actual.is_none() && vip.state == VipState::Moving).count();
-    (count > 0).then(|| format!("{} {} still moving", vip::count(count), if count == 1 { "is" } else { "are" }))
+    let count = snapshot
+        .vips
+        .iter()
+        .filter(|vip| vip.actual.is_none() && vip.state == VipState::Moving)
+        .count();
+    (count > 0).then(|| {
+        format!("{} {} still moving", vip::count(count), if count == 1 { "is" } else { "are" })
+    })
 }
 
 fn wait(args: &Wait, revision: &str, source: &StatusSource) -> Result<String, Failure> {
@@ -132,7 +154,8 @@ fn wait(args: &Wait, revision: &str, source: &StatusSource) -> Result<String, Fa
         {
             fetched = Some(now);
             // With one second more than the time limit, the message tells what git waits for.
-            fetch = branch.fetch(args.timeout.saturating_sub(now.since(start)) + Duration::from_secs(1));
+            fetch = branch
+                .fetch(args.timeout.saturating_sub(now.since(start)) + Duration::from_secs(1));
         }
         // An error does not end the wait: the node or the git server may be restarting.
         let runs = fetch.and_then(|()| source.runs(revision));
@@ -148,7 +171,11 @@ fn wait(args: &Wait, revision: &str, source: &StatusSource) -> Result<String, Fa
                 return Ok(result);
             }
             if is_over {
-                return Err(Failure::new("RV0613", result, "`rendezvip why VIP` explains each node's reason"));
+                return Err(Failure::new(
+                    "RV0613",
+                    result,
+                    "`rendezvip why VIP` explains each node's reason",
+                ));
             }
         }
         if runs.is_ok() && is_refused(source, revision, &mut refused, now) {
@@ -162,7 +189,11 @@ fn wait(args: &Wait, revision: &str, source: &StatusSource) -> Result<String, Fa
             runs?;
             let (snapshot, _) = source.status()?;
             let after = written(args.timeout);
-            return Err(not_running(source, &snapshot, &format!("the cluster does not run {wanted} after {after}")));
+            return Err(not_running(
+                source,
+                &snapshot,
+                &format!("the cluster does not run {wanted} after {after}"),
+            ));
         }
         std::thread::sleep(POLL_INTERVAL.min(args.timeout));
     }
@@ -177,8 +208,14 @@ struct Absence {
 }
 
 impl Absence {
-    /// Fails if the cluster will never run the commit. Warns if the branch has no such commit, which may still be merged.
-    fn check(&mut self, now: Instant, source: &StatusSource, revision: &str) -> Result<(), Failure> {
+    /// Fails if the cluster will never run the commit. Warns if the branch has no such commit,
+    /// which may still be merged.
+    fn check(
+        &mut self,
+        now: Instant,
+        source: &StatusSource,
+        revision: &str,
+    ) -> Result<(), Failure> {
         if now < self.next {
             return Ok(());
         }
@@ -187,22 +224,33 @@ impl Absence {
             StatusSource::Branch(branch) => {
                 self.next = now + FETCH_INTERVAL;
                 let Some(running) = branch.replaced(revision) else { return Ok(()) };
-                let message =
-                    format!("the cluster will not run {wanted}: {} has its changes without it", running.short());
+                let message = format!(
+                    "the cluster will not run {wanted}: {} has its changes without it",
+                    running.short()
+                );
                 let result = &running.hex()[..12];
-                let help = format!("it was squashed or rebased at the merge; `--revision {result}` names the result");
+                let help = format!(
+                    "it was squashed or rebased at the merge; `--revision {result}` names the result"
+                );
                 Err(Failure::new("RV0613", message, help))
             }
             StatusSource::Node(node) => {
                 if !self.has_fetched {
-                    // Without access to the control socket, the node fetches at its next poll, and nobody knows when that was.
+                    // Without access to the control socket, the node fetches at its next poll, and
+                    // nobody knows when that was.
                     let fetch = ControlCommand::Reconcile { accept_history: None };
-                    self.next = if node.send(&fetch).is_ok() { now + FETCH_TIME } else { Instant::NEVER };
+                    self.next =
+                        if node.send(&fetch).is_ok() { now + FETCH_TIME } else { Instant::NEVER };
                     self.has_fetched = true;
                 } else if let Ok(Some(has)) = node.has(revision) {
                     self.next = Instant::NEVER;
-                    if let Some(stalled) = node.status().ok().and_then(|(it, _)| fetch_error(&it)).filter(|_| !has) {
-                        eprintln!("warning: the node cannot read its source: {}", printable(stalled.trim_end()));
+                    if let Some(stalled) =
+                        node.status().ok().and_then(|(it, _)| fetch_error(&it)).filter(|_| !has)
+                    {
+                        eprintln!(
+                            "warning: the node cannot read its source: {}",
+                            printable(stalled.trim_end())
+                        );
                     } else if !has {
                         eprintln!(
                             "warning: the branch that the node follows has no commit {wanted}\n  = help: if it was squashed \
@@ -218,9 +266,18 @@ impl Absence {
 
 /// The reason why the node cannot fetch. It then does not know which commits the branch has.
 fn fetch_error(snapshot: &Snapshot) -> Option<String> {
-    let reasons = [Code::FetchFailed, Code::TimedOut, Code::NotAuthorized, Code::ServerNotTrusted, Code::BranchMissing];
-    let mut stalled = snapshot.conditions.iter().filter(|it| it.kind == ConditionType::Stalled && it.is_bad());
-    stalled.find(|it| reasons.iter().any(|code| code.reason() == it.reason)).map(|it| it.message.clone())
+    let reasons = [
+        Code::FetchFailed,
+        Code::TimedOut,
+        Code::NotAuthorized,
+        Code::ServerNotTrusted,
+        Code::BranchMissing,
+    ];
+    let mut stalled =
+        snapshot.conditions.iter().filter(|it| it.kind == ConditionType::Stalled && it.is_bad());
+    stalled
+        .find(|it| reasons.iter().any(|code| code.reason() == it.reason))
+        .map(|it| it.message.clone())
 }
 
 /// Whether a person holds this very commit.
@@ -229,15 +286,25 @@ fn is_held(snapshot: &Snapshot, revision: &str) -> bool {
     waiting.is_some_and(|waiting| waiting.held.is_some() && waiting.revision.matches(revision))
 }
 
-/// Whether the nodes have refused the content of this very commit for a while, or a person holds it. Then more waiting is useless.
-fn is_refused(source: &StatusSource, revision: &str, since: &mut Option<Instant>, now: Instant) -> bool {
+/// Whether the nodes have refused the content of this very commit for a while, or a person holds
+/// it. Then more waiting is useless.
+fn is_refused(
+    source: &StatusSource,
+    revision: &str,
+    since: &mut Option<Instant>,
+    now: Instant,
+) -> bool {
     let Ok((snapshot, _)) = source.status() else { return false };
     let final_reasons = [Code::InvalidManifests, Code::NotVerified].map(Code::reason);
     let stalled = snapshot.conditions.iter().any(|it| {
-        it.kind == ConditionType::Stalled && it.status == Truth::True && final_reasons.contains(&it.reason.as_str())
+        it.kind == ConditionType::Stalled
+            && it.status == Truth::True
+            && final_reasons.contains(&it.reason.as_str())
     });
     let is_final = stalled || is_held(&snapshot, revision);
-    if !is_final || !snapshot.attempted.as_ref().is_some_and(|attempted| attempted.matches(revision)) {
+    if !is_final
+        || !snapshot.attempted.as_ref().is_some_and(|attempted| attempted.matches(revision))
+    {
         *since = None;
         return false;
     }
@@ -245,20 +312,32 @@ fn is_refused(source: &StatusSource, revision: &str, since: &mut Option<Instant>
 }
 
 fn not_running(source: &StatusSource, snapshot: &Snapshot, result: &str) -> Failure {
-    let running =
-        snapshot.revision.as_ref().map_or_else(|| "no revision".to_owned(), |it| printable(&it.short()).into_owned());
+    let running = snapshot
+        .revision
+        .as_ref()
+        .map_or_else(|| "no revision".to_owned(), |it| printable(&it.short()).into_owned());
     let message = format!("{result}; it runs {running}");
     if let Some(waits) = waits(snapshot, source.now(snapshot.at)) {
         let help = "`rendezvip rollout pass` on a node of the cluster lets the commit pass";
         return Failure::new("RV0618", format!("{waits}; the cluster runs {running}"), help);
     }
     // A refused VIP also sets Stalled, but it does not keep a commit from running.
-    let of_vip =
-        |reason: &str| snapshot.vips.iter().any(|vip| vip.note.as_ref().is_some_and(|it| it.reason.as_str() == reason));
-    let mut stalled = snapshot.conditions.iter().filter(|it| it.kind == ConditionType::Stalled && it.is_bad());
+    let of_vip = |reason: &str| {
+        snapshot
+            .vips
+            .iter()
+            .any(|vip| vip.note.as_ref().is_some_and(|it| it.reason.as_str() == reason))
+    };
+    let mut stalled =
+        snapshot.conditions.iter().filter(|it| it.kind == ConditionType::Stalled && it.is_bad());
     let help = match stalled.find(|it| !of_vip(&it.reason)) {
-        Some(stalled) => format!("the cluster is stalled: {}", printable(stalled.message.trim_end())),
-        None => "`rendezvip status` shows the revision of each node, `rendezvip diff` the differences".to_owned(),
+        Some(stalled) => {
+            format!("the cluster is stalled: {}", printable(stalled.message.trim_end()))
+        }
+        None => {
+            "`rendezvip status` shows the revision of each node, `rendezvip diff` the differences"
+                .to_owned()
+        }
     };
     Failure::new("RV0613", message, help)
 }
@@ -269,7 +348,9 @@ mod tests {
 
     #[test]
     fn names_are_no_hashes() {
-        for good in ["0123", "0123456789abcdef0123456789abcdef01234567", "main@sha1:0123456", "DEADBEEF"] {
+        for good in
+            ["0123", "0123456789abcdef0123456789abcdef01234567", "main@sha1:0123456", "DEADBEEF"]
+        {
             assert!(is_hash(good), "{good:?}");
         }
         for bad in ["", "main", "HEAD~1", "012", "main@sha1:", "--all", "0123\n"] {

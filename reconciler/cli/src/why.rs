@@ -1,7 +1,8 @@
-//! `rendezvip why VIP`, or the name of a VIP: the ranking of the nodes for one VIP, its latest moves, and the node that serves a client.
+//! `rendezvip why VIP`, or the name of a VIP: the ranking of the nodes for one VIP, its latest
+//! moves, and the node that serves a client.
 //!
-//! In: a node's answer, or the status branch of a clone. Out: tables for people, JSON for programs. Not here: the reasons
-//! (`placement::explain`, `reconcile_loop`).
+//! In: a node's answer, or the status branch of a clone. Out: tables for people, JSON for programs.
+//! Not here: the reasons (`placement::explain`, `reconcile_loop`).
 
 use std::str::FromStr;
 
@@ -31,7 +32,8 @@ pub struct Why {
     /// The address, or its name in the repository, such as shop.example.com
     #[arg(value_name = "VIP|NAME")]
     vip: Subject,
-    /// Name the node that serves this client, such as 198.51.100.7 or one of its TCP connections, 198.51.100.7:40312
+    /// Name the node that serves this client, such as 198.51.100.7 or one of its TCP connections,
+    /// 198.51.100.7:40312
     #[arg(long, value_name = "ADDRESS[:PORT]")]
     client: Option<Client>,
     #[command(flatten)]
@@ -79,7 +81,8 @@ fn explain(args: &Why) -> Result<Exit, CannotRun> {
         let gap = if at > 0 { "\n" } else { "" };
         terminal::print(&match args.format {
             Format::Human => {
-                gap.to_owned() + &human(&explanation, source.now(explanation.at), Paint(terminal::colour()))
+                gap.to_owned()
+                    + &human(&explanation, source.now(explanation.at), Paint(terminal::colour()))
             }
             Format::Json => json.trim_end().to_owned() + "\n",
         });
@@ -110,7 +113,8 @@ pub fn human(explanation: &VipExplanation, now: WallTime, paint: Paint) -> Strin
         (None, None) => format!("without an owner for {since}, and no node is eligible"),
     };
     let vip = paint.strong(&status.vip.to_string());
-    let mut text = format!("{vip} of pool {} is {}: {owner}\n", status.pool, paint.vip(status.state));
+    let mut text =
+        format!("{vip} of pool {} is {}: {owner}\n", status.pool, paint.vip(status.state));
     if !status.names.is_empty() {
         text += &format!("names: {}\n", joined(&status.names));
     }
@@ -121,14 +125,18 @@ pub fn human(explanation: &VipExplanation, now: WallTime, paint: Paint) -> Strin
         text += &format!("{}\n", printable(&note.message));
     }
     if !explanation.shares.is_empty() {
-        text += &format!("answers: {}; serves: {}\n", name(status.actual.as_ref()), explanation.shares);
+        text +=
+            &format!("answers: {}; serves: {}\n", name(status.actual.as_ref()), explanation.shares);
     }
     if let (Some(owner), [_, ..]) = (&status.actual, &explanation.sends_to[..]) {
         let networks = senders::in_words(&explanation.sends_to);
         text += &format!("new connections of {owner} itself to {networks} leave from it\n");
     }
     if let Some(served) = &explanation.client {
-        let server = served.server.as_ref().map_or_else(|| "no node".to_owned(), |node| paint.strong(node.as_str()));
+        let server = served
+            .server
+            .as_ref()
+            .map_or_else(|| "no node".to_owned(), |node| paint.strong(node.as_str()));
         text += &format!("{} is served by {server}", served.client);
         text += if served.tcp_by_port {
             ", except for TCP: name a port, as each connection has its own node\n"
@@ -138,7 +146,9 @@ pub fn human(explanation: &VipExplanation, now: WallTime, paint: Paint) -> Strin
         // The moves are oldest first.
         let former = explanation.moves.last().and_then(|last| last.from.as_ref());
         if let Some(former) = former.filter(|former| served.server.as_ref() != Some(*former)) {
-            text += &format!("a connection that it opened before the last move may still be open on {former}\n");
+            text += &format!(
+                "a connection that it opened before the last move may still be open on {former}\n"
+            );
         }
     }
     let rows: Vec<[String; 3]> = explanation

@@ -1,4 +1,5 @@
-//! Formats tables for a terminal in the style of `kubectl get`: no borders, two spaces between columns, no trailing spaces.
+//! Formats tables for a terminal in the style of `kubectl get`: no borders, two spaces between
+//! columns, no trailing spaces.
 
 /// The width of a text on the terminal. Colours (SGR sequences) have no width.
 fn width(text: &str) -> usize {
@@ -11,16 +12,24 @@ fn width(text: &str) -> usize {
 
 /// The table, with `indent` before each line. Empty without rows.
 pub fn columns<const N: usize>(indent: &str, header: [&str; N], rows: &[[String; N]]) -> String {
-    let rows: Vec<Vec<&str>> = rows.iter().map(|row| row.iter().map(String::as_str).collect()).collect();
+    let rows: Vec<Vec<&str>> =
+        rows.iter().map(|row| row.iter().map(String::as_str).collect()).collect();
     lines(indent, &header, &rows)
 }
 
 /// Like [`columns`], but leaves out the column `optional` if all its cells are empty.
-pub fn columns_but<const N: usize>(indent: &str, optional: &str, header: [&str; N], rows: &[[String; N]]) -> String {
-    let is_used = |at: &usize| header[*at] != optional || rows.iter().any(|row| !row[*at].is_empty());
+pub fn columns_but<const N: usize>(
+    indent: &str,
+    optional: &str,
+    header: [&str; N],
+    rows: &[[String; N]],
+) -> String {
+    let is_used =
+        |at: &usize| header[*at] != optional || rows.iter().any(|row| !row[*at].is_empty());
     let used: Vec<usize> = (0..N).filter(is_used).collect();
     let header: Vec<&str> = used.iter().map(|at| header[*at]).collect();
-    let rows: Vec<Vec<&str>> = rows.iter().map(|row| used.iter().map(|at| row[*at].as_str()).collect()).collect();
+    let rows: Vec<Vec<&str>> =
+        rows.iter().map(|row| used.iter().map(|at| row[*at].as_str()).collect()).collect();
     lines(indent, &header, &rows)
 }
 
@@ -56,18 +65,27 @@ mod tests {
     fn colours_have_no_width() {
         let rows = [["\u{1b}[32mheld\u{1b}[0m".into(), "m".into()], ["unowned".into(), "m".into()]];
         let text = columns("", ["STATE", "X"], &rows);
-        assert_eq!(text.replace("\u{1b}[32m", "").replace("\u{1b}[0m", ""), "STATE    X\nheld     m\nunowned  m\n");
+        assert_eq!(
+            text.replace("\u{1b}[32m", "").replace("\u{1b}[0m", ""),
+            "STATE    X\nheld     m\nunowned  m\n"
+        );
     }
 
     #[test]
     fn columns_are_aligned_without_trailing_spaces() {
-        let rows = [["10.0.0.1".into(), "édge".into(), String::new()], ["::".into(), String::new(), "x".into()]];
+        let rows = [
+            ["10.0.0.1".into(), "édge".into(), String::new()],
+            ["::".into(), String::new(), "x".into()],
+        ];
         assert_eq!(
             columns("  ", ["VIP", "NODE", "WHY"], &rows),
             "  VIP       NODE  WHY\n  10.0.0.1  édge\n  ::              x\n"
         );
         assert_eq!(columns("", ["VIP"], &[]), "");
         let rows = [["10.0.0.1".into(), String::new(), "a".into()]];
-        assert_eq!(columns_but("", "NAME", ["VIP", "NAME", "NODE"], &rows), "VIP       NODE\n10.0.0.1  a\n");
+        assert_eq!(
+            columns_but("", "NAME", ["VIP", "NAME", "NODE"], &rows),
+            "VIP       NODE\n10.0.0.1  a\n"
+        );
     }
 }

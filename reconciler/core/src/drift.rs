@@ -1,7 +1,9 @@
-//! Tracks drift: differences between what a node sets up on its host and what the host has. The agent compares and
-//! repairs. This module schedules the comparisons, and turns lasting differences into notes.
+//! Tracks drift: differences between what a node sets up on its host and what the host has. The
+//! agent compares and repairs. This module schedules the comparisons, and turns lasting differences
+//! into notes.
 //!
-//! A part that nobody compares counts as drifted. So a new [`Part`] keeps every node from being ready until it has a comparison.
+//! A part that nobody compares counts as drifted. So a new [`Part`] keeps every node from being
+//! ready until it has a comparison.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +17,8 @@ pub const CODE: &str = "RV0360";
 /// Bounds of the interval between two comparisons of a part.
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
-/// The interval is this multiple of a comparison's CPU time, so each part takes about a thousandth of a CPU.
+/// The interval is this multiple of a comparison's CPU time, so each part takes about a thousandth
+/// of a CPU.
 const INTERVAL_PER_COST: u32 = 1_000;
 /// Delay of the comparison that verifies a repair.
 const VERIFY_AFTER: Duration = Duration::from_secs(1);
@@ -65,7 +68,8 @@ parts! {
     Multicast = "multicast",
 }
 
-/// The result of a comparison. The error describes a difference, whether or not it was repaired afterwards.
+/// The result of a comparison. The error describes a difference, whether or not it was repaired
+/// afterwards.
 pub type Comparison = Result<(), String>;
 
 /// A change that is worth a line in the log.
@@ -106,7 +110,10 @@ pub struct Ledger {
 
 impl Default for Ledger {
     fn default() -> Self {
-        Self { entries: Part::ALL.iter().map(|part| (*part, Entry::default())).collect(), aged_at: None }
+        Self {
+            entries: Part::ALL.iter().map(|part| (*part, Entry::default())).collect(),
+            aged_at: None,
+        }
     }
 }
 
@@ -117,14 +124,24 @@ impl Ledger {
     }
 
     /// Records a comparison that took this much CPU time.
-    pub fn record(&mut self, now: Instant, part: Part, comparison: Comparison, cost: Duration) -> Option<Change> {
+    pub fn record(
+        &mut self,
+        now: Instant,
+        part: Part,
+        comparison: Comparison,
+        cost: Duration,
+    ) -> Option<Change> {
         let entry = self.entries.entry(part).or_default();
         let (state, change) = match (std::mem::take(&mut entry.state), comparison) {
             (State::Drifted(_), Ok(())) => (State::InOrder, Some(Change::Ended)),
             (_, Ok(())) => (State::InOrder, None),
             (State::InOrder, Err(_)) => (State::Differs { since: now }, Some(Change::Found)),
-            (State::Differs { since }, Err(_)) if now < since + PATIENCE => (State::Differs { since }, None),
-            (State::Differs { .. }, Err(difference)) => (State::Drifted(difference), Some(Change::Lasts)),
+            (State::Differs { since }, Err(_)) if now < since + PATIENCE => {
+                (State::Differs { since }, None)
+            }
+            (State::Differs { .. }, Err(difference)) => {
+                (State::Drifted(difference), Some(Change::Lasts))
+            }
             (State::Drifted(_), Err(difference)) => (State::Drifted(difference), None),
         };
         let interval = match state {
@@ -140,7 +157,8 @@ impl Ledger {
 
     /// Adds the time since the last call to the age of each result.
     pub fn age(&mut self, now: Instant) {
-        let passed = self.aged_at.replace(now).map_or(Duration::ZERO, |at| now.since(at).min(MAX_PAUSE));
+        let passed =
+            self.aged_at.replace(now).map_or(Duration::ZERO, |at| now.since(at).min(MAX_PAUSE));
         for entry in self.entries.values_mut() {
             entry.unchecked += passed;
         }
@@ -149,7 +167,9 @@ impl Ledger {
     /// The lasting difference of a part, if it has one.
     pub fn drift(&self, part: Part) -> Option<&str> {
         match &self.entries[&part] {
-            entry if entry.unchecked >= MAX_UNCHECKED => Some("the daemon has not checked this for three minutes"),
+            entry if entry.unchecked >= MAX_UNCHECKED => {
+                Some("the daemon has not checked this for three minutes")
+            }
             Entry { state: State::Drifted(difference), .. } => Some(difference),
             _ => None,
         }
@@ -162,8 +182,13 @@ impl Ledger {
 
     /// A note for each part with a lasting difference.
     pub fn notes(&self) -> Vec<Note> {
-        let message = |part: &Part| Some(format!("{CODE}: {}: {}", part.as_str(), self.drift(*part)?));
-        Part::ALL.iter().filter_map(message).map(|message| Note::new(Reason::HostDrift, message)).collect()
+        let message =
+            |part: &Part| Some(format!("{CODE}: {}: {}", part.as_str(), self.drift(*part)?));
+        Part::ALL
+            .iter()
+            .filter_map(message)
+            .map(|message| Note::new(Reason::HostDrift, message))
+            .collect()
     }
 }
 
@@ -204,7 +229,8 @@ mod tests {
             }
             ledger.age(now);
         }
-        let drifted: Vec<&Part> = Part::ALL.iter().filter(|part| ledger.drift(**part).is_some()).collect();
+        let drifted: Vec<&Part> =
+            Part::ALL.iter().filter(|part| ledger.drift(**part).is_some()).collect();
         assert_eq!(drifted, [&Part::Targets]);
     }
 
@@ -213,7 +239,10 @@ mod tests {
         for (cost_ms, interval) in [(0, 5), (20, 20), (500, 60)] {
             let mut ledger = Ledger::default();
             ledger.record(at(0), Part::Addresses, Ok(()), Duration::from_millis(cost_ms));
-            assert_eq!((0..).find(|second| ledger.is_due(at(*second), Part::Addresses)), Some(interval));
+            assert_eq!(
+                (0..).find(|second| ledger.is_due(at(*second), Part::Addresses)),
+                Some(interval)
+            );
         }
     }
 }

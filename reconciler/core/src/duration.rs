@@ -28,7 +28,8 @@ pub const fn in_unit(part: u64, whole: u64) -> (u64, &'static str) {
     }
 }
 
-/// A measured duration in a sentence, in at most two units and rounded up: `42 s`, `5 min 33 s`, `3 h`.
+/// A measured duration in a sentence, in at most two units and rounded up: `42 s`, `5 min 33 s`,
+/// `3 h`.
 pub fn roughly(millis: u64) -> String {
     let seconds = millis.div_ceil(1_000);
     match seconds {

@@ -1,7 +1,7 @@
 //! Takes all decisions of `rendezvip`, which serves virtual IP addresses that are declared in git.
 //!
-//! The crate does no I/O and reads no clock. Callers pass in bytes and the time, and carry out the returned actions. Each module imports
-//! only from those below it in the list of `ARCHITECTURE.md`.
+//! The crate does no I/O and reads no clock. Callers pass in bytes and the time, and carry out the
+//! returned actions. Each module imports only from those below it in the list of `ARCHITECTURE.md`.
 
 pub mod announce;
 pub mod columns;

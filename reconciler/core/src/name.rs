@@ -1,4 +1,5 @@
-//! Defines validated names of nodes, pools, clusters, interfaces, checks and hosts. They are cheap to clone, and ordered by their bytes.
+//! Defines validated names of nodes, pools, clusters, interfaces, checks and hosts. They are cheap
+//! to clone, and ordered by their bytes.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -31,12 +32,15 @@ pub enum NameError {
     )]
     NotInterface,
     /// A host name with letters that DNS has only in an encoded form (RFC 5890).
-    #[error("DNS has such a name in an ASCII form that begins with `xn--`: write that form, which `idn2 NAME` prints")]
+    #[error(
+        "DNS has such a name in an ASCII form that begins with `xn--`: write that form, which `idn2 NAME` prints"
+    )]
     NotAscii,
     /// A host name without a domain.
     #[error("a name in DNS is complete, with its domain, such as `shop.example.com`")]
     NoDomain,
-    /// The last label is a number, so programs take the name for an IPv4 address (RFC 1123, section 2.1).
+    /// The last label is a number, so programs take the name for an IPv4 address (RFC 1123, section
+    /// 2.1).
     #[error("the last part of a host name is no number: it would look like an address")]
     LikeAddress,
 }
@@ -49,8 +53,13 @@ fn subdomain(text: &str) -> Result<(), NameError> {
         return Err(NameError::Long);
     }
     for label in text.split('.') {
-        let has_valid_bytes = label.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
-        if !has_valid_bytes || !(1..=63).contains(&label.len()) || label.starts_with('-') || label.ends_with('-') {
+        let has_valid_bytes =
+            label.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
+        if !has_valid_bytes
+            || !(1..=63).contains(&label.len())
+            || label.starts_with('-')
+            || label.ends_with('-')
+        {
             return Err(NameError::NotSubdomain);
         }
     }
@@ -67,13 +76,15 @@ fn host(text: &str) -> Result<(), NameError> {
 }
 
 fn interface(text: &str) -> Result<(), NameError> {
-    // `all` and `default` are directories of the kernel's interface settings, and `%` makes a name a template.
+    // `all` and `default` are directories of the kernel's interface settings, and `%` makes a name
+    // a template.
     let fits = (1..=15).contains(&text.len()) && ![".", "..", "all", "default"].contains(&text);
     let refused = |b: u8| b"/:%\0\xa0\x0b".contains(&b) || b.is_ascii_whitespace();
     if fits && !text.bytes().any(refused) { Ok(()) } else { Err(NameError::NotInterface) }
 }
 
-/// The first bytes of a name as a number, in the same order. No name contains a zero byte, so shorter names differ too.
+/// The first bytes of a name as a number, in the same order. No name contains a zero byte, so
+/// shorter names differ too.
 fn start_of(text: &str) -> u64 {
     let mut start = [0; 8];
     for (to, from) in start.iter_mut().zip(text.bytes()) {
@@ -102,7 +113,8 @@ macro_rules! names {
         $(#[$doc])*
         #[derive(Clone)]
         pub struct $name {
-            /// Speeds up comparisons, as most names differ here: each step of the engine searches maps of nodes many times.
+            /// Speeds up comparisons, as most names differ here: each step of the engine searches
+            /// maps of nodes many times.
             start: u64,
             text: Arc<str>,
         }
@@ -211,7 +223,9 @@ mod tests {
         for good in ["a", "edge-a", "edge-a.rack1.example", "0", &"a".repeat(63)] {
             assert!(NodeName::new(good).is_ok(), "{good}");
         }
-        for bad in ["", "A", "a_b", "-a", "a-", "a..b", ".a", "é", &"a".repeat(64), &"a.".repeat(130)] {
+        for bad in
+            ["", "A", "a_b", "-a", "a-", "a..b", ".a", "é", &"a".repeat(64), &"a.".repeat(130)]
+        {
             assert!(NodeName::new(bad).is_err(), "{bad}");
         }
     }
@@ -229,7 +243,13 @@ mod tests {
 
     #[test]
     fn host_names_look_like_no_address() {
-        for good in ["shop.lan", "shop.example.com", "xn--bcher-kva.example", "3com.example", "0.pool.ntp.example"] {
+        for good in [
+            "shop.lan",
+            "shop.example.com",
+            "xn--bcher-kva.example",
+            "3com.example",
+            "0.pool.ntp.example",
+        ] {
             assert!(HostName::new(good).is_ok(), "{good}");
         }
         for (bad, why) in [
@@ -249,7 +269,8 @@ mod tests {
         for good in ["eth0", "br-lan.10", "é"] {
             assert!(InterfaceName::new(good).is_ok(), "{good}");
         }
-        for bad in ["", ".", "..", "all", "default", "a%d", "a/b", "a:b", "a b", "sixteen-letters-"] {
+        for bad in ["", ".", "..", "all", "default", "a%d", "a/b", "a:b", "a b", "sixteen-letters-"]
+        {
             assert!(InterfaceName::new(bad).is_err(), "{bad}");
         }
     }

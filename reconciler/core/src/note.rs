@@ -1,12 +1,13 @@
-//! Defines the notes that the status shows for a node or a VIP. Each has a machine-readable reason and a message.
+//! Defines the notes that the status shows for a node or a VIP. Each has a machine-readable reason
+//! and a message.
 
 use serde::{Deserialize, Serialize};
 
 use crate::word::words;
 
 words! {
-    /// The kind of a note. Of several notes of a node, the first in this order comes first. The first two mean that what the node says
-    /// of itself may be old or another's.
+    /// The kind of a note. Of several notes of a node, the first in this order comes first. The
+    /// first two mean that what the node says of itself may be old or another's.
     pub enum Reason {
         /// Two machines use the node's name.
         NameShared = "NameShared",
@@ -50,7 +51,8 @@ words! {
         AwaitsOwner = "AwaitsOwner",
         /// The VIP is served without a view, so that there may be two owners.
         ServedAlone = "ServedAlone",
-        /// A node gets no answer for the VIP or a wrong one, or a router sends its packets elsewhere.
+        /// A node gets no answer for the VIP or a wrong one, or a router sends its packets
+        /// elsewhere.
         Unresolved = "Unresolved",
         /// Operators stopped the nodes that the VIP needs.
         Stopped = "Stopped",

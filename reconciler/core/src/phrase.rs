@@ -1,4 +1,5 @@
-//! Formats phrases that many messages share: a number with its noun, and the first few items of a long list.
+//! Formats phrases that many messages share: a number with its noun, and the first few items of a
+//! long list.
 
 use std::fmt::Display;
 
@@ -36,7 +37,10 @@ mod tests {
     #[test]
     fn others_are_counted() {
         let some = |all: &[&str]| some(all, 2);
-        assert_eq!([some(&[]), some(&["a", "b"]), some(&["a", "b", "c", "d"])], ["", "a, b", "a, b and 2 more"]);
+        assert_eq!(
+            [some(&[]), some(&["a", "b"]), some(&["a", "b", "c", "d"])],
+            ["", "a, b", "a, b and 2 more"]
+        );
         assert_eq!([count(0, "pool"), count(1, "pool")], ["0 pools", "1 pool"]);
     }
 }

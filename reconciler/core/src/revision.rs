@@ -1,5 +1,6 @@
-//! Defines the label of a state of the repository: `main@sha1:…` for a commit, or `directory@sha256:…` for the content of a directory.
-//! A revision is only a label. Nodes compare desired states by their digests.
+//! Defines the label of a state of the repository: `main@sha1:…` for a commit, or
+//! `directory@sha256:…` for the content of a directory. A revision is only a label. Nodes compare
+//! desired states by their digests.
 
 use std::fmt;
 use std::str::FromStr;
@@ -56,7 +57,8 @@ pub enum Revision {
         /// The commit.
         commit: CommitHash,
     },
-    /// The content of a directory: the digest of its desired state, or of its bytes if they are not valid.
+    /// The content of a directory: the digest of its desired state, or of its bytes if they are not
+    /// valid.
     Directory(Digest),
 }
 
@@ -90,8 +92,8 @@ impl Revision {
         }
     }
 
-    /// Does `text` mean this revision? It may be the label, or the hash with or without `sha1:` or `sha256:`. Either may be cut to at least
-    /// four digits, as in git.
+    /// Does `text` mean this revision? It may be the label, or the hash with or without `sha1:` or
+    /// `sha256:`. Either may be cut to at least four digits, as in git.
     pub fn matches(&self, text: &str) -> bool {
         self.prefix(text).is_some_and(|digits| self.hex().starts_with(&digits))
     }
@@ -108,7 +110,8 @@ impl Revision {
             None => text,
         };
         let hash = hash.strip_prefix(algorithm).unwrap_or(hash);
-        let fits = (4..=longest).contains(&hash.len()) && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let fits = (4..=longest).contains(&hash.len())
+            && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
         fits.then(|| hash.to_ascii_lowercase())
     }
 }
@@ -138,10 +141,14 @@ impl FromStr for Revision {
 
     fn from_str(text: &str) -> Result<Self, NotARevision> {
         let (label, hash) = text.rsplit_once('@').ok_or(NotARevision)?;
-        let sane = !label.is_empty() && label.len() <= 255 && !label.chars().any(|c| c.is_control() || c == ' ');
+        let sane = !label.is_empty()
+            && label.len() <= 255
+            && !label.chars().any(|c| c.is_control() || c == ' ');
         match hash.strip_prefix("sha1:") {
             Some(hex) if sane => Ok(Self::git(label, hex.parse()?)),
-            None if label == "directory" => hash.parse().map(Self::Directory).map_err(|_| NotARevision),
+            None if label == "directory" => {
+                hash.parse().map(Self::Directory).map_err(|_| NotARevision)
+            }
             _ => Err(NotARevision),
         }
     }
@@ -172,7 +179,13 @@ mod tests {
         assert_eq!(git.to_string().parse(), Ok(git));
         let directory = Revision::Directory(Digest::of(b"x"));
         assert_eq!(directory.to_string().parse(), Ok(directory));
-        for bad in ["", "main", "main@sha1:12", "@sha1:0123456789abcdef0123456789abcdef01234567", "x@sha256:é"] {
+        for bad in [
+            "",
+            "main",
+            "main@sha1:12",
+            "@sha1:0123456789abcdef0123456789abcdef01234567",
+            "x@sha256:é",
+        ] {
             assert_eq!(bad.parse::<Revision>(), Err(NotARevision), "{bad}");
         }
     }
@@ -180,10 +193,20 @@ mod tests {
     #[test]
     fn revision_matches_its_short_forms() {
         let main = Revision::git("main", HEX.parse().unwrap());
-        for text in [HEX, &HEX[..7], "0123", "sha1:012345", "main@sha1:0123456", "main@01234567", "0123456789ABCDEF"] {
+        for text in [
+            HEX,
+            &HEX[..7],
+            "0123",
+            "sha1:012345",
+            "main@sha1:0123456",
+            "main@01234567",
+            "0123456789ABCDEF",
+        ] {
             assert!(main.matches(text), "{text}");
         }
-        for text in ["", "012", "1123456", "other@sha1:0123456", "sha256:0123456", &format!("{HEX}0")] {
+        for text in
+            ["", "012", "1123456", "other@sha1:0123456", "sha256:0123456", &format!("{HEX}0")]
+        {
             assert!(!main.matches(text), "{text}");
         }
     }

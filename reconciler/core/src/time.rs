@@ -1,5 +1,5 @@
-//! Defines the monotonic time that callers pass to the core, which may not read a clock. It counts microseconds of one machine's
-//! `CLOCK_BOOTTIME`, or of the simulated clock.
+//! Defines the monotonic time that callers pass to the core, which may not read a clock. It counts
+//! microseconds of one machine's `CLOCK_BOOTTIME`, or of the simulated clock.
 
 use std::fmt;
 use std::ops::{Add, Sub};

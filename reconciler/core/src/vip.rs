@@ -1,4 +1,5 @@
-//! Defines a virtual IP address. A [`Vip`] holds only unicast addresses that are valid on a segment.
+//! Defines a virtual IP address. A [`Vip`] holds only unicast addresses that are valid on a
+//! segment.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -135,7 +136,8 @@ mod tests {
 
     #[test]
     fn vips_sort_by_family_then_number() {
-        let mut vips: Vec<Vip> = ["fd00::2", "10.0.0.10", "10.0.0.9"].iter().map(|v| v.parse().unwrap()).collect();
+        let mut vips: Vec<Vip> =
+            ["fd00::2", "10.0.0.10", "10.0.0.9"].iter().map(|v| v.parse().unwrap()).collect();
         vips.sort();
         assert_eq!(format!("{vips:?}"), "[10.0.0.9, 10.0.0.10, fd00::2]");
     }

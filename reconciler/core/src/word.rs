@@ -1,6 +1,8 @@
-//! Provides a macro for enums whose variants have a fixed spelling in files, in JSON and between nodes.
+//! Provides a macro for enums whose variants have a fixed spelling in files, in JSON and between
+//! nodes.
 
-/// Declares an enum with a fixed word for each variant. Words of other builds that this one does not know are kept as `Unknown`.
+/// Declares an enum with a fixed word for each variant. Words of other builds that this one does
+/// not know are kept as `Unknown`.
 macro_rules! words {
     ($(#[$about:meta])* pub enum $name:ident { $($(#[$doc:meta])* $variant:ident = $word:literal,)* }) => {
         $(#[$about])*

@@ -1,5 +1,5 @@
-//! Writes YAML in which every parser reads a string as a string. Parsers of YAML 1.1 (PyYAML, Ansible) would read an unquoted `no` as a
-//! boolean, and `1:30` as a number.
+//! Writes YAML in which every parser reads a string as a string. Parsers of YAML 1.1 (PyYAML,
+//! Ansible) would read an unquoted `no` as a boolean, and `1:30` as a number.
 
 use std::fmt::Write as _;
 use std::net::Ipv6Addr;
@@ -8,8 +8,10 @@ use serde::Serialize;
 use serde_yaml::Value;
 
 /// Plain words with another type than text, in lower case (yaml.org/type).
-const WORDS: [&str; 15] =
-    ["y", "n", "yes", "no", "on", "off", "true", "false", "null", "~", "=", "<<", ".inf", "-.inf", ".nan"];
+const WORDS: [&str; 15] = [
+    "y", "n", "yes", "no", "on", "off", "true", "false", "null", "~", "=", "<<", ".inf", "-.inf",
+    ".nan",
+];
 
 /// A scalar for files that people edit. It is safe in flow style, too.
 pub fn scalar(text: &str) -> String {
@@ -19,7 +21,11 @@ pub fn scalar(text: &str) -> String {
 /// A document in block style.
 pub fn document(value: &impl Serialize) -> String {
     let mut out = String::new();
-    write(&mut out, &serde_yaml::to_value(value).expect("the project's types have a form in YAML"), 0);
+    write(
+        &mut out,
+        &serde_yaml::to_value(value).expect("the project's types have a form in YAML"),
+        0,
+    );
     out
 }
 
@@ -64,15 +70,20 @@ fn inline(value: &Value) -> String {
         Value::String(text) if text.contains(needs_escape) => double_quoted(text),
         Value::String(text) if may_be_other_type(text) => format!("'{text}'"),
         // The library knows which texts need quotes for their syntax.
-        _ => serde_yaml::to_string(value).expect("a value serializes").trim_end_matches('\n').to_owned(),
+        _ => serde_yaml::to_string(value)
+            .expect("a value serializes")
+            .trim_end_matches('\n')
+            .to_owned(),
     }
 }
 
 /// A name, a path or an IPv4 address.
 fn is_simple(text: &str) -> bool {
-    let starts = text.starts_with(|character: char| character.is_ascii_alphabetic() || character == '/');
+    let starts =
+        text.starts_with(|character: char| character.is_ascii_alphabetic() || character == '/');
     // An IPv4 address, range or CIDR is no number: it has more than one dot.
-    let is_address = text.starts_with(|character: char| character.is_ascii_digit()) && text.matches('.').count() > 1;
+    let is_address = text.starts_with(|character: char| character.is_ascii_digit())
+        && text.matches('.').count() > 1;
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte));
     is_plain && (starts || is_address) && !is_word(text)
 }
@@ -81,16 +92,21 @@ fn is_word(text: &str) -> bool {
     WORDS.iter().any(|word| word.eq_ignore_ascii_case(text))
 }
 
-/// Whether a parser may read a boolean, a number in any base, or a time. All IPv6 addresses count, so that they look alike.
+/// Whether a parser may read a boolean, a number in any base, or a time. All IPv6 addresses count,
+/// so that they look alike.
 fn may_be_other_type(text: &str) -> bool {
-    let is_numeric = text.starts_with(|character: char| character.is_ascii_digit() || "+-.".contains(character))
+    let is_numeric = text
+        .starts_with(|character: char| character.is_ascii_digit() || "+-.".contains(character))
         && text.bytes().all(|byte| byte.is_ascii_hexdigit() || b"xXoOtTzZ_,:.+- ".contains(&byte));
-    is_word(text.strip_prefix('+').unwrap_or(text)) || is_numeric || text.parse::<Ipv6Addr>().is_ok()
+    is_word(text.strip_prefix('+').unwrap_or(text))
+        || is_numeric
+        || text.parse::<Ipv6Addr>().is_ok()
 }
 
 /// Control characters, and others that YAML 1.1 takes for line breaks or refuses.
 fn needs_escape(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+    character.is_control()
+        || matches!(character, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
 fn double_quoted(text: &str) -> String {
@@ -98,8 +114,12 @@ fn double_quoted(text: &str) -> String {
     for character in text.chars() {
         match character {
             '"' | '\\' => quoted.extend(['\\', character]),
-            character if character.is_control() => _ = write!(quoted, "\\x{:02x}", u32::from(character)),
-            character if needs_escape(character) => _ = write!(quoted, "\\u{:04x}", u32::from(character)),
+            character if character.is_control() => {
+                _ = write!(quoted, "\\x{:02x}", u32::from(character))
+            }
+            character if needs_escape(character) => {
+                _ = write!(quoted, "\\u{:04x}", u32::from(character))
+            }
             character => quoted.push(character),
         }
     }
@@ -116,13 +136,30 @@ mod tests {
 
     #[test]
     fn texts_of_other_types_get_quotes() {
-        for text in
-            ["yes", "No", "off", "~", "<<", "1:30", "1_000", "0o17", "017", "+.inf", "2026-05-04", "2001:10::52"]
-        {
-            assert_eq!(document(&BTreeMap::from([(text, [text])])), format!("'{text}':\n- '{text}'\n"));
+        for text in [
+            "yes",
+            "No",
+            "off",
+            "~",
+            "<<",
+            "1:30",
+            "1_000",
+            "0o17",
+            "017",
+            "+.inf",
+            "2026-05-04",
+            "2001:10::52",
+        ] {
+            assert_eq!(
+                document(&BTreeMap::from([(text, [text])])),
+                format!("'{text}':\n- '{text}'\n")
+            );
             assert_eq!(scalar(text), format!("\"{text}\""));
         }
-        assert_eq!(document(&["edge-a", "10.99.0.1", "3 VIPs move"]), "- edge-a\n- 10.99.0.1\n- 3 VIPs move\n");
+        assert_eq!(
+            document(&["edge-a", "10.99.0.1", "3 VIPs move"]),
+            "- edge-a\n- 10.99.0.1\n- 3 VIPs move\n"
+        );
     }
 
     proptest! {

@@ -1,7 +1,7 @@
 //! The result of an import: nodes, pools, checks and notes, and the manifests made of them.
 //!
-//! In: the findings of an importer. Out: file texts by path. Not here: reading other programs' files
-//! (`keepalived`, `metallb`), writing to disk (`import`).
+//! In: the findings of an importer. Out: file texts by path. Not here: reading other programs'
+//! files (`keepalived`, `metallb`), writing to disk (`import`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -19,7 +19,8 @@ pub const URL: &str = "ssh://git@git.example/vips.git";
 
 /// The start of the note on two nodes, and the command of its decision.
 const NO_MAJORITY: &str = "two nodes have no majority without each other";
-const STRICT_POOLS: &str = "sed -i '/partition: available/d' pools/*.yaml   # only with a third machine";
+const STRICT_POOLS: &str =
+    "sed -i '/partition: available/d' pools/*.yaml   # only with a third machine";
 
 /// The result of an import.
 #[derive(Debug)]
@@ -40,7 +41,8 @@ pub struct Draft {
     pub hosts: BTreeMap<NodeName, HostDraft>,
     /// Everything that is lost or differs.
     pub notes: BTreeSet<Note>,
-    /// How the present program gives up its addresses, a step for each group of pools that move together.
+    /// How the present program gives up its addresses, a step for each group of pools that move
+    /// together.
     pub releases: Vec<Release>,
     /// Questions to answer before the first pool moves.
     pub decisions: Vec<Action>,
@@ -52,7 +54,8 @@ pub struct Draft {
     pub without_root: BTreeMap<PoolName, BTreeSet<String>>,
     /// The node that answers for each VIP today, if the files tell.
     pub owners: BTreeMap<Vip, Option<NodeName>>,
-    /// No file names the nodes. They are examples, and so are the owners, which depend on the names.
+    /// No file names the nodes. They are examples, and so are the owners, which depend on the
+    /// names.
     pub examples: bool,
 }
 
@@ -98,7 +101,8 @@ pub struct PoolDraft {
     pub avoid_buggy: bool,
     /// `interfaces`.
     pub interfaces: BTreeSet<InterfaceName>,
-    /// The interface of each VIP on each host, where the files tell. Hosts may have different names for it.
+    /// The interface of each VIP on each host, where the files tell. Hosts may have different names
+    /// for it.
     pub carriers: BTreeMap<Vip, BTreeMap<NodeName, InterfaceName>>,
     /// `nodeSelector.matchLabels`.
     pub selector: BTreeMap<String, String>,
@@ -239,12 +243,16 @@ impl Draft {
     /// Adds a note on an address that is served today and that no manifest has.
     pub fn leave_out(&mut self, address: &str, at: (&str, u32), reason: impl Into<String>) {
         let reason = reason.into();
-        self.notes.insert(Note { is_left_out: true, ..Note::new(Fate::Lost, at, format!("{address}: {reason}")) });
+        self.notes.insert(Note {
+            is_left_out: true,
+            ..Note::new(Fate::Lost, at, format!("{address}: {reason}"))
+        });
         self.left_out.insert(address.to_owned(), reason);
     }
 
-    /// The other program, `from`, serves with the last host. Two nodes have no majority without each other, so their pools are `partition:
-    /// available`. In a larger cluster, a person decides.
+    /// The other program, `from`, serves with the last host. Two nodes have no majority without
+    /// each other, so their pools are `partition: available`. In a larger cluster, a person
+    /// decides.
     pub fn weigh_majority(&mut self, from: &str, at: (&str, u32)) {
         let (note, task, command) = match self.nodes.len() {
             0 | 1 => return,
@@ -274,7 +282,8 @@ impl Draft {
         self.decisions.push(Action { node: None, task, commands: vec![command.to_owned()] });
     }
 
-    /// The nodes follow this repository. On a third machine, it breaks the tie of two nodes, whose pools then have one owner at most.
+    /// The nodes follow this repository. On a third machine, it breaks the tie of two nodes, whose
+    /// pools then have one owner at most.
     pub fn follow(&mut self, url: String, is_third_machine: bool) {
         self.url = Some(url);
         let weighed = self.notes.iter().find(|note| note.message.starts_with(NO_MAJORITY)).cloned();
@@ -326,11 +335,13 @@ impl NodeDraft {
         Self { address, stand_in: false, labels: BTreeMap::new() }
     }
 
-    /// A node without a known address. Its placeholder is a documentation address (RFC 5737) that is not `taken`.
+    /// A node without a known address. Its placeholder is a documentation address (RFC 5737) that
+    /// is not `taken`.
     pub fn somewhere(taken: impl Fn(IpAddr) -> bool) -> Self {
         let documentation = Ipv4Addr::new(192, 0, 2, 1);
-        let free =
-            (documentation.to_bits()..).map(|bits| IpAddr::from(Ipv4Addr::from_bits(bits))).find(|it| !taken(*it));
+        let free = (documentation.to_bits()..)
+            .map(|bits| IpAddr::from(Ipv4Addr::from_bits(bits)))
+            .find(|it| !taken(*it));
         Self { stand_in: true, ..Self::at(free.unwrap_or(documentation.into())) }
     }
 
@@ -344,8 +355,11 @@ impl NodeDraft {
             IpAddr::V4(v4) => v4.to_string(),
             IpAddr::V6(v6) => format!("\"[{v6}]\""),
         };
-        let remark = if self.stand_in { "   # placeholder: enter the node's own address" } else { "" };
-        format!("apiVersion: rendezvip/v1\nkind: Node\n{metadata}spec:\n  address: {address}{remark}\n")
+        let remark =
+            if self.stand_in { "   # placeholder: enter the node's own address" } else { "" };
+        format!(
+            "apiVersion: rendezvip/v1\nkind: Node\n{metadata}spec:\n  address: {address}{remark}\n"
+        )
     }
 }
 
@@ -370,22 +384,34 @@ impl PoolDraft {
             // The first interface carries link-local VIPs.
             let link_local = self.carriers.iter().find(|(vip, _)| vip.is_link_local());
             let mut interfaces: Vec<&InterfaceName> = self.interfaces.iter().collect();
-            interfaces
-                .sort_by_key(|name| !link_local.is_some_and(|(_, carriers)| carriers.values().any(|it| it == *name)));
-            text += &format!("  interfaces: {}\n", list(interfaces.into_iter().map(InterfaceName::as_str)));
+            interfaces.sort_by_key(|name| {
+                !link_local.is_some_and(|(_, carriers)| carriers.values().any(|it| it == *name))
+            });
+            text += &format!(
+                "  interfaces: {}\n",
+                list(interfaces.into_iter().map(InterfaceName::as_str))
+            );
         }
         match self.macs.values().next() {
-            Some(first) if self.macs.values().filter(|mac| *mac == first).count() == self.addresses.len() => {
+            Some(first)
+                if self.macs.values().filter(|mac| *mac == first).count()
+                    == self.addresses.len() =>
+            {
                 text += &format!("  virtualMac: \"{first}\"\n");
             }
             Some(_) => {
                 text += "  virtualMacs:\n";
-                self.macs.iter().for_each(|(vip, mac)| text += &format!("    \"{vip}\": \"{mac}\"\n"));
+                self.macs
+                    .iter()
+                    .for_each(|(vip, mac)| text += &format!("    \"{vip}\": \"{mac}\"\n"));
             }
             None => {}
         }
         if !self.selector.is_empty() {
-            text += &format!("  nodeSelector:\n    matchLabels:\n{}", mapping("      ", &self.selector));
+            text += &format!(
+                "  nodeSelector:\n    matchLabels:\n{}",
+                mapping("      ", &self.selector)
+            );
         }
         if !self.prefer.is_empty() {
             text += &format!("  prefer: {}\n", list(self.prefer.iter().map(NodeName::as_str)));
@@ -395,7 +421,9 @@ impl PoolDraft {
         }
         match self.failback {
             Some(FailbackDraft::Manual) => text += "  failback: manual\n",
-            Some(FailbackDraft::After(after)) => text += &format!("  failback: {{after: {}}}\n", in_seconds(after)),
+            Some(FailbackDraft::After(after)) => {
+                text += &format!("  failback: {{after: {}}}\n", in_seconds(after))
+            }
             None => {}
         }
         if self.available {
@@ -416,8 +444,11 @@ impl PoolDraft {
 
 impl HostDraft {
     fn file(&self, name: &NodeName, from: &str, url: Option<&str>) -> String {
-        let placeholder =
-            || format!("{URL}   # placeholder: enter the URL of the repository that holds these manifests");
+        let placeholder = || {
+            format!(
+                "{URL}   # placeholder: enter the URL of the repository that holds these manifests"
+            )
+        };
         let url = url.map_or_else(placeholder, |url| scalar(url).to_string());
         let mut text = format!(
             "# The configuration of node {name}, from {from}. Install it as /etc/rendezvip/node.yaml on that host.\n\
@@ -432,7 +463,9 @@ impl HostDraft {
         for (name, check) in &self.checks {
             let probe = match &check.probe {
                 ProbeDraft::Process(process) => format!("process: {}", scalar(process)),
-                ProbeDraft::Exec(words) => format!("exec: {}", list(words.iter().map(String::as_str))),
+                ProbeDraft::Exec(words) => {
+                    format!("exec: {}", list(words.iter().map(String::as_str)))
+                }
                 ProbeDraft::Tcp(address) => format!("tcp: {}", scalar(address)),
                 ProbeDraft::Http(url) => format!("http: {}", scalar(url)),
             };
@@ -447,7 +480,9 @@ impl HostDraft {
         }
         if !(self.acquired.is_empty() && self.released.is_empty()) {
             text += "hooks:\n";
-            for (hook, commands) in self.hooks().into_iter().filter(|(_, commands)| !commands.is_empty()) {
+            for (hook, commands) in
+                self.hooks().into_iter().filter(|(_, commands)| !commands.is_empty())
+            {
                 let script = format!("/etc/rendezvip/{hook}");
                 let (plain, others): (Vec<&str>, Vec<&str>) =
                     commands.iter().map(String::as_str).partition(|command| is_program(command));
@@ -463,18 +498,22 @@ impl HostDraft {
         [("acquired", &self.acquired), ("released", &self.released)]
     }
 
-    /// The programs of its checks and hooks that the service does not see on the host. A file that a check only reads is none.
+    /// The programs of its checks and hooks that the service does not see on the host. A file that
+    /// a check only reads is none.
     pub fn hidden_programs(&self) -> BTreeSet<&str> {
         let words = self.checks.values().flat_map(|check| match &check.probe {
             ProbeDraft::Exec(words) => &words[..],
             ProbeDraft::Process(_) | ProbeDraft::Tcp(_) | ProbeDraft::Http(_) => &[],
         });
-        let commands =
-            words.chain(&self.acquired).chain(&self.released).filter(|command| !command.starts_with("test "));
+        let commands = words
+            .chain(&self.acquired)
+            .chain(&self.released)
+            .filter(|command| !command.starts_with("test "));
         commands.flat_map(|command| hidden_files(command)).collect()
     }
 
-    /// Scripts for commands with arguments, as a hook is a program alone: the name of the hook, and the text.
+    /// Scripts for commands with arguments, as a hook is a program alone: the name of the hook, and
+    /// the text.
     pub fn scripts(&self) -> impl Iterator<Item = (&'static str, String)> {
         self.hooks().into_iter().filter_map(|(hook, commands)| {
             let commands: Vec<&str> = commands.iter().map(String::as_str).filter(|it| !is_program(it)).collect();
@@ -486,7 +525,8 @@ impl HostDraft {
     }
 }
 
-/// Pools that move in one step. Of more than a few, the first one moves alone, and the others together.
+/// Pools that move in one step. Of more than a few, the first one moves alone, and the others
+/// together.
 pub fn together<T>(all: &[T]) -> impl Iterator<Item = &[T]> {
     const FEW: usize = 4;
     let (first, rest) = all.split_at(all.len().min(1));
@@ -507,9 +547,16 @@ pub fn named<T: std::str::FromStr>(text: &str, fallback_name: &str) -> T {
     let lower: String = text
         .to_lowercase()
         .chars()
-        .map(|sign| if sign.is_ascii_lowercase() || sign.is_ascii_digit() || sign == '.' { sign } else { '-' })
+        .map(|sign| {
+            if sign.is_ascii_lowercase() || sign.is_ascii_digit() || sign == '.' {
+                sign
+            } else {
+                '-'
+            }
+        })
         .collect();
-    let labels: Vec<&str> = lower.split('.').map(|label| label.trim_matches('-')).filter(|l| !l.is_empty()).collect();
+    let labels: Vec<&str> =
+        lower.split('.').map(|label| label.trim_matches('-')).filter(|l| !l.is_empty()).collect();
     let text: String = labels.join(".").chars().take(60).collect();
     let text = text.trim_matches(['-', '.']);
     text.parse().unwrap_or_else(|_| fallback(fallback_name))
@@ -527,7 +574,10 @@ fn list<'a>(items: impl Iterator<Item = &'a str>) -> String {
 }
 
 fn mapping(indent: &str, entries: &BTreeMap<String, String>) -> String {
-    entries.iter().map(|(key, value)| format!("{indent}{}: {}\n", scalar(key), scalar(value))).collect()
+    entries
+        .iter()
+        .map(|(key, value)| format!("{indent}{}: {}\n", scalar(key), scalar(value)))
+        .collect()
 }
 
 /// A duration in seconds, as keepalived's files have it, so that people recognise the number.

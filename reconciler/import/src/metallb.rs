@@ -1,10 +1,11 @@
 //! MetalLB's configuration, as a cluster.
 //!
-//! In: YAML files with IPAddressPools and L2Advertisements (or the ConfigMap of MetalLB before 0.13), and optionally the
-//! output of `kubectl get nodes,services -A -o yaml`. Out: a [`Draft`]. Not here: the manifests made of it (`draft`).
+//! In: YAML files with IPAddressPools and L2Advertisements (or the ConfigMap of MetalLB before
+//! 0.13), and optionally the output of `kubectl get nodes,services -A -o yaml`. Out: a [`Draft`].
+//! Not here: the manifests made of it (`draft`).
 //!
-//! MetalLB announces an address only while a Service has it, rendezvip announces every address of a pool. So if the
-//! files have Services, a pool gets their addresses, and otherwise its whole range.
+//! MetalLB announces an address only while a Service has it, rendezvip announces every address of a
+//! pool. So if the files have Services, a pool gets their addresses, and otherwise its whole range.
 
 mod fields;
 mod objects;
@@ -36,7 +37,8 @@ use rendezvip_core::name::{ClusterName, NodeName};
 /// The namespace in which MetalLB is installed by default.
 const NAMESPACE: &str = "metallb-system";
 
-/// Reads the files, each a path and its text. `nodes` are the names and addresses that the user gave.
+/// Reads the files, each a path and its text. `nodes` are the names and addresses that the user
+/// gave.
 pub fn import(
     files: &[(String, Vec<u8>)],
     nodes: &[(NodeName, IpAddr)],
@@ -59,7 +61,11 @@ pub fn import(
         let text = tree::text_of(&file, bytes).map_err(unreadable)?;
         // A failed `kubectl get` leaves such a file.
         if text.trim().is_empty() {
-            return Err(Failure::new("RV0650", format!("{path} is empty"), "export it again, or leave it out"));
+            return Err(Failure::new(
+                "RV0650",
+                format!("{path} is empty"),
+                "export it again, or leave it out",
+            ));
         }
         let tree = tree::read(&file, &text);
         if let Some(broken) = tree.broken {
@@ -77,7 +83,8 @@ pub fn import(
         objects.end_of_file(&file, &mut draft);
     }
     for (name, address) in nodes {
-        objects.nodes.entry(name.clone()).or_insert_with(|| NodeDraft::at(*address)).address = *address;
+        objects.nodes.entry(name.clone()).or_insert_with(|| NodeDraft::at(*address)).address =
+            *address;
     }
     if objects.nodes.is_empty() {
         make_up_nodes(&mut objects, &mut draft);
@@ -95,11 +102,15 @@ pub fn import(
     }
     draft.decisions.extend(release::decisions());
     draft.end = Some(release::end());
-    draft.nodes.values_mut().for_each(|node| node.labels.retain(|key, _| key.starts_with("metallb/")));
+    draft
+        .nodes
+        .values_mut()
+        .for_each(|node| node.labels.retain(|key, _| key.starts_with("metallb/")));
     Ok(draft)
 }
 
-/// Leaves out the configuration of before 0.13 if the files have newer objects. An upgrade keeps it, and MetalLB ignores it.
+/// Leaves out the configuration of before 0.13 if the files have newer objects. An upgrade keeps
+/// it, and MetalLB ignores it.
 fn drop_old_config(objects: &mut Objects, draft: &mut Draft) {
     let is_old = |pool: &objects::Pool| pool.source == Source::Config;
     if objects.pools.iter().all(is_old) {
@@ -117,8 +128,12 @@ fn drop_old_config(objects: &mut Objects, draft: &mut Draft) {
 /// Adds three nodes as examples, because MetalLB's own objects name none.
 fn make_up_nodes(objects: &mut Objects, draft: &mut Draft) {
     draft.examples = true;
-    let ranges: Vec<Range> =
-        objects.pools.iter().flat_map(|pool| &pool.entries).filter_map(|(entry, _)| pool::range(entry).ok()).collect();
+    let ranges: Vec<Range> = objects
+        .pools
+        .iter()
+        .flat_map(|pool| &pool.entries)
+        .filter_map(|(entry, _)| pool::range(entry).ok())
+        .collect();
     for number in 1..=3 {
         let taken = |address| {
             ranges.iter().any(|range| (range.first..=range.last).contains(&address))
@@ -138,19 +153,28 @@ fn note_missing(pools: &[objects::Pool], objects: &Objects, draft: &mut Draft) {
     for advertisement in &objects.advertisements {
         let (file, line) = &advertisement.place;
         if pools.is_empty() {
-            let message = format!("L2Advertisement {}: no file has an IPAddressPool; add it", advertisement.name);
+            let message = format!(
+                "L2Advertisement {}: no file has an IPAddressPool; add it",
+                advertisement.name
+            );
             draft.note(Fate::Lost, (file, *line), message);
             continue;
         }
-        for name in advertisement.pools.iter().filter(|name| !pools.iter().any(|pool| pool.name == **name)) {
-            let message = format!("L2Advertisement {}: no file has its pool {name}; add it", advertisement.name);
+        for name in
+            advertisement.pools.iter().filter(|name| !pools.iter().any(|pool| pool.name == **name))
+        {
+            let message = format!(
+                "L2Advertisement {}: no file has its pool {name}; add it",
+                advertisement.name
+            );
             draft.note(Fate::Lost, (file, *line), message);
         }
     }
     if objects.used.is_empty() {
         return;
     }
-    // Without the cluster's own list, whole pools are imported, and one of their addresses is the Service's.
+    // Without the cluster's own list, whole pools are imported, and one of their addresses is the
+    // Service's.
     for service in objects.unaddressed.iter().filter(|_| objects.has_all_services) {
         let (file, line) = &service.place;
         let message = format!(
@@ -159,8 +183,11 @@ fn note_missing(pools: &[objects::Pool], objects: &Objects, draft: &mut Draft) {
         );
         draft.note(Fate::Differs, (file, *line), message);
     }
-    let ranges: Vec<Range> =
-        pools.iter().flat_map(|pool| &pool.entries).filter_map(|(entry, _)| objects::ends(entry)).collect();
+    let ranges: Vec<Range> = pools
+        .iter()
+        .flat_map(|pool| &pool.entries)
+        .filter_map(|(entry, _)| objects::ends(entry))
+        .collect();
     for (address, used) in &objects.used {
         if !ranges.iter().any(|range| (range.first..=range.last).contains(address)) {
             let message = format!(

@@ -1,9 +1,11 @@
 //! An export of NetBox, as pools.
 //!
-//! In: the JSON of `/api/ipam/ip-addresses/`, or the CSV of the list of IP addresses. Out: the text of a manifest, and the addresses that
-//! it leaves out. Not here: nodes and the cluster, which NetBox does not know.
+//! In: the JSON of `/api/ipam/ip-addresses/`, or the CSV of the list of IP addresses. Out: the text
+//! of a manifest, and the addresses that it leaves out. Not here: nodes and the cluster, which
+//! NetBox does not know.
 //!
-//! A nightly job commits the manifest, so equal addresses give equal bytes, in whatever order NetBox lists them.
+//! A nightly job commits the manifest, so equal addresses give equal bytes, in whatever order
+//! NetBox lists them.
 
 mod csv;
 mod fields;
@@ -22,7 +24,8 @@ use rendezvip_core::name::{HostName, PoolName};
 use rendezvip_core::vip::Vip;
 
 /// The first line of each manifest. A file without it is somebody's own.
-pub const TITLE: &str = "# Written by `rendezvip import netbox`: change NetBox instead, or your change is lost.\n";
+pub const TITLE: &str =
+    "# Written by `rendezvip import netbox`: change NetBox instead, or your change is lost.\n";
 
 /// The tag that puts an address into a pool: `pool-web`.
 const POOL_TAG: &str = "pool-";
@@ -92,7 +95,10 @@ pub fn import(files: &[(String, Vec<u8>)], choice: &Choice) -> Result<Imported, 
         };
         let text = text.trim_start_matches('\u{feff}');
         if text.trim().is_empty() {
-            return Err(refused(format!("{path} is empty"), "export it again, and check that the export succeeds"));
+            return Err(refused(
+                format!("{path} is empty"),
+                "export it again, and check that the export succeeds",
+            ));
         }
         if text.trim_start().starts_with(['{', '[']) {
             let (found, paging) = json::read(path, text)?;
@@ -111,16 +117,27 @@ pub fn import(files: &[(String, Vec<u8>)], choice: &Choice) -> Result<Imported, 
     let mut vrf_of: BTreeMap<Vip, &str> = BTreeMap::new();
     for address in &addresses {
         match vip(address, choice) {
-            Err(reason) => _ = imported.left_out.entry(reason).or_default().insert(address.address.clone()),
+            Err(reason) => {
+                _ = imported.left_out.entry(reason).or_default().insert(address.address.clone())
+            }
             Ok(vip) => {
                 let vrf = *vrf_of.entry(vip).or_insert(&address.vrf);
                 if vrf != address.vrf {
-                    let names =
-                        [vrf, &address.vrf].map(|vrf| if vrf.is_empty() { "Global".to_owned() } else { quoted(vrf) });
-                    let message = format!("{vip} is in the VRFs {}, so on two networks", names.join(" and "));
-                    return Err(refused(message, "export the addresses of one VRF: each cluster is on one network"));
+                    let names = [vrf, &address.vrf]
+                        .map(|vrf| if vrf.is_empty() { "Global".to_owned() } else { quoted(vrf) });
+                    let message =
+                        format!("{vip} is in the VRFs {}, so on two networks", names.join(" and "));
+                    return Err(refused(
+                        message,
+                        "export the addresses of one VRF: each cluster is on one network",
+                    ));
                 }
-                add(pools.entry(pool_of(address)).or_default(), vip, address, &mut imported.left_out);
+                add(
+                    pools.entry(pool_of(address)).or_default(),
+                    vip,
+                    address,
+                    &mut imported.left_out,
+                );
             }
         }
     }
@@ -134,7 +151,9 @@ pub fn import(files: &[(String, Vec<u8>)], choice: &Choice) -> Result<Imported, 
 /// Refuses a part of an export, which would remove the other addresses from the cluster.
 fn check_complete(pages: &[(&str, json::Paging)], found: usize) -> Result<(), Failure> {
     const HELP: &str = "ask for all with `?limit=0`, or name the file of each page";
-    if let Some(expected) = pages.iter().filter_map(|(_, page)| page.count).max().filter(|count| found < *count) {
+    if let Some(expected) =
+        pages.iter().filter_map(|(_, page)| page.count).max().filter(|count| found < *count)
+    {
         return Err(refused(
             format!("these files have {found} of {expected} addresses: NetBox answers in pages"),
             HELP,
@@ -143,7 +162,9 @@ fn check_complete(pages: &[(&str, json::Paging)], found: usize) -> Result<(), Fa
     let uncounted: Vec<_> = pages.iter().filter(|(_, page)| page.count.is_none()).collect();
     let last = uncounted.iter().find(|(_, page)| !page.has_next);
     match (uncounted.iter().find(|(_, page)| page.has_next), last) {
-        (Some((path, _)), None) => Err(refused(format!("{path} has a `next` page, and the last one is missing"), HELP)),
+        (Some((path, _)), None) => {
+            Err(refused(format!("{path} has a `next` page, and the last one is missing"), HELP))
+        }
         // The last page of many looks like the only one.
         (None, Some((path, page))) if page.by_cursor => {
             let message = format!("{path} has no `count`, so it may be the last of several pages");
@@ -174,7 +195,12 @@ fn pool_of(address: &Address) -> PoolName {
     named(tag.unwrap_or(&address.tenant), NO_TENANT)
 }
 
-fn add(pool: &mut Pool, vip: Vip, address: &Address, left_out: &mut BTreeMap<String, BTreeSet<String>>) {
+fn add(
+    pool: &mut Pool,
+    vip: Vip,
+    address: &Address,
+    left_out: &mut BTreeMap<String, BTreeSet<String>>,
+) {
     let (names, descriptions) = pool.vips.entry(vip).or_default();
     let name = address.dns_name.trim_end_matches('.').to_lowercase();
     match HostName::new(&name) {
@@ -199,17 +225,21 @@ fn add(pool: &mut Pool, vip: Vip, address: &Address, left_out: &mut BTreeMap<Str
 
 impl Pool {
     fn text(&self, name: &PoolName) -> String {
-        let mut text =
-            format!("apiVersion: rendezvip/v1\nkind: VipPool\nmetadata:\n  name: {}\n", scalar(name.as_str()));
+        let mut text = format!(
+            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata:\n  name: {}\n",
+            scalar(name.as_str())
+        );
         let annotations = [("tenant", &self.tenants), ("vrf", &self.vrfs)];
         let annotations = annotations.iter().filter_map(|(key, values)| Some((key, only(values)?)));
-        let annotations: String = annotations.map(|(key, value)| format!("    {key}: {}\n", scalar(value))).collect();
+        let annotations: String =
+            annotations.map(|(key, value)| format!("    {key}: {}\n", scalar(value))).collect();
         if !annotations.is_empty() {
             text += &format!("  annotations:\n{annotations}");
         }
         text += "spec:\n";
         // A pool has one description. Several stand beside their addresses.
-        let descriptions: BTreeSet<&String> = self.vips.values().flat_map(|(_, descriptions)| descriptions).collect();
+        let descriptions: BTreeSet<&String> =
+            self.vips.values().flat_map(|(_, descriptions)| descriptions).collect();
         let common = Some(&descriptions).filter(|all| all.len() == 1).and_then(|all| all.first());
         if let Some(description) = common {
             text += &format!("  description: {}\n", scalar(description));
@@ -218,7 +248,11 @@ impl Pool {
         for (vip, (_, descriptions)) in &self.vips {
             text += &format!("    - {}", scalar(&vip.to_string()));
             let own = descriptions.iter().filter(|_| common.is_none()).cloned().collect::<Vec<_>>();
-            text += &if own.is_empty() { "\n".to_owned() } else { format!("   # {}\n", own.join("; ")) };
+            text += &if own.is_empty() {
+                "\n".to_owned()
+            } else {
+                format!("   # {}\n", own.join("; "))
+            };
         }
         let named = self.vips.iter().filter(|(_, (names, _))| !names.is_empty());
         let names: String = named

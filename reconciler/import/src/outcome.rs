@@ -1,7 +1,8 @@
-//! The outcome of each setting of another program: the source of the notes in a report, and of the tables in the manual.
+//! The outcome of each setting of another program: the source of the notes in a report, and of the
+//! tables in the manual.
 //!
-//! In: the rows of an importer. Out: the outcome of a setting, and Markdown. Not here: the rows (`keepalived::directives`,
-//! `metallb::fields`), how a setting is carried over.
+//! In: the rows of an importer. Out: the outcome of a setting, and Markdown. Not here: the rows
+//! (`keepalived::directives`, `metallb::fields`), how a setting is carried over.
 
 use std::fmt::Write as _;
 
@@ -17,7 +18,8 @@ pub enum Outcome {
     Differs(&'static str),
     /// It is missing. The report says so, and what to do.
     Lost(&'static str),
-    /// It concerns only the work of the other program itself. The report lists such settings in one line.
+    /// It concerns only the work of the other program itself. The report lists such settings in one
+    /// line.
     Idle,
 }
 
@@ -70,7 +72,11 @@ fn table(rows: &[Row]) -> String {
     let mut last = "";
     for row in rows {
         if row.within != last {
-            let _ = write!(text, "\n**{}**\n\n| setting | import |  |\n| --- | --- | --- |\n", row.within);
+            let _ = write!(
+                text,
+                "\n**{}**\n\n| setting | import |  |\n| --- | --- | --- |\n",
+                row.within
+            );
             last = row.within;
         }
         let names: Vec<String> = row.names().map(|name| format!("`{name}`")).collect();

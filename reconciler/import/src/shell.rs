@@ -1,7 +1,7 @@
 //! Commands that an import writes down for a shell, a hook or a check.
 //!
-//! In: texts from another program's configuration. Out: words of a POSIX shell, and what the service would not find. Not here: which
-//! commands there are (`draft`).
+//! In: texts from another program's configuration. Out: words of a POSIX shell, and what the
+//! service would not find. Not here: which commands there are (`draft`).
 
 /// Folders of the host that the service does not see: `ProtectHome=` and `PrivateTmp=` in its unit.
 pub const HIDDEN: [&str; 4] = ["/home/", "/root/", "/tmp/", "/var/tmp/"];
@@ -17,13 +17,15 @@ pub fn quoted(text: &str) -> String {
 
 /// Is the command a program without arguments?
 pub fn is_program(command: &str) -> bool {
-    command.starts_with('/') && !command.contains(|sign: char| sign.is_whitespace() || "'\"$;&|<>()`*?".contains(sign))
+    command.starts_with('/')
+        && !command.contains(|sign: char| sign.is_whitespace() || "'\"$;&|<>()`*?".contains(sign))
 }
 
 /// The files that a command names in folders that the service does not see.
 pub fn hidden_files(command: &str) -> Vec<&str> {
     let words = command.split(|sign: char| sign.is_whitespace() || "'\"$;&|<>()`=".contains(sign));
-    let mut files: Vec<&str> = words.filter(|word| HIDDEN.iter().any(|folder| word.starts_with(folder))).collect();
+    let mut files: Vec<&str> =
+        words.filter(|word| HIDDEN.iter().any(|folder| word.starts_with(folder))).collect();
     files.sort_unstable();
     files.dedup();
     files
@@ -38,6 +40,9 @@ mod tests {
         assert_eq!(quoted("/etc/a-b.sh"), "/etc/a-b.sh");
         assert_eq!(quoted("it's"), r"'it'\''s'");
         assert_eq!(quoted(""), "''");
-        assert_eq!(hidden_files("test -s /tmp/a || cat '/root/B' /etc/root/c /tmp/a"), ["/root/B", "/tmp/a"]);
+        assert_eq!(
+            hidden_files("test -s /tmp/a || cat '/root/B' /etc/root/c /tmp/a"),
+            ["/root/B", "/tmp/a"]
+        );
     }
 }

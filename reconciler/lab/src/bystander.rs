@@ -1,7 +1,9 @@
-//! A bystander on the segment: which host claims each VIP, and do two hosts claim one at the same time?
+//! A bystander on the segment: which host claims each VIP, and do two hosts claim one at the same
+//! time?
 //!
-//! In: VIPs to ask for. Out: every claim with its kernel timestamp, the current claimants, and overlaps. The
-//! bystander asks by ARP and neighbour solicitation from a packet socket, so that no neighbour cache hides a claim.
+//! In: VIPs to ask for. Out: every claim with its kernel timestamp, the current claimants, and
+//! overlaps. The bystander asks by ARP and neighbour solicitation from a packet socket, so that no
+//! neighbour cache hides a claim.
 //! Not here: whether the service is available (`client`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +30,8 @@ use rendezvip_core::time::Instant;
 /// Interval between questions for each VIP.
 pub const INTERVAL: Duration = Duration::from_millis(20);
 
-/// Two MACs whose claims interleave within this time claim the VIP simultaneously. A VIP that moves twice takes longer.
+/// Two MACs whose claims interleave within this time claim the VIP simultaneously. A VIP that moves
+/// twice takes longer.
 pub const WINDOW: Duration = Duration::from_millis(500);
 
 /// Maximum number of claims kept, half an hour of ten VIPs. The older half is dropped first.
@@ -60,8 +63,9 @@ pub struct Overlap {
 
 /// The claims that were made while another MAC claimed the same VIP.
 ///
-/// A claim by A counts if B claimed the VIP both before and after it, each within `window`: B A B. A handover is A A B B
-/// and never counts. A move to B and back does not count either if it takes longer than the window.
+/// A claim by A counts if B claimed the VIP both before and after it, each within `window`: B A B.
+/// A handover is A A B B and never counts. A move to B and back does not count either if it takes
+/// longer than the window.
 pub fn overlaps(seen: &[Seen], window: Duration) -> Vec<Overlap> {
     let mut by_vip: BTreeMap<IpAddr, Vec<Seen>> = BTreeMap::new();
     for one in seen {
@@ -73,9 +77,12 @@ pub fn overlaps(seen: &[Seen], window: Duration) -> Vec<Overlap> {
         let mut last: BTreeMap<Mac, Instant> = BTreeMap::new();
         for (position, one) in claims.iter().enumerate() {
             let (at, mac) = (one.at, one.claim.mac);
-            let others = last.iter().filter(|(other, before)| **other != mac && at.since(**before) <= window);
+            let others = last
+                .iter()
+                .filter(|(other, before)| **other != mac && at.since(**before) <= window);
             for (other, before) in others {
-                let mut later = claims[position..].iter().take_while(|one| one.at.since(at) <= window);
+                let mut later =
+                    claims[position..].iter().take_while(|one| one.at.since(at) <= window);
                 if later.any(|one| one.claim.mac == *other) {
                     found.push(Overlap { vip, mac, other: *other, at, after: at.since(*before) });
                 }
@@ -103,7 +110,8 @@ fn doubles(seen: &[Seen], rounds: &[Instant]) -> Vec<Double> {
     for one in seen.iter().filter(|one| one.claim.form == Form::Answer) {
         let round = rounds.partition_point(|began| *began <= one.at);
         let vip = one.claim.address;
-        let answer = answers.entry((round, vip)).or_insert(Double { vip, macs: Vec::new(), at: one.at });
+        let answer =
+            answers.entry((round, vip)).or_insert(Double { vip, macs: Vec::new(), at: one.at });
         if !answer.macs.contains(&one.claim.mac) {
             answer.macs.push(one.claim.mac);
         }
@@ -143,12 +151,18 @@ pub struct Bystander {
 }
 
 impl Bystander {
-    /// Starts a bystander inside `host`. `interface` leads to the segment; `addresses` are its own, from which it asks.
+    /// Starts a bystander inside `host`. `interface` leads to the segment; `addresses` are its own,
+    /// from which it asks.
     pub fn start(host: &Host, interface: &str, addresses: [IpAddr; 2]) -> Result<Self, LabError> {
         let name = interface.to_owned();
-        let wire = host.run(move || Wire::open(&name)).step(|| format!("open a packet socket on {interface}"))?;
-        let shared =
-            Arc::new(Shared { received: Mutex::default(), changed: Condvar::new(), pace: Pace::new(INTERVAL) });
+        let wire = host
+            .run(move || Wire::open(&name))
+            .step(|| format!("open a packet socket on {interface}"))?;
+        let shared = Arc::new(Shared {
+            received: Mutex::default(),
+            changed: Condvar::new(),
+            pace: Pace::new(INTERVAL),
+        });
         let wire = Arc::new(wire);
         let (watching, socket) = (Arc::clone(&shared), Arc::clone(&wire));
         let thread = Joined::start("bystander", move || watch(&watching, &socket, addresses))
@@ -197,7 +211,12 @@ impl Bystander {
     /// The last claim of a VIP by `mac` since `since`.
     pub fn last_claim(&self, mac: Mac, since: Instant) -> Option<Instant> {
         let received = self.shared.lock();
-        received.latest.iter().filter(|((_, claimant), at)| *claimant == mac && **at >= since).map(|(_, at)| *at).max()
+        received
+            .latest
+            .iter()
+            .filter(|((_, claimant), at)| *claimant == mac && **at >= since)
+            .map(|(_, at)| *at)
+            .max()
     }
 
     /// The last claimant of each VIP since `since`.
@@ -215,7 +234,9 @@ impl Bystander {
         let (received, _) = self
             .shared
             .changed
-            .wait_timeout_while(self.shared.lock(), limit, |received| !condition(&claimants(received, asked)))
+            .wait_timeout_while(self.shared.lock(), limit, |received| {
+                !condition(&claimants(received, asked))
+            })
             .unwrap_or_else(PoisonError::into_inner);
         let found = claimants(&received, asked);
         condition(&found).then_some(found)
@@ -248,7 +269,8 @@ fn claimants(received: &Received, since: Instant) -> BTreeMap<IpAddr, Mac> {
 #[derive(Debug)]
 struct Wire {
     socket: OwnedFd,
-    /// The link-layer address for sending. The kernel provides it, so that no structure is built by hand.
+    /// The link-layer address for sending. The kernel provides it, so that no structure is built by
+    /// hand.
     interface: LinkAddr,
     mac: Mac,
 }
@@ -291,7 +313,10 @@ fn watch(shared: &Shared, wire: &Wire, addresses: [IpAddr; 2]) {
 }
 
 fn ask(wire: &Wire, addresses: [IpAddr; 2], vip: IpAddr) {
-    let Some(address) = addresses.into_iter().find(|address| address.is_ipv4() == vip.is_ipv4()) else { return };
+    let Some(address) = addresses.into_iter().find(|address| address.is_ipv4() == vip.is_ipv4())
+    else {
+        return;
+    };
     if let Some(frame) = question(Asker { mac: wire.mac, address }, vip, None) {
         // A question that the kernel has no room for is asked again at the next tick.
         let _ = wire.send(&frame);
@@ -344,12 +369,16 @@ mod tests {
     #[test]
     fn late_answer_of_old_owner_overlaps() {
         let found = overlaps(&seen(&[(0, A), (20, A), (21, B), (40, A), (41, B), (60, B)]), WINDOW);
-        assert!(found.iter().any(|one| (one.mac, one.other) == (A, B) && one.at.as_micros() == 40_000), "{found:?}");
+        assert!(
+            found.iter().any(|one| (one.mac, one.other) == (A, B) && one.at.as_micros() == 40_000),
+            "{found:?}"
+        );
     }
 
     #[test]
     fn two_constant_claimants_always_overlap() {
-        let both: Vec<(u64, Mac)> = (0..10).flat_map(|tick| [(tick * 20, A), (tick * 20 + 1, B)]).collect();
+        let both: Vec<(u64, Mac)> =
+            (0..10).flat_map(|tick| [(tick * 20, A), (tick * 20 + 1, B)]).collect();
         assert!(overlaps(&seen(&both), WINDOW).len() >= 16);
     }
 
@@ -366,8 +395,9 @@ mod tests {
 
     #[test]
     fn slow_move_and_return_is_no_overlap() {
-        let claims: Vec<(u64, Mac)> =
-            (0..300).map(|tick| (tick * 20, if (100..200).contains(&tick) { B } else { A })).collect();
+        let claims: Vec<(u64, Mac)> = (0..300)
+            .map(|tick| (tick * 20, if (100..200).contains(&tick) { B } else { A }))
+            .collect();
         assert_eq!(overlaps(&seen(&claims), WINDOW), []);
     }
 }

@@ -1,8 +1,8 @@
 //! A client: is the service on each VIP available?
 //!
-//! In: VIPs to probe. Out: the longest silence of each VIP, when it began, and the number of unanswered probes. Each probe
-//! is an ICMP echo through the kernel's own neighbour table, every few milliseconds. ARP and NDP therefore affect
-//! it like any other client.
+//! In: VIPs to probe. Out: the longest silence of each VIP, when it began, and the number of
+//! unanswered probes. Each probe is an ICMP echo through the kernel's own neighbour table, every
+//! few milliseconds. ARP and NDP therefore affect it like any other client.
 //! Not here: which host claims a VIP (`bystander`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use nix::sys::socket::sockopt::{RcvBuf, ReceiveTimestampns};
 use nix::sys::socket::{
-    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, SockaddrIn6, SockaddrLike, SockaddrStorage,
-    sendto, setsockopt, socket,
+    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, SockaddrIn6,
+    SockaddrLike, SockaddrStorage, sendto, setsockopt, socket,
 };
 
 use super::namespace::Host;
@@ -40,8 +40,8 @@ pub struct Service {
     pub sent: u64,
     /// Probes without an answer.
     pub lost: u64,
-    /// The longest time between two answers with an unanswered or late probe between them; zero if there was none.
-    /// An ongoing silence counts up to now.
+    /// The longest time between two answers with an unanswered or late probe between them; zero if
+    /// there was none. An ongoing silence counts up to now.
     pub longest: Duration,
     /// The start of that silence: the last answer before it.
     pub began: Option<Instant>,
@@ -77,7 +77,8 @@ impl Probes {
         // Answers arrive in order on one segment, so older probes will get none.
         let sent = self.pending[position].1;
         let oldest = self.pending[0];
-        let skipped = self.pending.drain(..position).filter(|(number, _)| *number >= self.marked).count();
+        let skipped =
+            self.pending.drain(..position).filter(|(number, _)| *number >= self.marked).count();
         self.pending.pop_front();
         self.service.lost += u64::try_from(skipped).unwrap_or(u64::MAX);
         let late = at.since(sent) > INTERVAL * 4;
@@ -94,9 +95,14 @@ impl Probes {
 
     fn report(&self, now: Instant) -> Service {
         let mut service = self.service;
-        let overdue = self.pending.iter().filter(|(number, at)| *number >= self.marked && now.since(*at) > LOST_AFTER);
+        let overdue = self
+            .pending
+            .iter()
+            .filter(|(number, at)| *number >= self.marked && now.since(*at) > LOST_AFTER);
         service.lost += u64::try_from(overdue.count()).unwrap_or(u64::MAX);
-        if let Some((_, oldest)) = self.pending.front().filter(|(_, at)| now.since(*at) > INTERVAL * 4) {
+        if let Some((_, oldest)) =
+            self.pending.front().filter(|(_, at)| now.since(*at) > INTERVAL * 4)
+        {
             let began = self.last_answer.map_or(*oldest, |answer| answer.min(*oldest));
             service.ongoing = true;
             if now.since(began) > service.longest {
@@ -142,10 +148,15 @@ impl Client {
     /// Starts a client inside `host`, without any VIP to probe.
     pub fn start(host: &Host) -> Result<Self, LabError> {
         let sockets = host.run(Sockets::open).step(|| "open the client's sockets".to_owned())?;
-        let shared =
-            Arc::new(Shared { vips: Mutex::default(), changed: Condvar::new(), sockets, pace: Pace::new(INTERVAL) });
+        let shared = Arc::new(Shared {
+            vips: Mutex::default(),
+            changed: Condvar::new(),
+            sockets,
+            pace: Pace::new(INTERVAL),
+        });
         let probing = Arc::clone(&shared);
-        let thread = Joined::start("client", move || probe(&probing)).step(|| "start the client".to_owned())?;
+        let thread = Joined::start("client", move || probe(&probing))
+            .step(|| "start the client".to_owned())?;
         Ok(Self { shared, marked: Mutex::new(now()), _thread: thread })
     }
 
@@ -187,15 +198,21 @@ impl Client {
         vips.iter().map(|(vip, probes)| (*vip, probes.report(now))).collect()
     }
 
-    /// Waits until every VIP in `vips` has answered a probe that is sent from now on. False if `limit` passes first.
+    /// Waits until every VIP in `vips` has answered a probe that is sent from now on. False if
+    /// `limit` passes first.
     pub fn answered(&self, vips: &BTreeSet<IpAddr>, limit: Duration) -> bool {
         let asked = now();
         let probes = self.shared.lock();
         let missing = |probes: &mut BTreeMap<IpAddr, Probes>| {
-            vips.iter().any(|vip| probes.get(vip).and_then(|probes| probes.last_answer).is_none_or(|at| at < asked))
+            vips.iter().any(|vip| {
+                probes.get(vip).and_then(|probes| probes.last_answer).is_none_or(|at| at < asked)
+            })
         };
-        let (mut probes, _) =
-            self.shared.changed.wait_timeout_while(probes, limit, missing).unwrap_or_else(PoisonError::into_inner);
+        let (mut probes, _) = self
+            .shared
+            .changed
+            .wait_timeout_while(probes, limit, missing)
+            .unwrap_or_else(PoisonError::into_inner);
         !missing(&mut probes)
     }
 }
@@ -231,7 +248,8 @@ impl Sockets {
         echo[6..8].copy_from_slice(&number.to_be_bytes()[6..]);
         echo[8..12].copy_from_slice(&MARK);
         echo[12..].copy_from_slice(&number.to_be_bytes());
-        // An error (no route, neighbour unreachable) counts as an unanswered probe, as for any client.
+        // An error (no route, neighbour unreachable) counts as an unanswered probe, as for any
+        // client.
         let _ = match vip {
             IpAddr::V4(vip) => {
                 echo[0] = 8;
@@ -255,13 +273,19 @@ impl Sockets {
             let mut buffer = [0_u8; 256];
             while let Some((length, from, at)) = receive::<SockaddrStorage>(socket, &mut buffer) {
                 let packet = buffer.get(..length).unwrap_or_default();
-                let header =
-                    if skip_header { packet.first().map_or(0, |byte| usize::from(byte & 0x0f) * 4) } else { 0 };
+                let header = if skip_header {
+                    packet.first().map_or(0, |byte| usize::from(byte & 0x0f) * 4)
+                } else {
+                    0
+                };
                 let echo = packet.get(header..).unwrap_or_default();
                 if echo.len() < 20 || echo[0] != reply || echo[8..12] != MARK {
                     continue;
                 }
-                let Some(number) = echo[12..].first_chunk().map(|bytes| u64::from_be_bytes(*bytes)) else { continue };
+                let Some(number) = echo[12..].first_chunk().map(|bytes| u64::from_be_bytes(*bytes))
+                else {
+                    continue;
+                };
                 if let Some(from) = from.as_ref().and_then(address) {
                     answered(from, number, at);
                 }
@@ -288,7 +312,8 @@ fn probe(shared: &Shared) {
         for burst in all.chunks(BURST) {
             for vip in burst {
                 if let Some(probes) = vips.get_mut(vip) {
-                    // This thread may wait for a CPU before it sends. With an earlier time, the answer would seem late.
+                    // This thread may wait for a CPU before it sends. With an earlier time, the
+                    // answer would seem late.
                     sockets.ask(*vip, probes.next);
                     probes.sent(now());
                 }

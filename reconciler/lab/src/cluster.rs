@@ -1,4 +1,5 @@
-//! A cluster on a segment: each node has its own agent file, key, disk and daemon; all share a git repository.
+//! A cluster on a segment: each node has its own agent file, key, disk and daemon; all share a git
+//! repository.
 //!
 //! In: node names, manifests. Out: running daemons, and the output of `rendezvip` commands inside a
 //! node. Not here: reports of it (`story`).
@@ -32,7 +33,8 @@ pub struct Layout {
     pub heartbeat: Option<Duration>,
     /// Additional lines for the `spec` of the Cluster.
     pub cluster: String,
-    /// The nodes have their addresses on eth0, and those on eth1 as `otherAddresses`. This needs `gossip_network`.
+    /// The nodes have their addresses on eth0, and those on eth1 as `otherAddresses`. This needs
+    /// `gossip_network`.
     pub second_path: bool,
     /// Additional lines for the agent file of each node.
     pub agent: String,
@@ -72,8 +74,8 @@ pub struct Planned {
     pub owner: Option<String>,
 }
 
-/// Removes a folder of nodes that are powered off. A killed process completes its last system call, which may create a
-/// file in the folder. The next attempt removes that file.
+/// Removes a folder of nodes that are powered off. A killed process completes its last system call,
+/// which may create a file in the folder. The next attempt removes that file.
 fn remove(folder: &Path) -> io::Result<()> {
     let limit = now() + Duration::from_secs(2);
     loop {
@@ -98,14 +100,27 @@ impl Cluster {
         Self::following(Repository::new(Path::new(ROOT))?, names, layout)
     }
 
-    /// Creates another cluster with its own segment in the same lab. Its nodes follow an existing repository.
-    pub fn following(repository: Repository, names: &[&str], layout: Layout) -> Result<Self, LabError> {
+    /// Creates another cluster with its own segment in the same lab. Its nodes follow an existing
+    /// repository.
+    pub fn following(
+        repository: Repository,
+        names: &[&str],
+        layout: Layout,
+    ) -> Result<Self, LabError> {
         let segment = Segment::new(names, layout.gossip_network)?;
-        let cluster = Self { segment, repository, layout, daemons: BTreeMap::new(), programs: BTreeMap::new() };
+        let cluster = Self {
+            segment,
+            repository,
+            layout,
+            daemons: BTreeMap::new(),
+            programs: BTreeMap::new(),
+        };
         let key = Command::new(BINARY)
             .arg("keygen")
             .output()
-            .and_then(|output| if output.status.success() { Ok(output.stdout) } else { Err(failure(&output)) })
+            .and_then(|output| {
+                if output.status.success() { Ok(output.stdout) } else { Err(failure(&output)) }
+            })
             .step(|| "make a gossip key".to_owned())?;
         for node in cluster.segment.nodes() {
             fs::write(node.disk().join("gossip.key"), &key)
@@ -120,7 +135,8 @@ impl Cluster {
     pub fn base_manifests(&self) -> Vec<(String, String)> {
         let profile = if self.layout.fast { "fast" } else { "default" };
         let heartbeat = self.layout.heartbeat;
-        let heartbeat = heartbeat.map_or_else(String::new, |it| format!(", heartbeat: {}ms", it.as_millis()));
+        let heartbeat =
+            heartbeat.map_or_else(String::new, |it| format!(", heartbeat: {}ms", it.as_millis()));
         let name = self.layout.site.as_deref().unwrap_or("lab");
         let cluster = format!(
             "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: {name}}}\nspec:\n  \
@@ -140,7 +156,12 @@ impl Cluster {
             )
         };
         let mut files = vec![("cluster.yaml".to_owned(), cluster)];
-        files.extend(self.segment.nodes().iter().map(|one| (format!("nodes/{}.yaml", one.name()), node(one))));
+        files.extend(
+            self.segment
+                .nodes()
+                .iter()
+                .map(|one| (format!("nodes/{}.yaml", one.name()), node(one))),
+        );
         if let Some(site) = &self.layout.site {
             files.iter_mut().for_each(|(path, _)| *path = format!("{site}/{path}"));
         }
@@ -207,7 +228,12 @@ impl Cluster {
         let step = || format!("start the daemon of {name}");
         let log = File::options().create(true).append(true).open(self.log(name)).step(step)?;
         let mut command = self.command(name);
-        command.arg("run").arg("--config").arg(self.config(name)).args(arguments).stdin(std::process::Stdio::null());
+        command
+            .arg("run")
+            .arg("--config")
+            .arg(self.config(name))
+            .args(arguments)
+            .stdin(std::process::Stdio::null());
         command.stdout(log.try_clone().step(step)?).stderr(log);
         let daemon = node.host().spawn(command).step(step)?;
         if let Some(mut old) = self.daemons.insert(name.to_owned(), daemon) {
@@ -224,14 +250,16 @@ impl Cluster {
 
     /// Kills the daemon alone with SIGKILL, without the processes that it started.
     pub fn kill_daemon(&mut self, name: &str) -> io::Result<()> {
-        let daemon = self.daemons.get_mut(name).ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
+        let daemon =
+            self.daemons.get_mut(name).ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
         daemon.kill()?;
         daemon.wait().map(drop)
     }
 
     /// Stops the daemon with SIGTERM, as a service manager does, and waits until it has exited.
     pub fn stop_daemon(&mut self, name: &str) -> io::Result<std::process::ExitStatus> {
-        let daemon = self.daemons.get_mut(name).ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
+        let daemon =
+            self.daemons.get_mut(name).ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
         nix::sys::signal::kill(
             nix::unistd::Pid::from_raw(daemon.id().cast_signed()),
             nix::sys::signal::Signal::SIGTERM,
@@ -251,7 +279,8 @@ impl Cluster {
         self.segment.node(name).host().output(command)
     }
 
-    /// Runs `rendezvip` like [`Self::ask`] and returns its output, or an error if the command fails.
+    /// Runs `rendezvip` like [`Self::ask`] and returns its output, or an error if the command
+    /// fails.
     pub fn tell(&self, name: &str, arguments: &[&str]) -> io::Result<String> {
         let output = self.ask(name, arguments)?;
         if output.status.success() {
@@ -263,7 +292,8 @@ impl Cluster {
 
     /// `rendezvip status --format json` inside a node.
     pub fn status(&self, name: &str) -> io::Result<Snapshot> {
-        serde_json::from_str(&self.tell(name, &["status", "--format", "json"])?).map_err(io::Error::other)
+        serde_json::from_str(&self.tell(name, &["status", "--format", "json"])?)
+            .map_err(io::Error::other)
     }
 
     /// `rendezvip plan --format json` over the operator's clone.
@@ -283,11 +313,20 @@ impl Cluster {
     /// The hardware address of the planned owner of each VIP.
     pub fn wanted(&self) -> io::Result<BTreeMap<IpAddr, Mac>> {
         let mac = |owner: &str| self.segment.node(owner).seat().mac();
-        Ok(self.plan()?.vips.iter().filter_map(|one| Some((one.vip, mac(one.owner.as_deref()?)))).collect())
+        Ok(self
+            .plan()?
+            .vips
+            .iter()
+            .filter_map(|one| Some((one.vip, mac(one.owner.as_deref()?))))
+            .collect())
     }
 
     /// The subset of `vips` that a node has on eth0.
-    pub fn on_interface(&self, name: &str, vips: &BTreeSet<IpAddr>) -> io::Result<BTreeSet<IpAddr>> {
+    pub fn on_interface(
+        &self,
+        name: &str,
+        vips: &BTreeSet<IpAddr>,
+    ) -> io::Result<BTreeSet<IpAddr>> {
         let vips = vips.clone();
         self.segment.node(name).host().run(move || {
             let addresses = nix::ifaddrs::getifaddrs()?.filter(|one| one.interface_name == "eth0");
@@ -300,8 +339,14 @@ impl Cluster {
         })
     }
 
-    /// Polls the status of a node until `condition` holds, and returns the status. None if `limit` passes first.
-    pub fn wait_status(&self, name: &str, limit: Duration, condition: impl Fn(&Snapshot) -> bool) -> Option<Snapshot> {
+    /// Polls the status of a node until `condition` holds, and returns the status. None if `limit`
+    /// passes first.
+    pub fn wait_status(
+        &self,
+        name: &str,
+        limit: Duration,
+        condition: impl Fn(&Snapshot) -> bool,
+    ) -> Option<Snapshot> {
         /// Interval between polls, each of which starts a process.
         const PAUSE: Duration = Duration::from_millis(200);
         let start = now();
@@ -323,8 +368,9 @@ fn private(path: &Path) -> io::Result<()> {
 }
 
 fn failure(output: &Output) -> io::Error {
-    let message =
-        [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text).trim().to_owned()).join("\n");
+    let message = [&output.stdout, &output.stderr]
+        .map(|text| String::from_utf8_lossy(text).trim().to_owned())
+        .join("\n");
     io::Error::other(format!("{}: {}", output.status, message.trim()))
 }
 
@@ -341,7 +387,8 @@ mod tests {
         let first = disk.join("0");
         let writer = thread::spawn(move || {
             let last = now() + Duration::from_millis(100);
-            let writes = |number: &u32| now() < last && File::create(disk.join(number.to_string())).is_ok();
+            let writes =
+                |number: &u32| now() < last && File::create(disk.join(number.to_string())).is_ok();
             (0..).take_while(writes).count()
         });
         while !first.exists() {

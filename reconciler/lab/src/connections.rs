@@ -1,6 +1,7 @@
 //! Open TCP connections and UDP flows to VIPs, or through them: do they outlive a change?
 //!
-//! In: servers on nodes, a client and VIPs. Out: connections that broke, that got no answer, and the longest pause of the others.
+//! In: servers on nodes, a client and VIPs. Out: connections that broke, that got no answer, and
+//! the longest pause of the others.
 //! Not here: new connections and pings (`client`).
 
 use std::collections::BTreeMap;
@@ -21,15 +22,16 @@ use rendezvip_core::time::Instant;
 pub const PORT: u16 = 7001;
 /// Interval between two words on a connection.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// A word without an answer is followed by another after so long: a dead server may have acknowledged the first, and only a client that
-/// sends something hears of that.
+/// A word without an answer is followed by another after so long: a dead server may have
+/// acknowledged the first, and only a client that sends something hears of that.
 const REPEAT: Duration = Duration::from_millis(200);
 /// Patience with a new connection.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// A word without an answer for so long counts as unanswered.
 const UNANSWERED: Duration = Duration::from_secs(1);
 
-/// Answers connections to any address of a host until the lab ends. The first byte is `name`, the rest an echo.
+/// Answers connections to any address of a host until the lab ends. The first byte is `name`, the
+/// rest an echo.
 pub fn serve(host: &Host, name: u8) -> Result<(), LabError> {
     let step = || "start a server".to_owned();
     let listener = host.run(|| TcpListener::bind(("::", PORT))).step(step)?;
@@ -60,7 +62,8 @@ fn echo(socket: &UdpSocket, name: u8) {
     }
 }
 
-/// A UDP socket as a stream. An answer counts only if the server sees the same sender as at first: a translation may have changed.
+/// A UDP socket as a stream. An answer counts only if the server sees the same sender as at first:
+/// a translation may have changed.
 #[derive(Debug)]
 struct Flow {
     socket: UdpSocket,
@@ -153,12 +156,20 @@ pub struct OpenConnections {
 
 impl OpenConnections {
     /// Opens so many TCP connections to each VIP.
-    pub fn open(client: &Host, vips: impl IntoIterator<Item = IpAddr>, count: usize) -> Result<Self, LabError> {
+    pub fn open(
+        client: &Host,
+        vips: impl IntoIterator<Item = IpAddr>,
+        count: usize,
+    ) -> Result<Self, LabError> {
         Self::open_by(connect, client, vips, count)
     }
 
     /// The same with UDP flows.
-    pub fn open_flows(client: &Host, vips: impl IntoIterator<Item = IpAddr>, count: usize) -> Result<Self, LabError> {
+    pub fn open_flows(
+        client: &Host,
+        vips: impl IntoIterator<Item = IpAddr>,
+        count: usize,
+    ) -> Result<Self, LabError> {
         Self::open_by(connect_flow, client, vips, count)
     }
 
@@ -168,8 +179,10 @@ impl OpenConnections {
         vips: impl IntoIterator<Item = IpAddr>,
         count: usize,
     ) -> Result<Self, LabError> {
-        let vips: Vec<IpAddr> = vips.into_iter().flat_map(|vip| std::iter::repeat_n(vip, count)).collect();
-        let opened = client.run(move || vips.into_iter().map(connect).collect::<io::Result<Vec<_>>>());
+        let vips: Vec<IpAddr> =
+            vips.into_iter().flat_map(|vip| std::iter::repeat_n(vip, count)).collect();
+        let opened =
+            client.run(move || vips.into_iter().map(connect).collect::<io::Result<Vec<_>>>());
         let mut connections = opened.step(|| "connect to a VIP".to_owned())?;
         let (ask, asked) = channel();
         let thread = thread::Joined::start("connections", move || talk(&mut connections, &asked))
@@ -210,7 +223,15 @@ fn connect_flow(vip: IpAddr) -> io::Result<Connection> {
 
 impl Connection {
     fn new(stream: Box<dyn Stream>, vip: IpAddr, server: u8) -> Self {
-        Self { stream, vip, server, asked: None, next: now(), longest: Duration::ZERO, broke_at: None }
+        Self {
+            stream,
+            vip,
+            server,
+            asked: None,
+            next: now(),
+            longest: Duration::ZERO,
+            broke_at: None,
+        }
     }
 
     const fn is_broken(&self) -> bool {
@@ -227,13 +248,17 @@ impl Connection {
     fn insist(&mut self, now: Instant) {
         self.next = now;
         let said = self.stream.write_all(b"x");
-        self.broke_at = said.is_err_and(|error| error.kind() != io::ErrorKind::WouldBlock).then_some(now);
+        self.broke_at =
+            said.is_err_and(|error| error.kind() != io::ErrorKind::WouldBlock).then_some(now);
     }
 
     fn hear(&mut self, now: Instant) {
         match self.stream.read(&mut [0; 16]) {
             Ok(0) => self.broke_at = Some(now),
-            Ok(_) => self.longest = self.longest.max(self.asked.take().map_or(Duration::ZERO, |at| now.since(at))),
+            Ok(_) => {
+                self.longest =
+                    self.longest.max(self.asked.take().map_or(Duration::ZERO, |at| now.since(at)))
+            }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Err(_) => self.broke_at = Some(now),
         }
@@ -248,18 +273,23 @@ fn talk(connections: &mut [Connection], asked: &Receiver<Sender<Report>>) {
             Err(TryRecvError::Disconnected) => return,
         }
         let start = now();
-        let quiet = connections.iter_mut().filter(|one| !one.is_broken() && one.asked.is_none() && one.next <= start);
+        let quiet = connections
+            .iter_mut()
+            .filter(|one| !one.is_broken() && one.asked.is_none() && one.next <= start);
         quiet.for_each(|one| one.say(start));
         let waiting = connections.iter_mut().filter(|one| !one.is_broken() && one.asked.is_some());
         waiting.filter(|one| one.next + REPEAT <= start).for_each(|one| one.insist(start));
         let waiting: Vec<usize> = (0..connections.len())
             .filter(|at| connections[*at].asked.is_some() && !connections[*at].is_broken())
             .collect();
-        let mut fds: Vec<PollFd<'_>> =
-            waiting.iter().map(|at| PollFd::new(connections[*at].stream.as_fd(), PollFlags::POLLIN)).collect();
+        let mut fds: Vec<PollFd<'_>> = waiting
+            .iter()
+            .map(|at| PollFd::new(connections[*at].stream.as_fd(), PollFlags::POLLIN))
+            .collect();
         let _ = poll(&mut fds, PollTimeout::from(5_u8));
         let is_ready = |fd: &PollFd<'_>| fd.revents().is_some_and(|events| !events.is_empty());
-        let ready: Vec<usize> = fds.iter().zip(waiting).filter(|(fd, _)| is_ready(fd)).map(|(_, at)| at).collect();
+        let ready: Vec<usize> =
+            fds.iter().zip(waiting).filter(|(fd, _)| is_ready(fd)).map(|(_, at)| at).collect();
         let now = now();
         ready.into_iter().for_each(|at| connections[at].hear(now));
     }
@@ -273,10 +303,18 @@ fn report(connections: &[Connection]) -> Report {
         let waits = one.asked.map_or(Duration::ZERO, |at| now.since(at));
         report.broken += usize::from(one.is_broken());
         if let Some(at) = one.broke_at {
-            report.first_broken.entry(one.vip).and_modify(|first| *first = at.min(*first)).or_insert(at);
+            report
+                .first_broken
+                .entry(one.vip)
+                .and_modify(|first| *first = at.min(*first))
+                .or_insert(at);
         }
         report.unanswered += usize::from(!one.is_broken() && waits > UNANSWERED);
-        report.longest = report.longest.max(one.longest).max(if one.is_broken() { Duration::ZERO } else { waits });
+        report.longest = report.longest.max(one.longest).max(if one.is_broken() {
+            Duration::ZERO
+        } else {
+            waits
+        });
     }
     report
 }

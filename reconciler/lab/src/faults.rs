@@ -67,7 +67,11 @@ pub fn set(faults: &[Fault]) -> io::Result<()> {
         faults.iter().map(|fault| (fault.port.as_str(), fault.direction)).collect();
     for (port, direction) in chains {
         // Frames to the host leave the bridge by the port.
-        let hook = if direction == Direction::In { libc::NF_NETDEV_EGRESS } else { libc::NF_NETDEV_INGRESS };
+        let hook = if direction == Direction::In {
+            libc::NF_NETDEV_EGRESS
+        } else {
+            libc::NF_NETDEV_INGRESS
+        };
         batch.base_chain(&chain_name(port, direction), hook.cast_unsigned(), 0, Some(port));
     }
     for fault in faults {
@@ -86,7 +90,10 @@ fn rule(e: &mut Expressions<'_>, fault: &Fault) {
         Frames::Udp(port) => {
             // NFT_META_PROTOCOL is the EtherType.
             e.meta(1).equals(&[0x08, 0x00]);
-            e.load(NETWORK, 9, 1, 0).equals(&[17]).load(TRANSPORT, 2, 2, 0).equals(&port.to_be_bytes());
+            e.load(NETWORK, 9, 1, 0)
+                .equals(&[17])
+                .load(TRANSPORT, 2, 2, 0)
+                .equals(&port.to_be_bytes());
         }
         Frames::Multicast => _ = e.load(LINK, 0, 3, 0).equals(&[0x01, 0x00, 0x5e]),
         Frames::From(mac) => _ = e.load(LINK, 6, 6, 0).equals(&mac),

@@ -1,7 +1,7 @@
 //! Frames of the lab's bystander: claims of an address, and the questions that provoke them.
 //!
-//! In: bytes of a frame, or the parts of a question. Out: [`Claim`], or bytes. The codec is separate on purpose: the observer
-//! must not share a mistake with the observed code (`wire`).
+//! In: bytes of a frame, or the parts of a question. Out: [`Claim`], or bytes. The codec is
+//! separate on purpose: the observer must not share a mistake with the observed code (`wire`).
 //! Not here: sockets, the meaning of a claim (`bystander`).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -67,10 +67,16 @@ fn arp(body: &[u8]) -> Option<Claim> {
         2 => Form::Answer,
         _ => return None,
     };
-    Some(Claim { address: sender.into(), mac: *body[8..].first_chunk()?, form, flags: (false, false) })
+    Some(Claim {
+        address: sender.into(),
+        mac: *body[8..].first_chunk()?,
+        form,
+        flags: (false, false),
+    })
 }
 
-/// RFC 4861 sections 4.3 and 4.4, without extension headers, which neighbour discovery never carries.
+/// RFC 4861 sections 4.3 and 4.4, without extension headers, which neighbour discovery never
+/// carries.
 fn neighbour(source: Mac, packet: &[u8]) -> Option<Claim> {
     let (header, body) = packet.split_at_checked(40)?;
     if header[6] != ICMPV6 || body.len() < 24 {
@@ -97,9 +103,12 @@ fn neighbour(source: Mac, packet: &[u8]) -> Option<Claim> {
             Some(Claim { address: target.into(), mac: option(2).unwrap_or(source), form, flags })
         }
         // Neighbours learn from a solicitation only if it has its source's link-layer address.
-        SOLICITATION if !from.is_unspecified() => {
-            Some(Claim { address: from.into(), mac: option(1)?, form: Form::Question, flags: (false, false) })
-        }
+        SOLICITATION if !from.is_unspecified() => Some(Claim {
+            address: from.into(),
+            mac: option(1)?,
+            form: Form::Question,
+            flags: (false, false),
+        }),
         _ => None,
     }
 }
@@ -123,8 +132,18 @@ pub fn question(asker: Asker, target: IpAddr, to: Option<Mac>) -> Option<Vec<u8>
         }
         (IpAddr::V6(from), IpAddr::V6(target)) => {
             let [.., x, y, z] = target.octets();
-            // Solicited-node multicast address (RFC 4291 section 2.7.1) and its MAC (RFC 2464 section 7).
-            let group = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00 | u16::from(x), u16::from_be_bytes([y, z]));
+            // Solicited-node multicast address (RFC 4291 section 2.7.1) and its MAC (RFC 2464
+            // section 7).
+            let group = Ipv6Addr::new(
+                0xff02,
+                0,
+                0,
+                0,
+                0,
+                1,
+                0xff00 | u16::from(x),
+                u16::from_be_bytes([y, z]),
+            );
             let (mac, address) = match to {
                 Some(mac) => (mac, target),
                 None => ([0x33, 0x33, 0xff, x, y, z], group),
@@ -142,7 +161,8 @@ pub fn question(asker: Asker, target: IpAddr, to: Option<Mac>) -> Option<Vec<u8>
     }
 }
 
-/// A gratuitous claim of `address` by `mac`: an ARP request with itself as target, or an unsolicited advertisement.
+/// A gratuitous claim of `address` by `mac`: an ARP request with itself as target, or an
+/// unsolicited advertisement.
 pub fn announcement(mac: Mac, address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => arp_frame(1, mac, address, [0; 6], address, BROADCAST),
@@ -165,7 +185,14 @@ fn ethernet(from: Mac, to: Mac, kind: u16) -> Vec<u8> {
     frame
 }
 
-fn arp_frame(operation: u16, mac: Mac, from: Ipv4Addr, to_mac: Mac, to: Ipv4Addr, destination: Mac) -> Vec<u8> {
+fn arp_frame(
+    operation: u16,
+    mac: Mac,
+    from: Ipv4Addr,
+    to_mac: Mac,
+    to: Ipv4Addr,
+    destination: Mac,
+) -> Vec<u8> {
     let mut frame = ethernet(mac, destination, ARP);
     frame.extend([0, 1, 8, 0, 6, 4]);
     frame.extend(operation.to_be_bytes());
@@ -176,7 +203,13 @@ fn arp_frame(operation: u16, mac: Mac, from: Ipv4Addr, to_mac: Mac, to: Ipv4Addr
     frame
 }
 
-fn icmpv6_frame(mac: Mac, destination: Mac, from: Ipv6Addr, to: Ipv6Addr, mut body: Vec<u8>) -> Vec<u8> {
+fn icmpv6_frame(
+    mac: Mac,
+    destination: Mac,
+    from: Ipv6Addr,
+    to: Ipv6Addr,
+    mut body: Vec<u8>,
+) -> Vec<u8> {
     let length = u16::try_from(body.len()).unwrap_or(u16::MAX);
     let sum = checksum(from, to, &body);
     body[2..4].copy_from_slice(&sum.to_be_bytes());
@@ -221,11 +254,18 @@ mod tests {
     #[test]
     fn questions_claim_and_probes_do_not() {
         for (from, target) in both() {
-            let asked = claim(&question(Asker { mac: MAC, address: from }, target, None).unwrap()).unwrap();
+            let asked =
+                claim(&question(Asker { mac: MAC, address: from }, target, None).unwrap()).unwrap();
             assert_eq!((asked.address, asked.mac, asked.form), (from, MAC, Form::Question));
-            let unspecified: IpAddr =
-                if from.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-            assert_eq!(claim(&question(Asker { mac: MAC, address: unspecified }, target, None).unwrap()), None);
+            let unspecified: IpAddr = if from.is_ipv4() {
+                Ipv4Addr::UNSPECIFIED.into()
+            } else {
+                Ipv6Addr::UNSPECIFIED.into()
+            };
+            assert_eq!(
+                claim(&question(Asker { mac: MAC, address: unspecified }, target, None).unwrap()),
+                None
+            );
         }
     }
 
@@ -233,7 +273,10 @@ mod tests {
     fn announcement_claims_its_address() {
         for (_, vip) in both() {
             let announced = claim(&announcement(MAC, vip)).unwrap();
-            assert_eq!((announced.address, announced.mac, announced.form), (vip, MAC, Form::Announcement));
+            assert_eq!(
+                (announced.address, announced.mac, announced.form),
+                (vip, MAC, Form::Announcement)
+            );
         }
     }
 
@@ -247,7 +290,8 @@ mod tests {
         }
     }
 
-    /// RFC 1071: a receiver that includes the checksum field in the sum gets all ones, so the complement is zero.
+    /// RFC 1071: a receiver that includes the checksum field in the sum gets all ones, so the
+    /// complement is zero.
     #[test]
     fn checksum_verifies_as_zero() {
         let (from, to) = ("fe80::1".parse().unwrap(), "ff02::1".parse().unwrap());

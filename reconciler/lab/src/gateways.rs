@@ -1,7 +1,7 @@
 //! Two gateways with conntrackd, set up by the files of the recipe (`examples/services`).
 //!
-//! In: a segment. Out: the packet filter of two of its hosts, a conntrackd on each, and the commands that follow their VIPs. Not here:
-//! who has the VIPs.
+//! In: a segment. Out: the packet filter of two of its hosts, a conntrackd on each, and the
+//! commands that follow their VIPs. Not here: who has the VIPs.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,7 +15,8 @@ use super::segment::Segment;
 const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/services");
 
 /// Each host, its peer, and the ports to which it translates.
-const PAIR: [(&str, &str, &str); 2] = [("edge-a", "edge-b", "10000-39999"), ("edge-b", "edge-a", "40000-65535")];
+const PAIR: [(&str, &str, &str); 2] =
+    [("edge-a", "edge-b", "10000-39999"), ("edge-b", "edge-a", "40000-65535")];
 
 fn read(path: &str) -> io::Result<String> {
     fs::read_to_string(Path::new(RECIPE).join(path))
@@ -26,15 +27,20 @@ pub fn pool() -> io::Result<String> {
     read("pools/gateway.yaml")
 }
 
-/// Writes a script for the arrival of the VIPs, and one for their departure. They have the commands that systemd runs then.
+/// Writes a script for the arrival of the VIPs, and one for their departure. They have the commands
+/// that systemd runs then.
 pub fn scripts(conntrackd: &Path) -> io::Result<[PathBuf; 2]> {
     let unit = read("hosts/gateway/etc/systemd/system/gateway-connections.service")?;
     let write = |key: &str| {
         let own = format!("{} -C {ROOT}/$(hostname).conf", conntrackd.display());
         let commands = unit.lines().filter_map(|line| line.strip_prefix(key)?.strip_prefix('='));
-        let commands: Vec<String> = commands.map(|line| line.replace("/usr/sbin/conntrackd", &own)).collect();
+        let commands: Vec<String> =
+            commands.map(|line| line.replace("/usr/sbin/conntrackd", &own)).collect();
         let path = Path::new(ROOT).join(key);
-        fs::write(&path, format!("#!/bin/sh\nexec >>{ROOT}/$(hostname).log 2>&1\n{}\n", commands.join("\n")))?;
+        fs::write(
+            &path,
+            format!("#!/bin/sh\nexec >>{ROOT}/$(hostname).log 2>&1\n{}\n", commands.join("\n")),
+        )?;
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).map(|()| path)
     };
     Ok([write("ExecStart")?, write("ExecStop")?])
@@ -45,7 +51,10 @@ pub fn start(segment: &Segment, nft: &Path, conntrackd: Option<&Path>) -> io::Re
     for (name, peer, ports) in PAIR {
         let host = segment.node(name).host();
         let file = |kind: &str| Path::new(ROOT).join(name).with_extension(kind);
-        fs::write(file("nft"), read("hosts/gateway/etc/nftables.d/gateway.nft")?.replace("10000-39999", ports))?;
+        fs::write(
+            file("nft"),
+            read("hosts/gateway/etc/nftables.d/gateway.nft")?.replace("10000-39999", ports),
+        )?;
         let mut load = Command::new(nft);
         load.arg("-f").arg(file("nft"));
         let loaded = host.output(load)?;
@@ -55,7 +64,10 @@ pub fn start(segment: &Segment, nft: &Path, conntrackd: Option<&Path>) -> io::Re
         let Some(conntrackd) = conntrackd else { continue };
         let [own, other] = [name, peer].map(|name| segment.node(name).seat().v4());
         let config = read("hosts/gateway/etc/conntrackd/conntrackd.conf")?
-            .replace("IPv4_address 10.99.0.10\n\t\tIPv4_D", &format!("IPv4_address {own}\n\t\tIPv4_D"))
+            .replace(
+                "IPv4_address 10.99.0.10\n\t\tIPv4_D",
+                &format!("IPv4_address {own}\n\t\tIPv4_D"),
+            )
             .replace("Address 10.99.0.11", &format!("Address {other}"))
             .replace("/run/conntrackd", &format!("{ROOT}/{name}"))
             .replace("Syslog on", "Syslog off");
@@ -64,7 +76,12 @@ pub fn start(segment: &Segment, nft: &Path, conntrackd: Option<&Path>) -> io::Re
         let _ = fs::remove_file(file("lock"));
         let log = File::create(file("log"))?;
         let mut command = Command::new(conntrackd);
-        command.arg("-C").arg(file("conf")).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        command
+            .arg("-C")
+            .arg(file("conf"))
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log);
         host.spawn(command)?;
     }
     Ok(())

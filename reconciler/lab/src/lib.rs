@@ -1,4 +1,5 @@
-//! Namespaces, a client and faults: behind `rendezvip lab`, the end-to-end tests and the benchmarks.
+//! Namespaces, a client and faults: behind `rendezvip lab`, the end-to-end tests and the
+//! benchmarks.
 //!
 //! In: faults. Out: real packets on a private segment, and measurements of them.
 //! Not here: anything that runs in production.
@@ -98,15 +99,25 @@ pub fn now() -> Instant {
 }
 
 /// Length, sender and kernel timestamp of the next packet at a socket with SO_TIMESTAMPNS.
-fn receive<S: SockaddrLike>(socket: &OwnedFd, buffer: &mut [u8]) -> Option<(usize, Option<S>, Instant)> {
+fn receive<S: SockaddrLike>(
+    socket: &OwnedFd,
+    buffer: &mut [u8],
+) -> Option<(usize, Option<S>, Instant)> {
     loop {
         let mut slices = [IoSliceMut::new(buffer)];
         let mut control = cmsg_space!(TimeSpec);
-        match recvmsg::<S>(socket.as_raw_fd(), &mut slices, Some(&mut control), MsgFlags::MSG_DONTWAIT) {
+        match recvmsg::<S>(
+            socket.as_raw_fd(),
+            &mut slices,
+            Some(&mut control),
+            MsgFlags::MSG_DONTWAIT,
+        ) {
             Ok(message) => {
                 let at = message.cmsgs().ok().and_then(|mut all| {
                     all.find_map(|one| match one {
-                        ControlMessageOwned::ScmTimestampns(at) => Some(stamp(at.tv_sec(), at.tv_nsec())),
+                        ControlMessageOwned::ScmTimestampns(at) => {
+                            Some(stamp(at.tv_sec(), at.tv_nsec()))
+                        }
                         _ => None,
                     })
                 });

@@ -1,6 +1,7 @@
 //! Links of a lab: bridges, veth pairs, their ports, addresses and counters.
 //!
-//! In: the link to add or change, in the network namespace of the calling thread. Out: the kernel's answer, over rtnetlink.
+//! In: the link to add or change, in the network namespace of the calling thread. Out: the kernel's
+//! answer, over rtnetlink.
 //! Not here: which links a segment has (`segment`), the addresses of VIPs (`agent`).
 
 use std::fs::File;
@@ -79,7 +80,8 @@ impl Links {
         peer.put_ne32(IFLA_NET_NS_FD, network.as_raw_fd().cast_unsigned());
         self.add(port, |writer| {
             writer.put_str(IFLA_INFO_KIND, "veth");
-            writer.nest(IFLA_INFO_DATA, |writer| writer.put(VETH_INFO_PEER, &peer.bytes()[HEADER..]));
+            writer
+                .nest(IFLA_INFO_DATA, |writer| writer.put(VETH_INFO_PEER, &peer.bytes()[HEADER..]));
         })
     }
 
@@ -101,7 +103,10 @@ impl Links {
 
     /// Deletes a link. Deleting one end of a veth pair deletes both.
     pub fn delete(&mut self, name: &str) -> io::Result<()> {
-        self.ask(libc::RTM_DELLINK, NLM_F_ACK, &link_header(0, 0), |writer| writer.put_str(IFLA_IFNAME, name)).map(drop)
+        self.ask(libc::RTM_DELLINK, NLM_F_ACK, &link_header(0, 0), |writer| {
+            writer.put_str(IFLA_IFNAME, name)
+        })
+        .map(drop)
     }
 
     /// Adds an address to a link. Without duplicate address detection, IPv6 addresses work at once.
@@ -117,14 +122,18 @@ impl Links {
     /// A link's counters.
     pub fn counters(&mut self, name: &str) -> io::Result<Counters> {
         let header = link_header(0, 0);
-        let link = self.ask(libc::RTM_GETLINK, NLM_F_ACK, &header, |writer| writer.put_str(IFLA_IFNAME, name))?;
+        let link = self.ask(libc::RTM_GETLINK, NLM_F_ACK, &header, |writer| {
+            writer.put_str(IFLA_IFNAME, name)
+        })?;
         // struct rtnl_link_stats64 begins with the packets received and sent.
-        let packets = link.get(header.len()..).and_then(|attributes| attribute(attributes, IFLA_STATS64));
+        let packets =
+            link.get(header.len()..).and_then(|attributes| attribute(attributes, IFLA_STATS64));
         let (counts, _) = packets.unwrap_or_default().as_chunks();
         match counts {
-            [received, sent, ..] => {
-                Ok(Counters { received: u64::from_ne_bytes(*received), sent: u64::from_ne_bytes(*sent) })
-            }
+            [received, sent, ..] => Ok(Counters {
+                received: u64::from_ne_bytes(*received),
+                sent: u64::from_ne_bytes(*sent),
+            }),
             _ => Err(io::Error::other(format!("no counters of {name}"))),
         }
     }
@@ -139,7 +148,8 @@ impl Links {
             writer.put(libc::NDA_LLADDR, &mac);
             writer.put_ne32(NDA_MASTER, index);
         })?;
-        let port = entry.get(4..).and_then(|rest| rest.first_chunk()).ok_or(io::ErrorKind::NotFound)?;
+        let port =
+            entry.get(4..).and_then(|rest| rest.first_chunk()).ok_or(io::ErrorKind::NotFound)?;
         Ok(u32::from_ne_bytes(*port))
     }
 
@@ -153,7 +163,12 @@ impl Links {
         self.ask(libc::RTM_NEWLINK, flags, &link_header(0, 0), link).map(drop)
     }
 
-    fn change(&mut self, name: &str, header: [u8; 16], attributes: impl FnOnce(&mut Writer)) -> io::Result<()> {
+    fn change(
+        &mut self,
+        name: &str,
+        header: [u8; 16],
+        attributes: impl FnOnce(&mut Writer),
+    ) -> io::Result<()> {
         let link = |writer: &mut Writer| {
             writer.put_str(IFLA_IFNAME, name);
             attributes(writer);
@@ -179,7 +194,8 @@ impl Links {
         self.ask(kind, flags, &header, attributes).map(drop)
     }
 
-    /// Sends a request and returns the body of the answer, which is empty for a mere acknowledgement.
+    /// Sends a request and returns the body of the answer, which is empty for a mere
+    /// acknowledgement.
     fn ask(
         &mut self,
         kind: u16,

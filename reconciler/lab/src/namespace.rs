@@ -1,14 +1,16 @@
 //! Namespaces for a lab, which need no root and leave nothing behind.
 //!
-//! In: a command. Out: that command as a child of a new PID namespace's init, with root rights over network,
-//! mounts and processes of its own; and [`Host`], one host of the lab: network, processes, mounts, host name.
+//! In: a command. Out: that command as a child of a new PID namespace's init, with root rights over
+//! network, mounts and processes of its own; and [`Host`], one host of the lab: network, processes,
+//! mounts, host name.
 //! Not here: links between places (`segment`), the programs in them.
 //!
-//! A lab has three kinds of processes. [`enter`] creates the namespaces and waits. [`init`] is
-//! PID 1 inside: it mounts file systems, runs the command and reaps processes. The kernel kills a PID namespace with its
-//! init, and init dies with `enter` (PR_SET_PDEATHSIG), so that `kill -9` half-way leaves no process, no link, no mount
-//! and no file. Ctrl-C and SIGTERM end the lab but not `enter`, whose caller restores the terminal.
-//! [`init_of_a_place`] is PID 1 of one host, so that a host's death is one signal.
+//! A lab has three kinds of processes. [`enter`] creates the namespaces and waits. [`init`] is PID
+//! 1 inside: it mounts file systems, runs the command and reaps processes. The kernel kills a PID
+//! namespace with its init, and init dies with `enter` (PR_SET_PDEATHSIG), so that `kill -9`
+//! half-way leaves no process, no link, no mount and no file. Ctrl-C and SIGTERM end the lab but
+//! not `enter`, whose caller restores the terminal. [`init_of_a_place`] is PID 1 of one host, so
+//! that a host's death is one signal.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -72,8 +74,13 @@ pub struct Denied {
 
 impl Denied {
     /// Finds the reason; `read` gives a setting below /proc/sys.
-    fn diagnose(errno: Errno, command: Option<String>, read: impl Fn(&str) -> Option<String>) -> Self {
-        /// Setting, denying value, description and remedy. The kernel reports only the last one as ENOSPC.
+    fn diagnose(
+        errno: Errno,
+        command: Option<String>,
+        read: impl Fn(&str) -> Option<String>,
+    ) -> Self {
+        /// Setting, denying value, description and remedy. The kernel reports only the last one as
+        /// ENOSPC.
         const REASONS: [(&str, &str, &str, &str); 3] = [
             (
                 "kernel/apparmor_restrict_unprivileged_userns",
@@ -96,8 +103,15 @@ impl Denied {
         ];
         let [rights @ .., number] = &REASONS;
         let reasons = if errno == Errno::ENOSPC { std::slice::from_ref(number) } else { rights };
-        let found = reasons.iter().find(|(name, denies, ..)| read(name).is_some_and(|value| value.trim() == *denies));
-        Self { setting: found.map(|found| found.2), remedy: found.map(|found| found.3), errno, command }
+        let found = reasons
+            .iter()
+            .find(|(name, denies, ..)| read(name).is_some_and(|value| value.trim() == *denies));
+        Self {
+            setting: found.map(|found| found.2),
+            remedy: found.map(|found| found.3),
+            errno,
+            command,
+        }
     }
 }
 
@@ -115,9 +129,16 @@ impl fmt::Display for Denied {
         writeln!(f, "this host lets no user but root make the namespaces that the lab lives in")?;
         match self.setting {
             Some(setting) => writeln!(f, "  = {setting}")?,
-            None => writeln!(f, "  = the kernel said: {} (a container's or seccomp's doing, as a rule)", self.errno)?,
+            None => writeln!(
+                f,
+                "  = the kernel said: {} (a container's or seccomp's doing, as a rule)",
+                self.errno
+            )?,
         }
-        write!(f, "  = help: run it as root, which changes nothing outside the lab: sudo {command}")?;
+        write!(
+            f,
+            "  = help: run it as root, which changes nothing outside the lab: sudo {command}"
+        )?;
         if let Some(remedy) = self.remedy {
             write!(f, "\n  = help: or allow it to everybody until the next boot: {remedy}")?;
         }
@@ -127,16 +148,20 @@ impl fmt::Display for Denied {
 
 /// The command line of this process, with a path that needs no PATH.
 fn own_command() -> String {
-    let binary = std::env::current_exe().map_or_else(|_| "rendezvip".into(), PathBuf::into_os_string);
+    let binary =
+        std::env::current_exe().map_or_else(|_| "rendezvip".into(), PathBuf::into_os_string);
     let words = std::iter::once(binary).chain(std::env::args_os().skip(1));
     words.map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ")
 }
 
-/// Runs `command` as root of namespaces of its own and returns its exit code (128 + n after signal n).
+/// Runs `command` as root of namespaces of its own and returns its exit code (128 + n after signal
+/// n).
 ///
-/// SIGINT, SIGTERM and the like end the lab and not this process, so that the caller can restore the terminal.
+/// SIGINT, SIGTERM and the like end the lab and not this process, so that the caller can restore
+/// the terminal.
 ///
-/// The process must have a single thread, as at the start of `main`: the kernel denies others a user namespace.
+/// The process must have a single thread, as at the start of `main`: the kernel denies others a
+/// user namespace.
 pub fn enter(command: &[OsString]) -> Result<i32, LabError> {
     let (uid, gid) = (geteuid(), getegid());
     let namespaces = CloneFlags::CLONE_NEWNS
@@ -151,8 +176,10 @@ pub fn enter(command: &[OsString]) -> Result<i32, LabError> {
             LabError::Denied(Denied::diagnose(errno, (!uid.is_root()).then(own_command), read))
         };
         unshare(CloneFlags::CLONE_NEWUSER).map_err(denied)?;
-        let from_io = |error: io::Error| denied(error.raw_os_error().map_or(Errno::EPERM, Errno::from_raw));
-        // The kernel requires this before an unprivileged user writes a gid map (user_namespaces(7)).
+        let from_io =
+            |error: io::Error| denied(error.raw_os_error().map_or(Errno::EPERM, Errno::from_raw));
+        // The kernel requires this before an unprivileged user writes a gid map
+        // (user_namespaces(7)).
         fs::write("/proc/self/setgroups", "deny").map_err(from_io)?;
         fs::write("/proc/self/uid_map", format!("0 {uid} 1")).map_err(from_io)?;
         fs::write("/proc/self/gid_map", format!("0 {gid} 1")).map_err(from_io)?;
@@ -161,7 +188,8 @@ pub fn enter(command: &[OsString]) -> Result<i32, LabError> {
     let ending = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
     let signals: SigSet = ending.into_iter().chain([Signal::SIGCHLD]).collect();
     signals.thread_block().step(|| "block signals".to_owned())?;
-    let signals = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC).step(|| "make a signalfd".to_owned())?;
+    let signals = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC)
+        .step(|| "make a signalfd".to_owned())?;
     let parent = fs::read_link("/proc/self").step(|| "find itself in /proc".to_owned())?;
     let mut init = Command::new("/proc/self/exe")
         .args([INIT, PARENT])
@@ -177,23 +205,29 @@ pub fn enter(command: &[OsString]) -> Result<i32, LabError> {
     let mut ended_by = None;
     loop {
         let signal = signals.read_signal().step(|| "wait for a signal".to_owned())?;
-        if let Some(signal) = ending.into_iter().find(|one| signal.is_some_and(|it| it.ssi_signo == *one as u32)) {
+        if let Some(signal) =
+            ending.into_iter().find(|one| signal.is_some_and(|it| it.ssi_signo == *one as u32))
+        {
             ended_by = Some(128 + signal as i32);
             init.kill().step(|| "end".to_owned())?;
         }
         if let Some(status) = init.try_wait().step(|| "wait for its init".to_owned())? {
-            return Ok(ended_by.or(status.code()).unwrap_or_else(|| 128 + status.signal().unwrap_or(0)));
+            return Ok(ended_by
+                .or(status.code())
+                .unwrap_or_else(|| 128 + status.signal().unwrap_or(0)));
         }
     }
 }
 
-/// PID 1 of a lab: mounts file systems, runs `command`, reaps processes and exits with the code of `command`.
+/// PID 1 of a lab: mounts file systems, runs `command`, reaps processes and exits with the code of
+/// `command`.
 ///
 /// `parent` is the id of its parent process in the /proc that both see.
 pub fn init(parent: &str, command: &[OsString]) -> Result<i32, LabError> {
     let tie = || "tie itself to the process that started it".to_owned();
     prctl::set_pdeathsig(Signal::SIGKILL).step(tie)?;
-    // The kernel sends no signal for a parent that died earlier, and getppid() is 0 for one outside the namespace.
+    // The kernel sends no signal for a parent that died earlier, and getppid() is 0 for one outside
+    // the namespace.
     let status = fs::read_to_string("/proc/self/status").step(tie)?;
     if !status.lines().any(|line| line.strip_prefix("PPid:\t") == Some(parent)) {
         return Ok(128 + Signal::SIGKILL as i32);
@@ -205,8 +239,10 @@ pub fn init(parent: &str, command: &[OsString]) -> Result<i32, LabError> {
         .step(|| "make its mounts private".to_owned())?;
     // The kernel refuses a new /proc where containers cover parts of it. The outer one works too.
     let _ = mount(Some("proc"), "/proc", Some("proc"), MsFlags::empty(), none);
-    // Opened by its path: /proc/self/exe refers to a mount of the caller's namespace, which cannot be bound here.
-    let binary = std::env::current_exe().and_then(File::open).step(|| "open its own binary".to_owned())?;
+    // Opened by its path: /proc/self/exe refers to a mount of the caller's namespace, which cannot
+    // be bound here.
+    let binary =
+        std::env::current_exe().and_then(File::open).step(|| "open its own binary".to_owned())?;
     mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), Some("mode=755"))
         .step(|| "mount a tmpfs on /run".to_owned())?;
     fs::create_dir_all(Path::new(BINARY).parent().unwrap_or(Path::new(ROOT)))
@@ -220,35 +256,45 @@ pub fn init(parent: &str, command: &[OsString]) -> Result<i32, LabError> {
         .split_first()
         .ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))
         .step(|| "start a command: none was named".to_owned())?;
-    let child =
-        Command::new(program).args(arguments).spawn().step(|| format!("start `{}`", program.to_string_lossy()))?;
+    let child = Command::new(program)
+        .args(arguments)
+        .spawn()
+        .step(|| format!("start `{}`", program.to_string_lossy()))?;
     let main = Pid::from_raw(child.id().cast_signed());
     loop {
         match waitpid(None, None) {
             Ok(WaitStatus::Exited(pid, code)) if pid == main => return Ok(code),
-            Ok(WaitStatus::Signaled(pid, signal, _)) if pid == main => return Ok(128 + signal as i32),
+            Ok(WaitStatus::Signaled(pid, signal, _)) if pid == main => {
+                return Ok(128 + signal as i32);
+            }
             Ok(_) | Err(Errno::EINTR) => {}
             Err(errno) => return Err(errno).step(|| "wait for its command".to_owned()),
         }
     }
 }
 
-/// PID 1 of one host of a lab: reaps orphans, and signals every other process of the host on request.
+/// PID 1 of one host of a lab: reaps orphans, and signals every other process of the host on
+/// request.
 ///
-/// Each command is one byte on stdin: `K` kill, `S` stop, `C` continue. One byte on stdout confirms it. `kill(-1)` from
-/// inside the namespace reaches all its processes at once, except this init. The process ends when stdin ends.
+/// Each command is one byte on stdin: `K` kill, `S` stop, `C` continue. One byte on stdout confirms
+/// it. `kill(-1)` from inside the namespace reaches all its processes at once, except this init.
+/// The process ends when stdin ends.
 pub fn init_of_a_place() -> Result<i32, LabError> {
     let none: Option<&str> = None;
     let _ = mount(Some("proc"), "/proc", Some("proc"), MsFlags::empty(), none);
     let mut mask = SigSet::empty();
     mask.add(Signal::SIGCHLD);
     mask.thread_block().step(|| "block SIGCHLD".to_owned())?;
-    let children = SignalFd::with_flags(&mask, SfdFlags::SFD_NONBLOCK).step(|| "make a signalfd".to_owned())?;
+    let children = SignalFd::with_flags(&mask, SfdFlags::SFD_NONBLOCK)
+        .step(|| "make a signalfd".to_owned())?;
     let (mut stdin, mut stdout) = (io::stdin(), io::stdout());
     let mut answer = |byte: u8| stdout.write_all(&[byte]).and_then(|()| stdout.flush());
     answer(b'.').step(|| "tell that it is there".to_owned())?;
     loop {
-        let mut fds = [PollFd::new(stdin.as_fd(), PollFlags::POLLIN), PollFd::new(children.as_fd(), PollFlags::POLLIN)];
+        let mut fds = [
+            PollFd::new(stdin.as_fd(), PollFlags::POLLIN),
+            PollFd::new(children.as_fd(), PollFlags::POLLIN),
+        ];
         match poll(&mut fds, PollTimeout::NONE) {
             Ok(_) | Err(Errno::EINTR) => {}
             Err(errno) => return Err(errno).step(|| "wait for a command".to_owned()),
@@ -285,8 +331,9 @@ type Job = Box<dyn FnOnce() + Send>;
 
 /// One host of the lab: network, processes, mounts and host name of its own.
 ///
-/// A thread runs inside, and everything that it opens or starts belongs to the host. A socket belongs to the network
-/// namespace of the thread that created it, and a process inherits the namespaces of its parent thread.
+/// A thread runs inside, and everything that it opens or starts belongs to the host. A socket
+/// belongs to the network namespace of the thread that created it, and a process inherits the
+/// namespaces of its parent thread.
 #[derive(Debug)]
 pub struct Host {
     name: String,
@@ -341,16 +388,24 @@ impl Host {
             // The caller waits below, unless the whole lab is ending.
             let _ = done.send(job());
         };
-        self.jobs.send(Box::new(job)).unwrap_or_else(|_| panic!("the thread inside {} ended", self.name));
+        self.jobs
+            .send(Box::new(job))
+            .unwrap_or_else(|_| panic!("the thread inside {} ended", self.name));
         result.recv().unwrap_or_else(|_| panic!("a job inside {} panicked", self.name))
     }
 
-    /// Runs `job` on so many threads in the host's network at the same time. A thread inside the host can start no other.
-    pub fn run_on_threads<T: Send>(&self, count: usize, job: impl Fn() -> T + Sync) -> io::Result<Vec<T>> {
+    /// Runs `job` on so many threads in the host's network at the same time. A thread inside the
+    /// host can start no other.
+    pub fn run_on_threads<T: Send>(
+        &self,
+        count: usize,
+        job: impl Fn() -> T + Sync,
+    ) -> io::Result<Vec<T>> {
         let enter_and_run = || setns(&self.network, CloneFlags::CLONE_NEWNET).map(|()| job());
         thread::scope(|scope| {
             let threads: Vec<_> = (0..count).map(|_| scope.spawn(enter_and_run)).collect();
-            let results = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Errno::ESRCH)));
+            let results =
+                threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Errno::ESRCH)));
             results.collect::<Result<_, Errno>>().map_err(io::Error::from)
         })
     }
@@ -362,9 +417,11 @@ impl Host {
 
     /// Runs a program inside until it exits, and returns its output.
     pub fn output(&self, mut command: Command) -> io::Result<std::process::Output> {
-        // The thread inside starts the program, and the caller waits for it, so that the thread is free for other jobs.
-        let child =
-            self.run(move || command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn())?;
+        // The thread inside starts the program, and the caller waits for it, so that the thread is
+        // free for other jobs.
+        let child = self.run(move || {
+            command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
+        })?;
         child.wait_with_output()
     }
 
@@ -387,8 +444,8 @@ impl Host {
     pub fn power_off(&self) -> io::Result<()> {
         let mut init = self.init.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         init.process.kill()
-        // Does not wait for the init. The kernel keeps an init until the parents of all processes in its namespace have
-        // reaped them, and this process is one of the parents.
+        // Does not wait for the init. The kernel keeps an init until the parents of all processes
+        // in its namespace have reaped them, and this process is one of the parents.
     }
 
     fn command(&self, byte: u8) -> io::Result<()> {
@@ -419,7 +476,8 @@ fn move_in(name: &str) -> Result<(File, Init), LabError> {
     sethostname(name).step(|| format!("name the host {name}"))?;
     mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)
         .step(|| format!("make the mounts of {name} private"))?;
-    let network = File::open("/proc/thread-self/ns/net").step(|| format!("open the network of {name}"))?;
+    let network =
+        File::open("/proc/thread-self/ns/net").step(|| format!("open the network of {name}"))?;
     // A separate /run for pid files and control sockets, with the lab's folder still visible.
     let root = File::open(ROOT).step(|| format!("open {ROOT}"))?;
     let kept = PathBuf::from(format!("/proc/thread-self/fd/{}", root.as_raw_fd()));
@@ -428,7 +486,8 @@ fn move_in(name: &str) -> Result<(File, Init), LabError> {
     fs::create_dir(ROOT).step(|| format!("make {ROOT} in {name}"))?;
     mount(Some(&kept), ROOT, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)
         .step(|| format!("show {ROOT} in {name}"))?;
-    // sysfs shows the network namespace in which it was mounted. Some containers refuse it, and the lab works without.
+    // sysfs shows the network namespace in which it was mounted. Some containers refuse it, and the
+    // lab works without.
     let _ = mount(Some("sysfs"), "/sys", Some("sysfs"), MsFlags::empty(), none);
 
     let mut process = Command::new(BINARY)
@@ -438,8 +497,9 @@ fn move_in(name: &str) -> Result<(File, Init), LabError> {
         .spawn()
         .step(|| format!("start the init of {name}"))?;
     let pipes = process.stdin.take().zip(process.stdout.take());
-    let (ask, mut answer) =
-        pipes.ok_or_else(|| io::Error::from(io::ErrorKind::BrokenPipe)).step(|| format!("reach the init of {name}"))?;
+    let (ask, mut answer) = pipes
+        .ok_or_else(|| io::Error::from(io::ErrorKind::BrokenPipe))
+        .step(|| format!("reach the init of {name}"))?;
     answer.read_exact(&mut [0; 1]).step(|| format!("hear from the init of {name}"))?;
     Ok((network, Init { process, ask, answer }))
 }
@@ -451,14 +511,17 @@ mod tests {
     #[test]
     fn denial_names_setting_and_remedy() {
         let command = || Some("/src/target/release/rendezvip lab --script".to_owned());
-        let ubuntu = |name: &str| (name == "kernel/apparmor_restrict_unprivileged_userns").then(|| "1\n".to_owned());
+        let ubuntu = |name: &str| {
+            (name == "kernel/apparmor_restrict_unprivileged_userns").then(|| "1\n".to_owned())
+        };
         insta::assert_snapshot!(LabError::Denied(Denied::diagnose(Errno::EACCES, command(), ubuntu)), @r"
         error[RV0380]: this host lets no user but root make the namespaces that the lab lives in
           = kernel.apparmor_restrict_unprivileged_userns = 1 (the default of Ubuntu since 24.04)
           = help: run it as root, which changes nothing outside the lab: sudo /src/target/release/rendezvip lab --script
           = help: or allow it to everybody until the next boot: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
         ");
-        let both = |name: &str| Some(if name.starts_with("user/") { "0\n" } else { "1\n" }.to_owned());
+        let both =
+            |name: &str| Some(if name.starts_with("user/") { "0\n" } else { "1\n" }.to_owned());
         insta::assert_snapshot!(LabError::Denied(Denied::diagnose(Errno::ENOSPC, command(), both)), @r"
         error[RV0380]: this host lets no user but root make the namespaces that the lab lives in
           = user.max_user_namespaces = 0

@@ -1,8 +1,10 @@
 //! The loop of client and bystander: send at each tick, and receive between ticks.
 //!
-//! In: the interval, a function that sends and one that receives. Out: calls of both until the pace ends. Not here: the packets.
+//! In: the interval, a function that sends and one that receives. Out: calls of both until the pace
+//! ends. Not here: the packets.
 //!
-//! Ticks use the monotonic clock. Measurements use the wall clock, like the kernel's timestamps; setting it does not change the pace.
+//! Ticks use the monotonic clock. Measurements use the wall clock, like the kernel's timestamps;
+//! setting it does not change the pace.
 
 use std::os::fd::BorrowedFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -52,15 +54,22 @@ impl Pace {
     }
 
     /// Sends at each tick, and receives whenever one of these sockets is readable.
-    pub fn go_on(&self, sockets: &[BorrowedFd<'_>], mut ask: impl FnMut(), mut listen: impl FnMut()) {
+    pub fn go_on(
+        &self,
+        sockets: &[BorrowedFd<'_>],
+        mut ask: impl FnMut(),
+        mut listen: impl FnMut(),
+    ) {
         let ended = || self.ended.load(Ordering::Relaxed);
         let mut tick = clock::now();
         while !ended() {
             if !self.paused.load(Ordering::Relaxed) {
                 ask();
             }
-            // After a stall of more than a tick, continue from now instead of catching up in a burst.
-            tick = (tick + Duration::from_micros(self.micros.load(Ordering::Relaxed))).max(clock::now());
+            // After a stall of more than a tick, continue from now instead of catching up in a
+            // burst.
+            tick = (tick + Duration::from_micros(self.micros.load(Ordering::Relaxed)))
+                .max(clock::now());
             loop {
                 let left = tick.since(clock::now());
                 if left.is_zero() || ended() {
@@ -68,7 +77,8 @@ impl Pace {
                 }
                 let mut fds: Vec<PollFd<'_>> =
                     sockets.iter().map(|socket| PollFd::new(*socket, PollFlags::POLLIN)).collect();
-                let _ = ppoll(&mut fds, Some(TimeSpec::from_duration(left.min(self.patience))), None);
+                let _ =
+                    ppoll(&mut fds, Some(TimeSpec::from_duration(left.min(self.patience))), None);
                 listen();
             }
         }

@@ -1,14 +1,16 @@
 //! The lab's git repository and its operator's clone.
 //!
-//! In: files and a message. Out: a commit pushed to `main` of a bare repository; the files and log of a
-//! branch. Not here: how nodes follow it (`source`, `agent`).
+//! In: files and a message. Out: a commit pushed to `main` of a bare repository; the files and log
+//! of a branch. Not here: how nodes follow it (`source`, `agent`).
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use git2::{Oid, Repository as Git, RepositoryInitOptions, Signature, Tree, TreeWalkMode, TreeWalkResult};
+use git2::{
+    Oid, Repository as Git, RepositoryInitOptions, Signature, Tree, TreeWalkMode, TreeWalkResult,
+};
 
 use super::{LabError, Step};
 
@@ -29,12 +31,16 @@ impl Repository {
     pub fn new(root: &Path) -> Result<Self, LabError> {
         let made = Self { bare: root.join("vips.git"), clone: root.join("vips") };
         let init = |path: &Path, bare: bool| {
-            Git::init_opts(path, RepositoryInitOptions::new().bare(bare).initial_head(MAIN)).map_err(io::Error::other)
+            Git::init_opts(path, RepositoryInitOptions::new().bare(bare).initial_head(MAIN))
+                .map_err(io::Error::other)
         };
         init(&made.bare, true).step(|| "make a git repository".to_owned())?;
         let clone = init(&made.clone, false).step(|| "make a clone".to_owned())?;
         let url = made.bare.to_string_lossy().into_owned();
-        clone.remote("origin", &url).map_err(io::Error::other).step(|| "name the clone's origin".to_owned())?;
+        clone
+            .remote("origin", &url)
+            .map_err(io::Error::other)
+            .step(|| "name the clone's origin".to_owned())?;
         Ok(made)
     }
 
@@ -48,7 +54,8 @@ impl Repository {
         &self.clone
     }
 
-    /// From now on the server runs these shell commands before it takes a push of a node, and refuses the push if they fail.
+    /// From now on the server runs these shell commands before it takes a push of a node, and
+    /// refuses the push if they fail.
     pub fn before_each_push(&self, commands: &str) -> io::Result<()> {
         let (hook, new) = (self.bare.join("hooks/pre-receive"), self.bare.join("pre-receive.new"));
         fs::create_dir_all(self.bare.join("hooks"))?;
@@ -57,21 +64,27 @@ impl Repository {
         fs::rename(new, hook)?;
         // The server of a local path inherits the daemon's configuration, which switches hooks off.
         let config = git2::Config::open(&self.bare.join("config"));
-        config.and_then(|mut config| config.set_str("core.hooksPath", "hooks")).map_err(io::Error::other)
+        config
+            .and_then(|mut config| config.set_str("core.hooksPath", "hooks"))
+            .map_err(io::Error::other)
     }
 
-    /// Writes these files in the clone (an empty text deletes one), commits everything and pushes `main`.
+    /// Writes these files in the clone (an empty text deletes one), commits everything and pushes
+    /// `main`.
     pub fn push(&self, message: &str, files: &[(&str, &str)]) -> Result<Oid, LabError> {
         for (path, text) in files {
             let path = self.clone.join(path);
             let written = if text.is_empty() {
                 fs::remove_file(&path)
             } else {
-                fs::create_dir_all(path.parent().unwrap_or(&self.clone)).and_then(|()| fs::write(&path, text))
+                fs::create_dir_all(path.parent().unwrap_or(&self.clone))
+                    .and_then(|()| fs::write(&path, text))
             };
             written.step(|| format!("write {}", path.display()))?;
         }
-        self.commit(message).map_err(io::Error::other).step(|| format!("commit and push \"{message}\""))
+        self.commit(message)
+            .map_err(io::Error::other)
+            .step(|| format!("commit and push \"{message}\""))
     }
 
     fn commit(&self, message: &str) -> Result<Oid, git2::Error> {
@@ -103,7 +116,10 @@ impl Repository {
             let mut subjects = Vec::new();
             loop {
                 // A status branch starts at a commit of `main`, whose log is not part of it.
-                if self.tip(MAIN).is_some_and(|main| git.graph_descendant_of(main, commit.id()).unwrap_or(false)) {
+                if self
+                    .tip(MAIN)
+                    .is_some_and(|main| git.graph_descendant_of(main, commit.id()).unwrap_or(false))
+                {
                     return Some(subjects);
                 }
                 subjects.push(commit.summary().ok().flatten().unwrap_or_default().to_owned());

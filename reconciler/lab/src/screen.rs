@@ -1,7 +1,9 @@
 //! The live page of `rendezvip lab`: the cluster of the script, with a key for each fault.
 //!
-//! In: keys. Out: a page that is redrawn in place: nodes, VIPs, the owner and last silence of each, recent events.
-//! Not here: the script (`story`), restoring the terminal after a crash (the command that entered the lab).
+//! In: keys. Out: a page that is redrawn in place: nodes, VIPs, the owner and last silence of each,
+//! recent events.
+//! Not here: the script (`story`), restoring the terminal after a crash (the command that entered
+//! the lab).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write};
@@ -89,21 +91,32 @@ impl Page {
             "  1 2 3 select node    k kill -9    h freeze    c unplug    o power off",
             "  d drain    r recover or resume    p commit a pool    q quit",
         ];
-        let mut lines = vec!["rendezvip lab: three nodes, and a client that probes each VIP every 5 ms".to_owned()];
+        let mut lines = vec![
+            "rendezvip lab: three nodes, and a client that probes each VIP every 5 ms".to_owned(),
+        ];
         lines.push(String::new());
         for (number, (name, health)) in self.nodes.iter().enumerate() {
             let mark = if number == self.chosen { '>' } else { ' ' };
             let holds = self.rows.iter().filter(|row| row.owner == *name).count();
-            // A node is held back if it returned twice within minutes, or was drained before it froze. `resume` ends both.
-            let away = |row: &&Row| row.wanted == *name && row.owner != *name && row.owner != NOBODY;
+            // A node is held back if it returned twice within minutes, or was drained before it
+            // froze. `resume` ends both.
+            let away =
+                |row: &&Row| row.wanted == *name && row.owner != *name && row.owner != NOBODY;
             let held_back = match self.rows.iter().filter(away).count() {
                 count @ 1.. if *health == Health::Up => format!(", {count} held back (r resumes)"),
                 _ => String::new(),
             };
-            lines.push(format!("{mark} {} {name}  {holds:>2} VIPs  {}{held_back}", number + 1, health.text()));
+            lines.push(format!(
+                "{mark} {} {name}  {holds:>2} VIPs  {}{held_back}",
+                number + 1,
+                health.text()
+            ));
         }
         lines.push(String::new());
-        lines.push(format!("  {:<16}{:<20}{}", "VIP", "owner", "longest silence since the last action"));
+        lines.push(format!(
+            "  {:<16}{:<20}{}",
+            "VIP", "owner", "longest silence since the last action"
+        ));
         for row in &self.rows {
             let silence = match (row.silence.is_zero(), row.ongoing) {
                 (true, _) => "none".to_owned(),
@@ -136,8 +149,8 @@ pub fn show() -> Result<(), LabError> {
     let stdin = io::stdin();
     let before = tcgetattr(&stdin).step(|| "read the terminal's settings".to_owned())?;
     let mut raw = before.clone();
-    // Keys arrive one at a time and without echo. Ctrl-C still ends the lab. Ctrl-Z is off: nobody would restore the
-    // terminal for the shell.
+    // Keys arrive one at a time and without echo. Ctrl-C still ends the lab. Ctrl-Z is off: nobody
+    // would restore the terminal for the shell.
     raw.local_flags.remove(LocalFlags::ICANON | LocalFlags::ECHO);
     raw.control_chars[SpecialCharacterIndices::VSUSP as usize] = 0;
     raw.control_chars[SpecialCharacterIndices::VMIN as usize] = 1;
@@ -199,14 +212,21 @@ impl Screen {
         let at = now().since(self.began);
         self.page.rows.clear();
         for (vip, wanted) in self.stage.wanted() {
-            let owner = claimed.get(vip).map_or_else(|| NOBODY.to_owned(), |mac| self.stage.name(*mac));
+            let owner =
+                claimed.get(vip).map_or_else(|| NOBODY.to_owned(), |mac| self.stage.name(*mac));
             let wanted = self.stage.name(*wanted);
             let service = report.get(vip).copied().unwrap_or_default();
             let before = self.owners.insert(*vip, owner.clone());
             if let Some(before) = before.filter(|before| *before != owner) {
                 self.page.event(at, format!("{vip}: {before} -> {owner}"));
             }
-            self.page.rows.push(Row { vip: *vip, owner, wanted, silence: service.longest, ongoing: service.ongoing });
+            self.page.rows.push(Row {
+                vip: *vip,
+                owner,
+                wanted,
+                silence: service.longest,
+                ongoing: service.ongoing,
+            });
         }
         for (number, name) in NODES.into_iter().enumerate() {
             if self.page.nodes[number].1 == Health::Up
@@ -216,10 +236,12 @@ impl Screen {
                 self.page.event(at, format!("{name}: the daemon exited: {status}"));
             }
         }
-        // Only two answers to one question prove two owners. Two claims in short order do not: a VIP may move as fast as
-        // somebody presses keys.
+        // Only two answers to one question prove two owners. Two claims in short order do not: a
+        // VIP may move as fast as somebody presses keys.
         let doubles = self.stage.bystander.doubles(now().before(Duration::from_secs(1)));
-        if let Some(one) = doubles.iter().filter(|one| one.at > self.doubled).max_by_key(|one| one.at) {
+        if let Some(one) =
+            doubles.iter().filter(|one| one.at > self.doubled).max_by_key(|one| one.at)
+        {
             self.doubled = one.at;
             let macs = one.macs.iter().map(|mac| self.stage.name(*mac)).collect::<Vec<_>>();
             self.page.event(at, format!("TWO OWNERS of {}: {}", one.vip, macs.join(" and ")));
@@ -247,19 +269,30 @@ impl Screen {
         self.stage.client.mark();
         let (health, event) = match (key, health) {
             (b'p', _) => {
-                let (text, message) = if self.api { ("", "Remove pool api") } else { (API, "Add pool api") };
+                let (text, message) =
+                    if self.api { ("", "Remove pool api") } else { (API, "Add pool api") };
                 self.api = !self.api;
-                let fetching = self.page.nodes.iter().find(|(_, health)| runs(*health)).map(|(name, _)| *name);
+                let fetching =
+                    self.page.nodes.iter().find(|(_, health)| runs(*health)).map(|(name, _)| *name);
                 let suffix = if fetching.is_none() { "; no node is running" } else { "" };
                 self.page.event(at, format!("git push: {message}{suffix}"));
                 return self.stage.push(message, &[("pools/api.yaml", text)], fetching);
             }
             (b'k', _) => {
-                self.stage.cluster.kill_daemon(name).step(|| format!("kill the daemon of {name}"))?;
+                self.stage
+                    .cluster
+                    .kill_daemon(name)
+                    .step(|| format!("kill the daemon of {name}"))?;
                 (Health::Killed, "kill -9 of the daemon")
             }
             (b'h', _) => {
-                self.stage.cluster.segment.node(name).host().stop_all().step(|| format!("stop {name}"))?;
+                self.stage
+                    .cluster
+                    .segment
+                    .node(name)
+                    .host()
+                    .stop_all()
+                    .step(|| format!("stop {name}"))?;
                 (Health::Hung, "SIGSTOP to all processes")
             }
             (b'c', _) => {
@@ -279,7 +312,13 @@ impl Screen {
                 (Health::Up, "daemon started")
             }
             (_, Health::Hung) => {
-                self.stage.cluster.segment.node(name).host().continue_all().step(|| format!("continue {name}"))?;
+                self.stage
+                    .cluster
+                    .segment
+                    .node(name)
+                    .host()
+                    .continue_all()
+                    .step(|| format!("continue {name}"))?;
                 (Health::Up, "SIGCONT to all processes")
             }
             (_, Health::Cut) => {
@@ -303,8 +342,8 @@ impl Screen {
 
     fn draw(&self) -> io::Result<()> {
         let (rows, columns) = size();
-        // The page is drawn over the last one and each line cleared to its end, which avoids flicker. The last column stays
-        // empty, because clearing would erase it.
+        // The page is drawn over the last one and each line cleared to its end, which avoids
+        // flicker. The last column stays empty, because clearing would erase it.
         let page = format!("\x1b[H{}\x1b[J", self.page.lines(rows, columns - 1).join("\x1b[K\r\n"));
         let mut stdout = io::stdout().lock();
         stdout.write_all(page.as_bytes())?;

@@ -40,7 +40,16 @@ impl Seat {
     /// fd99::N, the digits of N read as hexadecimal.
     pub fn v6(self) -> Ipv6Addr {
         let digits = u16::from(self.0);
-        Ipv6Addr::new(0xfd99, 0, 0, 0, 0, 0, 0, digits / 100 * 256 + digits / 10 % 10 * 16 + digits % 10)
+        Ipv6Addr::new(
+            0xfd99,
+            0,
+            0,
+            0,
+            0,
+            0,
+            0,
+            digits / 100 * 256 + digits / 10 % 10 * 16 + digits % 10,
+        )
     }
 
     /// 10.98.0.N, on the gossip network.
@@ -118,7 +127,8 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Creates a segment with a node for each name. `gossip_network` gives each a second interface on another bridge.
+    /// Creates a segment with a node for each name. `gossip_network` gives each a second interface
+    /// on another bridge.
     pub fn new(names: &[&str], gossip_network: bool) -> Result<Self, LabError> {
         let switch = Host::new("switch")?;
         switch
@@ -153,7 +163,10 @@ impl Segment {
     /// # Panics
     /// If the segment has no node of that name.
     pub fn node(&self, name: &str) -> &Node {
-        self.nodes.iter().find(|node| node.name == name).unwrap_or_else(|| panic!("the segment has no node `{name}`"))
+        self.nodes
+            .iter()
+            .find(|node| node.name == name)
+            .unwrap_or_else(|| panic!("the segment has no node `{name}`"))
     }
 
     /// The node that a hardware address belongs to.
@@ -211,8 +224,11 @@ impl Segment {
 
     /// Powers a node on: it boots with new namespaces and its old disk.
     pub fn power_on(&mut self, name: &str) -> Result<(), LabError> {
-        let position =
-            self.nodes.iter().position(|node| node.name == name).unwrap_or_else(|| panic!("no node `{name}`"));
+        let position = self
+            .nodes
+            .iter()
+            .position(|node| node.name == name)
+            .unwrap_or_else(|| panic!("no node `{name}`"));
         let old = &self.nodes[position];
         let ports = [Some(old.port()), old.with_back.then(|| old.back_port())];
         self.switch
@@ -221,7 +237,12 @@ impl Segment {
                 ports.iter().flatten().try_for_each(|port| links.delete(port))
             })
             .step(|| format!("unplug {name}"))?;
-        let node = Node { name: name.to_owned(), seat: old.seat, host: Host::new(name)?, with_back: old.with_back };
+        let node = Node {
+            name: name.to_owned(),
+            seat: old.seat,
+            host: Host::new(name)?,
+            with_back: old.with_back,
+        };
         plug(&self.switch, &node)?;
         self.nodes[position] = node;
         // The rules went with the old port.
@@ -229,7 +250,13 @@ impl Segment {
     }
 
     /// Drops `percent` of these frames to or from a node's eth0 from now on.
-    pub fn lose(&mut self, name: &str, direction: Direction, frames: Frames, percent: u8) -> io::Result<()> {
+    pub fn lose(
+        &mut self,
+        name: &str,
+        direction: Direction,
+        frames: Frames,
+        percent: u8,
+    ) -> io::Result<()> {
         let port = self.node(name).port();
         self.faults.push(Fault { port, direction, frames, percent });
         self.apply()
@@ -252,7 +279,8 @@ impl Segment {
         Ok(())
     }
 
-    /// Pauses a host as a hypervisor does: its processes stop, and its port forwards nothing. This ends all other loss, too.
+    /// Pauses a host as a hypervisor does: its processes stop, and its port forwards nothing. This
+    /// ends all other loss, too.
     pub fn pause(&mut self, name: &str, span: Duration) -> io::Result<()> {
         self.silence([self.node(name).port()])?;
         self.node(name).host.stop_all()?;
@@ -261,7 +289,8 @@ impl Segment {
         self.node(name).host.continue_all()
     }
 
-    /// The switch forwards nothing from or to any node for a while, and all links stay up. This ends all other loss, too.
+    /// The switch forwards nothing from or to any node for a while, and all links stay up. This
+    /// ends all other loss, too.
     pub fn hiccup(&mut self, span: Duration) -> io::Result<()> {
         self.silence(self.nodes.iter().map(Node::port).collect::<Vec<_>>())?;
         std::thread::sleep(span);
@@ -306,28 +335,40 @@ fn guest(switch: &Host, name: &str, seat: Seat) -> Result<Host, LabError> {
     // Skip duplicate address detection, which takes a second.
     host.run(|| fs::write("/proc/sys/net/ipv6/conf/default/accept_dad", "0"))
         .step(|| format!("set up IPv6 of {name}"))?;
-    connect(switch, &host, LAN, &format!("lan-{}", seat.0), "eth0", seat.mac(), seat.networks().to_vec())
-        .step(|| format!("plug {name} into the switch"))?;
+    connect(
+        switch,
+        &host,
+        LAN,
+        &format!("lan-{}", seat.0),
+        "eth0",
+        seat.mac(),
+        seat.networks().to_vec(),
+    )
+    .step(|| format!("plug {name} into the switch"))?;
     Ok(host)
 }
 
 fn plug(switch: &Host, node: &Node) -> Result<(), LabError> {
     let (seat, step) = (node.seat, || format!("plug {} into the switch", node.name));
-    connect(switch, &node.host, LAN, &node.port(), "eth0", seat.mac(), seat.networks().to_vec()).step(step)?;
+    connect(switch, &node.host, LAN, &node.port(), "eth0", seat.mac(), seat.networks().to_vec())
+        .step(step)?;
     node.host.run(shorten_neighbour_queues).step(step)?;
     if node.with_back {
         let back = vec![net(seat.back().into(), 16)];
-        connect(switch, &node.host, BACK, &node.back_port(), "eth1", seat.back_mac(), back).step(step)?;
+        connect(switch, &node.host, BACK, &node.back_port(), "eth1", seat.back_mac(), back)
+            .step(step)?;
     }
     Ok(())
 }
 
 /// Limits the packets that wait on eth0 for a neighbour's MAC address.
 ///
-/// Linux sends the ICMP replies of all network namespaces through one socket per CPU. One full queue of the default size uses up
-/// that socket's buffer of 128 KiB. Every other host on this machine then loses replies, even in another lab.
+/// Linux sends the ICMP replies of all network namespaces through one socket per CPU. One full
+/// queue of the default size uses up that socket's buffer of 128 KiB. Every other host on this
+/// machine then loses replies, even in another lab.
 fn shorten_neighbour_queues() -> io::Result<()> {
-    let shorten = |family| fs::write(format!("/proc/sys/net/{family}/neigh/eth0/unres_qlen_bytes"), "16384");
+    let shorten =
+        |family| fs::write(format!("/proc/sys/net/{family}/neigh/eth0/unres_qlen_bytes"), "16384");
     ["ipv4", "ipv6"].into_iter().try_for_each(shorten)
 }
 

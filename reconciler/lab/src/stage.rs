@@ -1,7 +1,7 @@
 //! A stage: a cluster, a client that probes its VIPs and a bystander that sees who claims them.
 //!
-//! In: pools, and faults for a node. Out: whether every VIP is on its planned node, and the damage of a
-//! fault. Not here: reports (`story`, `screen`, the end-to-end tests).
+//! In: pools, and faults for a node. Out: whether every VIP is on its planned node, and the damage
+//! of a fault. Not here: reports (`story`, `screen`, the end-to-end tests).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read as _, Write as _};
@@ -17,8 +17,9 @@ use super::{LabError, Step, now};
 use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_core::time::Instant;
 
-/// How long a stage is watched after the service has recovered, which reveals a second owner. More than twice
-/// the bystander's window, or a VIP that moves away and back would look like one with two owners.
+/// How long a stage is watched after the service has recovered, which reveals a second owner. More
+/// than twice the bystander's window, or a VIP that moves away and back would look like one with
+/// two owners.
 const WATCH: Duration = Duration::from_millis(1_100);
 
 /// A claim older than this has expired: questions since then went unanswered.
@@ -49,7 +50,8 @@ pub struct Damage {
     pub taken_over: bool,
     /// Time from the fault until every VIP of the victim was claimed by another node.
     ///
-    /// The kernel of a frozen host still answers a client that knows its MAC, so the client's silence can be shorter.
+    /// The kernel of a frozen host still answers a client that knows its MAC, so the client's
+    /// silence can be shorter.
     pub takeover: Option<Duration>,
     /// The client's longest silence, over the victim's VIPs.
     pub outage: Duration,
@@ -66,7 +68,8 @@ impl Stage {
     pub fn new(names: &[&str], layout: Layout, pools: &[(&str, &str)]) -> Result<Self, LabError> {
         let mut stage = Self::with(Cluster::new(names, layout)?)?;
         let base = stage.cluster.base_manifests();
-        let mut files: Vec<(&str, &str)> = base.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+        let mut files: Vec<(&str, &str)> =
+            base.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
         files.extend(pools);
         stage.cluster.repository.push("Nodes and pools", &files)?;
         stage.replan()?;
@@ -76,7 +79,11 @@ impl Stage {
     /// A stage for this cluster, whose manifests are not pushed yet.
     pub fn with(cluster: Cluster) -> Result<Self, LabError> {
         let client = Client::start(cluster.segment.client())?;
-        let bystander = Bystander::start(cluster.segment.bystander(), "eth0", cluster.segment.bystander_addresses())?;
+        let bystander = Bystander::start(
+            cluster.segment.bystander(),
+            "eth0",
+            cluster.segment.bystander_addresses(),
+        )?;
         Ok(Self { client, bystander, cluster, wanted: BTreeMap::new() })
     }
 
@@ -100,10 +107,13 @@ impl Stage {
 
     /// Runs a `rendezvip` command on a node.
     pub fn command(&self, name: &str, arguments: &[&str]) -> Result<String, LabError> {
-        self.cluster.tell(name, arguments).step(|| format!("run `rendezvip {}` on {name}", arguments.join(" ")))
+        self.cluster
+            .tell(name, arguments)
+            .step(|| format!("run `rendezvip {}` on {name}", arguments.join(" ")))
     }
 
-    /// Commits, pushes and reads the plan again. The node `fetching`, if any, fetches at once, as after a webhook.
+    /// Commits, pushes and reads the plan again. The node `fetching`, if any, fetches at once, as
+    /// after a webhook.
     pub fn push<'a>(
         &mut self,
         message: &str,
@@ -146,7 +156,8 @@ impl Stage {
         self.bystander.claimants(now().before(FRESH))
     }
 
-    /// Waits until every VIP answers from its planned node, and the first node sees all others alive.
+    /// Waits until every VIP answers from its planned node, and the first node sees all others
+    /// alive.
     ///
     /// The error names what is still wrong.
     pub fn settle(&mut self, limit: Duration) -> Result<(), String> {
@@ -163,19 +174,24 @@ impl Stage {
                 continue;
             }
             let claimed = self.claimed();
-            let wrong = self.wanted.iter().filter(|(vip, mac)| claimed.get(*vip) != Some(*mac)).map(|(vip, mac)| {
-                let has = claimed.get(vip).map_or_else(|| "nobody".to_owned(), |mac| self.name(*mac));
-                format!("{vip} is at {has} instead of {}", self.name(*mac))
-            });
+            let wrong = self
+                .wanted
+                .iter()
+                .filter(|(vip, mac)| claimed.get(*vip) != Some(*mac))
+                .map(|(vip, mac)| {
+                    let has =
+                        claimed.get(vip).map_or_else(|| "nobody".to_owned(), |mac| self.name(*mac));
+                    format!("{vip} is at {has} instead of {}", self.name(*mac))
+                });
             return Err(wrong.collect::<Vec<_>>().join("; "));
         }
         if !self.client.answered(&vips, limit) {
             return Err(format!("no answer to the client: {:?}", self.client.report()));
         }
         let first = self.cluster.segment.nodes().first().map_or("", super::segment::Node::name);
-        let alive = self
-            .cluster
-            .wait_status(first, limit, |status| status.members.iter().all(|member| member.state == MemberState::Alive));
+        let alive = self.cluster.wait_status(first, limit, |status| {
+            status.members.iter().all(|member| member.state == MemberState::Alive)
+        });
         alive.map(drop).ok_or_else(|| match self.cluster.status(first) {
             Ok(status) => format!(
                 "not everybody is alive: {:?}",
@@ -185,7 +201,8 @@ impl Stage {
         })
     }
 
-    /// Runs `rendezvip resume` on every node. Without it, a node that returns twice within minutes gets no VIPs for a while (damping).
+    /// Runs `rendezvip resume` on every node. Without it, a node that returns twice within minutes
+    /// gets no VIPs for a while (damping).
     pub fn resume_all(&self, limit: Duration) -> Result<(), LabError> {
         for name in self.names() {
             // A daemon that is starting takes no command.
@@ -206,20 +223,35 @@ impl Stage {
         self.client.mark();
         let start = now();
         blow(&mut self.cluster).step(|| format!("strike {victim}"))?;
-        let elsewhere = |who: &BTreeMap<IpAddr, Mac>| hit.iter().all(|vip| who.get(vip).is_some_and(|at| *at != mac));
-        let taken_over = self.bystander.wait(limit, elsewhere).is_some() && self.client.answered(&hit, limit);
+        let elsewhere = |who: &BTreeMap<IpAddr, Mac>| {
+            hit.iter().all(|vip| who.get(vip).is_some_and(|at| *at != mac))
+        };
+        let taken_over =
+            self.bystander.wait(limit, elsewhere).is_some() && self.client.answered(&hit, limit);
         thread::sleep(WATCH);
         let report = self.client.report();
         let claims = self.bystander.claims(start);
-        let first = |vip: &IpAddr| claims.iter().find(|one| one.claim.address == *vip && one.claim.mac != mac);
-        let firsts: Option<Vec<Instant>> = hit.iter().map(|vip| first(vip).map(|one| one.at)).collect();
-        let outage = hit.iter().filter_map(|vip| report.get(vip)).map(|one| one.longest).max().unwrap_or_default();
+        let first = |vip: &IpAddr| {
+            claims.iter().find(|one| one.claim.address == *vip && one.claim.mac != mac)
+        };
+        let firsts: Option<Vec<Instant>> =
+            hit.iter().map(|vip| first(vip).map(|one| one.at)).collect();
+        let outage = hit
+            .iter()
+            .filter_map(|vip| report.get(vip))
+            .map(|one| one.longest)
+            .max()
+            .unwrap_or_default();
         Ok(Damage {
             at: start,
             taken_over,
             takeover: firsts.and_then(|firsts| firsts.into_iter().max()).map(|at| at.since(start)),
             outage,
-            others_lost: report.iter().filter(|(vip, _)| !hit.contains(vip)).map(|(_, one)| one.lost).sum(),
+            others_lost: report
+                .iter()
+                .filter(|(vip, _)| !hit.contains(vip))
+                .map(|(_, one)| one.lost)
+                .sum(),
             last_claim: self.bystander.last_claim(mac, start).map(|at| at.since(start)),
             overlaps: self.bystander.overlaps(start),
             vips: hit,
@@ -241,7 +273,9 @@ impl Stage {
         let report = self.client.report();
         let lost = report.iter().filter(|(_, one)| one.lost > 0);
         lost.map(|(vip, one)| {
-            let began = one.began.map_or_else(String::new, |at| format!(", {} ms in", at.since(since).as_millis()));
+            let began = one
+                .began
+                .map_or_else(String::new, |at| format!(", {} ms in", at.since(since).as_millis()));
             format!("{} of {vip}, silent for {} ms{began}", one.lost, one.longest.as_millis())
         })
         .collect()
@@ -251,7 +285,12 @@ impl Stage {
     pub fn overlaps(&self, since: Instant) -> Vec<String> {
         let tell = |one: &Overlap| {
             let millis = one.at.since(since).as_millis();
-            format!("{} and {} for {}, {millis} ms in", self.name(one.mac), self.name(one.other), one.vip)
+            format!(
+                "{} and {} for {}, {millis} ms in",
+                self.name(one.mac),
+                self.name(one.other),
+                one.vip
+            )
         };
         self.bystander.overlaps(since).iter().map(tell).collect()
     }
@@ -263,7 +302,8 @@ impl Stage {
 
     /// The sum of a counter over all nodes that report it.
     pub fn total(&self, metric: &str) -> u64 {
-        let count = |name: &String| self.metric(name, metric).and_then(|count| count.parse::<u64>().ok());
+        let count =
+            |name: &String| self.metric(name, metric).and_then(|count| count.parse::<u64>().ok());
         self.names().iter().filter_map(count).sum::<u64>()
     }
 
@@ -289,7 +329,8 @@ impl Stage {
         }
     }
 
-    /// Questions for a VIP that two nodes answered so far, as [`TWO_AT_ONCE`], and the end of every daemon's log.
+    /// Questions for a VIP that two nodes answered so far, as [`TWO_AT_ONCE`], and the end of every
+    /// daemon's log.
     pub fn logs(&mut self) -> String {
         /// Enough to see why.
         const LINES: usize = 10;
@@ -297,7 +338,8 @@ impl Stage {
             let names: Vec<String> = one.macs.iter().map(|mac| self.name(*mac)).collect();
             format!("{TWO_AT_ONCE}: {} by {} at {:?}\n", one.vip, names.join(" and "), one.at)
         };
-        // A VIP that moves away and back within half a second is no such case, although it looks like one in `overlaps`.
+        // A VIP that moves away and back within half a second is no such case, although it looks
+        // like one in `overlaps`.
         let mut text: String = self.bystander.doubles(Instant::ZERO).iter().map(tell).collect();
         for name in self.names() {
             let ended = match self.cluster.ended(&name) {

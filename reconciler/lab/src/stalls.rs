@@ -1,9 +1,11 @@
-//! Stalls of the machine itself: a thread on each processor only sleeps, and reports when it wakes up late.
+//! Stalls of the machine itself: a thread on each processor only sleeps, and reports when it wakes
+//! up late.
 //!
 //! In: a function to call. Out: each stall. Not here: what a stall excuses.
 //!
-//! A node that gets no processor time for the length of its lease rightly loses it. A shared machine stalls
-//! now and then, and creating or removing namespaces keeps the kernel busy for up to 150 ms.
+//! A node that gets no processor time for the length of its lease rightly loses it. A shared
+//! machine stalls now and then, and creating or removing namespaces keeps the kernel busy for up to
+//! 150 ms.
 
 use std::thread;
 use std::time::Duration;
@@ -21,7 +23,8 @@ const SLEEP: Duration = Duration::from_millis(5);
 /// Shorter stalls are not reported: they cost no node its lease, which survives 60 ms.
 pub const LONG: Duration = Duration::from_millis(40);
 
-/// A time in which a CPU ran no thread with the daemons' priority, or no thread could change an interface.
+/// A time in which a CPU ran no thread with the daemons' priority, or no thread could change an
+/// interface.
 #[derive(Debug, Clone, Copy)]
 pub struct Stall {
     /// When it began.
@@ -40,7 +43,9 @@ impl Stall {
 /// Calls `tell` for each stall until the process ends.
 pub fn watch(tell: impl Fn(Stall) + Clone + Send + 'static) {
     let Ok(all) = sched_getaffinity(Pid::from_raw(0)) else { return };
-    for processor in (0..CpuSet::count()).filter(|processor| all.is_set(*processor).unwrap_or(false)) {
+    for processor in
+        (0..CpuSet::count()).filter(|processor| all.is_set(*processor).unwrap_or(false))
+    {
         let tell = tell.clone();
         thread::spawn(move || {
             let mut only = CpuSet::new();
@@ -53,8 +58,8 @@ pub fn watch(tell: impl Fn(Stall) + Clone + Send + 'static) {
     }
 }
 
-/// Calls `tell` for each long wait for `rtnl_lock`. All namespaces share this lock, so a thread of another lab that stalls
-/// with it keeps every daemon from adding a VIP.
+/// Calls `tell` for each long wait for `rtnl_lock`. All namespaces share this lock, so a thread of
+/// another lab that stalls with it keeps every daemon from adding a VIP.
 pub fn watch_interface_lock(tell: impl Fn(Stall) + Send + 'static) {
     let Ok(mut links) = Links::open() else { return };
     thread::spawn(move || report_late(SLEEP * 4, || drop(links.up("lo")), tell));

@@ -1,7 +1,9 @@
-//! The script of `rendezvip lab --script`: a pool is committed, nodes crash, freeze, lose the network and are drained.
+//! The script of `rendezvip lab --script`: a pool is committed, nodes crash, freeze, lose the
+//! network and are drained.
 //!
-//! In: an output stream. Out: a report of each act, a table that compares promises with measurements, and whether every
-//! promise was kept. Not here: faults (`segment`), measurements (`client`, `bystander`, `stage`), the live page (`screen`).
+//! In: an output stream. Out: a report of each act, a table that compares promises with
+//! measurements, and whether every promise was kept. Not here: faults (`segment`), measurements
+//! (`client`, `bystander`, `stage`), the live page (`screen`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -57,7 +59,8 @@ struct Promise {
     promised: String,
     measured: String,
     kept: bool,
-    /// The period in which a stall of the machine can break this promise. None if the promise is not about time.
+    /// The period in which a stall of the machine can break this promise. None if the promise is
+    /// not about time.
     sensitive: Option<Range<Instant>>,
 }
 
@@ -96,8 +99,16 @@ impl<'a> Story<'a> {
         let stage = Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)])?;
         let (sender, stalls) = mpsc::channel();
         stalls::watch(move |stall| _ = sender.send(stall));
-        let mut story =
-            Self { out, colour, stage, began, act: String::new(), promises: Vec::new(), act_began: began, stalls };
+        let mut story = Self {
+            out,
+            colour,
+            stage,
+            began,
+            act: String::new(),
+            promises: Vec::new(),
+            act_began: began,
+            stalls,
+        };
         story.write(&format!(
             "Three nodes ({}) share a bridge. A client probes every VIP each 5 ms,\n\
              and a bystander asks each 20 ms who owns it. Nothing leaves this machine or stays on it.\n",
@@ -140,7 +151,9 @@ impl<'a> Story<'a> {
         let sent = |story: &Self| -> Result<Vec<u64>, LabError> {
             NODES
                 .iter()
-                .map(|name| story.stage.cluster.segment.counters(name).map(|counters| counters.sent))
+                .map(|name| {
+                    story.stage.cluster.segment.counters(name).map(|counters| counters.sent)
+                })
                 .collect::<io::Result<_>>()
                 .step(|| "count frames".to_owned())
         };
@@ -149,7 +162,8 @@ impl<'a> Story<'a> {
         let (after, took) = (sent(self)?, now().since(start).as_millis().max(1));
         self.stage.client.pause(false);
         self.stage.bystander.pause(false);
-        let rate = |(before, after): (&u64, &u64)| (u128::from(after - before) * 1_000).div_ceil(took);
+        let rate =
+            |(before, after): (&u64, &u64)| (u128::from(after - before) * 1_000).div_ceil(took);
         let most = before.iter().zip(&after).map(rate).max().unwrap_or_default();
         self.promise(
             "frames per second and node",
@@ -170,17 +184,25 @@ impl<'a> Story<'a> {
         )?;
         self.stage.push("Add pool api", &[("pools/api.yaml", API)], "edge-a")?;
         let settled = self.settle(start)?;
-        self.promise_within("from `git push` until three VIPs answer", Duration::from_secs(2), settled)?;
-        // A successor probes the wire for a VIP that its owner has not reported as served. The report takes a heartbeat or two.
+        self.promise_within(
+            "from `git push` until three VIPs answer",
+            Duration::from_secs(2),
+            settled,
+        )?;
+        // A successor probes the wire for a VIP that its owner has not reported as served. The
+        // report takes a heartbeat or two.
         std::thread::sleep(Duration::from_secs(1));
         Ok(())
     }
 
     fn loses_a_daemon(&mut self) -> Result<(), LabError> {
         self.open("kill -9 of the daemon on edge-a")?;
-        self.fault("edge-a", Duration::from_millis(50), Some(Duration::from_millis(100)), |cluster| {
-            cluster.kill_daemon("edge-a")
-        })?;
+        self.fault(
+            "edge-a",
+            Duration::from_millis(50),
+            Some(Duration::from_millis(100)),
+            |cluster| cluster.kill_daemon("edge-a"),
+        )?;
         self.stage.cluster.start("edge-a")?;
         self.returns("the daemon is started again")
     }
@@ -190,13 +212,21 @@ impl<'a> Story<'a> {
         self.fault("edge-b", Duration::from_millis(300), None, |cluster| {
             cluster.segment.node("edge-b").host().stop_all()
         })?;
-        self.stage.cluster.segment.node("edge-b").host().continue_all().step(|| "send SIGCONT".to_owned())?;
+        self.stage
+            .cluster
+            .segment
+            .node("edge-b")
+            .host()
+            .continue_all()
+            .step(|| "send SIGCONT".to_owned())?;
         self.returns("its processes continue (SIGCONT) with their old state")
     }
 
     fn loses_a_cable(&mut self) -> Result<(), LabError> {
         self.open("edge-a loses its network cable")?;
-        self.fault("edge-a", Duration::from_millis(300), None, |cluster| cluster.segment.pull_cable("edge-a"))?;
+        self.fault("edge-a", Duration::from_millis(300), None, |cluster| {
+            cluster.segment.pull_cable("edge-a")
+        })?;
         self.stage.cluster.segment.plug_cable("edge-a").step(|| "plug the cable in".to_owned())?;
         self.returns("the cable is plugged in again")
     }
@@ -209,7 +239,8 @@ impl<'a> Story<'a> {
         for (name, initial) in NODES.iter().zip(*b"abc") {
             serve(self.stage.cluster.segment.node(name).host(), initial)?;
         }
-        let connections = OpenConnections::open(self.stage.cluster.segment.client(), self.stage.vips(), COUNT)?;
+        let connections =
+            OpenConnections::open(self.stage.cluster.segment.client(), self.stage.vips(), COUNT)?;
         self.line(&format!(
             "clients have {COUNT} TCP connections to each VIP, and send data on each 10 times a second"
         ))?;
@@ -221,12 +252,20 @@ impl<'a> Story<'a> {
             moving.iter().all(|vip| claimants.get(vip).is_some_and(|at| *at != mac))
         };
         let gone = self.stage.bystander.wait(PATIENCE, gone).map(|_| now().since(start));
-        self.promise_within("`rendezvip drain`: its VIPs have moved", Duration::from_secs(10), gone)?;
+        self.promise_within(
+            "`rendezvip drain`: its VIPs have moved",
+            Duration::from_secs(10),
+            gone,
+        )?;
         self.stage.watch();
         let resumed = now();
         self.stage.command("edge-b", &["resume"])?;
         let settled = self.settle(resumed)?;
-        self.promise_within("`rendezvip resume`: its VIPs are back", Duration::from_secs(20), settled)?;
+        self.promise_within(
+            "`rendezvip resume`: its VIPs are back",
+            Duration::from_secs(20),
+            settled,
+        )?;
         self.stage.watch();
         self.promise_no_loss("probes lost in both moves", start)?;
         self.promise_none("connections that broke", count(connections.report().lost()))?;
@@ -237,9 +276,16 @@ impl<'a> Story<'a> {
     fn loses_a_host(&mut self, connections: &OpenConnections) -> Result<(), LabError> {
         self.open("edge-b loses power")?;
         let its = connections.report().by_server.get(&'b').copied().unwrap_or_default();
-        self.fault("edge-b", Duration::from_millis(300), None, |cluster| cluster.segment.power_off("edge-b"))?;
+        self.fault("edge-b", Duration::from_millis(300), None, |cluster| {
+            cluster.segment.power_off("edge-b")
+        })?;
         let lost = connections.report().lost();
-        self.promise("connections that broke", &format!("{its} of edge-b"), &lost.to_string(), lost == its)?;
+        self.promise(
+            "connections that broke",
+            &format!("{its} of edge-b"),
+            &lost.to_string(),
+            lost == its,
+        )?;
         self.stage.cluster.segment.power_on("edge-b")?;
         self.stage.cluster.start("edge-b")?;
         self.returns("power returns, and the host boots from its old disk")
@@ -252,15 +298,27 @@ impl<'a> Story<'a> {
         )?;
         self.stage.client.mark();
         let start = now();
-        let before = self.stage.cluster.status("edge-a").step(|| "ask edge-a for its status".to_owned())?.revision;
+        let before = self
+            .stage
+            .cluster
+            .status("edge-a")
+            .step(|| "ask edge-a for its status".to_owned())?
+            .revision;
         self.stage.cluster.repository.push("Add pool bad", &[("pools/bad.yaml", BAD)])?;
         self.stage.command("edge-a", &["reconcile"])?;
         let is_stalled = |status: &Snapshot| {
-            status.conditions.iter().any(|one| one.kind == ConditionType::Stalled && one.status == Truth::True)
+            status
+                .conditions
+                .iter()
+                .any(|one| one.kind == ConditionType::Stalled && one.status == Truth::True)
         };
         let stalled = self.stage.cluster.wait_status("edge-a", PATIENCE, is_stalled);
         let message = stalled.as_ref().and_then(|status| {
-            status.conditions.iter().find(|one| one.kind == ConditionType::Stalled).map(|one| one.message.clone())
+            status
+                .conditions
+                .iter()
+                .find(|one| one.kind == ConditionType::Stalled)
+                .map(|one| one.message.clone())
         });
         if let Some(message) = &message {
             self.line(&format!("edge-a reports: {}", message.lines().next().unwrap_or_default()))?;
@@ -274,9 +332,15 @@ impl<'a> Story<'a> {
         )?;
         let reverted = now();
         self.stage.push("Remove pool bad", &[("pools/bad.yaml", "")], "edge-a")?;
-        let tip = self.stage.cluster.repository.tip(MAIN).map_or_else(String::new, |commit| commit.to_string());
+        let tip = self
+            .stage
+            .cluster
+            .repository
+            .tip(MAIN)
+            .map_or_else(String::new, |commit| commit.to_string());
         let active = self.stage.cluster.wait_status("edge-a", PATIENCE, |status| {
-            !is_stalled(status) && status.revision.as_ref().is_some_and(|revision| revision.matches(&tip))
+            !is_stalled(status)
+                && status.revision.as_ref().is_some_and(|revision| revision.matches(&tip))
         });
         let active = active.map(|_| now().since(reverted));
         self.promise_within("the revert is active", Duration::from_secs(10), active)?;
@@ -301,10 +365,14 @@ impl<'a> Story<'a> {
             }
         };
         self.promise_within("git, plan, `ip addr` and ARP agree", limit, agreed)?;
-        let (main, status) = (self.stage.cluster.repository.files(MAIN), self.stage.cluster.repository.files(STATUS));
+        let (main, status) = (
+            self.stage.cluster.repository.files(MAIN),
+            self.stage.cluster.repository.files(STATUS),
+        );
         // The lab's repository has no README, so the summary is also the branch's front page.
         let is_status = |path: &str, text| {
-            path.starts_with("status/") || path == "README.md" && status.get("status/SUMMARY.md") == Some(text)
+            path.starts_with("status/")
+                || path == "README.md" && status.get("status/SUMMARY.md") == Some(text)
         };
         let differing: Vec<&String> = status
             .iter()
@@ -321,7 +389,10 @@ impl<'a> Story<'a> {
             kept,
         )?;
         let log = self.stage.cluster.repository.log(STATUS);
-        self.line(&format!("git log --first-parent {STATUS}: {} commits, newest first", log.len()))?;
+        self.line(&format!(
+            "git log --first-parent {STATUS}: {} commits, newest first",
+            log.len()
+        ))?;
         for subject in log.iter().take(6) {
             self.line(&format!("  {subject}"))?;
         }
@@ -349,24 +420,34 @@ impl<'a> Story<'a> {
                 continue;
             }
             match serde_yaml::from_slice::<File>(&text) {
-                Ok(file) => reported.extend(file.status.vips.into_iter().map(|row| (row.vip, row.actual))),
+                Ok(file) => {
+                    reported.extend(file.status.vips.into_iter().map(|row| (row.vip, row.actual)))
+                }
                 Err(error) => return Ok(Some(format!("{path}: {error}"))),
             }
         }
         let all = self.stage.vips();
         let mut on: BTreeMap<IpAddr, Vec<&str>> = BTreeMap::new();
         for name in NODES {
-            let found = self.stage.cluster.on_interface(name, &all).step(|| format!("list the addresses of {name}"))?;
+            let found = self
+                .stage
+                .cluster
+                .on_interface(name, &all)
+                .step(|| format!("list the addresses of {name}"))?;
             found.into_iter().for_each(|vip| on.entry(vip).or_default().push(name));
         }
         let claimed = self.stage.claimed();
         for (vip, mac) in self.stage.wanted() {
             let wanted = self.stage.name(*mac);
             let git = reported.get(vip).cloned().flatten().unwrap_or_else(|| "nobody".to_owned());
-            let kernel = on.get(vip).map_or_else(|| "nobody".to_owned(), |names| names.join(" and "));
-            let wire = claimed.get(vip).map_or_else(|| "nobody".to_owned(), |mac| self.stage.name(*mac));
+            let kernel =
+                on.get(vip).map_or_else(|| "nobody".to_owned(), |names| names.join(" and "));
+            let wire =
+                claimed.get(vip).map_or_else(|| "nobody".to_owned(), |mac| self.stage.name(*mac));
             if [&git, &kernel, &wire].iter().any(|one| **one != wanted) {
-                return Ok(Some(format!("{vip}: plan {wanted}, git {git}, `ip addr` {kernel}, wire {wire}")));
+                return Ok(Some(format!(
+                    "{vip}: plan {wanted}, git {git}, `ip addr` {kernel}, wire {wire}"
+                )));
             }
         }
         let surplus = reported.keys().find(|vip| !self.stage.wanted().contains_key(*vip));
@@ -375,7 +456,8 @@ impl<'a> Story<'a> {
 
     // Steps that several acts share.
 
-    /// Strikes a node. The node's VIPs must move in time, other VIPs must stay available, and no VIP may have two owners.
+    /// Strikes a node. The node's VIPs must move in time, other VIPs must stay available, and no
+    /// VIP may have two owners.
     fn fault(
         &mut self,
         victim: &str,
@@ -395,7 +477,11 @@ impl<'a> Story<'a> {
         self.promise_none("probes lost on other VIPs", damage.others_lost)?;
         self.allow_for_stalls(self.act_began);
         if let Some(silent) = silent {
-            self.promise_within("last claim by the dead owner", silent, Some(damage.last_claim.unwrap_or_default()))?;
+            self.promise_within(
+                "last claim by the dead owner",
+                silent,
+                Some(damage.last_claim.unwrap_or_default()),
+            )?;
         }
         self.promise_one_owner(start)
     }
@@ -444,9 +530,19 @@ impl<'a> Story<'a> {
 
     // Promises.
 
-    fn promise_within(&mut self, what: &str, limit: Duration, took: Option<Duration>) -> Result<(), LabError> {
+    fn promise_within(
+        &mut self,
+        what: &str,
+        limit: Duration,
+        took: Option<Duration>,
+    ) -> Result<(), LabError> {
         let measured = took.map_or_else(|| "never".to_owned(), span);
-        self.promise(what, &format!("at most {}", span(limit)), &measured, took.is_some_and(|took| took <= limit))?;
+        self.promise(
+            what,
+            &format!("at most {}", span(limit)),
+            &measured,
+            took.is_some_and(|took| took <= limit),
+        )?;
         if took.is_some() {
             // A node keeps a longer lease after a stall, so the stalls of earlier acts count too.
             self.allow_for_stalls(self.began);
@@ -480,7 +576,13 @@ impl<'a> Story<'a> {
         self.promise_none("VIPs with two owners at once", count(overlaps.len()))
     }
 
-    fn promise(&mut self, what: &str, promised: &str, measured: &str, kept: bool) -> Result<(), LabError> {
+    fn promise(
+        &mut self,
+        what: &str,
+        promised: &str,
+        measured: &str,
+        kept: bool,
+    ) -> Result<(), LabError> {
         let verdict = self.verdict(kept);
         self.write(&format!("   {verdict}  {what}: {measured} (promised: {promised})\n"))?;
         self.promises.push(Promise {
@@ -541,7 +643,8 @@ impl<'a> Story<'a> {
     }
 }
 
-/// The longest stall that explains a broken promise. None unless each broken promise has such a stall.
+/// The longest stall that explains a broken promise. None unless each broken promise has such a
+/// stall.
 fn excuse(promises: &[Promise], stalls: &[Stall]) -> Option<Duration> {
     let mut lengths = Vec::new();
     for broken in promises.iter().filter(|promise| !promise.kept) {
@@ -559,8 +662,14 @@ fn count(length: usize) -> u64 {
 /// The summary: each promise with its measurement, grouped by act.
 fn table(promises: &[Promise]) -> String {
     let verdict = |one: &Promise| if one.kept { "kept" } else { "BROKEN" }.to_owned();
-    let row = |one: &Promise| [format!(" {}", one.what), one.promised.clone(), one.measured.clone(), verdict(one)];
-    let rows = columns("", ["", "promised", "measured", ""], &promises.iter().map(row).collect::<Vec<_>>());
+    let row = |one: &Promise| {
+        [format!(" {}", one.what), one.promised.clone(), one.measured.clone(), verdict(one)]
+    };
+    let rows = columns(
+        "",
+        ["", "promised", "measured", ""],
+        &promises.iter().map(row).collect::<Vec<_>>(),
+    );
     let mut rows = rows.lines();
     let mut text = rows.next().unwrap_or_default().to_owned();
     let mut last = "";
@@ -574,8 +683,8 @@ fn table(promises: &[Promise]) -> String {
     text
 }
 
-/// A duration in milliseconds below two seconds, in tenths of a second above. Rounding up keeps a duration above a limit
-/// from reading like the limit itself.
+/// A duration in milliseconds below two seconds, in tenths of a second above. Rounding up keeps a
+/// duration above a limit from reading like the limit itself.
 pub fn span(duration: Duration) -> String {
     let millis = duration.as_micros().div_ceil(1_000);
     let tenths = millis.div_ceil(100);

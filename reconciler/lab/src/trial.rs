@@ -1,10 +1,13 @@
-//! A trial of any cluster: it starts in namespaces, each host fails once, and somebody watches who serves each VIP.
+//! A trial of any cluster: it starts in namespaces, each host fails once, and somebody watches who
+//! serves each VIP.
 //!
-//! In: manifests, the VIPs with the interfaces that carry them, and the expected owners. Out: a [`Round`] for the start and for each
-//! failure. Not here: where the manifests come from, and the report (`import` of the command line).
+//! In: manifests, the VIPs with the interfaces that carry them, and the expected owners. Out: a
+//! [`Round`] for the start and for each failure. Not here: where the manifests come from, and the
+//! report (`import` of the command line).
 //!
-//! Every network with VIPs is a bridge of its own, with a guest that asks for the VIPs and pings them. The nodes talk over another bridge,
-//! as their real addresses say nothing about the networks between them. They read the manifests from a directory.
+//! Every network with VIPs is a bridge of its own, with a guest that asks for the VIPs and pings
+//! them. The nodes talk over another bridge, as their real addresses say nothing about the networks
+//! between them. They read the manifests from a directory.
 
 pub mod networks;
 
@@ -33,7 +36,8 @@ use rendezvip_core::status::snapshot::Snapshot;
 /// Maximum number of hosts. All of them share the processors of one machine.
 pub const MAX_HOSTS: usize = 16;
 
-/// How long a cluster may take to serve every VIP from its expected node, at the start and after a host's return.
+/// How long a cluster may take to serve every VIP from its expected node, at the start and after a
+/// host's return.
 const FORMS: Duration = Duration::from_secs(40);
 /// How long the other hosts may take to replace a dead one.
 const TAKES_OVER: Duration = Duration::from_secs(15);
@@ -41,7 +45,8 @@ const TAKES_OVER: Duration = Duration::from_secs(15);
 const FRESH: Duration = Duration::from_millis(200);
 /// Interval between looks at the claims.
 const GLANCE: Duration = Duration::from_millis(50);
-/// A node that returns several times within minutes is held back for a while, unless somebody runs `rendezvip resume`.
+/// A node that returns several times within minutes is held back for a while, unless somebody runs
+/// `rendezvip resume`.
 const IMPATIENT: Duration = Duration::from_secs(4);
 
 /// The interface on which the nodes talk to each other.
@@ -75,13 +80,23 @@ pub struct Round {
 }
 
 /// Addresses at which the nodes reach each other, outside of all VIPs.
-pub fn peers<'a>(hosts: impl Iterator<Item = &'a str>, vips: &BTreeSet<IpAddr>) -> BTreeMap<String, IpAddr> {
-    // Networks for tests between devices (RFC 2544) and inside of providers (RFC 6598). Hardly anybody has a VIP there.
-    const CANDIDATES: [Ipv4Addr; 3] =
-        [Ipv4Addr::new(198, 18, 0, 0), Ipv4Addr::new(198, 19, 255, 0), Ipv4Addr::new(100, 127, 255, 0)];
+pub fn peers<'a>(
+    hosts: impl Iterator<Item = &'a str>,
+    vips: &BTreeSet<IpAddr>,
+) -> BTreeMap<String, IpAddr> {
+    // Networks for tests between devices (RFC 2544) and inside of providers (RFC 6598). Hardly
+    // anybody has a VIP there.
+    const CANDIDATES: [Ipv4Addr; 3] = [
+        Ipv4Addr::new(198, 18, 0, 0),
+        Ipv4Addr::new(198, 19, 255, 0),
+        Ipv4Addr::new(100, 127, 255, 0),
+    ];
     let is_free = |net: &&Ipv4Addr| !vips.iter().any(|vip| talk_net((**net).into()).contains(vip));
     let first = CANDIDATES.iter().find(is_free).unwrap_or(&CANDIDATES[0]).to_bits();
-    (first + 1..).zip(hosts).map(|(bits, host)| (host.to_owned(), Ipv4Addr::from_bits(bits).into())).collect()
+    (first + 1..)
+        .zip(hosts)
+        .map(|(bits, host)| (host.to_owned(), Ipv4Addr::from_bits(bits).into()))
+        .collect()
 }
 
 fn talk_net(address: IpAddr) -> IpNet {
@@ -89,7 +104,11 @@ fn talk_net(address: IpAddr) -> IpNet {
 }
 
 /// Starts the cluster, lets each host fail once, and passes on each round as soon as it is over.
-pub fn run(setup: &Setup, expected: &Expected<'_>, tell: &mut dyn FnMut(&Round)) -> Result<(), LabError> {
+pub fn run(
+    setup: &Setup,
+    expected: &Expected<'_>,
+    tell: &mut dyn FnMut(&Round),
+) -> Result<(), LabError> {
     let mut trial = Trial::new(setup)?;
     for host in setup.hosts.keys() {
         trial.boot(host)?;
@@ -147,10 +166,14 @@ impl<'a> Trial<'a> {
         let peers = peers(setup.hosts.keys().map(String::as_str), &vips);
         for (path, text) in &setup.files {
             let path = manifests().join(path);
-            let write = || fs::create_dir_all(path.parent().unwrap_or(&path)).and_then(|()| fs::write(&path, text));
+            let write = || {
+                fs::create_dir_all(path.parent().unwrap_or(&path))
+                    .and_then(|()| fs::write(&path, text))
+            };
             write().step(|| format!("write {}", path.display()))?;
         }
-        let key = Command::new(BINARY).arg("keygen").output().step(|| "make a gossip key".to_owned())?;
+        let key =
+            Command::new(BINARY).arg("keygen").output().step(|| "make a gossip key".to_owned())?;
         for host in setup.hosts.keys() {
             fs::create_dir_all(disk(host))
                 .and_then(|()| fs::write(disk(host).join("gossip.key"), &key.stdout))
@@ -158,7 +181,8 @@ impl<'a> Trial<'a> {
                 .step(|| format!("write the files of {host}"))?;
         }
         let switch = Host::new("switch")?;
-        let bridges: Vec<String> = (0..networks.len()).map(bridge).chain([TALK.to_owned()]).collect();
+        let bridges: Vec<String> =
+            (0..networks.len()).map(bridge).chain([TALK.to_owned()]).collect();
         switch
             .run(move || {
                 let mut links = Links::open()?;
@@ -188,15 +212,30 @@ impl<'a> Trial<'a> {
         let namespace = Host::new(&format!("guest-{at}"))?;
         let addresses = network.addresses(0);
         let of = |is_wanted: fn(&IpAddr) -> bool| addresses.iter().map(IpNet::addr).find(is_wanted);
-        let own = [of(IpAddr::is_ipv4), of(IpAddr::is_ipv6)].map(|own| own.unwrap_or(Ipv4Addr::UNSPECIFIED.into()));
-        connect(&self.switch, &namespace, &bridge(at), &format!("g{at}"), "eth0", mac(at, 0, 0), addresses)
-            .step(|| format!("plug the guest into network {at}"))?;
+        let own = [of(IpAddr::is_ipv4), of(IpAddr::is_ipv6)]
+            .map(|own| own.unwrap_or(Ipv4Addr::UNSPECIFIED.into()));
+        connect(
+            &self.switch,
+            &namespace,
+            &bridge(at),
+            &format!("g{at}"),
+            "eth0",
+            mac(at, 0, 0),
+            addresses,
+        )
+        .step(|| format!("plug the guest into network {at}"))?;
         let client = Client::start(&namespace)?;
         let bystander = Bystander::start(&namespace, "eth0", own)?;
         client.watch(&network.vips);
         bystander.watch(&network.vips);
         let is_reachable = !network.is_ambiguous;
-        Ok(Guest { vips: network.vips.clone(), is_reachable, client, bystander, _namespace: namespace })
+        Ok(Guest {
+            vips: network.vips.clone(),
+            is_reachable,
+            client,
+            bystander,
+            _namespace: namespace,
+        })
     }
 
     /// Boots a host with its interfaces, and starts its daemon.
@@ -206,26 +245,31 @@ impl<'a> Trial<'a> {
         let number = self.setup.hosts.keys().position(|name| name == host).unwrap_or_default();
         let mut interfaces = Vec::new();
         for (at, network) in self.networks.iter().enumerate() {
-            let on_it = network.interfaces.iter().enumerate().filter(|(_, (owner, _))| owner == host);
+            let on_it =
+                network.interfaces.iter().enumerate().filter(|(_, (owner, _))| owner == host);
             for (position, (_, name)) in on_it {
                 let mac = mac(at, number + 1, position);
                 let port = format!("h{number}-{at}-{position}");
                 // The first address belongs to the guest.
                 let addresses = network.addresses(position + 1);
-                connect(&self.switch, &namespace, &bridge(at), &port, name, mac, addresses).step(step)?;
+                connect(&self.switch, &namespace, &bridge(at), &port, name, mac, addresses)
+                    .step(step)?;
                 self.macs.insert(mac, host.to_owned());
                 interfaces.push(name.as_str());
             }
         }
         let own = self.peers.get(host).map(|address| talk_net(*address)).into_iter().collect();
         let mac = mac(usize::from(u8::MAX), number + 1, 0);
-        connect(&self.switch, &namespace, TALK, &format!("h{number}-peers"), TALK, mac, own).step(step)?;
+        connect(&self.switch, &namespace, TALK, &format!("h{number}-peers"), TALK, mac, own)
+            .step(step)?;
         // A host with two interfaces on one network would answer for its VIPs on both.
         namespace.run(|| fs::write("/proc/sys/net/ipv4/conf/all/arp_ignore", "1")).step(step)?;
         let config = disk(host).join("node.yaml");
-        fs::write(&config, self.agent_file(host, &interfaces)).step(|| format!("write {}", config.display()))?;
+        fs::write(&config, self.agent_file(host, &interfaces))
+            .step(|| format!("write {}", config.display()))?;
         let step = || format!("start the daemon of {host}");
-        let log = File::options().create(true).append(true).open(disk(host).join("log")).step(step)?;
+        let log =
+            File::options().create(true).append(true).open(disk(host).join("log")).step(step)?;
         let mut command = Command::new(BINARY);
         command.arg("run").arg("--config").arg(config).stdin(Stdio::null());
         command.stdout(log.try_clone().step(step)?).stderr(log);
@@ -239,8 +283,10 @@ impl<'a> Trial<'a> {
         let checks = self.setup.hosts.get(host).into_iter().flatten();
         // A host may be called `1`, which is a number in YAML. JSON is YAML, and quotes every text.
         let quoted = |text: &str| serde_json::json!(text);
-        let checks: Vec<String> = checks.map(|check| format!("  {}: {{file: /}}\n", quoted(check.as_str()))).collect();
-        let checks = if checks.is_empty() { String::new() } else { format!("checks:\n{}", checks.concat()) };
+        let checks: Vec<String> =
+            checks.map(|check| format!("  {}: {{file: /}}\n", quoted(check.as_str()))).collect();
+        let checks =
+            if checks.is_empty() { String::new() } else { format!("checks:\n{}", checks.concat()) };
         let allow = match interfaces {
             [] => String::new(),
             names => format!("allow: {{interfaces: {}}}\n", serde_json::json!(names)),
@@ -260,7 +306,8 @@ impl<'a> Trial<'a> {
         let Some(mut machine) = self.machines.remove(host) else { return Ok(()) };
         let number = self.setup.hosts.keys().position(|name| name == host).unwrap_or_default();
         let on_it = self.networks.iter().enumerate().flat_map(|(at, network)| {
-            let own = network.interfaces.iter().enumerate().filter(move |(_, (owner, _))| owner == host);
+            let own =
+                network.interfaces.iter().enumerate().filter(move |(_, (owner, _))| owner == host);
             own.map(move |(position, _)| format!("h{number}-{at}-{position}"))
         });
         let ports: Vec<String> = on_it.chain([format!("h{number}-peers")]).collect();
@@ -281,20 +328,24 @@ impl<'a> Trial<'a> {
     /// The host that claims each VIP now.
     fn claimed(&self) -> BTreeMap<IpAddr, String> {
         let since = now().before(FRESH);
-        let of_guest =
-            |(at, guest): (usize, &Guest)| guest.bystander.claimants(since).into_iter().zip(std::iter::repeat(at));
+        let of_guest = |(at, guest): (usize, &Guest)| {
+            guest.bystander.claimants(since).into_iter().zip(std::iter::repeat(at))
+        };
         let all = self.guests.iter().enumerate().flat_map(of_guest);
-        all.filter_map(|((vip, mac), network)| Some((vip, self.host_at(network, mac)?.clone()))).collect()
+        all.filter_map(|((vip, mac), network)| Some((vip, self.host_at(network, mac)?.clone())))
+            .collect()
     }
 
-    /// The host with a hardware address. A virtual one belongs to the host at the same port of the bridge.
+    /// The host with a hardware address. A virtual one belongs to the host at the same port of the
+    /// bridge.
     fn host_at(&self, network: usize, mac: Mac) -> Option<&String> {
         self.macs.get(&mac).or_else(|| {
             let own: Vec<Mac> = self.macs.keys().copied().collect();
             let beside = self.switch.run(move || {
                 let mut links = Links::open().ok()?;
                 let port = links.port_of(&bridge(network), mac).ok()?;
-                own.into_iter().find(|own| links.port_of(&bridge(network), *own).is_ok_and(|its| its == port))
+                own.into_iter()
+                    .find(|own| links.port_of(&bridge(network), *own).is_ok_and(|its| its == port))
             });
             self.macs.get(&beside?)
         })
@@ -335,20 +386,26 @@ impl<'a> Trial<'a> {
                 let report = guest.client.report();
                 answering.retain(|vip| report.get(vip).is_some_and(|service| !service.ongoing));
             }
-            served.extend(answering.iter().filter_map(|vip| Some((*vip, claimed.get(vip)?.clone()))));
+            served
+                .extend(answering.iter().filter_map(|vip| Some((*vip, claimed.get(vip)?.clone()))));
         }
         served
     }
 
     /// The explanations for VIPs that nobody serves.
-    fn notes(&self, served: &BTreeMap<IpAddr, String>, dead: Option<&str>) -> BTreeMap<IpAddr, String> {
+    fn notes(
+        &self,
+        served: &BTreeMap<IpAddr, String>,
+        dead: Option<&str>,
+    ) -> BTreeMap<IpAddr, String> {
         let vips = self.guests.iter().flat_map(|guest| &guest.vips);
         if vips.clone().all(|vip| served.contains_key(vip)) {
             return BTreeMap::new();
         }
         let alive = self.machines.keys().filter(|host| Some(host.as_str()) != dead);
         let status = alive.filter_map(|host| {
-            serde_json::from_str::<Snapshot>(&self.ask(host, &["status", "--format", "json"]).ok()?).ok()
+            serde_json::from_str::<Snapshot>(&self.ask(host, &["status", "--format", "json"]).ok()?)
+                .ok()
         });
         let notes = status
             .flat_map(|status| Arc::unwrap_or_clone(status.vips))
@@ -371,9 +428,11 @@ fn manifests() -> PathBuf {
     Path::new(ROOT).join("trial/manifests")
 }
 
-/// The folder of a host that survives its death. The path of its control socket has room for 107 bytes (unix(7)).
+/// The folder of a host that survives its death. The path of its control socket has room for 107
+/// bytes (unix(7)).
 fn disk(host: &str) -> PathBuf {
-    let folder = if host.len() > 32 { Digest::of(host.as_bytes()).short() } else { host.to_owned() };
+    let folder =
+        if host.len() > 32 { Digest::of(host.as_bytes()).short() } else { host.to_owned() };
     Path::new(ROOT).join("trial/disks").join(folder)
 }
 
@@ -381,7 +440,8 @@ fn bridge(network: usize) -> String {
     format!("net-{network}")
 }
 
-/// The hardware address of an interface: its network, its host (0 for the guest) and its position there.
+/// The hardware address of an interface: its network, its host (0 for the guest) and its position
+/// there.
 fn mac(network: usize, host: usize, position: usize) -> Mac {
     let byte = |number: usize| u8::try_from(number).unwrap_or(u8::MAX);
     [0x02, 0, 0x54, byte(network), byte(host), byte(position)]

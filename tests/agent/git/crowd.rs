@@ -1,6 +1,7 @@
 //! Many clusters that report on one status branch at the same time, over HTTP.
 //!
-//! `CLUSTERS=20 MINUTES=10` makes a long run of it: the clusters change at random times, and `--nocapture` shows the figures.
+//! `CLUSTERS=20 MINUTES=10` makes a long run of it: the clusters change at random times, and
+//! `--nocapture` shows the figures.
 
 use std::str::FromStr;
 use std::time::{Duration, Instant};
@@ -54,14 +55,18 @@ fn setting<T: FromStr>(name: &str) -> Option<T> {
 
 #[test]
 fn clusters_report_at_once_and_lose_nothing() {
-    let (count, minutes): (usize, Option<u64>) = (setting("CLUSTERS").unwrap_or(4), setting("MINUTES"));
+    let (count, minutes): (usize, Option<u64>) =
+        (setting("CLUSTERS").unwrap_or(4), setting("MINUTES"));
     let repository = Repository::new();
     let names: Vec<String> = (0..count).map(|number| format!("site-{number:02}")).collect();
     let files: Vec<(String, String)> = names
         .iter()
-        .map(|name| (format!("{name}/all.yaml"), MANIFESTS.replace("name: lab", &format!("name: {name}"))))
+        .map(|name| {
+            (format!("{name}/all.yaml"), MANIFESTS.replace("name: lab", &format!("name: {name}")))
+        })
         .collect();
-    let mut changes: Vec<(&str, Option<&str>)> = files.iter().map(|(path, text)| (&**path, Some(&**text))).collect();
+    let mut changes: Vec<(&str, Option<&str>)> =
+        files.iter().map(|(path, text)| (&**path, Some(&**text))).collect();
     changes.push(("cluster.yaml", None));
     let commit = repository.commit(&changes);
     let Some(server) = Server::new(repository.dir.path(), &[]) else { return };
@@ -87,18 +92,23 @@ fn clusters_report_at_once_and_lose_nothing() {
         (writer.commits, writer.lost, slowest, version - 1)
     };
     let results: Vec<_> = std::thread::scope(|scope| {
-        let threads: Vec<_> = names.iter().map(|cluster| scope.spawn(move || write(cluster))).collect();
+        let threads: Vec<_> =
+            names.iter().map(|cluster| scope.spawn(move || write(cluster))).collect();
         threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
     let commits: usize = results.iter().map(|result| result.0).sum();
     let lost: usize = results.iter().map(|result| result.1).sum();
     let slowest = results.iter().map(|result| result.2).max().unwrap();
-    println!("{count} clusters, {commits} commits, {lost} jobs without success, slowest report {slowest:?}");
+    println!(
+        "{count} clusters, {commits} commits, {lost} jobs without success, slowest report {slowest:?}"
+    );
 
     let line = repository.ask(&["rev-list", "--first-parent", BRANCH, "^main"]);
     assert_eq!(line.len(), commits, "each commit is still there");
     for (cluster, (.., last)) in names.iter().zip(results) {
-        let text = repository.ask(&["show", &format!("{BRANCH}:{cluster}/status/nodes/edge-a.yaml")]).join("\n");
+        let text = repository
+            .ask(&["show", &format!("{BRANCH}:{cluster}/status/nodes/edge-a.yaml")])
+            .join("\n");
         assert!(text.contains(&format!("v{last}")), "{cluster}: {text}");
     }
     git(&repository.bare(), &["fsck", "--strict"]);

@@ -13,7 +13,8 @@ use rendezvip_core::source::problem::Code;
 
 use crate::port::MANIFESTS;
 
-/// Time limit for a new set: well before the slow poll would find it, but long enough for a busy machine.
+/// Time limit for a new set: well before the slow poll would find it, but long enough for a busy
+/// machine.
 const SOON: Duration = Duration::from_secs(2);
 
 struct Watched {
@@ -46,10 +47,13 @@ impl Watched {
     }
 }
 
-/// Writes two files that are only valid together: a pool of `n` VIPs that prefers node `n`, and that node.
+/// Writes two files that are only valid together: a pool of `n` VIPs that prefers node `n`, and
+/// that node.
 fn set(folder: &Path, n: usize) {
     std::fs::create_dir_all(folder.join("pools")).unwrap();
-    let node = format!("apiVersion: rendezvip/v1\nkind: Node\nmetadata: {{name: n{n}}}\nspec: {{address: 10.0.0.1}}\n");
+    let node = format!(
+        "apiVersion: rendezvip/v1\nkind: Node\nmetadata: {{name: n{n}}}\nspec: {{address: 10.0.0.1}}\n"
+    );
     let cluster = "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: lab}\n---\n";
     std::fs::write(folder.join("cluster.yaml"), format!("{cluster}{node}")).unwrap();
     std::fs::write(folder.join("pools/web.yaml"), pool(n)).unwrap();
@@ -122,7 +126,9 @@ fn rapid_swaps_never_mix_sets() {
     let mut last = 0;
     while let Ok(seen) = watched.seen.recv_timeout(SOON) {
         match seen {
-            Seen::Revision { parsed: Ok(desired), .. } => last = desired.pools.values().next().unwrap().addresses.len(),
+            Seen::Revision { parsed: Ok(desired), .. } => {
+                last = desired.pools.values().next().unwrap().addresses.len()
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -153,7 +159,9 @@ fn new_folder_is_read_and_watched() {
     let watched = Watched::new(dir.path());
     assert_eq!(watched.vips(), 3);
     let more = |address: &str| {
-        format!("apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: db}}\nspec: {{addresses: [{address}]}}\n")
+        format!(
+            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: db}}\nspec: {{addresses: [{address}]}}\n"
+        )
     };
     std::fs::create_dir_all(at("new/deep")).unwrap();
     std::fs::write(at("new/deep/db.yaml"), more("10.2.0.1")).unwrap();
@@ -209,7 +217,8 @@ fn each_behaviour_has_its_revision() {
     let revision = |fields: &str| {
         let dir = tempfile::tempdir().unwrap();
         set(dir.path(), 1);
-        std::fs::write(dir.path().join("pools/web.yaml"), pool(1).replace("prefer: [n1]", fields)).unwrap();
+        std::fs::write(dir.path().join("pools/web.yaml"), pool(1).replace("prefer: [n1]", fields))
+            .unwrap();
         match Watched::new(dir.path()).seen.recv() {
             Ok(Seen::Revision { revision, parsed: Ok(_), .. }) => revision,
             other => panic!("{other:?}"),
@@ -221,7 +230,8 @@ fn each_behaviour_has_its_revision() {
 #[test]
 fn bad_set_is_reported_once() {
     let dir = tempfile::tempdir().unwrap();
-    std::fs::write(dir.path().join("all.yaml"), MANIFESTS.replace("10.99.0.100-", "127.0.0.1-")).unwrap();
+    std::fs::write(dir.path().join("all.yaml"), MANIFESTS.replace("10.99.0.100-", "127.0.0.1-"))
+        .unwrap();
     let watched = Watched::new(dir.path());
     match watched.seen.recv_timeout(SOON) {
         Ok(Seen::Revision { parsed: Err(problem), .. }) => {
@@ -238,11 +248,15 @@ fn included_folder_is_watched() {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);
     set(&at("berlin"), 1);
-    let shared = |addresses: &str| pool(1).replace("10.1.0.1-10.1.0.1", addresses).replace("name: web", "name: dns");
+    let shared = |addresses: &str| {
+        pool(1).replace("10.1.0.1-10.1.0.1", addresses).replace("name: web", "name: dns")
+    };
     std::fs::create_dir(at("common")).unwrap();
     std::fs::write(at("common/dns.yaml"), shared("10.1.0.53")).unwrap();
     let cluster = std::fs::read_to_string(at("berlin/cluster.yaml")).unwrap();
-    let include = |entry: &str| cluster.replacen("lab}\n", &format!("lab}}\nspec: {{include: [{entry}]}}\n"), 1);
+    let include = |entry: &str| {
+        cluster.replacen("lab}\n", &format!("lab}}\nspec: {{include: [{entry}]}}\n"), 1)
+    };
     std::fs::write(at("berlin/cluster.yaml"), include("../common")).unwrap();
     let watched = Watched::new(&at("berlin"));
     assert_eq!(watched.vips(), 2);
@@ -262,9 +276,12 @@ fn node_finds_its_cluster_in_a_directory() {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);
     set(&at("berlin"), 0);
-    std::fs::write(at("berlin/pools/web.yaml"), pool(2).replace("prefer: [n2]", "prefer: [n0]")).unwrap();
+    std::fs::write(at("berlin/pools/web.yaml"), pool(2).replace("prefer: [n2]", "prefer: [n0]"))
+        .unwrap();
     set(&at("paris"), 5);
-    let paris = std::fs::read_to_string(at("paris/cluster.yaml")).unwrap().replace("name: lab", "name: paris");
+    let paris = std::fs::read_to_string(at("paris/cluster.yaml"))
+        .unwrap()
+        .replace("name: lab", "name: paris");
     std::fs::write(at("paris/cluster.yaml"), paris).unwrap();
     let watched = Watched::new(dir.path());
     assert_eq!(watched.vips(), 2);

@@ -1,4 +1,5 @@
-//! The cost of a node at the git server and on its own disk does not grow with the age of the cluster.
+//! The cost of a node at the git server and on its own disk does not grow with the age of the
+//! cluster.
 
 use std::fmt::Write as _;
 use std::fs::{self, File};
@@ -69,23 +70,32 @@ fn relay(mut from: &TcpStream, mut to: &TcpStream) -> usize {
 
 #[track_caller]
 fn assert_small(repository: &Path) {
-    let types = git(repository, &["cat-file", "--batch-all-objects", "--batch-check=%(objecttype)"]);
+    let types =
+        git(repository, &["cat-file", "--batch-all-objects", "--batch-check=%(objecttype)"]);
     let commits = types.matches("commit").count();
     let boundaries = fs::read_to_string(repository.join("shallow")).unwrap().lines().count();
-    assert!(commits <= MAX_COMMITS && boundaries <= MAX_COMMITS, "{commits} commits, {boundaries} lines in `shallow`");
+    assert!(
+        commits <= MAX_COMMITS && boundaries <= MAX_COMMITS,
+        "{commits} commits, {boundaries} lines in `shallow`"
+    );
 }
 
-/// Adds a year of commits to the ticket's branch. The local repository gets them as version 0.2.0 kept them: each is a boundary.
+/// Adds a year of commits to the ticket's branch. The local repository gets them as version 0.2.0
+/// kept them: each is a boundary.
 fn add_a_year(server: &Repository, local: &Path) {
     let mut commits = format!("reset {BRANCH}\nfrom {}\n", server.head(BRANCH));
     for time in 0..TICKETS_A_YEAR {
-        writeln!(commits, "commit {BRANCH}\ncommitter a <a@lab.example> {time} +0000\ndata 0").unwrap();
+        writeln!(commits, "commit {BRANCH}\ncommitter a <a@lab.example> {time} +0000\ndata 0")
+            .unwrap();
     }
     let file = server.dir.path().join("commits");
     fs::write(&file, commits).unwrap();
     for repository in [&server.bare(), local] {
         let mut import = Command::new("git");
-        import.current_dir(repository).args(["fast-import", "--quiet"]).stdin(File::open(&file).unwrap());
+        import
+            .current_dir(repository)
+            .args(["fast-import", "--quiet"])
+            .stdin(File::open(&file).unwrap());
         assert!(import.status().unwrap().success());
     }
     git(local, &["update-ref", "-d", BRANCH]);
@@ -139,14 +149,17 @@ fn poll_and_status_take_few_logins() {
     let meter = Meter::before(&mut server);
     let port = server.port("deploy", "known_hosts", |_| {});
     let main = server.repository.head("main");
-    let report =
-        |owner, written| meter.logins(|| assert_eq!(port.write_status(&snapshot(main, "edge-a", owner)), written));
+    let report = |owner, written| {
+        meter.logins(|| assert_eq!(port.write_status(&snapshot(main, "edge-a", owner)), written))
+    };
     meter.logins(|| port.pull(None, None, None));
     report("edge-a", Written::Committed);
     let poll = meter.logins(|| port.pull(Some(main), Some(main), None));
     let check = report("edge-a", Written::Unchanged);
     let commit = report("edge-b", Written::Committed);
-    println!("bytes of a poll: {poll:?}, a check of the status: {check:?}, a status commit: {commit:?}");
+    println!(
+        "bytes of a poll: {poll:?}, a check of the status: {check:?}, a status commit: {commit:?}"
+    );
     assert_eq!([poll.len(), check.len(), commit.len()], [1, 1, 2]);
     assert!([poll, check, commit].concat().iter().all(|bytes| *bytes <= MAX_BYTES));
 }

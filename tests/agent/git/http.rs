@@ -50,13 +50,30 @@ impl Server {
     }
 }
 
-/// A self-signed certificate for 127.0.0.1 and `git.lab`, and its key. `None` if openssl is missing.
+/// A self-signed certificate for 127.0.0.1 and `git.lab`, and its key. `None` if openssl is
+/// missing.
 pub fn certificate(folder: &Path) -> Option<(PathBuf, PathBuf)> {
     needs::program("openssl", "openssl")?;
     let (certificate, key) = (folder.join("ca.pem"), folder.join("ca.key"));
     let mut openssl = Command::new("openssl");
-    openssl.args(["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "2", "-subj", "/CN=git.lab", "-addext"]);
-    openssl.arg("subjectAltName=IP:127.0.0.1,DNS:git.lab").arg("-out").arg(&certificate).arg("-keyout").arg(&key);
+    openssl.args([
+        "req",
+        "-x509",
+        "-newkey",
+        "rsa:2048",
+        "-nodes",
+        "-days",
+        "2",
+        "-subj",
+        "/CN=git.lab",
+        "-addext",
+    ]);
+    openssl
+        .arg("subjectAltName=IP:127.0.0.1,DNS:git.lab")
+        .arg("-out")
+        .arg(&certificate)
+        .arg("-keyout")
+        .arg(&key);
     let output = openssl.output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Some((certificate, key))
@@ -83,7 +100,10 @@ fn http_server_supports_fetch_and_push() {
     let other = Port::new(&server.url());
     other.pull(None, None, None);
     assert_eq!(other.write_status(&snapshot(main, "edge-b", "edge-b")), Written::Committed);
-    assert_eq!(repository.ask(&["log", "-1", "--format=%P", "rendezvip/status"]), [first.to_string()]);
+    assert_eq!(
+        repository.ask(&["log", "-1", "--format=%P", "rendezvip/status"]),
+        [first.to_string()]
+    );
     git(&repository.bare(), &["fsck", "--strict"]);
 }
 
@@ -102,13 +122,18 @@ fn two_http_writers_lose_nothing() {
     for port in &ports {
         assert!(matches!(port.next(), Outcome::StatusWritten(Written::Committed, None)));
     }
-    assert_eq!(repository.ask(&["log", "--first-parent", "--format=%s", "main..rendezvip/status"]).len(), 2);
+    assert_eq!(
+        repository.ask(&["log", "--first-parent", "--format=%s", "main..rendezvip/status"]).len(),
+        2
+    );
 }
 
 #[test]
 fn credentials_come_from_a_file() {
     let repository = Repository::new();
-    let Some(server) = Server::new(repository.dir.path(), &["--user", "user:secret"]) else { return };
+    let Some(server) = Server::new(repository.dir.path(), &["--user", "user:secret"]) else {
+        return;
+    };
     let (code, message) = failed(Port::new(&server.url()).pull(None, None, None));
     assert_eq!(code, Code::NotAuthorized, "{message}");
     assert!(message.ends_with(": no credentials are given"), "{message}");
@@ -116,18 +141,29 @@ fn credentials_come_from_a_file() {
     // A token without a user name needs another user on some forges, which the message explains.
     for (text, works) in [("user:wrong\n", false), ("user:secret\n", true), ("secret\n", false)] {
         std::fs::write(&file, text).unwrap();
-        let port = Port::opening(&server.url(), |remote| remote.credentials_file = Some(file.clone()), |_| {});
+        let port = Port::opening(
+            &server.url(),
+            |remote| remote.credentials_file = Some(file.clone()),
+            |_| {},
+        );
         match port.pull(None, None, None) {
             Seen::Revision { .. } => {
                 assert!(works);
                 let main = repository.head("main");
-                assert_eq!(port.write_status(&snapshot(main, "edge-a", "edge-a")), Written::Committed);
+                assert_eq!(
+                    port.write_status(&snapshot(main, "edge-a", "edge-a")),
+                    Written::Committed
+                );
             }
             Seen::Failed(problem) => {
                 assert!(!works && problem.code == Code::NotAuthorized, "{problem}");
                 assert!(problem.message.contains(file.to_str().unwrap()), "{problem}");
                 assert!(!problem.message.contains("wrong"), "{problem}");
-                assert_eq!(problem.message.contains("x-token-auth"), text == "secret\n", "{problem}");
+                assert_eq!(
+                    problem.message.contains("x-token-auth"),
+                    text == "secret\n",
+                    "{problem}"
+                );
             }
             Seen::Unchanged | Seen::Proofs(_) | Seen::Older(_) => panic!("nothing was known"),
         }
@@ -137,11 +173,13 @@ fn credentials_come_from_a_file() {
     assert!(matches!(Port::new(&url).pull(None, None, None), Seen::Revision { .. }));
 }
 
-/// Sandboxes of services often refuse to change capabilities. git may then still ask the daemon's program for credentials, whose file
-/// it reaches only with the same capabilities (ptrace(2), access mode checking).
+/// Sandboxes of services often refuse to change capabilities. git may then still ask the daemon's
+/// program for credentials, whose file it reaches only with the same capabilities (ptrace(2),
+/// access mode checking).
 #[test]
 fn token_works_without_capset() {
-    // SECCOMP_SET_MODE_FILTER with a program that compares the number of the system call (seccomp(2)).
+    // SECCOMP_SET_MODE_FILTER with a program that compares the number of the system call
+    // (seccomp(2)).
     let sandbox = r#"
 import ctypes, os, struct, sys
 capset = {"x86_64": 126, "aarch64": 91}[os.uname().machine]
@@ -155,7 +193,10 @@ os.execv(sys.argv[1], sys.argv[1:])
     let Some(python) = needs::program("python3", "python3") else { return };
     let mut again = Command::new(python);
     again.args(["-c", sandbox]).arg(std::env::current_exe().unwrap());
-    let output = again.args(["--exact", "http::credentials_come_from_a_file", "--nocapture"]).output().unwrap();
+    let output = again
+        .args(["--exact", "http::credentials_come_from_a_file", "--nocapture"])
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
@@ -163,16 +204,19 @@ os.execv(sys.argv[1], sys.argv[1:])
 #[test]
 fn gitconfig_sets_credential_helper() {
     let repository = Repository::new();
-    let Some(server) = Server::new(repository.dir.path(), &["--user", "user:secret"]) else { return };
+    let Some(server) = Server::new(repository.dir.path(), &["--user", "user:secret"]) else {
+        return;
+    };
     let settings = repository.dir.path().join("settings");
     std::fs::create_dir(&settings).unwrap();
-    let helper =
-        "#!/bin/sh\ngrep CapEff: /proc/self/status > \"${0%/*}/rights\"\necho username=user\necho password=secret\n";
+    let helper = "#!/bin/sh\ngrep CapEff: /proc/self/status > \"${0%/*}/rights\"\necho username=user\necho password=secret\n";
     std::fs::write(settings.join("helper"), helper).unwrap();
-    std::fs::set_permissions(settings.join("helper"), std::fs::Permissions::from_mode(0o755)).unwrap();
+    std::fs::set_permissions(settings.join("helper"), std::fs::Permissions::from_mode(0o755))
+        .unwrap();
     let config = format!("[credential]\n\thelper = {}\n", settings.join("helper").display());
     std::fs::write(settings.join("gitconfig"), config).unwrap();
-    let port = Port::opening(&server.url(), |remote| remote.settings_dir = settings.clone(), |_| {});
+    let port =
+        Port::opening(&server.url(), |remote| remote.settings_dir = settings.clone(), |_| {});
     assert!(matches!(port.pull(None, None, None), Seen::Revision { .. }));
     // Programs that git starts must not inherit the daemon's network capabilities.
     let rights = std::fs::read_to_string(settings.join("rights")).unwrap();
@@ -200,12 +244,16 @@ fn private_authority_needs_ca_file() {
 /// Set when a test starts itself again in its own mount namespace.
 const INNER: &str = "RENDEZVIP_TEST_AUTHORITIES";
 
-/// curl adds a CA file to the system's CA folder. So a node that named its company's CA also trusted every public one.
+/// curl adds a CA file to the system's CA folder. So a node that named its company's CA also
+/// trusted every public one.
 #[test]
 fn ca_file_replaces_system_authorities() {
     if let Ok(given) = std::env::var(INNER) {
         let (url, foreign) = given.split_once(' ').unwrap();
-        assert!(matches!(Port::new(url).pull(None, None, None), Seen::Revision { .. }), "the system trusts it here");
+        assert!(
+            matches!(Port::new(url).pull(None, None, None), Seen::Revision { .. }),
+            "the system trusts it here"
+        );
         let port = Port::opening(url, |remote| remote.ca_file = Some(foreign.into()), |_| {});
         let (code, message) = failed(port.pull(None, None, None));
         assert_eq!(code, Code::ServerNotTrusted, "{message}");
@@ -228,7 +276,10 @@ fn ca_file_replaces_system_authorities() {
         .output()
         .unwrap();
     if matches!(output.status.code(), Some(1 | 42)) {
-        needs::skip(format_args!("needs a user namespace: {}", String::from_utf8_lossy(&output.stderr).trim()));
+        needs::skip(format_args!(
+            "needs a user namespace: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        ));
         return;
     }
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -246,9 +297,14 @@ fn protected_status_branch_is_reported() {
     port.pull(None, None, None);
     let main = repository.head("main");
     assert!(port.port.write_status(snapshot(main, "edge-a", "edge-a")));
-    let Outcome::StatusWritten(Written::Failed, Some(problem)) = port.next() else { panic!("it is protected") };
+    let Outcome::StatusWritten(Written::Failed, Some(problem)) = port.next() else {
+        panic!("it is protected")
+    };
     assert_eq!(problem.code, Code::PushFailed);
-    assert!(problem.message.contains("refused the push to `rendezvip/status`: hook declined"), "{problem}");
+    assert!(
+        problem.message.contains("refused the push to `rendezvip/status`: hook declined"),
+        "{problem}"
+    );
     assert!(problem.message.contains("refs/heads/rendezvip/status is protected"), "{problem}");
     assert!(matches!(port.pull(Some(main), Some(main), None), Seen::Unchanged));
     std::fs::remove_file(&hook).unwrap();
@@ -261,10 +317,13 @@ fn protected_status_branch_is_reported() {
 fn slow_fetch_with_progress_succeeds() {
     let repository = Repository::new();
     // Incompressible, so that the transfer takes its time.
-    let noise: String = (0..40_000_u64).map(|n| format!("{:016x}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15))).collect();
+    let noise: String = (0..40_000_u64)
+        .map(|n| format!("{:016x}", n.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
+        .collect();
     repository.commit(&[("noise.txt", Some(&noise))]);
     let Some(slow) = Server::new(repository.dir.path(), &["--rate", "40000"]) else { return };
-    let patience = |url: &str, silence: Duration| Port::with(url, |config| config.silence = silence);
+    let patience =
+        |url: &str, silence: Duration| Port::with(url, |config| config.silence = silence);
     let port = patience(&slow.url(), Duration::from_secs(4));
     let start = std::time::Instant::now();
     assert!(matches!(port.pull(None, None, None), Seen::Revision { parsed: Ok(_), .. }));

@@ -157,7 +157,11 @@ impl Port {
     }
 
     /// A port that applies the same remote settings to source and status.
-    pub fn opening(url: &str, opens: impl Fn(&mut Remote), change: impl FnOnce(&mut GitConfig)) -> Self {
+    pub fn opening(
+        url: &str,
+        opens: impl Fn(&mut Remote),
+        change: impl FnOnce(&mut GitConfig),
+    ) -> Self {
         Self::with(url, |config| {
             config.source.iter_mut().for_each(|source| opens(&mut source.remote));
             if let Some(StatusTarget::Git(status)) = &mut config.status {
@@ -171,7 +175,12 @@ impl Port {
         self.outcomes.recv_timeout(Duration::from_secs(120)).expect("an outcome")
     }
 
-    pub fn pull(&self, known: Option<CommitHash>, activated: Option<CommitHash>, accepted: Option<&str>) -> Seen {
+    pub fn pull(
+        &self,
+        known: Option<CommitHash>,
+        activated: Option<CommitHash>,
+        accepted: Option<&str>,
+    ) -> Seen {
         self.attempt(Attempt {
             id: 7,
             known,
@@ -263,7 +272,13 @@ pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
         vips: Arc::new(vec![vip("10.99.0.100"), vip("10.99.0.101")]),
         shares: [].into(),
         pools: [].into(),
-        conditions: vec![Condition::new(ConditionType::Ready, Truth::True, "Running", "it runs", at)],
+        conditions: vec![Condition::new(
+            ConditionType::Ready,
+            Truth::True,
+            "Running",
+            "it runs",
+            at,
+        )],
         rollout: None,
         soak: None,
     }

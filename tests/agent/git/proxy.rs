@@ -1,4 +1,5 @@
-//! The repository through an HTTP proxy with CONNECT (RFC 9110, section 9.3.6), as companies run them.
+//! The repository through an HTTP proxy with CONNECT (RFC 9110, section 9.3.6), as companies run
+//! them.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -54,7 +55,8 @@ fn forward(mut stream: TcpStream, status: &str, log: &Mutex<Vec<String>>) -> Opt
     let target = first.split_whitespace().take(2).collect::<Vec<_>>().join(" ");
     log.lock().unwrap().push(target.clone());
     let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
-    let Some(port) = target.strip_prefix("CONNECT git.lab:").filter(|_| status.starts_with("200")) else {
+    let Some(port) = target.strip_prefix("CONNECT git.lab:").filter(|_| status.starts_with("200"))
+    else {
         return stream.write_all(answer.as_bytes()).ok();
     };
     let mut upstream = TcpStream::connect(("127.0.0.1", port.parse::<u16>().ok()?)).ok()?;
@@ -92,7 +94,10 @@ fn fetch_and_push_use_proxy() {
     let port = port("git.lab", outside, &ca, Some(&proxy.url), |_| {});
     assert!(matches!(port.pull(None, None, None), Seen::Revision { parsed: Ok(_), .. }));
     let read = proxy.asked().len();
-    assert_eq!(port.write_status(&snapshot(repository.head("main"), "edge-a", "edge-a")), Written::Committed);
+    assert_eq!(
+        port.write_status(&snapshot(repository.head("main"), "edge-a", "edge-a")),
+        Written::Committed
+    );
     let asked = proxy.asked();
     assert!(read > 0 && asked.len() > read, "{asked:?}");
     assert!(asked.iter().all(|one| *one == format!("CONNECT git.lab:{outside}")), "{asked:?}");
@@ -129,7 +134,9 @@ fn unusable_proxy_is_named() {
         let names = format!("https://git.lab:{outside}/bare.git by way of the proxy {proxy}: ");
         assert!(message.starts_with(&names), "{message}");
         assert!(port.port.write_status(snapshot(repository.head("main"), "edge-a", "edge-a")));
-        let Outcome::StatusWritten(Written::Failed, Some(problem)) = port.next() else { panic!("nothing is there") };
+        let Outcome::StatusWritten(Written::Failed, Some(problem)) = port.next() else {
+            panic!("nothing is there")
+        };
         assert!(problem.message.starts_with(&names), "{problem}");
     }
 }
@@ -137,15 +144,22 @@ fn unusable_proxy_is_named() {
 /// Set when a test starts itself again in another environment.
 const INNER: &str = "RENDEZVIP_TEST_URL";
 
-/// Without a configured proxy, git uses `https_proxy` and respects `no_proxy`. Both belong to the whole process, so the
-/// test starts itself again for each environment. The inner run fetches and pushes.
+/// Without a configured proxy, git uses `https_proxy` and respects `no_proxy`. Both belong to the
+/// whole process, so the test starts itself again for each environment. The inner run fetches and
+/// pushes.
 #[test]
 fn environment_proxy_is_the_fallback() {
     if let Ok(given) = std::env::var(INNER) {
-        let [host, outside, ca]: [&str; 3] = given.split(' ').collect::<Vec<_>>().try_into().unwrap();
+        let [host, outside, ca]: [&str; 3] =
+            given.split(' ').collect::<Vec<_>>().try_into().unwrap();
         let port = port(host, outside.parse().unwrap(), ca.as_ref(), None, |_| {});
-        let Seen::Revision { revision, .. } = port.pull(None, None, None) else { panic!("nothing was read") };
-        assert_eq!(port.write_status(&snapshot(revision.commit().unwrap(), "edge-a", host)), Written::Committed);
+        let Seen::Revision { revision, .. } = port.pull(None, None, None) else {
+            panic!("nothing was read")
+        };
+        assert_eq!(
+            port.write_status(&snapshot(revision.commit().unwrap(), "edge-a", host)),
+            Written::Committed
+        );
         return;
     }
     let repository = Repository::new();
@@ -164,7 +178,10 @@ fn environment_proxy_is_the_fallback() {
     };
     let proxy = Proxy::new("200 OK");
     run_again("git.lab", &proxy, "other.lab");
-    assert!(proxy.asked().iter().all(|one| *one == format!("CONNECT git.lab:{outside}")) && !proxy.asked().is_empty());
+    assert!(
+        proxy.asked().iter().all(|one| *one == format!("CONNECT git.lab:{outside}"))
+            && !proxy.asked().is_empty()
+    );
     let proxy = Proxy::new("200 OK");
     run_again("127.0.0.1", &proxy, "other.lab,127.0.0.1");
     assert_eq!(proxy.asked(), [""; 0], "this one is not to be gone through");
@@ -179,7 +196,11 @@ fn untrusted_commit_through_proxy_is_refused() {
     let outside = server.port;
     let proxy = Proxy::new("200 OK");
     let port = port("git.lab", outside, &ca, Some(&proxy.url), |config| {
-        let verify = Verify { mode: VerifyMode::Head, allowed_signers_file: Some(signers), keyring_file: None };
+        let verify = Verify {
+            mode: VerifyMode::Head,
+            allowed_signers_file: Some(signers),
+            keyring_file: None,
+        };
         config.source.as_mut().unwrap().verify = verify;
     });
     assert_untrusted_commit_is_refused(&repository, &port);

@@ -29,7 +29,10 @@ pub fn two_sites() -> Repository {
     let files = ["staging", "berlin"].map(|name| {
         (
             format!("{name}/all.yaml"),
-            MANIFESTS.replace("{name: lab}", &format!("{{name: {name}}}\nspec: {{include: [../common]}}")),
+            MANIFESTS.replace(
+                "{name: lab}",
+                &format!("{{name: {name}}}\nspec: {{include: [../common]}}"),
+            ),
         )
     });
     let mut files: Vec<(&str, Option<&str>)> =
@@ -43,14 +46,19 @@ pub fn two_sites() -> Repository {
 pub fn status(name: &str, commit: CommitHash, calm_seconds: u64) -> Snapshot {
     let since = WallTime::from_millis(1_777_896_000_000 - calm_seconds * 1_000);
     let soak = Soak { since, ready_since: None, calm_seconds, problem: None };
-    Snapshot { cluster: Some(cluster(name)), soak: Some(soak), ..snapshot(commit, "edge-a", "edge-a") }
+    Snapshot {
+        cluster: Some(cluster(name)),
+        soak: Some(soak),
+        ..snapshot(commit, "edge-a", "edge-a")
+    }
 }
 
 /// The evidence that staging gives to berlin about a commit, while berlin runs another one.
 pub fn proof(berlin: &Port, commit: CommitHash, runs: CommitHash) -> Proof {
     berlin.pull(None, Some(runs), None);
     let after = vec![cluster("staging")];
-    let attempt = Attempt { id: 7, known: Some(commit), activated: Some(runs), after, ..Attempt::default() };
+    let attempt =
+        Attempt { id: 7, known: Some(commit), activated: Some(runs), after, ..Attempt::default() };
     match berlin.attempt(attempt) {
         Seen::Proofs(proofs) => proofs[&cluster("staging")].clone(),
         other => panic!("{other:?}"),
@@ -80,7 +88,10 @@ fn first_cluster_proves_a_commit_to_the_next() {
     let waits = Snapshot { rollout: Some(follows), ..status("berlin", first, 0) };
     assert_eq!(berlin.write_status(&waits), Written::Committed);
     assert_eq!(staging.write_status(&status("staging", first, 9_999)), Written::Committed);
-    assert!(matches!(proof(&berlin, shared, first), Proof::Differs(_)), "staging runs the commit before");
+    assert!(
+        matches!(proof(&berlin, shared, first), Proof::Differs(_)),
+        "staging runs the commit before"
+    );
     assert_eq!(staging.write_status(&status("staging", shared, 1_799)), Written::Committed);
     assert_eq!(calm(&proof(&berlin, shared, first)), Some(0));
 }
@@ -91,12 +102,17 @@ fn changes_elsewhere_need_no_proof() {
     let repository = two_sites();
     let first = repository.head("main");
     let berlin = port(&repository, "berlin");
-    let own = repository.commit(&[("berlin/more.yaml", Some("# more\n")), ("README.md", Some("more\n"))]);
+    let own =
+        repository.commit(&[("berlin/more.yaml", Some("# more\n")), ("README.md", Some("more\n"))]);
     assert_eq!(proof(&berlin, own, first), Proof::Unchanged, "also without a status branch");
     let staging = repository.commit(&[("staging/more.yaml", Some("# more\n"))]);
     assert_eq!(proof(&berlin, staging, own), Proof::Unknown);
     let back = repository.commit(&[("staging/more.yaml", None)]);
-    assert_eq!(proof(&berlin, back, own), Proof::Unchanged, "two commits in a row are one question");
+    assert_eq!(
+        proof(&berlin, back, own),
+        Proof::Unchanged,
+        "two commits in a row are one question"
+    );
 }
 
 #[test]
@@ -108,10 +124,13 @@ fn unreadable_status_branch_is_no_proof() {
         config.source.as_mut().unwrap().path = "berlin".to_owned();
         config.status = None;
     });
-    assert!(matches!(proof(&berlin, shared, first), Proof::Unreadable(why) if why.contains("status.git")));
+    assert!(
+        matches!(proof(&berlin, shared, first), Proof::Unreadable(why) if why.contains("status.git"))
+    );
 }
 
-/// A cluster loads a commit whole. A change of its own directory would bring the earlier change along, which staging has not proved.
+/// A cluster loads a commit whole. A change of its own directory would bring the earlier change
+/// along, which staging has not proved.
 #[test]
 fn own_change_waits_behind_a_shared_one() {
     let repository = two_sites();

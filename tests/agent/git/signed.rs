@@ -19,7 +19,10 @@ use crate::port::{Port, Repository, git, snapshot};
 /// Creates a person's key with ssh-keygen.
 pub fn key(repository: &Repository, who: &str) -> PathBuf {
     let path = repository.dir.path().join(who);
-    let made = Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-C", who, "-f"]).arg(&path).status();
+    let made = Command::new("ssh-keygen")
+        .args(["-q", "-t", "ed25519", "-N", "", "-C", who, "-f"])
+        .arg(&path)
+        .status();
     assert!(made.expect("ssh-keygen runs").success());
     path
 }
@@ -53,14 +56,18 @@ pub fn signed(repository: &Repository, who: &str) -> CommitHash {
 fn signed_with(repository: &Repository, who: &str, message: &str) -> CommitHash {
     let key = repository.dir.path().join(who).display().to_string();
     let settings = ["-c", "gpg.format=ssh", "-c", &format!("user.signingkey={key}")];
-    git(&repository.work(), &[&settings[..], &["commit", "-q", "-S", "--allow-empty", "-m", message]].concat());
+    git(
+        &repository.work(),
+        &[&settings[..], &["commit", "-q", "-S", "--allow-empty", "-m", message]].concat(),
+    );
     git(&repository.work(), &["push", "-q", "-f", "origin", "HEAD:main"]);
     repository.head("main")
 }
 
 fn port(repository: &Repository, mode: VerifyMode, signers: PathBuf) -> Port {
     Port::with(&repository.bare().display().to_string(), |config| {
-        source(config).verify = Verify { mode, allowed_signers_file: Some(signers), keyring_file: None };
+        source(config).verify =
+            Verify { mode, allowed_signers_file: Some(signers), keyring_file: None };
     })
 }
 
@@ -84,14 +91,15 @@ fn judged(seen: Seen) -> (CommitHash, Result<usize, String>) {
 
 /// Stages a pool with this address for the next commit.
 fn change(repository: &Repository, address: &str) {
-    let pool =
-        format!("apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: db}}\nspec: {{addresses: [{address}]}}\n");
+    let pool = format!(
+        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: db}}\nspec: {{addresses: [{address}]}}\n"
+    );
     fs::write(repository.work().join("db.yaml"), pool).unwrap();
     git(&repository.work(), &["add", "db.yaml"]);
 }
 
-/// Alice's commit at the tip runs. Mallory's next commit is refused by name, and Alice's commit stays active. Alice's
-/// next commit runs.
+/// Alice's commit at the tip runs. Mallory's next commit is refused by name, and Alice's commit
+/// stays active. Alice's next commit runs.
 pub fn assert_untrusted_commit_is_refused(repository: &Repository, port: &Port) {
     let mut now = Instant::from_micros(1);
     let mut source = Source::new(Config::git(Duration::from_secs(1)), 1, None, now);
@@ -113,7 +121,8 @@ pub fn assert_untrusted_commit_is_refused(repository: &Repository, port: &Port) 
     assert_eq!(problem.code, Code::NotVerified);
     let names = format!("commit {} is not trusted", &untrusted.to_string()[..12]);
     assert!(
-        problem.message.starts_with(&names) && problem.message.contains("is not in the allowed signers file"),
+        problem.message.starts_with(&names)
+            && problem.message.contains("is not in the allowed signers file"),
         "{problem}"
     );
     assert_eq!(look(&mut source), None, "a second look is no other");
@@ -128,13 +137,16 @@ fn head_rule_needs_signed_tip() {
     let Some(repository) = repository_with_keys(&["alice", "mallory"]) else { return };
     let unsigned = repository.head("main");
     let port = port(&repository, VerifyMode::Head, allow(&repository, &["alice"]));
-    let refused = format!("commit {} is not trusted: it is not signed", &unsigned.to_string()[..12]);
+    let refused =
+        format!("commit {} is not trusted: it is not signed", &unsigned.to_string()[..12]);
     assert_eq!(judged(port.pull(None, None, None)), (unsigned, Err(refused)));
     let good = signed(&repository, "alice");
     assert_eq!(judged(port.pull(None, None, None)), (good, Ok(2)));
     let untrusted = signed(&repository, "mallory");
     let (seen, verdict) = judged(port.pull(None, Some(good), None));
-    assert!(seen == untrusted && verdict.unwrap_err().contains("is not in the allowed signers file"));
+    assert!(
+        seen == untrusted && verdict.unwrap_err().contains("is not in the allowed signers file")
+    );
     // `head` ignores the untrusted commit below the tip.
     let good = signed(&repository, "alice");
     assert_eq!(judged(port.pull(None, None, None)), (good, Ok(2)));
@@ -156,7 +168,11 @@ fn strict_rule_needs_every_commit_signed() {
     let head = signed(&repository, "alice");
     let (seen, verdict) = judged(port.pull(None, Some(second), None));
     assert_eq!(seen, head);
-    assert!(verdict.unwrap_err().starts_with(&format!("commit {} is not trusted", &bad.to_string()[..12])));
+    assert!(
+        verdict
+            .unwrap_err()
+            .starts_with(&format!("commit {} is not trusted", &bad.to_string()[..12]))
+    );
     // A merge also brings in the commits of the other branch.
     git(&repository.work(), &["reset", "-q", "--hard", &second.to_string()]);
     git(&repository.work(), &["checkout", "-q", "-b", "aside"]);
@@ -169,7 +185,8 @@ fn strict_rule_needs_every_commit_signed() {
     assert!(verdict.unwrap_err().contains(&aside.to_string()[..12]));
 }
 
-/// GitHub does not sign the commits of "Rebase and merge". After one click, no later commit ever ran.
+/// GitHub does not sign the commits of "Rebase and merge". After one click, no later commit ever
+/// ran.
 #[test]
 fn signer_can_vouch_for_unsigned_commits() {
     let Some(repository) = repository_with_keys(&["alice", "mallory"]) else { return };
@@ -202,14 +219,18 @@ fn unusable_signers_file_blocks_every_commit() {
     let Some(repository) = repository_with_keys(&["alice"]) else { return };
     signed(&repository, "alice");
     let missing = repository.dir.path().join("missing");
-    let message = judged(port(&repository, VerifyMode::Head, missing).pull(None, None, None)).1.unwrap_err();
+    let message =
+        judged(port(&repository, VerifyMode::Head, missing).pull(None, None, None)).1.unwrap_err();
     assert!(
-        message.ends_with("missing says who may sign, and cannot be used: No such file or directory (os error 2)"),
+        message.ends_with(
+            "missing says who may sign, and cannot be used: No such file or directory (os error 2)"
+        ),
         "{message}"
     );
     let broken = repository.dir.path().join("broken");
     fs::write(&broken, "alice\n").unwrap();
-    let message = judged(port(&repository, VerifyMode::Head, broken).pull(None, None, None)).1.unwrap_err();
+    let message =
+        judged(port(&repository, VerifyMode::Head, broken).pull(None, None, None)).1.unwrap_err();
     assert!(message.contains("line 1: expected principals"), "{message}");
 }
 
@@ -231,7 +252,11 @@ fn tag_is_followed_and_pin_stays() {
         assert!(matches!(port.pull(Some(first), Some(first), None), Seen::Unchanged));
         git(&repository.work(), &["tag", "-f", tag]);
         git(&repository.work(), &["push", "-q", "-f", "origin", tag]);
-        assert_eq!(judged(port.pull(Some(first), Some(first), None)).0, second, "a tag that is moved is followed");
+        assert_eq!(
+            judged(port.pull(Some(first), Some(first), None)).0,
+            second,
+            "a tag that is moved is followed"
+        );
     }
     let pinned = Port::with(&url, |config| source(config).commit = Some(first.to_string()));
     assert_eq!(judged(pinned.pull(None, None, None)).0, first);
@@ -253,13 +278,17 @@ fn status_commits_are_signed_as_configured() {
     let scribe = repository.dir.path().join("scribe");
     let port = Port::with(&repository.bare().display().to_string(), |config| {
         if let Some(StatusTarget::Git(status)) = &mut config.status {
-            status.author = Some(Author { name: "VIP bot".to_owned(), email: "bot@example.org".to_owned() });
+            status.author =
+                Some(Author { name: "VIP bot".to_owned(), email: "bot@example.org".to_owned() });
             status.signing_key_file = Some(scribe);
         }
     });
     port.pull(None, None, None);
     assert_eq!(port.write_status(&snapshot(main, "edge-a", "edge-a")), Written::Committed);
-    assert_eq!(repository.ask(&["log", "-1", "--format=%an <%ae>", BRANCH]), ["VIP bot <bot@example.org>"]);
+    assert_eq!(
+        repository.ask(&["log", "-1", "--format=%an <%ae>", BRANCH]),
+        ["VIP bot <bot@example.org>"]
+    );
     assert!(repository.ask(&["log", "-1", "--format=%s", BRANCH])[0].ends_with("[skip ci]"));
     // git itself must accept the signature.
     let signers = allow(&repository, &["scribe"]).display().to_string();
@@ -281,7 +310,12 @@ fn unusable_signing_key_is_named() {
     });
     port.pull(None, None, None);
     assert!(port.port.write_status(snapshot(main, "edge-a", "edge-a")));
-    let Outcome::StatusWritten(Written::Failed, Some(problem)) = port.next() else { panic!("it has no key") };
+    let Outcome::StatusWritten(Written::Failed, Some(problem)) = port.next() else {
+        panic!("it has no key")
+    };
     assert_eq!(problem.code, Code::PushFailed);
-    assert!(problem.message.starts_with("cannot sign the status with /nonexistent/key: "), "{problem}");
+    assert!(
+        problem.message.starts_with("cannot sign the status with /nonexistent/key: "),
+        "{problem}"
+    );
 }

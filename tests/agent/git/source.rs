@@ -18,9 +18,11 @@ use crate::port::{MANIFESTS, Port, Repository, failed, git, names};
 
 fn pulled(seen: Seen) -> (Revision, Lineage, Result<usize, Code>) {
     match seen {
-        Seen::Revision { revision, lineage, parsed } => {
-            (revision, lineage, parsed.map(|desired| desired.nodes.len()).map_err(|problem| problem.code))
-        }
+        Seen::Revision { revision, lineage, parsed } => (
+            revision,
+            lineage,
+            parsed.map(|desired| desired.nodes.len()).map_err(|problem| problem.code),
+        ),
         other => panic!("{other:?}"),
     }
 }
@@ -32,7 +34,10 @@ fn branch_is_read_from_path_and_file_url() {
     let path = repository.bare().display().to_string();
     for url in [format!("file://{path}"), path] {
         let port = Port::new(&url);
-        assert_eq!(pulled(port.pull(None, None, None)), (Revision::git("main", head), Lineage::NONE, Ok(2)));
+        assert_eq!(
+            pulled(port.pull(None, None, None)),
+            (Revision::git("main", head), Lineage::NONE, Ok(2))
+        );
         assert!(matches!(port.pull(Some(head), Some(head), None), Seen::Unchanged));
     }
 }
@@ -63,7 +68,9 @@ fn bad_commit_is_reported_with_position() {
         Some("apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: db}\nspec: {addresses: [127.0.0.1]}\n"),
     )]);
     let port = Port::new(&repository.bare().display().to_string());
-    let Seen::Revision { parsed: Err(problem), .. } = port.pull(None, None, None) else { panic!("it is bad") };
+    let Seen::Revision { parsed: Err(problem), .. } = port.pull(None, None, None) else {
+        panic!("it is bad")
+    };
     assert_eq!(problem.code, Code::InvalidManifests);
     assert!(problem.message.starts_with("pools/db.yaml:4:20: error[RV"), "{}", problem.message);
 }
@@ -74,20 +81,36 @@ fn rewritten_branch_does_not_descend() {
     let first = repository.head("main");
     let second = repository.commit(&[("more.md", Some("x"))]);
     let port = Port::new(&repository.bare().display().to_string());
-    assert_eq!(pulled(port.pull(None, Some(first), None)).1, Lineage { activated: true, accepted: false });
+    assert_eq!(
+        pulled(port.pull(None, Some(first), None)).1,
+        Lineage { activated: true, accepted: false }
+    );
     git(&repository.work(), &["reset", "-q", "--hard", "HEAD^"]);
     let rewritten = repository.commit(&[("less.md", Some("x"))]);
     let descends = |seen| pulled(seen).1;
-    assert_eq!(descends(port.pull(None, Some(second), None)), Lineage { activated: false, accepted: false });
-    assert_eq!(descends(port.pull(None, Some(first), None)), Lineage { activated: true, accepted: false });
+    assert_eq!(
+        descends(port.pull(None, Some(second), None)),
+        Lineage { activated: false, accepted: false }
+    );
+    assert_eq!(
+        descends(port.pull(None, Some(first), None)),
+        Lineage { activated: true, accepted: false }
+    );
     let prefix = &rewritten.to_string()[..10];
-    assert_eq!(descends(port.pull(None, Some(second), Some(prefix))), Lineage { activated: false, accepted: true });
-    assert!(!descends(port.pull(None, Some(CommitHash([7; 20])), None)).activated, "one that is nowhere");
+    assert_eq!(
+        descends(port.pull(None, Some(second), Some(prefix))),
+        Lineage { activated: false, accepted: true }
+    );
+    assert!(
+        !descends(port.pull(None, Some(CommitHash([7; 20])), None)).activated,
+        "one that is nowhere"
+    );
 }
 
 fn loose_objects(repository: &Path) -> Vec<PathBuf> {
     let folders = std::fs::read_dir(repository.join("objects")).unwrap().flatten();
-    let files = folders.filter_map(|folder| std::fs::read_dir(folder.path()).ok()).flatten().flatten();
+    let files =
+        folders.filter_map(|folder| std::fs::read_dir(folder.path()).ok()).flatten().flatten();
     files.map(|file| file.path()).filter(|path| path.is_file()).collect()
 }
 
@@ -108,8 +131,8 @@ fn damaged_server_leaves_the_mirror() {
     assert!(marker.exists(), "the next fetch would transfer everything, and fail again");
 }
 
-/// After a power cut, references may name missing commits. Every later fetch failed, or a branch that had only advanced
-/// counted as rewritten.
+/// After a power cut, references may name missing commits. Every later fetch failed, or a branch
+/// that had only advanced counted as rewritten.
 #[test]
 fn damaged_mirror_is_rebuilt() {
     let repository = Repository::new();
@@ -128,7 +151,11 @@ fn damaged_mirror_is_rebuilt() {
         }
         let lineage = Lineage { activated: true, accepted: false };
         let seen = pulled(port.pull(None, Some(first), None));
-        assert_eq!(seen, (Revision::git("main", head), lineage, Ok(2)), "advances {advances}, emptied {emptied}");
+        assert_eq!(
+            seen,
+            (Revision::git("main", head), lineage, Ok(2)),
+            "advances {advances}, emptied {emptied}"
+        );
     }
     std::fs::write(mirror.join("HEAD"), "").unwrap();
     repository.commit(&[]);
@@ -143,8 +170,8 @@ fn files_below(folder: &Path) -> Vec<PathBuf> {
     entries.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect()
 }
 
-/// A host that loses power, and a git that is killed, leave damage anywhere. The next commit has to load all the same, in the first attempt
-/// after the start.
+/// A host that loses power, and a git that is killed, leave damage anywhere. The next commit has to
+/// load all the same, in the first attempt after the start.
 #[test]
 #[ignore = "long: tries each kind of damage"]
 fn no_damage_delays_the_next_commit() {
@@ -177,7 +204,9 @@ fn no_damage_delays_the_next_commit() {
     };
     for part in ["refs", "objects", "HEAD", "config", ""] {
         try_with(part, &|mirror| files(mirror, part).iter().for_each(|path| half(path)));
-        try_with(part, &|mirror| files(mirror, part).iter().for_each(|path| std::fs::remove_file(path).unwrap()));
+        try_with(part, &|mirror| {
+            files(mirror, part).iter().for_each(|path| std::fs::remove_file(path).unwrap())
+        });
     }
     for object in files_below(&saved.join("objects")) {
         let name = object.strip_prefix(&saved).unwrap();
@@ -206,7 +235,10 @@ fn status_reports_damage_to_the_source() {
     assert!(port.port.write_status(crate::port::snapshot(head, "edge-a", "edge-a")));
     assert!(matches!(port.next(), Outcome::StatusWritten(Written::Failed, Some(_))));
     assert!(matches!(port.pull(Some(head), Some(head), None), Seen::Unchanged));
-    assert_eq!(port.write_status(&crate::port::snapshot(head, "edge-a", "edge-a")), Written::Committed);
+    assert_eq!(
+        port.write_status(&crate::port::snapshot(head, "edge-a", "edge-a")),
+        Written::Committed
+    );
 }
 
 /// A forge with several copies of a repository shows the previous commit for some seconds.
@@ -219,12 +251,16 @@ fn older_commit_is_no_rewrite() {
     port.pull(None, None, None);
     git(&repository.bare(), &["update-ref", "refs/heads/main", &first.to_string()]);
     let seen = port.pull(Some(second), Some(second), None);
-    assert!(matches!(&seen, Seen::Older(revision) if *revision == Revision::git("main", first)), "{seen:?}");
+    assert!(
+        matches!(&seen, Seen::Older(revision) if *revision == Revision::git("main", first)),
+        "{seen:?}"
+    );
     let accepted = pulled(port.pull(Some(second), Some(second), Some(&first.to_string())));
     assert_eq!(accepted.1, Lineage { activated: false, accepted: true });
 }
 
-/// The VIPs of a pool ended within a second when its file was saved as `db.YAML`, or its folder became a submodule.
+/// The VIPs of a pool ended within a second when its file was saved as `db.YAML`, or its folder
+/// became a submodule.
 #[test]
 fn manifest_that_became_unreadable_is_refused() {
     let pool = |name: &str, last: u8| {
@@ -239,16 +275,21 @@ fn manifest_that_became_unreadable_is_refused() {
         port.pull(None, None, None);
         change(&repository);
         repository.commit(&[]);
-        let Seen::Revision { parsed: Err(problem), .. } = port.pull(Some(runs), Some(runs), None) else {
+        let Seen::Revision { parsed: Err(problem), .. } = port.pull(Some(runs), Some(runs), None)
+        else {
             panic!("its VIPs would end")
         };
         // A node without a running state has nothing to lose.
         assert_eq!(pulled(port.pull(None, None, None)).2, Ok(2));
         problem.message
     };
-    let capital =
-        refusal(&|it| std::fs::rename(it.work().join("pools/db.yaml"), it.work().join("pools/db.YAML")).unwrap());
-    assert!(capital.starts_with("pools/db.YAML:1:1: error[RV0108]: no node reads this file"), "{capital}");
+    let capital = refusal(&|it| {
+        std::fs::rename(it.work().join("pools/db.yaml"), it.work().join("pools/db.YAML")).unwrap()
+    });
+    assert!(
+        capital.starts_with("pools/db.YAML:1:1: error[RV0108]: no node reads this file"),
+        "{capital}"
+    );
     let link = refusal(&|it| {
         std::fs::rename(it.work().join("pools"), it.dir.path().join("pools")).unwrap();
         std::os::unix::fs::symlink("../pools", it.work().join("pools")).unwrap();
@@ -261,17 +302,25 @@ fn manifest_that_became_unreadable_is_refused() {
         git(&it.work().join("pools"), &["add", "-A"]);
         git(&it.work().join("pools"), &["commit", "-q", "-m", "moved"]);
     });
-    assert!(submodule.starts_with("pools:1:1: error[RV0108]: this directory is a submodule"), "{submodule}");
+    assert!(
+        submodule.starts_with("pools:1:1: error[RV0108]: this directory is a submodule"),
+        "{submodule}"
+    );
 }
 
 /// `git lfs track '*.yaml'` leaves only this in the repository.
 #[test]
 fn lfs_pointer_is_named() {
     let repository = Repository::new();
-    let pointer = format!("version https://git-lfs.github.com/spec/v1\noid sha256:{}\nsize 120\n", "0".repeat(64));
+    let pointer = format!(
+        "version https://git-lfs.github.com/spec/v1\noid sha256:{}\nsize 120\n",
+        "0".repeat(64)
+    );
     repository.commit(&[("pools/db.yaml", Some(&pointer))]);
     let port = Port::new(&repository.bare().display().to_string());
-    let Seen::Revision { parsed: Err(problem), .. } = port.pull(None, None, None) else { panic!("no manifest") };
+    let Seen::Revision { parsed: Err(problem), .. } = port.pull(None, None, None) else {
+        panic!("no manifest")
+    };
     assert!(
         problem.message.starts_with("pools/db.yaml:1:1: error[RV0108]: git LFS keeps this file"),
         "{}",
@@ -334,7 +383,8 @@ fn merged_packs_keep_active_commit() {
 fn command_in_url_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let proof = dir.path().join("proof");
-    let (code, message) = failed(Port::new(&format!("ext::touch {}", proof.display())).pull(None, None, None));
+    let (code, message) =
+        failed(Port::new(&format!("ext::touch {}", proof.display())).pull(None, None, None));
     assert_eq!(code, Code::FetchFailed, "{message}");
     assert!(!proof.exists());
     assert!(matches!(Port::new("--upload-pack=x").pull(None, None, None), Seen::Failed(_)));
@@ -345,7 +395,9 @@ fn command_in_url_is_refused() {
 fn nested_branch_name_replaces_its_parent() {
     let repository = Repository::new();
     let state = tempfile::tempdir().unwrap();
-    for (branch, old) in [("release", None), ("release/1.0", Some("release")), ("release", Some("release/1.0"))] {
+    for (branch, old) in
+        [("release", None), ("release/1.0", Some("release")), ("release", Some("release/1.0"))]
+    {
         old.into_iter().for_each(|old| drop(git(&repository.bare(), &["branch", "-D", old])));
         git(&repository.bare(), &["branch", branch, "main"]);
         let port = Port::with(&repository.bare().display().to_string(), |config| {
@@ -356,8 +408,8 @@ fn nested_branch_name_replaces_its_parent() {
     }
 }
 
-/// A node that was off while its peers accepted a rewritten history follows them. A node that runs a later commit does
-/// not go back because of the same acceptance.
+/// A node that was off while its peers accepted a rewritten history follows them. A node that runs
+/// a later commit does not go back because of the same acceptance.
 #[test]
 fn accepted_history_only_leads_forward() {
     let repository = Repository::new();
@@ -373,8 +425,13 @@ fn accepted_history_only_leads_forward() {
     assert_eq!(lineage(old), Lineage { activated: false, accepted: true });
     git(&repository.work(), &["reset", "-q", "--hard", "HEAD^"]);
     let forced = repository.commit(&[("forced.md", Some("x"))]);
-    assert_eq!(lineage(since), Lineage { activated: false, accepted: false }, "nobody accepted that");
-    // If the mirror is lost too, the active commit no longer exists anywhere. A person can still accept the branch.
+    assert_eq!(
+        lineage(since),
+        Lineage { activated: false, accepted: false },
+        "nobody accepted that"
+    );
+    // If the mirror is lost too, the active commit no longer exists anywhere. A person can still
+    // accept the branch.
     std::fs::remove_dir_all(port.state.path().join("mirror.git")).unwrap();
     for _ in 0..2 {
         assert_eq!(lineage(since), Lineage { activated: false, accepted: false });
@@ -389,13 +446,15 @@ fn accepted_history_only_leads_forward() {
     assert_eq!(pulled(by_hand).1, Lineage { activated: false, accepted: true });
 }
 
-/// The child read each file whole, and sent it at six times its size, before anything checked the length.
+/// The child read each file whole, and sent it at six times its size, before anything checked the
+/// length.
 #[test]
 fn unreadable_file_is_reported_with_position() {
     let repository = Repository::new();
     let port = Port::new(&repository.bare().display().to_string());
     let long = "#".repeat((4 << 20) + 1);
-    let cases = [(long.as_str(), "x.yaml:1:1: error[RV0103]"), ("a: \u{1}\n", "x.yaml:1:4: error[RV")];
+    let cases =
+        [(long.as_str(), "x.yaml:1:1: error[RV0103]"), ("a: \u{1}\n", "x.yaml:1:4: error[RV")];
     for (text, expected) in cases {
         repository.commit(&[("x.yaml", Some(text))]);
         let seen = port.pull(None, None, None);
@@ -418,8 +477,11 @@ fn huge_tree_is_refused() {
     let tree = |lines: &str| {
         let file = repository.dir.path().join("lines");
         std::fs::write(&file, lines).unwrap();
-        let made =
-            Command::new("git").current_dir(&bare).arg("mktree").stdin(std::fs::File::open(file).unwrap()).output();
+        let made = Command::new("git")
+            .current_dir(&bare)
+            .arg("mktree")
+            .stdin(std::fs::File::open(file).unwrap())
+            .output();
         String::from_utf8(made.unwrap().stdout).unwrap().trim().to_owned()
     };
     let blob = git(&bare, &["rev-parse", "main:README.md"]);
@@ -440,7 +502,9 @@ fn descent_of_commits_is_answered() {
     let second = repository.commit(&[]);
     let port = Port::new(&repository.bare().display().to_string());
     port.pull(None, None, None);
-    for (ancestor, descendant, expected) in [(first, second, true), (second, first, false), (second, second, true)] {
+    for (ancestor, descendant, expected) in
+        [(first, second, true), (second, first, false), (second, second, true)]
+    {
         assert!(port.port.descends(3, ancestor.to_string()[..8].to_owned(), descendant));
         match port.next() {
             Outcome::Descends(3, Ok(descends)) => assert_eq!(descends, expected),
@@ -479,12 +543,15 @@ fn earlier_declared_nodes_are_noticed() {
     assert!(matches!(port.next(), Outcome::History(_, Ok(History::Doubt(_)))));
 }
 
-/// History and manifests had different YAML parsers. A file that only the history's parser refused switched off the
-/// guard, and nodes that were all replaced in one commit formed a second cluster beside the first.
+/// History and manifests had different YAML parsers. A file that only the history's parser refused
+/// switched off the guard, and nodes that were all replaced in one commit formed a second cluster
+/// beside the first.
 #[test]
 fn doubtful_files_hide_no_replaced_nodes() {
     let node = |name: &str| {
-        format!("apiVersion: rendezvip/v1\nkind: Node\nmetadata: {{name: {name}}}\nspec: {{address: 10.99.0.1}}\n")
+        format!(
+            "apiVersion: rendezvip/v1\nkind: Node\nmetadata: {{name: {name}}}\nspec: {{address: 10.99.0.1}}\n"
+        )
     };
     let foreign = "apiVersion: apps/v1\nkind: Thing\nspec: {id: 123456789012345678901234567890, a: 1, a: 2}\n";
     for doubtful in [foreign, "kind: [Node", "\u{feff}a: 1\n"] {
@@ -507,7 +574,8 @@ fn missing_repository_or_branch_is_reported() {
     let path = repository.bare().display().to_string();
     let (code, message) = failed(Port::new(&format!("{path}/nowhere")).pull(None, None, None));
     assert_eq!(code, Code::FetchFailed, "{message}");
-    let port = Port::with(&path, |config| config.source.as_mut().unwrap().branch = "release".to_owned());
+    let port =
+        Port::with(&path, |config| config.source.as_mut().unwrap().branch = "release".to_owned());
     let (code, message) = failed(port.pull(None, None, None));
     assert_eq!((code, message), (Code::BranchMissing, format!("{path} has no branch `release`")));
     git(&repository.bare(), &["branch", "release", "main"]);
@@ -521,7 +589,8 @@ fn stale_lock_does_not_block_fetch() {
     let repository = Repository::new();
     let port = Port::new(&repository.bare().display().to_string());
     port.pull(None, None, None);
-    std::fs::write(port.state.path().join("mirror.git/refs/rendezvip/source/main.lock"), "").unwrap();
+    std::fs::write(port.state.path().join("mirror.git/refs/rendezvip/source/main.lock"), "")
+        .unwrap();
     let head = repository.commit(&[]);
     assert_eq!(pulled(port.pull(None, None, None)).0, Revision::git("main", head));
 }
@@ -588,11 +657,13 @@ fn hanging_server_does_not_delay_shutdown() {
 /// Processes whose environment names this state directory.
 fn children(marker: &str) -> usize {
     let processes = std::fs::read_dir("/proc").unwrap().flatten();
-    let environment = |entry: std::fs::DirEntry| std::fs::read(entry.path().join("environ")).unwrap_or_default();
+    let environment =
+        |entry: std::fs::DirEntry| std::fs::read(entry.path().join("environ")).unwrap_or_default();
     processes.map(environment).filter(|text| String::from_utf8_lossy(text).contains(marker)).count()
 }
 
-/// Set when a test starts itself again, so that it counts no threads and descriptors of other tests.
+/// Set when a test starts itself again, so that it counts no threads and descriptors of other
+/// tests.
 const INNER: &str = "RENDEZVIP_TEST_HANGING_URL";
 
 #[test]
@@ -634,12 +705,12 @@ fn queue_behind_hanging_server_is_bounded() {
 
 #[test]
 fn unreachable_server_is_a_fetch_failure() {
-    let (code, message) = failed(Port::new("ssh://git@127.0.0.1:1/vips.git").pull(None, None, None));
+    let (code, message) =
+        failed(Port::new("ssh://git@127.0.0.1:1/vips.git").pull(None, None, None));
     assert_eq!(code, Code::FetchFailed, "{message}");
 }
 
-const SHARED: &str =
-    "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: dns}\nspec: {addresses: [10.99.0.53]}\n";
+const SHARED: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: dns}\nspec: {addresses: [10.99.0.53]}\n";
 
 fn site(name: &str, node: &str, include: &str) -> String {
     let cluster = format!("name: {name}}}\nspec: {{include: [{include}]}}");
@@ -649,7 +720,9 @@ fn site(name: &str, node: &str, include: &str) -> String {
 /// The declared state of a commit: the cluster's name and the number of its pools.
 fn declared(seen: Seen) -> Result<(String, usize), String> {
     match seen {
-        Seen::Revision { parsed: Ok(desired), .. } => Ok((desired.cluster.name.to_string(), desired.pools.len())),
+        Seen::Revision { parsed: Ok(desired), .. } => {
+            Ok((desired.cluster.name.to_string(), desired.pools.len()))
+        }
         Seen::Revision { parsed: Err(problem), .. } => Err(problem.to_string()),
         other => panic!("{other:?}"),
     }
@@ -663,40 +736,68 @@ fn included_folder_is_read_from_the_commit() {
             config.source.as_mut().unwrap().path = path.to_owned();
         })
     };
-    let (berlin, paris) = (site("berlin", "edge", "../common"), site("paris", "west", "../common/dns.yaml"));
+    let (berlin, paris) =
+        (site("berlin", "edge", "../common"), site("paris", "west", "../common/dns.yaml"));
     repository.commit(&[
         ("cluster.yaml", None),
         ("sites/berlin/a.yaml", Some(&berlin)),
         ("sites/paris/a.yaml", Some(&paris)),
         ("sites/common/dns.yaml", Some(SHARED)),
     ]);
-    for (path, cluster) in [("sites/berlin", "berlin"), ("sites/paris", "paris"), ("sites", "berlin"), ("", "berlin")] {
-        assert_eq!(declared(port(path).pull(None, None, None)), Ok((cluster.to_owned(), 2)), "{path}");
+    for (path, cluster) in
+        [("sites/berlin", "berlin"), ("sites/paris", "paris"), ("sites", "berlin"), ("", "berlin")]
+    {
+        assert_eq!(
+            declared(port(path).pull(None, None, None)),
+            Ok((cluster.to_owned(), 2)),
+            "{path}"
+        );
     }
     // Findings name the shared file and the cluster.
-    repository.commit(&[("sites/common/dns.yaml", Some(&SHARED.replace("10.99.0.53", "10.99.0.1000")))]);
+    repository
+        .commit(&[("sites/common/dns.yaml", Some(&SHARED.replace("10.99.0.53", "10.99.0.1000")))]);
     let problem = declared(port("sites/paris").pull(None, None, None)).unwrap_err();
-    assert!(problem.starts_with("RV0410: ../common/dns.yaml:4:") && problem.contains("in cluster paris"), "{problem}");
+    assert!(
+        problem.starts_with("RV0410: ../common/dns.yaml:4:")
+            && problem.contains("in cluster paris"),
+        "{problem}"
+    );
     // Files outside the repository are missing, and so are directories behind links.
     let outside = repository.dir.path().join("outside");
     std::fs::create_dir(&outside).unwrap();
     std::fs::write(outside.join("dns.yaml"), SHARED).unwrap();
     std::os::unix::fs::symlink(&outside, repository.work().join("link")).unwrap();
-    for entry in
-        ["../../../outside", "../../link", "../../link/dns.yaml", "../nowhere", "'../a\\0b'", "/etc", "..", "../paris"]
-    {
+    for entry in [
+        "../../../outside",
+        "../../link",
+        "../../link/dns.yaml",
+        "../nowhere",
+        "'../a\\0b'",
+        "/etc",
+        "..",
+        "../paris",
+    ] {
         repository.commit(&[("sites/berlin/a.yaml", Some(&site("berlin", "edge", entry)))]);
         let problem = declared(port("sites/berlin").pull(None, None, None)).unwrap_err();
-        assert!(problem.starts_with("RV0410: a.yaml:4:") && problem.contains("error[RV0118]"), "{entry}: {problem}");
+        assert!(
+            problem.starts_with("RV0410: a.yaml:4:") && problem.contains("error[RV0118]"),
+            "{entry}: {problem}"
+        );
     }
 }
 
-/// The nodes of the cluster are compared with those of its former folders, and not with those of its neighbours.
+/// The nodes of the cluster are compared with those of its former folders, and not with those of
+/// its neighbours.
 #[test]
 fn history_follows_one_of_several_clusters() {
     let repository = Repository::new();
-    let [berlin, paris] = [("berlin", "edge"), ("paris", "west")].map(|(name, node)| site(name, node, ""));
-    repository.commit(&[("cluster.yaml", None), ("berlin/a.yaml", Some(&berlin)), ("paris/a.yaml", Some(&paris))]);
+    let [berlin, paris] =
+        [("berlin", "edge"), ("paris", "west")].map(|(name, node)| site(name, node, ""));
+    repository.commit(&[
+        ("cluster.yaml", None),
+        ("berlin/a.yaml", Some(&berlin)),
+        ("paris/a.yaml", Some(&paris)),
+    ]);
     repository.commit(&[("berlin/a.yaml", None), ("sites/berlin/a.yaml", Some(&berlin))]);
     let history = |nodes: &[&str]| {
         let port = Port::new(&repository.bare().display().to_string());
@@ -712,11 +813,13 @@ fn history_follows_one_of_several_clusters() {
     assert_eq!(history(&["new-a", "new-b"]), History::Replaced(before));
 }
 
-/// The manual's step from one cluster to several. The nodes of the first one never belonged to the new site.
+/// The manual's step from one cluster to several. The nodes of the first one never belonged to the
+/// new site.
 #[test]
 fn first_cluster_blocks_no_new_site() {
     let repository = Repository::new();
-    let [lab, paris] = [("lab", "edge"), ("paris", "west")].map(|(name, node)| site(name, node, ""));
+    let [lab, paris] =
+        [("lab", "edge"), ("paris", "west")].map(|(name, node)| site(name, node, ""));
     let history = |nodes: &[&str]| {
         let port = Port::new(&repository.bare().display().to_string());
         port.pull(None, None, None);
@@ -724,7 +827,11 @@ fn first_cluster_blocks_no_new_site() {
         let Outcome::History(_, Ok(history)) = port.next() else { panic!("a history") };
         history
     };
-    repository.commit(&[("cluster.yaml", None), ("lab/a.yaml", Some(&lab)), ("paris/a.yaml", Some(&paris))]);
+    repository.commit(&[
+        ("cluster.yaml", None),
+        ("lab/a.yaml", Some(&lab)),
+        ("paris/a.yaml", Some(&paris)),
+    ]);
     assert_eq!(history(&["west-a", "west-b"]), History::Same);
     // The first cluster continues under its name, so its old nodes count for its new ones.
     repository.commit(&[("lab/a.yaml", Some(&lab.replace("edge-", "new-")))]);

@@ -27,7 +27,8 @@ esac
 exec git-shell -c "$SSH_ORIGINAL_COMMAND"
 "#;
 
-/// The name of the account that runs the tests. Prints the reason and returns None if sshd can run no command for it.
+/// The name of the account that runs the tests. Prints the reason and returns None if sshd can run
+/// no command for it.
 fn account() -> Option<String> {
     let Some(user) = nix::unistd::User::from_uid(nix::unistd::geteuid()).unwrap() else {
         needs::skip("sshd needs an account, and this user ID has none");
@@ -48,7 +49,8 @@ fn account() -> Option<String> {
 pub struct Server {
     daemon: Child,
     url: String,
-    /// The repository. Its folder also contains the keys of clients and server, and the server's log.
+    /// The repository. Its folder also contains the keys of clients and server, and the server's
+    /// log.
     pub repository: Repository,
 }
 
@@ -60,7 +62,8 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// A server that accepts the key `deploy` for everything, and the key `reader` for fetching only.
+    /// A server that accepts the key `deploy` for everything, and the key `reader` for fetching
+    /// only.
     pub fn new() -> Option<Self> {
         let sshd = needs::program("openssh-server", "sshd")?;
         needs::program("openssh-client", "ssh")?;
@@ -76,8 +79,10 @@ impl Server {
             let public = fs::read_to_string(path(&format!("{name}.pub"))).unwrap();
             format!("restrict,command=\"{}{how}\" {public}", path("forge").display())
         };
-        let jumper = format!("restrict,port-forwarding {}", fs::read_to_string(path("jumper.pub")).unwrap());
-        fs::write(path("authorized_keys"), line("deploy", "") + &line("reader", " ro") + &jumper).unwrap();
+        let jumper =
+            format!("restrict,port-forwarding {}", fs::read_to_string(path("jumper.pub")).unwrap());
+        fs::write(path("authorized_keys"), line("deploy", "") + &line("reader", " ro") + &jumper)
+            .unwrap();
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let settings = format!(
             "Port {port}\nListenAddress 127.0.0.1\nHostKey {}\nAuthorizedKeysFile {}\nPidFile none\nUsePAM no\nStrictModes no\n\
@@ -86,7 +91,8 @@ impl Server {
             path("authorized_keys").display(),
         );
         fs::write(path("sshd_config"), settings).unwrap();
-        // As root, sshd requires the empty folder /run/sshd. A mount namespace hides it from the rest of the host.
+        // As root, sshd requires the empty folder /run/sshd. A mount namespace hides it from the
+        // rest of the host.
         let sshd = format!(
             "exec {} -D -e -f {} 2>>{}",
             sshd.display(),
@@ -95,7 +101,9 @@ impl Server {
         );
         let mut command = if nix::unistd::geteuid().is_root() {
             let mut command = Command::new("unshare");
-            let prepare = format!("mount -t tmpfs -o mode=755 tmpfs /run && mkdir -m 755 /run/sshd && {sshd}");
+            let prepare = format!(
+                "mount -t tmpfs -o mode=755 tmpfs /run && mkdir -m 755 /run/sshd && {sshd}"
+            );
             command.args(["--mount", "sh", "-c", &prepare]);
             command
         } else {
@@ -109,7 +117,11 @@ impl Server {
         server.write_known_hosts("known_hosts", "host");
         let until = Instant::now() + Duration::from_secs(10);
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            assert!(Instant::now() < until, "sshd (Debian's openssh-server) does not start: {}", server.log());
+            assert!(
+                Instant::now() < until,
+                "sshd (Debian's openssh-server) does not start: {}",
+                server.log()
+            );
             std::thread::sleep(Duration::from_millis(20));
         }
         Some(server)
@@ -157,11 +169,26 @@ impl Server {
 fn deploy_key_can_fetch_and_push() {
     let Some(server) = Server::new() else { return };
     let port = server.port("deploy", "known_hosts", |_| {});
-    assert!(matches!(port.pull(None, None, None), Seen::Revision { parsed: Ok(_), .. }), "{}", server.log());
+    assert!(
+        matches!(port.pull(None, None, None), Seen::Revision { parsed: Ok(_), .. }),
+        "{}",
+        server.log()
+    );
     let main = server.repository.head("main");
-    assert_eq!(port.write_status(&snapshot(main, "edge-a", "edge-a")), Written::Committed, "{}", server.log());
-    assert_eq!(port.write_status(&snapshot(main, "edge-a", "edge-b")), Written::Committed, "{}", server.log());
-    let status = server.repository.ask(&["log", "--first-parent", "--format=%s", "main..rendezvip/status"]);
+    assert_eq!(
+        port.write_status(&snapshot(main, "edge-a", "edge-a")),
+        Written::Committed,
+        "{}",
+        server.log()
+    );
+    assert_eq!(
+        port.write_status(&snapshot(main, "edge-a", "edge-b")),
+        Written::Committed,
+        "{}",
+        server.log()
+    );
+    let status =
+        server.repository.ask(&["log", "--first-parent", "--format=%s", "main..rendezvip/status"]);
     assert_eq!(status.len(), 2, "{status:?}");
     assert!(matches!(port.pull(Some(main), Some(main), None), Seen::Unchanged));
     git(&server.repository.bare(), &["fsck", "--strict"]);
@@ -180,24 +207,35 @@ fn unexpected_host_key_stops_connection() {
         let main = server.repository.head("main");
         let port = server.port("deploy", file, |_| {});
         assert!(port.port.write_status(snapshot(main, "edge-a", "edge-a")));
-        let Outcome::StatusWritten(Written::Failed, Some(problem)) = port.next() else { panic!("{file}: it was told") };
+        let Outcome::StatusWritten(Written::Failed, Some(problem)) = port.next() else {
+            panic!("{file}: it was told")
+        };
         assert_eq!(problem.code, Code::ServerNotTrusted, "{file}: {problem}");
     }
-    // The client must not identify itself to an unknown server: the log shows neither a key nor a login.
+    // The client must not identify itself to an unknown server: the log shows neither a key nor a
+    // login.
     let log = server.log();
-    assert!(!log.contains("publickey") && !log.contains("Accepted") && log.contains("preauth"), "{log}");
+    assert!(
+        !log.contains("publickey") && !log.contains("Accepted") && log.contains("preauth"),
+        "{log}"
+    );
     // With the expected host key, the same server works.
-    assert!(matches!(server.port("deploy", "known_hosts", |_| {}).pull(None, None, None), Seen::Revision { .. }));
+    assert!(matches!(
+        server.port("deploy", "known_hosts", |_| {}).pull(None, None, None),
+        Seen::Revision { .. }
+    ));
 }
 
 #[test]
 fn refused_ssh_key_is_named() {
     let Some(server) = Server::new() else { return };
     key(&server.repository, "unknown");
-    let (code, message) = failed(server.port("unknown", "known_hosts", |_| {}).pull(None, None, None));
+    let (code, message) =
+        failed(server.port("unknown", "known_hosts", |_| {}).pull(None, None, None));
     assert_eq!(code, Code::NotAuthorized, "{message}");
     assert!(message.contains(&server.path("unknown").display().to_string()), "{message}");
-    let (code, message) = failed(server.port("missing", "known_hosts", |_| {}).pull(None, None, None));
+    let (code, message) =
+        failed(server.port("missing", "known_hosts", |_| {}).pull(None, None, None));
     assert_eq!(code, Code::NotAuthorized, "{message}");
     assert!(message.ends_with("missing: No such file or directory (os error 2)"), "{message}");
 }
@@ -209,10 +247,14 @@ fn read_only_key_cannot_push_status() {
     assert!(matches!(port.pull(None, None, None), Seen::Revision { parsed: Ok(_), .. }));
     let main = server.repository.head("main");
     assert!(port.port.write_status(snapshot(main, "edge-a", "edge-a")));
-    let Outcome::StatusWritten(Written::Failed, Some(problem)) = port.next() else { panic!("it may not push") };
+    let Outcome::StatusWritten(Written::Failed, Some(problem)) = port.next() else {
+        panic!("it may not push")
+    };
     assert_eq!(problem.code, Code::NotAuthorized, "{problem}");
     assert!(
-        problem.message.ends_with("ERROR: The key you are authenticating with has been marked as read only"),
+        problem
+            .message
+            .ends_with("ERROR: The key you are authenticating with has been marked as read only"),
         "{problem}"
     );
     assert!(matches!(port.pull(Some(main), Some(main), None), Seen::Unchanged));
@@ -227,13 +269,18 @@ fn untrusted_commit_over_ssh_is_refused() {
     let signers = allow(&server.repository, &["alice"]);
     signed(&server.repository, "alice");
     let port = server.port("deploy", "known_hosts", |config| {
-        let verify = Verify { mode: VerifyMode::Head, allowed_signers_file: Some(signers), keyring_file: None };
+        let verify = Verify {
+            mode: VerifyMode::Head,
+            allowed_signers_file: Some(signers),
+            keyring_file: None,
+        };
         config.source.as_mut().unwrap().verify = verify;
     });
     assert_untrusted_commit_is_refused(&server.repository, &port);
 }
 
-/// libssh2 interpreted the file differently: it accepted a revoked key, and refused a wildcard and Windows line ends.
+/// libssh2 interpreted the file differently: it accepted a revoked key, and refused a wildcard and
+/// Windows line ends.
 #[test]
 fn known_hosts_follow_ssh_rules() {
     let Some(server) = Server::new() else { return };
@@ -255,29 +302,42 @@ fn known_hosts_follow_ssh_rules() {
     }
 }
 
-/// ssh refuses a key file that others may read. libssh2 accepted it, so such keys must keep working.
+/// ssh refuses a key file that others may read. libssh2 accepted it, so such keys must keep
+/// working.
 #[test]
 fn world_readable_key_still_works() {
     let Some(server) = Server::new() else { return };
     let text = fs::read_to_string(server.path("deploy")).unwrap();
     fs::write(server.path("a key's \"copy\""), text.trim_end().replace('\n', "\r\n")).unwrap();
-    fs::set_permissions(server.path("a key's \"copy\""), fs::Permissions::from_mode(0o644)).unwrap();
+    fs::set_permissions(server.path("a key's \"copy\""), fs::Permissions::from_mode(0o644))
+        .unwrap();
     fs::copy(server.path("known_hosts"), server.path("known $hosts;")).unwrap();
     let port = server.port("a key's \"copy\"", "known $hosts;", |_| {});
     assert!(matches!(port.pull(None, None, None), Seen::Revision { .. }), "{}", server.log());
 }
 
-/// The node configuration has no fields for an agent and a jump host. The administrator's `ssh_config` has.
+/// The node configuration has no fields for an agent and a jump host. The administrator's
+/// `ssh_config` has.
 #[test]
 fn ssh_config_sets_agent_and_jump_host() {
     let Some(server) = Server::new() else { return };
     let socket = server.path("agent");
-    let mut agent = Command::new("ssh-agent").arg("-D").arg("-a").arg(&socket).stdout(Stdio::null()).spawn().unwrap();
+    let mut agent = Command::new("ssh-agent")
+        .arg("-D")
+        .arg("-a")
+        .arg(&socket)
+        .stdout(Stdio::null())
+        .spawn()
+        .unwrap();
     let until = Instant::now() + Duration::from_secs(10);
     while !socket.exists() && Instant::now() < until {
         std::thread::sleep(Duration::from_millis(20));
     }
-    let add = Command::new("ssh-add").arg("-q").arg(server.path("deploy")).env("SSH_AUTH_SOCK", &socket).status();
+    let add = Command::new("ssh-add")
+        .arg("-q")
+        .arg(server.path("deploy"))
+        .env("SSH_AUTH_SOCK", &socket)
+        .status();
     assert!(add.unwrap().success());
     let settings = server.path("settings");
     fs::create_dir(&settings).unwrap();
@@ -296,6 +356,7 @@ fn ssh_config_sets_agent_and_jump_host() {
     let _ = agent.kill();
     let _ = agent.wait();
     assert!(matches!(seen, Seen::Revision { .. }), "{seen:?}\n{}", server.log());
-    let accepted = server.log().lines().filter(|line| line.starts_with("Accepted publickey")).count();
+    let accepted =
+        server.log().lines().filter(|line| line.starts_with("Accepted publickey")).count();
     assert_eq!(accepted, 2, "the bastion, and the server behind it: {}", server.log());
 }

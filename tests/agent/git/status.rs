@@ -62,7 +62,10 @@ fn status_branch_differs_only_in_status() {
     assert_eq!(repository.ask(&["diff", "--name-only", &format!("main...{BRANCH}")]), expected);
     let subjects = repository.ask(&["log", "--first-parent", "-3", "--format=%s", BRANCH]);
     assert_eq!(subjects[1], "edge-b took 10.99.0.100 and 1 more from edge-a [skip ci]");
-    assert_eq!(repository.ask(&["log", "-1", "--format=%an <%ae>", BRANCH]), ["rendezvip <rendezvip@edge-a>"]);
+    assert_eq!(
+        repository.ask(&["log", "-1", "--format=%an <%ae>", BRANCH]),
+        ["rendezvip <rendezvip@edge-a>"]
+    );
     git(&repository.bare(), &["fsck", "--strict"]);
 }
 
@@ -77,14 +80,23 @@ fn front_page_never_replaces_a_readme() {
         assert_eq!(port.write_status(&snapshot(commit, "edge-a", owner)), Written::Committed);
     };
     write(repository.commit(&[("README.md", None)]), "edge-a");
-    assert!(read("README.md").starts_with("# lab: ") && read("README.md") == read("status/SUMMARY.md"));
+    assert!(
+        read("README.md").starts_with("# lab: ") && read("README.md") == read("status/SUMMARY.md")
+    );
 
     git(&repository.work(), &["pull", "-q", "--ff-only", "origin", BRANCH]);
     write(repository.commit(&[("notes.txt", Some("merged"))]), "edge-b");
-    assert_eq!(read("README.md"), read("status/SUMMARY.md"), "a merged front page does not grow stale");
+    assert_eq!(
+        read("README.md"),
+        read("status/SUMMARY.md"),
+        "a merged front page does not grow stale"
+    );
 
     write(repository.commit(&[("README.md", Some("mine"))]), "edge-a");
-    assert_eq!((read("README.md").as_str(), read("status/README.md")), ("mine", read("status/SUMMARY.md")));
+    assert_eq!(
+        (read("README.md").as_str(), read("status/README.md")),
+        ("mine", read("status/SUMMARY.md"))
+    );
 
     write(repository.commit(&[("README.md", None), ("docs/readme.rst", Some("mine"))]), "edge-b");
     assert!(!repository.ask(&["ls-tree", "--name-only", BRANCH]).contains(&"README.md".to_owned()));
@@ -153,7 +165,8 @@ fn status_lies_below_source_path() {
     );
 }
 
-/// A commit by another program becomes the parent of the next status commit, but its files do not stay.
+/// A commit by another program becomes the parent of the next status commit, but its files do not
+/// stay.
 #[test]
 fn foreign_files_leave_the_status_branch() {
     let repository = Repository::new();
@@ -171,7 +184,11 @@ fn foreign_files_leave_the_status_branch() {
     let foreign = repository.head(BRANCH);
     assert_eq!(port.write_status(&snapshot(main, "edge-a", "edge-a")), Written::Committed);
     assert_eq!(parents(&repository), [foreign.to_string()]);
-    assert!(!repository.ask(&["ls-tree", "-r", "--name-only", BRANCH]).contains(&"foreign.txt".to_owned()));
+    assert!(
+        !repository
+            .ask(&["ls-tree", "-r", "--name-only", BRANCH])
+            .contains(&"foreign.txt".to_owned())
+    );
     let expected = [
         "status/README.md",
         "status/SUMMARY.md",
@@ -205,26 +222,46 @@ fn all_writers_share_one_commit_rate() {
     assert!(paced.is_some_and(|wait| wait <= Duration::from_secs(15)), "{paced:?}");
 }
 
-/// The clock of one scribe was a year ahead. Its four commits counted as recent for that whole year, and blocked every
-/// other scribe.
+/// The clock of one scribe was a year ahead. Its four commits counted as recent for that whole
+/// year, and blocked every other scribe.
 #[test]
 fn future_commits_do_not_block_status() {
     let repository = Repository::new();
     let port = port(&repository);
-    assert_eq!(port.write_status(&snapshot(repository.head("main"), "edge-a", "edge-a")), Written::Committed);
+    assert_eq!(
+        port.write_status(&snapshot(repository.head("main"), "edge-a", "edge-a")),
+        Written::Committed
+    );
     let bare = repository.bare();
     let ahead = std::time::SystemTime::now() + std::time::Duration::from_secs(365 * 86_400);
     let seconds = ahead.duration_since(std::time::SystemTime::UNIX_EPOCH).unwrap().as_secs();
     for _ in 0..4 {
-        let (last, date) = (repository.head("rendezvip/status").to_string(), format!("{seconds} +0000"));
+        let (last, date) =
+            (repository.head("rendezvip/status").to_string(), format!("{seconds} +0000"));
         let mut made = std::process::Command::new("git");
-        made.current_dir(&bare).args(["-c", "user.name=edge-b", "-c", "user.email=edge-b", "commit-tree", "-p", &last]);
-        made.args(["-m", "edge-b took 10.99.0.100\n\nRendezvip-Scribe: edge-b", &format!("{last}^{{tree}}")]);
-        let made = made.env("GIT_COMMITTER_DATE", &date).env("GIT_AUTHOR_DATE", &date).output().unwrap();
+        made.current_dir(&bare).args([
+            "-c",
+            "user.name=edge-b",
+            "-c",
+            "user.email=edge-b",
+            "commit-tree",
+            "-p",
+            &last,
+        ]);
+        made.args([
+            "-m",
+            "edge-b took 10.99.0.100\n\nRendezvip-Scribe: edge-b",
+            &format!("{last}^{{tree}}"),
+        ]);
+        let made =
+            made.env("GIT_COMMITTER_DATE", &date).env("GIT_AUTHOR_DATE", &date).output().unwrap();
         let commit = String::from_utf8(made.stdout).unwrap();
         crate::port::git(&bare, &["update-ref", "refs/heads/rendezvip/status", commit.trim()]);
     }
-    assert_eq!(port.write_status(&snapshot(repository.head("main"), "edge-a", "edge-b")), Written::Committed);
+    assert_eq!(
+        port.write_status(&snapshot(repository.head("main"), "edge-a", "edge-b")),
+        Written::Committed
+    );
 }
 
 /// Neither scribe may force a push or commit an identical tree.
@@ -242,14 +279,19 @@ fn racing_scribes_lose_nothing() {
         }
         for port in &ports {
             match port.next() {
-                Outcome::StatusWritten(Written::Committed, None) => commits.push(repository.head(BRANCH)),
+                Outcome::StatusWritten(Written::Committed, None) => {
+                    commits.push(repository.head(BRANCH))
+                }
                 Outcome::StatusWritten(Written::Paced(_), None) => {}
                 other => panic!("{other:?}"),
             }
         }
     }
     let line = repository.ask(&["log", "--first-parent", "--format=%H", BRANCH]);
-    assert!(commits.iter().all(|commit| line.contains(&commit.to_string())), "{commits:?} {line:?}");
+    assert!(
+        commits.iter().all(|commit| line.contains(&commit.to_string())),
+        "{commits:?} {line:?}"
+    );
     assert_no_identical_trees(&repository);
 }
 
@@ -261,10 +303,16 @@ fn directory_source_commits_only_status() {
     status.revision = Some(Revision::Directory(Digest::of(b"one")));
     assert_eq!(port.write_status(&status), Written::Committed);
     let files = repository.ask(&["ls-tree", "-r", "--name-only", BRANCH]);
-    assert!(files.iter().all(|path| path.starts_with("status/") || path == "README.md"), "{files:?}");
+    assert!(
+        files.iter().all(|path| path.starts_with("status/") || path == "README.md"),
+        "{files:?}"
+    );
     assert_eq!(repository.ask(&["rev-list", "--count", BRANCH]), ["1"]);
     let text = repository.ask(&["show", &format!("{BRANCH}:status/pools/web.yaml")]).join("\n");
-    assert!(text.contains(&format!("observedRevision: directory@{}", Digest::of(b"one"))), "{text}");
+    assert!(
+        text.contains(&format!("observedRevision: directory@{}", Digest::of(b"one"))),
+        "{text}"
+    );
 }
 
 #[test]
@@ -327,11 +375,24 @@ fn second_cluster_does_not_overwrite_the_first() {
     let main = repository.head("main");
     let port = port(&repository);
     assert_eq!(port.write_status(&snapshot(main, "edge-a", "edge-a")), Written::Committed);
-    let renamed = Snapshot { cluster: Some(ClusterName::new("edge").unwrap()), ..snapshot(main, "edge-b", "edge-b") };
-    assert_eq!(port.write_status(&renamed), Written::Committed, "the same nodes, after the cluster was renamed");
+    let renamed = Snapshot {
+        cluster: Some(ClusterName::new("edge").unwrap()),
+        ..snapshot(main, "edge-b", "edge-b")
+    };
+    assert_eq!(
+        port.write_status(&renamed),
+        Written::Committed,
+        "the same nodes, after the cluster was renamed"
+    );
     let head = repository.head(BRANCH);
-    let mut other = Snapshot { cluster: Some(ClusterName::new("core").unwrap()), ..snapshot(main, "core-a", "core-a") };
-    other.members.iter_mut().for_each(|member| member.node = format!("x-{}", member.node).parse().unwrap());
+    let mut other = Snapshot {
+        cluster: Some(ClusterName::new("core").unwrap()),
+        ..snapshot(main, "core-a", "core-a")
+    };
+    other
+        .members
+        .iter_mut()
+        .for_each(|member| member.node = format!("x-{}", member.node).parse().unwrap());
     assert!(port.port.write_status(other));
     let refused = port.next();
     let problem = match &refused {
@@ -348,7 +409,11 @@ fn clusters_report_on_one_branch() {
     let repository = Repository::new();
     let manifests = |name: &str| MANIFESTS.replace("name: lab", &format!("name: {name}"));
     let (berlin, paris) = (manifests("berlin"), manifests("paris"));
-    repository.commit(&[("cluster.yaml", None), ("berlin/all.yaml", Some(&berlin)), ("paris/all.yaml", Some(&paris))]);
+    repository.commit(&[
+        ("cluster.yaml", None),
+        ("berlin/all.yaml", Some(&berlin)),
+        ("paris/all.yaml", Some(&paris)),
+    ]);
     let first = repository.head("main");
     let port = |path: &str| {
         let port = Port::with(&repository.bare().display().to_string(), |config| {
@@ -368,8 +433,10 @@ fn clusters_report_on_one_branch() {
 
     // Berlin runs the next commit, paris still the first.
     let changed = format!("{berlin}# changed\n");
-    let second = repository
-        .commit(&[("berlin/all.yaml", Some(&changed)), ("paris/all.yaml", Some(&paris.replace("100", "101")))]);
+    let second = repository.commit(&[
+        ("berlin/all.yaml", Some(&changed)),
+        ("paris/all.yaml", Some(&paris.replace("100", "101"))),
+    ]);
     in_berlin.pull(None, None, None);
     in_paris.pull(None, None, None);
     assert_eq!(in_berlin.write_status(&of("berlin", second, "edge-a")), Written::Committed);
@@ -379,11 +446,17 @@ fn clusters_report_on_one_branch() {
     assert!(read("paris/status/pools/web.yaml").contains("actual: edge-b"));
     assert_eq!(in_paris.write_status(&of("paris", first, "edge-b")), Written::Unchanged);
     assert_eq!(in_paris.write_status(&of("paris", first, "edge-a")), Written::Committed);
-    assert!(read("berlin/all.yaml").ends_with("# changed") && read("berlin/status/pools/web.yaml").contains("edge-a"));
+    assert!(
+        read("berlin/all.yaml").ends_with("# changed")
+            && read("berlin/status/pools/web.yaml").contains("edge-a")
+    );
 
     let overview = read("status/README.md");
     let rows: Vec<&str> = overview.lines().skip(2).collect();
-    assert!(rows.len() == 2 && rows[0].starts_with("| [berlin](../berlin/status/SUMMARY.md) | "), "{overview}");
+    assert!(
+        rows.len() == 2 && rows[0].starts_with("| [berlin](../berlin/status/SUMMARY.md) | "),
+        "{overview}"
+    );
     git(&repository.bare(), &["fsck", "--strict"]);
 }
 
@@ -400,7 +473,11 @@ fn report_follows_its_cluster() {
     let of = |cluster: &str, commit, owner: &str| {
         let scribe = if cluster == "paris" { "west-a" } else { "edge-a" };
         let cluster = Some(ClusterName::new(cluster).unwrap());
-        Snapshot { cluster, settled_voters: Some(voters.clone()), ..snapshot(commit, scribe, owner) }
+        Snapshot {
+            cluster,
+            settled_voters: Some(voters.clone()),
+            ..snapshot(commit, scribe, owner)
+        }
     };
     let port = port(&repository);
     let write = |cluster: &str, commit, owner: &str| {
@@ -418,20 +495,36 @@ fn report_follows_its_cluster() {
     let alone = repository.commit(&[("cluster.yaml", Some(&berlin))]);
     assert_eq!(write("berlin", alone, "edge-a"), ["status/SUMMARY.md"]);
 
-    let both =
-        repository.commit(&[("cluster.yaml", None), ("berlin/a.yaml", Some(&berlin)), ("paris/a.yaml", Some(&paris))]);
+    let both = repository.commit(&[
+        ("cluster.yaml", None),
+        ("berlin/a.yaml", Some(&berlin)),
+        ("paris/a.yaml", Some(&paris)),
+    ]);
     assert_eq!(write("paris", both, "edge-a"), ["paris/status/SUMMARY.md", "status/SUMMARY.md"]);
     assert!(read_voters("berlin") && read_voters("paris"));
-    assert_eq!(write("berlin", both, "edge-b"), ["berlin/status/SUMMARY.md", "paris/status/SUMMARY.md"]);
+    assert_eq!(
+        write("berlin", both, "edge-b"),
+        ["berlin/status/SUMMARY.md", "paris/status/SUMMARY.md"]
+    );
 
     // Paris follows the move first, and takes the report of Berlin along.
-    let moved = repository.commit(&[("berlin/a.yaml", None), ("sites/berlin/a.yaml", Some(&berlin))]);
-    assert_eq!(write("paris", moved, "edge-b"), ["paris/status/SUMMARY.md", "sites/berlin/status/SUMMARY.md"]);
+    let moved =
+        repository.commit(&[("berlin/a.yaml", None), ("sites/berlin/a.yaml", Some(&berlin))]);
+    assert_eq!(
+        write("paris", moved, "edge-b"),
+        ["paris/status/SUMMARY.md", "sites/berlin/status/SUMMARY.md"]
+    );
     assert!(read_voters("berlin"));
     // Berlin still runs the commit before.
-    assert_eq!(write("berlin", both, "edge-a"), ["berlin/status/SUMMARY.md", "paris/status/SUMMARY.md"]);
+    assert_eq!(
+        write("berlin", both, "edge-a"),
+        ["berlin/status/SUMMARY.md", "paris/status/SUMMARY.md"]
+    );
     assert!(read_voters("berlin"));
-    assert_eq!(write("berlin", moved, "edge-b"), ["paris/status/SUMMARY.md", "sites/berlin/status/SUMMARY.md"]);
+    assert_eq!(
+        write("berlin", moved, "edge-b"),
+        ["paris/status/SUMMARY.md", "sites/berlin/status/SUMMARY.md"]
+    );
     assert!(!repository.ask(&["ls-tree", "--name-only", BRANCH]).contains(&"berlin".to_owned()));
     git(&repository.bare(), &["fsck", "--strict"]);
 }

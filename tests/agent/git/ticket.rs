@@ -16,7 +16,8 @@ pub const BRANCH: &str = "refs/heads/rendezvip/status-ticket/lab";
 /// Creates a gossip key beside the repository.
 pub fn gossip_key(repository: &Repository) -> PathBuf {
     let key = repository.bare().with_file_name("gossip.key");
-    let keygen = std::process::Command::new(env!("CARGO_BIN_EXE_rendezvip")).arg("keygen").output().unwrap();
+    let keygen =
+        std::process::Command::new(env!("CARGO_BIN_EXE_rendezvip")).arg("keygen").output().unwrap();
     fs::write(&key, keygen.stdout).unwrap();
     fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).unwrap();
     key
@@ -74,7 +75,10 @@ fn one_of_two_claims_wins() {
         // The loser may find the branch locked.
         let answers: Vec<Found> = ports.iter().flat_map(answer).collect();
         let found = ask(&ports[1], Request::Read);
-        assert!(!answers.is_empty() && answers.iter().all(|answer| *answer == found), "{answers:?}");
+        assert!(
+            !answers.is_empty() && answers.iter().all(|answer| *answer == found),
+            "{answers:?}"
+        );
         let Found::Ticket(commit, claim) = found else { panic!("{found:?}") };
         assert_eq!(claim.serial, serial + 1);
         over = Some(commit);
@@ -100,7 +104,9 @@ fn copied_message_is_no_ticket() {
     let free = write(&port, ticket(1, "a", Purpose::Renewal), None);
     let held = write(&port, ticket(2, "a", Purpose::PeerIsSilent), Some(free));
     let message = repository.ask(&["log", "-1", "--format=%B", &free.to_string()]).join("\n");
-    let copy = repository.ask(&["commit-tree", "-m", &message, "-p", BRANCH, &format!("{held}^{{tree}}")]).remove(0);
+    let copy = repository
+        .ask(&["commit-tree", "-m", &message, "-p", BRANCH, &format!("{held}^{{tree}}")])
+        .remove(0);
     git(&repository.bare(), &["update-ref", BRANCH, &copy]);
     assert_eq!(ask(&port, Request::Read), Found::Foreign(copy.parse().unwrap()));
     write(&port, ticket(3, "a", Purpose::Renewal), Some(copy.parse().unwrap()));

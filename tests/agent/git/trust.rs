@@ -1,4 +1,5 @@
-//! Nodes that sign the status branch believe only each other there, and sign nothing that somebody else put there.
+//! Nodes that sign the status branch believe only each other there, and sign nothing that somebody
+//! else put there.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -25,7 +26,8 @@ fn settings(config: &mut GitConfig) -> &mut GitStatus {
     status
 }
 
-/// A node that signs with the key of this name. Without a gossip key its commits have no seal, like those of released builds.
+/// A node that signs with the key of this name. Without a gossip key its commits have no seal, like
+/// those of released builds.
 fn node(repository: &Repository, signer: &str, change: impl FnOnce(&mut GitConfig)) -> Port {
     let port = Port::with(&repository.bare().display().to_string(), |config| {
         settings(config).signing_key_file = Some(repository.dir.path().join(signer));
@@ -63,7 +65,8 @@ fn with_voters(commit: CommitHash, owner: &str) -> Snapshot {
     Snapshot { settled_voters: Some(voters), ..snapshot(commit, "edge-a", owner) }
 }
 
-/// One commit is unsigned, and one has the signature of an unknown key. Both copy the trailers of a node, with its seal.
+/// One commit is unsigned, and one has the signature of an unknown key. Both copy the trailers of a
+/// node, with its seal.
 #[test]
 fn edited_voters_do_not_count() {
     let Some(repository) = repository_with_keys(&["a", "b", "other"]) else { return };
@@ -75,11 +78,19 @@ fn edited_voters_do_not_count() {
     let (a, b) = (peer("a"), peer("b"));
     assert_eq!(a.write_status(&with_voters(main, "edge-a")), Written::Committed);
     let recorded = read(&repository, "status/cluster.yaml");
-    assert_eq!(b.read_voters().as_ref(), Some(&recorded), "the seal counts, although b does not know the key of a");
+    assert_eq!(
+        b.read_voters().as_ref(),
+        Some(&recorded),
+        "the seal counts, although b does not know the key of a"
+    );
     assert_eq!(b.write_status(&with_voters(main, "edge-a")), Written::Unchanged);
 
     let wrong = recorded.replace(": 6", ": 8000").replace("edge-a", "nobody");
-    edit(&repository, &[("status/cluster.yaml", &wrong), ("status/history/2020-01-01.jsonl", "{}\n")], &[]);
+    edit(
+        &repository,
+        &[("status/cluster.yaml", &wrong), ("status/history/2020-01-01.jsonl", "{}\n")],
+        &[],
+    );
     assert_eq!(b.read_voters().as_ref(), Some(&recorded));
     let other = format!("user.signingkey={}", repository.dir.path().join("other").display());
     edit(&repository, &[], &["-c", "gpg.format=ssh", "-c", &other, "-c", "commit.gpgsign=true"]);
@@ -105,8 +116,13 @@ fn unsigned_status_is_signed_once() {
     assert!(signing.read_voters().is_some());
 }
 
-/// Berlin waits for staging, which has run `shared` for 5 s. Returns the status of Berlin, its commit, and `shared`.
-fn soak(repository: &Repository, staging: &Port, berlin: &Port) -> (Snapshot, CommitHash, CommitHash) {
+/// Berlin waits for staging, which has run `shared` for 5 s. Returns the status of Berlin, its
+/// commit, and `shared`.
+fn soak(
+    repository: &Repository,
+    staging: &Port,
+    berlin: &Port,
+) -> (Snapshot, CommitHash, CommitHash) {
     let first = repository.head("main");
     let follows = Rollout { after: vec![cluster("staging")], soak_seconds: 86_400, waiting: None };
     let waits = Snapshot { rollout: Some(follows), ..status("berlin", first, 0) };
@@ -123,11 +139,13 @@ fn edited_report_ends_no_soak() {
     let Some(_) = needs::program("openssh-client", "ssh-keygen") else { return };
     let repository = two_sites();
     key(&repository, "nodes");
-    let [staging, berlin] = ["staging", "berlin"].map(|site| node(&repository, "nodes", in_folder(site)));
+    let [staging, berlin] =
+        ["staging", "berlin"].map(|site| node(&repository, "nodes", in_folder(site)));
     let (waits, first, shared) = soak(&repository, &staging, &berlin);
     assert_eq!(calm(&proof(&berlin, shared, first)), Some(0));
 
-    let report = read(&repository, "staging/status/rollout.yaml").replace("calmSeconds: 0", "calmSeconds: 86400");
+    let report = read(&repository, "staging/status/rollout.yaml")
+        .replace("calmSeconds: 0", "calmSeconds: 86400");
     let summary = read(&repository, "staging/status/SUMMARY.md");
     let files = [
         ("staging/status/rollout.yaml", report.as_str()),
@@ -143,12 +161,16 @@ fn edited_report_ends_no_soak() {
         assert_eq!(writer.write_status(&Snapshot { members, ..status }), Written::Committed);
         assert_eq!(calm(&proof(&berlin, shared, first)), Some(0), "no node adopts the time");
         let signed = repository.ask(&["ls-tree", "-r", "--name-only", BRANCH]);
-        assert!(!signed.iter().any(|path| path.contains("planted") || path.starts_with("a/")), "{signed:?}");
+        assert!(
+            !signed.iter().any(|path| path.contains("planted") || path.starts_with("a/")),
+            "{signed:?}"
+        );
         assert!(read(&repository, "staging/status/rollout.yaml").contains("calmSeconds: 0"));
     }
 }
 
-/// The sites sign with different keys. Neither removes the other's report, and neither believes it before it lists the key.
+/// The sites sign with different keys. Neither removes the other's report, and neither believes it
+/// before it lists the key.
 #[test]
 fn other_site_needs_a_listed_key() {
     let Some(_) = needs::program("openssh-client", "ssh-keygen") else { return };
@@ -162,7 +184,10 @@ fn other_site_needs_a_listed_key() {
     assert_eq!(berlin.write_status(&Snapshot { members: Vec::new(), ..waits }), Written::Committed);
     assert_eq!(staging.write_status(&status("staging", shared, 5)), Written::Unchanged);
     let refused = proof(&berlin, shared, first);
-    assert!(matches!(&refused, Proof::Unreadable(why) if why.contains("allowedSignersFile")), "{refused:?}");
+    assert!(
+        matches!(&refused, Proof::Unreadable(why) if why.contains("allowedSignersFile")),
+        "{refused:?}"
+    );
 
     let berlin = node(&repository, "berlin", |config| {
         settings(config).allowed_signers_file = Some(allow(&repository, &["staging"]));
@@ -182,8 +207,11 @@ fn voters_come_without_the_history() {
     }
     let commits = |port: &Port| {
         let copies = fs::read_dir(port.state.path()).unwrap().map(|entry| entry.unwrap().path());
-        let list = |copy| git(&copy as &std::path::PathBuf, &["cat-file", "--batch-all-objects", "--batch-check"]);
-        let objects: String = copies.filter(|copy| copy.join("objects").exists()).map(list).collect();
+        let list = |copy| {
+            git(&copy as &std::path::PathBuf, &["cat-file", "--batch-all-objects", "--batch-check"])
+        };
+        let objects: String =
+            copies.filter(|copy| copy.join("objects").exists()).map(list).collect();
         objects.matches(" commit ").count()
     };
     for signs in [true, false] {

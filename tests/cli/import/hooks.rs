@@ -7,7 +7,8 @@ fn imported(text: &str) -> String {
     import_texts("keepalived", &[("one.conf", text)], &[])
 }
 
-/// keepalived runs no shell. In a hook, `&` ended the URL, and an escaped quotation mark ended the command.
+/// keepalived runs no shell. In a hook, `&` ended the URL, and an escaped quotation mark ended the
+/// command.
 #[test]
 fn hooks_get_the_arguments_of_keepalived() {
     let notify = |command: &str| {
@@ -15,23 +16,36 @@ fn hooks_get_the_arguments_of_keepalived() {
         imported(&instance("web", 3, &body))
     };
     let url = notify(r#""/opt/call https://chat.lan/?host=one&state=up""#);
-    assert_has(file(&url, "hosts/one.acquired"), &["\n/opt/call 'https://chat.lan/?host=one&state=up'\n"]);
+    assert_has(
+        file(&url, "hosts/one.acquired"),
+        &["\n/opt/call 'https://chat.lan/?host=one&state=up'\n"],
+    );
     let quoted = notify(r#""/opt/tell \"one is up\" now""#);
     assert_has(file(&quoted, "hosts/one.acquired"), &["\n/opt/tell 'one is up' now\n"]);
-    assert_has(&quoted, &[r#"one.conf:4: notify_master /opt/tell \"one is up\" now: `\"` encloses an argument here"#]);
+    assert_has(
+        &quoted,
+        &[
+            r#"one.conf:4: notify_master /opt/tell \"one is up\" now: `\"` encloses an argument here"#,
+        ],
+    );
     let odd = notify(r#""/opt/tell@lan.sh master""#);
     assert_has(file(&odd, "hosts/one.acquired"), &["\n'/opt/tell@lan.sh' master\n"]);
     assert_has(&notify("/opt/tell master"), &["`master` is the user here, not an argument"]);
-    assert_has(&notify(r#""/opt/tell ${_ENV SITE}""#), &["only the host knows the value of this definition"]);
+    assert_has(
+        &notify(r#""/opt/tell ${_ENV SITE}""#),
+        &["only the host knows the value of this definition"],
+    );
 }
 
-/// A promotion cannot be undone, so its pool waits for a paused owner. A proxy with the same weighted check fails over at once.
+/// A promotion cannot be undone, so its pool waits for a paused owner. A proxy with the same
+/// weighted check fails over at once.
 #[test]
 fn promoting_hook_makes_single_instance_pool() {
     let with = |check: &str, hook: &str| {
         let script = format!("vrrp_script {check} {{\n script \"/opt/{check}\"\n weight -60\n}}\n");
-        let body =
-            format!(" track_script {{\n  {check}\n }}\n notify_master {hook}\n virtual_ipaddress {{\n  10.5.0.9\n }}");
+        let body = format!(
+            " track_script {{\n  {check}\n }}\n notify_master {hook}\n virtual_ipaddress {{\n  10.5.0.9\n }}"
+        );
         imported(&(script + &instance("main", 3, &body)))
     };
     for report in [with("alive", "/opt/promote.sh"), with("chk_mysql", "/opt/up.sh")] {
@@ -41,7 +55,8 @@ fn promoting_hook_makes_single_instance_pool() {
     assert!(!proxy.contains("linger"), "{proxy}");
 }
 
-/// A pool can move without the other pools of its instance. The new owner then had the VIP without the route and the firewall rules.
+/// A pool can move without the other pools of its instance. The new owner then had the VIP without
+/// the route and the firewall rules.
 #[test]
 fn hooks_run_for_each_pool_of_an_instance() {
     let gateway = " notify_master \"/opt/nat on\"\n virtual_routes {\n  10.9.0.0/16 via 10.5.0.1 dev eth0\n }\n virtual_ipaddress {\n  \
@@ -49,11 +64,17 @@ fn hooks_run_for_each_pool_of_an_instance() {
     let other = instance("dmz", 4, " virtual_ipaddress {\n  10.6.0.9\n }");
     let report = imported(&(instance("gw", 3, gateway) + &other));
     let case = "case \" $* \" in *\" 10.5.0.9 \"*|*\" 198.51.100.9 \"*)";
-    let route = format!("{case} ip route prepend protocol 120 10.9.0.0/16 via 10.5.0.1 dev eth0 onlink ;; esac\n");
-    assert_has(file(&report, "hosts/one.acquired"), &[&format!("{case} /opt/nat on ;; esac\n"), &route]);
+    let route = format!(
+        "{case} ip route prepend protocol 120 10.9.0.0/16 via 10.5.0.1 dev eth0 onlink ;; esac\n"
+    );
+    assert_has(
+        file(&report, "hosts/one.acquired"),
+        &[&format!("{case} /opt/nat on ;; esac\n"), &route],
+    );
 }
 
-/// Providers of virtual machines often move an address by a script, without a VIP in the file. The report called the script carried over.
+/// Providers of virtual machines often move an address by a script, without a VIP in the file. The
+/// report called the script carried over.
 #[test]
 fn hooks_without_vips_are_lost() {
     let floating = instance("floating", 3, " notify_master /opt/take-address.sh");
@@ -81,6 +102,8 @@ fn second_program_is_ignored() {
     assert_has(file(&report, "hosts/one.yaml"), &["acquired: [/opt/one.sh]"]);
     assert_has(
         &report,
-        &["one.conf:5: notify_master /opt/two.sh: keepalived ignores it, as line 4 has a `notify_master`"],
+        &[
+            "one.conf:5: notify_master /opt/two.sh: keepalived ignores it, as line 4 has a `notify_master`",
+        ],
     );
 }

@@ -12,7 +12,8 @@ fn selectors_without_labels_are_reported() {
     let advertisement = "apiVersion: metallb.io/v1beta1\nkind: L2Advertisement\nmetadata: {name: shop}\nspec:\n  nodeSelectors:\n  \
                          - matchExpressions:\n    - {key: edge.example/drained, operator: DoesNotExist}\n";
     let nodes = ["--nodes", "a=172.20.0.1,b=172.20.0.2,c=172.20.0.3"];
-    let report = import_texts("metallb", &[("shop.yaml", &(POOL.to_owned() + advertisement))], &nodes);
+    let report =
+        import_texts("metallb", &[("shop.yaml", &(POOL.to_owned() + advertisement))], &nodes);
     assert_has(&report, &["no file has those of a, b, c", "no file says who owns 16 VIPs today"]);
     assert!(!report.contains("stay on their nodes"), "{report}");
 }
@@ -20,13 +21,17 @@ fn selectors_without_labels_are_reported() {
 /// A Service in a repository has no status. It requests its addresses in a field or an annotation.
 #[test]
 fn services_ask_for_their_addresses() {
-    let advertisement = "apiVersion: metallb.io/v1beta1\nkind: L2Advertisement\nmetadata: {name: shop}\n---\n";
+    let advertisement =
+        "apiVersion: metallb.io/v1beta1\nkind: L2Advertisement\nmetadata: {name: shop}\n---\n";
     let by_field = "apiVersion: v1\nkind: Service\nmetadata: {name: one}\nspec: {type: LoadBalancer, loadBalancerIP: 172.20.1.5}\n---\n";
     let by_annotation = "apiVersion: v1\nkind: Service\nmetadata:\n  name: two\n  annotations: {metallb.io/loadBalancerIPs: \"172.20.1.8, \
                          172.20.1.9\"}\nspec: {type: LoadBalancer}\n";
     let text = [POOL, advertisement, by_field, by_annotation].concat();
     let report = import_texts("metallb", &[("shop.yaml", &text)], &[]);
-    assert_has(file(&report, "pools/shop.yaml"), &["addresses:\n    - 172.20.1.5\n    - 172.20.1.8-172.20.1.9\n"]);
+    assert_has(
+        file(&report, "pools/shop.yaml"),
+        &["addresses:\n    - 172.20.1.5\n    - 172.20.1.8-172.20.1.9\n"],
+    );
 }
 
 /// A repository holds at most 65,536 VIPs, so the importer leaves out the widest range.
@@ -38,19 +43,22 @@ fn widest_range_leaves_first() {
     assert_has(&report, &["fd20::/112: left out, as a repository holds at most 65536 VIPs"]);
     let pool = POOL.replace("172.20.1.0/28", "10.0.0.0/8, 172.20.1.0/28");
     let report = import_texts("metallb", &[("shop.yaml", &pool)], &[]);
-    assert_has(&report, &["has more than 65536 addresses; add the output of `kubectl get services -A -o yaml`"]);
+    assert_has(
+        &report,
+        &["has more than 65536 addresses; add the output of `kubectl get services -A -o yaml`"],
+    );
 }
 
 /// The chart for Helm had the text of the old ConfigMap among its values.
 #[test]
 fn helm_values_are_read() {
-    let values =
-        "configInline:\n  address-pools:\n  - name: shop\n    protocol: layer2\n    addresses: [172.20.1.0/28]\n";
+    let values = "configInline:\n  address-pools:\n  - name: shop\n    protocol: layer2\n    addresses: [172.20.1.0/28]\n";
     let report = import_texts("metallb", &[("values.yaml", values)], &[]);
     assert_has(file(&report, "pools/shop.yaml"), &["- 172.20.1.0/28"]);
 }
 
-/// `kubectl get --raw` writes lists whose items have no kind, and kustomize everything that MetalLB consists of.
+/// `kubectl get --raw` writes lists whose items have no kind, and kustomize everything that MetalLB
+/// consists of.
 #[test]
 fn lists_and_other_objects_are_read() {
     let pool = "apiVersion: metallb.io/v1beta1\nkind: IPAddressPoolList\nitems:\n- metadata: {name: shop}\n  spec: {addresses: \
@@ -59,7 +67,10 @@ fn lists_and_other_objects_are_read() {
                 {name: other}\n";
     let report = import_texts("metallb", &[("all.yaml", pool)], &[]);
     assert_has(file(&report, "pools/shop.yaml"), &["- 172.20.1.0/28"]);
-    assert_has(&report, &["all.yaml:7: objects that are not MetalLB's are skipped: Deployment, Namespace\n"]);
+    assert_has(
+        &report,
+        &["all.yaml:7: objects that are not MetalLB's are skipped: Deployment, Namespace\n"],
+    );
 }
 
 /// Flux repositories write a value once and refer to it.
@@ -67,13 +78,17 @@ fn lists_and_other_objects_are_read() {
 fn aliases_have_their_values() {
     let text = POOL
         .replace("{name: shop}", "{name: shop, annotations: {range: &range 172.20.1.0/28}}")
-        .replace("{addresses: [172.20.1.0/28]}", "{<<: {avoidBuggyIPs: true}, addresses: [*range]}");
+        .replace(
+            "{addresses: [172.20.1.0/28]}",
+            "{<<: {avoidBuggyIPs: true}, addresses: [*range]}",
+        );
     let report = import_texts("metallb", &[("shop.yaml", &text)], &[]);
     assert_has(file(&report, "pools/shop.yaml"), &["- 172.20.1.0/28", "avoidBuggyIPs: true"]);
     assert!(!report.contains("is not allowed"), "{report}");
 }
 
-/// A Kustomization of Flux names the objects that it waits for. Read as an advertisement without limits, it lifted those of the real one.
+/// A Kustomization of Flux names the objects that it waits for. Read as an advertisement without
+/// limits, it lifted those of the real one.
 #[test]
 fn references_are_no_objects() {
     let narrow = ANNOUNCED.replace("[shop]", "[shop], interfaces: [eth1]");
@@ -108,8 +123,13 @@ fn similar_names_are_reported() {
 #[test]
 fn copied_text_is_explained() {
     let fenced = format!("```yaml\n{POOL}```\n");
-    for (text, cause) in [(POOL.replace("kind: ", "kind:\u{a0}"), "a non-breaking space"), (fenced, "in Markdown")] {
-        assert_has(&import_texts("metallb", &[("shop.yaml", &text)], &[]), &["error[RV0650]", cause]);
+    for (text, cause) in
+        [(POOL.replace("kind: ", "kind:\u{a0}"), "a non-breaking space"), (fenced, "in Markdown")]
+    {
+        assert_has(
+            &import_texts("metallb", &[("shop.yaml", &text)], &[]),
+            &["error[RV0650]", cause],
+        );
     }
 }
 
@@ -126,7 +146,10 @@ pub fn service(name: &str, rest: &str) -> String {
 fn legacy_address_pools_are_read() {
     let text = "apiVersion: metallb.io/v1beta1\nkind: AddressPool\nmetadata: {name: shop}\nspec: {protocol: layer2, addresses: \
                 [172.20.1.0/28]}\n";
-    assert_has(file(&import_texts("metallb", &[("shop.yaml", text)], &[]), "pools/shop.yaml"), &["- 172.20.1.0/28"]);
+    assert_has(
+        file(&import_texts("metallb", &[("shop.yaml", text)], &[]), "pools/shop.yaml"),
+        &["- 172.20.1.0/28"],
+    );
 }
 
 /// Charts are deployed by objects of Flux and Argo CD, with their values as a mapping or as a text.
@@ -140,7 +163,8 @@ fn values_in_deployments_are_read() {
     let argo = format!(
         "apiVersion: argoproj.io/v1alpha1\nkind: Application\nmetadata: {{name: metallb}}\nspec:\n  values: |\n    {nested}"
     );
-    let extra = "extraObjects:\n- ".to_owned() + &POOL.replace("\n---\n", "\n").replace('\n', "\n  ");
+    let extra =
+        "extraObjects:\n- ".to_owned() + &POOL.replace("\n---\n", "\n").replace('\n', "\n  ");
     for text in [flux, argo, extra] {
         let report = import_texts("metallb", &[("values.yaml", text.trim_end())], &[]);
         assert_has(file(&report, "pools/shop.yaml"), &["- 172.20.1.0/28"]);
@@ -150,7 +174,9 @@ fn values_in_deployments_are_read() {
 /// One advertisement without interfaces is enough for all interfaces.
 #[test]
 fn interfaces_need_every_advertisement() {
-    let narrow = ANNOUNCED.replace("{name: shop}", "{name: lan}").replace("[shop]", "[shop], interfaces: [eth1]");
+    let narrow = ANNOUNCED
+        .replace("{name: shop}", "{name: lan}")
+        .replace("[shop]", "[shop], interfaces: [eth1]");
     let one = import_texts("metallb", &[("shop.yaml", &[POOL, &narrow].concat())], &[]);
     assert_has(file(&one, "pools/shop.yaml"), &["interfaces: [eth1]"]);
     let both = import_texts("metallb", &[("shop.yaml", &[POOL, &narrow, ANNOUNCED].concat())], &[]);
@@ -160,9 +186,13 @@ fn interfaces_need_every_advertisement() {
 /// Services that nobody announces, and Services whose address no file has.
 #[test]
 fn services_decide_addresses() {
-    let status =
-        |ip: &str| format!("spec: {{type: LoadBalancer}}\nstatus: {{loadBalancer: {{ingress: [{{ip: {ip}}}]}}}}");
-    let selective = ANNOUNCED.replace("[shop]", "[shop], serviceSelectors: [{matchLabels: {app: web}}]");
+    let status = |ip: &str| {
+        format!(
+            "spec: {{type: LoadBalancer}}\nstatus: {{loadBalancer: {{ingress: [{{ip: {ip}}}]}}}}"
+        )
+    };
+    let selective =
+        ANNOUNCED.replace("[shop]", "[shop], serviceSelectors: [{matchLabels: {app: web}}]");
     let text = [
         POOL,
         &selective,
@@ -173,10 +203,16 @@ fn services_decide_addresses() {
         KUBERNETES,
     ]
     .concat();
-    let report =
-        import_texts("metallb", &[("shop.yaml", &text)], &["--nodes", "a=172.20.0.1,b=172.20.0.2,c=172.20.0.3"]);
+    let report = import_texts(
+        "metallb",
+        &[("shop.yaml", &text)],
+        &["--nodes", "a=172.20.0.1,b=172.20.0.2,c=172.20.0.3"],
+    );
     assert_has(file(&report, "pools/shop.yaml"), &["addresses:\n    - 172.20.1.5\n"]);
-    assert_has(&report, &["172.20.1.6: no serviceSelectors", "Service new: the cluster does not have it yet"]);
+    assert_has(
+        &report,
+        &["172.20.1.6: no serviceSelectors", "Service new: the cluster does not have it yet"],
+    );
     assert!(!report.contains("inside"), "{report}");
 }
 
@@ -189,8 +225,10 @@ fn preferred_nodes_lead() {
              172.20.0.{last}}}]}}\n---\n"
         )
     };
-    let nodes = [node("a", 1, "zone: far"), node("b", 2, "zone: near"), node("c", 3, "zone: far")].concat();
-    let preference = "[shop], preferredNodeSelectors: [{weight: 80, preference: {matchLabels: {zone: near}}}]";
+    let nodes =
+        [node("a", 1, "zone: far"), node("b", 2, "zone: near"), node("c", 3, "zone: far")].concat();
+    let preference =
+        "[shop], preferredNodeSelectors: [{weight: 80, preference: {matchLabels: {zone: near}}}]";
     let used = service("web", "spec: {type: LoadBalancer, loadBalancerIP: 172.20.1.5}");
     let text = [POOL, &ANNOUNCED.replace("[shop]", preference), &used, &nodes].concat();
     let report = import_texts("metallb", &[("shop.yaml", &text)], &[]);
@@ -205,12 +243,18 @@ fn preferred_nodes_lead() {
 /// A typing error left the pool out, and the report named another reason.
 #[test]
 fn misspelt_references_are_reported() {
-    let text =
-        [POOL, &ANNOUNCED.replace("ipAddressPools: [shop]", "ipAddressPools: [shopp], nodeSelector: []")].concat();
+    let text = [
+        POOL,
+        &ANNOUNCED.replace("ipAddressPools: [shop]", "ipAddressPools: [shopp], nodeSelector: []"),
+    ]
+    .concat();
     let report = import_texts("metallb", &[("shop.yaml", &text)], &[]);
     assert_has(
         &report,
-        &["L2Advertisement shop: no file has its pool shopp", "nodeSelector of L2Advertisement shop: unknown field"],
+        &[
+            "L2Advertisement shop: no file has its pool shopp",
+            "nodeSelector of L2Advertisement shop: unknown field",
+        ],
     );
     let template = POOL.replace("[172.20.1.0/28]", "\n  - {{ .Values.range }}\n  {{- end }}");
     assert_has(
@@ -219,7 +263,8 @@ fn misspelt_references_are_reported() {
     );
 }
 
-/// A repository has some of the Services, and not every one asks for an address. Their pools were left out, or had too few addresses.
+/// A repository has some of the Services, and not every one asks for an address. Their pools were
+/// left out, or had too few addresses.
 #[test]
 fn repositories_lack_some_services() {
     let asks = service("web", "spec: {type: LoadBalancer, loadBalancerIP: 172.20.1.5}");
@@ -233,10 +278,15 @@ fn repositories_lack_some_services() {
         assert_has(file(&report, "pools/shop.yaml"), &["- 172.20.1.0/28"]);
     }
     let fixed = POOL.replace("spec: {", "spec: {autoAssign: false, ");
-    let report = import_texts("metallb", &[("shop.yaml", &[fixed.as_str(), ANNOUNCED, &asks, &silent].concat())], &[]);
+    let report = import_texts(
+        "metallb",
+        &[("shop.yaml", &[fixed.as_str(), ANNOUNCED, &asks, &silent].concat())],
+        &[],
+    );
     assert_has(file(&report, "pools/shop.yaml"), &["addresses:\n    - 172.20.1.5\n"]);
     for prefix in ["metallb.io", "metallb.universe.tf"] {
-        let names_pool = silent.replace("labels:", &format!("annotations: {{{prefix}/address-pool: shop}}, labels:"));
+        let names_pool = silent
+            .replace("labels:", &format!("annotations: {{{prefix}/address-pool: shop}}, labels:"));
         let text = [fixed.as_str(), ANNOUNCED, &asks, &names_pool].concat();
         let report = import_texts("metallb", &[("shop.yaml", &text)], &[]);
         assert_has(file(&report, "pools/shop.yaml"), &["- 172.20.1.0/28"]);
@@ -249,9 +299,11 @@ fn unused_addresses_are_reported() {
     let asks = service("web", "spec: {type: LoadBalancer, loadBalancerIP: 172.20.1.5}");
     let report = import_texts("metallb", &[("shop.yaml", &[POOL, ANNOUNCED, &asks].concat())], &[]);
     assert_has(&report, &["other addresses of pool shop: no owner: the files lack Services"]);
-    let status = "spec: {type: LoadBalancer}\nstatus: {loadBalancer: {ingress: [{ip: 172.20.1.5}]}}";
+    let status =
+        "spec: {type: LoadBalancer}\nstatus: {loadBalancer: {ingress: [{ip: 172.20.1.5}]}}";
     let live = [POOL, ANNOUNCED, &service("web", status), KUBERNETES].concat();
-    let single = [POOL.replace("172.20.1.0/28", "172.20.1.5/32").as_str(), ANNOUNCED, &asks].concat();
+    let single =
+        [POOL.replace("172.20.1.0/28", "172.20.1.5/32").as_str(), ANNOUNCED, &asks].concat();
     for text in [live, single] {
         let report = import_texts("metallb", &[("shop.yaml", &text)], &[]);
         assert_has(file(&report, "pools/shop.yaml"), &["172.20.1.5"]);
@@ -259,7 +311,8 @@ fn unused_addresses_are_reported() {
     }
 }
 
-/// MetalLB announces on all interfaces. A node needs an address of the VIP's subnet, or a pool with `interfaces`.
+/// MetalLB announces on all interfaces. A node needs an address of the VIP's subnet, or a pool with
+/// `interfaces`.
 #[test]
 fn pools_outside_subnets_are_reported() {
     let near = "a=172.20.1.101,b=172.20.1.102,c=172.20.1.103";
@@ -269,7 +322,11 @@ fn pools_outside_subnets_are_reported() {
     for (advertisement, nodes, is_reported) in cases {
         let text = [POOL, advertisement].concat();
         let report = import_texts("metallb", &[("shop.yaml", &text)], &["--nodes", nodes]);
-        assert_eq!(report.contains("with 172.20.1.0: no known node address is near"), is_reported, "{report}");
+        assert_eq!(
+            report.contains("with 172.20.1.0: no known node address is near"),
+            is_reported,
+            "{report}"
+        );
     }
     let examples = import_texts("metallb", &[("shop.yaml", &[POOL, ANNOUNCED].concat())], &[]);
     assert!(!examples.contains("no known node address"), "{examples}");
@@ -279,11 +336,15 @@ fn pools_outside_subnets_are_reported() {
 #[test]
 fn operator_configuration_is_read() {
     let operator = "apiVersion: metallb.io/v1beta1\nkind: MetalLB\nmetadata: {name: metallb}\n";
-    let limits = "spec: {nodeSelector: {zone: dmz}, speakerConfig: {affinity: {nodeAffinity: {}}}}\n";
+    let limits =
+        "spec: {nodeSelector: {zone: dmz}, speakerConfig: {affinity: {nodeAffinity: {}}}}\n";
     let report = import_texts("metallb", &[("shop.yaml", &[POOL, operator, limits].concat())], &[]);
     assert_has(&report, &["spec.nodeSelector, spec.speakerConfig.affinity: MetalLB runs on some"]);
     let report = import_texts("metallb", &[("shop.yaml", &[POOL, operator].concat())], &[]);
-    assert!(!report.contains("MetalLB runs on some") && !report.contains("no such kind"), "{report}");
+    assert!(
+        !report.contains("MetalLB runs on some") && !report.contains("no such kind"),
+        "{report}"
+    );
 }
 
 /// A patch of kustomize has the name of the advertisement that it changes, and none of its pools.
@@ -293,21 +354,29 @@ fn patches_are_no_advertisements() {
     let base = [POOL, &routed, ANNOUNCED].concat();
     let patch = ANNOUNCED.replace("ipAddressPools: [shop]", "interfaces: [eth1]");
     let report = import_texts("metallb", &[("base.yaml", &base), ("patch.yaml", &patch)], &[]);
-    assert_has(&report, &["patch.yaml:1: L2Advertisement shop: another one has the same name", "`kustomize build`"]);
+    assert_has(
+        &report,
+        &["patch.yaml:1: L2Advertisement shop: another one has the same name", "`kustomize build`"],
+    );
     assert!(!report.contains("pools/routed.yaml"), "{report}");
 }
 
 /// The import labels the nodes of one pool. For the next pool, their labels are still unknown.
 #[test]
 fn own_labels_do_not_count() {
-    let names = "[{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [a, b]}]}]";
+    let names =
+        "[{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [a, b]}]}]";
     let by_name = ANNOUNCED.replace("[shop]", &format!("[shop], nodeSelectors: {names}"));
-    let by_zone = ANNOUNCED.replace("[shop]", "[shop], nodeSelectors: [{matchLabels: {zone: dmz}}]");
+    let by_zone =
+        ANNOUNCED.replace("[shop]", "[shop], nodeSelectors: [{matchLabels: {zone: dmz}}]");
     let dmz = [POOL, &by_zone].concat().replace("shop", "dmz").replace("172.20.1", "172.20.2");
     let text = [POOL, &by_name, &dmz].concat();
     let nodes = ["--nodes", "a=172.20.0.1,b=172.20.0.2,c=172.20.0.3"];
     let report = import_texts("metallb", &[("shop.yaml", &text)], &nodes);
-    assert_has(&report, &["pool dmz: its nodeSelectors need labels, and no file has those of a, b, c"]);
+    assert_has(
+        &report,
+        &["pool dmz: its nodeSelectors need labels, and no file has those of a, b, c"],
+    );
 }
 
 /// The manifests of MetalLB itself select Linux, which every node here runs.
@@ -315,18 +384,21 @@ fn own_labels_do_not_count() {
 fn speakers_on_linux_are_everywhere() {
     let speaker = "---\napiVersion: apps/v1\nkind: DaemonSet\nmetadata: {name: speaker}\nspec: {template: {spec: {nodeSelector: \
                    {kubernetes.io/os: linux}}}}\n";
-    let report = import_texts("metallb", &[("shop.yaml", &[POOL, ANNOUNCED, speaker].concat())], &[]);
+    let report =
+        import_texts("metallb", &[("shop.yaml", &[POOL, ANNOUNCED, speaker].concat())], &[]);
     assert!(!report.contains("MetalLB runs on some"), "{report}");
     let some = speaker.replace("linux}", "linux, zone: dmz}");
     let report = import_texts("metallb", &[("shop.yaml", &[POOL, ANNOUNCED, &some].concat())], &[]);
     assert_has(&report, &["MetalLB runs on some nodes only"]);
 }
 
-/// A chart takes its namespace from the release. The import has no use for it, and refused the file.
+/// A chart takes its namespace from the release. The import has no use for it, and refused the
+/// file.
 #[test]
 fn placeholder_of_namespace_is_ignored() {
     for namespace in ["{{ .Release.Namespace }}", "'{{ .Release.Namespace }}'"] {
-        let pool = POOL.replace("{name: shop}", &format!("\n  name: shop\n  namespace: {namespace}"));
+        let pool =
+            POOL.replace("{name: shop}", &format!("\n  name: shop\n  namespace: {namespace}"));
         let report = import_texts("metallb", &[("shop.yaml", &[&pool, ANNOUNCED].concat())], &[]);
         assert_has(file(&report, "pools/shop.yaml"), &["- 172.20.1.0/28"]);
         assert!(!report.contains("Release"), "{report}");

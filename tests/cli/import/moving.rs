@@ -13,7 +13,10 @@ const FILE: &str = "/etc/keepalived/keepalived.conf";
 /// The plan of an import of these hosts.
 fn plan(hosts: &[(&str, &str)]) -> Value {
     let report = import_texts("keepalived", hosts, &["--format", "json"]);
-    let text = report.split("----- stdout -----\n").nth(1).and_then(|text| text.split("----- stderr").next());
+    let text = report
+        .split("----- stdout -----\n")
+        .nth(1)
+        .and_then(|text| text.split("----- stderr").next());
     serde_json::from_str::<Value>(text.expect("stdout")).unwrap_or_else(|_| panic!("{report}"))["plan"].take()
 }
 
@@ -21,7 +24,9 @@ fn plan(hosts: &[(&str, &str)]) -> Value {
 fn follow(plan: &Value, steps: &str, host: &str, folder: &TempDir) -> Vec<String> {
     let file = folder.path().join("keepalived.conf");
     let mut versions = Vec::new();
-    for task in plan[steps].as_array().unwrap().iter().flat_map(|step| step["tasks"].as_array().unwrap()) {
+    for task in
+        plan[steps].as_array().unwrap().iter().flat_map(|step| step["tasks"].as_array().unwrap())
+    {
         if task["node"] != host {
             continue;
         }
@@ -30,22 +35,27 @@ fn follow(plan: &Value, steps: &str, host: &str, folder: &TempDir) -> Vec<String
                 continue;
             }
             let command = command.replace(FILE, file.to_str().unwrap());
-            assert!(Command::new("sh").args(["-c", &command]).status().unwrap().success(), "{command}");
+            assert!(
+                Command::new("sh").args(["-c", &command]).status().unwrap().success(),
+                "{command}"
+            );
         }
         versions.push(fs::read_to_string(&file).unwrap());
     }
     versions
 }
 
-/// The file of a host whose gateway has a link-local address, which cannot be a VIP. The step removed the whole instance, and with it the
-/// gateway of all IPv6 clients.
+/// The file of a host whose gateway has a link-local address, which cannot be a VIP. The step
+/// removed the whole instance, and with it the gateway of all IPv6 clients.
 #[test]
 fn impossible_addresses_stay_in_their_instance() {
     let host = |body: &str| {
-        let gateway =
-            "\n notify /opt/tell.sh\n virtual_ipaddress {\n  fe80::1/64\n  2001:DB8::1/64\n  2001:db8::1:5/64\n }";
+        let gateway = "\n notify /opt/tell.sh\n virtual_ipaddress {\n  fe80::1/64\n  2001:DB8::1/64\n  2001:db8::1:5/64\n }";
         let other = instance("web", 4, &format!("{body}\n virtual_ipaddress {{\n  10.5.0.9\n }}"));
-        format!("global_defs {{\n router_id x\n}}\n{}{other}", instance("gw", 3, &format!("{body}{gateway}")))
+        format!(
+            "global_defs {{\n router_id x\n}}\n{}{other}",
+            instance("gw", 3, &format!("{body}{gateway}"))
+        )
     };
     let (one, two) = (host(PAIR[0]), host(PAIR[1]));
     let plan = plan(&[("one.conf", &one), ("two.conf", &two)]);
@@ -70,7 +80,11 @@ fn impossible_addresses_stay_in_their_instance() {
 fn unusual_layouts_need_an_editor() {
     let plain = instance("web", 3, &format!("{}\n virtual_ipaddress {{\n  10.5.0.9\n }}", PAIR[0]));
     let commands = |text: &str| plan(&[("one.conf", text)])["steps"].to_string();
-    assert!(commands(&plain).contains("sed -i -E '/^vrrp_instance web /,/^}/d'"), "{}", commands(&plain));
+    assert!(
+        commands(&plain).contains("sed -i -E '/^vrrp_instance web /,/^}/d'"),
+        "{}",
+        commands(&plain)
+    );
     let odd = [
         plain.replace("\n }", "\n}"),
         plain.replace("vrrp_instance web {", "vrrp_instance web\n{"),
@@ -80,7 +94,10 @@ fn unusual_layouts_need_an_editor() {
     ];
     for text in odd {
         let commands = commands(&text);
-        assert!(commands.contains("${EDITOR:-vi}") && !commands.contains("sed -i -E"), "{text}{commands}");
+        assert!(
+            commands.contains("${EDITOR:-vi}") && !commands.contains("sed -i -E"),
+            "{text}{commands}"
+        );
     }
 }
 
@@ -89,7 +106,10 @@ fn unusual_layouts_need_an_editor() {
 fn many_pools_move_together() {
     let host = |side: usize| -> String {
         let one = |number: usize| {
-            let body = format!(" priority {}\n advert_int 1", if (number + side).is_multiple_of(2) { 150 } else { 90 });
+            let body = format!(
+                " priority {}\n advert_int 1",
+                if (number + side).is_multiple_of(2) { 150 } else { 90 }
+            );
             instance(
                 &format!("vlan{number}"),
                 number as u8,
@@ -98,23 +118,35 @@ fn many_pools_move_together() {
         };
         (1..=60).map(one).collect()
     };
-    let (one, two) = (host(0), host(1).replacen(" advert_int 1\n", " advert_int 1\n notify_master /opt/up.sh\n", 1));
+    let (one, two) = (
+        host(0),
+        host(1).replacen(" advert_int 1\n", " advert_int 1\n notify_master /opt/up.sh\n", 1),
+    );
     let files = [("one.conf", one.as_str()), ("two.conf", two.as_str())];
     let report = import_texts("keepalived", &files, &["--nodes", "one=10.0.0.1,two=10.0.0.2"]);
     let shown = report.split("----- stderr").next().unwrap();
     assert!(shown.lines().count() < 200, "{shown}");
     assert_has(
         shown,
-        &["one.conf:5, one.conf:14, one.conf:23 and 117 more: advert_int 1: replaced by heartbeats", "60 in pools/"],
+        &[
+            "one.conf:5, one.conf:14, one.conf:23 and 117 more: advert_int 1: replaced by heartbeats",
+            "60 in pools/",
+        ],
     );
     let at = |text: &str| shown.find(text).unwrap_or_else(|| panic!("no {text} in {shown}"));
-    assert!(at("notify_master /opt/up.sh") < at("advert_int 1"), "the rare notes come first: {shown}");
+    assert!(
+        at("notify_master /opt/up.sh") < at("advert_int 1"),
+        "the rare notes come first: {shown}"
+    );
     let plan = plan(&files);
     let folder = TempDir::new().unwrap();
     fs::write(folder.path().join("keepalived.conf"), &two).unwrap();
     let versions = follow(&plan, "steps", "two", &folder);
     // One moves alone, then those with one master, then those with the other.
-    assert_eq!(versions.iter().map(|text| text.matches("vrrp_instance").count()).collect::<Vec<_>>(), [59, 29, 0]);
+    assert_eq!(
+        versions.iter().map(|text| text.matches("vrrp_instance").count()).collect::<Vec<_>>(),
+        [59, 29, 0]
+    );
 }
 
 /// The service never started on the new owner, as its hook ran without root.
@@ -125,8 +157,12 @@ fn hooks_of_root_are_open() {
         PAIR[0]
     );
     let open = &plan(&[("one.conf", &instance("nfs", 3, &body))])["open"];
-    let service =
-        open.as_array().unwrap().iter().find(|it| it["lacks"] == "service").unwrap_or_else(|| panic!("{open}"));
+    let service = open
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|it| it["lacks"] == "service")
+        .unwrap_or_else(|| panic!("{open}"));
     assert_eq!((&service["addresses"][0], &service["pool"]), (&"10.5.0.9".into(), &"nfs".into()));
     assert_has(
         service["reason"].as_str().unwrap(),
@@ -134,28 +170,41 @@ fn hooks_of_root_are_open() {
     );
 }
 
-/// keepalived serves with the last of three hosts. The report said nothing, and with two of them dead the VIP was gone.
+/// keepalived serves with the last of three hosts. The report said nothing, and with two of them
+/// dead the VIP was gone.
 #[test]
 fn majority_is_a_choice() {
-    let host =
-        |priority: u8| instance("web", 3, &format!(" priority {priority}\n virtual_ipaddress {{\n  10.5.0.9\n }}"));
+    let host = |priority: u8| {
+        instance("web", 3, &format!(" priority {priority}\n virtual_ipaddress {{\n  10.5.0.9\n }}"))
+    };
     let hosts = [("a.conf", &*host(90)), ("b.conf", &*host(80)), ("c.conf", &*host(70))];
     let report = import_texts("keepalived", &hosts, &[]);
     assert_has(
         &report,
-        &["a.conf:1: keepalived serves with the last host alive; here no node takes a VIP over unless more than half"],
+        &[
+            "a.conf:1: keepalived serves with the last host alive; here no node takes a VIP over unless more than half",
+        ],
     );
-    let command =
-        report.lines().find(|line| line.contains("sed") && line.contains("partition: available")).expect("a command");
+    let command = report
+        .lines()
+        .find(|line| line.contains("sed") && line.contains("partition: available"))
+        .expect("a command");
     let folder = TempDir::new().unwrap();
     fs::create_dir(folder.path().join("pools")).unwrap();
-    let (pool, text) = (folder.path().join("pools/web.yaml"), super::file(&report, "pools/web.yaml"));
+    let (pool, text) =
+        (folder.path().join("pools/web.yaml"), super::file(&report, "pools/web.yaml"));
     fs::write(&pool, text).unwrap();
-    assert!(Command::new("sh").args(["-c", command]).current_dir(&folder).status().unwrap().success());
-    assert_eq!(fs::read_to_string(&pool).unwrap(), text.replace("spec:\n", "spec:\n  partition: available\n"));
+    assert!(
+        Command::new("sh").args(["-c", command]).current_dir(&folder).status().unwrap().success()
+    );
+    assert_eq!(
+        fs::read_to_string(&pool).unwrap(),
+        text.replace("spec:\n", "spec:\n  partition: available\n")
+    );
 }
 
-/// The check passes on the primary of a database alone, and the hook promotes another. After the primary's death, nobody took the VIP.
+/// The check passes on the primary of a database alone, and the hook promotes another. After the
+/// primary's death, nobody took the VIP.
 #[test]
 fn weighted_checks_let_another_take_over() {
     let host = |weight: &str, body: &str| {
@@ -167,7 +216,10 @@ fn weighted_checks_let_another_take_over() {
         let hosts = PAIR.map(|body| host(weight, body));
         import_texts("keepalived", &[("one.conf", &hosts[0]), ("two.conf", &hosts[1])], &[])
     };
-    assert_has(super::file(&report(" weight 20\n"), "pools/db.yaml"), &["health: [primary]", "ifAllFail: takeOver"]);
+    assert_has(
+        super::file(&report(" weight 20\n"), "pools/db.yaml"),
+        &["health: [primary]", "ifAllFail: takeOver"],
+    );
     // Without a weight, such a host never becomes the master in keepalived either.
     assert!(!super::file(&report(""), "pools/db.yaml").contains("ifAllFail"));
 }

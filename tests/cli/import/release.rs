@@ -11,13 +11,19 @@ const CONFIG: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: config, 
 /// Stopping the speakers for a layer 2 pool also ended the BGP sessions.
 #[test]
 fn bgp_keeps_its_speakers() {
-    let routed = CONFIG.to_owned() + "    - {name: wan, protocol: bgp, addresses: [203.0.113.0/28]}\n";
-    let peered = CONFIG.to_owned() + "    peers:\n    - {peer-address: 172.20.1.1, peer-asn: 64501, my-asn: 64500}\n";
+    let routed =
+        CONFIG.to_owned() + "    - {name: wan, protocol: bgp, addresses: [203.0.113.0/28]}\n";
+    let peered = CONFIG.to_owned()
+        + "    peers:\n    - {peer-address: 172.20.1.1, peer-asn: 64501, my-asn: 64500}\n";
     for text in [routed, peered] {
         let report = import_texts("metallb", &[("config.yaml", &text)], &NODES);
         assert_has(
             &report,
-            &["Solve first", "all layer 2 pools: no owner: only stopping", "first upgrade MetalLB to 0.13"],
+            &[
+                "Solve first",
+                "all layer 2 pools: no owner: only stopping",
+                "first upgrade MetalLB to 0.13",
+            ],
         );
         assert!(!report.contains("daemonset"), "{report}");
     }
@@ -26,12 +32,17 @@ fn bgp_keeps_its_speakers() {
     assert_has(&plain, &["Ready to migrate", "kubectl -n lb patch daemonset speaker "]);
 }
 
-/// An upgrade to 0.13 keeps the ConfigMap. For its pools, the speakers stopped, which announce the new ones.
+/// An upgrade to 0.13 keeps the ConfigMap. For its pools, the speakers stopped, which announce the
+/// new ones.
 #[test]
 fn upgraded_clusters_ignore_config_map() {
     let old = CONFIG.replace("172.20.1", "172.20.2").replace("name: shop", "name: old") + "---\n";
-    let report = import_texts("metallb", &[("all.yaml", &[&old, POOL, ANNOUNCED].concat())], &NODES);
-    assert_has(&report, &["pool old: left out, as MetalLB ignores its old configuration since 0.13"]);
+    let report =
+        import_texts("metallb", &[("all.yaml", &[&old, POOL, ANNOUNCED].concat())], &NODES);
+    assert_has(
+        &report,
+        &["pool old: left out, as MetalLB ignores its old configuration since 0.13"],
+    );
     assert!(!report.contains("pools/old.yaml") && !report.contains("daemonset"), "{report}");
 }
 
@@ -41,7 +52,10 @@ fn legacy_pools_do_not_stop_speakers() {
     let legacy = "apiVersion: metallb.io/v1beta1\nkind: AddressPool\nmetadata: {name: shop}\nspec: {protocol: layer2, addresses: \
                   [172.20.1.0/28]}\n";
     let report = import_texts("metallb", &[("shop.yaml", legacy)], &NODES);
-    assert_has(&report, &["Solve first", "first replace it with an IPAddressPool and an L2Advertisement"]);
+    assert_has(
+        &report,
+        &["Solve first", "first replace it with an IPAddressPool and an L2Advertisement"],
+    );
     assert!(!report.contains("daemonset"), "{report}");
 }
 
@@ -58,13 +72,22 @@ fn unknown_pools_stay_announced() {
         ],
     );
     let all = ANNOUNCED.replace("ipAddressPools: [shop]", "");
-    let by_label = ANNOUNCED.replace("ipAddressPools: [shop]", "ipAddressPoolSelectors: [{matchLabels: {zone: dmz}}]");
+    let by_label = ANNOUNCED
+        .replace("ipAddressPools: [shop]", "ipAddressPoolSelectors: [{matchLabels: {zone: dmz}}]");
     let labelled = POOL.replace("{name: shop}", "{name: shop, namespace: lb, labels: {zone: dmz}}");
     let missing = r#""matchExpressions":[{"key":"rendezvip","operator":"DoesNotExist"}]}]}}'"#;
-    let cases = [(all, format!("[{{{missing}")), (by_label, format!(r#"[{{"matchLabels":{{"zone":"dmz"}},{missing}"#))];
+    let cases = [
+        (all, format!("[{{{missing}")),
+        (by_label, format!(r#"[{{"matchLabels":{{"zone":"dmz"}},{missing}"#)),
+    ];
     for (advertisement, selectors) in cases {
-        let report = import_texts("metallb", &[("shop.yaml", &[&labelled, &*advertisement].concat())], &NODES);
-        let patch = format!(r#"{{"spec":{{"ipAddressPools":[],"ipAddressPoolSelectors":{selectors}"#);
+        let report = import_texts(
+            "metallb",
+            &[("shop.yaml", &[&labelled, &*advertisement].concat())],
+            &NODES,
+        );
+        let patch =
+            format!(r#"{{"spec":{{"ipAddressPools":[],"ipAddressPoolSelectors":{selectors}"#);
         let label = "kubectl -n lb label ipaddresspool shop rendezvip";
         assert_has(&report, &[&patch, &format!("{label}=moved\n"), &format!("{label}-\n")]);
     }
@@ -78,10 +101,13 @@ fn speakers_are_called_by_their_name() {
     let report = import_texts("metallb", &[("release.yaml", chart)], &NODES);
     assert_has(
         &report,
-        &["kubectl get daemonsets -A -l app.kubernetes.io/component=speaker", "-n NAMESPACE patch daemonset NAME "],
+        &[
+            "kubectl get daemonsets -A -l app.kubernetes.io/component=speaker",
+            "-n NAMESPACE patch daemonset NAME ",
+        ],
     );
-    let speaker =
-        "---\napiVersion: apps/v1\nkind: DaemonSet\nmetadata: {name: lb-metallb-speaker, namespace: network}\n";
-    let report = import_texts("metallb", &[("release.yaml", &(chart.to_owned() + speaker))], &NODES);
+    let speaker = "---\napiVersion: apps/v1\nkind: DaemonSet\nmetadata: {name: lb-metallb-speaker, namespace: network}\n";
+    let report =
+        import_texts("metallb", &[("release.yaml", &(chart.to_owned() + speaker))], &NODES);
     assert_has(&report, &["kubectl -n network patch daemonset lb-metallb-speaker "]);
 }

@@ -1,7 +1,8 @@
 //! Plans predict the real owners: random commits to random clusters of real engines.
 //!
-//! The binary plans each commit against the status files of the engines. Then the engines get the commit, and both must agree on
-//! refusal, waiting and each owner. `RENDEZVIP_PLAN_COMMITS=1000` tries more commits, `RENDEZVIP_PLAN_SEED` names the first cluster.
+//! The binary plans each commit against the status files of the engines. Then the engines get the
+//! commit, and both must agree on refusal, waiting and each owner. `RENDEZVIP_PLAN_COMMITS=1000`
+//! tries more commits, `RENDEZVIP_PLAN_SEED` names the first cluster.
 
 pub(super) mod commits;
 
@@ -51,7 +52,9 @@ struct World {
 }
 
 fn parsed(manifests: &Manifests) -> Option<Arc<Desired>> {
-    load(&[SourceFile { path: "all.yaml".to_owned(), text: manifests.text().into_bytes() }]).desired.map(Arc::new)
+    load(&[SourceFile { path: "all.yaml".to_owned(), text: manifests.text().into_bytes() }])
+        .desired
+        .map(Arc::new)
 }
 
 fn revision(number: u8) -> Revision {
@@ -59,20 +62,30 @@ fn revision(number: u8) -> Revision {
 }
 
 fn seen(number: u8, desired: &Arc<Desired>) -> Seen {
-    Seen::Revision { revision: revision(number), lineage: Lineage::NONE, parsed: Ok(desired.clone()) }
+    Seen::Revision {
+        revision: revision(number),
+        lineage: Lineage::NONE,
+        parsed: Ok(desired.clone()),
+    }
 }
 
 impl World {
     fn new(seed: u64) -> Self {
         let mut random = Random(seed);
         let valid = |manifests: Manifests| Some((parsed(&manifests)?, manifests));
-        let (desired, manifests) = std::iter::repeat_with(|| Manifests::random(&mut random)).find_map(valid).unwrap();
+        let (desired, manifests) =
+            std::iter::repeat_with(|| Manifests::random(&mut random)).find_map(valid).unwrap();
         let generation = Arc::new(Generation::new(desired.clone(), revision(0).to_string()));
         let mut world = Self {
             hosts: (0..HOSTS).map(|_| Host::random(&mut random)).collect(),
             random,
             lan: Lan::new_among(HOSTS),
-            source: Source::new(Config::directory(), seed, Some((revision(0), &desired)), Instant::ZERO),
+            source: Source::new(
+                Config::directory(),
+                seed,
+                Some((revision(0), &desired)),
+                Instant::ZERO,
+            ),
             up: BTreeSet::new(),
             drained: BTreeSet::new(),
             runs: (manifests.clone(), generation.clone()),
@@ -93,16 +106,24 @@ impl World {
     fn boot(&mut self, node: usize, generation: &Arc<Generation>) {
         let host = &self.hosts[node];
         self.story += &format!("{} boots: {host:?}\n", MORE[node]);
-        let subnets: BTreeSet<_> = host.subnets.iter().map(|subnet| subnet.parse().unwrap()).collect();
+        let subnets: BTreeSet<_> =
+            host.subnets.iter().map(|subnet| subnet.parse().unwrap()).collect();
         let reserved = subnets.iter().flat_map(subnet::reserved).collect();
-        let limits = Limits { prefixes: host.allow.map(|prefix| vec![prefix.parse().unwrap()]), reserved };
-        let eth0 = LocalInterface { usable: true, mac: mac(node), subnets, ..LocalInterface::default() };
+        let limits =
+            Limits { prefixes: host.allow.map(|prefix| vec![prefix.parse().unwrap()]), reserved };
+        let eth0 =
+            LocalInterface { usable: true, mac: mac(node), subnets, ..LocalInterface::default() };
         let passes = |check| host.defined.contains(check) && !host.failing.contains(check);
-        let checks = CHECKS.map(|check| Event::Check { check: check.parse().unwrap(), passes: passes(check) });
-        let defined = Event::DefinedChecks(host.defined.iter().map(|check| check.parse().unwrap()).collect());
+        let checks = CHECKS
+            .map(|check| Event::Check { check: check.parse().unwrap(), passes: passes(check) });
+        let defined =
+            Event::DefinedChecks(host.defined.iter().map(|check| check.parse().unwrap()).collect());
         let interfaces = Event::Interfaces([("eth0".parse().unwrap(), eth0)].into());
         self.lan.boot(node, generation);
-        [interfaces, Event::Limits(limits), defined].into_iter().chain(checks).for_each(|it| self.lan.step(node, it));
+        [interfaces, Event::Limits(limits), defined]
+            .into_iter()
+            .chain(checks)
+            .for_each(|it| self.lan.step(node, it));
         self.up.insert(node);
     }
 
@@ -115,7 +136,8 @@ impl World {
 
     fn set_check(&mut self, node: usize, check: &'static str, passes: bool) {
         let host = &mut self.hosts[node];
-        let has_changed = if passes { host.failing.remove(check) } else { host.failing.insert(check) };
+        let has_changed =
+            if passes { host.failing.remove(check) } else { host.failing.insert(check) };
         if has_changed && host.defined.contains(check) {
             self.story += &format!("{check} on {} passes: {passes}\n", MORE[node]);
             self.lan.step(node, Event::Check { check: check.parse().unwrap(), passes });
@@ -136,7 +158,9 @@ impl World {
         let check = CHECKS[self.random.below(2)];
         match self.random.below(10) {
             _ if !self.up.contains(&node) => self.boot(node, &generation),
-            _ if self.drained.remove(&node) => self.story += &format!("{} is resumed\n", MORE[node]),
+            _ if self.drained.remove(&node) => {
+                self.story += &format!("{} is resumed\n", MORE[node])
+            }
             0..=1 if (self.up.len() - 1) * 2 > manifests.nodes.len() => self.kill(node),
             2 => {
                 self.story += &format!("{} is drained\n", MORE[node]);
@@ -156,20 +180,29 @@ impl World {
             }
             _ => {}
         }
-        // Nodes publish only the results of checks that a pool names. A plan calls the others unknown.
-        for check in CHECKS.into_iter().filter(|check| manifests.pools.values().all(|it| !it.health.contains(check))) {
+        // Nodes publish only the results of checks that a pool names. A plan calls the others
+        // unknown.
+        for check in CHECKS
+            .into_iter()
+            .filter(|check| manifests.pools.values().all(|it| !it.health.contains(check)))
+        {
             (0..HOSTS).for_each(|node| self.set_check(node, check, true));
         }
         self.settle();
     }
 
-    /// The plan of a commit against the status that a node writes now. `None` if the plan refuses the commit.
+    /// The plan of a commit against the status that a node writes now. `None` if the plan refuses
+    /// the commit.
     fn plan(&mut self, next: &Manifests, is_held: bool) -> Option<Value> {
         let (scribe, now) = (*self.up.first().unwrap(), WallTime::default());
         let snapshot = self.lan.report(scribe).snapshot(now, self.source.conditions(now));
         let mut status = files::render(&snapshot, &files::Files::new());
         let mut journal = Journal::restore(LogId { node: snapshot.node.clone(), epoch: 1 }, &[]);
-        journal.append(Record::new(now, if is_held { Kind::Held } else { Kind::Passed }, Some(&snapshot.node)));
+        journal.append(Record::new(
+            now,
+            if is_held { Kind::Held } else { Kind::Passed },
+            Some(&snapshot.node),
+        ));
         status.extend(history::files::render(&journal));
         let change = Change::new();
         std::fs::remove_dir_all(change.dir()).unwrap();
@@ -177,9 +210,14 @@ impl World {
         status.iter().for_each(|(path, text)| change.write(&format!("vips/status/{path}"), text));
         change.commit("rendezvip/status");
         change.write("vips/all.yaml", &next.text());
-        let output =
-            rendezvip().arg("plan").arg(change.dir()).args(["--running", "--format", "json"]).output().unwrap();
-        let (plan, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let output = rendezvip()
+            .arg("plan")
+            .arg(change.dir())
+            .args(["--running", "--format", "json"])
+            .output()
+            .unwrap();
+        let (plan, errors) =
+            (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         self.story += &format!(
             "runs:\n{}owners: {:?}\nnext:\n{}plan: {plan}{errors}",
             self.runs.0.text(),
@@ -192,7 +230,8 @@ impl World {
     /// The hosts that answer for VIPs.
     fn owners(&self) -> BTreeMap<String, String> {
         let held = self.lan.held.iter().zip(MORE);
-        held.flat_map(|(vips, node)| vips.iter().map(move |vip| (vip.to_string(), node.to_owned()))).collect()
+        held.flat_map(|(vips, node)| vips.iter().map(move |vip| (vip.to_string(), node.to_owned())))
+            .collect()
     }
 
     fn count(&mut self, outcome: &'static str, happened: bool) {
@@ -201,7 +240,8 @@ impl World {
 
     /// Whether `Ready` says that no node defines a check.
     fn lacks_a_check(&self) -> bool {
-        let mut ready = [Condition::new(ConditionType::Ready, Truth::True, "Running", "", WallTime::default())];
+        let mut ready =
+            [Condition::new(ConditionType::Ready, Truth::True, "Running", "", WallTime::default())];
         self.lan.report(*self.up.first().unwrap()).note_undefined_checks(&mut ready);
         ready[0].is_bad()
     }
@@ -212,7 +252,9 @@ impl World {
             let mut next = self.runs.0.clone();
             next.hold = false;
             (0..=self.random.below(3)).for_each(|_| next.edit(&mut self.random));
-            if let Some(desired) = parsed(&next).filter(|desired| desired.digest != self.runs.1.digest()) {
+            if let Some(desired) =
+                parsed(&next).filter(|desired| desired.digest != self.runs.1.digest())
+            {
                 break (next, desired);
             }
         };
@@ -234,7 +276,8 @@ impl World {
         let (before, lacked_a_check) = (self.owners(), self.lacks_a_check());
         let generation = Arc::new(Generation::new(desired, revision(self.commits).to_string()));
         self.lan.load(&generation);
-        let added: Vec<usize> = next.nodes.keys().copied().filter(|it| !self.runs.0.nodes.contains_key(it)).collect();
+        let added: Vec<usize> =
+            next.nodes.keys().copied().filter(|it| !self.runs.0.nodes.contains_key(it)).collect();
         for node in added {
             self.hosts[node] = Host::ideal();
             self.lan.wipe(node);
@@ -252,7 +295,9 @@ impl World {
             return Ok(false);
         }
         let vips = plan["vips"].as_array().unwrap();
-        let owner = |row: &Value| Some((row["vip"].as_str()?.to_owned(), row["owner"].as_str()?.to_owned()));
+        let owner = |row: &Value| {
+            Some((row["vip"].as_str()?.to_owned(), row["owner"].as_str()?.to_owned()))
+        };
         agree("the owners are", vips.iter().filter_map(owner).collect(), self.owners())?;
         self.count(
             "with moves",
@@ -261,22 +306,32 @@ impl World {
         self.count("with unserved VIPs", self.owners().len() < vips.len());
 
         self.source.activated(generation.digest());
-        let removed: Vec<usize> = self.up.iter().copied().filter(|node| !next.nodes.contains_key(node)).collect();
+        let removed: Vec<usize> =
+            self.up.iter().copied().filter(|node| !next.nodes.contains_key(node)).collect();
         removed.into_iter().for_each(|node| self.kill(node));
         self.runs = (next, generation);
         if !lacked_a_check {
             self.count("with an undefined check", self.lacks_a_check());
-            agree("no node defines a check", says("risks", "no node defines"), self.lacks_a_check())?;
+            agree(
+                "no node defines a check",
+                says("risks", "no node defines"),
+                self.lacks_a_check(),
+            )?;
         }
         Ok(true)
     }
 }
 
 fn agree<T: PartialEq + std::fmt::Debug>(what: &str, plan: T, nodes: T) -> Result<(), String> {
-    if plan == nodes { Ok(()) } else { Err(format!("{what}:\n by the plan {plan:?}\n on the nodes {nodes:?}")) }
+    if plan == nodes {
+        Ok(())
+    } else {
+        Err(format!("{what}:\n by the plan {plan:?}\n on the nodes {nodes:?}"))
+    }
 }
 
-/// Plans and merges the commits of one cluster. Returns how often each outcome was compared, or the story of a difference.
+/// Plans and merges the commits of one cluster. Returns how often each outcome was compared, or the
+/// story of a difference.
 fn compare(seed: usize) -> Result<BTreeMap<&'static str, usize>, String> {
     let mut world = World::new(seed as u64);
     for _ in 0..COMMITS {
@@ -291,7 +346,8 @@ fn compare(seed: usize) -> Result<BTreeMap<&'static str, usize>, String> {
     Ok(world.outcomes)
 }
 
-/// Each of these clusters gets a node while a pool has `failback: manual`. The node joins after the commit is active.
+/// Each of these clusters gets a node while a pool has `failback: manual`. The node joins after the
+/// commit is active.
 #[test]
 fn added_node_joins_after_commit() {
     for seed in [95, 99] {
@@ -301,12 +357,16 @@ fn added_node_joins_after_commit() {
 
 #[test]
 fn plan_and_nodes_agree() {
-    let setting = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
-    let (wanted, first) = (setting("RENDEZVIP_PLAN_COMMITS", 20), setting("RENDEZVIP_PLAN_SEED", 3));
+    let setting =
+        |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
+    let (wanted, first) =
+        (setting("RENDEZVIP_PLAN_COMMITS", 20), setting("RENDEZVIP_PLAN_SEED", 3));
     let mut outcomes = BTreeMap::from([("commits", 0)]);
     for seed in first.. {
         let compared = compare(seed).unwrap_or_else(|story| panic!("{story}"));
-        compared.into_iter().for_each(|(outcome, count)| *outcomes.entry(outcome).or_default() += count);
+        compared
+            .into_iter()
+            .for_each(|(outcome, count)| *outcomes.entry(outcome).or_default() += count);
         if outcomes["commits"] >= wanted {
             break;
         }

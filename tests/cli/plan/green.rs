@@ -1,8 +1,9 @@
 //! A green plan stops no served VIP: each field changes in a running cluster of real engines.
 //!
-//! The seed draws the cluster, its fault, the new value, and often a second change. The hosts have facts that no status shows:
-//! their addresses, which ports are open, and that clients are on eth0. No other software takes traffic for a VIP.
-//! Switches, kernels and stalls are not simulated. `RENDEZVIP_PLAN_SEED` names the first seed.
+//! The seed draws the cluster, its fault, the new value, and often a second change. The hosts have
+//! facts that no status shows: their addresses, which ports are open, and that clients are on eth0.
+//! No other software takes traffic for a VIP. Switches, kernels and stalls are not simulated.
+//! `RENDEZVIP_PLAN_SEED` names the first seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +27,8 @@ use crate::lan::{Lan, MORE, mac};
 
 /// The distance between two looks at the VIPs.
 const STEP: Duration = Duration::from_millis(250);
-/// A VIP has stopped once it is unreachable for longer than a handover or a failover takes with the test's heartbeat of 1 s.
+/// A VIP has stopped once it is unreachable for longer than a handover or a failover takes with the
+/// test's heartbeat of 1 s.
 const STOPPED: Duration = Duration::from_secs(3);
 /// The time until a cluster has formed, or has got over a fault or a commit.
 const SETTLED: Duration = Duration::from_secs(30);
@@ -48,7 +50,10 @@ const VALUES: &[(&str, &[&str])] = &[
     ("spec.nodeSelector.matchLabels", &["{rack: r0}"]),
     ("spec.failback", &["{after: 0s}"]),
     ("spec.handover.linger", &["0s"]),
-    ("spec.health", &["[passing]", "[failing]", "[{tcp: 'localhost:80'}]", "[{tcp: 'localhost:8443'}]"]),
+    (
+        "spec.health",
+        &["[passing]", "[failing]", "[{tcp: 'localhost:80'}]", "[{tcp: 'localhost:8443'}]"],
+    ),
 ];
 
 /// The documents of a repository.
@@ -61,7 +66,10 @@ fn document(kind: &str, name: &str, spec: &Value) -> Value {
 
 fn all_fields() -> Vec<(Kind, &'static Field)> {
     let kinds = [Kind::Cluster, Kind::Node, Kind::VipPool];
-    kinds.into_iter().flat_map(|kind| kind.fields().into_iter().map(move |field| (kind, field))).collect()
+    kinds
+        .into_iter()
+        .flat_map(|kind| kind.fields().into_iter().map(move |field| (kind, field)))
+        .collect()
 }
 
 impl Manifests {
@@ -71,7 +79,8 @@ impl Manifests {
         let cluster = json!({"failover": {"heartbeat": "1s"}, "tieBreaker": tie_breaker});
         let mut documents = vec![document("Cluster", "lab", &cluster)];
         for (at, name) in MORE[..nodes].iter().enumerate() {
-            let mut node = document("Node", name, &json!({"address": format!("10.99.0.{}", 10 + at)}));
+            let mut node =
+                document("Node", name, &json!({"address": format!("10.99.0.{}", 10 + at)}));
             node["metadata"]["labels"] = json!({"rack": format!("r{}", at % 2)});
             documents.push(node);
         }
@@ -94,24 +103,33 @@ impl Manifests {
 
     fn load(&self) -> Option<Desired> {
         let own = SourceFile { path: "all.yaml".to_owned(), text: self.text().into() };
-        load(&[own, SourceFile { path: "../common/pools.yaml".to_owned(), text: SHARED.into() }]).desired
+        load(&[own, SourceFile { path: "../common/pools.yaml".to_owned(), text: SHARED.into() }])
+            .desired
     }
 
     /// Valid manifests with another value of the field, in one document or in all of its kind.
     fn changed(&self, kind: Kind, field: &Field, random: &mut Random) -> Option<Self> {
         let mut values = vec![field.example];
-        values.extend(VALUES.iter().filter(|(path, _)| *path == field.path).flat_map(|(_, values)| *values));
+        values.extend(
+            VALUES.iter().filter(|(path, _)| *path == field.path).flat_map(|(_, values)| *values),
+        );
         if let Form::Words(words) = field.form {
             values.extend(words().into_iter().map(|(word, _)| word));
         }
-        let places: Vec<usize> = (0..self.0.len()).filter(|at| self.0[*at]["kind"] == kind.as_str()).collect();
+        let places: Vec<usize> =
+            (0..self.0.len()).filter(|at| self.0[*at]["kind"] == kind.as_str()).collect();
         for _ in 0..100 {
             let mut next = self.clone();
             let value = *random.pick(&values)?;
-            let chosen = if random.one_in(3) { places.clone() } else { vec![*random.pick(&places)?] };
+            let chosen =
+                if random.one_in(3) { places.clone() } else { vec![*random.pick(&places)?] };
             for at in chosen {
                 if field.path.starts_with("spec.uplink.") {
-                    set(&mut next.0[at], "spec.uplink", "{interface: eth0, subnets: [10.99.0.96/28]}");
+                    set(
+                        &mut next.0[at],
+                        "spec.uplink",
+                        "{interface: eth0, subnets: [10.99.0.96/28]}",
+                    );
                 }
                 set(&mut next.0[at], field.path, value);
             }
@@ -122,7 +140,8 @@ impl Manifests {
         None
     }
 
-    /// Often adds a second change: of any field, or a node more or less. No host runs an added node.
+    /// Often adds a second change: of any field, or a node more or less. No host runs an added
+    /// node.
     fn with_second_change(self, random: &mut Random) -> Self {
         let mut next = self.clone();
         match random.below(10) {
@@ -167,15 +186,26 @@ impl Cluster {
         let first = Arc::new(Generation::new(Arc::new(desired), "first".to_owned()));
         let mut lan = Lan::new_among(hosts);
         for host in 0..hosts {
-            let interfaces = [("eth0", "10.99.0.0/24"), ("eth1", "10.98.0.0/24")].map(|(name, subnet)| {
-                let subnets = [subnet.parse().unwrap()].into();
-                (
-                    name.parse().unwrap(),
-                    LocalInterface { usable: true, mac: mac(host), subnets, ..LocalInterface::default() },
-                )
-            });
+            let interfaces =
+                [("eth0", "10.99.0.0/24"), ("eth1", "10.98.0.0/24")].map(|(name, subnet)| {
+                    let subnets = [subnet.parse().unwrap()].into();
+                    (
+                        name.parse().unwrap(),
+                        LocalInterface {
+                            usable: true,
+                            mac: mac(host),
+                            subnets,
+                            ..LocalInterface::default()
+                        },
+                    )
+                });
             lan.step(host, Event::Interfaces(interfaces.into()));
-            lan.step(host, Event::DefinedChecks(["passing", "failing"].map(|name| name.parse().unwrap()).into()));
+            lan.step(
+                host,
+                Event::DefinedChecks(
+                    ["passing", "failing"].map(|name| name.parse().unwrap()).into(),
+                ),
+            );
             lan.step(host, Event::MayForm(first.names(), Forming::All));
         }
         lan.load(&first);
@@ -190,8 +220,9 @@ impl Cluster {
     /// Lets something happen before the commit, and describes it.
     fn suffer_fault(&mut self, random: &mut Random) -> String {
         let host = random.below(self.hosts().end);
-        let fault =
-            random.pick(["none", "none", "dead", "drained", "failing check", "check fails everywhere"]).unwrap();
+        let fault = random
+            .pick(["none", "none", "dead", "drained", "failing check", "check fails everywhere"])
+            .unwrap();
         match fault {
             "none" => return fault.to_owned(),
             "dead" => self.lan.kill(host),
@@ -211,12 +242,16 @@ impl Cluster {
     fn reachable(&self) -> BTreeSet<Vip> {
         let mut reachable = BTreeSet::new();
         for host in self.hosts() {
-            let runs = if self.lan.runs(host) == self.first.revision { &self.first } else { &self.newest };
+            let runs =
+                if self.lan.runs(host) == self.first.revision { &self.first } else { &self.newest };
             for pool in runs.desired.pools.values().filter(|pool| pool.attach != Attach::None) {
                 for vip in pool.addresses.iter().filter(|vip| self.lan.held[host].contains(vip)) {
                     let is_on_eth0 = match pool.uplink_of(*vip) {
                         Some(uplink) => uplink.interface.as_str() == "eth0",
-                        None => pool.interfaces.is_empty() || pool.interfaces.iter().any(|it| it.as_str() == "eth0"),
+                        None => {
+                            pool.interfaces.is_empty()
+                                || pool.interfaces.iter().any(|it| it.as_str() == "eth0")
+                        }
                     };
                     if is_on_eth0 {
                         reachable.insert(*vip);
@@ -257,11 +292,18 @@ impl Cluster {
             for pool in desired.pools.values() {
                 for name in pool.health.iter().filter(|name| name.as_str() != "passing") {
                     let address = pool.checks.get(name).and_then(|check| check.address());
-                    self.lan.step(host, check(name.as_str(), address.is_some_and(|address| address.port() == 80)));
+                    self.lan.step(
+                        host,
+                        check(name.as_str(), address.is_some_and(|address| address.port() == 80)),
+                    );
                 }
             }
             let name: NodeName = MORE[host].parse().unwrap();
-            if desired.nodes.get(&name).is_some_and(|node| node.address != self.first.desired.nodes[&name].address) {
+            if desired
+                .nodes
+                .get(&name)
+                .is_some_and(|node| node.address != self.first.desired.nodes[&name].address)
+            {
                 self.lan.isolate(host);
                 // Both sides of a partition serve an `available` pool.
                 let mut pools = self.first.desired.pools.values().chain(desired.pools.values());
@@ -285,7 +327,8 @@ impl Cluster {
 
 /// Changes each field once for each of this number of seeds.
 fn change_each_field(seeds: u64) {
-    let first = std::env::var("RENDEZVIP_PLAN_SEED").map_or(1, |text| text.parse().expect("a number"));
+    let first =
+        std::env::var("RENDEZVIP_PLAN_SEED").map_or(1, |text| text.parse().expect("a number"));
     let mut failures = Vec::new();
     let mut green = 0;
     let mut red = 0;
@@ -295,7 +338,8 @@ fn change_each_field(seeds: u64) {
         for (kind, field) in all_fields() {
             let runs = Manifests::random(&mut random);
             let next = runs.changed(kind, field, &mut random);
-            let next = next.unwrap_or_else(|| panic!("VALUES needs a valid value for {}", field.path));
+            let next =
+                next.unwrap_or_else(|| panic!("VALUES needs a valid value for {}", field.path));
             let next = next.with_second_change(&mut random);
             let mut cluster = Cluster::start(runs.load().unwrap());
             assert_eq!(cluster.reachable().len(), 5, "seed {seed}:\n{}", runs.text());

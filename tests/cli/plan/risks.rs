@@ -68,7 +68,10 @@ fn harmful_requests_are_red() {
         ("mv pools/db.yaml pools/db.ymal", "`pools/db.ymal:1:1`: no node reads this file"),
         ("sed -i 's/110/110, 10.99.0.1/' pools/db.yaml", "a usual address for the router"),
         ("echo 'spec: {failover: {heartbeat: 20ms}}' >>cluster.yaml", "shortens the failover time"),
-        ("sed -i s/db/renamed/ pools/db.yaml; echo '  attach: none' >>pools/db.yaml", "1 VIP of pool renamed"),
+        (
+            "sed -i s/db/renamed/ pools/db.yaml; echo '  attach: none' >>pools/db.yaml",
+            "1 VIP of pool renamed",
+        ),
         (allow, "once the playbook runs. At stake: 3 VIPs"),
     ] {
         let change = running("");
@@ -129,9 +132,15 @@ fn status_in_another_repository_is_read() {
     change.git(&["push", "--quiet", &url, "rendezvip/status"]);
     change.git(&["branch", "-D", "rendezvip/status"]);
     change.edit("rendezvip node drain edge-a");
-    says(&change.check("risk"), &["exit: 1", "no status shows", "git remote add rendezvip-status URL"]);
+    says(
+        &change.check("risk"),
+        &["exit: 1", "no status shows", "git remote add rendezvip-status URL"],
+    );
     change.git(&["remote", "add", "rendezvip-status", &url]);
-    says(&change.run("plan", &["--merge-into", "main", "--fetch", "--fail-on", "risk"]), &["exit: 0"]);
+    says(
+        &change.run("plan", &["--merge-into", "main", "--fetch", "--fail-on", "risk"]),
+        &["exit: 0"],
+    );
     says(&change.run("report", &["--fetch"]), &["have not loaded the commit yet"]);
     let status = crate::run(&["status", "--repo", change.dir().to_str().unwrap()]);
     says(&status, &["stdout -----\nthis clone's copy of the status is ", "--fetch updates it"]);
@@ -142,22 +151,31 @@ fn comments_link_to_the_status() {
     let change = running("");
     change.write(".gitea/workflows/rendezvip.yaml", "");
     change.git(&["remote", "add", "origin", "https://ci:secret@git.example/team/vips.git"]);
-    let link = "[Current status](<https://git.example/team/vips/src/branch/rendezvip/status/vips/status>)";
+    let link =
+        "[Current status](<https://git.example/team/vips/src/branch/rendezvip/status/vips/status>)";
     says(&change.check("risk"), &[link]);
     says(&change.run("report", &[]), &[link]);
 }
 
-/// Git before 2.45 cannot create a reftable, so the test sets what such a clone has in its configuration.
+/// Git before 2.45 cannot create a reftable, so the test sets what such a clone has in its
+/// configuration.
 #[test]
 fn unreadable_format_names_the_remedy() {
-    for (setting, remedy) in
-        [("refStorage = reftable", "--ref-format=files"), ("objectFormat = sha256", "--object-format=sha1")]
-    {
+    for (setting, remedy) in [
+        ("refStorage = reftable", "--ref-format=files"),
+        ("objectFormat = sha256", "--object-format=sha1"),
+    ] {
         let change = Change::new();
-        change.write(".git/config", &format!("[core]\nrepositoryFormatVersion = 1\n[extensions]\n{setting}\n"));
+        change.write(
+            ".git/config",
+            &format!("[core]\nrepositoryFormatVersion = 1\n[extensions]\n{setting}\n"),
+        );
         says(&change.run("plan", &["--base", "HEAD"]), &["exit: 1", remedy]);
         says(&change.run("report", &[]), &["exit: 1", remedy]);
-        says(&crate::run(&["status", "--repo", change.dir().to_str().unwrap()]), &["exit: 1", remedy]);
+        says(
+            &crate::run(&["status", "--repo", change.dir().to_str().unwrap()]),
+            &["exit: 1", remedy],
+        );
     }
 }
 

@@ -7,10 +7,15 @@ use super::Change;
 use crate::rendezvip;
 
 impl Change {
-    /// Publishes a status in which each node has 10.99.0.0/24, and all but `dead` are alive. Only edge-a lacks the check nginx.
+    /// Publishes a status in which each node has 10.99.0.0/24, and all but `dead` are alive. Only
+    /// edge-a lacks the check nginx.
     pub(super) fn runs(&self, dead: &str) {
         for node in ["edge-a", "edge-b", "edge-c"] {
-            let facts = if node == dead { "state: dead" } else { "state: alive, subnets: {eth0: [10.99.0.0/24]}" };
+            let facts = if node == dead {
+                "state: dead"
+            } else {
+                "state: alive, subnets: {eth0: [10.99.0.0/24]}"
+            };
             let checks = if node == "edge-a" { "[haproxy]" } else { "[haproxy, nginx]" };
             let text = format!(
                 "apiVersion: rendezvip/v1\nkind: NodeStatus\nmetadata: {{name: {node}}}\nstatus: {{conditions: [], {facts}, \
@@ -24,8 +29,13 @@ impl Change {
 
     pub(super) fn git(&self, arguments: &[&str]) {
         let mut git = Command::new("git");
-        git.args(["-c", "user.name=somebody", "-c", "user.email=somebody@example.org"]).args(arguments);
-        let output = git.current_dir(self.dir()).env("GIT_CONFIG_GLOBAL", "/dev/null").output().expect("git runs");
+        git.args(["-c", "user.name=somebody", "-c", "user.email=somebody@example.org"])
+            .args(arguments);
+        let output = git
+            .current_dir(self.dir())
+            .env("GIT_CONFIG_GLOBAL", "/dev/null")
+            .output()
+            .expect("git runs");
         assert!(output.status.success(), "{output:?}");
     }
 
@@ -68,7 +78,10 @@ fn vips_outside_all_subnets_are_a_risk() {
         ],
     );
     assert_eq!(change.code(&["--running", "--fail-on", "removed,quorum"]), Some(0));
-    assert_eq!(change.code(&["--running", "--fail-on", "unserved", "--detailed-exitcode"]), Some(1));
+    assert_eq!(
+        change.code(&["--running", "--fail-on", "unserved", "--detailed-exitcode"]),
+        Some(1)
+    );
 }
 
 #[test]
@@ -88,7 +101,10 @@ fn published_checks_decide_the_risk() {
         ("nginx", ["exit: 1", "risk: edge-a does not define the check nginx of pool db"]),
         ("haproxy", ["exit: 0", "no VIP moves"]),
     ] {
-        change.pool("db", &format!("addresses: [10.99.0.110]\n  prefer: [edge-c]\n  health: [{check}]"));
+        change.pool(
+            "db",
+            &format!("addresses: [10.99.0.110]\n  prefer: [edge-c]\n  health: [{check}]"),
+        );
         says(&change.run("plan", &["--running", "--fail-on", "unknown-check"]), &wanted);
     }
 }
@@ -96,7 +112,9 @@ fn published_checks_decide_the_risk() {
 /// None of these settings changes the digest of level 1.
 #[test]
 fn each_changed_setting_is_a_change() {
-    let cluster = |spec| format!("apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: lab}}\nspec: {spec}\n");
+    let cluster = |spec| {
+        format!("apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: lab}}\nspec: {spec}\n")
+    };
     let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: db}\nspec: {addresses: [10.99.0.110], prefer: \
                 [edge-c], handover: {linger: 30s}}\n";
     for (path, text, row) in [
@@ -106,20 +124,26 @@ fn each_changed_setting_is_a_change() {
             cluster("{failover: {heartbeat: 100ms}}"),
             "| `failover.heartbeat` | cluster | 100ms (default) | 100ms |",
         ),
-        ("cluster.yaml", cluster("{rollout: {hold: true}}"), "| `rollout.hold` | cluster | false | true |"),
+        (
+            "cluster.yaml",
+            cluster("{rollout: {hold: true}}"),
+            "| `rollout.hold` | cluster | false | true |",
+        ),
     ] {
         let change = Change::new();
         change.write(&format!("vips/{path}"), &text);
-        let plan = change.run("plan", &["--base", "HEAD", "--detailed-exitcode", "--format", "markdown"]);
+        let plan =
+            change.run("plan", &["--base", "HEAD", "--detailed-exitcode", "--format", "markdown"]);
         says(&plan, &["exit: 2", "no VIP moves, 1 changed setting", row]);
     }
 }
 
 #[test]
 fn removal_beside_a_dead_node_is_a_risk() {
-    for (dead, risk) in
-        [("edge-b", "1 of 2 nodes (down: edge-b) are no quorum"), ("", "with 2 of 2 nodes alive, the next")]
-    {
+    for (dead, risk) in [
+        ("edge-b", "1 of 2 nodes (down: edge-b) are no quorum"),
+        ("", "with 2 of 2 nodes alive, the next"),
+    ] {
         let change = Change::new();
         change.runs(dead);
         fs::remove_file(change.dir().join("nodes/edge-a.yaml")).expect("a node");
@@ -134,7 +158,10 @@ fn sites_are_planned_as_nodes_decide() {
     change.site("prod", 1, 100, "");
     change.commit_all();
     change.site("stage", 2, 100, "");
-    says(&change.run("plan", &["--base", "HEAD"]), &["prod: nothing changes\nstage: 1 VIP is added\n"]);
+    says(
+        &change.run("plan", &["--base", "HEAD"]),
+        &["prod: nothing changes\nstage: 1 VIP is added\n"],
+    );
     let after = "rollout: {after: [stage]}";
     change.site("prod", 1, 100, after);
     change.commit_all();
@@ -147,7 +174,8 @@ fn sites_are_planned_as_nodes_decide() {
     );
 }
 
-/// The target gained a pool after the branch began. Against the running cluster, the branch alone would remove it.
+/// The target gained a pool after the branch began. Against the running cluster, the branch alone
+/// would remove it.
 #[test]
 fn pull_request_is_planned_as_merged() {
     let change = Change::new();
@@ -155,15 +183,24 @@ fn pull_request_is_planned_as_merged() {
     change.git(&["branch", "request"]);
     change.pool("mail", "addresses: [10.99.0.25]");
     change.commit_all();
-    let merged = || change.run("plan", &["--merge-into", "main", "--revision", "request", "--format", "markdown"]);
+    let merged = || {
+        change
+            .run("plan", &["--merge-into", "main", "--revision", "request", "--format", "markdown"])
+    };
     change.git(&["checkout", "--quiet", "request"]);
     change.pool("dns", "addresses: [10.99.0.53]");
     change.commit_all();
-    says(&merged(), &["plan: 1 VIP is added\n", "this plan compares only files", "merged into `main`"]);
+    says(
+        &merged(),
+        &["plan: 1 VIP is added\n", "this plan compares only files", "merged into `main`"],
+    );
     change.git(&["checkout", "--quiet", "main"]);
     change.runs("");
     let plan = merged();
-    assert!(plan.contains("plan: 1 VIP is added\n") && !plan.contains("compares only files"), "{plan}");
+    assert!(
+        plan.contains("plan: 1 VIP is added\n") && !plan.contains("compares only files"),
+        "{plan}"
+    );
     change.pool("dns", "addresses: [10.99.0.54]");
     change.commit_all();
     says(&merged(), &["**it conflicts with `main`**"]);
@@ -176,9 +213,18 @@ fn commands_default_to_the_clone() {
     // A host with a node configuration asks its node.
     let is_node = std::path::Path::new("/etc/rendezvip/node.yaml").exists();
     let status: &[&str] = if is_node { &["status", "--cluster", "lab"] } else { &["status"] };
-    for (arguments, wanted) in [(&["validate"][..], "8 VIPs"), (&["plan"], "8 VIPs"), (status, "edge-b")] {
-        let output = rendezvip().current_dir(change.dir()).args(arguments).output().expect("the binary runs");
-        assert!(String::from_utf8_lossy(&output.stdout).contains(wanted), "{arguments:?}: {output:?}");
+    for (arguments, wanted) in
+        [(&["validate"][..], "8 VIPs"), (&["plan"], "8 VIPs"), (status, "edge-b")]
+    {
+        let output = rendezvip()
+            .current_dir(change.dir())
+            .args(arguments)
+            .output()
+            .expect("the binary runs");
+        assert!(
+            String::from_utf8_lossy(&output.stdout).contains(wanted),
+            "{arguments:?}: {output:?}"
+        );
     }
 }
 
@@ -213,7 +259,10 @@ fn wait_names_an_undefined_check() {
     let dir = change.dir().display().to_string();
     let wait = ["wait", "--repo", &dir, "--revision", "main", "--timeout", "1s"];
     says(&crate::run(&wait), &["exit: 0", ", but no node defines it"]);
-    says(&crate::run(&[&wait[..], &["--served"]].concat()), &["exit: 1", "RV0613", "no node defines it"]);
+    says(
+        &crate::run(&[&wait[..], &["--served"]].concat()),
+        &["exit: 1", "RV0613", "no node defines it"],
+    );
 }
 
 #[test]
@@ -229,7 +278,13 @@ fn later_field_asks_for_an_upgrade() {
     change.commit("rendezvip/status");
     fs::remove_dir_all(change.dir().join("status")).expect("the status");
     for (scheme, wanted) in [
-        ("https", ["exit: 1", "risk: upgrade edge-c first: https:// or nextHop in spec.health needs version 0.2.0"]),
+        (
+            "https",
+            [
+                "exit: 1",
+                "risk: upgrade edge-c first: https:// or nextHop in spec.health needs version 0.2.0",
+            ],
+        ),
         ("http", ["exit: 0", "no VIP moves"]),
     ] {
         let health = format!("health: [{{http: \"{scheme}://node/\"}}]");

@@ -1,4 +1,5 @@
-//! The report jobs of the three pipelines, against servers with each forge's routes for comments and statuses.
+//! The report jobs of the three pipelines, against servers with each forge's routes for comments
+//! and statuses.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -74,7 +75,8 @@ impl Data {
                 json!({"number": merge_of(commit)})
             }
             ("GET", ["commits", commit, "pulls"], Kind::GitHub) => {
-                let open = json!({"id": 90, "number": 90, "merged_at": null, "merge_commit_sha": commit});
+                let open =
+                    json!({"id": 90, "number": 90, "merged_at": null, "merge_commit_sha": commit});
                 let merged = merge_of(commit)
                     .map(|at| json!({"id": at, "number": at, "merged_at": "now", "merge_commit_sha": commit}));
                 paged([open].into_iter().chain(merged).collect())
@@ -91,19 +93,27 @@ impl Data {
             ("GET", ["commits", commit, "status"], Kind::Gitea) => {
                 json!({"statuses": latest(commit, "context", "status")})
             }
-            ("GET", ["repository", "commits", commit, "statuses"], Kind::GitLab) => latest(commit, "name", "status"),
+            ("GET", ["repository", "commits", commit, "statuses"], Kind::GitLab) => {
+                latest(commit, "name", "status")
+            }
             ("GET", ["pulls" | "merge_requests"], _) => paged(open.into_iter().collect()),
             ("GET", ["pulls" | "merge_requests", _], _) => json!(open),
-            ("POST", ["statuses", _], _) if self.refuses_statuses || is_gitlab && request.token != "maintainer" => {
+            ("POST", ["statuses", _], _)
+                if self.refuses_statuses || is_gitlab && request.token != "maintainer" =>
+            {
                 return ("403 Forbidden", json!({}));
             }
             ("POST", ["statuses", commit], _) => {
                 let (states, description) = self.statuses.entry((*commit).to_owned()).or_default();
-                let is_known =
-                    ["pending", "success", if is_gitlab { "failed" } else { "failure" }].contains(&&*text("state"));
+                let is_known = ["pending", "success", if is_gitlab { "failed" } else { "failure" }]
+                    .contains(&&*text("state"));
                 let is_repeated = is_gitlab && states.last() == Some(&text("state"));
                 let is_named = text(if is_gitlab { "name" } else { "context" }) == check_of(commit);
-                if !is_known || is_repeated || !is_named || text("description").chars().count() > 140 {
+                if !is_known
+                    || is_repeated
+                    || !is_named
+                    || text("description").chars().count() > 140
+                {
                     return ("400 Bad Request", json!({}));
                 }
                 states.push(text("state"));
@@ -119,8 +129,10 @@ impl Data {
             | (method, ["merge_requests", number, "notes"], Kind::GitLab) => {
                 let number = number.parse().unwrap();
                 self.comments.extend((method == "POST").then(|| (number, text("body"))));
-                let login = if kind == Kind::Gitea { "gitea-actions" } else { "github-actions[bot]" };
-                let own = self.comments.iter().enumerate().filter(|(_, (request, _))| *request == number);
+                let login =
+                    if kind == Kind::Gitea { "gitea-actions" } else { "github-actions[bot]" };
+                let own =
+                    self.comments.iter().enumerate().filter(|(_, (request, _))| *request == number);
                 paged(
                     own.map(|(id, (_, body))| json!({"id": id, "body": body, "user": {"id": 5, "login": login}}))
                         .collect(),
@@ -151,9 +163,13 @@ struct Runner {
 
 impl Runner {
     fn new(kind: Kind) -> Self {
-        let (listener, data) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(Mutex::new(Data::default())));
-        let api =
-            format!("http://{}{}", listener.local_addr().unwrap(), if kind == Kind::Gitea { "/api/v1" } else { "" });
+        let (listener, data) =
+            (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(Mutex::new(Data::default())));
+        let api = format!(
+            "http://{}{}",
+            listener.local_addr().unwrap(),
+            if kind == Kind::Gitea { "/api/v1" } else { "" }
+        );
         let served = Arc::clone(&data);
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -176,7 +192,9 @@ impl Runner {
             Kind::GitLab => ("gitlab/templates/rendezvip/template.yml", "/rendezvip-report/script"),
         };
         let names = match self.kind {
-            Kind::GitLab => ["CI_API_V4_URL", "GITLAB_TOKEN", "CI_PIPELINE_SOURCE", "CI_COMMIT_BRANCH"],
+            Kind::GitLab => {
+                ["CI_API_V4_URL", "GITLAB_TOKEN", "CI_PIPELINE_SOURCE", "CI_COMMIT_BRANCH"]
+            }
             _ => ["GITHUB_API_URL", "GITHUB_TOKEN", "GITHUB_EVENT_NAME", "GITHUB_REF_NAME"],
         };
         let binary = Path::new(env!("CARGO_BIN_EXE_rendezvip")).parent().unwrap();
@@ -194,7 +212,10 @@ impl Runner {
             ("SETTLE", "30s"),
         ]);
         let output = bash.output().unwrap();
-        (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+        )
     }
 
     /// Checks the states that a commit has had, and the only report in its pull request.
@@ -206,27 +227,43 @@ impl Runner {
             *number == request && body.starts_with("<!-- rendezvip report of . -->")
         };
         let reports: Vec<_> = data.comments.iter().filter(is_report).collect();
-        assert!(matches!(reports[..], [(_, body)] if body.contains(part)), "{:?}: {reports:#?}", self.kind);
+        assert!(
+            matches!(reports[..], [(_, body)] if body.contains(part)),
+            "{:?}: {reports:#?}",
+            self.kind
+        );
         assert_eq!(data.statuses[commit].0, states, "{:?}", self.kind);
     }
 }
 
-/// A held commit is pending. The job of the next merge is cancelled, and the one after that is invalid. Hours later the site
-/// loads the commit, and a scheduled job finishes the reports.
+/// A held commit is pending. The job of the next merge is cancelled, and the one after that is
+/// invalid. Hours later the site loads the commit, and a scheduled job finishes the reports.
 fn results_come_back(kind: Kind) {
     let Some(_) = needs::program("python3", "python3") else { return };
     let (story, runner) = (Story::new(LONG_AGO), Runner::new(kind));
     let held = story.merge(0, "addresses: [10.99.0.100], prefer: [edge-b]");
-    let waiting = format!("waiting: {{revision: 'main@sha1:{held}', held: '{}'}}", "for a long reason ".repeat(10));
-    let rollout =
-        document("RolloutStatus", "lab", &format!("status: {{rollout: {{after: [], soakSeconds: 0, {waiting}}}}}"));
+    let waiting = format!(
+        "waiting: {{revision: 'main@sha1:{held}', held: '{}'}}",
+        "for a long reason ".repeat(10)
+    );
+    let rollout = document(
+        "RolloutStatus",
+        "lab",
+        &format!("status: {{rollout: {{after: [], soakSeconds: 0, {waiting}}}}}"),
+    );
     story.publish(
         5,
-        &Status { files: vec![("rollout.yaml", rollout)], ..status(&story.first, &[("0.100", "edge-a", "")]) },
+        &Status {
+            files: vec![("rollout.yaml", rollout)],
+            ..status(&story.first, &[("0.100", "edge-a", "")])
+        },
     );
     let plan = (1, "<!-- rendezvip plan of . -->\n1 VIP moves".to_owned());
-    *runner.data.lock().unwrap() =
-        Data { merges: vec![story.first.clone(), held.clone()], comments: vec![plan.clone()], ..Data::default() };
+    *runner.data.lock().unwrap() = Data {
+        merges: vec![story.first.clone(), held.clone()],
+        comments: vec![plan.clone()],
+        ..Data::default()
+    };
     let (done, said) = runner.job(&story, "push");
     assert!(done, "{said}");
     runner.shows(&held, &["pending"], "the commit is held");
@@ -244,18 +281,25 @@ fn results_come_back(kind: Kind) {
     let (done, said) = runner.job(&story, "push");
     assert!(!done && said.contains("comment unchanged"), "{said}");
 
-    // A push without a pull request gets only a status, and a token that cannot set it fails the job.
+    // A push without a pull request gets only a status, and a token that cannot set it fails the
+    // job.
     let pushed = story.merge(8_000, "addresses: [10.99.0.100], prefer: [edge-b]");
     story.publish(8_005, &status(&pushed, &[("0.100", "edge-b", "")]));
     runner.data.lock().unwrap().refuses_statuses = true;
     let (done, said) = runner.job(&story, "push");
     assert!(!done && said.contains("the token has no permission"), "{said}");
-    assert!(said.contains("rendezvip report: ") && said.contains(&invalid[..12]), "the job ended early: {said}");
+    assert!(
+        said.contains("rendezvip report: ") && said.contains(&invalid[..12]),
+        "the job ended early: {said}"
+    );
     runner.data.lock().unwrap().refuses_statuses = false;
     assert!(runner.job(&story, "push").0);
     let data = runner.data.lock().unwrap();
     assert_eq!(data.statuses[&pushed].0, ["success"]);
-    assert_eq!((data.comments.len(), &data.comments[0], data.statuses.get(&story.first)), (4, &plan, None));
+    assert_eq!(
+        (data.comments.len(), &data.comments[0], data.statuses.get(&story.first)),
+        (4, &plan, None)
+    );
 }
 
 /// A fast-forward merge keeps the date of a commit that was written long ago.
@@ -304,11 +348,16 @@ fn open_request_follows_its_target() {
 
         let failure = if kind == Kind::GitLab { "failed" } else { "failure" };
         let taken = "addresses: [10.99.0.100, 10.99.0.120]";
-        for (web, state, part) in [(taken, failure, "RV0214"), (super::WEB, "success", "1 VIP is added")] {
+        for (web, state, part) in
+            [(taken, failure, "RV0214"), (super::WEB, "success", "1 VIP is added")]
+        {
             story.merge(10, web);
             let (_, said) = runner.job(&story, "push");
             let data = runner.data.lock().unwrap();
-            assert!(matches!(&data.comments[..], [(OPEN, body)] if body.contains(part)), "{kind:?}: {said}");
+            assert!(
+                matches!(&data.comments[..], [(OPEN, body)] if body.contains(part)),
+                "{kind:?}: {said}"
+            );
             assert_eq!(data.statuses[&head].0.last().unwrap(), state, "{kind:?}: {said}");
         }
     }

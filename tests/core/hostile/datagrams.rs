@@ -105,12 +105,14 @@ proptest! {
     }
 }
 
-/// A guest that is reverted to a snapshot with its memory repeats its counters with other content. Somebody records both datagrams.
+/// A guest that is reverted to a snapshot with its memory repeats its counters with other content.
+/// Somebody records both datagrams.
 #[test]
 fn reverted_guest_reveals_no_key_stream() {
     const TAG: usize = 16;
     let key_stream = |payload: [u8; 32]| -> Vec<u8> {
-        let mut restored = Sealer::new(&Key::new([1; 32]), &cluster("lab"), node("edge-a"), [3; 16]);
+        let mut restored =
+            Sealer::new(&Key::new([1; 32]), &cluster("lab"), node("edge-a"), [3; 16]);
         let datagram = restored.seal(1, 5, &payload);
         let encrypted = &datagram[datagram.len() - TAG - payload.len()..];
         encrypted.iter().zip(payload).map(|(encrypted, plain)| encrypted ^ plain).collect()

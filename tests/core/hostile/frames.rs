@@ -23,15 +23,21 @@ fn vectors() -> Vec<Vec<u8>> {
     include_str!("../../vectors/frames.txt")
         .lines()
         .filter(|line| line.len() > 80 && line.bytes().all(|byte| byte.is_ascii_hexdigit()))
-        .map(|hex| (0..hex.len() / 2).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap()).collect())
+        .map(|hex| {
+            (0..hex.len() / 2)
+                .map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap())
+                .collect()
+        })
         .collect()
 }
 
 /// The replies of routers to the check of a new owner.
 fn echoes() -> Vec<Vec<u8>> {
     let reply = |(vip, router): (&str, &str)| {
-        let echo = echo::Repr::request(vip.parse().unwrap(), router.parse().unwrap()).unwrap().reply();
-        Frame { destination: port().mac, source: MacAddr([2; 6]), body: Body::Echo(echo) }.to_bytes()
+        let echo =
+            echo::Repr::request(vip.parse().unwrap(), router.parse().unwrap()).unwrap().reply();
+        Frame { destination: port().mac, source: MacAddr([2; 6]), body: Body::Echo(echo) }
+            .to_bytes()
     };
     [("10.99.0.100", "10.99.0.1"), ("fd99::100", "fe80::1")].map(reply).into()
 }
@@ -39,7 +45,12 @@ fn echoes() -> Vec<Vec<u8>> {
 /// A genuine frame of which some bytes were changed, and the end cut off.
 fn mutants() -> impl Strategy<Value = Vec<u8>> {
     let changes = prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4);
-    (prop::sample::select([vectors(), echoes()].concat()), changes, any::<prop::sample::Index>(), any::<bool>())
+    (
+        prop::sample::select([vectors(), echoes()].concat()),
+        changes,
+        any::<prop::sample::Index>(),
+        any::<bool>(),
+    )
         .prop_map(|(mut frame, changes, cut, cuts)| {
             for (at, value) in changes {
                 let at = at.index(frame.len());

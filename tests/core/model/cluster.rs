@@ -1,12 +1,13 @@
 //! Three nodes, or two and a git server, one VIP and their faults, tick by tick.
 //!
-//! In: faults. Out: the next [`Cluster`], and whether two nodes ever answered at once. Not here: the search (`main`), the
-//! comparison of states (`fingerprint`).
+//! In: faults. Out: the next [`Cluster`], and whether two nodes ever answered at once. Not here:
+//! the search (`main`), the comparison of states (`fingerprint`).
 //!
-//! The nodes run the protocol that the daemon runs ([`Protocol`]), each with a holder of one VIP that follows rules 5 and 6 in
-//! the order of `engine`. Time goes in ticks. A datagram comes in the tick in which it was sent, in which case its answer does
-//! too, and the answer to that: no real network is as fast, so nobody is silent for longer than it must be before others act.
-//! Or it comes later, or never.
+//! The nodes run the protocol that the daemon runs ([`Protocol`]), each with a holder of one VIP
+//! that follows rules 5 and 6 in the order of `engine`. Time goes in ticks. A datagram comes in the
+//! tick in which it was sent, in which case its answer does too, and the answer to that: no real
+//! network is as fast, so nobody is silent for longer than it must be before others act. Or it
+//! comes later, or never.
 
 use std::collections::VecDeque;
 use std::collections::hash_map::DefaultHasher;
@@ -16,7 +17,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rendezvip_core::digest::Digest;
-use rendezvip_core::membership::protocol::{Bid, Forming, OnDisk, Outgoing, Protocol, Start, Startup};
+use rendezvip_core::membership::protocol::{
+    Bid, Forming, OnDisk, Outgoing, Protocol, Start, Startup,
+};
 use rendezvip_core::membership::rule::Rule;
 use rendezvip_core::membership::ticket::{Request, TicketTimes};
 use rendezvip_core::membership::timing::Timing;
@@ -45,7 +48,8 @@ pub fn index(name: &str) -> usize {
 
 const TICK: Duration = Duration::from_millis(1);
 
-/// Maximum number of datagrams in a tick. More of them are a bug: nodes that answer each other for ever.
+/// Maximum number of datagrams in a tick. More of them are a bug: nodes that answer each other for
+/// ever.
 const MOST_IN_A_TICK: usize = 500;
 
 /// Maximum number of datagrams in a socket's buffer.
@@ -141,7 +145,8 @@ enum Link {
 pub enum Fault {
     /// Nothing gets from the first node to the second.
     Cut(usize, usize),
-    /// The next datagram from the first node to the second arrives when the link recovers. The others are lost.
+    /// The next datagram from the first node to the second arrives when the link recovers. The
+    /// others are lost.
     Slow(usize, usize),
     /// No other node hears this one.
     Mute(usize),
@@ -274,7 +279,10 @@ static ELIGIBILITY: LazyLock<NodeEligibility> = LazyLock::new(|| {
 /// The owner of the VIP: the first node by name that is eligible for anything.
 fn owner(view: &View) -> Option<usize> {
     static FULL: LazyLock<Digest> = LazyLock::new(|| ELIGIBILITY.digest());
-    view.members().iter().find(|(_, member)| member.eligibility == *FULL).map(|(name, _)| index(name.as_str()))
+    view.members()
+        .iter()
+        .find(|(_, member)| member.eligibility == *FULL)
+        .map(|(name, _)| index(name.as_str()))
 }
 
 impl Node {
@@ -288,7 +296,13 @@ impl Node {
         self.drained = false;
         let names = || (0..pace.nodes()).map(name).collect();
         let on_disk = self.disk.clone();
-        let startup = Startup { me: name(me), epoch: self.epoch, on_disk, at: now, without: without.to_vec() };
+        let startup = Startup {
+            me: name(me),
+            epoch: self.epoch,
+            on_disk,
+            at: now,
+            without: without.to_vec(),
+        };
         let mut protocol = Protocol::new(startup, pace.timing());
         protocol.load(Digest::of(b"one"), names());
         protocol.allow_forming(names(), Forming::Majority);
@@ -314,10 +328,13 @@ impl Node {
             }
             protocol.set_eligibility(now, ELIGIBILITY.clone());
             if protocol.is_leaving() {
-                let clean = !protocol.is_member() || protocol.lease().is_none() || protocol.is_established(now);
+                let clean = !protocol.is_member()
+                    || protocol.lease().is_none()
+                    || protocol.is_established(now);
                 protocol.say_goodbye_if_leaving(!self.held && !self.unstarted && clean);
             }
-            let bid = if protocol.is_draining() { Bid::Never } else { [Bid::First, Bid::Second][me % 2] };
+            let bid =
+                if protocol.is_draining() { Bid::Never } else { [Bid::First, Bid::Second][me % 2] };
             protocol.set_bid(self.ticket_times, bid);
             if bid == Bid::Never && !self.held && !self.unstarted {
                 protocol.give_up_win(now);
@@ -356,7 +373,10 @@ impl Node {
                 Start::After(before) => owner(&before).is_none_or(|owner| {
                     let owner = name(owner);
                     let view = protocol.accepted().expect("something is owned in it");
-                    let same = before.members().get(&owner).is_some_and(|member| view.has(&owner, member.epoch));
+                    let same = before
+                        .members()
+                        .get(&owner)
+                        .is_some_and(|member| view.has(&owner, member.epoch));
                     !same || protocol.is_known_clean(&owner)
                 }),
             };
@@ -434,7 +454,8 @@ impl Cluster {
     /// Whether the node restarted and is a member with a lease again.
     pub fn came_back(&self, node: usize) -> bool {
         let it = &self.nodes[node];
-        it.boots > 0 && it.protocol.as_ref().is_some_and(|it| it.is_member() && it.lease().is_some())
+        it.boots > 0
+            && it.protocol.as_ref().is_some_and(|it| it.is_member() && it.lease().is_some())
     }
 
     /// Whether the node has lost its lease since it booted.
@@ -450,7 +471,8 @@ impl Cluster {
     /// Whether the node has a settled view without the other.
     pub fn continues_without(&self, node: usize, other: usize) -> bool {
         self.nodes[node].protocol.as_ref().is_some_and(|it| {
-            it.is_settled() && it.accepted().is_some_and(|view| !view.members().contains_key(&name(other)))
+            it.is_settled()
+                && it.accepted().is_some_and(|view| !view.members().contains_key(&name(other)))
         })
     }
 
@@ -470,7 +492,9 @@ impl Cluster {
         }
         let may = |fault: Fault| menu.contains(&fault);
         for node in 0..self.pace.nodes() {
-            for to in (0..NODES).filter(|to| may(Fault::Cut(node, *to)) || may(Fault::Slow(node, *to))) {
+            for to in
+                (0..NODES).filter(|to| may(Fault::Cut(node, *to)) || may(Fault::Slow(node, *to)))
+            {
                 steps.extend([Step::Mend(node, to)].into_iter().filter(all));
             }
             if may(Fault::Isolate(node)) || may(Fault::Mute(node)) {
@@ -479,7 +503,8 @@ impl Cluster {
             if may(Fault::Isolate(node)) || may(Fault::Deafen(node)) {
                 steps.extend([Step::Hears(node)].into_iter().filter(all));
             }
-            let one = [Step::Boot(node), Step::Resume(node), Step::Rejoin(node), Step::GitMends(node)];
+            let one =
+                [Step::Boot(node), Step::Resume(node), Step::Rejoin(node), Step::GitMends(node)];
             steps.extend(one.into_iter().filter(all));
         }
         steps.push(Step::Tick);
@@ -526,7 +551,9 @@ impl Cluster {
                 Fault::Isolate(node) => any(&[node], &ALL) || any(&ALL, &[node]),
                 Fault::Crash(node) => self.nodes[node].protocol.is_some(),
                 Fault::Pause(node) => self.runs(node),
-                Fault::Drain(node) | Fault::Leave(node) => self.runs(node) && !self.nodes[node].drained,
+                Fault::Drain(node) | Fault::Leave(node) => {
+                    self.runs(node) && !self.nodes[node].drained
+                }
             },
         }
     }
@@ -569,7 +596,9 @@ impl Cluster {
             Fault::Cut(from, to) => *self.link(from, to) = Link::Cut,
             Fault::Slow(from, to) => *self.link(from, to) = Link::Slow,
             Fault::Mute(node) => others(node).for_each(|other| *self.link(node, other) = Link::Cut),
-            Fault::Deafen(node) => others(node).for_each(|other| *self.link(other, node) = Link::Cut),
+            Fault::Deafen(node) => {
+                others(node).for_each(|other| *self.link(other, node) = Link::Cut)
+            }
             Fault::Isolate(node) => {
                 self.inject(Fault::Mute(node));
                 self.inject(Fault::Deafen(node));
@@ -582,7 +611,9 @@ impl Cluster {
                 it.unstarted = false;
                 it.waiting.clear();
             }
-            Fault::Git(node, trouble) => Arc::make_mut(&mut self.forge).troubles[node] = Some(trouble),
+            Fault::Git(node, trouble) => {
+                Arc::make_mut(&mut self.forge).troubles[node] = Some(trouble)
+            }
             Fault::Pause(node) => Arc::make_mut(&mut self.nodes[node]).paused = true,
             Fault::Drain(node) | Fault::Leave(node) => {
                 let it = Arc::make_mut(&mut self.nodes[node]);
@@ -623,14 +654,17 @@ impl Cluster {
         }
         for node in 0..NODES {
             let now = self.now;
-            if self.runs(node) && self.nodes[node].protocol.as_ref().is_some_and(|it| it.due() <= now) {
+            if self.runs(node)
+                && self.nodes[node].protocol.as_ref().is_some_and(|it| it.due() <= now)
+            {
                 let sent = Arc::make_mut(&mut self.nodes[node]).step(node, now, |_| ());
                 self.deliver(node, sent);
             }
         }
     }
 
-    /// The git server answers the requests of the last tick. That of a crashed daemon still arrives.
+    /// The git server answers the requests of the last tick. That of a crashed daemon still
+    /// arrives.
     fn serve_tickets(&mut self) {
         let now = self.now;
         Arc::make_mut(&mut self.forge).catch_up();
@@ -645,7 +679,8 @@ impl Cluster {
 
     /// Whether a node serves because it has won the tie.
     pub fn has_won(&self, node: usize) -> bool {
-        self.answers(node) && self.nodes[node].protocol.as_ref().is_some_and(|it| it.won_with().is_some())
+        self.answers(node)
+            && self.nodes[node].protocol.as_ref().is_some_and(|it| it.won_with().is_some())
     }
 
     /// Delivers what a node has just sent, and everything that follows from it at once.
@@ -656,7 +691,8 @@ impl Cluster {
         self.carry(queue, 0);
     }
 
-    /// Delivers the first `through` of these, which have passed their links already, then the others and all answers.
+    /// Delivers the first `through` of these, which have passed their links already, then the
+    /// others and all answers.
     fn carry(&mut self, mut queue: VecDeque<Datagram>, through: usize) {
         let now = self.now;
         let mut carried = 0;
@@ -691,7 +727,8 @@ impl Cluster {
             let heard = datagram.outgoing;
             let sent = it.step(to, now, |protocol| {
                 // The protocol counts the reason for a datagram that it ignores.
-                let _ = protocol.hear(now, &name(from), heard.epoch, heard.counter, &heard.heartbeat);
+                let _ =
+                    protocol.hear(now, &name(from), heard.epoch, heard.counter, &heard.heartbeat);
             });
             queue.extend(on_its_way(to, sent));
             self.judge();
@@ -703,19 +740,34 @@ impl Cluster {
         let waiting = self.nodes.iter().flat_map(|node| &node.waiting);
         let on_their_way: Vec<&Datagram> = self.slow.iter().chain(waiting).collect();
         let ages = self.pace.ages();
-        self.seen = fingerprint(self.now, &ages, &protocols, &on_their_way, |hasher: &mut DefaultHasher, age| {
-            for node in &self.nodes {
-                (node.held, node.unstarted, node.epoch, node.paused, node.drained, node.resumed).hash(hasher);
-                age(node.until).min(0).hash(hasher);
-                node.disk.configuration.as_ref().map(|disk| disk.number).hash(hasher);
-            }
-            if self.pace.is_pair {
-                let requests = [0, 1].map(|node| &self.nodes[node].request);
-                (&self.forge, serde_json::to_vec(&requests).expect("tickets serialize")).hash(hasher);
-            }
-            self.links.hash(hasher);
-            (self.faults, self.last, self.broken).hash(hasher);
-        });
+        self.seen = fingerprint(
+            self.now,
+            &ages,
+            &protocols,
+            &on_their_way,
+            |hasher: &mut DefaultHasher, age| {
+                for node in &self.nodes {
+                    (
+                        node.held,
+                        node.unstarted,
+                        node.epoch,
+                        node.paused,
+                        node.drained,
+                        node.resumed,
+                    )
+                        .hash(hasher);
+                    age(node.until).min(0).hash(hasher);
+                    node.disk.configuration.as_ref().map(|disk| disk.number).hash(hasher);
+                }
+                if self.pace.is_pair {
+                    let requests = [0, 1].map(|node| &self.nodes[node].request);
+                    (&self.forge, serde_json::to_vec(&requests).expect("tickets serialize"))
+                        .hash(hasher);
+                }
+                self.links.hash(hasher);
+                (self.faults, self.last, self.broken).hash(hasher);
+            },
+        );
     }
 }
 

@@ -1,8 +1,10 @@
-//! A hash of the cluster's state that covers everything that can make a difference later, and nothing else.
+//! A hash of the cluster's state that covers everything that can make a difference later, and
+//! nothing else.
 //!
-//! In: any value that serializes. Out: a hash. An instant counts by its age, up to an age that no rule distinguishes any more,
-//! and a counter by its position among those that a node can still mention. A cluster at rest therefore returns to the same
-//! state with each heartbeat, and the search ends by itself. Not here: the states (`cluster`).
+//! In: any value that serializes. Out: a hash. An instant counts by its age, up to an age that no
+//! rule distinguishes any more, and a counter by its position among those that a node can still
+//! mention. A cluster at rest therefore returns to the same state with each heartbeat, and the
+//! search ends by itself. Not here: the states (`cluster`).
 
 use std::collections::hash_map::DefaultHasher;
 use std::fmt::{self, Display};
@@ -68,7 +70,8 @@ enum Mode {
     Instant,
     /// The value is a counter of node `of`.
     Counter,
-    /// Counters of node `me` with the time at which each was sent, as long as a node can mention it.
+    /// Counters of node `me` with the time at which each was sent, as long as a node can mention
+    /// it.
     Sent,
     /// The value is the time of a counter that no node can mention.
     Nothing,
@@ -84,8 +87,19 @@ pub fn fingerprint(
 ) -> u64 {
     let hasher = DefaultHasher::new();
     let (mentioned, mode) = (Mentioned::default(), Mode::All);
-    let mut walk =
-        Walk { hasher, now, ages, mentioned, gathers: true, me: 0, on_its_way: None, of: 0, last: 0, oldest: 0, mode };
+    let mut walk = Walk {
+        hasher,
+        now,
+        ages,
+        mentioned,
+        gathers: true,
+        me: 0,
+        on_its_way: None,
+        of: 0,
+        last: 0,
+        oldest: 0,
+        mode,
+    };
     for protocol in protocols.iter().flatten() {
         protocol.serialize(&mut walk).expect("walking does not fail");
     }
@@ -114,7 +128,9 @@ pub fn fingerprint(
         datagram.outgoing.serialize(&mut walk).expect("walking does not fail");
     }
     let longest = ages.longest as i64;
-    all_else(&mut walk.hasher, &|at| (now.as_micros() as i64).wrapping_sub(at.as_micros() as i64).min(longest));
+    all_else(&mut walk.hasher, &|at| {
+        (now.as_micros() as i64).wrapping_sub(at.as_micros() as i64).min(longest)
+    });
     walk.hasher.finish()
 }
 
@@ -164,11 +180,14 @@ impl Walk<'_> {
         match (name, key) {
             // The same for all states, or only counted.
             ("Protocol", "me" | "timing" | "without" | "record") => false,
-            ("Incarnation", "lapses") | ("Loaded", "declared" | "forming") | ("Bodies", "empty_eligibility") => false,
+            ("Incarnation", "lapses")
+            | ("Loaded", "declared" | "forming")
+            | ("Bodies", "empty_eligibility") => false,
             // No node serves alone in this model.
             ("Protocol", "alone" | "gossip") => false,
             // Its heartbeat is declared and it has no patience, so these decide nothing.
-            ("Protocol", "ladder" | "pauses") | ("Peer", "echoed_at" | "round_trips" | "leased_at") => false,
+            ("Protocol", "ladder" | "pauses")
+            | ("Peer", "echoed_at" | "round_trips" | "leased_at") => false,
             // Its digest stands beside it; and the next counter is above all others.
             ("OwnEligibility", "body") | ("SentLog", "counter") => false,
             // The lease is the same for any time of a push, and no disk keeps the serial number.
@@ -279,12 +298,21 @@ impl<'w, 'a> ser::Serializer for &'w mut Walk<'a> {
         Ok(())
     }
 
-    fn serialize_unit_variant(self, _: &'static str, index: u32, _: &'static str) -> Result<(), Never> {
+    fn serialize_unit_variant(
+        self,
+        _: &'static str,
+        index: u32,
+        _: &'static str,
+    ) -> Result<(), Never> {
         self.put(index);
         Ok(())
     }
 
-    fn serialize_newtype_struct<T: ?Sized + Serialize>(self, name: &'static str, value: &T) -> Result<(), Never> {
+    fn serialize_newtype_struct<T: ?Sized + Serialize>(
+        self,
+        name: &'static str,
+        value: &T,
+    ) -> Result<(), Never> {
         let mode = self.mode;
         match (name, mode) {
             ("Instant", Mode::Nothing) => self.mode = Mode::Sent,
@@ -324,7 +352,13 @@ impl<'w, 'a> ser::Serializer for &'w mut Walk<'a> {
         Ok(self)
     }
 
-    fn serialize_tuple_variant(self, _: &'static str, index: u32, _: &'static str, _: usize) -> Result<Self, Never> {
+    fn serialize_tuple_variant(
+        self,
+        _: &'static str,
+        index: u32,
+        _: &'static str,
+        _: usize,
+    ) -> Result<Self, Never> {
         self.put(index);
         Ok(self)
     }
@@ -436,7 +470,11 @@ impl ser::SerializeStruct for Fields<'_, '_> {
     type Ok = ();
     type Error = Never;
 
-    fn serialize_field<T: ?Sized + Serialize>(&mut self, key: &'static str, value: &T) -> Result<(), Never> {
+    fn serialize_field<T: ?Sized + Serialize>(
+        &mut self,
+        key: &'static str,
+        value: &T,
+    ) -> Result<(), Never> {
         self.field(key, value)
     }
 
@@ -449,7 +487,11 @@ impl ser::SerializeStructVariant for Fields<'_, '_> {
     type Ok = ();
     type Error = Never;
 
-    fn serialize_field<T: ?Sized + Serialize>(&mut self, key: &'static str, value: &T) -> Result<(), Never> {
+    fn serialize_field<T: ?Sized + Serialize>(
+        &mut self,
+        key: &'static str,
+        value: &T,
+    ) -> Result<(), Never> {
         self.field(key, value)
     }
 

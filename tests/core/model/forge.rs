@@ -1,6 +1,7 @@
 //! The git server of a pair, and the requests on their way to it.
 //!
-//! In: requests of the nodes, faults of their connections. Out: answers. Not here: the nodes (`cluster`).
+//! In: requests of the nodes, faults of their connections. Out: answers. Not here: the nodes
+//! (`cluster`).
 
 use std::hash::{Hash, Hasher};
 
@@ -12,7 +13,8 @@ use rendezvip_core::sim::Tickets;
 pub enum Trouble {
     /// Requests are lost.
     Down,
-    /// The first push arrives when the connection recovers, also after a crash of its writer. Other requests are lost.
+    /// The first push arrives when the connection recovers, also after a crash of its writer. Other
+    /// requests are lost.
     Late,
     /// Pushes take effect, and all answers are lost.
     Mute,
@@ -43,13 +45,15 @@ impl Forge {
             None => Some(self.tickets.serve(request)),
             Some(Trouble::Down) => None,
             Some(Trouble::Late) => {
-                self.late[node] = self.late[node].take().or(Some(request.clone()).filter(|it| *it != Request::Read));
+                self.late[node] = self.late[node]
+                    .take()
+                    .or(Some(request.clone()).filter(|it| *it != Request::Read));
                 None
             }
             Some(Trouble::Mute) => (self.tickets.serve(request), None).1,
-            Some(Trouble::Lagging) => {
-                Some(self.tickets.serve(request)).filter(|found| *found != before).or(Some(self.tickets.earlier(1)))
-            }
+            Some(Trouble::Lagging) => Some(self.tickets.serve(request))
+                .filter(|found| *found != before)
+                .or(Some(self.tickets.earlier(1))),
         };
         found.ok_or_else(String::new)
     }
@@ -58,6 +62,7 @@ impl Forge {
 impl Hash for Forge {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let readable = [0, 1].map(|writes| self.tickets.earlier(writes));
-        (self.troubles, serde_json::to_vec(&(readable, &self.late)).expect("tickets serialize")).hash(state);
+        (self.troubles, serde_json::to_vec(&(readable, &self.late)).expect("tickets serialize"))
+            .hash(state);
     }
 }

@@ -1,14 +1,17 @@
-//! A model checker: do three nodes, or a pair with a git server, keep one owner, whichever faults happen in whatever order?
+//! A model checker: do three nodes, or a pair with a git server, keep one owner, whichever faults
+//! happen in whatever order?
 //!
-//! The simulator (`scenarios`) draws its faults; this tries all of them. A [`World`] names the possible faults and their
-//! number. Each may happen before any tick, and links and nodes recover at any time or never. Time has no bound: without
-//! further faults a cluster comes to rest in a state that was seen before, so the search ends by itself. It must find the
-//! violation where a rule is missing, or it would prove nothing.
+//! The simulator (`scenarios`) draws its faults; this tries all of them. A [`World`] names the
+//! possible faults and their number. Each may happen before any tick, and links and nodes recover
+//! at any time or never. Time has no bound: without further faults a cluster comes to rest in a
+//! state that was seen before, so the search ends by itself. It must find the violation where a
+//! rule is missing, or it would prove nothing.
 //!
-//! `RENDEZVIP_MODEL=deep cargo test --test model -- --include-ignored --nocapture` allows more faults, and takes longer.
+//! `RENDEZVIP_MODEL=deep cargo test --test model -- --include-ignored --nocapture` allows more
+//! faults, and takes longer.
 //!
-//! The model has a fixed lease, no patience and no multicast, which is not the default configuration.
-//! docs/internals/evidence.md lists all that it leaves out.
+//! The model has a fixed lease, no patience and no multicast, which is not the default
+//! configuration. docs/internals/evidence.md lists all that it leaves out.
 
 mod cluster;
 mod fingerprint;
@@ -61,22 +64,40 @@ impl Model for World {
         vec![
             Property::always(ONE_ANSWERS, |_, state: &Cluster| !state.broken),
             Property::always(NO_END, |_, state: &Cluster| !state.endless),
-            Property::sometimes(TAKEN_OVER, |_, state: &Cluster| (1..NODES).any(|node| state.answers(node))),
+            Property::sometimes(TAKEN_OVER, |_, state: &Cluster| {
+                (1..NODES).any(|node| state.answers(node))
+            }),
             Property::sometimes(LEFT_OUT, |_, state: &Cluster| state.continues_without(1, 0)),
-            Property::sometimes(CAME_BACK, |_, state: &Cluster| (0..NODES).any(|node| state.came_back(node))),
-            Property::sometimes(LAPSED, |_, state: &Cluster| (0..NODES).any(|node| state.lapsed(node))),
+            Property::sometimes(CAME_BACK, |_, state: &Cluster| {
+                (0..NODES).any(|node| state.came_back(node))
+            }),
+            Property::sometimes(LAPSED, |_, state: &Cluster| {
+                (0..NODES).any(|node| state.lapsed(node))
+            }),
             Property::sometimes(RESUMED, |_, state: &Cluster| state.resumed(0)),
             Property::sometimes(WON, |_, state: &Cluster| state.has_won(1)),
-            Property::sometimes(HANDED_BACK, |_, state: &Cluster| state.lapsed(0) && state.answers(0)),
+            Property::sometimes(HANDED_BACK, |_, state: &Cluster| {
+                state.lapsed(0) && state.answers(0)
+            }),
         ]
     }
 }
 
 /// L is 2 ticks, D is 3.
-const QUICK: Pace = Pace { heartbeat: 1, lease: 2, silence: 3, late: 1, stall: 1, join: 3, settle: 2, is_pair: false };
+const QUICK: Pace = Pace {
+    heartbeat: 1,
+    lease: 2,
+    silence: 3,
+    late: 1,
+    stall: 1,
+    join: 3,
+    settle: 2,
+    is_pair: false,
+};
 const PAIR: Pace = Pace { is_pair: true, ..QUICK };
 
-/// Maximum number of states. One that waits for its turn takes about 8 KiB, so the search stays below 4 GiB.
+/// Maximum number of states. One that waits for its turn takes about 8 KiB, so the search stays
+/// below 4 GiB.
 const MAX_STATES: usize = 450_000;
 
 fn is_deep() -> bool {
@@ -90,7 +111,9 @@ fn of_each(kinds: &[fn(usize) -> Fault]) -> Vec<Fault> {
 
 /// These kinds of faults for each link, in each direction.
 fn of_each_link(kinds: &[fn(usize, usize) -> Fault]) -> Vec<Fault> {
-    let links = || (0..NODES * NODES).map(|link| (link / NODES, link % NODES)).filter(|(from, to)| from != to);
+    let links = || {
+        (0..NODES * NODES).map(|link| (link / NODES, link % NODES)).filter(|(from, to)| from != to)
+    };
     kinds.iter().flat_map(|kind| links().map(|(from, to)| kind(from, to))).collect()
 }
 
@@ -101,8 +124,12 @@ fn holds(what: &str, menu: Vec<Fault>, max: u32, happens: &[&'static str]) {
 
 fn holds_at(pace: Pace, what: &str, menu: Vec<Fault>, max: u32, happens: &[&'static str]) {
     let world = World { pace, menu, max, without: Vec::new() };
-    let checker =
-        world.checker().finish_when(HasDiscoveries::AnyFailures).target_state_count(MAX_STATES).spawn_bfs().join();
+    let checker = world
+        .checker()
+        .finish_when(HasDiscoveries::AnyFailures)
+        .target_state_count(MAX_STATES)
+        .spawn_bfs()
+        .join();
     let (states, depth) = (checker.unique_state_count(), checker.max_depth());
     let is_all = checker.state_count() < MAX_STATES;
     assert!(is_all || is_deep(), "{what}: more states than are searched");
@@ -111,8 +138,12 @@ fn holds_at(pace: Pace, what: &str, menu: Vec<Fault>, max: u32, happens: &[&'sta
     let found = checker.discoveries();
     for broken in [ONE_ANSWERS, NO_END] {
         if let Some(path) = found.get(broken) {
-            let steps: Vec<String> =
-                path.clone().into_vec().into_iter().map(|(state, step)| format!("{state:?}\n  {step:?}")).collect();
+            let steps: Vec<String> = path
+                .clone()
+                .into_vec()
+                .into_iter()
+                .map(|(state, step)| format!("{state:?}\n  {step:?}"))
+                .collect();
             panic!("{what}: violated: {broken}:\n{}", steps.join("\n"));
         }
     }
@@ -124,9 +155,11 @@ fn holds_at(pace: Pace, what: &str, menu: Vec<Fault>, max: u32, happens: &[&'sta
 /// Without these rules the search finds two nodes that answer at once.
 fn is_found(without: &[Rule], pace: Pace, menu: Vec<Fault>, max: u32) {
     let world = World { pace, menu, max, without: without.to_vec() };
-    let checker = world.checker().finish_when(HasDiscoveries::AnyOf([ONE_ANSWERS].into())).spawn_bfs().join();
+    let checker =
+        world.checker().finish_when(HasDiscoveries::AnyOf([ONE_ANSWERS].into())).spawn_bfs().join();
     let found = checker.discoveries();
-    let path = found.get(ONE_ANSWERS).unwrap_or_else(|| panic!("without {without:?} nothing was found"));
+    let path =
+        found.get(ONE_ANSWERS).unwrap_or_else(|| panic!("without {without:?} nothing was found"));
     println!("without {without:?}: {:?}", path.clone().into_actions());
 }
 
@@ -143,14 +176,24 @@ fn one_owner_despite_pauses_and_crashes() {
 #[ignore = "long: searches thousands of states"]
 fn one_owner_despite_bad_links() {
     let menu = of_each_link(&[Fault::Cut, Fault::Slow]);
-    holds("losses and delays, each one way", menu, if is_deep() { 3 } else { 2 }, &[LEFT_OUT, LAPSED]);
+    holds(
+        "losses and delays, each one way",
+        menu,
+        if is_deep() { 3 } else { 2 },
+        &[LEFT_OUT, LAPSED],
+    );
 }
 
 /// A node is cut off in one direction or in both, and they heal in any order.
 #[test]
 fn one_owner_despite_isolated_nodes() {
     let menu = of_each(&[Fault::Isolate, Fault::Mute, Fault::Deafen]);
-    holds("cuts around a node", menu, if is_deep() { 2 } else { 1 }, &[TAKEN_OVER, LEFT_OUT, LAPSED, HANDED_BACK]);
+    holds(
+        "cuts around a node",
+        menu,
+        if is_deep() { 2 } else { 1 },
+        &[TAKEN_OVER, LEFT_OUT, LAPSED, HANDED_BACK],
+    );
 }
 
 #[test]
@@ -173,7 +216,12 @@ fn one_owner_despite_mixed_faults() {
 
 #[test]
 fn short_silence_is_found() {
-    is_found(&[Rule::LeasesAreTold], Pace { lease: 3, silence: 2, ..QUICK }, of_each(&[Fault::Isolate]), 1);
+    is_found(
+        &[Rule::LeasesAreTold],
+        Pace { lease: 3, silence: 2, ..QUICK },
+        of_each(&[Fault::Isolate]),
+        1,
+    );
 }
 
 #[test]
@@ -201,8 +249,12 @@ fn missing_quarantine_is_found() {
 
 /// These kinds of faults for each node of a pair, and these troubles with git.
 fn of_pair(kinds: &[fn(usize) -> Fault], troubles: &[Trouble]) -> Vec<Fault> {
-    let of =
-        |node| kinds.iter().map(move |kind| kind(node)).chain(troubles.iter().map(move |it| Fault::Git(node, *it)));
+    let of = |node| {
+        kinds
+            .iter()
+            .map(move |kind| kind(node))
+            .chain(troubles.iter().map(move |it| Fault::Git(node, *it)))
+    };
     (0..2).flat_map(of).collect()
 }
 
@@ -210,13 +262,20 @@ fn of_pair(kinds: &[fn(usize) -> Fault], troubles: &[Trouble]) -> Vec<Fault> {
 #[ignore = "long: searches thousands of states"]
 fn pair_keeps_one_owner_despite_its_hosts() {
     let menu = of_pair(&[Fault::Mute, Fault::Pause, Fault::Crash, Fault::Drain, Fault::Leave], &[]);
-    holds_at(PAIR, "a pair", menu, if is_deep() { 3 } else { 2 }, &[WON, LAPSED, CAME_BACK, HANDED_BACK]);
+    holds_at(
+        PAIR,
+        "a pair",
+        menu,
+        if is_deep() { 3 } else { 2 },
+        &[WON, LAPSED, CAME_BACK, HANDED_BACK],
+    );
 }
 
 #[test]
 #[ignore = "long: searches thousands of states"]
 fn pair_keeps_one_owner_despite_its_server() {
-    let kinds: &[fn(usize) -> Fault] = if is_deep() { &[Fault::Mute, Fault::Crash] } else { &[Fault::Mute] };
+    let kinds: &[fn(usize) -> Fault] =
+        if is_deep() { &[Fault::Mute, Fault::Crash] } else { &[Fault::Mute] };
     let menu = of_pair(kinds, &[Trouble::Down, Trouble::Late, Trouble::Mute, Trouble::Lagging]);
     holds_at(PAIR, "a pair and its server", menu, if is_deep() { 3 } else { 2 }, &[WON, LAPSED]);
 }
@@ -236,5 +295,10 @@ fn win_by_an_old_claim_is_found() {
 
 #[test]
 fn early_release_is_found() {
-    is_found(&[Rule::ReleaseAfterWin], PAIR, vec![Fault::Isolate(0), Fault::Git(0, Trouble::Mute)], 3);
+    is_found(
+        &[Rule::ReleaseAfterWin],
+        PAIR,
+        vec![Fault::Isolate(0), Fault::Git(0, Trouble::Mute)],
+        3,
+    );
 }

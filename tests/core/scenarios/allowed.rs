@@ -1,4 +1,5 @@
-//! A commit declares VIPs that a node configuration does not allow: these are not served, and all others are.
+//! A commit declares VIPs that a node configuration does not allow: these are not served, and all
+//! others are.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,8 @@ const OUTSIDE: &str = "10.99.2.1-10.99.2.200";
 
 fn limited() -> Lan {
     let mut lan = Lan::serving(&generation(1));
-    let limits = Limits { prefixes: Some(vec!["10.99.1.0/24".parse().unwrap()]), ..Limits::default() };
+    let limits =
+        Limits { prefixes: Some(vec!["10.99.1.0/24".parse().unwrap()]), ..Limits::default() };
     (0..3).for_each(|node| lan.step(node, Event::Limits(limits.clone())));
     lan
 }
@@ -25,8 +27,8 @@ fn others_stay_served(next: &Arc<Generation>) {
     assert!(lan.gap < Duration::from_millis(10), "more VIPs only change the shares: {:?}", lan.gap);
 }
 
-/// The commit adds a pool of 200 VIPs that the nodes refuse. If each were named in the node's eligibility, it could no longer carry its
-/// interface.
+/// The commit adds a pool of 200 VIPs that the nodes refuse. If each were named in the node's
+/// eligibility, it could no longer carry its interface.
 #[test]
 fn forbidden_vips_leave_other_pools_alone() {
     let more = format!(
@@ -38,5 +40,9 @@ fn forbidden_vips_leave_other_pools_alone() {
 /// The commit adds the 200 VIPs to the pool that is being served.
 #[test]
 fn forbidden_vips_leave_their_pool_alone() {
-    others_stay_served(&generation_with(2, &NAMES, &WEB.replace("10.99.1.9", &format!("10.99.1.9, {OUTSIDE}"))));
+    others_stay_served(&generation_with(
+        2,
+        &NAMES,
+        &WEB.replace("10.99.1.9", &format!("10.99.1.9, {OUTSIDE}")),
+    ));
 }

@@ -1,5 +1,5 @@
-//! Pools with `partition: available`: nodes without a view serve them, shared among those that hear each other. They never serve
-//! strict pools.
+//! Pools with `partition: available`: nodes without a view serve them, shared among those that hear
+//! each other. They never serve strict pools.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::ethernet::MacAddr;
 
-/// Two pools of four VIPs each, the strict `web` and the available `relay`, and nodes with these weights.
+/// Two pools of four VIPs each, the strict `web` and the available `relay`, and nodes with these
+/// weights.
 fn generation(weights: &[u8]) -> Arc<Generation> {
     let mut text = "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: lab}\n".to_owned();
     for (at, weight) in weights.iter().enumerate() {
@@ -52,7 +53,8 @@ fn is_strict(vip: &Vip) -> bool {
 fn answers(host: &HostState, now: Instant) -> BTreeSet<Vip> {
     let lasts = |until: Option<Instant>| until.is_some_and(|until| now < until);
     let held = host.vips.served();
-    held.filter(|vip| lasts(host.lease) || lasts(host.alone) && host.may_be_alone.contains(vip)).collect()
+    held.filter(|vip| lasts(host.lease) || lasts(host.alone) && host.may_be_alone.contains(vip))
+        .collect()
 }
 
 /// Engines on one clock, and a LAN on which links can be cut.
@@ -155,11 +157,18 @@ impl Lan {
                 Action::Send(datagram) => {
                     let to = (0..self.engines.len()).find(|at| name(*at) == datagram.to).unwrap();
                     let (epoch, counter) = (datagram.epoch, datagram.counter);
-                    let event =
-                        Event::Heartbeat { from: name(node), epoch, counter, heartbeat: Arc::new(datagram.heartbeat) };
+                    let event = Event::Heartbeat {
+                        from: name(node),
+                        epoch,
+                        counter,
+                        heartbeat: Arc::new(datagram.heartbeat),
+                    };
                     if !self.cuts.contains(&(node, to)) {
                         self.order += 1;
-                        self.coming.insert((self.now + Duration::from_micros(100), self.order), (to, event));
+                        self.coming.insert(
+                            (self.now + Duration::from_micros(100), self.order),
+                            (to, event),
+                        );
                     }
                 }
                 Action::Persist(on_disk) => {
@@ -197,7 +206,8 @@ impl Lan {
         let end = self.now + span;
         loop {
             let living = self.engines.iter().enumerate();
-            let tick = living.filter_map(|(node, it)| Some((it.as_ref()?.next_deadline(), node))).min();
+            let tick =
+                living.filter_map(|(node, it)| Some((it.as_ref()?.next_deadline(), node))).min();
             let tick = tick.unwrap_or((Instant::NEVER, 0));
             let came = self.coming.keys().next().copied().filter(|(at, _)| *at <= tick.0);
             let at = came.map_or(tick.0, |(at, _)| at);
@@ -207,7 +217,9 @@ impl Lan {
                 return;
             }
             self.now = self.now.max(at);
-            let (node, event) = came.and_then(|key| self.coming.remove(&key)).unwrap_or_else(|| (tick.1, Event::Tick));
+            let (node, event) = came
+                .and_then(|key| self.coming.remove(&key))
+                .unwrap_or_else(|| (tick.1, Event::Tick));
             self.step(node, event);
         }
     }
@@ -219,7 +231,10 @@ impl Lan {
     /// Number of answers for VIPs of the strict pool and of the available one, over all nodes.
     fn owned(&self) -> (usize, usize) {
         let all: Vec<Vip> = (0..self.kernels.len()).flat_map(|node| self.answers(node)).collect();
-        (all.iter().filter(|vip| is_strict(vip)).count(), all.iter().filter(|vip| !is_strict(vip)).count())
+        (
+            all.iter().filter(|vip| is_strict(vip)).count(),
+            all.iter().filter(|vip| !is_strict(vip)).count(),
+        )
     }
 
     fn answers(&self, node: usize) -> BTreeSet<Vip> {
@@ -227,8 +242,8 @@ impl Lan {
     }
 }
 
-/// The survivor goes on with its own `available` VIPs without a gap, takes over the others, and stops the strict ones. When the
-/// other node returns, both have their shares again.
+/// The survivor goes on with its own `available` VIPs without a gap, takes over the others, and
+/// stops the strict ones. When the other node returns, both have their shares again.
 #[test]
 fn survivor_of_two_serves_available_vips() {
     let mut lan = Lan::settled(&[1, 1]);
@@ -265,10 +280,16 @@ fn planned_stop_of_two_interrupts_nothing() {
     assert_eq!(lan.answers(1).len(), 0, "it handed over everything");
     lan.kill(1);
     lan.millis(5_000);
-    assert_eq!((lan.owned(), lan.gap < Duration::from_millis(110)), ((0, 4), true), "{:?}", lan.gap);
+    assert_eq!(
+        (lan.owned(), lan.gap < Duration::from_millis(110)),
+        ((0, 4), true),
+        "{:?}",
+        lan.gap
+    );
 }
 
-/// Each half serves all `available` VIPs. As soon as the nodes hear each other again, each VIP has one owner.
+/// Each half serves all `available` VIPs. As soon as the nodes hear each other again, each VIP has
+/// one owner.
 #[test]
 fn partition_of_two_heals_at_once() {
     let mut lan = Lan::settled(&[1, 1]);
@@ -313,7 +334,8 @@ fn halves_of_four_share_available_vips() {
     assert_eq!(lan.owned(), (4, 4));
 }
 
-/// A node that hears nobody serves alone, beside two that have a view. The first heartbeat that it hears from these ends that.
+/// A node that hears nobody serves alone, beside two that have a view. The first heartbeat that it
+/// hears from these ends that.
 #[test]
 fn deaf_node_yields_to_a_view() {
     let mut lan = Lan::settled(&[1, 1, 1]);
@@ -357,7 +379,8 @@ fn last_of_three_serves_alone() {
     assert_eq!(lan.owned(), (0, 4));
 }
 
-/// One of three nodes comes back. It first gives the others the time in which a majority forms its first view.
+/// One of three nodes comes back. It first gives the others the time in which a majority forms its
+/// first view.
 #[test]
 fn restarted_minority_waits_before_serving() {
     let mut lan = Lan::settled(&[1, 1, 1]);
@@ -373,8 +396,8 @@ fn restarted_minority_waits_before_serving() {
     assert_eq!(lan.owned(), (4, 4));
 }
 
-/// One of two declared nodes starts for the first time. It never serves alone where nodes that were declared before may still be
-/// at work.
+/// One of two declared nodes starts for the first time. It never serves alone where nodes that were
+/// declared before may still be at work.
 #[test]
 fn new_cluster_waits_ten_seconds() {
     let mut lan = Lan::new(&[1, 1]);
@@ -391,7 +414,8 @@ fn new_cluster_waits_ten_seconds() {
     }
 }
 
-/// The only voter boots while a node that was about to join serves alone (seed 100279 of a pair with `tieBreaker: git`).
+/// The only voter boots while a node that was about to join serves alone (seed 100279 of a pair
+/// with `tieBreaker: git`).
 #[test]
 fn first_view_awaits_the_yield() {
     use crate::lan::{Lan, NAMES, VIPS, WEB, generation_with};
@@ -439,7 +463,8 @@ fn lost_link_ends_serving_alone() {
     assert_eq!(lan.owned(), (0, 0));
 }
 
-/// The lease that a node without a view gives itself ends in the kernel, so the VIPs are free for others.
+/// The lease that a node without a view gives itself ends in the kernel, so the VIPs are free for
+/// others.
 #[test]
 fn hung_daemon_alone_falls_silent() {
     let mut lan = Lan::settled(&[1, 1]);
@@ -479,15 +504,17 @@ fn status_names_vips_served_alone() {
     10.99.1.4 unowned nobody
     ");
     let ranking = report.ranking("10.99.2.1".parse().unwrap());
-    let ranking: Vec<String> = ranking.iter().map(|it| format!("{} {} {}", it.node, it.eligible, it.reason)).collect();
+    let ranking: Vec<String> =
+        ranking.iter().map(|it| format!("{} {} {}", it.node, it.eligible, it.reason)).collect();
     insta::assert_snapshot!(ranking.join("\n"), @"
     a true first by rank; spare: only while no other node can take the pool
     b false not a member of the view
     ");
 }
 
-/// Both nodes notice a partition at the same moment, and it heals before they serve alone. They once took the same VIPs for as
-/// long as a datagram takes (seed 0x2dc6c3 of the fast profile, after 17 h).
+/// Both nodes notice a partition at the same moment, and it heals before they serve alone. They
+/// once took the same VIPs for as long as a datagram takes (seed 0x2dc6c3 of the fast profile,
+/// after 17 h).
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn nodes_alone_together_never_overlap() {
@@ -499,7 +526,8 @@ fn nodes_alone_together_never_overlap() {
             lan
         };
         let (mut apart, mut lan) = (split(), split());
-        let takeover = (1..1_000).find(|_| (apart.millis(1), apart.owned().1 > 4).1).expect("both serve");
+        let takeover =
+            (1..1_000).find(|_| (apart.millis(1), apart.owned().1 > 4).1).expect("both serve");
         lan.millis(takeover - early);
         lan.cuts.clear();
         for _ in 0..20_000 {
@@ -522,7 +550,8 @@ fn returning_node_of_two_awaits_failback() {
     assert!(!lan.answers(1).iter().all(is_strict), "{:?}", lan.answers(1));
 }
 
-/// Both nodes served alone. Neither of them returns to VIPs that it had lost, so neither waits for `failback`.
+/// Both nodes served alone. Neither of them returns to VIPs that it had lost, so neither waits for
+/// `failback`.
 #[test]
 fn healed_partition_delays_no_failback() {
     let mut lan = Lan::settled(&[1, 1]);
@@ -530,7 +559,8 @@ fn healed_partition_delays_no_failback() {
     lan.millis(1_000);
     lan.cuts.clear();
     lan.millis(9_000);
-    let relay = |lan: &Lan| lan.answers(1).into_iter().filter(|vip| !is_strict(vip)).collect::<Vec<_>>();
+    let relay =
+        |lan: &Lan| lan.answers(1).into_iter().filter(|vip| !is_strict(vip)).collect::<Vec<_>>();
     let before = relay(&lan);
     for _ in 0..10_000 {
         lan.run(Duration::from_millis(1));
@@ -538,7 +568,8 @@ fn healed_partition_delays_no_failback() {
     }
 }
 
-/// A node reported its expired lease after a pause. The isolated node yielded to that lease, and no node served the VIPs.
+/// A node reported its expired lease after a pause. The isolated node yielded to that lease, and no
+/// node served the VIPs.
 #[test]
 fn paused_node_displaces_no_isolated_one() {
     let mut lan = Lan::settled(&[1, 1, 1]);

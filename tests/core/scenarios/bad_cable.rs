@@ -18,7 +18,8 @@ fn note(lan: &Lan, node: usize) -> String {
     lan.report(node).note_of(&name, &Reason::BadLink).unwrap_or_default()
 }
 
-/// It gives its VIPs away within seconds and without a gap. They return once, after it was sound for two minutes.
+/// It gives its VIPs away within seconds and without a gap. They return once, after it was sound
+/// for two minutes.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn node_with_bad_cable_gives_vips_away() {
@@ -38,7 +39,11 @@ fn node_with_bad_cable_gives_vips_away() {
         assert!(note(&lan, 0).starts_with("lost "), "{what}");
         assert_eq!(lan.starts, starts + moves, "{what}");
         lan.run(seconds(40));
-        assert_eq!((&lan.held, lan.starts, note(&lan, 0)), (&had, starts + moves * 2, String::new()), "{what}");
+        assert_eq!(
+            (&lan.held, lan.starts, note(&lan, 0)),
+            (&had, starts + moves * 2, String::new()),
+            "{what}"
+        );
         assert!(lan.gap < Duration::from_millis(300), "{what}: unserved for {:?}", lan.gap);
     }
 }
@@ -142,7 +147,10 @@ fn full_port_moves_no_vip() {
     assert_eq!((lan.starts, lan.report(0).cable_loss), (before, None));
     let report = lan.report(1);
     let note = report.note_of(&NAMES[0].parse().unwrap(), &Reason::BadLink);
-    assert!(note.as_ref().is_some_and(|note| note.contains("its port is probably full")), "{note:?}");
+    assert!(
+        note.as_ref().is_some_and(|note| note.contains("its port is probably full")),
+        "{note:?}"
+    );
     // The loss outlasts the load.
     lan.step(0, Event::Load(0));
     lan.run(Duration::from_secs(30));

@@ -57,8 +57,10 @@ fn last_healthy_owner_keeps_vip() {
     lan.run(Duration::from_secs(5));
     assert_eq!(owners(&lan), [second], "the last owner keeps it");
     for node in 0..3 {
-        let told =
-            format!("AllChecksFailing {}: all checks fail everywhere: web stays at its last owner", NAMES[second]);
+        let told = format!(
+            "AllChecksFailing {}: all checks fail everywhere: web stays at its last owner",
+            NAMES[second]
+        );
         assert_eq!(lan.ready(node), told);
     }
 
@@ -101,7 +103,8 @@ fn renamed_unhealthy_pool_stays() {
     assert_eq!((lan.runs(0), lan.served(), &lan.held), ("edition 2", 9, &before));
 }
 
-/// The check passes on the primary of a database alone. After its death a hook promotes the service of the next owner.
+/// The check passes on the primary of a database alone. After its death a hook promotes the service
+/// of the next owner.
 #[test]
 fn check_of_a_dead_primary_lets_another_take_over() {
     let mut lan = serving(&checked_with("10.99.1.1", "takeOver"));
@@ -145,8 +148,9 @@ fn released_pool_has_no_owner_while_all_checks_fail() {
     assert_eq!(owners(&lan), [2]);
 }
 
-/// All checks fail, and a commit cordons the last owner. It claimed the pool in each settled view and released it in the next one, so the
-/// nodes accepted hundreds of views a second (found by the seed 912599 with 3 nodes).
+/// All checks fail, and a commit cordons the last owner. It claimed the pool in each settled view
+/// and released it in the next one, so the nodes accepted hundreds of views a second (found by the
+/// seed 912599 with 3 nodes).
 #[test]
 fn cordoned_last_owner_leaves_the_view_alone() {
     let mut lan = serving(&checked("10.99.1.1"));
@@ -154,17 +158,20 @@ fn cordoned_last_owner_leaves_the_view_alone() {
     (1..=3).for_each(|step| check(&mut lan, (owner + step) % 3, false));
     lan.run(Duration::from_secs(1));
     assert_eq!(owners(&lan), [owner]);
-    let pool = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1], health: [app]}\n";
+    let pool =
+        "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1], health: [app]}\n";
     let address = format!("address: \"10.99.0.{}:7847\"", owner + 10);
-    lan.load(&generation_where(2, &NAMES, pool, |text| text.replace(&address, &format!("{address}, cordon: true"))));
+    lan.load(&generation_where(2, &NAMES, pool, |text| {
+        text.replace(&address, &format!("{address}, cordon: true"))
+    }));
     lan.run(Duration::from_secs(2));
     let before = lan.view(0);
     lan.run(Duration::from_secs(2));
     assert_eq!((lan.runs(0), lan.view(0)), ("edition 2", before));
 }
 
-/// The only healthy node cannot carry one of two VIPs, so a failing node has that one as a last resort. It must not claim the pool again
-/// in each view that is not settled yet.
+/// The only healthy node cannot carry one of two VIPs, so a failing node has that one as a last
+/// resort. It must not claim the pool again in each view that is not settled yet.
 #[test]
 fn last_resort_leaves_the_view_alone() {
     let mut lan = serving(&checked_with("10.99.1.1-10.99.1.2", "takeOver"));
@@ -182,10 +189,13 @@ fn results_of_many_checks_share_views() {
     const POOLS: usize = 400;
     let pool = |number: usize| {
         let address = format!("10.99.{}.{}", 1 + number / 200, number % 200 + 1);
-        format!("kind: VipPool\nmetadata: {{name: p{number}}}\nspec: {{addresses: [{address}], health: [c{number}]}}\n")
+        format!(
+            "kind: VipPool\nmetadata: {{name: p{number}}}\nspec: {{addresses: [{address}], health: [c{number}]}}\n"
+        )
     };
     let pools: Vec<String> = (0..POOLS).map(pool).collect();
-    let mut lan = serving(&generation_with(1, &NAMES, &pools.join("---\napiVersion: rendezvip/v1\n")));
+    let mut lan =
+        serving(&generation_with(1, &NAMES, &pools.join("---\napiVersion: rendezvip/v1\n")));
     let before = lan.view(1);
     for number in 0..POOLS {
         lan.step(0, Event::Check { check: format!("c{number}").parse().unwrap(), passes: false });

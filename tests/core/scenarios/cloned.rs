@@ -1,10 +1,12 @@
-//! A running node is copied, as hypervisors do, and the copy boots with the same name, key and state directory.
+//! A running node is copied, as hypervisors do, and the copy boots with the same name, key and
+//! state directory.
 
 use std::time::Duration;
 
 use crate::lan::{Lan, NAMES, generation};
 
-/// The copy has a later epoch. That does not prove that the original has stopped. [`Lan::step`] fails when two nodes serve one VIP.
+/// The copy has a later epoch. That does not prove that the original has stopped. [`Lan::step`]
+/// fails when two nodes serve one VIP.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn clone_causes_no_second_owner() {

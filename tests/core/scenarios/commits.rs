@@ -42,7 +42,8 @@ fn renamed_pool_stays() {
     lan.boot(2, &web);
     lan.run(SECOND * 20);
     let before = lan.held.clone();
-    // The node that came back has the new name first, and still waits for an operator by the old one.
+    // The node that came back has the new name first, and still waits for an operator by the old
+    // one.
     for node in [2, 0, 1] {
         lan.step(node, Event::Loaded(manual(2, "www")));
         lan.run(SECOND * 10);
@@ -50,8 +51,9 @@ fn renamed_pool_stays() {
     }
 }
 
-/// A VIP leaves its interface, and a local route accepts what was on its way. On the same node the VIP is then attached in
-/// another way. The route must go, or the node would keep traffic of the next owner.
+/// A VIP leaves its interface, and a local route accepts what was on its way. On the same node the
+/// VIP is then attached in another way. The route must go, or the node would keep traffic of the
+/// next owner.
 #[test]
 fn reattached_vip_leaves_no_route() {
     let pool = |attach: &str| {

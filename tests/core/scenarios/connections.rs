@@ -1,4 +1,5 @@
-//! Open connections of a node that loses its lease while its host goes on: they go on there, and its successors pass their packets on.
+//! Open connections of a node that loses its lease while its host goes on: they go on there, and
+//! its successors pass their packets on.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,8 +21,13 @@ const STEP: Duration = Duration::from_millis(5);
 fn answer() -> Event {
     let [host, asker] = [1, 0].map(mac);
     let [own, other] = [11, 10].map(|last| std::net::Ipv4Addr::new(10, 99, 0, last));
-    let reply =
-        Repr { operation: Operation::Reply, sender_mac: host, sender_ip: own, target_mac: asker, target_ip: other };
+    let reply = Repr {
+        operation: Operation::Reply,
+        sender_mac: host,
+        sender_ip: own,
+        target_mac: asker,
+        target_ip: other,
+    };
     let frame = Frame { destination: asker, source: host, body: Body::Arp(reply) };
     Event::Frame { interface: InterfaceName::new("eth0").unwrap(), bytes: frame.to_bytes() }
 }
@@ -48,7 +54,11 @@ fn lapsed_owner_keeps_connections() {
     lan.join(1);
     lan.run(Duration::from_millis(200));
     assert_eq!(passes_on(&lan), [true; 2], "the node reports that it has connections");
-    assert_eq!((&lan.shared[1].kept, &lan.shared[1].closed), (&lost, &lost), "and serves no new client");
+    assert_eq!(
+        (&lan.shared[1].kept, &lan.shared[1].closed),
+        (&lost, &lost),
+        "and serves no new client"
+    );
     // Nobody connected to these VIPs.
     lan.run(Duration::from_secs(1));
     lan.step(1, Event::Connected(BTreeSet::new()));
@@ -57,7 +67,8 @@ fn lapsed_owner_keeps_connections() {
     assert!(lan.lingering.iter().all(|(node, _)| *node != 1), "{:?}", lan.lingering);
 }
 
-/// The host is dead, and the network answers ARP for it, whichever MAC address the question goes to.
+/// The host is dead, and the network answers ARP for it, whichever MAC address the question goes
+/// to.
 #[test]
 fn forged_answers_keep_no_dead_holder() {
     let mut lan = Lan::serving(&impatient());
@@ -106,11 +117,15 @@ fn old_connections_silence_no_other_vip() {
         lan.run(STEP);
     }
     lan.run(PATIENCE);
-    let quiet: BTreeSet<Vip> = lan.shared[2].known_elsewhere.intersection(&lan.held[2]).copied().collect();
+    let quiet: BTreeSet<Vip> =
+        lan.shared[2].known_elsewhere.intersection(&lan.held[2]).copied().collect();
     assert_eq!(quiet, old, "clients of all other VIPs are reset after the patience");
     let [drained, owner] = [1, 2].map(|node| NodeName::new(NAMES[node]).unwrap());
     assert_eq!(lan.shared[2].holders, [(drained, old.clone())].into());
-    assert!(lan.shared[1].owners[&owner].is_superset(&old), "the drained node refuses what it does not know");
+    assert!(
+        lan.shared[1].owners[&owner].is_superset(&old),
+        "the drained node refuses what it does not know"
+    );
 }
 
 /// A second after a change, when the nodes have reported who has connections.
@@ -134,11 +149,14 @@ fn pool(spec: &str) -> Arc<Generation> {
 }
 
 fn pool_where(spec: &str, change: impl Fn(&str) -> String) -> Arc<Generation> {
-    let pool = format!("kind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: [10.99.1.1-10.99.1.9], {spec}}}\n");
+    let pool = format!(
+        "kind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: [10.99.1.1-10.99.1.9], {spec}}}\n"
+    );
     generation_where(1, &NAMES, &pool, change)
 }
 
-/// All nodes have the VIPs on `lo`. A drained node gets copies for VIPs of the others, too, of which it knows no connection.
+/// All nodes have the VIPs on `lo`. A drained node gets copies for VIPs of the others, too, of
+/// which it knows no connection.
 #[test]
 fn drained_node_resets_no_connection_of_others() {
     for spec in ["attach: loopback", "attach: none"] {
@@ -210,13 +228,19 @@ fn restarted_owner_finds_spread_connections() {
     lan.boot(0, &pool("spread: flows, together: true, prefer: [edge-a]"));
     lan.run(Duration::from_secs(20));
     let after = destinations(&lan, 0);
-    let others = |nodes: &BTreeSet<String>| nodes.iter().filter(|name| *name != NAMES[0]).cloned().collect();
+    let others =
+        |nodes: &BTreeSet<String>| nodes.iter().filter(|name| *name != NAMES[0]).cloned().collect();
     assert!(
-        before.iter().map(others).zip(&after).all(|(before, after): (BTreeSet<String>, _)| before.is_subset(after))
+        before
+            .iter()
+            .map(others)
+            .zip(&after)
+            .all(|(before, after): (BTreeSet<String>, _)| before.is_subset(after))
     );
 }
 
-/// A connection that began while one node was away goes on after the node that accepted it was away, too.
+/// A connection that began while one node was away goes on after the node that accepted it was
+/// away, too.
 #[test]
 fn spread_connections_survive_two_changes() {
     let mut lan = Lan::formed_among(3, &pool("spread: flows, together: true, prefer: [edge-a]"));
@@ -225,7 +249,10 @@ fn spread_connections_survive_two_changes() {
     assert!(first.iter().any(|nodes| nodes.len() == 2), "the node was away");
     drained_and_back(&mut lan, 2);
     let second = destinations(&lan, 0);
-    assert!(first.iter().zip(&second).all(|(first, second)| first.is_subset(second)), "each may have connections");
+    assert!(
+        first.iter().zip(&second).all(|(first, second)| first.is_subset(second)),
+        "each may have connections"
+    );
     assert!(second.iter().all(|nodes| nodes.len() <= 2), "never were two nodes away at once");
 }
 
@@ -235,7 +262,9 @@ fn spread_connections_survive_changed_weights() {
     let spec = "spread: flows, together: true, prefer: [edge-a]";
     let mut lan = Lan::formed_among(3, &pool(spec));
     let before = destinations(&lan, 0);
-    lan.load(&pool_where(spec, |text| text.replace("10.99.0.12:7847\"", "10.99.0.12:7847\", weight: 4")));
+    lan.load(&pool_where(spec, |text| {
+        text.replace("10.99.0.12:7847\"", "10.99.0.12:7847\", weight: 4")
+    }));
     lan.run(SETTLED);
     let after = destinations(&lan, 0);
     assert!(before.iter().zip(&after).all(|(before, after)| before.is_subset(after)));

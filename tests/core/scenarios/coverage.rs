@@ -13,8 +13,9 @@ fn assert_all_occur(mut missing: BTreeSet<String>, occurs: impl Fn(&Report) -> V
     static RUNS: [OnceLock<Report>; 40] = [const { OnceLock::new() }; 40];
     assert!(missing.len() > 15, "{missing:?}");
     for (seed, report) in (1..).zip(RUNS.iter()) {
-        let report =
-            report.get_or_init(|| run(&Options { seed, span: Duration::from_secs(300), ..Options::default() }));
+        let report = report.get_or_init(|| {
+            run(&Options { seed, span: Duration::from_secs(300), ..Options::default() })
+        });
         occurs(report).iter().for_each(|name| _ = missing.remove(name));
         if missing.is_empty() {
             return;
@@ -29,13 +30,16 @@ fn every_event_is_simulated() {
     // serde lists all variants when it meets an unknown one.
     let error = serde_json::from_str::<Event>("\"\"").unwrap_err().to_string();
     let all = error.split('`').skip(3).step_by(2).map(str::to_owned).collect();
-    let name = |event: &Event| format!("{event:?}").split([' ', '(']).next().unwrap_or_default().to_owned();
+    let name = |event: &Event| {
+        format!("{event:?}").split([' ', '(']).next().unwrap_or_default().to_owned()
+    };
     assert_all_occur(all, |report| report.events.iter().map(name).collect());
 }
 
 /// The name and the value of each field.
 fn fields(pool: &Pool) -> BTreeSet<(String, String)> {
-    let text = format!("{pool:#?}").replace("\n     ", "").replace("\n    ]", "]").replace("\n    }", "}");
+    let text =
+        format!("{pool:#?}").replace("\n     ", "").replace("\n    ]", "]").replace("\n    }", "}");
     let fields = text.lines().filter_map(|line| line.trim().split_once(": "));
     fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
@@ -46,9 +50,16 @@ fn fields(pool: &Pool) -> BTreeSet<(String, String)> {
 fn every_field_of_a_pool_is_simulated() {
     let default = fields(&Pool::default());
     // No engine gets these texts.
-    let all = default.iter().map(|(name, _)| name.clone()).filter(|name| name != "about" && name != "names");
+    let all = default
+        .iter()
+        .map(|(name, _)| name.clone())
+        .filter(|name| name != "about" && name != "names");
     assert_all_occur(all.collect(), |report| {
         let pools = report.judged.iter().flat_map(|generation| generation.desired.pools.values());
-        pools.flat_map(fields).filter(|field| !default.contains(field)).map(|(name, _)| name).collect()
+        pools
+            .flat_map(fields)
+            .filter(|field| !default.contains(field))
+            .map(|(name, _)| name)
+            .collect()
     });
 }

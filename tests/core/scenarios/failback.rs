@@ -1,4 +1,5 @@
-//! A node that returns gets its VIPs back after a delay, but takes over at once when no other node can.
+//! A node that returns gets its VIPs back after a delay, but takes over at once when no other node
+//! can.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +15,15 @@ const SECOND: Duration = Duration::from_secs(1);
 /// D, a heartbeat and a margin.
 const TAKEOVER: Duration = Duration::from_millis(300);
 
-/// The first time it gets its VIPs back after `failback`, the next time three minutes after the first.
+/// The first time it gets its VIPs back after `failback`, the next time three minutes after the
+/// first.
 #[test]
 fn returning_host_awaits_failback() {
     let web = generation(1);
     let mut lan = Lan::serving(&web);
     let share = lan.held[2].len();
-    // The second time three minutes have to pass since the first failback, which was some seconds earlier.
+    // The second time three minutes have to pass since the first failback, which was some seconds
+    // earlier.
     for (early, late) in [(8, 12), (165, 180)] {
         lan.kill(2);
         lan.run(SECOND);
@@ -29,7 +32,11 @@ fn returning_host_awaits_failback() {
         lan.run(SECOND * early);
         assert_eq!(lan.held[2].len(), 0, "given back within {early} s");
         lan.run(SECOND * (late - early));
-        assert_eq!((lan.held[2].len(), lan.served()), (share, VIPS), "not given back within {late} s");
+        assert_eq!(
+            (lan.held[2].len(), lan.served()),
+            (share, VIPS),
+            "not given back within {late} s"
+        );
     }
     assert!(lan.gap < TAKEOVER, "a VIP was unserved for {:?}", lan.gap);
 }
@@ -101,7 +108,8 @@ fn resume_ends_failback_wait() {
     assert_eq!(lan.served(), VIPS);
 }
 
-/// A link dies in one direction while a pool returns to a node. Old reports must not take the VIPs back and forth.
+/// A link dies in one direction while a pool returns to a node. Old reports must not take the VIPs
+/// back and forth.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn dead_link_moves_no_vip_repeatedly() {
@@ -178,7 +186,8 @@ fn manual_failback_outlasts_a_rolling_upgrade() {
     }
 }
 
-/// With `failback: manual`, a node that returned waits indefinitely, so it ranks behind the nodes that stayed.
+/// With `failback: manual`, a node that returned waits indefinitely, so it ranks behind the nodes
+/// that stayed.
 #[test]
 fn returned_node_succeeds_after_those_that_stayed() {
     let pool = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9], together: true, \
@@ -205,7 +214,8 @@ fn returned_node_succeeds_after_those_that_stayed() {
     assert_eq!(shares(&lan), [VIPS, 0, 0]);
 }
 
-/// Two VIPs can stand on one node only. Its return must not bring the other VIPs of the pool back, too.
+/// Two VIPs can stand on one node only. Its return must not bring the other VIPs of the pool back,
+/// too.
 #[test]
 fn returning_node_takes_only_what_no_other_can() {
     let pool = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9], failback: manual}\n";
@@ -224,7 +234,8 @@ fn returning_node_takes_only_what_no_other_can() {
     assert_eq!(only_there, ["10.99.1.8", "10.99.1.9"]);
 }
 
-/// The nodes load a desired state one after the other. Returns how often each VIP changes its node, and whether it ends on another one.
+/// The nodes load a desired state one after the other. Returns how often each VIP changes its node,
+/// and whether it ends on another one.
 fn moves(lan: &mut Lan, generation: &Arc<Generation>) -> Vec<(usize, bool)> {
     let owners = |lan: &Lan| -> Vec<Option<usize>> {
         let vips = (1..=9).map(|last| format!("10.99.1.{last}").parse().unwrap());
@@ -236,7 +247,9 @@ fn moves(lan: &mut Lan, generation: &Arc<Generation>) -> Vec<(usize, bool)> {
         lan.step(node, Event::Loaded(generation.clone()));
         for _ in 0..if node < 2 { 50 } else { 500 } {
             lan.run(Duration::from_millis(10));
-            for (at, owner) in owners(lan).into_iter().enumerate().filter(|(_, owner)| owner.is_some()) {
+            for (at, owner) in
+                owners(lan).into_iter().enumerate().filter(|(_, owner)| owner.is_some())
+            {
                 moves[at] += usize::from(last[at] != owner);
                 last[at] = owner;
             }
@@ -253,10 +266,15 @@ fn split_pool_moves_no_vip_twice() {
     };
     for cut in 1..9 {
         let mut lan = Lan::serving(&generation(1));
-        let (first, second) = (format!("10.99.1.1-10.99.1.{cut}"), format!("10.99.1.{}-10.99.1.9", cut + 1));
-        let parts = [pool("first", &first), pool("second", &second)].join("---\napiVersion: rendezvip/v1\n");
+        let (first, second) =
+            (format!("10.99.1.1-10.99.1.{cut}"), format!("10.99.1.{}-10.99.1.9", cut + 1));
+        let parts = [pool("first", &first), pool("second", &second)]
+            .join("---\napiVersion: rendezvip/v1\n");
         let moves = moves(&mut lan, &generation_with(2, &NAMES, &parts));
-        assert!(moves.iter().all(|(moves, ends_elsewhere)| *moves == usize::from(*ends_elsewhere)), "{cut}: {moves:?}");
+        assert!(
+            moves.iter().all(|(moves, ends_elsewhere)| *moves == usize::from(*ends_elsewhere)),
+            "{cut}: {moves:?}"
+        );
     }
 }
 
@@ -286,7 +304,8 @@ fn mac_moves(lan: &Lan) -> usize {
     lan.starts / VIPS
 }
 
-/// A backup job pauses each guest twice: for the snapshot, and for its removal. EVPN fabrics freeze a MAC address at its fifth move.
+/// A backup job pauses each guest twice: for the snapshot, and for its removal. EVPN fabrics freeze
+/// a MAC address at its fifth move.
 #[test]
 fn backup_job_moves_mac_seldom() {
     let mut lan = with_virtual_mac();
@@ -298,7 +317,8 @@ fn backup_job_moves_mac_seldom() {
     assert_eq!(mac_moves(&lan), 3);
 }
 
-/// The first failback is as fast as in any pool. The next one waits, although it is the first for its node.
+/// The first failback is as fast as in any pool. The next one waits, although it is the first for
+/// its node.
 #[test]
 fn recent_mac_moves_delay_failback() {
     let mut lan = with_virtual_mac();

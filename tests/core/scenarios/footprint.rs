@@ -1,4 +1,5 @@
-//! The number of ARP frames that a daemon sends in a second. Switches with ARP inspection disable a port above 15.
+//! The number of ARP frames that a daemon sends in a second. Switches with ARP inspection disable a
+//! port above 15.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -19,16 +20,25 @@ const FIRST_NODE: &str = "prefer: [edge-a, edge-b], failback: manual";
 /// A cluster at rest whose hosts have two cards and a gateway. Two nodes break their tie with git.
 fn cluster(nodes: usize, vips: usize, rate: u32, fields: &str) -> Lan {
     let addresses: Vec<String> = (1..=vips).map(|host| format!("10.99.1.{host}")).collect();
-    let pool = format!("kind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: {addresses:?}, {fields}}}\n");
+    let pool = format!(
+        "kind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: {addresses:?}, {fields}}}\n"
+    );
     let spec = if nodes == 2 { "{name: lab}\nspec: {tieBreaker: git}" } else { "{name: lab}" };
-    let generation = generation_where(1, &MORE[..nodes], &pool, |text| text.replace("{name: lab}", spec));
+    let generation =
+        generation_where(1, &MORE[..nodes], &pool, |text| text.replace("{name: lab}", spec));
     let mut lan = Lan::new_among(nodes).announcing(rate);
     lan.frames = Some(Vec::new());
     lan.passes_frames = true;
     lan.add_gateway();
     for node in 0..nodes {
-        let cards = [("eth0", card(node, 99, 10 + node as u8)), ("eth1", card(50 + node, 98, 10 + node as u8))];
-        lan.step(node, Event::Interfaces(cards.map(|(name, card)| (name.parse().unwrap(), card)).into()));
+        let cards = [
+            ("eth0", card(node, 99, 10 + node as u8)),
+            ("eth1", card(50 + node, 98, 10 + node as u8)),
+        ];
+        lan.step(
+            node,
+            Event::Interfaces(cards.map(|(name, card)| (name.parse().unwrap(), card)).into()),
+        );
         lan.step(node, Event::MayForm(generation.names(), Forming::All));
     }
     lan.load(&generation);
@@ -57,8 +67,8 @@ fn add_clients(lan: &mut Lan) {
     lan.run(Duration::from_secs(5));
 }
 
-/// The highest number of ARP frames within one second, among those that `counts` selects by sender and content. Replies to requests
-/// do not count, as the hosts that ask determine their number.
+/// The highest number of ARP frames within one second, among those that `counts` selects by sender
+/// and content. Replies to requests do not count, as the hosts that ask determine their number.
 fn busiest_second(lan: &Lan, counts: impl Fn(usize, &Repr) -> bool) -> usize {
     let mut times = Vec::new();
     for (at, node, frame) in lan.frames.iter().flatten() {
@@ -68,12 +78,17 @@ fn busiest_second(lan: &Lan, counts: impl Fn(usize, &Repr) -> bool) -> usize {
             times.push(*at);
         }
     }
-    let from = |first: usize| times[first..].partition_point(|at| *at < times[first] + Duration::from_secs(1));
+    let from = |first: usize| {
+        times[first..].partition_point(|at| *at < times[first] + Duration::from_secs(1))
+    };
     (0..times.len()).map(from).max().unwrap_or(0)
 }
 
 fn busiest_port(lan: &Lan) -> usize {
-    (0..lan.held.len()).map(|node| busiest_second(lan, |sender, _| sender == node)).max().unwrap_or(0)
+    (0..lan.held.len())
+        .map(|node| busiest_second(lan, |sender, _| sender == node))
+        .max()
+        .unwrap_or(0)
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -95,7 +110,10 @@ fn fail_over(lan: &mut Lan, fault: Fault) {
     }
     lan.run(Duration::from_secs(40));
     if !matches!(fault, Fault::Freeze(_)) {
-        assert!((100..100 + CLIENTS).all(|host| lan.asked.contains(&(1, [10, 99, 0, host].into()))), "{fault:?}");
+        assert!(
+            (100..100 + CLIENTS).all(|host| lan.asked.contains(&(1, [10, 99, 0, host].into()))),
+            "{fault:?}"
+        );
     }
 }
 
@@ -103,12 +121,17 @@ fn fail_over(lan: &mut Lan, fault: Fault) {
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn three_vips_pass_arp_inspection() {
-    for (nodes, vips, more) in [(3, 1, ""), (3, 2, ""), (3, 3, ""), (2, 3, ""), (3, 3, ", virtualMac: auto")] {
+    for (nodes, vips, more) in
+        [(3, 1, ""), (3, 2, ""), (3, 3, ""), (2, 3, ""), (3, 3, ", virtualMac: auto")]
+    {
         for fault in FAULTS {
             let mut lan = cluster(nodes, vips, DEFAULT_RATE, &format!("{FIRST_NODE}{more}"));
             fail_over(&mut lan, fault);
             let frames = busiest_port(&lan);
-            assert!(frames <= 14, "{frames} frames with {nodes} nodes and {vips} VIPs{more}: {fault:?}");
+            assert!(
+                frames <= 14,
+                "{frames} frames with {nodes} nodes and {vips} VIPs{more}: {fault:?}"
+            );
         }
     }
 }
@@ -145,7 +168,10 @@ fn large_takeover_is_one_burst() {
     lan.step(0, Event::Drain);
     lan.run(Duration::from_millis(90));
     assert_eq!(busiest_second(&lan, |node, arp| node == 1 && arp.is_gratuitous()), 200);
-    assert_eq!(busiest_second(&lan, |node, arp| node == 1 && arp.target_ip == Ipv4Addr::from(GATEWAY)), 100);
+    assert_eq!(
+        busiest_second(&lan, |node, arp| node == 1 && arp.target_ip == Ipv4Addr::from(GATEWAY)),
+        100
+    );
 }
 
 /// Lets time pass. Each node reads its frames ten times a second, as the agent does.
@@ -158,7 +184,8 @@ fn rest(lan: &mut Lan, seconds: u32) {
     }
 }
 
-/// A node probes two VIPs of other owners, announces one of its own, and reminds the switches of one virtual MAC address.
+/// A node probes two VIPs of other owners, announces one of its own, and reminds the switches of
+/// one virtual MAC address.
 #[test]
 fn resting_node_sends_few_frames() {
     for (fields, limit) in [("attach: none", 3), ("virtualMac: auto", 4)] {

@@ -49,7 +49,8 @@ fn beside_keepalived() -> (Lan, Vip, usize, usize) {
     (lan, vip, owner, next)
 }
 
-/// The node that waits for the VIP drains and resumes, and its successor must not take the VIP from keepalived.
+/// The node that waits for the VIP drains and resumes, and its successor must not take the VIP from
+/// keepalived.
 #[test]
 fn foreign_vip_survives_owner_change() {
     let (mut lan, vip, owner, next) = beside_keepalived();
@@ -70,7 +71,8 @@ fn released_vip_is_served_soon() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// Eligibilities arrive one after the other, and each moves VIPs to other nodes. None of these may take them for served.
+/// Eligibilities arrive one after the other, and each moves VIPs to other nodes. None of these may
+/// take them for served.
 #[test]
 fn first_start_probes_every_vip() {
     let web = generation(1);
@@ -88,7 +90,8 @@ fn first_start_probes_every_vip() {
     assert!(lan.unprobed.is_empty(), "{:?}", lan.unprobed);
 }
 
-/// A host with a duplicate address claims a VIP once, and its owner defends it. When the owner dies, its successor does not wait.
+/// A host with a duplicate address claims a VIP once, and its owner defends it. When the owner
+/// dies, its successor does not wait.
 #[test]
 fn defended_vip_is_taken_over_quickly() {
     let mut lan = Lan::serving(&generation(1));
@@ -113,7 +116,8 @@ fn forbidden_vips_delay_no_handover() {
     assert!(lan.gap < Duration::from_millis(5), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// A cluster whose nodes receive each other's frames, at the moment when a VIP has its first owner. Returns that node.
+/// A cluster whose nodes receive each other's frames, at the moment when a VIP has its first owner.
+/// Returns that node.
 fn at_first_start(vip: Vip) -> (Lan, usize) {
     let (web, mut lan) = (generation(1), Lan::new());
     lan.passes_frames = true;
@@ -126,8 +130,8 @@ fn at_first_start(vip: Vip) -> (Lan, usize) {
     (lan, owner.expect("an owner"))
 }
 
-/// The announcement of the first owner still waits in the socket of its successor. It is no reply to the successor's probes,
-/// which take 300 ms.
+/// The announcement of the first owner still waits in the socket of its successor. It is no reply
+/// to the successor's probes, which take 300 ms.
 #[test]
 fn vip_refused_at_its_start_moves() {
     for vip in ["10.99.1.1", "10.99.1.2", "10.99.1.3"].map(|vip| vip.parse().unwrap()) {
@@ -136,7 +140,10 @@ fn vip_refused_at_its_start_moves() {
             lan.run(after);
             lan.refuse(owner, vip);
             lan.run(Duration::from_millis(302));
-            assert!(lan.held.iter().any(|held| held.contains(&vip)), "{vip}, refused after {after:?}");
+            assert!(
+                lan.held.iter().any(|held| held.contains(&vip)),
+                "{vip}, refused after {after:?}"
+            );
         }
     }
 }

@@ -12,7 +12,9 @@ use crate::lan::{Lan, NAMES, VIPS, every, generation_where, generation_with, ngi
 const SECOND: Duration = Duration::from_secs(1);
 
 fn pool(fields: &str) -> String {
-    format!("kind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: [10.99.1.1-10.99.1.9], {fields}}}\n")
+    format!(
+        "kind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: [10.99.1.1-10.99.1.9], {fields}}}\n"
+    )
 }
 
 fn web(fields: &str) -> Arc<Generation> {
@@ -26,7 +28,8 @@ fn hiccup(lan: &mut Lan, millis: u64) {
     (0..3).for_each(|node| lan.join(node));
 }
 
-/// A cluster whose check has failed on one node after the other. Returns it with the node that has all VIPs.
+/// A cluster whose check has failed on one node after the other. Returns it with the node that has
+/// all VIPs.
 fn failing_everywhere(web: &Arc<Generation>) -> (Lan, usize) {
     let mut lan = Lan::formed_among(3, web);
     for node in [0, 2, 1] {
@@ -81,13 +84,18 @@ fn power_failure_keeps_frozen_owners() {
     }
 }
 
-/// A hook promotes the database on whichever node gets the VIPs, so the replica must not have them for an instant.
+/// A hook promotes the database on whichever node gets the VIPs, so the replica must not have them
+/// for an instant.
 #[test]
 fn hiccup_promotes_no_replica() {
     let pool = pool("health: [nginx], ifAllFail: takeOver, failback: manual, together: true");
-    for [primary, replica, witness] in [[0, 1, 2], [1, 0, 2], [2, 0, 1], [0, 2, 1], [1, 2, 0], [2, 1, 0]] {
+    for [primary, replica, witness] in
+        [[0, 1, 2], [1, 0, 2], [2, 0, 1], [0, 2, 1], [1, 2, 0], [2, 1, 0]]
+    {
         let address = format!("10.99.0.{}:7847\"", witness + 10);
-        let db = generation_where(1, &NAMES, &pool, |text| text.replace(&address, &format!("{address}, weight: 0")));
+        let db = generation_where(1, &NAMES, &pool, |text| {
+            text.replace(&address, &format!("{address}, weight: 0"))
+        });
         let mut lan = Lan::formed_among(3, &db);
         lan.step(replica, nginx(false));
         lan.run(SECOND);
@@ -95,7 +103,10 @@ fn hiccup_promotes_no_replica() {
             hiccup(&mut lan, millis);
             for _ in 0..400 {
                 lan.run(SECOND / 100);
-                assert!(lan.held[replica].is_empty(), "primary {primary}, replica {replica}, {millis} ms");
+                assert!(
+                    lan.held[replica].is_empty(),
+                    "primary {primary}, replica {replica}, {millis} ms"
+                );
             }
             assert_eq!(lan.held[primary].len(), VIPS);
         }
@@ -115,7 +126,12 @@ fn rolling_restart_keeps_a_failing_pool() {
         boot_failing(&mut lan, node, &web);
         lan.run(SECOND * 5);
     }
-    assert!(lan.served() == VIPS && lan.gap < SECOND / 100, "{:?} after a gap of {:?}", lan.held, lan.gap);
+    assert!(
+        lan.served() == VIPS && lan.gap < SECOND / 100,
+        "{:?} after a gap of {:?}",
+        lan.held,
+        lan.gap
+    );
 }
 
 #[test]
@@ -164,7 +180,8 @@ fn outdated_memory_takes_nothing_back() {
 /// keepalived's weights -50 and -5: the small check fails everywhere, and then the owner's proxy.
 #[test]
 fn fewest_failing_checks_win() {
-    let (mut lan, owner) = failing_everywhere(&web("health: [nginx, proxy], ifAllFail: takeOver, together: true"));
+    let (mut lan, owner) =
+        failing_everywhere(&web("health: [nginx, proxy], ifAllFail: takeOver, together: true"));
     let proxy = |passes| Event::Check { check: "proxy".parse().unwrap(), passes };
     lan.step(owner, proxy(false));
     lan.run(SECOND / 2);

@@ -1,4 +1,5 @@
-//! A cluster forms for the first time, or a host is installed anew, while others are off or cut off: there is never a second cluster.
+//! A cluster forms for the first time, or a host is installed anew, while others are off or cut
+//! off: there is never a second cluster.
 //!
 //! `Lan::step` fails as soon as two nodes serve one VIP.
 
@@ -20,7 +21,8 @@ fn may_form(lan: &mut Lan, nodes: &[usize], forming: Forming) {
 
 /// Cuts the links between two groups.
 fn split(lan: &mut Lan, group: &[usize], others: &[usize]) {
-    for (one, other) in group.iter().flat_map(|one| others.iter().map(move |other| (*one, *other))) {
+    for (one, other) in group.iter().flat_map(|one| others.iter().map(move |other| (*one, *other)))
+    {
         lan.cut(one, other);
         lan.cut(other, one);
     }
@@ -48,7 +50,8 @@ fn founders_that_do_not_hear_each_other_share_one_cluster() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// Two of three form the cluster. One of them loses its disk and forms another with the third, which has a lower view.
+/// Two of three form the cluster. One of them loses its disk and forms another with the third,
+/// which has a lower view.
 #[test]
 fn second_founding_replaces_the_first() {
     let mut lan = Lan::new();
@@ -73,8 +76,8 @@ fn second_founding_replaces_the_first() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// One host is off, and another is installed anew. If other nodes were declared before, there may be later voters, so a
-/// person decides. Otherwise the two go on.
+/// One host is off, and another is installed anew. If other nodes were declared before, there may
+/// be later voters, so a person decides. Otherwise the two go on.
 #[test]
 fn reinstalled_host_beside_one_that_is_off() {
     for forming in [Forming::Majority, Forming::All] {
@@ -94,15 +97,18 @@ fn reinstalled_host_beside_one_that_is_off() {
                      nodes that are left"
                 );
             }
-            lan.step(0, Event::Form([NAMES[0], NAMES[2]].map(|name| NodeName::new(name).unwrap()).into()));
+            lan.step(
+                0,
+                Event::Form([NAMES[0], NAMES[2]].map(|name| NodeName::new(name).unwrap()).into()),
+            );
             lan.run(FORMED);
         }
         assert_eq!(lan.served(), VIPS, "{forming:?}: {:?}", lan.held);
     }
 }
 
-/// A person formed the cluster on a node that nobody heard, and whose clock is behind. The others changed their voters meanwhile, and
-/// reached the same number. Neither side ever gave way.
+/// A person formed the cluster on a node that nobody heard, and whose clock is behind. The others
+/// changed their voters meanwhile, and reached the same number. Neither side ever gave way.
 #[test]
 fn formed_voters_outrank_later_changes() {
     let grown = generation_of(2, &MORE[..4]);
@@ -122,7 +128,8 @@ fn formed_voters_outrank_later_changes() {
     assert!((0..4).all(|node| *lan.voters(node).current == grown.names()), "{:?}", lan.voters(2));
 }
 
-/// The voters changed while one node was cut off. A host of the new voters is installed anew, and hears only that node.
+/// The voters changed while one node was cut off. A host of the new voters is installed anew, and
+/// hears only that node.
 #[test]
 fn reinstalled_host_revives_no_old_majority() {
     let new = generation_of(2, &["edge-a", "edge-b", "edge-d"]);
@@ -140,15 +147,19 @@ fn reinstalled_host_revives_no_old_majority() {
     assert_eq!(lan.held[0].len() + lan.held[3].len(), VIPS, "{:?}", lan.held);
 }
 
-/// One of two nodes is cut off, and the other one is installed anew and forms a cluster with two new nodes. The first must not
-/// bring it back to the voters of before.
+/// One of two nodes is cut off, and the other one is installed anew and forms a cluster with two
+/// new nodes. The first must not bring it back to the voters of before.
 #[test]
 fn later_cluster_outranks_the_last_one() {
-    let names = |nodes: &[usize]| nodes.iter().map(|node| NodeName::new(MORE[*node]).unwrap()).collect();
+    let names =
+        |nodes: &[usize]| nodes.iter().map(|node| NodeName::new(MORE[*node]).unwrap()).collect();
     let new = generation_of(1, &MORE[1..4]);
     let mut lan = Lan::new_among(4);
     lan.kill(0);
-    lan.remembers(0, Configuration::first(names(&[1])).towards(names(&[0, 1])).completed().unwrap());
+    lan.remembers(
+        0,
+        Configuration::first(names(&[1])).towards(names(&[0, 1])).completed().unwrap(),
+    );
     for node in 1..4 {
         lan.step(node, Event::MayForm(new.names(), Forming::All));
         lan.step(node, Event::Loaded(new.clone()));
@@ -161,15 +172,17 @@ fn later_cluster_outranks_the_last_one() {
     assert_eq!(lan.held[2].len() + lan.held[3].len(), VIPS, "{:?}", lan.held);
 }
 
-/// Two of three declared hosts start with an old commit. The third has the newest one, which replaces them. The history tells it
-/// that they may run as a cluster.
+/// Two of three declared hosts start with an old commit. The third has the newest one, which
+/// replaces them. The history tells it that they may run as a cluster.
 #[test]
 fn newest_commit_forms_no_cluster_beside_an_old_one() {
     let (old, new) = (generation_of(1, &MORE[1..4]), generation_of(2, &MORE[..2]));
     assert!(outlives(&old.names(), &new.names()));
     let mut lan = Lan::new_among(4);
     split(&mut lan, &[0, 1], &[2, 3]);
-    for (nodes, commit, forming) in [([0, 1], &new, Forming::ByHand), ([2, 3], &old, Forming::Majority)] {
+    for (nodes, commit, forming) in
+        [([0, 1], &new, Forming::ByHand), ([2, 3], &old, Forming::Majority)]
+    {
         for node in nodes {
             lan.step(node, Event::MayForm(commit.names(), forming));
             lan.step(node, Event::Loaded(commit.clone()));
@@ -179,8 +192,9 @@ fn newest_commit_forms_no_cluster_beside_an_old_one() {
     assert_eq!(lan.held[2].len() + lan.held[3].len(), VIPS, "{:?}", lan.held);
 }
 
-/// The voters changed while `edge-b` was cut off. `edge-c` forgot that with its disk. The next commit replaces
-/// `edge-a`, which is cut off now. That the others are the declared nodes does not prove that there are no later voters.
+/// The voters changed while `edge-b` was cut off. `edge-c` forgot that with its disk. The next
+/// commit replaces `edge-a`, which is cut off now. That the others are the declared nodes does not
+/// prove that there are no later voters.
 #[test]
 fn declared_nodes_replace_no_proof() {
     let [three, two] = [generation_of(1, &MORE[..3]), generation_of(2, &[MORE[0], MORE[2]])];
@@ -193,7 +207,11 @@ fn declared_nodes_replace_no_proof() {
         [0, 2].iter().for_each(|node| lan.step(*node, Event::Loaded(commit.clone())));
         lan.run(FORMED);
     }
-    assert_eq!((lan.number(0), lan.number(1), lan.number(2)), (2, 0, 2), "a node that is cut off gets no vote");
+    assert_eq!(
+        (lan.number(0), lan.number(1), lan.number(2)),
+        (2, 0, 2),
+        "a node that is cut off gets no vote"
+    );
     lan.kill(2);
     lan.wipe(2);
     lan.join(1);
@@ -213,14 +231,19 @@ fn declared_nodes_replace_no_proof() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// A commit replaces one node after the other. No voters that no commit declared may have a majority of their own.
+/// A commit replaces one node after the other. No voters that no commit declared may have a
+/// majority of their own.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn no_majority_stands_between_two_commits() {
-    // The nodes of the second commit, and one side of a split that leaves neither commit a majority. In the second
-    // case, that side would be a majority of a, b and c, which no commit declares.
+    // The nodes of the second commit, and one side of a split that leaves neither commit a
+    // majority. In the second case, that side would be a majority of a, b and c, which no commit
+    // declares.
     for (declared, side) in [([2, 3], [0, 2]), ([0, 2], [1, 2])] {
-        let [first, second] = [generation_of(1, &MORE[..2]), generation_of(2, &declared.map(|node: usize| MORE[node]))];
+        let [first, second] = [
+            generation_of(1, &MORE[..2]),
+            generation_of(2, &declared.map(|node: usize| MORE[node])),
+        ];
         for apart in (0..2_000).step_by(100) {
             let mut lan = Lan::serving_among(4, &first);
             lan.load(&second);
@@ -257,8 +280,9 @@ fn reinstalled_hosts_join_the_cluster_that_runs() {
     }
 }
 
-/// The clock of one host was two hours ahead when the cluster formed. The voters changed while that host was cut off, and then
-/// another one is installed anew, with a clock that is a day behind. No clock may make the first voters look new.
+/// The clock of one host was two hours ahead when the cluster formed. The voters changed while that
+/// host was cut off, and then another one is installed anew, with a clock that is a day behind. No
+/// clock may make the first voters look new.
 #[test]
 fn wrong_clocks_revive_no_old_majority() {
     const HOUR: i64 = 3_600_000;
@@ -295,8 +319,9 @@ fn wrong_clocks_revive_no_old_majority() {
     }
 }
 
-/// Two nodes are replaced by a third, and that one by a fourth. Then the third is installed anew. The first two remember a change
-/// that only its vote could complete, and its disk does not tell that it did.
+/// Two nodes are replaced by a third, and that one by a fourth. Then the third is installed anew.
+/// The first two remember a change that only its vote could complete, and its disk does not tell
+/// that it did.
 #[test]
 fn empty_disk_completes_no_old_change() {
     let mut lan = Lan::formed_among(4, &generation_of(1, &MORE[..2]));

@@ -8,8 +8,9 @@ use rendezvip_core::membership::protocol::NoVote;
 
 use crate::lan::{Lan, MORE, NAMES, VIPS, WEB, generation, generation_of, generation_where};
 
-/// The one node that was left has a view of a generation that the returning nodes never loaded. Its step to the newest generation
-/// must not wait for the next voters, whose majority waits for that step (found by seed 0x4e22, after 6 h).
+/// The one node that was left has a view of a generation that the returning nodes never loaded. Its
+/// step to the newest generation must not wait for the next voters, whose majority waits for that
+/// step (found by seed 0x4e22, after 6 h).
 #[test]
 fn shrunk_cluster_grows_again() {
     let mut lan = Lan::serving(&generation(1));
@@ -33,7 +34,8 @@ fn shrunk_cluster_grows_again() {
     assert!(lan.held.iter().all(|held| !held.is_empty()), "{:?}", lan.held);
 }
 
-/// The majority of the new voters may need the added nodes, which acknowledge nobody before they have accepted a view.
+/// The majority of the new voters may need the added nodes, which acknowledge nobody before they
+/// have accepted a view.
 #[test]
 fn added_nodes_cost_no_lease() {
     for old in 1..3 {
@@ -43,13 +45,18 @@ fn added_nodes_cost_no_lease() {
             lan.run(Duration::from_secs(20));
             let serve = lan.held.iter().filter(|held| !held.is_empty()).count();
             assert_eq!((lan.served(), serve), (VIPS, new), "{old} to {new}: {:?}", lan.held);
-            assert!(lan.gap < Duration::from_millis(20), "{old} to {new}: a VIP was unserved for {:?}", lan.gap);
+            assert!(
+                lan.gap < Duration::from_millis(20),
+                "{old} to {new}: a VIP was unserved for {:?}",
+                lan.gap
+            );
         }
     }
 }
 
-/// An old node does not hear the new ones, so it cannot keep its lease by the new voters. It accepts the view all the same, or
-/// nothing could start. Its old knowledge of the others must not bring back the generation of then.
+/// An old node does not hear the new ones, so it cannot keep its lease by the new voters. It
+/// accepts the view all the same, or nothing could start. Its old knowledge of the others must not
+/// bring back the generation of then.
 #[test]
 fn node_deaf_to_newcomers_delays_nobody() {
     let mut lan = Lan::serving_among(6, &generation_of(1, &MORE[..3]));
@@ -67,8 +74,8 @@ fn node_deaf_to_newcomers_delays_nobody() {
     assert_eq!(lan.view(0), view);
 }
 
-/// Three nodes are to become six. The new ones write the new voters and vanish. The old ones must go on without them, even when
-/// each of them restarts.
+/// Three nodes are to become six. The new ones write the new voters and vanish. The old ones must
+/// go on without them, even when each of them restarts.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn vanished_newcomers_harm_nobody() {
@@ -140,7 +147,8 @@ fn deaf_newcomers_cost_no_lease() {
     assert_eq!([0, 1, 2].map(|node| lan.runs(node)), ["edition 2"; 3]);
 }
 
-/// Three nodes are to become five. The new hosts are installed only after one of the old ones has died.
+/// Three nodes are to become five. The new hosts are installed only after one of the old ones has
+/// died.
 #[test]
 fn hosts_installed_late_restore_the_majority() {
     let mut lan = Lan::serving_among(5, &generation(1));
@@ -170,16 +178,24 @@ fn nodes_without_vote_are_reported() {
     lan.run(Duration::from_secs(10));
     let report = lan.report(0);
     assert_eq!(report.voters.iter().map(|name| name.as_str()).collect::<Vec<_>>(), NAMES);
-    let reasons: Vec<_> = report.without_vote.iter().map(|(name, why)| (name.as_str(), *why)).collect();
-    assert_eq!(reasons, MORE[3..].iter().map(|name| (*name, NoVote::Unreachable)).collect::<Vec<_>>());
+    let reasons: Vec<_> =
+        report.without_vote.iter().map(|(name, why)| (name.as_str(), *why)).collect();
+    assert_eq!(
+        reasons,
+        MORE[3..].iter().map(|name| (*name, NoVote::Unreachable)).collect::<Vec<_>>()
+    );
     lan.boot(3, &six);
     lan.run(Duration::from_secs(20));
     let report = lan.report(0);
-    assert_eq!((report.voters.len(), report.without_vote.len()), (4, 2), "only nodes that are there get a vote");
+    assert_eq!(
+        (report.voters.len(), report.without_vote.len()),
+        (4, 2),
+        "only nodes that are there get a vote"
+    );
 }
 
-/// A commit replaces a dead node by one that is not installed yet. Two voters would tolerate no more failures than these three,
-/// and could not go on with the dead one when it returns.
+/// A commit replaces a dead node by one that is not installed yet. Two voters would tolerate no
+/// more failures than these three, and could not go on with the dead one when it returns.
 #[test]
 fn dead_voter_stays_until_replaced() {
     let next = generation_of(2, &[MORE[0], MORE[1], MORE[3]]);
@@ -198,7 +214,8 @@ fn dead_voter_stays_until_replaced() {
     assert_eq!(lan.voters(0).names(), next.names());
 }
 
-/// Two of five nodes are dead, and their successors are not installed yet. Their votes would raise the quorum from two to three.
+/// Two of five nodes are dead, and their successors are not installed yet. Their votes would raise
+/// the quorum from two to three.
 #[test]
 fn dead_voters_never_raise_the_quorum() {
     let seven = |text: &str| text.replace("edge-d", "edge-g");
@@ -212,8 +229,9 @@ fn dead_voters_never_raise_the_quorum() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// A commit removes two nodes, one of which is cut off. Later these two reach only each other. The one that was cut off proposes a
-/// view by the voters of the other, and cannot accept it. It must not propose it again each time the other one does.
+/// A commit removes two nodes, one of which is cut off. Later these two reach only each other. The
+/// one that was cut off proposes a view by the voters of the other, and cannot accept it. It must
+/// not propose it again each time the other one does.
 #[test]
 fn removed_nodes_come_to_rest() {
     for (cut, other) in [(3, 2), (2, 3)] {
@@ -239,7 +257,8 @@ fn voter_without_the_running_commit_is_named() {
     lan.boot(2, &generation(2));
     lan.run(Duration::from_secs(10));
     let report = lan.report(0);
-    let reasons: Vec<String> = report.without_vote.iter().map(|(name, why)| format!("{name}: {why}")).collect();
+    let reasons: Vec<String> =
+        report.without_vote.iter().map(|(name, why)| format!("{name}: {why}")).collect();
     assert_eq!(reasons, ["edge-c: it has not loaded the commit that the cluster runs"]);
     assert_eq!(report.voters.len(), 2);
 }

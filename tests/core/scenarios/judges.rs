@@ -1,4 +1,5 @@
-//! Scripts that lead to the moments at which the simulator judges `Ready`, `may-stop`, hooks and failbacks.
+//! Scripts that lead to the moments at which the simulator judges `Ready`, `may-stop`, hooks and
+//! failbacks.
 
 use std::time::Duration;
 
@@ -91,8 +92,12 @@ fn failback_explains_its_moves() {
 /// The hiccup ends between the lapses of the two leases, which are a few milliseconds apart.
 #[test]
 fn one_sided_lapse_moves_nothing() {
-    let options =
-        Options { nodes: 2, tie_breaker: Some(TieBreaker::Gateway), available: Some(0), ..Options::default() };
+    let options = Options {
+        nodes: 2,
+        tie_breaker: Some(TieBreaker::Gateway),
+        available: Some(0),
+        ..Options::default()
+    };
     let mut one_sided = 0;
     for phase in (0..100).step_by(4) {
         let mut script = Script::new(&options);

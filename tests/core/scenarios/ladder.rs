@@ -1,4 +1,5 @@
-//! Each node tunes its own lease: short on calm hosts, long where stalls are frequent or a voter is far away.
+//! Each node tunes its own lease: short on calm hosts, long where stalls are frequent or a voter is
+//! far away.
 
 use std::time::Duration;
 
@@ -19,7 +20,9 @@ fn calm() -> Lan {
     lan.passes_multicast = true;
     let generation = generation(1);
     let forming = rendezvip_core::membership::protocol::Forming::All;
-    (0..3).for_each(|node| lan.step(node, rendezvip_core::engine::event::Event::MayForm(generation.names(), forming)));
+    (0..3).for_each(|node| {
+        lan.step(node, rendezvip_core::engine::event::Event::MayForm(generation.names(), forming))
+    });
     lan.load(&generation);
     lan.run(ms(15_000));
     lan
@@ -30,7 +33,8 @@ fn failover(lan: &Lan, node: usize) -> (u128, Cause) {
     (time.as_millis(), cause)
 }
 
-/// The goal is two moves for each VIP in the first hour and none in the second, where it was 26 to 34 in each.
+/// The goal is two moves for each VIP in the first hour and none in the second, where it was 26 to
+/// 34 in each.
 #[test]
 #[ignore = "long: needs much simulated time"]
 fn frequent_pauses_stop_moving_vips() {
@@ -64,7 +68,9 @@ fn one_snapshot_changes_nothing() {
 
 #[test]
 fn patience_limits_the_lease() {
-    let declare = |text: &str| text.replace("{name: lab}\n", "{name: lab}\nspec: {failover: {patience: 900ms}}\n");
+    let declare = |text: &str| {
+        text.replace("{name: lab}\n", "{name: lab}\nspec: {failover: {patience: 900ms}}\n")
+    };
     let mut lan = Lan::serving(&generation_where(1, &NAMES, WEB, declare));
     for _ in 0..4 {
         lan.pause(0, ms(650));
@@ -100,7 +106,11 @@ fn far_witness_keeps_the_survivor() {
         lan.run(ms(30_000));
         assert_eq!(lan.answers(), VIPS);
         let (lapses, sent) = (lan.report(0).lapses, lan.sent);
-        assert!(failover(&lan, 0).0 > 200 && failover(&lan, 0).1 == Cause::RoundTrip, "{:?}", failover(&lan, 0));
+        assert!(
+            failover(&lan, 0).0 > 200 && failover(&lan, 0).1 == Cause::RoundTrip,
+            "{:?}",
+            failover(&lan, 0)
+        );
         lan.run(ms(10_000));
         assert!(lan.sent - sent < 3 * 10 * 40, "{} datagrams at rest", lan.sent - sent);
         lan.kill(1);

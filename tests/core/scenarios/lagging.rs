@@ -1,4 +1,5 @@
-//! One node cannot fetch, or cannot write to its disk: the others wait for it for a minute, then go on without it.
+//! One node cannot fetch, or cannot write to its disk: the others wait for it for a minute, then go
+//! on without it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,8 @@ use rendezvip_core::membership::protocol::Forming;
 use rendezvip_core::placement::generation::Generation;
 
 use crate::lan::{
-    CHECKED, Lan, MORE, NAMES, VIPS, WEB, generation, generation_of, generation_where, generation_with, nginx,
+    CHECKED, Lan, MORE, NAMES, VIPS, WEB, generation, generation_of, generation_where,
+    generation_with, nginx,
 };
 
 /// The last of three nodes could not fetch the second commit, and left after a minute.
@@ -19,7 +21,8 @@ fn with_lagging_node(second: &Arc<Generation>) -> Lan {
     lan
 }
 
-/// The second node stops as planned and starts again. The first runs the newest commit all the time.
+/// The second node stops as planned and starts again. The first runs the newest commit all the
+/// time.
 fn restart_unnoticed(lan: &mut Lan, second: &Arc<Generation>) {
     lan.step(1, Event::Leave);
     lan.run(Duration::from_secs(1));
@@ -31,7 +34,8 @@ fn restart_unnoticed(lan: &mut Lan, second: &Arc<Generation>) {
     }
 }
 
-/// One node cannot fetch. The others wait for it for a minute, then go on without it. It returns when it has the commit.
+/// One node cannot fetch. The others wait for it for a minute, then go on without it. It returns
+/// when it has the commit.
 #[test]
 fn lagging_node_does_not_block_commit() {
     let second = generation(2);
@@ -66,8 +70,8 @@ fn lagging_node_returns_drained() {
     assert_eq!((lan.runs(2), lan.held[2].len()), ("edition 2", 0));
 }
 
-/// A view is not settled until the disk of a new node has the next voters. After a minute the others go on without it, and it
-/// returns when it can write.
+/// A view is not settled until the disk of a new node has the next voters. After a minute the
+/// others go on without it, and it returns when it can write.
 #[test]
 fn full_disk_blocks_for_a_minute() {
     let mut lan = Lan::serving(&generation_of(1, &["edge-a", "edge-b"]));
@@ -109,7 +113,8 @@ fn full_disk_delays_moves_without_gap() {
     assert!(lan.gap < Duration::from_millis(20), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// A drained node keeps its VIPs while nobody may start them: the disk of a removed node is full, so the view is not settled.
+/// A drained node keeps its VIPs while nobody may start them: the disk of a removed node is full,
+/// so the view is not settled.
 #[test]
 fn full_disk_delays_a_drain() {
     let mut lan = Lan::serving(&generation(1));
@@ -124,7 +129,8 @@ fn full_disk_delays_a_drain() {
     assert!(lan.gap < Duration::from_millis(250), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// The change that removes the node waits for new nodes, so it is still a member. Then it can no longer fetch.
+/// The change that removes the node waits for new nodes, so it is still a member. Then it can no
+/// longer fetch.
 #[test]
 fn removed_lagging_node_blocks_a_minute() {
     let mut lan = Lan::serving_among(MORE.len(), &generation(1));
@@ -138,8 +144,8 @@ fn removed_lagging_node_blocks_a_minute() {
     assert!(lan.gap < Duration::from_millis(1), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// The first node of a cluster hangs while it writes its voters, and nobody knows of them. Nodes that are declared later must not
-/// form a cluster beside it.
+/// The first node of a cluster hangs while it writes its voters, and nobody knows of them. Nodes
+/// that are declared later must not form a cluster beside it.
 #[test]
 fn cluster_awaits_a_first_write() {
     let mut lan = Lan::new();
@@ -158,7 +164,8 @@ fn cluster_awaits_a_first_write() {
     assert!(lan.held.iter().all(|held| !held.is_empty()), "{:?}", lan.held);
 }
 
-/// One node becomes two, and the disk of the second hangs. The first loses its interface for a moment.
+/// One node becomes two, and the disk of the second hangs. The first loses its interface for a
+/// moment.
 #[test]
 fn newcomer_disk_does_not_block_owner() {
     let mut lan = Lan::serving(&generation_of(1, &NAMES[..1]));
@@ -181,11 +188,16 @@ fn redeclared_node_stays_drained() {
         (0..3).for_each(|node| lan.step(node, Event::Loaded(generation_of(edition, names))));
         lan.run(Duration::from_secs(30));
     }
-    assert_eq!((lan.runs(2), lan.held[2].len(), lan.served()), ("edition 3", 0, VIPS), "{:?}", lan.held);
+    assert_eq!(
+        (lan.runs(2), lan.held[2].len(), lan.served()),
+        ("edition 3", 0, VIPS),
+        "{:?}",
+        lan.held
+    );
 }
 
-/// The next voters are on their way to disk, and until then no view can move the VIP elsewhere (found by seed 0x29020ce, after 18
-/// h).
+/// The next voters are on their way to disk, and until then no view can move the VIP elsewhere
+/// (found by seed 0x29020ce, after 18 h).
 #[test]
 fn refused_vip_is_retried_in_place() {
     let mut lan = Lan::serving(&generation_of(1, &NAMES[..1]));
@@ -198,7 +210,8 @@ fn refused_vip_is_retried_in_place() {
     assert_eq!(lan.held[0].len(), VIPS, "{:?}", lan.held);
 }
 
-/// The node was cut off when the commit came, and cannot fetch it. It has a view of the commit before.
+/// The node was cut off when the commit came, and cannot fetch it. It has a view of the commit
+/// before.
 #[test]
 fn returning_node_does_not_revert_commit() {
     let mut lan = Lan::serving(&generation(1));
@@ -224,7 +237,8 @@ fn restarted_majority_ignores_lagging_node() {
     assert_eq!((lan.served(), lan.runs(0)), (VIPS, "edition 2"), "{:?}", lan.held);
 }
 
-/// One of three nodes cannot fetch, and another dies. The two go on with the newest commit that both have, whoever restarted.
+/// One of three nodes cannot fetch, and another dies. The two go on with the newest commit that
+/// both have, whoever restarted.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn lagging_node_replaces_a_dead_one() {
@@ -254,7 +268,8 @@ fn restart_does_not_revert_commit() {
     assert!((0..2).all(|node| !lan.held[node].is_empty()), "{:?}", lan.held);
 }
 
-/// Every node has loaded the old commit before. A node that cannot fetch the revert lags behind all the same.
+/// Every node has loaded the old commit before. A node that cannot fetch the revert lags behind all
+/// the same.
 #[test]
 fn revert_passes_a_lagging_node() {
     let (first, second) = (generation(1), generation(2));
@@ -322,7 +337,8 @@ fn repeated_reverts_pass_a_lagging_node() {
     }
 }
 
-/// A restarted node has only the newest commit, and the lagging node lacks it. A view with both was proposed for a minute.
+/// A restarted node has only the newest commit, and the lagging node lacks it. A view with both was
+/// proposed for a minute.
 #[test]
 fn view_names_no_node_without_its_commit() {
     let second = generation(2);
@@ -384,13 +400,16 @@ fn failing_check_waits_for_voter_change() {
     assert!(lan.gap < Duration::from_millis(250), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// The others added a node after the lagging one left. It must count by the new voters when it decides whether it is needed.
+/// The others added a node after the lagging one left. It must count by the new voters when it
+/// decides whether it is needed.
 #[test]
 fn lagging_node_counts_newer_voters() {
     let mut lan = Lan::serving_among(4, &generation(1));
     (0..2).for_each(|node| lan.step(node, Event::Loaded(generation(2))));
     lan.run(Duration::from_secs(70));
-    [0, 1, 3].into_iter().for_each(|node| lan.step(node, Event::Loaded(generation_of(3, &MORE[..4]))));
+    [0, 1, 3]
+        .into_iter()
+        .for_each(|node| lan.step(node, Event::Loaded(generation_of(3, &MORE[..4]))));
     lan.run(Duration::from_secs(20));
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
     lan.kill(3);
@@ -447,7 +466,8 @@ fn failing_check_waits_for_voter_write() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// One of four nodes is down and another is removed. The others need its vote until they have written the next voters.
+/// One of four nodes is down and another is removed. The others need its vote until they have
+/// written the next voters.
 #[test]
 fn departed_node_votes_while_needed() {
     let pool = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.2.1-10.99.2.9]}\n";
@@ -467,7 +487,8 @@ fn departed_node_votes_while_needed() {
     assert!(lan.gap < Duration::from_millis(1), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// A restarted node is to replace another one and has only the newest commit, which the third node lacks.
+/// A restarted node is to replace another one and has only the newest commit, which the third node
+/// lacks.
 #[test]
 fn lagging_voter_causes_no_view_churn() {
     let third = |text: &str| text.replace("10.99.0.12:7847\"", "10.99.0.12:7847\", weight: 0");
@@ -486,8 +507,8 @@ fn lagging_voter_causes_no_view_churn() {
     assert_eq!(lan.held[1].len(), VIPS, "{:?}", lan.held);
 }
 
-/// A share was due to return to a node in the same view that changes the voters. That view is settled only when the slowest disk
-/// has written.
+/// A share was due to return to a node in the same view that changes the voters. That view is
+/// settled only when the slowest disk has written.
 #[test]
 fn voter_change_moves_nothing() {
     let mut lan = Lan::serving_among(4, &generation(1));
@@ -507,7 +528,8 @@ fn voter_change_moves_nothing() {
     assert!(!lan.held[1].is_empty(), "{:?}", lan.held);
 }
 
-/// The node has loaded a commit without the pool, which waits for a lagging node; and the others drain.
+/// The node has loaded a commit without the pool, which waits for a lagging node; and the others
+/// drain.
 #[test]
 fn forbidden_pool_waits_for_next_commit() {
     let mut lan = Lan::serving(&generation(1));

@@ -1,7 +1,7 @@
 //! A cluster on one clock and a LAN without loss, for tests that script a story.
 //!
-//! In: faults of single nodes and links, and time. Out: the owners, and the longest time for which a VIP was unserved. Not
-//! here: random faults, and the checkers for them (`sim`).
+//! In: faults of single nodes and links, and time. Out: the owners, and the longest time for which
+//! a VIP was unserved. Not here: random faults, and the checkers for them (`sim`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,9 @@ use rendezvip_core::engine::report::Report;
 use rendezvip_core::engine::{Engine, Step};
 use rendezvip_core::manifest::{SourceFile, load};
 use rendezvip_core::membership::heartbeat::{Flags, Heartbeat};
-use rendezvip_core::membership::protocol::{Forming, Multicast, OnDisk, Outgoing, Startup, Strain, next_epoch};
+use rendezvip_core::membership::protocol::{
+    Forming, Multicast, OnDisk, Outgoing, Startup, Strain, next_epoch,
+};
 use rendezvip_core::membership::rule::Rule;
 use rendezvip_core::membership::ticket::{News, Request};
 use rendezvip_core::membership::timing::Timing;
@@ -47,16 +49,21 @@ pub const GATEWAY: [u8; 4] = [10, 99, 0, 1];
 /// The epoch of the first incarnations.
 const BOOT: u64 = 1_700_000_000_000;
 
-/// The distance between two instants that a test tries. `RENDEZVIP_SCENARIOS=deep` tries ten times as many.
+/// The distance between two instants that a test tries. `RENDEZVIP_SCENARIOS=deep` tries ten times
+/// as many.
 pub fn every(millis: usize) -> usize {
-    if std::env::var("RENDEZVIP_SCENARIOS").is_ok_and(|it| it == "deep") { millis / 10 } else { millis }
+    if std::env::var("RENDEZVIP_SCENARIOS").is_ok_and(|it| it == "deep") {
+        millis / 10
+    } else {
+        millis
+    }
 }
 
 /// The default pool.
-pub const WEB: &str = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9]}\n";
+pub const WEB: &str =
+    "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9]}\n";
 /// The default pool with a health check.
-pub const CHECKED: &str =
-    "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9], health: [nginx]}\n";
+pub const CHECKED: &str = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9], health: [nginx]}\n";
 
 /// The result of that check.
 pub fn nginx(passes: bool) -> Event {
@@ -79,7 +86,12 @@ pub fn generation_with(edition: u32, names: &[&str], pool: &str) -> Arc<Generati
 }
 
 /// A desired state whose text is changed.
-pub fn generation_where(edition: u32, names: &[&str], pool: &str, change: impl Fn(&str) -> String) -> Arc<Generation> {
+pub fn generation_where(
+    edition: u32,
+    names: &[&str],
+    pool: &str,
+    change: impl Fn(&str) -> String,
+) -> Arc<Generation> {
     let mut text = "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: lab}\n".to_owned();
     for (at, name) in MORE.iter().enumerate().filter(|(_, name)| names.contains(name)) {
         text += &format!(
@@ -89,7 +101,8 @@ pub fn generation_where(edition: u32, names: &[&str], pool: &str, change: impl F
         );
     }
     text += &format!("---\napiVersion: rendezvip/v1\n{pool}");
-    let loaded = load(&[SourceFile { path: "all.yaml".to_owned(), text: change(&text).into_bytes() }]);
+    let loaded =
+        load(&[SourceFile { path: "all.yaml".to_owned(), text: change(&text).into_bytes() }]);
     let desired = loaded.desired.unwrap_or_else(|| panic!("{:?}", loaded.diagnostics));
     Arc::new(Generation::new(Arc::new(desired), format!("edition {edition}")))
 }
@@ -131,11 +144,13 @@ pub struct Forge {
 pub struct Lan {
     now: Instant,
     engines: Vec<Engine>,
-    /// The name of each engine, as an index of [`MORE`]. Two engines with one name run on an original and its clone.
+    /// The name of each engine, as an index of [`MORE`]. Two engines with one name run on an
+    /// original and its clone.
     names: Vec<usize>,
     /// Nodes that were killed and have not booted since.
     down: BTreeSet<usize>,
-    /// Nodes that run for the first of these times and then stand still for the second, again and again.
+    /// Nodes that run for the first of these times and then stand still for the second, again and
+    /// again.
     stutters: BTreeMap<usize, (Duration, Duration)>,
     /// The end of each node's last pause, and for how long its clock has stood still in all.
     pauses: BTreeMap<usize, (Instant, Duration)>,
@@ -176,7 +191,8 @@ pub struct Lan {
     pub passes_multicast: bool,
     /// Whether ARP and neighbour discovery reach the other nodes.
     pub passes_frames: bool,
-    /// Frames that wait in the socket of a node until its next tick, as the agent leaves them there.
+    /// Frames that wait in the socket of a node until its next tick, as the agent leaves them
+    /// there.
     unread: BTreeMap<usize, Vec<Event>>,
     /// Changes each heartbeat as it leaves.
     pub edit: fn(&mut Heartbeat),
@@ -226,7 +242,8 @@ fn boot(name: usize, disk: &Disk, at: Instant) -> Engine {
     let me = NodeName::new(MORE[name]).unwrap();
     let wall = (BOOT + at.as_micros() / 1_000 - 1_000).saturating_add_signed(disk.ahead);
     let epoch = next_epoch(disk.holds.epoch, wall, 0);
-    let startup = Startup { me, epoch, on_disk: disk.holds.clone(), at, without: disk.without.clone() };
+    let startup =
+        Startup { me, epoch, on_disk: disk.holds.clone(), at, without: disk.without.clone() };
     Engine::new(startup, Timing::default())
 }
 
@@ -301,7 +318,8 @@ impl Lan {
     /// This number of nodes, of which the declared ones form a cluster that serves all VIPs.
     pub fn formed_among(nodes: usize, generation: &Arc<Generation>) -> Self {
         let mut lan = Self::new_among(nodes);
-        (0..nodes).for_each(|node| lan.step(node, Event::MayForm(generation.names(), Forming::All)));
+        (0..nodes)
+            .for_each(|node| lan.step(node, Event::MayForm(generation.names(), Forming::All)));
         lan.load(generation);
         lan.run(Duration::from_secs(20));
         assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
@@ -312,8 +330,13 @@ impl Lan {
     /// As [`Lan::formed_among`], and each declared node has a share.
     pub fn serving_among(nodes: usize, generation: &Arc<Generation>) -> Self {
         let lan = Self::formed_among(nodes, generation);
-        let declared = |node: usize| generation.names().iter().any(|name| name.as_str() == MORE[node]);
-        assert!((0..nodes).all(|node| lan.held[node].is_empty() != declared(node)), "{:?}", lan.held);
+        let declared =
+            |node: usize| generation.names().iter().any(|name| name.as_str() == MORE[node]);
+        assert!(
+            (0..nodes).all(|node| lan.held[node].is_empty() != declared(node)),
+            "{:?}",
+            lan.held
+        );
         lan
     }
 
@@ -326,7 +349,12 @@ impl Lan {
     pub fn interface(&mut self, node: usize, usable: bool) {
         self.step(node, eth0(node, usable, self.gateway.is_some()));
         if self.gateway.is_some() {
-            self.step(node, Event::Routers([(InterfaceName::new("eth0").unwrap(), [GATEWAY.into()].into())].into()));
+            self.step(
+                node,
+                Event::Routers(
+                    [(InterfaceName::new("eth0").unwrap(), [GATEWAY.into()].into())].into(),
+                ),
+            );
         }
     }
 
@@ -351,8 +379,11 @@ impl Lan {
         forge.requests += 1;
         let own = if cluster == "lab" { &mut forge.tickets } else { &mut forge.renamed };
         let tickets = forge.other.as_mut().filter(|_| node == 1).unwrap_or(own);
-        let found =
-            if forge.away.contains(&node) { Err("no connection".to_owned()) } else { Ok(tickets.serve(&request)) };
+        let found = if forge.away.contains(&node) {
+            Err("no connection".to_owned())
+        } else {
+            Ok(tickets.serve(&request))
+        };
         self.order += 1;
         let event = Event::Ticket(Box::new(News::Answer(request, found)));
         self.coming.insert((self.now + forge.takes, self.order), (node, event));
@@ -361,7 +392,9 @@ impl Lan {
     /// The host loses power.
     pub fn kill(&mut self, node: usize) {
         self.down.insert(node);
-        self.coming.retain(|_, (to, event)| *to != node || !matches!(event, Event::Persisted(_) | Event::Ticket(_)));
+        self.coming.retain(|_, (to, event)| {
+            *to != node || !matches!(event, Event::Persisted(_) | Event::Ticket(_))
+        });
         self.held[node].clear();
         (self.on_loopback[node], self.shared[node]) = Default::default();
     }
@@ -397,7 +430,8 @@ impl Lan {
         self.disks[node].ahead = ahead;
     }
 
-    /// Copies the machine of a node, which goes on running, and boots the copy. Both receive what is sent to their name.
+    /// Copies the machine of a node, which goes on running, and boots the copy. Both receive what
+    /// is sent to their name.
     pub fn boot_clone(&mut self, node: usize, generation: &Arc<Generation>) -> usize {
         let clone = self.engines.len();
         self.names.push(self.names[node]);
@@ -411,7 +445,8 @@ impl Lan {
         clone
     }
 
-    /// From now on the node runs for `on`, stands still for `off`, and so on, as under an overcommitted hypervisor.
+    /// From now on the node runs for `on`, stands still for `off`, and so on, as under an
+    /// overcommitted hypervisor.
     pub fn stutter(&mut self, node: usize, on: Duration, off: Duration) {
         self.stutters.insert(node, (on, off));
     }
@@ -442,12 +477,17 @@ impl Lan {
     /// Whether the node runs and its kernel has a lease.
     fn is_answering(&self, node: usize) -> bool {
         let is_awake = self.pauses.get(&node).is_none_or(|(until, _)| self.now >= *until);
-        is_awake && self.wanted[node].lease.max(self.wanted[node].alone) > Some(self.now.before(self.lag(node)))
+        is_awake
+            && self.wanted[node].lease.max(self.wanted[node].alone)
+                > Some(self.now.before(self.lag(node)))
     }
 
     /// Number of answers to a request for each VIP.
     pub fn answers(&self) -> usize {
-        (0..self.engines.len()).filter(|node| self.is_answering(*node)).map(|node| self.held[node].len()).sum()
+        (0..self.engines.len())
+            .filter(|node| self.is_answering(*node))
+            .map(|node| self.held[node].len())
+            .sum()
     }
 
     /// Whether a node serves this VIP or keeps its service running.
@@ -458,7 +498,9 @@ impl Lan {
     /// The first instant from `at` on at which the node runs.
     fn awake(&self, node: usize, at: Instant) -> Instant {
         let at = self.pauses.get(&node).map_or(at, |(until, _)| at.max(*until));
-        let Some((on, off)) = self.stutters.get(&node).filter(|_| at != Instant::NEVER) else { return at };
+        let Some((on, off)) = self.stutters.get(&node).filter(|_| at != Instant::NEVER) else {
+            return at;
+        };
         let period = (*on + *off).as_micros() as u64;
         let into = at.as_micros() % period;
         if into < on.as_micros() as u64 { at } else { at + Duration::from_micros(period - into) }
@@ -480,7 +522,8 @@ impl Lan {
         self.cuts.insert((from, to));
     }
 
-    /// From now on, the link from the first node to the second loses this part of the datagrams, in per cent.
+    /// From now on, the link from the first node to the second loses this part of the datagrams, in
+    /// per cent.
     pub fn lose(&mut self, from: usize, to: usize, percent: u64) {
         self.losses.insert((from, to), percent);
     }
@@ -495,10 +538,14 @@ impl Lan {
 
     fn is_lost(&mut self, from: usize, to: usize, is_multicast: bool) -> bool {
         let storm = self.storm_control.get(&from).filter(|_| is_multicast);
-        let Some(percent) = storm.or(self.losses.get(&(from, to))).filter(|percent| **percent > 0) else {
+        let Some(percent) = storm.or(self.losses.get(&(from, to))).filter(|percent| **percent > 0)
+        else {
             return false;
         };
-        self.draw = self.draw.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        self.draw = self
+            .draw
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
         (self.draw >> 33) % 100 < *percent
     }
 
@@ -527,7 +574,11 @@ impl Lan {
 
     /// The number of the configuration that a node has on disk, counted from the first one.
     pub fn number(&self, node: usize) -> u64 {
-        let number = self.disks[node].holds.configuration.as_ref().map_or(0, |configuration| configuration.number);
+        let number = self.disks[node]
+            .holds
+            .configuration
+            .as_ref()
+            .map_or(0, |configuration| configuration.number);
         number.checked_sub(Configuration::number_at(BOOT)).unwrap_or(number)
     }
 
@@ -538,7 +589,8 @@ impl Lan {
 
     /// The `Ready` condition of a node: its reason and message.
     pub fn ready(&self, node: usize) -> String {
-        let mut conditions = [Condition::new(ConditionType::Ready, Truth::True, "Running", "", WallTime::default())];
+        let mut conditions =
+            [Condition::new(ConditionType::Ready, Truth::True, "Running", "", WallTime::default())];
         let report = self.report(node);
         report.note_no_quorum(&mut conditions);
         report.note_failing_checks(&mut conditions);
@@ -604,11 +656,14 @@ impl Lan {
             let mut others = self.held.iter().enumerate().filter(|(other, _)| *other != node);
             // A lease ends in the kernel before it lapses in the engine.
             let is_silent = |other: usize| {
-                (self.pauses.contains_key(&other) || self.wanted[other].lease.is_some()) && !self.is_answering(other)
+                (self.pauses.contains_key(&other) || self.wanted[other].lease.is_some())
+                    && !self.is_answering(other)
             };
             let is_alone = host.alone.is_some() && host.may_be_alone.contains(vip);
             assert!(
-                is_alone || self.may_overlap || others.all(|(other, held)| !held.contains(vip) || is_silent(other)),
+                is_alone
+                    || self.may_overlap
+                    || others.all(|(other, held)| !held.contains(vip) || is_silent(other)),
                 "two nodes serve {vip} at {:?}",
                 self.now
             );
@@ -616,7 +671,8 @@ impl Lan {
         }
         self.starts += started.len();
         self.held[node].extend(started.iter().copied());
-        let probed = self.spoke_at.get(&node).is_some_and(|at| self.now >= *at + Duration::from_millis(40));
+        let probed =
+            self.spoke_at.get(&node).is_some_and(|at| self.now >= *at + Duration::from_millis(40));
         let new = started.iter().filter(|vip| self.had.insert(**vip));
         self.unprobed.extend(new.filter(|_| !probed));
         if !started.is_empty() {
@@ -643,21 +699,27 @@ impl Lan {
         }
         // Only reports can overfill a datagram.
         if !heartbeat.eligibilities.is_empty() {
-            heartbeat = Heartbeat::from_bytes(&heartbeat.to_bytes_within(MAX_PAYLOAD).unwrap()).unwrap();
+            heartbeat =
+                Heartbeat::from_bytes(&heartbeat.to_bytes_within(MAX_PAYLOAD).unwrap()).unwrap();
         }
         let from = NodeName::new(MORE[self.names[node]]).unwrap();
         let is_multicast = heartbeat.flags.contains(Flags::MULTICAST);
         let heartbeat = Arc::new(heartbeat);
         self.sent += 1;
-        for to in (0..self.engines.len()).filter(|to| self.has_second_path && !is_multicast && is_for(MORE[*to])) {
+        for to in (0..self.engines.len())
+            .filter(|to| self.has_second_path && !is_multicast && is_for(MORE[*to]))
+        {
             let mut copy = Heartbeat::clone(&heartbeat);
             copy.mark_path(1);
             self.order += 1;
-            let event = Event::Heartbeat { from: from.clone(), epoch, counter, heartbeat: Arc::new(copy) };
+            let event =
+                Event::Heartbeat { from: from.clone(), epoch, counter, heartbeat: Arc::new(copy) };
             self.coming.insert((self.now + Duration::from_micros(70), self.order), (to, event));
         }
         for to in 0..self.engines.len() {
-            if !is_for(MORE[self.names[to]]) || self.cuts.contains(&(node, to)) || self.is_lost(node, to, is_multicast)
+            if !is_for(MORE[self.names[to]])
+                || self.cuts.contains(&(node, to))
+                || self.is_lost(node, to, is_multicast)
             {
                 continue;
             }
@@ -665,7 +727,8 @@ impl Lan {
             let event = Event::Heartbeat { from, epoch, counter, heartbeat };
             self.order += 1;
             let far: Duration = [node, to].iter().filter_map(|end| self.distances.get(end)).sum();
-            self.coming.insert((self.now + far + Duration::from_micros(100), self.order), (to, event));
+            self.coming
+                .insert((self.now + far + Duration::from_micros(100), self.order), (to, event));
         }
     }
 
@@ -673,22 +736,40 @@ impl Lan {
     fn transmit(&mut self, node: usize, frames: &[(InterfaceName, Vec<u8>)]) {
         self.spoke_at.entry(node).or_insert(self.now);
         if let Some(recorded) = &mut self.frames {
-            recorded.extend(frames.iter().map(|(_, bytes)| (self.now, node, Frame::parse(bytes).unwrap())));
+            recorded.extend(
+                frames.iter().map(|(_, bytes)| (self.now, node, Frame::parse(bytes).unwrap())),
+            );
         }
-        let claims = frames.iter().filter_map(|(interface, bytes)| Claim::of(interface, &Frame::parse(bytes).ok()?));
-        self.announcers
-            .extend(claims.filter(|claim| claim.kind == ClaimKind::Announced).map(|claim| (claim.vip, node)));
-        let exchanges = frames.iter().filter_map(|(_, bytes)| Exchange::of(&Frame::parse(bytes).ok()?));
+        let claims = frames
+            .iter()
+            .filter_map(|(interface, bytes)| Claim::of(interface, &Frame::parse(bytes).ok()?));
+        self.announcers.extend(
+            claims
+                .filter(|claim| claim.kind == ClaimKind::Announced)
+                .map(|claim| (claim.vip, node)),
+        );
+        let exchanges =
+            frames.iter().filter_map(|(_, bytes)| Exchange::of(&Frame::parse(bytes).ok()?));
         self.asked.extend(exchanges.filter(|it| it.is_request).map(|it| (node, it.target)));
-        let gateway = LocalInterface { own: vec![GATEWAY.into()], ..LocalInterface::with_mac(mac(99)) };
-        for (interface, bytes) in frames.iter().filter(|_| self.gateway.as_ref().is_some_and(|it| it.contains(&node))) {
-            let reply = answer(&Frame::parse(bytes).unwrap(), &gateway, |asked| gateway.own.contains(&asked.address()));
-            let reply = reply.map(|reply| Event::Frame { interface: interface.clone(), bytes: reply.to_bytes() });
+        let gateway =
+            LocalInterface { own: vec![GATEWAY.into()], ..LocalInterface::with_mac(mac(99)) };
+        for (interface, bytes) in
+            frames.iter().filter(|_| self.gateway.as_ref().is_some_and(|it| it.contains(&node)))
+        {
+            let reply = answer(&Frame::parse(bytes).unwrap(), &gateway, |asked| {
+                gateway.own.contains(&asked.address())
+            });
+            let reply = reply.map(|reply| Event::Frame {
+                interface: interface.clone(),
+                bytes: reply.to_bytes(),
+            });
             self.unread.entry(node).or_default().extend(reply);
         }
-        let is_reached = |to: &usize| self.passes_frames && *to != node && !self.cuts.contains(&(node, *to));
+        let is_reached =
+            |to: &usize| self.passes_frames && *to != node && !self.cuts.contains(&(node, *to));
         for to in (0..self.engines.len()).filter(is_reached) {
-            let events = frames.iter().cloned().map(|(interface, bytes)| Event::Frame { interface, bytes });
+            let events =
+                frames.iter().cloned().map(|(interface, bytes)| Event::Frame { interface, bytes });
             self.unread.entry(to).or_default().extend(events);
         }
     }
@@ -699,7 +780,11 @@ impl Lan {
             return;
         }
         if matches!(event, Event::Tick) {
-            self.unread.remove(&node).into_iter().flatten().for_each(|frame| self.step(node, frame));
+            self.unread
+                .remove(&node)
+                .into_iter()
+                .flatten()
+                .for_each(|frame| self.step(node, frame));
         }
         self.steps.iter_mut().for_each(|steps| steps.push((node, self.now)));
         let left = self.wanted[node].lease.map(|until| until.since(self.now));
@@ -720,7 +805,9 @@ impl Lan {
                     let (me, passes) = (MORE[self.names[node]], self.passes_multicast);
                     self.carry(node, |name| passes && name != me, epoch, counter, heartbeat);
                 }
-                Action::Persist(on_disk) if self.disks[node].full => self.disks[node].unwritten = Some(on_disk),
+                Action::Persist(on_disk) if self.disks[node].full => {
+                    self.disks[node].unwritten = Some(on_disk)
+                }
                 Action::Persist(on_disk) => {
                     self.disks[node].holds = on_disk.clone();
                     self.order += 1;
@@ -730,9 +817,13 @@ impl Lan {
                 Action::Damped(damped) => self.disks[node].damped = damped,
                 Action::Strains(strains) => self.disks[node].strains = strains,
                 Action::Owners(owners) => self.disks[node].owners = owners,
-                Action::Ticket(cluster, request) => self.ask_forge(node, cluster.as_str(), *request),
+                Action::Ticket(cluster, request) => {
+                    self.ask_forge(node, cluster.as_str(), *request)
+                }
                 Action::TicketSeen(serial) => self.disks[node].ticket_seen = serial,
-                Action::Left if self.engines[node].report(self.now).tie.is_some() => self.kill(node),
+                Action::Left if self.engines[node].report(self.now).tie.is_some() => {
+                    self.kill(node)
+                }
                 _ => {}
             }
         }
@@ -758,7 +849,9 @@ impl Lan {
         loop {
             let up = self.engines.iter().enumerate().filter(|(node, _)| !self.down.contains(node));
             let tick = up
-                .map(|(node, it)| (self.awake(node, (it.next_deadline() + self.lag(node)).max(self.now)), node))
+                .map(|(node, it)| {
+                    (self.awake(node, (it.next_deadline() + self.lag(node)).max(self.now)), node)
+                })
                 .min();
             let tick = tick.unwrap_or((Instant::NEVER, 0));
             let arrived = self.coming.keys().next().copied().filter(|(at, _)| *at <= tick.0);
@@ -774,12 +867,14 @@ impl Lan {
             if at > end {
                 self.now = end;
                 // A gap that is not over counts too.
-                self.gap = self.lacking_since.map_or(self.gap, |since| self.gap.max(end.since(since)));
+                self.gap =
+                    self.lacking_since.map_or(self.gap, |since| self.gap.max(end.since(since)));
                 return;
             }
             self.now = self.now.max(at);
-            let (node, event) =
-                arrived.and_then(|key| self.coming.remove(&key)).unwrap_or_else(|| (tick.1, Event::Tick));
+            let (node, event) = arrived
+                .and_then(|key| self.coming.remove(&key))
+                .unwrap_or_else(|| (tick.1, Event::Tick));
             self.step(node, event);
         }
     }

@@ -1,4 +1,5 @@
-//! Nine nodes, where one multicast heartbeat replaces those between pairs. The switch passes it to all nodes, to some or to none.
+//! Nine nodes, where one multicast heartbeat replaces those between pairs. The switch passes it to
+//! all nodes, to some or to none.
 
 use std::time::Duration;
 

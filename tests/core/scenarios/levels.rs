@@ -1,4 +1,5 @@
-//! Nodes of different builds share a cluster: its level is the lowest one, and unknown extensions change nothing.
+//! Nodes of different builds share a cluster: its level is the lowest one, and unknown extensions
+//! change nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,9 @@ fn level_follows_the_oldest_node() {
     let web = generation(1);
     let mut lan = Lan::serving(&web);
     assert_eq!(shown(&lan, 0), (Some(Level::OWN), Vec::new()));
-    for (is_old, level, named) in [(true, Level::FIRST, vec!["edge-c".to_owned()]), (false, Level::OWN, Vec::new())] {
+    for (is_old, level, named) in
+        [(true, Level::FIRST, vec!["edge-c".to_owned()]), (false, Level::OWN, Vec::new())]
+    {
         lan.crash(2);
         lan.run(SECOND);
         assert_eq!(shown(&lan, 0), (Some(Level::OWN), Vec::new()), "a stopped node does not count");
@@ -45,7 +48,11 @@ fn later_build_is_understood() {
     lan.edit = |heartbeat: &mut Heartbeat| {
         assert!(heartbeat.gossip.contains(&RESERVED.to_vec()));
         heartbeat.gossip.retain(|message| Kind::Level.content(message).is_none());
-        heartbeat.gossip.extend([Kind::Level.message(&[99, 2, 1, 2]), vec![0xfe, 99, 1], vec![0, 99]]);
+        heartbeat.gossip.extend([
+            Kind::Level.message(&[99, 2, 1, 2]),
+            vec![0xfe, 99, 1],
+            vec![0, 99],
+        ]);
     };
     lan.run(SECOND * 3);
     assert_eq!((&lan.held, lan.view(0)), (&held, view));
@@ -54,10 +61,13 @@ fn later_build_is_understood() {
 
 /// A commit with `linger: 30s`, as this build reads it and as one of level 1 does.
 fn with_two_digests(edition: u32, names: &[&str]) -> [Arc<Generation>; 2] {
-    let pool =
-        "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9], handover: {linger: 30s}}\n";
+    let pool = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.1.1-10.99.1.9], handover: {linger: 30s}}\n";
     let own = generation_with(edition, names, pool);
-    let first = Desired { digest: own.desired.first_digest(), incomplete_digest: None, ..Desired::clone(&own.desired) };
+    let first = Desired {
+        digest: own.desired.first_digest(),
+        incomplete_digest: None,
+        ..Desired::clone(&own.desired)
+    };
     assert_ne!(first.digest, own.digest());
     let first = Arc::new(Generation::new(Arc::new(first), own.revision.clone()));
     [own, first]
@@ -75,18 +85,24 @@ fn put_back(lan: &mut Lan, first: &Arc<Generation>) {
 fn digest_follows_the_level() {
     let [own, first] = with_two_digests(1, &NAMES);
     let mut lan = Lan::serving(&own);
-    let (held, name) = (lan.held.clone(), |lan: &Lan| lan.report(0).view.expect("a view").body().generation);
+    let (held, name) =
+        (lan.held.clone(), |lan: &Lan| lan.report(0).view.expect("a view").body().generation);
     assert_eq!(name(&lan), own.digest());
     put_back(&mut lan, &first);
     assert_eq!((name(&lan), &lan.held), (first.digest(), &held));
     let snapshot = lan.report(0).snapshot(WallTime::default(), Vec::new());
-    assert!(snapshot.members.iter().all(|member| member.digest == Some(own.digest())), "{:?}", snapshot.members);
+    assert!(
+        snapshot.members.iter().all(|member| member.digest == Some(own.digest())),
+        "{:?}",
+        snapshot.members
+    );
 }
 
 /// Its goodbye must not change the digest before the voters have changed.
 #[test]
 fn node_of_first_level_can_be_removed() {
-    let ([own, first], [own_next, first_next]) = (with_two_digests(1, &MORE[1..3]), with_two_digests(2, &MORE[1..2]));
+    let ([own, first], [own_next, first_next]) =
+        (with_two_digests(1, &MORE[1..3]), with_two_digests(2, &MORE[1..2]));
     let mut lan = Lan::formed_among(3, &own);
     put_back(&mut lan, &first);
     lan.step(1, Event::Loaded(own_next));
@@ -98,7 +114,8 @@ fn node_of_first_level_can_be_removed() {
 /// Only edge-b hears the node of level 1. The others must agree on a name all the same.
 #[test]
 fn commit_passes_beside_distant_first_level() {
-    let ([own, first], [own_next, first_next]) = (with_two_digests(1, &NAMES), with_two_digests(2, &NAMES));
+    let ([own, first], [own_next, first_next]) =
+        (with_two_digests(1, &NAMES), with_two_digests(2, &NAMES));
     let mut lan = Lan::serving(&own);
     put_back(&mut lan, &first);
     lan.cut(2, 0);

@@ -13,12 +13,16 @@ fn check(pool: usize) -> String {
     format!("{}{pool}", "path.".repeat(44))
 }
 
-/// Each pool has a check of its own, and the service ends on edge-a. At the first level, no node takes a report in parts.
+/// Each pool has a check of its own, and the service ends on edge-a. At the first level, no node
+/// takes a report in parts.
 #[test]
 fn all_pools_leave_a_dead_service() {
     let pool = |pool: usize| {
-        let (address, check) = (format!("10.99.{}.{}", 1 + pool / 200, 1 + pool % 200), check(pool));
-        format!("kind: VipPool\nmetadata: {{name: p{pool}}}\nspec: {{addresses: [{address}], health: [{check}]}}\n")
+        let (address, check) =
+            (format!("10.99.{}.{}", 1 + pool / 200, 1 + pool % 200), check(pool));
+        format!(
+            "kind: VipPool\nmetadata: {{name: p{pool}}}\nspec: {{addresses: [{address}], health: [{check}]}}\n"
+        )
     };
     let pools: Vec<String> = (0..POOLS).map(pool).collect();
     let many = generation_with(1, &NAMES, &pools.join("---\napiVersion: rendezvip/v1\n"));

@@ -1,4 +1,5 @@
-//! VIPs of pools with `attach: loopback`: which nodes have them on `lo`, from when on, and for whom.
+//! VIPs of pools with `attach: loopback`: which nodes have them on `lo`, from when on, and for
+//! whom.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +14,8 @@ fn pool() -> Arc<Generation> {
     generation_with(1, &NAMES, pool)
 }
 
-/// Proxies that start after rendezvip bind their VIPs. After a power failure they do so before there is a majority, and neighbours
-/// may still send to a former owner.
+/// Proxies that start after rendezvip bind their VIPs. After a power failure they do so before
+/// there is a majority, and neighbours may still send to a former owner.
 #[test]
 fn booted_node_serves_local_programs_alone() {
     let mut lan = Lan::serving(&pool());
@@ -23,7 +24,10 @@ fn booted_node_serves_local_programs_alone() {
     lan.boot(0, &pool());
     assert_eq!(lan.on_loopback[0].len(), VIPS);
     lan.run(Duration::from_secs(20));
-    assert_eq!((lan.on_loopback[0].len(), lan.shared[0].closed.len(), lan.served()), (VIPS, VIPS, 0));
+    assert_eq!(
+        (lan.on_loopback[0].len(), lan.shared[0].closed.len(), lan.served()),
+        (VIPS, VIPS, 0)
+    );
     lan.boot(1, &pool());
     lan.run(Duration::from_secs(20));
     assert_eq!((lan.shared[0].closed.len(), lan.served()), (0, VIPS));
@@ -33,7 +37,10 @@ fn booted_node_serves_local_programs_alone() {
 #[test]
 fn forbidden_vip_is_on_no_loopback() {
     let mut lan = Lan::serving(&pool());
-    let limits = |prefix: &str| Limits { prefixes: Some(vec![prefix.parse().unwrap()]), ..Limits::default() };
+    let limits = |prefix: &str| Limits {
+        prefixes: Some(vec![prefix.parse().unwrap()]),
+        ..Limits::default()
+    };
     lan.step(0, Event::Limits(limits("10.99.1.8/31")));
     lan.run(Duration::from_secs(5));
     assert_eq!((lan.on_loopback[0].len(), lan.served()), (2, VIPS));

@@ -20,7 +20,8 @@ fn names(nodes: &[usize]) -> BTreeSet<NodeName> {
     nodes.iter().map(|node| NodeName::new(MORE[*node]).unwrap()).collect()
 }
 
-/// Three voters, by one of several numbers. The number decides which of two changes has the higher short name.
+/// Three voters, by one of several numbers. The number decides which of two changes has the higher
+/// short name.
 fn three(edition: u64) -> Configuration {
     Configuration { number: edition * 2, ..Configuration::first(names(&[0, 1, 2])) }
 }
@@ -35,7 +36,8 @@ fn switched_off(disks: &[Option<Configuration>]) -> Lan {
     lan
 }
 
-/// These nodes boot, with a repository that declares the first `declared` nodes and has declared others before.
+/// These nodes boot, with a repository that declares the first `declared` nodes and has declared
+/// others before.
 fn boot(lan: &mut Lan, nodes: impl IntoIterator<Item = usize>, declared: usize) {
     let newest = generation_of(1, &MORE[..declared]);
     for node in nodes {
@@ -56,7 +58,9 @@ fn cut_between(lan: &mut Lan, these: Range<usize>, those: Range<usize>) {
 #[ignore = "long: repeats its story many times"]
 fn cluster_goes_on_without_lost_vote() {
     let aims: [&[usize]; 6] = [&[0], &[1], &[0, 1], &[0, 1, 2], &[0, 3, 4], &[1, 2, 3, 4]];
-    for (edition, (one, other)) in (0..).zip(aims.iter().flat_map(|one| aims.iter().map(move |other| (one, other)))) {
+    for (edition, (one, other)) in
+        (0..).zip(aims.iter().flat_map(|one| aims.iter().map(move |other| (one, other))))
+    {
         let old = three(edition);
         let [one, other] = [one, other].map(|aim| Some(old.towards(names(aim))));
         let disks = [one, other, None, Some(old.clone()), Some(old)];
@@ -68,19 +72,28 @@ fn cluster_goes_on_without_lost_vote() {
 }
 
 /// Makes a heartbeat report a view by these voters with these members, which have this epoch.
-fn accepting(heartbeat: &mut Heartbeat, configuration: Configuration, members: &[usize], epoch: u64) {
+fn accepting(
+    heartbeat: &mut Heartbeat,
+    configuration: Configuration,
+    members: &[usize],
+    epoch: u64,
+) {
     let member = Member { epoch, eligibility: heartbeat.eligibility };
     let members = names(members).into_iter().map(|name| (name, member)).collect();
-    let view = View::new(ViewBody { number: 1, configuration, generation: Digest::default(), members });
+    let view =
+        View::new(ViewBody { number: 1, configuration, generation: Digest::default(), members });
     (heartbeat.accepted, heartbeat.views) = (Some(view.id()), vec![Arc::new(view)]);
 }
 
-/// While any of these holds, an old voter could still switch to another version, or renew a lease by earlier voters.
+/// While any of these holds, an old voter could still switch to another version, or renew a lease
+/// by earlier voters.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn busy_voters_skip_no_decision() {
     let cases: [(_, fn(&mut Heartbeat)); 6] = [
-        ("its disk still writes", |it| it.peers.iter_mut().for_each(|peer| peer.says -= Says::NEXT_WRITTEN)),
+        ("its disk still writes", |it| {
+            it.peers.iter_mut().for_each(|peer| peer.says -= Says::NEXT_WRITTEN)
+        }),
         ("its reports are old", |it| it.peers.iter_mut().for_each(|peer| peer.counter = 1)),
         ("it does not hear the third", |it| it.peers.retain(|peer| peer.name.as_str() != MORE[2])),
         ("it is in a view by the old voters", |it| accepting(it, three(0), &[0, 1, 2], u64::MAX)),
@@ -88,7 +101,9 @@ fn busy_voters_skip_no_decision() {
             accepting(it, three(0), &[], 1);
             it.views.clear();
         }),
-        ("a member of its view may lag", |it| accepting(it, three(0).towards(names(&[0, 1])), &[5], 1)),
+        ("a member of its view may lag", |it| {
+            accepting(it, three(0).towards(names(&[0, 1])), &[5], 1)
+        }),
     ];
     for (case, edit) in cases {
         let [one, other] = [&[0, 1][..], &[0, 1, 2]].map(|aim| Some(three(0).towards(names(aim))));
@@ -103,7 +118,8 @@ fn busy_voters_skip_no_decision() {
     }
 }
 
-/// The first node and the third have a view by one change, when the third loses its disk. The second wrote another change.
+/// The first node and the third have a view by one change, when the third loses its disk. The
+/// second wrote another change.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn view_by_lost_vote_stops_nobody() {
@@ -125,8 +141,8 @@ fn view_by_lost_vote_stops_nobody() {
     }
 }
 
-/// A node that serves `available` pools keeps its view by the old voters, although all members are gone. Found by the seed 945000
-/// with 5 nodes.
+/// A node that serves `available` pools keeps its view by the old voters, although all members are
+/// gone. Found by the seed 945000 with 5 nodes.
 #[test]
 fn outlived_view_blocks_no_decision() {
     let [one, other] = [&[0, 1][..], &[0, 1, 2]].map(|aim| Some(three(0).towards(names(aim))));
@@ -137,7 +153,8 @@ fn outlived_view_blocks_no_decision() {
     assert_eq!([lan.number(0), lan.number(1)], [3, 3]);
 }
 
-/// Two of five voters have written nothing, and keep their view by the old voters. The empty disk may be in the majority of either change.
+/// Two of five voters have written nothing, and keep their view by the old voters. The empty disk
+/// may be in the majority of either change.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn undecided_voters_choose_without_empty_disk() {
@@ -156,7 +173,8 @@ fn undecided_voters_choose_without_empty_disk() {
     }
 }
 
-/// The lost vote won. The next change has reached only its newcomers, which meet the sole new voter behind a cut later.
+/// The lost vote won. The next change has reached only its newcomers, which meet the sole new voter
+/// behind a cut later.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn later_change_revives_no_second_cluster() {
@@ -164,7 +182,8 @@ fn later_change_revives_no_second_cluster() {
         let old = three(edition);
         let (won, lost) = (old.towards(names(&[3])), old.towards(names(&[1])));
         let later = won.completed().map(|it| it.towards(names(&[4, 5])));
-        let mut lan = switched_off(&[Some(won.clone()), Some(lost), None, Some(won), later.clone(), later]);
+        let mut lan =
+            switched_off(&[Some(won.clone()), Some(lost), None, Some(won), later.clone(), later]);
         boot(&mut lan, 0..4, 3);
         lan.run(PATIENCE);
         assert_eq!(lan.served(), VIPS, "edition {edition}: {:?}", lan.held);
@@ -184,15 +203,22 @@ fn unheard_successors_keep_vote_lost() {
     for edition in 0..6 {
         let old = three(edition);
         let (won, lost) = (old.towards(names(&[3, 4])), old.towards(names(&[0, 1, 2])));
-        let mut lan = switched_off(&[Some(won.clone()), Some(lost), None, won.completed(), won.completed()]);
+        let mut lan =
+            switched_off(&[Some(won.clone()), Some(lost), None, won.completed(), won.completed()]);
         cut_between(&mut lan, 0..3, 3..5);
         boot(&mut lan, 0..5, 5);
         lan.run(PATIENCE);
-        assert_eq!(lan.held[3].len() + lan.held[4].len(), VIPS, "edition {edition}: {:?}", lan.held);
+        assert_eq!(
+            lan.held[3].len() + lan.held[4].len(),
+            VIPS,
+            "edition {edition}: {:?}",
+            lan.held
+        );
     }
 }
 
-/// The lost vote completed a change to the first node alone. That node is cut off while it still writes the result.
+/// The lost vote completed a change to the first node alone. That node is cut off while it still
+/// writes the result.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn slow_disk_keeps_vote_lost() {
@@ -218,7 +244,8 @@ fn slow_disk_keeps_vote_lost() {
     }
 }
 
-/// The lost disk was the only voter after one of the changes, and may have handed the cluster on to any node.
+/// The lost disk was the only voter after one of the changes, and may have handed the cluster on to
+/// any node.
 #[test]
 fn lost_successor_needs_a_person() {
     let old = three(0);

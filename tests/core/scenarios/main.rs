@@ -1,4 +1,5 @@
-//! Whole clusters on one simulated clock: the protocol keeps its promises, and the checkers notice when a rule is missing.
+//! Whole clusters on one simulated clock: the protocol keeps its promises, and the checkers notice
+//! when a rule is missing.
 //!
 //! | file | question |
 //! | --- | --- |
@@ -37,8 +38,8 @@
 //! | `suspended` | do the owners of a suspended pool stay? |
 //! | `ties` | does either of two nodes take over with `tieBreaker: git`? |
 //!
-//! `lan` is the cluster of most of these: it loses nothing but what a test cuts. With `RENDEZVIP_SCENARIOS=deep`, tests that let a
-//! fault come at many instants try ten times as many.
+//! `lan` is the cluster of most of these: it loses nothing but what a test cuts. With
+//! `RENDEZVIP_SCENARIOS=deep`, tests that let a fault come at many instants try ten times as many.
 
 mod allowed;
 mod alone;

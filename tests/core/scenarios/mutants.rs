@@ -1,8 +1,10 @@
-//! Without one of its rules the protocol fails: under the attack that is the rule's counter-example two nodes answer for one VIP.
+//! Without one of its rules the protocol fails: under the attack that is the rule's counter-example
+//! two nodes answer for one VIP.
 //!
-//! Some rules replace each other, so they are taken out together, such as the wait after boot, and that a view names only nodes that
-//! were heard steadily. The rule that old evidence does not count has no attack: a node that is cut off for so long has lost its lease
-//! before it could use such evidence (docs/internals/evidence.md).
+//! Some rules replace each other, so they are taken out together, such as the wait after boot, and
+//! that a view names only nodes that were heard steadily. The rule that old evidence does not count
+//! has no attack: a node that is cut off for so long has lost its lease before it could use such
+//! evidence (docs/internals/evidence.md).
 
 use std::time::Duration;
 
@@ -27,7 +29,8 @@ fn options(without: &[Rule], nodes: usize, faults: Faults, seed: u64) -> Options
 
 /// Two nodes answer for one VIP under one of these seeds.
 fn is_noticed(without: &[Rule], nodes: usize, faults: Faults) {
-    let found = (1..=20).find(|seed| !run(&options(without, nodes, faults, *seed)).violations.is_empty());
+    let found =
+        (1..=20).find(|seed| !run(&options(without, nodes, faults, *seed)).violations.is_empty());
     assert!(found.is_some(), "nothing was noticed without {without:?} under {faults:?}");
 }
 
@@ -138,7 +141,11 @@ fn early_acknowledgement_is_noticed() {
 /// A node replaces the voters of a configuration that it has written.
 #[test]
 fn rewritten_phase_is_noticed() {
-    attack_shows(Attack::TwoChanges, &[Rule::OneConfigurationPerNumber, Rule::RecordedVotersGoOn], 3);
+    attack_shows(
+        Attack::TwoChanges,
+        &[Rule::OneConfigurationPerNumber, Rule::RecordedVotersGoOn],
+        3,
+    );
 }
 
 /// During a change of the voters a node counts only the old ones.
@@ -148,17 +155,25 @@ fn old_majority_alone_is_noticed() {
     attack_shows(Attack::Outgrown, &[Rule::BothMajorities], 7);
 }
 
-/// A lease continues on acknowledgements of voters that are no longer in force. The attack does not hit with tuned leases.
+/// A lease continues on acknowledgements of voters that are no longer in force. The attack does not
+/// hit with tuned leases.
 #[test]
 #[ignore = "long: repeats attacks for simulated minutes"]
 fn lease_by_old_voters_is_noticed() {
     let failover = Failover::declared(Duration::from_millis(100), Profile::Default);
-    let options = |seed| options(&[Rule::LeaseFollowsVoters], 7, Faults::Attacks(Some(Attack::LeaseOfTheOldSet)), seed);
+    let options = |seed| {
+        options(
+            &[Rule::LeaseFollowsVoters],
+            7,
+            Faults::Attacks(Some(Attack::LeaseOfTheOldSet)),
+            seed,
+        )
+    };
     assert!((1..=3).any(|seed| !run(&Options { failover, ..options(seed) }).violations.is_empty()));
 }
 
-/// A node that has just booted takes part at once. The lease of the attack is longer than the ARP probes before a first start,
-/// which would hide the missing rules.
+/// A node that has just booted takes part at once. The lease of the attack is longer than the ARP
+/// probes before a first start, which would hide the missing rules.
 #[test]
 fn missing_quarantine_is_noticed() {
     attack_shows(Attack::LongerPace, &[Rule::WaitAfterBoot, Rule::NamedWhenSteady], 3);

@@ -13,7 +13,8 @@ use crate::lan::{Lan, NAMES, generation_with, mac};
 const POOL: &str = "kind: VipPool\nmetadata: {name: web}\n\
                     spec: {addresses: [10.99.1.1-10.99.1.9], prefer: [edge-a, edge-b], failback: manual}\n";
 
-/// The second node restarts, and the owner goes as soon as it is back. That is a rolling upgrade, or a second fault.
+/// The second node restarts, and the owner goes as soon as it is back. That is a rolling upgrade,
+/// or a second fault.
 #[test]
 fn restarted_node_asks_earlier_clients() {
     let address = IpAddr::from([10, 99, 0, 77]);
@@ -51,7 +52,8 @@ fn restarted_node_asks_earlier_clients() {
     }
 }
 
-/// The seventh VIP is link-local. Its owner loses the first of the two interfaces that the pool names.
+/// The seventh VIP is link-local. Its owner loses the first of the two interfaces that the pool
+/// names.
 #[test]
 fn link_local_vip_keeps_its_segment() {
     let mut script = Script::new(&Options { vips: 7, ..Options::default() });
@@ -63,19 +65,29 @@ fn link_local_vip_keeps_its_segment() {
     assert_eq!(script.finish().breaches, []);
 }
 
-/// Routers on other segments often have `fe80::1`, too. The owner reports only a host on the segment of the VIP.
+/// Routers on other segments often have `fe80::1`, too. The owner reports only a host on the
+/// segment of the VIP.
 #[test]
 fn same_address_elsewhere_is_no_conflict() {
     let pool = "kind: VipPool\nmetadata: {name: web}\n\
                 spec: {addresses: [10.99.1.1-10.99.1.8, \"fe80::1\"], interfaces: [eth0], prefer: [edge-a]}\n";
     let mut lan = Lan::formed_among(3, &generation_with(1, &NAMES, pool));
-    let port =
-        |subnet: &str| LocalInterface { subnets: [subnet.parse().unwrap()].into(), ..LocalInterface::with_mac(mac(0)) };
+    let port = |subnet: &str| LocalInterface {
+        subnets: [subnet.parse().unwrap()].into(),
+        ..LocalInterface::with_mac(mac(0))
+    };
     let ports = [("eth0", "10.99.0.0/16"), ("eth1", "10.98.0.0/16")];
-    lan.step(0, Event::Interfaces(ports.map(|(name, subnet)| (name.parse().unwrap(), port(subnet))).into()));
+    lan.step(
+        0,
+        Event::Interfaces(ports.map(|(name, subnet)| (name.parse().unwrap(), port(subnet))).into()),
+    );
     lan.run(Duration::from_secs(5));
     let has_conflict = |name: &str| {
-        let what = Announcement { iface: name.parse().unwrap(), vip: "fe80::1".parse().unwrap(), form: Form::Request };
+        let what = Announcement {
+            iface: name.parse().unwrap(),
+            vip: "fe80::1".parse().unwrap(),
+            form: Form::Request,
+        };
         let bytes = announcement(&what, &LocalInterface::with_mac(mac(77))).to_bytes();
         lan.step(0, Event::Frame { interface: what.iface, bytes });
         lan.run(Duration::from_millis(500));
@@ -84,7 +96,8 @@ fn same_address_elsewhere_is_no_conflict() {
     assert_eq!(["eth1", "eth0"].map(has_conflict), [false, true]);
 }
 
-/// The woken guest has answered queued requests by unicast, which no other node sees. Its hypervisor may have dropped the heartbeats.
+/// The woken guest has answered queued requests by unicast, which no other node sees. Its
+/// hypervisor may have dropped the heartbeats.
 #[test]
 fn owner_announces_after_woken_guest() {
     for loses_heartbeats in [false, true] {
@@ -98,7 +111,11 @@ fn owner_announces_after_woken_guest() {
         lan.join(0);
         lan.announcers.clear();
         lan.run(Duration::from_millis(300));
-        assert_eq!(lan.announcers, vips.iter().map(|vip| (*vip, 1)).collect(), "{loses_heartbeats}");
+        assert_eq!(
+            lan.announcers,
+            vips.iter().map(|vip| (*vip, 1)).collect(),
+            "{loses_heartbeats}"
+        );
     }
 }
 

@@ -13,7 +13,13 @@ use crate::lan::{Lan, generation};
 fn drained_node_with_problem_is_drained() {
     let mut lan = Lan::serving(&generation(1));
     let setting = Note::new(Reason::HostSetting, "host setting: RV0322: arp_ignore is 8 on eth0");
-    lan.step(0, Event::AgentReport(Box::new(AgentReport { notes: vec![setting.clone()], ..AgentReport::default() })));
+    lan.step(
+        0,
+        Event::AgentReport(Box::new(AgentReport {
+            notes: vec![setting.clone()],
+            ..AgentReport::default()
+        })),
+    );
     let vip = *lan.held[0].iter().next().expect("it serves something");
     lan.step(0, Event::Drain);
     lan.run(Duration::from_secs(5));
@@ -27,7 +33,14 @@ fn drained_node_with_problem_is_drained() {
             [&Reason::Drained, &Reason::HostSetting]
         );
         assert!(member.more_notes.iter().eq([&setting]), "{member:?}");
-        let rank = report.ranking(vip).into_iter().find(|rank| rank.node == member.node).expect("it is declared");
-        assert_eq!((rank.eligible, &rank.reason), (false, &member.note.as_ref().expect("a note").message));
+        let rank = report
+            .ranking(vip)
+            .into_iter()
+            .find(|rank| rank.node == member.node)
+            .expect("it is declared");
+        assert_eq!(
+            (rank.eligible, &rank.reason),
+            (false, &member.note.as_ref().expect("a note").message)
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! The open faults of docs/internals/evidence.md. Each test asserts that its fault still occurs.
 //!
-//! A fix makes its test fail. Then assert the right behaviour, move the test to the file of its subject, and update that page.
+//! A fix makes its test fail. Then assert the right behaviour, move the test to the file of its
+//! subject, and update that page.
 
 use std::time::Duration;
 
@@ -12,7 +13,12 @@ const fn seconds(seconds: u64) -> Duration {
 }
 
 fn cluster(nodes: usize, tie_breaker: TieBreaker) -> Script {
-    Script::new(&Options { nodes, tie_breaker: Some(tie_breaker), available: Some(0), ..Options::default() })
+    Script::new(&Options {
+        nodes,
+        tie_breaker: Some(tie_breaker),
+        available: Some(0),
+        ..Options::default()
+    })
 }
 
 /// Ends the run, and asserts that exactly this promise was broken.
@@ -34,7 +40,10 @@ fn reinstalled_winner_runs_rewritten_history() {
     let accepted = running_revision(&script, 0);
     script.reinstall(1, seconds(2));
     script.run(Duration::from_millis(2_400));
-    assert!(script.engine(1).unwrap().in_force().is_none(), "the history is rewritten before the first view");
+    assert!(
+        script.engine(1).unwrap().in_force().is_none(),
+        "the history is rewritten before the first view"
+    );
     script.rewrite_history();
     script.run(seconds(15));
     assert_eq!(running_revision(&script, 1), accepted);

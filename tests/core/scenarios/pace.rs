@@ -10,14 +10,23 @@ use rendezvip_core::sim::{Faults, Options, run};
 use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_core::wire::extension::Kind;
 
-use super::lan::{GATEWAY, Lan, MORE, NAMES, VIPS, WEB, generation, generation_where, generation_with};
+use super::lan::{
+    GATEWAY, Lan, MORE, NAMES, VIPS, WEB, generation, generation_where, generation_with,
+};
 
 const DECLARED: Failover = Failover::declared(Duration::from_millis(100), Profile::Default);
 
 /// Datagrams that a node of a calm cluster sends in a second, once it has formed.
 fn rate(nodes: usize, failover: Failover) -> u64 {
     let [formed, later] = [30, 60].map(Duration::from_secs).map(|span| {
-        let report = run(&Options { nodes, failover, span, faults: Faults::None, loss: Some(0), ..Options::default() });
+        let report = run(&Options {
+            nodes,
+            failover,
+            span,
+            faults: Faults::None,
+            loss: Some(0),
+            ..Options::default()
+        });
         assert!(report.is_clean() && report.false_takeovers == 0);
         report.datagrams
     });
@@ -37,11 +46,15 @@ fn rate_ignores_the_node_count() {
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn small_cluster_sends_in_pairs() {
-    // With an even number, half of the nodes begin one more pair, so that the acknowledgements of a majority are fresh.
-    // Of four nodes, two pairs begin at both ends. Each saves an answer if its heartbeats cross.
-    for (nodes, failover, expected) in
-        [(2, Failover::default(), 14..=17), (3, DECLARED, 19..=22), (4, DECLARED, 34..=40), (5, DECLARED, 39..=42)]
-    {
+    // With an even number, half of the nodes begin one more pair, so that the acknowledgements of a
+    // majority are fresh. Of four nodes, two pairs begin at both ends. Each saves an answer if its
+    // heartbeats cross.
+    for (nodes, failover, expected) in [
+        (2, Failover::default(), 14..=17),
+        (3, DECLARED, 19..=22),
+        (4, DECLARED, 34..=40),
+        (5, DECLARED, 39..=42),
+    ] {
         let rate = rate(nodes, failover);
         assert!(expected.contains(&rate), "{nodes} nodes: {rate} a second");
     }
@@ -66,8 +79,8 @@ fn dropped_multicast_costs_no_lease() {
     assert_eq!(rest(false), (20, 64));
 }
 
-/// An operator moves a host's address to a bridge and back. Short gaps look like storm control, and a long one like a switch that
-/// passes no multicast.
+/// An operator moves a host's address to a bridge and back. Short gaps look like storm control, and
+/// a long one like a switch that passes no multicast.
 #[test]
 fn multicast_returns_after_an_interface_change() {
     for gap in [200, 14_000].map(Duration::from_millis) {
@@ -86,7 +99,11 @@ fn multicast_returns_after_an_interface_change() {
             lan.run(Duration::from_secs(2));
         }
         for second in 0..10 {
-            assert_eq!([0, 1, 2].map(|node| lan.report(node).multicast), [Some(true); 3], "{gap:?}, {second} s later");
+            assert_eq!(
+                [0, 1, 2].map(|node| lan.report(node).multicast),
+                [Some(true); 3],
+                "{gap:?}, {second} s later"
+            );
             lan.run(Duration::from_secs(1));
         }
     }
@@ -117,7 +134,8 @@ fn wakes(lan: &mut Lan) -> [usize; 3] {
     lan.steps = Some(Vec::new());
     lan.run(Duration::from_secs(10));
     [0, 1, 2].map(|node| {
-        let steps: Vec<_> = lan.steps.iter().flatten().filter(|(of, _)| *of == node).map(|(_, at)| *at).collect();
+        let steps: Vec<_> =
+            lan.steps.iter().flatten().filter(|(of, _)| *of == node).map(|(_, at)| *at).collect();
         steps.windows(2).filter(|pair| pair[1] - pair[0] > Duration::from_millis(1)).count() / 10
     })
 }
@@ -144,7 +162,11 @@ fn owner_probes_wake_no_node() {
     lan.run(Duration::from_secs(120));
     lan.asked.clear();
     let wakes = wakes(&mut lan);
-    let probes = lan.asked.iter().filter(|(node, asked)| *node == 0 && *asked != IpAddr::from(GATEWAY)).count();
+    let probes = lan
+        .asked
+        .iter()
+        .filter(|(node, asked)| *node == 0 && *asked != IpAddr::from(GATEWAY))
+        .count();
     assert!((16..=20).contains(&probes), "{probes} probes in ten seconds");
     assert!(wakes.iter().all(|wakes| *wakes <= 15), "{wakes:?} wakes a second");
 }
@@ -153,7 +175,8 @@ fn owner_probes_wake_no_node() {
 fn bursts_wait_for_the_last_upgrade() {
     let (mut lan, generation) = (Lan::new(), generation(1));
     lan.passes_multicast = true;
-    lan.edit = |heartbeat| heartbeat.gossip.retain(|message| Kind::Level.content(message).is_none());
+    lan.edit =
+        |heartbeat| heartbeat.gossip.retain(|message| Kind::Level.content(message).is_none());
     (0..3).for_each(|node| lan.step(node, Event::MayForm(generation.names(), Forming::All)));
     lan.load(&generation);
     lan.run(Duration::from_secs(30));
@@ -173,14 +196,18 @@ fn death_in_bursts_costs_77_ms_on_average() {
         lan.run(Duration::from_millis(phase));
         lan.kill(1);
         lan.run(Duration::from_secs(1));
-        assert!(lan.answers() == VIPS && [0, 2].map(|node| lan.report(node).lapses) == [0, 0], "{phase} ms");
+        assert!(
+            lan.answers() == VIPS && [0, 2].map(|node| lan.report(node).lapses) == [0, 0],
+            "{phase} ms"
+        );
         lan.gap
     });
     let mean = gaps.sum::<Duration>() / u32::try_from(phases.count()).unwrap();
     assert!((74..=79).contains(&mean.as_millis()), "{mean:?}");
 }
 
-/// Bursts give way to turns as the round trip grows, and come back. Meanwhile each node asks a distant peer once a second.
+/// Bursts give way to turns as the round trip grows, and come back. Meanwhile each node asks a
+/// distant peer once a second.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn near_node_keeps_the_short_lease() {
@@ -192,14 +219,18 @@ fn near_node_keeps_the_short_lease() {
         lan.run(Duration::from_secs(10));
         let times = [0, 1, 2].map(|node| lan.report(node).failover.0.as_millis());
         let (rate, slack) = (lan.sent / 30, lan.slack.as_millis());
-        assert!(times == [110; 3] && rate <= 23 && slack >= 30, "{one_way:?}: {times:?}, {rate} a second, {slack} ms");
+        assert!(
+            times == [110; 3] && rate <= 23 && slack >= 30,
+            "{one_way:?}: {times:?}, {rate} a second, {slack} ms"
+        );
         lan.distances.clear();
         lan.run(Duration::from_secs(5));
         assert!(wakes(&mut lan).iter().all(|wakes| *wakes < 20), "{one_way:?}");
     }
 }
 
-/// Peers miss no heartbeat of a node that stands still for less than D minus a round. Its lease may have ended by then.
+/// Peers miss no heartbeat of a node that stands still for less than D minus a round. Its lease may
+/// have ended by then.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn first_stall_moves_no_vip() {
@@ -212,17 +243,24 @@ fn first_stall_moves_no_vip() {
     }
 }
 
-/// A hypervisor stops all guests for about D. None of them has slept long enough to be sure that it stalled.
+/// A hypervisor stops all guests for about D. None of them has slept long enough to be sure that it
+/// stalled.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn short_pause_of_all_nodes_moves_no_vip() {
-    for (phase, length) in (0..70).step_by(10).flat_map(|phase| (30..130).step_by(12).map(move |it| (phase, it))) {
+    for (phase, length) in
+        (0..70).step_by(10).flat_map(|phase| (30..130).step_by(12).map(move |it| (phase, it)))
+    {
         let mut lan = resting();
         let (starts, view) = (lan.starts, lan.view(0));
         lan.run(Duration::from_millis(phase));
         (0..3).for_each(|node| lan.pause(node, Duration::from_millis(length + 3 * node as u64)));
         lan.run(Duration::from_secs(1));
-        assert_eq!((lan.starts, lan.view(0)), (starts, view), "{length} ms, {phase} ms into the round");
+        assert_eq!(
+            (lan.starts, lan.view(0)),
+            (starts, view),
+            "{length} ms, {phase} ms into the round"
+        );
     }
 }
 
@@ -236,12 +274,15 @@ fn stall_of_all_nodes_moves_no_vip() {
     assert_eq!((lan.starts, lan.view(0)), (starts, view));
 }
 
-/// Faults rarely come alone, and a longer lease survives more of them. With `profile: fast` it stays short.
+/// Faults rarely come alone, and a longer lease survives more of them. With `profile: fast` it
+/// stays short.
 #[test]
 fn lease_is_longer_after_a_change_of_members() {
     let is_short = |profile: &str| {
         let spec = format!("metadata: {{name: lab}}\nspec: {{failover: {{profile: {profile}}}}}\n");
-        let generation = generation_where(1, &MORE[..4], WEB, |text| text.replace("metadata: {name: lab}\n", &spec));
+        let generation = generation_where(1, &MORE[..4], WEB, |text| {
+            text.replace("metadata: {name: lab}\n", &spec)
+        });
         let mut lan = Lan::formed_among(4, &generation);
         lan.passes_multicast = true;
         lan.run(Duration::from_secs(30));

@@ -8,10 +8,12 @@ use rendezvip_core::membership::view::Configuration;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::placement::generation::Generation;
 
-use crate::lan::{Lan, MORE, NAMES, VIPS, generation, generation_of, generation_where, generation_with};
+use crate::lan::{
+    Lan, MORE, NAMES, VIPS, generation, generation_of, generation_where, generation_with,
+};
 
-/// A node no longer hears one of two others, and the third hears both. The old eligibility that it remembers must not replace the newer
-/// one again and again (found by the model checker).
+/// A node no longer hears one of two others, and the third hears both. The old eligibility that it
+/// remembers must not replace the newer one again and again (found by the model checker).
 #[test]
 fn old_eligibility_withdraws_no_newer_one() {
     let mut lan = Lan::serving(&generation(1));
@@ -30,8 +32,8 @@ fn old_eligibility_withdraws_no_newer_one() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// A node that hears nobody can accept no view, so a view that names it would never be settled. The others go on without it and
-/// can take over from each other.
+/// A node that hears nobody can accept no view, so a view that names it would never be settled. The
+/// others go on without it and can take over from each other.
 #[test]
 fn deaf_node_does_not_block_takeover() {
     let mut lan = Lan::serving(&generation(1));
@@ -71,7 +73,11 @@ fn returning_node_that_goes_deaf_stays_out() {
         lan.interface(0, false);
         lan.run(Duration::from_secs(1));
         assert_eq!(lan.served(), VIPS, "{late} ms late: {:?}", lan.held);
-        assert!(lan.gap < Duration::from_millis(300), "{late} ms late: a VIP was unserved for {:?}", lan.gap);
+        assert!(
+            lan.gap < Duration::from_millis(300),
+            "{late} ms late: a VIP was unserved for {:?}",
+            lan.gap
+        );
     }
 }
 
@@ -87,7 +93,8 @@ fn cluster_forms_without_deaf_node() {
     assert_eq!((lan.served(), lan.held[2].len()), (VIPS, 0), "{:?}", lan.held);
 }
 
-/// The voters cannot change while an added node hears nobody. The others still take over from each other.
+/// The voters cannot change while an added node hears nobody. The others still take over from each
+/// other.
 #[test]
 fn deaf_newcomer_does_not_block_takeover() {
     for (old, new) in [(3, 4), (3, 5), (2, 3)] {
@@ -98,12 +105,16 @@ fn deaf_newcomer_does_not_block_takeover() {
         lan.interface(0, false);
         lan.run(Duration::from_secs(1));
         assert_eq!(lan.served(), VIPS, "{old} to {new}: {:?}", lan.held);
-        assert!(lan.gap < Duration::from_millis(300), "{old} to {new}: a VIP was unserved for {:?}", lan.gap);
+        assert!(
+            lan.gap < Duration::from_millis(300),
+            "{old} to {new}: a VIP was unserved for {:?}",
+            lan.gap
+        );
     }
 }
 
-/// A deaf node keeps the last view and cannot pass it on. The others restart, and a node that boots accepts a view only from
-/// another node.
+/// A deaf node keeps the last view and cannot pass it on. The others restart, and a node that boots
+/// accepts a view only from another node.
 #[test]
 fn restarted_majority_ignores_old_view() {
     let web = generation(1);
@@ -116,7 +127,8 @@ fn restarted_majority_ignores_old_view() {
     assert_eq!((lan.served(), lan.held[2].len()), (VIPS, 0), "{:?}", lan.held);
 }
 
-/// A node hears one peer and is heard by the other, so it never gets an answer. Named in a view, it could not accept it.
+/// A node hears one peer and is heard by the other, so it never gets an answer. Named in a view, it
+/// could not accept it.
 #[test]
 fn crossed_links_do_not_block_takeover() {
     let mut lan = Lan::serving(&generation(1));
@@ -133,8 +145,8 @@ fn crossed_links_do_not_block_takeover() {
     assert!(!lan.held[2].is_empty(), "{:?}", lan.held);
 }
 
-/// A hypervisor gives the node only a part of the time. Silence during a pause is no evidence, but silence over all the times in
-/// between is.
+/// A hypervisor gives the node only a part of the time. Silence during a pause is no evidence, but
+/// silence over all the times in between is.
 #[test]
 fn stuttering_node_detects_a_dead_peer() {
     for (on, off) in [(60, 40), (30, 30), (170, 50), (15, 45)] {
@@ -147,7 +159,8 @@ fn stuttering_node_detects_a_dead_peer() {
     }
 }
 
-/// One of three nodes is deaf, and another leaves and comes back. While it is gone there is no majority.
+/// One of three nodes is deaf, and another leaves and comes back. While it is gone there is no
+/// majority.
 #[test]
 fn restarted_node_joins_beside_deaf_one() {
     let web = generation(1);
@@ -162,7 +175,8 @@ fn restarted_node_joins_beside_deaf_one() {
     assert_eq!((lan.served(), lan.held[2].len()), (VIPS, 0), "{:?}", lan.held);
 }
 
-/// The node reported that it hears the others, was named in a view for that, and never received the view.
+/// The node reported that it hears the others, was named in a view for that, and never received the
+/// view.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn node_deaf_when_named_starts_over() {
@@ -178,8 +192,9 @@ fn node_deaf_when_named_starts_over() {
     }
 }
 
-/// A change of the voters was cut short, and the others complete it. The node lacks a majority by the voters that it knows, and
-/// has one by those that name it (found by seed 0x509620c with 4 nodes).
+/// A change of the voters was cut short, and the others complete it. The node lacks a majority by
+/// the voters that it knows, and has one by those that name it (found by seed 0x509620c with 4
+/// nodes).
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn node_deaf_during_voter_change_starts_over() {
@@ -199,7 +214,12 @@ fn node_deaf_during_voter_change_starts_over() {
         lan.run(Duration::from_millis(millis));
         [0, 3].into_iter().for_each(|other| lan.cut(other, 1));
         lan.run(Duration::from_secs(10));
-        assert_eq!((lan.number(0), lan.served()), (2, VIPS), "deaf after {millis} ms: {:?}", lan.held);
+        assert_eq!(
+            (lan.number(0), lan.served()),
+            (2, VIPS),
+            "deaf after {millis} ms: {:?}",
+            lan.held
+        );
     }
 }
 
@@ -216,8 +236,8 @@ fn unheard_successor_still_replaces_all() {
     assert_eq!(lan.held[1].len(), VIPS, "{:?}", lan.held);
 }
 
-/// A node has a majority only together with a peer that cannot accept the view, because that peer has loaded only the next commit
-/// (found by seed 0x4b571d0).
+/// A node has a majority only together with a peer that cannot accept the view, because that peer
+/// has loaded only the next commit (found by seed 0x4b571d0).
 #[test]
 fn node_lacking_commit_does_not_block_next() {
     // Each of the five nodes has a share of these VIPs.
@@ -237,12 +257,13 @@ fn node_lacking_commit_does_not_block_next() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// One of four nodes is removed, and two others do not hear each other. Without it there is no majority of the four; with it the
-/// change is not complete (found by seed 0x49873f9).
+/// One of four nodes is removed, and two others do not hear each other. Without it there is no
+/// majority of the four; with it the change is not complete (found by seed 0x49873f9).
 #[test]
 fn removed_node_stays_while_needed() {
-    let of =
-        |nodes: &[usize], edition| generation_of(edition, &nodes.iter().map(|node| MORE[*node]).collect::<Vec<_>>());
+    let of = |nodes: &[usize], edition| {
+        generation_of(edition, &nodes.iter().map(|node| MORE[*node]).collect::<Vec<_>>())
+    };
     let mut lan = Lan::serving_among(5, &of(&[0, 2, 3, 4], 1));
     lan.cut(2, 3);
     lan.cut(3, 2);
@@ -254,8 +275,8 @@ fn removed_node_stays_while_needed() {
     assert!(lan.gap < Duration::from_millis(1), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// Two nodes are removed at once. If they left one after the other, there would be no majority in between (found by seed
-/// 0x496ed62).
+/// Two nodes are removed at once. If they left one after the other, there would be no majority in
+/// between (found by seed 0x496ed62).
 #[test]
 fn removed_nodes_leave_together() {
     let of = |names: [usize; 3], edition| generation_of(edition, &names.map(|node| MORE[node]));
@@ -269,8 +290,9 @@ fn removed_nodes_leave_together() {
     assert!(lan.gap < Duration::from_millis(1), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// Two of four nodes are removed while the others do not hear each other. A node that left before all had accepted the current
-/// view was left out of the next one, and there was no majority (found by seed 7 with 5 nodes, after 29 h).
+/// Two of four nodes are removed while the others do not hear each other. A node that left before
+/// all had accepted the current view was left out of the next one, and there was no majority (found
+/// by seed 7 with 5 nodes, after 29 h).
 #[test]
 fn leaving_node_votes_while_needed() {
     let mut lan = two_deaf_to_each_other();
@@ -286,8 +308,8 @@ fn leaving_node_votes_while_needed() {
     assert!(lan.gap < Duration::from_millis(300), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// Only a new node hears both of the others, and it is down. Without a third voter they could hold nothing, so one of the nodes
-/// that leave keeps its vote until the new one comes.
+/// Only a new node hears both of the others, and it is down. Without a third voter they could hold
+/// nothing, so one of the nodes that leave keeps its vote until the new one comes.
 #[test]
 fn voters_change_once_next_ones_can() {
     let mut lan = two_deaf_to_each_other();
@@ -298,13 +320,18 @@ fn voters_change_once_next_ones_can() {
     assert_eq!((lan.report(1).voters.len(), lan.served()), (3, VIPS), "{:?}", lan.held);
     lan.boot(0, &next);
     lan.run(Duration::from_secs(20));
-    assert_eq!((lan.report(1).voters, lan.served()), (next.names().into_iter().collect(), VIPS), "{:?}", lan.held);
+    assert_eq!(
+        (lan.report(1).voters, lan.served()),
+        (next.names().into_iter().collect(), VIPS),
+        "{:?}",
+        lan.held
+    );
     assert!((3..5).all(|node| lan.held[node].is_empty()), "{:?}", lan.held);
     assert!(lan.gap < Duration::from_millis(300), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// The only node that may own the pool exchanges heartbeats with two of four others, and a commit removes one of these two (found by
-/// the seed 901955 with 5 nodes).
+/// The only node that may own the pool exchanges heartbeats with two of four others, and a commit
+/// removes one of these two (found by the seed 901955 with 5 nodes).
 #[test]
 fn voters_keep_the_last_possible_owner() {
     let mut lan = Lan::formed_among(5, &owned_by(1, &MORE[..5], &MORE[..1]));
@@ -336,12 +363,14 @@ fn new_voter_succeeds_the_last_owner() {
 fn owned_by(edition: u32, nodes: &[&str], owners: &[&str]) -> Arc<Generation> {
     let pool = "kind: VipPool\nmetadata: {name: web}\n\
                 spec: {addresses: [10.99.1.1-10.99.1.9], nodeSelector: {matchLabels: {owns: web}}}\n";
-    let label =
-        |text: String, name| text.replace(&format!("{name}, labels: {{"), &format!("{name}, labels: {{owns: web, "));
+    let label = |text: String, name| {
+        text.replace(&format!("{name}, labels: {{"), &format!("{name}, labels: {{owns: web, "))
+    };
     generation_where(edition, nodes, pool, |text| owners.iter().fold(text.to_owned(), label))
 }
 
-/// Five nodes, of which all but the first are declared. The first two of these do not hear each other.
+/// Five nodes, of which all but the first are declared. The first two of these do not hear each
+/// other.
 fn two_deaf_to_each_other() -> Lan {
     let mut lan = Lan::serving_among(5, &generation_of(1, &MORE[1..5]));
     lan.cut(1, 2);
@@ -361,5 +390,9 @@ fn owners_speak_last_after_a_split() {
     lan.join(2);
     lan.run(Duration::from_secs(5));
     assert_eq!(lan.served(), VIPS);
-    assert!(lan.announcers.iter().all(|(vip, node)| lan.held[*node].contains(vip)), "{:?}", lan.announcers);
+    assert!(
+        lan.announcers.iter().all(|(vip, node)| lan.held[*node].contains(vip)),
+        "{:?}",
+        lan.announcers
+    );
 }

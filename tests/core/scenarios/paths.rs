@@ -15,7 +15,10 @@ const fn ms(millis: u64) -> Duration {
 fn with_two_paths(nodes: usize, has_gateway: bool) -> Lan {
     let declare = |text: &str| {
         let add = |text: String, last| {
-            text.replace(&format!(".{last}:7847\""), &format!(".{last}:7847\", otherAddresses: [10.98.0.{last}]"))
+            text.replace(
+                &format!(".{last}:7847\""),
+                &format!(".{last}:7847\", otherAddresses: [10.98.0.{last}]"),
+            )
         };
         (10..13).fold(text.to_owned(), add)
     };
@@ -46,9 +49,13 @@ fn one_path_down_moves_nothing() {
             lan.has_second_path = false
         }
         lan.run(ms(10_000));
-        let (said, address) = (note(&lan, 0, &Reason::PathDown), if is_first { "10.99.0.11" } else { "10.98.0.11" });
+        let (said, address) =
+            (note(&lan, 0, &Reason::PathDown), if is_first { "10.99.0.11" } else { "10.98.0.11" });
         assert!(said.starts_with(&format!("does not hear edge-b at {address}")), "{said}");
-        assert_eq!((lan.starts, lan.gap, lan.report(0).unheard < 10), (starts, Duration::ZERO, true));
+        assert_eq!(
+            (lan.starts, lan.gap, lan.report(0).unheard < 10),
+            (starts, Duration::ZERO, true)
+        );
         lan.join(1);
         lan.has_second_path = true;
         lan.run(ms(3_000));
@@ -59,7 +66,9 @@ fn one_path_down_moves_nothing() {
 /// Its port has a link and passes nothing, in one direction or in both.
 #[test]
 fn node_that_is_cut_off_gives_its_vips_up() {
-    for (nodes, has_gateway, receives) in [(2, true, false), (2, true, true), (3, true, false), (3, false, false)] {
+    for (nodes, has_gateway, receives) in
+        [(2, true, false), (2, true, true), (3, true, false), (3, false, false)]
+    {
         let mut lan = with_two_paths(nodes, has_gateway);
         if receives {
             lan.cut(1, 0)
@@ -74,8 +83,12 @@ fn node_that_is_cut_off_gives_its_vips_up() {
 }
 
 fn available(tie_breaker: &str) -> Arc<Generation> {
-    let declare =
-        |text: &str| text.replace("{name: lab}\n", &format!("{{name: lab}}\nspec: {{tieBreaker: {tie_breaker}}}\n"));
+    let declare = |text: &str| {
+        text.replace(
+            "{name: lab}\n",
+            &format!("{{name: lab}}\nspec: {{tieBreaker: {tie_breaker}}}\n"),
+        )
+    };
     generation_where(1, &NAMES[..2], &WEB.replace("]}", "], partition: available}"), declare)
 }
 
@@ -93,7 +106,8 @@ fn available_pair_fails_over_fast() {
         };
         let outages: Vec<Duration> = (0..100).step_by(10).map(outage).collect();
         assert!(
-            outages.iter().sum::<Duration>() < ms(135) * 10 && outages.iter().all(|it| *it < ms(180)),
+            outages.iter().sum::<Duration>() < ms(135) * 10
+                && outages.iter().all(|it| *it < ms(180)),
             "{outages:?}"
         );
     }

@@ -1,4 +1,5 @@
-//! Hosts pause and the switch hiccups: what can be undone happens at once, and the rest waits for the patience.
+//! Hosts pause and the switch hiccups: what can be undone happens at once, and the rest waits for
+//! the patience.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,8 +21,12 @@ fn pool(fields: &str) -> String {
 
 /// A cluster that serves this pool, at some phase of its heartbeats.
 fn cluster(names: &[&str], pool: &str, failover: &str, phase: u64) -> Lan {
-    let declare =
-        |text: &str| text.replace("{name: lab}\n", &format!("{{name: lab}}\nspec: {{failover: {{{failover}}}}}\n"));
+    let declare = |text: &str| {
+        text.replace(
+            "{name: lab}\n",
+            &format!("{{name: lab}}\nspec: {{failover: {{{failover}}}}}\n"),
+        )
+    };
     let mut lan = Lan::formed_among(names.len(), &generation_where(1, names, pool, declare));
     lan.passes_multicast = phase.is_multiple_of(2);
     lan.run(ms(27_000 + phase * 17));
@@ -55,7 +60,8 @@ fn restart(lan: &mut Lan, node: usize, then: Duration) {
 fn stays(lan: &mut Lan, node: usize, span: Duration, story: &str) {
     for _ in 0..span.as_millis() / 5 {
         lan.run(ms(5));
-        let running: Vec<usize> = (0..lan.held.len()).filter(|node| lan.runs_service(*node, vip())).collect();
+        let running: Vec<usize> =
+            (0..lan.held.len()).filter(|node| lan.runs_service(*node, vip())).collect();
         assert_eq!(running, [node], "{story}");
     }
 }
@@ -85,7 +91,9 @@ fn paused_primary_keeps_its_pool() {
 fn paused_owner_needs_no_failback() {
     for (phase, names) in [(0, &NAMES[..]), (1, &NAMES[..]), (1, &NAMES[..2])] {
         let partition = if names.len() == 2 { "available" } else { "strict" };
-        let fields = format!("together: true, failback: manual, partition: {partition}, handover: {{finish: 5s}}");
+        let fields = format!(
+            "together: true, failback: manual, partition: {partition}, handover: {{finish: 5s}}"
+        );
         let mut lan = cluster(names, &pool(&fields), "", phase);
         let first = lan.held.iter().position(|held| !held.is_empty()).unwrap();
         restart(&mut lan, first, ms(12_000));
@@ -101,7 +109,8 @@ fn paused_owner_needs_no_failback() {
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn pair_sits_out_two_faults() {
-    // The owner needs a moment to get its lease back. Without that, the two pauses are one that outlasts the patience.
+    // The owner needs a moment to get its lease back. Without that, the two pauses are one that
+    // outlasts the patience.
     for gap in (200..3_000).step_by(150) {
         let fields = "together: true, partition: available, handover: {linger: 0s}";
         let mut lan = cluster(&NAMES[..2], &pool(fields), "", 1);
@@ -113,7 +122,8 @@ fn pair_sits_out_two_faults() {
     }
 }
 
-/// The primary wakes within the patience, but cannot serve before the patience ends. The earlier pause delays its return to a view.
+/// The primary wakes within the patience, but cannot serve before the patience ends. The earlier
+/// pause delays its return to a view.
 #[test]
 fn pair_waits_for_a_waking_primary() {
     let fields = "together: true, partition: available, health: [nginx], ifAllFail: takeOver, handover: {linger: 0s}";
@@ -126,7 +136,10 @@ fn pair_waits_for_a_waking_primary() {
                 lan.pause(primary, ms(pause));
                 for _ in 0..(pause + then) / 5 {
                     lan.run(ms(5));
-                    assert!(lan.held[replica].is_empty(), "{failover:?}, primary {primary}, {pause} ms");
+                    assert!(
+                        lan.held[replica].is_empty(),
+                        "{failover:?}, primary {primary}, {pause} ms"
+                    );
                 }
             }
             assert_eq!(lan.held[primary].len(), VIPS);
@@ -138,7 +151,9 @@ fn pair_waits_for_a_waking_primary() {
 fn pause_of_the_others_promotes_no_replica() {
     for (phase, millis) in (0..).zip([70, 120, 150, 300, 1_000, 2_000]) {
         let (mut lan, primary) = database("", phase);
-        (0..3).filter(|node| *node != primary).for_each(|node| lan.pause(node, ms(millis + node as u64 * 20)));
+        (0..3)
+            .filter(|node| *node != primary)
+            .for_each(|node| lan.pause(node, ms(millis + node as u64 * 20)));
         stays(&mut lan, primary, ms(millis + 4_000), &format!("{millis} ms"));
         assert_eq!(lan.answers(), VIPS);
     }
@@ -188,7 +203,10 @@ fn nothing_rests_beside_an_earlier_build() {
     lan.first_level = Some(2);
     let generation = generation_where(1, &NAMES, &pool("handover: {linger: 0s}"), str::to_owned);
     (0..3).for_each(|node| {
-        lan.step(node, Event::MayForm(generation.names(), rendezvip_core::membership::protocol::Forming::All))
+        lan.step(
+            node,
+            Event::MayForm(generation.names(), rendezvip_core::membership::protocol::Forming::All),
+        )
     });
     lan.load(&generation);
     lan.run(ms(5_000));
@@ -230,15 +248,20 @@ fn hiccup_changes_no_owner() {
 /// The successor serves new clients at once, and passes the packets of old connections on.
 #[test]
 fn connections_of_a_silent_host_wait() {
-    for (fields, patience) in [("together: true", 3_000), ("together: true, failover: {patience: 1s}", 1_000)] {
+    for (fields, patience) in
+        [("together: true", 3_000), ("together: true, failover: {patience: 1s}", 1_000)]
+    {
         let mut lan = cluster(&NAMES, &pool(fields), "", 0);
         let owner = lan.held.iter().position(|held| !held.is_empty()).unwrap();
         let name = NodeName::new(NAMES[owner]).unwrap();
         lan.kill(owner);
         let took = until(&mut lan, |lan| lan.answers() == VIPS);
         assert!(took < ms(120), "{took:?}");
-        let forwards =
-            |lan: &Lan| lan.shared.iter().any(|shared| shared.holders.get(&name).map(BTreeSet::len) == Some(VIPS));
+        let forwards = |lan: &Lan| {
+            lan.shared
+                .iter()
+                .any(|shared| shared.holders.get(&name).map(BTreeSet::len) == Some(VIPS))
+        };
         let waited = took + until(&mut lan, |lan| !forwards(lan));
         assert!((ms(patience - 50)..ms(patience + 110)).contains(&waited), "{waited:?}");
     }
@@ -254,7 +277,10 @@ fn thawed_guest_falls_silent_at_once() {
         assert_eq!(lan.answers(), VIPS);
         lan.run(ms(1_000));
         let pause = lan.report(0).pauses.0.unwrap();
-        assert!((ms(1_000)..ms(1_150)).contains(&pause.length), "its peers tell the length: {pause:?}");
+        assert!(
+            (ms(1_000)..ms(1_150)).contains(&pause.length),
+            "its peers tell the length: {pause:?}"
+        );
     }
 }
 

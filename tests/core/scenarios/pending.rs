@@ -1,4 +1,5 @@
-//! Commits rename, merge and split pools and change their rules, while checks fail and one node is late with the commit.
+//! Commits rename, merge and split pools and change their rules, while checks fail and one node is
+//! late with the commit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +15,12 @@ use crate::lan::{CHECKED, Lan, NAMES, VIPS, every, generation, generation_with, 
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn declare<'a>(edition: u32, pools: impl IntoIterator<Item = (&'a str, String)>) -> Arc<Generation> {
-    let document = |(name, spec)| format!("kind: VipPool\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n");
+fn declare<'a>(
+    edition: u32,
+    pools: impl IntoIterator<Item = (&'a str, String)>,
+) -> Arc<Generation> {
+    let document =
+        |(name, spec)| format!("kind: VipPool\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n");
     let documents: Vec<String> = pools.into_iter().map(document).collect();
     generation_with(edition, &NAMES, &documents.join("---\napiVersion: rendezvip/v1\n"))
 }
@@ -29,7 +34,8 @@ fn stays_calm(lan: &mut Lan, seconds: u32) -> bool {
     })
 }
 
-/// edge-c returns with a commit that the others lack, as during `rollout hold`. It adds a check that fails there.
+/// edge-c returns with a commit that the others lack, as during `rollout hold`. It adds a check
+/// that fails there.
 #[test]
 fn pending_check_moves_nothing() {
     let mut lan = Lan::serving(&generation(1));
@@ -47,9 +53,16 @@ fn pending_check_moves_nothing() {
 /// The check of two pools fails everywhere. A commit merges them, and edge-a cannot fetch it.
 #[test]
 fn pending_merge_drops_no_pool() {
-    let pool = |addresses: &str, node: &str| format!("addresses: [{addresses}], health: [nginx], prefer: [{node}]");
-    let apart =
-        declare(1, [("p", pool("10.99.1.1-10.99.1.4", "edge-a")), ("q", pool("10.99.1.5-10.99.1.9", "edge-b"))]);
+    let pool = |addresses: &str, node: &str| {
+        format!("addresses: [{addresses}], health: [nginx], prefer: [{node}]")
+    };
+    let apart = declare(
+        1,
+        [
+            ("p", pool("10.99.1.1-10.99.1.4", "edge-a")),
+            ("q", pool("10.99.1.5-10.99.1.9", "edge-b")),
+        ],
+    );
     let mut lan = Lan::formed_among(3, &apart);
     (0..3).for_each(|node| lan.step(node, nginx(false)));
     lan.run(SECOND * 5);
@@ -60,12 +73,18 @@ fn pending_merge_drops_no_pool() {
     assert_eq!((lan.served(), lan.starts), (VIPS, 0));
     // After a minute edge-a leaves, and hands its VIPs over.
     assert!(stays_calm(&mut lan, 20));
-    assert!(lan.runs(1) == "edition 2" && lan.gap < SECOND / 100, "{}, a gap of {:?}", lan.runs(1), lan.gap);
+    assert!(
+        lan.runs(1) == "edition 2" && lan.gap < SECOND / 100,
+        "{}, a gap of {:?}",
+        lan.runs(1),
+        lan.gap
+    );
 }
 
 #[test]
 fn renamed_pool_stays_damped() {
-    let named = |edition, name| declare(edition, [(name, "addresses: [10.99.1.1-10.99.1.9]".to_owned())]);
+    let named =
+        |edition, name| declare(edition, [(name, "addresses: [10.99.1.1-10.99.1.9]".to_owned())]);
     let mut lan = Lan::serving(&named(1, "web"));
     for _ in 0..2 {
         lan.kill(2);
@@ -106,18 +125,33 @@ impl Pool {
     fn spec(&self) -> String {
         let vips: Vec<String> = self.vips.iter().map(|vip| format!("10.99.1.{vip}")).collect();
         let mut fields = vec![format!("addresses: [{}]", vips.join(", "))];
-        fields.extend((!self.health.is_empty()).then(|| format!("health: [{}]", self.health.join(", "))));
+        fields.extend(
+            (!self.health.is_empty()).then(|| format!("health: [{}]", self.health.join(", "))),
+        );
         fields.extend(self.rules.iter().map(|(key, value)| format!("{key}: {value}")));
         fields.join(", ")
     }
 
     fn change_rule(&mut self, random: &mut Random) {
         match random.below(7) {
-            0 | 1 => self.health = random.pick(&[vec![], vec!["x"], vec!["x"], vec!["y"], vec!["x", "y"]]),
-            2 | 3 => _ = self.rules.insert("ifAllFail", random.pick(&["keep", "release", "takeOver", "takeOver"])),
+            0 | 1 => {
+                self.health =
+                    random.pick(&[vec![], vec!["x"], vec!["x"], vec!["y"], vec!["x", "y"]])
+            }
+            2 | 3 => {
+                _ = self
+                    .rules
+                    .insert("ifAllFail", random.pick(&["keep", "release", "takeOver", "takeOver"]))
+            }
             4 => _ = self.rules.insert("together", random.pick(&["true", "true", "false"])),
-            5 => _ = self.rules.insert("failback", random.pick(&["manual", "manual", "{after: 1s}"])),
-            _ => _ = self.rules.insert("prefer", random.pick(&["[edge-a]", "[edge-b]", "[edge-c, edge-a]"])),
+            5 => {
+                _ = self.rules.insert("failback", random.pick(&["manual", "manual", "{after: 1s}"]))
+            }
+            _ => {
+                _ = self
+                    .rules
+                    .insert("prefer", random.pick(&["[edge-a]", "[edge-b]", "[edge-c, edge-a]"]))
+            }
         }
         if self.health.is_empty() {
             self.rules.remove("ifAllFail");
@@ -214,7 +248,8 @@ impl Story {
                     self.lan.step(node, Event::Loaded(self.commit()));
                     self.lan.run(Duration::from_millis(self.random.below(150) as u64));
                 }
-                let promise = if stays || self.late.is_some() { Promise::Still } else { Promise::Kept };
+                let promise =
+                    if stays || self.late.is_some() { Promise::Still } else { Promise::Kept };
                 (format!("commit, late {:?}: {:?}", self.late, self.pools), promise)
             }
             (0 | 1, Some(late)) => {
@@ -238,7 +273,10 @@ impl Story {
             (8, _) => {
                 let drained = self.drained.take();
                 self.drained = drained.is_none().then_some(node);
-                self.lan.step(drained.unwrap_or(node), if drained.is_some() { Event::Resume } else { Event::Drain });
+                self.lan.step(
+                    drained.unwrap_or(node),
+                    if drained.is_some() { Event::Resume } else { Event::Drain },
+                );
                 (format!("drained: {:?}", self.drained), Promise::Kept)
             }
             _ => {
@@ -258,16 +296,25 @@ impl Story {
     fn judge(&self, must_stay_served: &[Vip]) -> Option<String> {
         let owner = |vip: &Vip| self.lan.held.iter().position(|held| held.contains(vip));
         for (name, pool) in &self.lan.report(0).generation?.desired.pools {
-            let fails = |node: usize| pool.health.iter().any(|check| self.failing.contains(&(node, check.as_str())));
-            let healthy: Vec<usize> = (0..3).filter(|node| self.drained != Some(*node) && !fails(*node)).collect();
+            let fails = |node: usize| {
+                pool.health.iter().any(|check| self.failing.contains(&(node, check.as_str())))
+            };
+            let healthy: Vec<usize> =
+                (0..3).filter(|node| self.drained != Some(*node) && !fails(*node)).collect();
             for vip in &pool.addresses {
                 let wrong = match (owner(vip), healthy.is_empty(), pool.if_all_fail) {
-                    (one, ..) if pool.together && one != owner(&pool.addresses[0]) => "apart despite together",
+                    (one, ..) if pool.together && one != owner(&pool.addresses[0]) => {
+                        "apart despite together"
+                    }
                     (None, false, _) => "unserved beside a healthy node",
-                    (Some(owner), false, _) if !healthy.contains(&owner) => "on a failing node beside a healthy one",
+                    (Some(owner), false, _) if !healthy.contains(&owner) => {
+                        "on a failing node beside a healthy one"
+                    }
                     (Some(_), true, IfAllFail::Release) => "served despite release",
                     (None, true, IfAllFail::TakeOver) => "unserved despite takeOver",
-                    (None, true, IfAllFail::Keep) if must_stay_served.contains(vip) => "dropped despite keep",
+                    (None, true, IfAllFail::Keep) if must_stay_served.contains(vip) => {
+                        "dropped despite keep"
+                    }
                     _ => continue,
                 };
                 return Some(format!("{vip} of {name} is {wrong}"));
@@ -277,7 +324,8 @@ impl Story {
     }
 }
 
-/// After each step the cluster has time to calm down. Then the owners must be those that docs/repository.md promises.
+/// After each step the cluster has time to calm down. Then the owners must be those that
+/// docs/repository.md promises.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn random_stories_keep_the_promises() {
@@ -292,7 +340,9 @@ fn random_stories_keep_the_promises() {
             log.push(format!("{step} => {:?}, {} starts", story.lan.held, story.lan.starts));
             served.retain(|_| promise >= Promise::Kept);
             let most = if promise == Promise::Still { 0 } else { 24 };
-            let wrong = story.judge(&served).or((story.lan.starts > most).then(|| "too many moves".to_owned()));
+            let wrong = story
+                .judge(&served)
+                .or((story.lan.starts > most).then(|| "too many moves".to_owned()));
             assert!(is_calm && wrong.is_none(), "calm: {is_calm}, {wrong:?}\n{}", log.join("\n"));
         }
     }

@@ -1,4 +1,5 @@
-//! Every kind of fault, at random times and aimed at view changes, breaks no promise while no rule is missing.
+//! Every kind of fault, at random times and aimed at view changes, breaks no promise while no rule
+//! is missing.
 
 use std::time::Duration;
 
@@ -48,7 +49,8 @@ fn takeover_lasts_one_heartbeat() {
     assert!(outage.p50 <= 100 && outage.max <= 150, "{outage:?}");
 }
 
-/// A node whose cable is bad again and again loses its VIPs each time, and gets them back later each time.
+/// A node whose cable is bad again and again loses its VIPs each time, and gets them back later
+/// each time.
 #[test]
 #[ignore = "long: needs much simulated time"]
 fn bad_cable_moves_vips_seldom() {
@@ -66,7 +68,12 @@ fn same_seed_repeats_the_trace() {
 #[ignore = "long: repeats its story many times"]
 fn spread_connections_outlast_planned_stops() {
     for nodes in 3..=5 {
-        let options = Options { faults: Faults::Leaves, loss: Some(0), spread: Spread::Flows, ..minutes(nodes, 7, 3) };
+        let options = Options {
+            faults: Faults::Leaves,
+            loss: Some(0),
+            spread: Spread::Flows,
+            ..minutes(nodes, 7, 3)
+        };
         let report = run(&options);
         assert_eq!(report.lost_flows, [], "{nodes} nodes");
         assert_eq!(report.hung_flows, [], "{nodes} nodes");

@@ -1,5 +1,5 @@
-//! A person forms the cluster from the nodes that are left. The others return where nobody hears those, and read on the status branch
-//! which voters count now.
+//! A person forms the cluster from the nodes that are left. The others return where nobody hears
+//! those, and read on the status branch which voters count now.
 //!
 //! `Lan::step` fails as soon as two nodes serve one VIP.
 
@@ -23,10 +23,13 @@ fn names(nodes: &[usize]) -> BTreeSet<NodeName> {
 
 /// The voters by which a node goes on, as the status branch names them.
 fn record(lan: &Lan, node: usize) -> Event {
-    Event::Recorded(Recorded::Voters(lan.report(node).view.map(|view| view.configuration().clone())))
+    Event::Recorded(Recorded::Voters(
+        lan.report(node).view.map(|view| view.configuration().clone()),
+    ))
 }
 
-/// Three nodes serve. Two of them die, and a person forms the cluster from `edge-a`, which is cut off from then on.
+/// Three nodes serve. Two of them die, and a person forms the cluster from `edge-a`, which is cut
+/// off from then on.
 fn formed_by_a_person() -> Lan {
     let mut lan = Lan::serving(&generation(1));
     lan.kill(1);
@@ -95,8 +98,8 @@ fn reinstalled_nodes_found_no_second_cluster() {
     reunite(lan);
 }
 
-/// The cut ends for a moment, and the daemon of the recorded voter dies. Its goodbye names no disk, which is no empty disk (found by
-/// the seed 901854 with 3 nodes).
+/// The cut ends for a moment, and the daemon of the recorded voter dies. Its goodbye names no disk,
+/// which is no empty disk (found by the seed 901854 with 3 nodes).
 #[test]
 fn dead_daemon_has_no_empty_disk() {
     for (are_wiped, heard_for) in [(false, 0), (false, 70), (true, 0), (true, 70)] {
@@ -118,12 +121,18 @@ fn dead_daemon_has_no_empty_disk() {
         lan.isolate(0);
         lan.boot(0, &generation(1));
         lan.run(A_WHILE);
-        assert_eq!(lan.held[0].len(), VIPS, "wiped: {are_wiped}, heard for {heard_for} ms: {:?}", lan.held);
+        assert_eq!(
+            lan.held[0].len(),
+            VIPS,
+            "wiped: {are_wiped}, heard for {heard_for} ms: {:?}",
+            lan.held
+        );
         reunite(lan);
     }
 }
 
-/// A person forms the cluster from two of five nodes. One of the two loses its disk, and meets the other three before its partner.
+/// A person forms the cluster from two of five nodes. One of the two loses its disk, and meets the
+/// other three before its partner.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn emptied_voter_frees_no_old_majority() {
@@ -151,14 +160,20 @@ fn emptied_voter_frees_no_old_majority() {
         lan.mend(0, 1);
         lan.mend(1, 0);
         lan.run(A_WHILE);
-        assert_eq!(lan.held[0].len() + lan.held[1].len(), VIPS, "wiped: {are_wiped}: {:?}", lan.held);
+        assert_eq!(
+            lan.held[0].len() + lan.held[1].len(),
+            VIPS,
+            "wiped: {are_wiped}: {:?}",
+            lan.held
+        );
         [0, 1].iter().for_each(|node| lan.join(*node));
         lan.run(A_WHILE);
         assert_eq!((lan.served(), lan.report(4).voters.len()), (VIPS, 5), "{:?}", lan.held);
     }
 }
 
-/// The sole recorded voter takes two nodes in and loses its disk, before the branch names the three.
+/// The sole recorded voter takes two nodes in and loses its disk, before the branch names the
+/// three.
 #[test]
 fn emptied_voter_may_have_successors() {
     let five = generation_of(1, &MORE[..5]);
@@ -228,7 +243,8 @@ fn isolated_nodes_give_up_their_view() {
     reunite(lan);
 }
 
-/// Two nodes run, and a commit replaces them. The new ones remember earlier voters, and of those that run only one.
+/// Two nodes run, and a commit replaces them. The new ones remember earlier voters, and of those
+/// that run only one.
 #[test]
 fn superseded_nodes_meet_all_recorded_voters() {
     let voters = |number: u64, nodes: &[usize]| {
@@ -240,7 +256,9 @@ fn superseded_nodes_meet_all_recorded_voters() {
     lan.passes_multicast = true;
     // Their first heartbeats arrive, and those to them get lost. Only those would name the voters.
     [(0, 2), (0, 3), (1, 2), (1, 3)].iter().for_each(|(from, to)| lan.cut(*from, *to));
-    for (node, disk) in [&latest, &latest, &voters(2, &[0, 2]), &voters(0, &[0, 2, 3])].into_iter().enumerate() {
+    for (node, disk) in
+        [&latest, &latest, &voters(2, &[0, 2]), &voters(0, &[0, 2, 3])].into_iter().enumerate()
+    {
         lan.kill(node);
         lan.remembers(node, disk.clone());
         lan.boot(node, &newest);
@@ -271,10 +289,12 @@ fn person_overrules_the_record() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// The status branch was copied from another cluster of this name. No node that restarts is lost to one that runs.
+/// The status branch was copied from another cluster of this name. No node that restarts is lost to
+/// one that runs.
 #[test]
 fn wrong_record_costs_a_running_cluster_nothing() {
-    let foreign = Configuration::formed([NodeName::new("core-a").unwrap()].into(), 9_000_000_000_000, None);
+    let foreign =
+        Configuration::formed([NodeName::new("core-a").unwrap()].into(), 9_000_000_000_000, None);
     let mut lan = Lan::serving(&generation(1));
     for node in 0..3 {
         lan.kill(node);

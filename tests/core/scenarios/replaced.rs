@@ -1,4 +1,5 @@
-//! A commit replaces all nodes that carry a pool. It waits for the new ones, which may be down or unhealthy.
+//! A commit replaces all nodes that carry a pool. It waits for the new ones, which may be down or
+//! unhealthy.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +11,8 @@ use rendezvip_core::name::NodeName;
 use rendezvip_core::placement::generation::Generation;
 
 use crate::lan::{
-    CHECKED, Lan, MORE, NAMES, VIPS, WEB, every, generation, generation_of, generation_where, generation_with, mac,
-    nginx,
+    CHECKED, Lan, MORE, NAMES, VIPS, WEB, every, generation, generation_of, generation_where,
+    generation_with, mac, nginx,
 };
 
 /// A commit replaces all nodes, and the new ones are down.
@@ -30,11 +31,12 @@ fn replaced_nodes_serve_until_successors_come() {
     assert!(lan.gap < Duration::from_millis(500), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// The voters were changing when the next commit replaced all nodes. Those that were to leave had to serve until the successor came,
-/// and it had no vote in that change.
+/// The voters were changing when the next commit replaced all nodes. Those that were to leave had
+/// to serve until the successor came, and it had no vote in that change.
 #[test]
 fn successor_joins_a_change_that_waits_for_it() {
-    let named = |nodes: &[usize]| nodes.iter().map(|node| NodeName::new(MORE[*node]).unwrap()).collect();
+    let named =
+        |nodes: &[usize]| nodes.iter().map(|node| NodeName::new(MORE[*node]).unwrap()).collect();
     let (before, next) = (generation_of(1, &MORE[..3]), generation_of(2, &MORE[3..4]));
     let mut lan = Lan::new_among(4);
     for node in 0..3 {
@@ -47,10 +49,12 @@ fn successor_joins_a_change_that_waits_for_it() {
     assert_eq!(lan.held[3].len(), VIPS, "{:?}", lan.held);
 }
 
-/// The voters were changing from edge-a to edge-c when a commit declared edge-a again, with a witness that has only this commit.
+/// The voters were changing from edge-a to edge-c when a commit declared edge-a again, with a
+/// witness that has only this commit.
 #[test]
 fn change_is_given_up_beside_new_witness() {
-    let named = |nodes: &[usize]| nodes.iter().map(|node| NodeName::new(MORE[*node]).unwrap()).collect();
+    let named =
+        |nodes: &[usize]| nodes.iter().map(|node| NodeName::new(MORE[*node]).unwrap()).collect();
     let before = generation_of(1, &[MORE[0], MORE[2]]);
     let next = generation_where(2, &MORE[..2], WEB, |text| with(text, 1, "weight: 0"));
     let mut lan = Lan::new();
@@ -84,7 +88,9 @@ fn pool_beside_two_witnesses(edition: u32, nodes: [usize; 3], pool: &str) -> Arc
 #[test]
 fn replaced_nodes_serve_beside_witness() {
     let witness = |text: &str| with(text, 2, "weight: 0");
-    let of = |edition, nodes: [usize; 3]| generation_where(edition, &nodes.map(|node| MORE[node]), WEB, witness);
+    let of = |edition, nodes: [usize; 3]| {
+        generation_where(edition, &nodes.map(|node| MORE[node]), WEB, witness)
+    };
     let new = of(2, [2, 3, 4]);
     let mut lan = Lan::formed_among(5, &of(1, [0, 1, 2]));
     (3..5).for_each(|node| lan.kill(node));
@@ -123,7 +129,8 @@ fn commit_with_missing_successor_is_correctable() {
     assert_eq!(lan.held[4].len(), VIPS, "{:?}", lan.held);
 }
 
-/// All load a commit, and its new nodes are drained at the moment at which they join: the voters change, and the commit waits.
+/// All load a commit, and its new nodes are drained at the moment at which they join: the voters
+/// change, and the commit waits.
 fn drained_as_they_come(lan: &mut Lan, next: &Arc<Generation>, newcomers: std::ops::Range<usize>) {
     lan.load(next);
     assert!((0..100_000).any(|_| {
@@ -146,7 +153,8 @@ fn commit_with_drained_successor_is_correctable() {
     assert!(lan.gap < Duration::from_millis(5), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// All nodes are replaced, the new ones are drained, and the commit is reverted. The new nodes may then go.
+/// All nodes are replaced, the new ones are drained, and the commit is reverted. The new nodes may
+/// then go.
 #[test]
 fn reverted_replacement_frees_successors() {
     let mut lan = Lan::serving_among(6, &generation_of(1, &MORE[..3]));
@@ -198,7 +206,8 @@ fn unhealthy_owner_awaits_successor() {
     assert_eq!(lan.held[0].len(), VIPS, "{:?}", lan.held);
 }
 
-/// A commit waits for a successor. The old owner is isolated, unplugged or drained for a while, and then back.
+/// A commit waits for a successor. The old owner is isolated, unplugged or drained for a while, and
+/// then back.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn absent_owner_does_not_release_commit() {
@@ -235,11 +244,17 @@ fn restarted_owner_serves_while_commit_waits() {
         lan.boot(node, &old);
         lan.step(node, Event::Loaded(next.clone()));
         lan.run(Duration::from_secs(15));
-        assert_eq!((lan.held[node].is_empty(), lan.served()), (false, VIPS), "{node}: {:?}", lan.held);
+        assert_eq!(
+            (lan.held[node].is_empty(), lan.served()),
+            (false, VIPS),
+            "{node}: {:?}",
+            lan.held
+        );
     }
 }
 
-/// The commit that replaces all nodes is not in force. By the one in force another node can take over from an unhealthy one.
+/// The commit that replaces all nodes is not in force. By the one in force another node can take
+/// over from an unhealthy one.
 #[test]
 fn checks_count_while_commit_waits() {
     let pool = CHECKED.replace("health", "failback: {after: 1s}, health");
@@ -272,7 +287,8 @@ fn removed_check_counts_until_in_force() {
 /// The old nodes stay, and the commit that waits cordons them.
 #[test]
 fn checks_count_while_cordon_waits() {
-    let cordoned = |text: &str| (0..3).fold(text.to_owned(), |text, node| with(&text, node, "cordon: true"));
+    let cordoned =
+        |text: &str| (0..3).fold(text.to_owned(), |text, node| with(&text, node, "cordon: true"));
     let mut lan = Lan::serving_among(4, &generation_with(1, &NAMES, CHECKED));
     lan.kill(3);
     lan.load(&generation_where(2, &MORE[..4], CHECKED, cordoned));
@@ -294,7 +310,8 @@ fn pending_check_changes_no_view() {
     assert_eq!((lan.view(0), lan.served(), lan.ready(0).as_str()), (view, VIPS, "Running "));
 }
 
-/// Only the new nodes are to have the check. It fails on the old ones, which must not negotiate about it.
+/// Only the new nodes are to have the check. It fails on the old ones, which must not negotiate
+/// about it.
 #[test]
 fn pending_check_causes_no_churn() {
     let mut lan = Lan::serving_among(6, &generation_of(1, &MORE[..3]));
@@ -310,8 +327,10 @@ fn pending_check_causes_no_churn() {
 /// No node has an interface in the subnet of the pool.
 #[test]
 fn unplaceable_pool_does_not_block_change() {
-    let pools =
-        format!("{WEB}---\napiVersion: rendezvip/v1\n{}", WEB.replace("web", "later").replace("10.99", "172.16"));
+    let pools = format!(
+        "{WEB}---\napiVersion: rendezvip/v1\n{}",
+        WEB.replace("web", "later").replace("10.99", "172.16")
+    );
     let mut lan = Lan::formed_among(4, &generation_with(1, &NAMES, &pools));
     lan.run(Duration::from_secs(60));
     lan.load(&generation_with(2, &MORE[..4], &pools));
@@ -320,11 +339,14 @@ fn unplaceable_pool_does_not_block_change() {
     assert!(!lan.held[3].is_empty(), "{:?}", lan.held);
 }
 
-/// The only healthy node for the pool is dead. Its successor need not be healthy, since others are to carry the pool too.
+/// The only healthy node for the pool is dead. Its successor need not be healthy, since others are
+/// to carry the pool too.
 #[test]
 fn unhealthy_pool_does_not_block_replacement() {
-    let pools =
-        format!("{WEB}---\napiVersion: rendezvip/v1\n{}", CHECKED.replace("web", "db").replace("10.99.1", "10.99.2"));
+    let pools = format!(
+        "{WEB}---\napiVersion: rendezvip/v1\n{}",
+        CHECKED.replace("web", "db").replace("10.99.1", "10.99.2")
+    );
     let mut lan = Lan::new_among(4);
     (1..4).for_each(|node| lan.step(node, nginx(false)));
     let old = generation_with(1, &NAMES, &pools);
@@ -372,7 +394,8 @@ fn idle_node_stays_until_replaced() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// The successor has only the last commit. That comes into force after the voters have changed, not with them.
+/// The successor has only the last commit. That comes into force after the voters have changed, not
+/// with them.
 #[test]
 fn late_successor_awaits_no_slow_disk() {
     let pools = "kind: VipPool\nmetadata: {name: db}\nspec: {addresses: [10.99.1.1], nodeSelector: {matchLabels: {edition: e1}}, prefer: [edge-a]}\n\
@@ -381,14 +404,23 @@ fn late_successor_awaits_no_slow_disk() {
         move |text: &str| {
             let others = MORE.iter().enumerate().filter(|(at, _)| !nodes.contains(at));
             others.fold(text.to_owned(), |text, (_, name)| {
-                let text =
-                    text.replace(&format!("{{name: {name}, labels: {{edition: e1}}}}"), &format!("{{name: {name}}}"));
-                text.replace(&format!("{{name: {name}, labels: {{edition: e2}}}}"), &format!("{{name: {name}}}"))
+                let text = text.replace(
+                    &format!("{{name: {name}, labels: {{edition: e1}}}}"),
+                    &format!("{{name: {name}}}"),
+                );
+                text.replace(
+                    &format!("{{name: {name}, labels: {{edition: e2}}}}"),
+                    &format!("{{name: {name}}}"),
+                )
             })
         }
     };
-    let next =
-        generation_where(2, &MORE[1..4], &pools.replace("e1", "e2").replace(", prefer: [edge-a]", ""), only(&[3]));
+    let next = generation_where(
+        2,
+        &MORE[1..4],
+        &pools.replace("e1", "e2").replace(", prefer: [edge-a]", ""),
+        only(&[3]),
+    );
     let mut lan = Lan::formed_among(4, &generation_where(1, &NAMES, pools, only(&[0])));
     lan.kill(3);
     lan.load(&next);
@@ -402,7 +434,8 @@ fn late_successor_awaits_no_slow_disk() {
     assert!(lan.gap < Duration::from_secs(1), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// The successor takes nothing, and the corrected commit names nodes that are down. The old node goes on.
+/// The successor takes nothing, and the corrected commit names nodes that are down. The old node
+/// goes on.
 #[test]
 fn replacement_is_undone_without_successors() {
     let mut lan = Lan::serving_among(4, &generation_of(1, &MORE[..1]));
@@ -415,7 +448,8 @@ fn replacement_is_undone_without_successors() {
     assert_eq!(lan.held[0].len(), VIPS, "{:?}", lan.held);
 }
 
-/// The successor takes nothing. The next commit declares both nodes, and the one after that a further one.
+/// The successor takes nothing. The next commit declares both nodes, and the one after that a
+/// further one.
 #[test]
 fn replacement_can_become_an_addition() {
     let mut lan = Lan::formed_among(5, &beside_two_witnesses(1, [0, 1, 2]));
@@ -428,7 +462,8 @@ fn replacement_can_become_an_addition() {
     assert!(lan.gap < Duration::from_millis(5), "a VIP was unserved for {:?}", lan.gap);
 }
 
-/// A replacement is reverted and made again while the voters change, and the successor takes nothing.
+/// A replacement is reverted and made again while the voters change, and the successor takes
+/// nothing.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn repeated_replacement_leaves_no_gap() {
@@ -440,7 +475,11 @@ fn repeated_replacement_leaves_no_gap() {
             lan.run(Duration::from_millis(span));
         }
         assert_eq!(lan.held[0].len(), VIPS, "{millis} ms: {:?}", lan.held);
-        assert!(lan.gap < Duration::from_millis(5), "{millis} ms: a VIP was unserved for {:?}", lan.gap);
+        assert!(
+            lan.gap < Duration::from_millis(5),
+            "{millis} ms: a VIP was unserved for {:?}",
+            lan.gap
+        );
     }
 }
 
@@ -459,10 +498,13 @@ fn replaced_nodes_serve_a_renamed_pool() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// The owner loads the commit that removes it before the others do. By the one in force no other node may have its VIPs.
+/// The owner loads the commit that removes it before the others do. By the one in force no other
+/// node may have its VIPs.
 #[test]
 fn removed_owner_waits_for_commit() {
-    let old = generation_where(1, &NAMES, WEB, |text| with(&with(text, 1, "cordon: true"), 2, "weight: 0"));
+    let old = generation_where(1, &NAMES, WEB, |text| {
+        with(&with(text, 1, "cordon: true"), 2, "weight: 0")
+    });
     let new = generation_where(2, &NAMES[1..], WEB, |text| with(text, 2, "weight: 0"));
     let mut lan = Lan::formed_among(3, &old);
     lan.step(0, Event::Loaded(new.clone()));
@@ -518,7 +560,8 @@ fn removed_node_serves_while_others_cannot() {
     assert_eq!(lan.held[1].len(), VIPS, "{:?}", lan.held);
 }
 
-/// A commit replaces one of three nodes by a host that is installed only after another node has died.
+/// A commit replaces one of three nodes by a host that is installed only after another node has
+/// died.
 #[test]
 fn late_replacement_restores_the_majority() {
     let mut lan = Lan::serving_among(4, &generation_of(1, &MORE[..3]));
@@ -535,13 +578,16 @@ fn late_replacement_restores_the_majority() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// A commit replaces one of three nodes. The new one fetches it half a second after the others, and one host dies in between.
+/// A commit replaces one of three nodes. The new one fetches it half a second after the others, and
+/// one host dies in between.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn death_during_a_replacement_stops_nothing() {
     let next = generation_of(2, &MORE[..3]);
     let instants = || (0..800).step_by(every(100));
-    for (victim, after) in [1, 2].into_iter().flat_map(|victim| instants().map(move |after| (victim, after))) {
+    for (victim, after) in
+        [1, 2].into_iter().flat_map(|victim| instants().map(move |after| (victim, after)))
+    {
         let mut lan = Lan::serving_among(4, &generation_of(1, &MORE[1..4]));
         (1..4).for_each(|node| lan.step(node, Event::Loaded(next.clone())));
         // Until the death and until the fetch.
@@ -563,7 +609,10 @@ fn death_during_a_replacement_stops_nothing() {
 fn commit_waits_for_each_subnet() {
     let new = beside_two_witnesses(2, [1, 2, 3]);
     let mut lan = Lan::formed_among(4, &beside_two_witnesses(1, [0, 1, 2]));
-    let eth0 = LocalInterface { subnets: ["10.99.1.0/29".parse().unwrap()].into(), ..LocalInterface::with_mac(mac(3)) };
+    let eth0 = LocalInterface {
+        subnets: ["10.99.1.0/29".parse().unwrap()].into(),
+        ..LocalInterface::with_mac(mac(3))
+    };
     lan.step(3, Event::Interfaces([("eth0".parse().unwrap(), eth0)].into()));
     lan.load(&new);
     lan.run(Duration::from_secs(20));

@@ -1,4 +1,5 @@
-//! A recorded node replays to the same decisions: one of a simulated cluster under faults, and one of the released program.
+//! A recorded node replays to the same decisions: one of a simulated cluster under faults, and one
+//! of the released program.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use rendezvip_core::membership::rule::Rule;
 use rendezvip_core::sim::{Faults, Options, run};
 
 fn recordings() -> Vec<Vec<u8>> {
-    let options = Options { seed: 4, span: Duration::from_secs(150), record: Some(1), ..Options::default() };
+    let options =
+        Options { seed: 4, span: Duration::from_secs(150), record: Some(1), ..Options::default() };
     run(&options).recordings
 }
 
@@ -56,18 +58,26 @@ fn replay_repeats_every_decision() {
         let (replayed, differs) = replay(recording);
         assert!(differs.is_none(), "{differs:?}");
         steps += replayed;
-        assert_eq!(changed(recording, |_| {}, |_, _| {}), *recording, "writing what was read changes nothing");
+        assert_eq!(
+            changed(recording, |_| {}, |_, _| {}),
+            *recording,
+            "writing what was read changes nothing"
+        );
     }
     assert!(steps > 2000, "only {steps}");
 }
 
-/// The first four seconds of a node of the released program (commit e5d2ed3), as `rendezvip run --record` wrote them: three
-/// nodes form a cluster with nine VIPs, and one of them dies. Its recordings have to stay readable, while decisions may change.
+/// The first four seconds of a node of the released program (commit e5d2ed3), as
+/// `rendezvip run --record` wrote them: three nodes form a cluster with nine VIPs, and one of them
+/// dies. Its recordings have to stay readable, while decisions may change.
 #[test]
 fn released_recording_stays_readable() {
     let recording = include_bytes!("../../vectors/recording-e5d2ed3");
     let mut player = Player::open(&recording[..]).unwrap();
-    assert_eq!((player.config().build.as_str(), player.config().incarnation.me.as_str()), ("0.1.0", "node0"));
+    assert_eq!(
+        (player.config().build.as_str(), player.config().incarnation.me.as_str()),
+        ("0.1.0", "node0")
+    );
     let end = loop {
         match player.play() {
             Ok(Next::Step(step)) => assert!(step.now.is_some(), "the engine panics: {step:?}"),
@@ -82,14 +92,18 @@ fn released_recording_stays_readable() {
 #[test]
 fn missing_rule_changes_a_decision() {
     let recording = recordings().remove(0);
-    let without = |rule| changed(&recording, |config| config.incarnation.without = vec![rule], |_, _| {});
+    let without =
+        |rule| changed(&recording, |config| config.incarnation.without = vec![rule], |_, _| {});
     let (steps, differs) = replay(&without(Rule::SilenceOutlastsLease));
     let differs = differs.expect("the node takes others for silent earlier");
     assert!(differs.number > 1, "the steps before it are the same: {differs:?}");
     assert_eq!(differs.number, steps);
     assert_ne!(differs.then.unwrap(), differs.now.unwrap());
     // A rule that was never needed changes nothing.
-    assert!(replay(&without(Rule::BothMajorities)).1.is_none(), "the voters did not change in this incarnation");
+    assert!(
+        replay(&without(Rule::BothMajorities)).1.is_none(),
+        "the voters did not change in this incarnation"
+    );
 }
 
 #[test]
@@ -100,7 +114,8 @@ fn shifted_event_changes_a_decision() {
             *after += 1;
         }
     };
-    let differs = replay(&changed(&recording, |_| {}, later)).1.expect("an event comes a microsecond later");
+    let differs =
+        replay(&changed(&recording, |_| {}, later)).1.expect("an event comes a microsecond later");
     assert!((200..300).contains(&differs.number), "{differs:?}");
 }
 
@@ -121,11 +136,13 @@ fn damaged_recording_is_refused() {
             }
         }
     };
-    let mut places: Vec<usize> = (0..400).chain((400..recording.len()).step_by(recording.len() / 40)).collect();
+    let mut places: Vec<usize> =
+        (0..400).chain((400..recording.len()).step_by(recording.len() / 40)).collect();
     places.extend(recording.len() - 30..recording.len());
     for at in places {
         let mut touched = recording.clone();
-        // Byte 20 is the number of the format. Another known number is no damage that a reader could see at once.
+        // Byte 20 is the number of the format. Another known number is no damage that a reader
+        // could see at once.
         touched[at] = if at == 20 { b'0' } else { touched[at] ^ 0x04 };
         let refused = read(&touched);
         match at {
@@ -133,7 +150,10 @@ fn damaged_recording_is_refused() {
             20 => assert!(matches!(refused, Unreadable::Format(0)), "{at}: {refused:?}"),
             21 => assert!(matches!(refused, Unreadable::NotOne), "{at}: {refused:?}"),
             // A length that is too long runs into the end of the file.
-            _ => assert!(matches!(refused, Unreadable::Damaged(_) | Unreadable::Cut), "{at}: {refused:?}"),
+            _ => assert!(
+                matches!(refused, Unreadable::Damaged(_) | Unreadable::Cut),
+                "{at}: {refused:?}"
+            ),
         }
         if at > 0 {
             let refused = read(&recording[..at]);
@@ -149,7 +169,13 @@ fn damaged_recording_is_refused() {
 fn recording_size_matches_the_manual() {
     let of = |seconds: u64| {
         let span = Duration::from_secs(seconds);
-        let calm = Options { faults: Faults::None, loss: Some(0), span, record: Some(1), ..Options::default() };
+        let calm = Options {
+            faults: Faults::None,
+            loss: Some(0),
+            span,
+            record: Some(1),
+            ..Options::default()
+        };
         run(&calm).recordings.remove(0).len()
     };
     // Without the first minute, in which the cluster forms.
@@ -184,13 +210,18 @@ fn forged_recording_does_no_harm() {
         },
     );
     assert!(matches!(end(&endless), Some(Unreadable::Damaged(_))), "time must not overflow");
-    let without_pause = changed(&whole, |config| config.timing.heartbeat = Duration::ZERO, |_, _| {});
-    assert!(matches!(end(&without_pause), Some(Unreadable::Damaged(_))), "a heartbeat of 0 is invalid");
+    let without_pause =
+        changed(&whole, |config| config.timing.heartbeat = Duration::ZERO, |_, _| {});
+    assert!(
+        matches!(end(&without_pause), Some(Unreadable::Damaged(_))),
+        "a heartbeat of 0 is invalid"
+    );
 
     // One bit of one event is flipped, and the checks are computed anew: the replay still ends.
     let mut random = 7_u64;
     for _ in 0..80 {
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        random =
+            random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let (number, at, bit) = ((random >> 33) % 400 + 1, random >> 20 & 0xffff, random >> 60 & 7);
         let (mut reader, config) = Reader::open(&whole[..]).unwrap();
         let mut writer = Writer::begin(Vec::new(), &config).unwrap();

@@ -39,8 +39,8 @@ fn all_serve(lan: &Lan) {
     assert!(lan.held.iter().all(|held| !held.is_empty()), "{:?}", lan.held);
 }
 
-/// Two commits raced with a power failure. Each of two nodes wrote another change of the voters, and neither change can get a
-/// majority.
+/// Two commits raced with a power failure. Each of two nodes wrote another change of the voters,
+/// and neither change can get a majority.
 #[test]
 fn two_rival_voter_sets_reunite() {
     for choices in [[&[0, 1, 2][..], &[1][..]], [&[1], &[0, 1, 2]]] {
@@ -50,16 +50,18 @@ fn two_rival_voter_sets_reunite() {
     }
 }
 
-/// Three of five completed a change, while the other two wrote a rival one. One of the three is installed anew beside the two,
-/// and is no voter of either change's end.
+/// Three of five completed a change, while the other two wrote a rival one. One of the three is
+/// installed anew beside the two, and is no voter of either change's end.
 #[test]
 fn empty_disk_joins_no_rival_change() {
     let five = generation_of(1, &MORE[..5]);
     let all = Configuration::first(five.names());
-    let named = |nodes: &[usize]| nodes.iter().map(|node| NodeName::new(MORE[*node]).unwrap()).collect();
+    let named =
+        |nodes: &[usize]| nodes.iter().map(|node| NodeName::new(MORE[*node]).unwrap()).collect();
     let mut lan = Lan::new_among(5);
     (0..5).for_each(|node| lan.kill(node));
-    (0..2).for_each(|node| lan.remembers(node, all.towards(named(&[0, 1, 2])).completed().unwrap()));
+    (0..2)
+        .for_each(|node| lan.remembers(node, all.towards(named(&[0, 1, 2])).completed().unwrap()));
     (3..5).for_each(|node| lan.remembers(node, all.towards(named(&[0, 3, 4]))));
     for (one, other) in [(0, 2), (0, 3), (0, 4), (1, 2), (1, 3), (1, 4)] {
         lan.cut(one, other);
@@ -70,7 +72,8 @@ fn empty_disk_joins_no_rival_change() {
     assert_eq!(lan.held[0].len() + lan.held[1].len(), VIPS, "{:?}", lan.held);
 }
 
-/// The new voters of the majority may need the node that wrote others (found by seed 0xc356 with five nodes, after 20 h).
+/// The new voters of the majority may need the node that wrote others (found by seed 0xc356 with
+/// five nodes, after 20 h).
 #[test]
 fn outvoted_node_adopts_majority_voters() {
     let mut lan = rivals(&[0, 1, 2], &[&[0, 2], &[0, 1], &[0, 1]]);
@@ -94,7 +97,8 @@ fn outvoted_node_learns_by_hearsay() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// The node had accepted a view by its own voters before it heard the others (found by seed 0xc35b, after 27 h).
+/// The node had accepted a view by its own voters before it heard the others (found by seed 0xc35b,
+/// after 27 h).
 #[test]
 fn outvoted_view_delays_nobody() {
     let mut lan = rivals(&[0, 1, 2], &[&[0, 2], &[1, 2], &[1, 2]]);
@@ -103,8 +107,8 @@ fn outvoted_view_delays_nobody() {
     all_serve(&lan);
 }
 
-/// Two nodes with rival voters outbid each other. The third could decide between them, but has only the newest generation (found
-/// by seed 0xaae68, after 40 h).
+/// Two nodes with rival voters outbid each other. The third could decide between them, but has only
+/// the newest generation (found by seed 0xaae68, after 40 h).
 #[test]
 fn newest_generation_suffices_to_arbitrate() {
     let mut lan = Lan::serving(&generation(1));
@@ -118,7 +122,8 @@ fn newest_generation_suffices_to_arbitrate() {
         lan.run(Duration::from_micros(50));
         (0..3).any(|node| lan.number(node) == 1)
     }));
-    // No node received that. The last one is declared alone, and the middle one leaves before it writes.
+    // No node received that. The last one is declared alone, and the middle one leaves before it
+    // writes.
     lan.isolate(0);
     lan.step(2, Event::Loaded(last));
     lan.step(1, Event::Leave);
@@ -154,14 +159,16 @@ fn joined_by_a_third(even: &Configuration) -> Lan {
     lan
 }
 
-/// Two nodes lose contact and write different changes of the voters. One returns from a power failure with only the newest
-/// generation, which does not declare the third node of the other's view (found by seed 0x6acfff, after 20 h). The configuration decides
-/// which voters stay.
+/// Two nodes lose contact and write different changes of the voters. One returns from a power
+/// failure with only the newest generation, which does not declare the third node of the other's
+/// view (found by seed 0x6acfff, after 20 h). The configuration decides which voters stay.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn rival_node_rejoins_a_changed_cluster() {
     let mut even = Configuration::first(names(&[0, 1]));
-    for (newest, third_lives) in [(1..2, true), (0..2, true), (0..2, false)].into_iter().cycle().take(18) {
+    for (newest, third_lives) in
+        [(1..2, true), (0..2, true), (0..2, false)].into_iter().cycle().take(18)
+    {
         let (mut lan, last) = (joined_by_a_third(&even), generation_of(2, &NAMES[newest.clone()]));
         lan.isolate(1);
         lan.kill(1);
@@ -187,7 +194,8 @@ fn rival_node_rejoins_a_changed_cluster() {
     }
 }
 
-/// The third node accepted a view by voters that are given up, and the voters that replace them do not contain it.
+/// The third node accepted a view by voters that are given up, and the voters that replace them do
+/// not contain it.
 #[test]
 fn yielding_outsider_delays_nobody() {
     let mut even = Configuration::first(names(&[0, 1]));
@@ -203,8 +211,8 @@ fn yielding_outsider_delays_nobody() {
     }
 }
 
-/// It wrote no change of the voters, has only the newest generation, and so can accept no existing view. The others need its
-/// report to know what was written.
+/// It wrote no change of the voters, has only the newest generation, and so can accept no existing
+/// view. The others need its report to know what was written.
 #[test]
 fn undecided_voter_arbitrates() {
     let mut lan = Lan::serving(&generation(1));
@@ -236,7 +244,8 @@ fn undecided_voter_arbitrates() {
     all_serve(&lan);
 }
 
-/// A change was cut short: this node alone wrote that another one replaces all, and that one is down.
+/// A change was cut short: this node alone wrote that another one replaces all, and that one is
+/// down.
 fn wrote_alone(lan: &mut Lan, node: usize, by: usize) {
     lan.kill(by);
     lan.kill(node);
@@ -283,7 +292,8 @@ fn impossible_change_does_not_block_next() {
     assert_eq!(lan.held[4].len() + lan.held[5].len(), VIPS, "{:?}", lan.held);
 }
 
-/// One of five nodes alone wrote that a dead node replaces all, and another one was isolated for a second.
+/// One of five nodes alone wrote that a dead node replaces all, and another one was isolated for a
+/// second.
 #[test]
 fn isolated_node_returns_beside_impossible_voters() {
     let pool = "kind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.2.1-10.99.2.9]}\n";
@@ -301,8 +311,8 @@ fn isolated_node_returns_beside_impossible_voters() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// The successor wrote a change by which it came together with another node, which is down for good (found by seed 0x50df5ed with
-/// 3 nodes, after 28 h).
+/// The successor wrote a change by which it came together with another node, which is down for good
+/// (found by seed 0x50df5ed with 3 nodes, after 28 h).
 #[test]
 fn successor_with_impossible_voters_takes_over() {
     let mut lan = Lan::serving(&generation_of(1, &NAMES[..1]));
@@ -336,13 +346,16 @@ fn pair_recovers_from_impossible_voters() {
     }
 }
 
-/// The change was completed without the node, which wrote another one meanwhile. It named a peer that had gone on, and was outbid
-/// for ever (found by seed 0x50fedd9 with 3 nodes, after 18 h).
+/// The change was completed without the node, which wrote another one meanwhile. It named a peer
+/// that had gone on, and was outbid for ever (found by seed 0x50fedd9 with 3 nodes, after 18 h).
 #[test]
 fn completed_change_is_not_undone() {
     for declared in [&NAMES[..], &NAMES[1..2]] {
         let mut lan = rivals(&[0, 1, 2], &[&[2], &[0, 1, 2]]);
-        lan.remembers(2, Configuration::first(names(&[0, 1, 2])).towards(names(&[2])).completed().unwrap());
+        lan.remembers(
+            2,
+            Configuration::first(names(&[0, 1, 2])).towards(names(&[2])).completed().unwrap(),
+        );
         let newest = generation_of(1, declared);
         for nodes in [0..2, 2..3] {
             for node in nodes {
@@ -358,8 +371,8 @@ fn completed_change_is_not_undone() {
     }
 }
 
-/// The only node that completed the change is deaf. The others pass it on to a node that wrote another change, because they need
-/// that node.
+/// The only node that completed the change is deaf. The others pass it on to a node that wrote
+/// another change, because they need that node.
 #[test]
 fn completed_change_reaches_rival_voter() {
     let four = generation_of(1, &MORE[..4]);
@@ -375,7 +388,8 @@ fn completed_change_reaches_rival_voter() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// A silent node may have written the same change as the first one, so the others may not give it up.
+/// A silent node may have written the same change as the first one, so the others may not give it
+/// up.
 #[test]
 fn possible_change_is_awaited() {
     let mut lan = Lan::new_among(5);
@@ -391,8 +405,9 @@ fn possible_change_is_awaited() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// Only the third node could decide between two rivals, and it may have written either change. It is off, or its disk hangs. The
-/// two wait without outbidding each other (found by seed 0x8, after 130 h).
+/// Only the third node could decide between two rivals, and it may have written either change. It
+/// is off, or its disk hangs. The two wait without outbidding each other (found by seed 0x8, after
+/// 130 h).
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn rivals_wait_for_third_or_operator() {
@@ -424,8 +439,8 @@ fn rivals_wait_for_third_or_operator() {
     }
 }
 
-/// A node without any voters on disk reports at once what it is about to write. Counted as written, that made a majority of
-/// nothing.
+/// A node without any voters on disk reports at once what it is about to write. Counted as written,
+/// that made a majority of nothing.
 #[test]
 fn unwritten_voters_make_no_majority() {
     let last = generation_of(2, &NAMES[2..]);
@@ -449,8 +464,8 @@ fn unwritten_voters_make_no_majority() {
     assert_eq!(lan.served(), VIPS, "{:?}", lan.held);
 }
 
-/// A node hears a peer that wrote a change with it, and then no longer. Its incarnation ends, and it goes on alone in the same
-/// step.
+/// A node hears a peer that wrote a change with it, and then no longer. Its incarnation ends, and
+/// it goes on alone in the same step.
 #[test]
 fn sole_voter_outlives_lost_newcomer() {
     let alone = Configuration::first(names(&[0]));
@@ -463,6 +478,12 @@ fn sole_voter_outlives_lost_newcomer() {
         lan.run(Duration::from_millis(millis));
         lan.kill(1);
         lan.run(Duration::from_secs(20));
-        assert_eq!(lan.held[0].len(), VIPS, "after {millis} ms, configuration {}: {:?}", lan.number(0), lan.held);
+        assert_eq!(
+            lan.held[0].len(),
+            VIPS,
+            "after {millis} ms, configuration {}: {:?}",
+            lan.number(0),
+            lan.held
+        );
     }
 }

@@ -44,7 +44,8 @@ fn suspended_pool_moves_only_at_death() {
     assert_eq!(lan.held[1].len(), VIPS, "{:?}", lan.held);
 }
 
-/// A pool holds the inner and the outer address of a gateway, so half of it on another node would route nothing.
+/// A pool holds the inner and the outer address of a gateway, so half of it on another node would
+/// route nothing.
 #[test]
 fn suspended_pool_moves_together() {
     let mut lan = Lan::serving(&generation_with(1, &NAMES, &pool("")));

@@ -1,4 +1,5 @@
-//! Two nodes with `tieBreaker: git`: either takes over from the other, and ordinary life needs no operator.
+//! Two nodes with `tieBreaker: git`: either takes over from the other, and ordinary life needs no
+//! operator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +59,8 @@ fn sentence(lan: &Lan, node: usize) -> String {
 }
 
 fn is_armed(lan: &Lan) -> bool {
-    let is_free = lan.forge.tickets.written.last().is_some_and(|(_, ticket)| ticket.holder().is_none());
+    let is_free =
+        lan.forge.tickets.written.last().is_some_and(|(_, ticket)| ticket.holder().is_none());
     is_free && (0..2).all(|node| status(lan, node).tie().is_some_and(|tie| tie.is_armed))
 }
 
@@ -67,7 +69,10 @@ fn takeover(lan: &mut Lan, node: usize) -> Duration {
     let own = lan.held[node].clone();
     let took = (0..5_000).find(|_| {
         lan.run(ms(1));
-        assert!(lan.held[node].is_superset(&own) && lan.answers() >= own.len(), "its own VIPs stopped");
+        assert!(
+            lan.held[node].is_superset(&own) && lan.answers() >= own.len(),
+            "its own VIPs stopped"
+        );
         lan.held[node].len() == VIPS
     });
     ms(took.unwrap_or_else(|| panic!("{}", lan.ready(node))))
@@ -90,7 +95,10 @@ fn either_node_takes_over() {
     for (push, limit) in [(140, 1_000), (1_000, 2_500)] {
         for (dead, phase) in (0..2).flat_map(|dead| [0, 33, 67, 99].map(|phase| (dead, phase))) {
             let mut lan = pair_with(push);
-            assert_eq!(sentence(&lan, 0), format!("either node can take over, a push takes {push} ms"));
+            assert_eq!(
+                sentence(&lan, 0),
+                format!("either node can take over, a push takes {push} ms")
+            );
             lan.run(ms(phase));
             lan.kill(dead);
             let took = takeover(&mut lan, 1 - dead);
@@ -116,7 +124,10 @@ fn broken_link_leaves_one_owner() {
         lan.run(ms(30_000));
         assert_eq!((lan.held[winner].len(), lan.answers()), (VIPS, VIPS));
         let loser = lan.ready(1 - winner);
-        assert!(loser.contains(&format!("{} has won the tie", NAMES[winner])) || cuts.len() == 1, "{loser}");
+        assert!(
+            loser.contains(&format!("{} has won the tie", NAMES[winner])) || cuts.len() == 1,
+            "{loser}"
+        );
         lan.join(0);
         recovers(&mut lan);
     }
@@ -160,10 +171,18 @@ fn server_that_is_down_changes_nothing() {
     lan.run(ms(180_000));
     assert_eq!((lan.starts, lan.gap), (starts, Duration::ZERO));
     assert!(lan.forge.requests - requests < 30, "{}", lan.forge.requests - requests);
-    assert!(sentence(&lan, 0).starts_with("edge-a cannot take over: no connection"), "{}", sentence(&lan, 0));
+    assert!(
+        sentence(&lan, 0).starts_with("edge-a cannot take over: no connection"),
+        "{}",
+        sentence(&lan, 0)
+    );
     let reasons = |lan: &Lan| -> Vec<StopReason> {
         let found = obstacles(&status(lan, 0), Some(&both().desired), &Default::default());
-        found.into_iter().map(|it| it.reason).filter(|reason| *reason != StopReason::NoSuccessor).collect()
+        found
+            .into_iter()
+            .map(|it| it.reason)
+            .filter(|reason| *reason != StopReason::NoSuccessor)
+            .collect()
     };
     assert_eq!(reasons(&lan), [StopReason::NoQuorum]);
     lan.forge.away.clear();
@@ -190,7 +209,8 @@ fn pause_within_the_lease_moves_nothing() {
     assert_eq!(lan.starts, starts);
 }
 
-/// It wakes before its lapse, and at once proposes a view that leaves it the VIPs which the winner has announced (seed 100534).
+/// It wakes before its lapse, and at once proposes a view that leaves it the VIPs which the winner
+/// has announced (seed 100534).
 #[test]
 fn woken_node_announces_again() {
     let mut lan = pair();
@@ -253,7 +273,8 @@ fn without_the_winner() -> Lan {
     lan
 }
 
-/// The loser still has the old view when it acknowledges one heartbeat. If that ended the win, it would win next and stop all VIPs.
+/// The loser still has the old view when it acknowledges one heartbeat. If that ended the win, it
+/// would win next and stop all VIPs.
 #[test]
 fn one_acknowledgement_ends_no_win() {
     for (without, stays) in [(None, true), (Some(Rule::WinLastsUntilSettled), false)] {
@@ -287,7 +308,8 @@ fn crashed_winner_is_awaited() {
     assert_eq!(lan.held[1].len(), VIPS);
 }
 
-/// The number of answers after an operator formed the cluster, and the former winner booted behind a cut.
+/// The number of answers after an operator formed the cluster, and the former winner booted behind
+/// a cut.
 fn answers_after_form(without: Option<Rule>) -> usize {
     let mut lan = without_the_winner();
     lan.step(0, Event::Form([NAMES[0].parse().unwrap()].into()));
@@ -310,7 +332,8 @@ fn form_takes_the_ticket() {
     assert_eq!(answers_after_form(Some(Rule::TicketNamesVoters)), VIPS * 2);
 }
 
-/// The commit for the remaining node has no tie-breaker, and the former winner boots with its old one.
+/// The commit for the remaining node has no tie-breaker, and the former winner boots with its old
+/// one.
 #[test]
 fn form_takes_an_undeclared_ticket() {
     let mut lan = without_the_winner();
@@ -341,7 +364,8 @@ fn removed_peer_costs_no_restart() {
 #[test]
 fn renamed_pair_is_armed_at_once() {
     let mut lan = pair();
-    let rename = |text: &str| text.replace("{name: lab}\n", "{name: prod}\nspec: {tieBreaker: git}\n");
+    let rename =
+        |text: &str| text.replace("{name: lab}\n", "{name: prod}\nspec: {tieBreaker: git}\n");
     lan.load(&generation_where(2, &NAMES[..2], CHECKED, rename));
     lan.run(ms(1_000));
     lan.kill(0);
@@ -358,7 +382,8 @@ fn busy_pair_stops_pushing() {
     assert!(pushes <= 12 && lan.starts == starts, "{pushes} pushes");
 }
 
-/// Each request for the ticket is one login, and so is each check of the status branch (`tests/agent/git/footprint.rs`).
+/// Each request for the ticket is one login, and so is each check of the status branch
+/// (`tests/agent/git/footprint.rs`).
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn idle_pair_makes_few_logins() {
@@ -423,7 +448,11 @@ fn failed_poll_disarms_an_idle_pair() {
     let notes = vec![Note::new(Reason::Stalled, "no connection")];
     lan.step(0, Event::AgentReport(Box::new(AgentReport { notes, ..AgentReport::default() })));
     lan.run(ms(1_000));
-    assert!(sentence(&lan, 1).starts_with("edge-a cannot take over: no connection"), "{}", sentence(&lan, 1));
+    assert!(
+        sentence(&lan, 1).starts_with("edge-a cannot take over: no connection"),
+        "{}",
+        sentence(&lan, 1)
+    );
 }
 
 #[test]
@@ -511,32 +540,53 @@ fn two_repositories_arm_one_node() {
 #[test]
 fn server_behind_own_vip_is_named() {
     let mut lan = pair();
-    for (address, words) in [([10, 99, 1, 3], "a VIP of this cluster"), ([10, 99, 0, 11], "an address of edge-b")] {
+    for (address, words) in
+        [([10, 99, 1, 3], "a VIP of this cluster"), ([10, 99, 0, 11], "an address of edge-b")]
+    {
         lan.step(0, Event::Ticket(Box::new(News::Way([address.into()].into()))));
         lan.run(ms(300));
-        assert!(sentence(&lan, 1).starts_with("edge-a cannot take over") && sentence(&lan, 1).ends_with(words));
+        assert!(
+            sentence(&lan, 1).starts_with("edge-a cannot take over")
+                && sentence(&lan, 1).ends_with(words)
+        );
     }
 }
 
 fn simulated(faults: Faults, seed: u64, without: &[Rule]) -> Options {
-    let (span, tie_breaker, without) = (Duration::from_secs(600), Some(TieBreaker::Git), without.to_vec());
-    Options { nodes: 2, seed, span, faults, tie_breaker, without, stop_at_violation: true, ..Options::default() }
+    let (span, tie_breaker, without) =
+        (Duration::from_secs(600), Some(TieBreaker::Git), without.to_vec());
+    Options {
+        nodes: 2,
+        seed,
+        span,
+        faults,
+        tie_breaker,
+        without,
+        stop_at_violation: true,
+        ..Options::default()
+    }
 }
 
 #[test]
 fn pair_keeps_one_owner() {
     let reports: Vec<_> = (1..=4).map(|seed| run(&simulated(Faults::All, seed, &[]))).collect();
-    assert!(reports.iter().all(|report| report.is_clean()), "{:?}", reports.iter().position(|it| !it.is_clean()));
+    assert!(
+        reports.iter().all(|report| report.is_clean()),
+        "{:?}",
+        reports.iter().position(|it| !it.is_clean())
+    );
     let wins: u64 = reports.iter().map(|report| report.wins).sum();
     assert!(wins > 20, "{wins} wins");
 }
 
-/// The winner ignores a peer that does not hear it, so it never learns that the loser served an `available` pool alone. Neighbours
-/// may follow the loser until it is clean in a view, so the winner announces again then.
+/// The winner ignores a peer that does not hear it, so it never learns that the loser served an
+/// `available` pool alone. Neighbours may follow the loser until it is clean in a view, so the
+/// winner announces again then.
 #[test]
 fn winner_outspeaks_a_returned_peer() {
     let pool = CHECKED.replace("health:", "partition: available, prefer: [edge-a], health:");
-    let with_git = |text: &str| text.replace("{name: lab}\n", "{name: lab}\nspec: {tieBreaker: git}\n");
+    let with_git =
+        |text: &str| text.replace("{name: lab}\n", "{name: lab}\nspec: {tieBreaker: git}\n");
     let mut lan = Lan::formed_among(2, &generation_where(1, &NAMES[..2], &pool, with_git));
     lan.forge.away.insert(1);
     lan.isolate(0);

@@ -1,9 +1,11 @@
 //! Simulated clusters behave exactly as they did when their traces were recorded.
 //!
-//! A trace is a digest of every action, host state and deadline, and of some statuses. A refactoring must keep all traces.
-//! After an intended change of behaviour, `INSTA_UPDATE=always cargo test --test traces` records new ones.
+//! A trace is a digest of every action, host state and deadline, and of some statuses. A
+//! refactoring must keep all traces. After an intended change of behaviour,
+//! `INSTA_UPDATE=always cargo test --test traces` records new ones.
 //!
-//! For a large refactoring, record more before you begin, and run the same command without `INSTA_UPDATE` afterwards:
+//! For a large refactoring, record more before you begin, and run the same command without
+//! `INSTA_UPDATE` afterwards:
 //!
 //! ```text
 //! TRACE_SEEDS=200 TRACE_SECONDS=600 INSTA_UPDATE=always cargo test --test traces
@@ -14,11 +16,14 @@ use std::time::Duration;
 use rendezvip_core::manifest::desired::{Spread, TieBreaker};
 use rendezvip_core::sim::{Faults, Options, run};
 
-/// The seed also selects the size, the faults and the tie-breaker. The lengths of the lists share no factor, so all combinations occur.
+/// The seed also selects the size, the faults and the tie-breaker. The lengths of the lists share
+/// no factor, so all combinations occur.
 fn options(seed: usize, seconds: usize) -> Options {
     use Faults::{All, Attacks, Cables, Crashes, Leaves, Stalls};
     let nodes = [2, 3, 2, 4, 3, 5, 2, 3, 6, 3][seed % 10];
-    let faults = [All, All, Attacks(None), All, All, Leaves, All, All, Stalls, All, Cables, All, Crashes][seed % 13];
+    let faults =
+        [All, All, Attacks(None), All, All, Leaves, All, All, Stalls, All, Cables, All, Crashes]
+            [seed % 13];
     let tie_breaker = [None, Some(TieBreaker::Git), Some(TieBreaker::Gateway)][seed % 3];
     Options {
         nodes,

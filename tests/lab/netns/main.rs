@@ -1,10 +1,12 @@
 //! End-to-end tests on the real kernel, in private namespaces, with real frames and real signals.
 //!
-//! Each directory has one subject. Outside `kernel`, each test runs itself again inside a whole segment (`rendezvip lab-enter`).
-//! All work as root and without. A test that cannot run here is skipped and prints the reason (`needs`).
+//! Each directory has one subject. Outside `kernel`, each test runs itself again inside a whole
+//! segment (`rendezvip lab-enter`). All work as root and without. A test that cannot run here is
+//! skipped and prints the reason (`needs`).
 //!
-//! The quick tier must pass without real-time priority, so its clusters have slow heartbeats. A test belongs to the long tier if it
-//! needs default heartbeats, measures milliseconds, or takes more than about ten seconds (CONTRIBUTING.md).
+//! The quick tier must pass without real-time priority, so its clusters have slow heartbeats. A
+//! test belongs to the long tier if it needs default heartbeats, measures milliseconds, or takes
+//! more than about ten seconds (CONTRIBUTING.md).
 #![expect(clippy::disallowed_methods, reason = "the tests run beside a real kernel, on its clocks")]
 
 use std::process::Command;
@@ -39,8 +41,8 @@ fn in_a_lab(test: fn()) {
     run_in_a_lab(test, Turn::MOST);
 }
 
-/// The same for tests that allow seconds. They run beside a few others. Creating or removing a lab blocks a processor
-/// in the kernel for up to 150 ms, even for real-time threads.
+/// The same for tests that allow seconds. They run beside a few others. Creating or removing a lab
+/// blocks a processor in the kernel for up to 150 ms, even for real-time threads.
 fn in_a_patient_lab(test: fn()) {
     run_in_a_lab(test, Turn::HALF);
 }
@@ -65,16 +67,25 @@ fn run_in_a_lab(test: fn(), share: usize) {
             .env("PATH", needs::search_path())
             .output()
             .expect("the binary starts");
-        let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let said = format!(
+            "{}{}",
+            String::from_utf8_lossy(&output.stdout),
+            String::from_utf8_lossy(&output.stderr)
+        );
         if let Some(error) = said.lines().find(|line| line.contains("error[RV0380]")) {
             return needs::skip(error);
         }
         if output.status.success() {
             let is_skipped = pass_on_skips(&said);
-            assert!(is_skipped || said.contains("1 passed"), "the lab ran another number of tests:\n{said}");
+            assert!(
+                is_skipped || said.contains("1 passed"),
+                "the lab ran another number of tests:\n{said}"
+            );
             return;
         }
-        let Some(stall) = repeats::excuse(&said, run) else { panic!("{name}, inside its lab:\n{said}") };
+        let Some(stall) = repeats::excuse(&said, run) else {
+            panic!("{name}, inside its lab:\n{said}")
+        };
         println!("{said}");
         repeats::count(name, stall);
     }

@@ -1,7 +1,7 @@
 //! The promises of the README, with real packets, in the quick tier.
 //!
-//! Heartbeats are five times slower than the default, so that these tests need no real-time priority. The long tier and
-//! `rendezvip lab --script` check the times with default heartbeats.
+//! Heartbeats are five times slower than the default, so that these tests need no real-time
+//! priority. The long tier and `rendezvip lab --script` check the times with default heartbeats.
 
 use std::net::IpAddr;
 use std::thread::sleep;
@@ -18,8 +18,8 @@ use crate::handover::connections::{await_spread, moved_to, open, pool};
 use crate::hosts::drift::slow;
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    NODES, OUTAGE, PATIENCE, WEB, await_status, calm, moves, no_loss, one_owner, owner_of_v6, resume_and_settle, stage,
-    start_up, survived, taken_over, within,
+    NODES, OUTAGE, PATIENCE, WEB, await_status, calm, moves, no_loss, one_owner, owner_of_v6,
+    resume_and_settle, stage, start_up, survived, taken_over, within,
 };
 use crate::{in_a_lab, in_a_patient_lab, in_an_idle_lab};
 
@@ -36,7 +36,12 @@ fn with_services(pools: &str) -> Stage {
 fn assert_still_open(stage: &mut Stage, connections: &OpenConnections) {
     // A connection counts as unanswered only after a second.
     stage.watch();
-    assert!(within(PATIENCE, || connections.report().all_go_on()), "{:?}\n{}", connections.report(), stage.logs());
+    assert!(
+        within(PATIENCE, || connections.report().all_go_on()),
+        "{:?}\n{}",
+        connections.report(),
+        stage.logs()
+    );
 }
 
 #[test]
@@ -44,7 +49,8 @@ fn failover_takes_at_most_three_heartbeats() {
     in_a_lab(|| {
         let stage = &mut calm();
         let owner = owner_of_v6(stage);
-        let damage = stage.strike(&owner, PATIENCE, |cluster| cluster.segment.power_off(&owner)).unwrap();
+        let damage =
+            stage.strike(&owner, PATIENCE, |cluster| cluster.segment.power_off(&owner)).unwrap();
         survived(stage, &damage, OUTAGE * 5);
         one_owner(stage, damage.at);
     });
@@ -59,7 +65,9 @@ fn git_breaks_a_tie() {
         await_status(stage, "edge-b", |status| {
             status.tie().is_some_and(|tie| tie.sentence.contains("either node can take over"))
         });
-        let damage = stage.strike("edge-a", PATIENCE, |cluster| cluster.segment.power_off("edge-a")).unwrap();
+        let damage = stage
+            .strike("edge-a", PATIENCE, |cluster| cluster.segment.power_off("edge-a"))
+            .unwrap();
         assert!(!damage.vips.is_empty());
         taken_over(stage, &damage);
     });
@@ -69,8 +77,11 @@ fn git_breaks_a_tie() {
 fn partition_causes_no_split_brain() {
     in_a_patient_lab(|| {
         let stage = &mut calm();
-        let damage =
-            stage.strike(NODES[0], PATIENCE, |cluster| cluster.segment.partition(&NODES[..1], &NODES[1..])).unwrap();
+        let damage = stage
+            .strike(NODES[0], PATIENCE, |cluster| {
+                cluster.segment.partition(&NODES[..1], &NODES[1..])
+            })
+            .unwrap();
         assert!(!damage.vips.is_empty());
         taken_over(stage, &damage);
         one_owner(stage, damage.at);
@@ -83,7 +94,8 @@ fn hung_daemon_causes_no_split_brain() {
         let stage = &mut calm();
         let owner = owner_of_v6(stage);
         let daemon = Pid::from_raw(stage.cluster.process(&owner).unwrap().cast_signed());
-        let damage = stage.strike(&owner, PATIENCE, |_| Ok(kill(daemon, Signal::SIGSTOP)?)).unwrap();
+        let damage =
+            stage.strike(&owner, PATIENCE, |_| Ok(kill(daemon, Signal::SIGSTOP)?)).unwrap();
         taken_over(stage, &damage);
         // The host still has the addresses, so only the fence keeps it from answering.
         assert_eq!(stage.cluster.on_interface(&owner, &damage.vips).unwrap(), damage.vips);
@@ -109,13 +121,19 @@ fn pause_is_not_a_death() {
         stage.cluster.segment.pause("edge-a", Duration::from_millis(1_500)).unwrap();
         resume_and_settle(stage);
         let moved = moves(stage, began);
-        in_time!(began, !moved.is_empty() && !moved.contains_key(&database), "{moved:?}\n{}", stage.logs());
+        in_time!(
+            began,
+            !moved.is_empty() && !moved.contains_key(&database),
+            "{moved:?}\n{}",
+            stage.logs()
+        );
         assert_still_open(stage, &connections);
         assert_eq!(stage.bystander.doubles(began), []);
     });
 }
 
-/// An upgrade restarts the daemon. `handover::upgrade` does so with the binaries of earlier releases.
+/// An upgrade restarts the daemon. `handover::upgrade` does so with the binaries of earlier
+/// releases.
 #[test]
 fn drain_and_restart_lose_nothing() {
     in_a_lab(|| {
@@ -149,7 +167,8 @@ fn all_nodes_serve_one_vip() {
     });
 }
 
-/// The most frames that the switch receives from one node in ten heartbeats. With default heartbeats, that is a second.
+/// The most frames that the switch receives from one node in ten heartbeats. With default
+/// heartbeats, that is a second.
 fn frames_in_ten_heartbeats(stage: &Stage) -> u64 {
     let count = || NODES.map(|name| stage.cluster.segment.counters(name).unwrap().sent);
     let before = count();

@@ -1,8 +1,11 @@
-//! The memory of large HTTP replies: clients share equal parts, and all parts together have a limit.
+//! The memory of large HTTP replies: clients share equal parts, and all parts together have a
+//! limit.
 //!
-//! In: texts. Out: bodies that hand them to the socket in small pieces. Not here: routes and their content (`http`).
+//! In: texts. Out: bodies that hand them to the socket in small pieces. Not here: routes and their
+//! content (`http`).
 //!
-//! The daemon's memory is locked, and the status of 65,536 VIPs has 10 MB. So slow clients must not hold a copy each.
+//! The daemon's memory is locked, and the status of 65,536 VIPs has 10 MB. So slow clients must not
+//! hold a copy each.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,7 +18,8 @@ use http_body::{Frame, SizeHint};
 
 use rendezvip_core::status::snapshot::{Snapshot, VipStatus};
 
-/// Maximum size of all texts that clients have not read yet. Beyond it, the clients of the oldest text lose their connections.
+/// Maximum size of all texts that clients have not read yet. Beyond it, the clients of the oldest
+/// text lose their connections.
 const MAX_HELD: usize = 48 << 20;
 
 /// Size of the pieces that are copied for the socket.
@@ -54,8 +58,14 @@ impl Bodies {
     pub fn status(&mut self, mut snapshot: Snapshot) -> Body {
         const KEY: &str = "\"vips\":";
         let vips = std::mem::take(&mut snapshot.vips);
-        let known = self.vips.1.upgrade().filter(|part| self.vips.0.as_ptr() == Arc::as_ptr(&vips) && part.len() > 0);
-        let shared = known.unwrap_or_else(|| self.hold(serde_json::to_string(&vips).expect("a status serializes")));
+        let known = self
+            .vips
+            .1
+            .upgrade()
+            .filter(|part| self.vips.0.as_ptr() == Arc::as_ptr(&vips) && part.len() > 0);
+        let shared = known.unwrap_or_else(|| {
+            self.hold(serde_json::to_string(&vips).expect("a status serializes"))
+        });
         self.vips = (Arc::downgrade(&vips), Arc::downgrade(&shared));
         let rest = snapshot.to_json();
         // JSON escapes the quotes in texts, so only a key matches.
@@ -67,12 +77,14 @@ impl Bodies {
         self.held.retain(|part| part.strong_count() > 0);
         // A small text pushes out nothing: the limit of connections bounds these.
         let is_large = text.len() > PIECE;
-        let mut size = text.len() + self.held.iter().filter_map(Weak::upgrade).map(|part| part.len()).sum::<usize>();
+        let mut size = text.len()
+            + self.held.iter().filter_map(Weak::upgrade).map(|part| part.len()).sum::<usize>();
         while is_large
             && size > MAX_HELD
             && let Some(oldest) = self.held.pop_front()
         {
-            size -= oldest.upgrade().and_then(|part| part.text().take()).map_or(0, |text| text.len());
+            size -=
+                oldest.upgrade().and_then(|part| part.text().take()).map_or(0, |text| text.len());
         }
         let part = Arc::new(Part(Mutex::new(Some(text))));
         self.held.extend(is_large.then(|| Arc::downgrade(&part)));
@@ -98,7 +110,9 @@ impl Reading {
     fn next_piece(&mut self) -> Option<io::Result<Bytes>> {
         loop {
             let part = self.parts.front()?.clone();
-            let Some(text) = &*part.text() else { return Some(Err(io::ErrorKind::TimedOut.into())) };
+            let Some(text) = &*part.text() else {
+                return Some(Err(io::ErrorKind::TimedOut.into()));
+            };
             if let Some(piece) = text.as_bytes()[self.sent..].chunks(PIECE).next() {
                 (self.sent, self.left) = (self.sent + piece.len(), self.left - piece.len());
                 return Some(Ok(Bytes::copy_from_slice(piece)));
@@ -113,7 +127,10 @@ impl http_body::Body for Reading {
     type Data = Bytes;
     type Error = io::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         Poll::Ready(self.next_piece().map(|piece| piece.map(Frame::data)))
     }
 
@@ -138,6 +155,10 @@ mod tests {
         let [first, second, third] = [(); 3].map(|()| bodies.text("x".repeat(SIZE)));
         assert_eq!([read(first), read(third)], [None, Some(SIZE)]);
         let fourth = bodies.text("x".repeat(SIZE));
-        assert_eq!([read(second), read(fourth)], [Some(SIZE); 2], "a text that was read takes no room");
+        assert_eq!(
+            [read(second), read(fourth)],
+            [Some(SIZE); 2],
+            "a text that was read takes no room"
+        );
     }
 }

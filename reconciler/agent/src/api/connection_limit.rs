@@ -1,6 +1,8 @@
-//! Limits for incoming TCP connections, so that clients that keep them open cannot use up the daemon's file descriptors.
+//! Limits for incoming TCP connections, so that clients that keep them open cannot use up the
+//! daemon's file descriptors.
 //!
-//! In: a listener, a maximum number. Out: connections that end after a minute, or earlier when a new one needs the place.
+//! In: a listener, a maximum number. Out: connections that end after a minute, or earlier when a
+//! new one needs the place.
 //! Not here: HTTP (`http`, `webhook`).
 
 use std::collections::VecDeque;
@@ -98,7 +100,11 @@ impl AsyncRead for LimitedStream {
 }
 
 impl AsyncWrite for LimitedStream {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         if self.poll_ended(context) {
             return timed_out();
         }

@@ -1,8 +1,8 @@
 //! The control socket: commands of operators to a running node.
 //!
-//! In: one [`ControlCommand`] a connection, as a line of JSON. Out: its [`Answer`], as a line of JSON. The socket's file
-//! mode admits root and the file's group (unix(7)), so the program itself checks no user. Not here: the effect of a
-//! command (`reconcile_loop`), the command line (`cli`).
+//! In: one [`ControlCommand`] a connection, as a line of JSON. Out: its [`Answer`], as a line of
+//! JSON. The socket's file mode admits root and the file's group (unix(7)), so the program itself
+//! checks no user. Not here: the effect of a command (`reconcile_loop`), the command line (`cli`).
 
 use std::fmt;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -58,12 +58,12 @@ impl Drop for SocketFile {
     }
 }
 
-/// Creates the socket. Replaces the file of a dead daemon, but not a socket that a program still listens on.
+/// Creates the socket. Replaces the file of a dead daemon, but not a socket that a program still
+/// listens on.
 pub fn bind(path: &Path) -> Result<(UnixListener, SocketFile), CannotRun> {
     let cannot = |reason: &dyn fmt::Display| {
         let message = format!("cannot create the control socket {}: {reason}", path.display());
-        let help =
-            "`control:` in the node configuration sets the path, relative to stateDir; at most 107 bytes (unix(7))";
+        let help = "`control:` in the node configuration sets the path, relative to stateDir; at most 107 bytes (unix(7))";
         CannotRun::Failure(Failure::new("RV0603", message, help))
     };
     if let Some(folder) = path.parent() {
@@ -73,15 +73,17 @@ pub fn bind(path: &Path) -> Result<(UnixListener, SocketFile), CannotRun> {
         Ok(file) if !file.file_type().is_socket() => {
             return Err(cannot(&"a file of that name exists and is not a socket"));
         }
-        Ok(_) if UnixStream::connect(path).is_ok() => return Err(cannot(&"another program listens on it")),
+        Ok(_) if UnixStream::connect(path).is_ok() => {
+            return Err(cannot(&"another program listens on it"));
+        }
         Ok(_) => std::fs::remove_file(path).map_err(|error| cannot(&error))?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(cannot(&error)),
     }
     let listen = || -> io::Result<UnixListener> {
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-        // bind(2) creates the file with the mode of the socket minus the umask. Setting it first leaves no moment in
-        // which other users can connect.
+        // bind(2) creates the file with the mode of the socket minus the umask. Setting it first
+        // leaves no moment in which other users can connect.
         fchmod(socket.as_fd(), Mode::from_bits_truncate(0o660))?;
         socket.bind(&SockAddr::unix(path)?)?;
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o660))?;
@@ -133,7 +135,10 @@ async fn handle(stream: tokio::net::UnixStream, shared: SharedState) -> io::Resu
 
 fn parse(text: &[u8]) -> Result<ControlCommand, String> {
     let line = text.strip_suffix(b"\n").ok_or_else(|| {
-        format!("error[RV0604]: the command is not one line of at most {} KiB of JSON", MAX_COMMAND_BYTES / 1024)
+        format!(
+            "error[RV0604]: the command is not one line of at most {} KiB of JSON",
+            MAX_COMMAND_BYTES / 1024
+        )
     })?;
     serde_json::from_slice(line).map_err(|error| {
         let help = "does `rendezvip --version` print the version of the daemon?";
@@ -151,12 +156,20 @@ pub enum ControlError {
 }
 
 /// Sends a command to the node that listens at `path`, and waits for the answer.
-pub fn send(path: &Path, command: &ControlCommand, limit: Duration) -> Result<Answer, ControlError> {
+pub fn send(
+    path: &Path,
+    command: &ControlCommand,
+    limit: Duration,
+) -> Result<Answer, ControlError> {
     let stream = UnixStream::connect(path).map_err(ControlError::Connect)?;
     exchange(stream, command, limit).map_err(ControlError::Exchange)
 }
 
-fn exchange(mut stream: UnixStream, command: &ControlCommand, limit: Duration) -> io::Result<Answer> {
+fn exchange(
+    mut stream: UnixStream,
+    command: &ControlCommand,
+    limit: Duration,
+) -> io::Result<Answer> {
     stream.set_read_timeout(Some(limit))?;
     stream.set_write_timeout(Some(limit))?;
     let mut line = serde_json::to_vec(command)?;
@@ -191,8 +204,11 @@ mod tests {
         });
         let (listener, file) = bind(path).unwrap_or_else(|error| panic!("{error}"));
         std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-            runtime.block_on(async { serve(tokio::net::UnixListener::from_std(listener).unwrap(), shared).await });
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            runtime.block_on(async {
+                serve(tokio::net::UnixListener::from_std(listener).unwrap(), shared).await
+            });
         });
         file
     }
@@ -205,8 +221,13 @@ mod tests {
         let path = folder.path().join("control.sock");
         let _file = server(&path);
         assert_eq!(send(&path, &ControlCommand::Drain, LIMIT).unwrap(), Ok("draining".to_owned()));
-        let refused = send(&path, &ControlCommand::Reconcile { accept_history: Some("abc".into()) }, LIMIT).unwrap();
-        assert_eq!(refused, Err("error[RV0402]: Reconcile { accept_history: Some(\"abc\") }".to_owned()));
+        let refused =
+            send(&path, &ControlCommand::Reconcile { accept_history: Some("abc".into()) }, LIMIT)
+                .unwrap();
+        assert_eq!(
+            refused,
+            Err("error[RV0402]: Reconcile { accept_history: Some(\"abc\") }".to_owned())
+        );
     }
 
     /// An older `rendezvip` talks to a newer daemon, and the other way round, during an upgrade.
@@ -218,8 +239,14 @@ mod tests {
         assert_eq!(json(&accept), r#"{"order":"reconcile","accept_history":"1d21adf"}"#);
         let form = ControlCommand::Form { nodes: vec!["edge-a".parse().unwrap()] };
         assert_eq!(json(&form), r#"{"order":"form","nodes":["edge-a"]}"#);
-        assert_eq!(serde_json::to_string(&Reply::Done("ok".to_owned())).unwrap(), r#"{"done":"ok"}"#);
-        assert_eq!(serde_json::to_string(&Reply::Error("no".to_owned())).unwrap(), r#"{"error":"no"}"#);
+        assert_eq!(
+            serde_json::to_string(&Reply::Done("ok".to_owned())).unwrap(),
+            r#"{"done":"ok"}"#
+        );
+        assert_eq!(
+            serde_json::to_string(&Reply::Error("no".to_owned())).unwrap(),
+            r#"{"error":"no"}"#
+        );
     }
 
     #[test]
@@ -238,7 +265,10 @@ mod tests {
         assert!(path.exists(), "a killed daemon leaves its file behind");
         let (_listener, _file) = bind(&path).unwrap_or_else(|error| panic!("{error}"));
         let refused = bind(&path).map(drop).unwrap_err().to_string();
-        assert!(refused.contains("RV0603") && refused.contains("another program listens"), "{refused}");
+        assert!(
+            refused.contains("RV0603") && refused.contains("another program listens"),
+            "{refused}"
+        );
     }
 
     #[test]
@@ -256,7 +286,10 @@ mod tests {
         let path = folder.path().join("control.sock");
         drop(bind(&path).map(|(_, file)| file).unwrap_or_else(|error| panic!("{error}")));
         assert!(!path.exists());
-        assert!(matches!(send(&path, &ControlCommand::Drain, LIMIT), Err(ControlError::Connect(_))));
+        assert!(matches!(
+            send(&path, &ControlCommand::Drain, LIMIT),
+            Err(ControlError::Connect(_))
+        ));
     }
 
     #[test]

@@ -1,8 +1,10 @@
-//! The daemon's HTTP server, its control socket, the webhook's address, and the signals that it obeys.
+//! The daemon's HTTP server, its control socket, the webhook's address, and the signals that it
+//! obeys.
 //!
-//! In: the shared state. Out: a status page, `/metrics`, `/healthz`, `/readyz`, and the JSON behind `rendezvip status`, `why`,
-//! `history` and `wait`. SIGTERM and SIGINT stop the node, SIGHUP makes it read its keys again and fetch its source. Not here: the
-//! content (`shared_state`, `metrics`, `page`). HTTP changes nothing, and no request waits for git or for the event loop.
+//! In: the shared state. Out: a status page, `/metrics`, `/healthz`, `/readyz`, and the JSON behind
+//! `rendezvip status`, `why`, `history` and `wait`. SIGTERM and SIGINT stop the node, SIGHUP makes
+//! it read its keys again and fetch its source. Not here: the content (`shared_state`, `metrics`,
+//! `page`). HTTP changes nothing, and no request waits for git or for the event loop.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -53,11 +55,14 @@ pub fn listen(field: &str, address: SocketAddr) -> Result<TcpListener, CannotRun
 
 fn cannot_listen(field: &str, address: SocketAddr, error: &io::Error) -> CannotRun {
     let message = format!("cannot listen on {address} ({field}): {error}");
-    let help = format!("`{field}:` in the node configuration sets the address; `ss -ltnp` shows which program uses it");
+    let help = format!(
+        "`{field}:` in the node configuration sets the address; `ss -ltnp` shows which program uses it"
+    );
     CannotRun::Failure(Failure::new("RV0602", message, help))
 }
 
-/// Serves HTTP at `address`, commands at the socket `control_path`, and webhooks, until the process ends.
+/// Serves HTTP at `address`, commands at the socket `control_path`, and webhooks, until the process
+/// ends.
 pub fn start(
     shared: SharedState,
     address: SocketAddr,
@@ -67,8 +72,10 @@ pub fn start(
     let listener = listen("http", address)?;
     let explain = |error| cannot_listen("http", address, &error);
     let (commands, socket_file) = control::bind(control_path)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(explain)?;
-    // Signals and sockets are registered here, so that a failure stops the start and not just this thread.
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(explain)?;
+    // Signals and sockets are registered here, so that a failure stops the start and not just this
+    // thread.
     let registration = runtime.enter();
     let mut terminate = signal(SignalKind::terminate()).map_err(explain)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(explain)?;
@@ -78,7 +85,10 @@ pub fn start(
     let webhook = match webhook {
         Some(webhook) => {
             let router = webhook::router(&webhook, shared.clone());
-            Some((LimitedListener::new(webhook.listener, MAX_WEBHOOK_CONNECTIONS).map_err(explain)?, router))
+            Some((
+                LimitedListener::new(webhook.listener, MAX_WEBHOOK_CONNECTIONS).map_err(explain)?,
+                router,
+            ))
         }
         None => None,
     };
@@ -154,7 +164,8 @@ fn json(value: &impl serde::Serialize) -> Response {
 struct Renderer(Arc<Mutex<Bodies>>);
 
 impl Renderer {
-    /// Renders one reply at a time, which bounds the memory, and in another thread, so that `/healthz` does not wait.
+    /// Renders one reply at a time, which bounds the memory, and in another thread, so that
+    /// `/healthz` does not wait.
     async fn reply(
         self,
         content_type: (HeaderName, &'static str),
@@ -170,14 +181,21 @@ impl Renderer {
 
 async fn ready(State(shared): State<SharedState>) -> Response {
     match shared.published() {
-        Some(it) if it.snapshot.view.as_ref().is_some_and(|view| view.established) => "ok\n".into_response(),
+        Some(it) if it.snapshot.view.as_ref().is_some_and(|view| view.established) => {
+            "ok\n".into_response()
+        }
         Some(_) => (StatusCode::SERVICE_UNAVAILABLE, "no established view\n").into_response(),
         None => starting().into_response(),
     }
 }
 
-async fn status(State(shared): State<SharedState>, Extension(renderer): Extension<Renderer>) -> Response {
-    renderer.reply(JSON, move |bodies| Ok(bodies.status(shared.status().ok_or_else(starting)?))).await
+async fn status(
+    State(shared): State<SharedState>,
+    Extension(renderer): Extension<Renderer>,
+) -> Response {
+    renderer
+        .reply(JSON, move |bodies| Ok(bodies.status(shared.status().ok_or_else(starting)?)))
+        .await
 }
 
 #[derive(Deserialize)]
@@ -189,17 +207,21 @@ struct WhyQuery {
 async fn why(State(shared): State<SharedState>, Query(query): Query<WhyQuery>) -> Response {
     let Some(published) = shared.published() else { return starting().into_response() };
     let Ok(vip) = query.vip.parse::<Vip>() else {
-        return (StatusCode::NOT_FOUND, "error[RV0609]: that is no address that can be a VIP\n").into_response();
+        return (StatusCode::NOT_FOUND, "error[RV0609]: that is no address that can be a VIP\n")
+            .into_response();
     };
     let client = match query.client.map(|client| client.parse::<Client>()).transpose() {
         Ok(client) => client,
-        Err(reason) => return (StatusCode::BAD_REQUEST, format!("client: {reason}\n")).into_response(),
+        Err(reason) => {
+            return (StatusCode::BAD_REQUEST, format!("client: {reason}\n")).into_response();
+        }
     };
     let latest = move || OwnerChange::latest(&shared.journal(), vip);
     let moves = tokio::task::spawn_blocking(latest).await.unwrap_or_default();
     match published.explain(vip, client, moves) {
         Some(explanation) => json(&explanation),
-        None => (StatusCode::NOT_FOUND, format!("error[RV0609]: no pool declares {vip}\n")).into_response(),
+        None => (StatusCode::NOT_FOUND, format!("error[RV0609]: no pool declares {vip}\n"))
+            .into_response(),
     }
 }
 
@@ -213,7 +235,8 @@ async fn history(
     let mut filter = Filter::default();
     for (name, value) in conditions {
         if let Err(reason) = filter.set(now, &name, &value) {
-            return (StatusCode::BAD_REQUEST, format!("{name}={value}: {reason}\n")).into_response();
+            return (StatusCode::BAD_REQUEST, format!("{name}={value}: {reason}\n"))
+                .into_response();
         }
     }
     if let Some(pool) = &filter.pool {
@@ -239,15 +262,24 @@ struct RunsQuery {
 }
 
 async fn runs(State(shared): State<SharedState>, Query(query): Query<RunsQuery>) -> Response {
-    json(&tokio::task::spawn_blocking(move || shared.runs(query.revision, query.newest)).await.ok().flatten())
+    json(
+        &tokio::task::spawn_blocking(move || shared.runs(query.revision, query.newest))
+            .await
+            .ok()
+            .flatten(),
+    )
 }
 
 async fn loop_timing(State(shared): State<SharedState>) -> Response {
     json(&shared.loop_timing())
 }
 
-async fn open_metrics(State(shared): State<SharedState>, Extension(renderer): Extension<Renderer>) -> Response {
+async fn open_metrics(
+    State(shared): State<SharedState>,
+    Extension(renderer): Extension<Renderer>,
+) -> Response {
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    let render = move |bodies: &mut Bodies| Ok(bodies.text(metrics::encode(&shared).map_err(failed)?));
+    let render =
+        move |bodies: &mut Bodies| Ok(bodies.text(metrics::encode(&shared).map_err(failed)?));
     renderer.reply((header::CONTENT_TYPE, OPEN_METRICS), render).await
 }

@@ -2,7 +2,8 @@
 //!
 //! In: the shared state. Out: OpenMetrics text. Not here: the HTTP server (`http`).
 //!
-//! The names are an interface. The number of time series depends on the number of pools and of VIPs with a name, not of all VIPs.
+//! The names are an interface. The number of time series depends on the number of pools and of VIPs
+//! with a name, not of all VIPs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -43,13 +44,20 @@ impl Collector for CurrentValues {
         metric(&mut encoder, "rendezvip_build", "The running build", &Info::new(build))?;
         counters(&mut encoder, &self.0.counters)?;
         match self.0.published() {
-            Some(published) => status(&mut encoder, &published).and_then(|()| drift(&mut encoder, &self.0.audit)),
+            Some(published) => {
+                status(&mut encoder, &published).and_then(|()| drift(&mut encoder, &self.0.audit))
+            }
             None => Ok(()),
         }
     }
 }
 
-fn metric(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, metric: &impl EncodeMetric) -> fmt::Result {
+fn metric(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    metric: &impl EncodeMetric,
+) -> fmt::Result {
     let encoder = encoder.encode_descriptor(name, help, None, metric.metric_type())?;
     metric.encode(encoder)
 }
@@ -77,10 +85,22 @@ fn gauges<L: EncodeLabelSet>(
 fn counters(encoder: &mut DescriptorEncoder<'_>, counters: &Counters) -> fmt::Result {
     let all: [(&str, &str, &AtomicU64); 6] = [
         ("rendezvip_datagrams_sent", "Datagrams sent to other nodes", &counters.sent),
-        ("rendezvip_datagrams_received", "Datagrams received and authenticated", &counters.received),
-        ("rendezvip_datagrams_refused", "Datagrams dropped as malformed or not authentic", &counters.refused),
+        (
+            "rendezvip_datagrams_received",
+            "Datagrams received and authenticated",
+            &counters.received,
+        ),
+        (
+            "rendezvip_datagrams_refused",
+            "Datagrams dropped as malformed or not authentic",
+            &counters.refused,
+        ),
         ("rendezvip_frames_sent", "ARP and neighbour discovery frames sent", &counters.frames),
-        ("rendezvip_beats_late", "Rounds of the event loop that started more than 5 ms late", &counters.late),
+        (
+            "rendezvip_beats_late",
+            "Rounds of the event loop that started more than 5 ms late",
+            &counters.late,
+        ),
         ("rendezvip_recorded_bytes", "Size of the current recording", &counters.recorded),
     ];
     for (name, help, counter) in all {
@@ -89,13 +109,19 @@ fn counters(encoder: &mut DescriptorEncoder<'_>, counters: &Counters) -> fmt::Re
     let help = "1 while this node records its events";
     gauge(encoder, "rendezvip_recording", help, counters.recording.load(Ordering::Relaxed).into())?;
     let help = "Longest delay of a round of the event loop";
-    gauge(encoder, "rendezvip_beat_latest_microseconds", help, counters.latest.load(Ordering::Relaxed))
+    gauge(
+        encoder,
+        "rendezvip_beat_latest_microseconds",
+        help,
+        counters.latest.load(Ordering::Relaxed),
+    )
 }
 
 fn drift(encoder: &mut DescriptorEncoder<'_>, audit: &Audit) -> fmt::Result {
     let ledger = audit.ledger();
     let parts = || Part::ALL.iter().map(|part| (vec![("part", part.as_str())], *part));
-    let help = "1 while a part of this host differs from what the node sets up, and repairs do not help";
+    let help =
+        "1 while a part of this host differs from what the node sets up, and repairs do not help";
     gauges(
         encoder,
         "rendezvip_host_drift",
@@ -103,9 +129,11 @@ fn drift(encoder: &mut DescriptorEncoder<'_>, audit: &Audit) -> fmt::Result {
         parts().map(|(label, part)| (label, ledger.drift(part).is_some().into())),
     )?;
     let help = "Times that the node found such a difference and began to repair it";
-    let mut family = encoder.encode_descriptor("rendezvip_host_repairs", help, None, MetricType::Counter)?;
-    parts()
-        .try_for_each(|(label, part)| ConstCounter::new(ledger.times_found(part)).encode(family.encode_family(&label)?))
+    let mut family =
+        encoder.encode_descriptor("rendezvip_host_repairs", help, None, MetricType::Counter)?;
+    parts().try_for_each(|(label, part)| {
+        ConstCounter::new(ledger.times_found(part)).encode(family.encode_family(&label)?)
+    })
 }
 
 fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Result {
@@ -115,7 +143,12 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
     let cluster = text(snapshot.cluster.as_ref().map(ToString::to_string));
     let node = vec![("node", snapshot.node.to_string()), ("cluster", cluster)];
     metric(encoder, "rendezvip_node", "This node", &Info::new(node))?;
-    metric(encoder, "rendezvip_lapses", "Times that this node lost its lease", &ConstCounter::new(report.lapses))?;
+    metric(
+        encoder,
+        "rendezvip_lapses",
+        "Times that this node lost its lease",
+        &ConstCounter::new(report.lapses),
+    )?;
     let (_, pauses, paused) = report.pauses;
     let help = "Times that this node stalled or was cut off, and was back within the patience";
     metric(encoder, "rendezvip_pauses", help, &ConstCounter::new(pauses))?;
@@ -126,31 +159,66 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
         &ConstCounter::new(paused.as_secs_f64()),
     )?;
     let help = "Time after which the peers take over if this node falls silent";
-    metric(encoder, "rendezvip_failover_seconds", help, &ConstGauge::new(report.failover.0.as_secs_f64()))?;
+    metric(
+        encoder,
+        "rendezvip_failover_seconds",
+        help,
+        &ConstGauge::new(report.failover.0.as_secs_f64()),
+    )?;
     let is_down = report.note_of(&report.node, &Reason::PathDown).is_some();
-    gauge(encoder, "rendezvip_path_down", "1 while one of several paths to a peer is down", is_down.into())?;
+    gauge(
+        encoder,
+        "rendezvip_path_down",
+        "1 while one of several paths to a peer is down",
+        is_down.into(),
+    )?;
     if let Some((tie, summary)) = report.tie.as_ref().zip(snapshot.tie()) {
         let help = "1 while either node of the pair can take over from the other";
         gauge(encoder, "rendezvip_tie_armed", help, summary.is_armed.into())?;
-        gauge(encoder, "rendezvip_tie_won", "1 while this node has won the tie", tie.won_with.is_some().into())?;
+        gauge(
+            encoder,
+            "rendezvip_tie_won",
+            "1 while this node has won the tie",
+            tie.won_with.is_some().into(),
+        )?;
         if let Some(millis) = tie.push_millis {
             let seconds = ConstGauge::new(f64::from(millis) / 1000.0);
-            metric(encoder, "rendezvip_tie_push_seconds", "Time that a push of the ticket takes", &seconds)?;
+            metric(
+                encoder,
+                "rendezvip_tie_push_seconds",
+                "Time that a push of the ticket takes",
+                &seconds,
+            )?;
         }
     }
     let help = "Datagrams dropped as stale or from undeclared nodes";
     metric(encoder, "rendezvip_datagrams_unheard", help, &ConstCounter::new(report.unheard))?;
-    gauge(encoder, "rendezvip_lease_held", "1 while this node has a lease and may serve VIPs", report.lease.into())?;
+    gauge(
+        encoder,
+        "rendezvip_lease_held",
+        "1 while this node has a lease and may serve VIPs",
+        report.lease.into(),
+    )?;
     gauge(encoder, "rendezvip_draining", "1 while this node drains", report.draining.into())?;
     let multicast = report.multicast.unwrap_or_default();
-    gauge(encoder, "rendezvip_multicast", "1 while this node's heartbeats use multicast", multicast.into())?;
+    gauge(
+        encoder,
+        "rendezvip_multicast",
+        "1 while this node's heartbeats use multicast",
+        multicast.into(),
+    )?;
     let view = snapshot.view.as_ref();
     let number = view.map_or(0, |view| view.number);
     gauge(encoder, "rendezvip_view_number", "Number of the accepted view", number)?;
     let established = view.is_some_and(|view| view.established);
     let help = "1 while a majority has accepted the view";
     gauge(encoder, "rendezvip_view_established", help, established.into())?;
-    gauge(encoder, "rendezvip_view_settled", "1 once every member has released its old VIPs", report.settled.into())?;
+    gauge(
+        encoder,
+        "rendezvip_view_settled",
+        "1 once every member has released its old VIPs",
+        report.settled.into(),
+    )?;
 
     let states = [MemberState::Alive, MemberState::Suspect, MemberState::Dead, MemberState::Left];
     let members = states.into_iter().map(|state| {
@@ -158,31 +226,48 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
         (label("state", state.to_string()), count)
     });
     gauges(encoder, "rendezvip_members", "Nodes by state, as this node sees them", members)?;
-    // Only these nodes have a time series of their own: one for each pair of nodes would be too many.
-    let down =
-        snapshot.members.iter().filter(|member| matches!(member.state, MemberState::Suspect | MemberState::Dead));
-    let down = down.map(|member| (vec![("node", member.node.to_string()), ("state", member.state.to_string())], 1));
+    // Only these nodes have a time series of their own: one for each pair of nodes would be too
+    // many.
+    let down = snapshot
+        .members
+        .iter()
+        .filter(|member| matches!(member.state, MemberState::Suspect | MemberState::Dead));
+    let down = down.map(|member| {
+        (vec![("node", member.node.to_string()), ("state", member.state.to_string())], 1)
+    });
     gauges(encoder, "rendezvip_member_down", "1 for each node that is suspect or dead", down)?;
 
     let help = "Datagrams that this node loses because of its own cable or port, in per cent";
-    gauge(encoder, "rendezvip_cable_loss_percent", help, report.cable_loss.unwrap_or_default().into())?;
-    let bad_links = report
-        .bad_links
-        .iter()
-        .map(|(from, to, percent)| (vec![("from", from.to_string()), ("to", to.to_string())], *percent as usize));
-    let help = "Datagrams that get lost between two nodes, in per cent. Only bad links have a value";
+    gauge(
+        encoder,
+        "rendezvip_cable_loss_percent",
+        help,
+        report.cable_loss.unwrap_or_default().into(),
+    )?;
+    let bad_links = report.bad_links.iter().map(|(from, to, percent)| {
+        (vec![("from", from.to_string()), ("to", to.to_string())], *percent as usize)
+    });
+    let help =
+        "Datagrams that get lost between two nodes, in per cent. Only bad links have a value";
     gauges(encoder, "rendezvip_link_loss_percent", help, bad_links)?;
 
     let mut pools: BTreeMap<(&str, VipState), usize> = BTreeMap::new();
     for vip in snapshot.vips.iter() {
         // Each pool has all states, also with the value 0, so that alerts need no `absent()`.
-        for state in [VipState::Held, VipState::Moving, VipState::Unowned, VipState::Conflict, VipState::Refused] {
-            *pools.entry((vip.pool.as_str(), state)).or_default() += usize::from(vip.state == state);
+        for state in [
+            VipState::Held,
+            VipState::Moving,
+            VipState::Unowned,
+            VipState::Conflict,
+            VipState::Refused,
+        ] {
+            *pools.entry((vip.pool.as_str(), state)).or_default() +=
+                usize::from(vip.state == state);
         }
     }
-    let pools = pools
-        .into_iter()
-        .map(|((pool, state), count)| (vec![("pool", pool.to_owned()), ("state", state.to_string())], count));
+    let pools = pools.into_iter().map(|((pool, state), count)| {
+        (vec![("pool", pool.to_owned()), ("state", state.to_string())], count)
+    });
     gauges(encoder, "rendezvip_vips", "VIPs by pool and state, as this node sees them", pools)?;
     texts(encoder, snapshot)?;
     let mut unresolved: BTreeMap<&str, usize> = BTreeMap::new();
@@ -190,25 +275,36 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
         let is_unresolved = vip.note.as_ref().is_some_and(|note| note.reason == Reason::Unresolved);
         *unresolved.entry(vip.pool.as_str()).or_default() += usize::from(is_unresolved);
     }
-    let unresolved = unresolved.into_iter().map(|(pool, count)| (label("pool", pool.to_owned()), count));
+    let unresolved =
+        unresolved.into_iter().map(|(pool, count)| (label("pool", pool.to_owned()), count));
     let help = "VIPs that a node serves, and for which another one gets no answer or a wrong one";
     gauges(encoder, "rendezvip_vips_unresolved", help, unresolved)?;
     let generation = report.generation.as_deref();
     if let Ok(counts) = connection_count::count(generation) {
         let pools = generation.into_iter().flat_map(|generation| &generation.desired.pools);
-        let pools = pools.map(|(name, pool)| (label("pool", name.to_string()), counts.of_pool(pool)));
-        gauges(encoder, "rendezvip_connections", "Open TCP connections to VIPs that this host serves", pools)?;
+        let pools =
+            pools.map(|(name, pool)| (label("pool", name.to_string()), counts.of_pool(pool)));
+        gauges(
+            encoder,
+            "rendezvip_connections",
+            "Open TCP connections to VIPs that this host serves",
+            pools,
+        )?;
     }
     let held = report.attached.len() as u64;
     gauge(encoder, "rendezvip_vips_held", "VIPs that this host serves", held)?;
     let alone = report.held_alone.len() as u64;
-    let help = "VIPs that this host serves without a majority, so that another host may serve them too";
+    let help =
+        "VIPs that this host serves without a majority, so that another host may serve them too";
     gauge(encoder, "rendezvip_vips_served_alone", help, alone)?;
     let foreign = report.foreign.len() as u64;
     gauge(encoder, "rendezvip_foreign_claims", "VIPs that a foreign host claims", foreign)?;
 
     let conditions = snapshot.conditions.iter().map(|condition| {
-        (label("type", format!("{:?}", condition.kind)), usize::from(condition.status == Truth::True))
+        (
+            label("type", format!("{:?}", condition.kind)),
+            usize::from(condition.status == Truth::True),
+        )
     });
     gauges(encoder, "rendezvip_condition", "1 while the condition is true", conditions)?;
 
@@ -225,21 +321,29 @@ fn status(encoder: &mut DescriptorEncoder<'_>, published: &Published) -> fmt::Re
     gauge(encoder, "rendezvip_known_timestamp_seconds", help, snapshot.at.as_millis() / 1000)
 }
 
-/// Names, descriptions and annotations, as labels of metrics with the value 1. Queries join these with other metrics.
+/// Names, descriptions and annotations, as labels of metrics with the value 1. Queries join these
+/// with other metrics.
 fn texts(encoder: &mut DescriptorEncoder<'_>, snapshot: &Snapshot) -> fmt::Result {
-    let description = |pool| snapshot.pools.get(pool).map(|about| about.description.clone()).unwrap_or_default();
+    let description =
+        |pool| snapshot.pools.get(pool).map(|about| about.description.clone()).unwrap_or_default();
     let vips = snapshot.vips.iter().filter_map(|vip| {
         let [pool, description] = [vip.pool.to_string(), description(&vip.pool)];
         // Several names would be several series for one VIP, and a query could not join them.
         let name = vip.names.first()?.to_string();
-        Some(vec![("vip", vip.vip.to_string()), ("pool", pool), ("name", name), ("description", description)])
+        Some(vec![
+            ("vip", vip.vip.to_string()),
+            ("pool", pool),
+            ("name", name),
+            ("description", description),
+        ])
     });
     infos(encoder, "rendezvip_vip", "The VIPs that have a name", vips)?;
     let pools = snapshot.pools.iter().map(|(pool, about)| {
         let mut labels = BTreeMap::from([("pool".to_owned(), pool.to_string())]);
         labels.insert("description".to_owned(), about.description.clone());
         for (key, text) in &about.annotations {
-            // As kube-state-metrics names them. Of two keys that differ in such a character only, the first counts.
+            // As kube-state-metrics names them. Of two keys that differ in such a character only,
+            // the first counts.
             let key = key.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
             labels.entry(format!("annotation_{key}")).or_insert_with(|| text.clone());
         }
@@ -300,21 +404,30 @@ mod tests {
             names: Vec::new(),
         };
         let note = Note::new(Reason::Unresolved, "edge-b gets no answer");
-        snapshot.vips = Arc::new(vec![vip("web", "10.99.0.100", Some(note)), vip("db", "10.99.0.101", None)]);
+        snapshot.vips =
+            Arc::new(vec![vip("web", "10.99.0.100", Some(note)), vip("db", "10.99.0.101", None)]);
         let (shared, _inbox) = SharedState::new();
         let report = Arc::new(report);
         shared.publish(Published { snapshot: snapshot.clone().into(), report: report.clone() });
         let text = encode(&shared).unwrap();
-        for line in ["rendezvip_vips_unresolved{pool=\"web\"} 1", "rendezvip_vips_unresolved{pool=\"db\"} 0"] {
+        for line in [
+            "rendezvip_vips_unresolved{pool=\"web\"} 1",
+            "rendezvip_vips_unresolved{pool=\"db\"} 0",
+        ] {
             assert!(text.contains(line), "{text}");
         }
-        assert!(!text.contains("rendezvip_vip_info") && !text.contains("rendezvip_pool_info"), "{text}");
+        assert!(
+            !text.contains("rendezvip_vip_info") && !text.contains("rendezvip_pool_info"),
+            "{text}"
+        );
 
         Arc::make_mut(&mut snapshot.vips)[0].names =
             vec!["shop.example.com".parse().unwrap(), "www.example.com".parse().unwrap()];
         let annotations = [("team", "shop"), ("example.com/run-book", "\"a\\b\"")];
         let annotations = annotations.map(|(key, text)| (key.to_owned(), text.to_owned())).into();
-        snapshot.pools = [("web".parse().unwrap(), About { description: "=1+1 } 5".to_owned(), annotations })].into();
+        snapshot.pools =
+            [("web".parse().unwrap(), About { description: "=1+1 } 5".to_owned(), annotations })]
+                .into();
         shared.publish(Published { snapshot: snapshot.into(), report });
         let text = encode(&shared).unwrap();
         for line in [

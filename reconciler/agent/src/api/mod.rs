@@ -1,6 +1,8 @@
-//! The interfaces for people and other programs: HTTP, the control socket, metrics, the webhook, systemd.
+//! The interfaces for people and other programs: HTTP, the control socket, metrics, the webhook,
+//! systemd.
 //!
-//! In: requests, the shared state. Out: answers, commands for the reconcile loop. Not here: the commands' effect (`reconcile_loop`).
+//! In: requests, the shared state. Out: answers, commands for the reconcile loop. Not here: the
+//! commands' effect (`reconcile_loop`).
 
 pub mod bodies;
 mod connection_limit;

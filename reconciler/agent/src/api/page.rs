@@ -1,7 +1,7 @@
 //! The status page, for a browser.
 //!
-//! In: the sources in `page/`, which the program contains. Out: one HTML document that asks this node only. Not here: the
-//! JSON that the page reads (`http`).
+//! In: the sources in `page/`, which the program contains. Out: one HTML document that asks this
+//! node only. Not here: the JSON that the page reads (`http`).
 
 use std::sync::LazyLock;
 
@@ -23,8 +23,9 @@ const PARTS: [(&str, &str); 8] = [
     ("{{main.js}}", include_str!("page/main.js")),
 ];
 
-static PAGE: LazyLock<String> =
-    LazyLock::new(|| PARTS.iter().fold(FRAME.to_owned(), |page, (name, text)| page.replace(name, text)));
+static PAGE: LazyLock<String> = LazyLock::new(|| {
+    PARTS.iter().fold(FRAME.to_owned(), |page, (name, text)| page.replace(name, text))
+});
 
 /// Answers with the page.
 pub async fn page() -> Response {

@@ -1,7 +1,8 @@
 //! Decides which pools may run their services on this host.
 //!
-//! In: the published status. Out: the pools of which this node has a VIP. Not here: the files and targets that follow them
-//! ([`super::pool_targets`]), pools that have to wait ([`super::service_handover`]).
+//! In: the published status. Out: the pools of which this node has a VIP. Not here: the files and
+//! targets that follow them ([`super::pool_targets`]), pools that have to wait
+//! ([`super::service_handover`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -30,10 +31,14 @@ pub struct PoolFiles {
 impl PoolFiles {
     /// Creates the folder, without the files of an earlier daemon.
     pub fn new(runtime_directory: Option<&Path>) -> Self {
-        Self { targets: runtime_directory.map(|it| PoolTargets::new(clock::now(), it)), ..Self::default() }
+        Self {
+            targets: runtime_directory.map(|it| PoolTargets::new(clock::now(), it)),
+            ..Self::default()
+        }
     }
 
-    /// Adds and removes files after a change of the status. Returns a message for the peers when one is due.
+    /// Adds and removes files after a change of the status. Returns a message for the peers when
+    /// one is due.
     pub fn update(&mut self, shared: &SharedState) -> Option<Mail> {
         let targets = self.targets.as_mut()?;
         let (now, published) = (clock::now(), shared.published()?);
@@ -47,8 +52,10 @@ impl PoolFiles {
         }
         if has_changed || handover.is_waiting() {
             handover.end_waits(now, &shared.peer_reports());
-            let here = snapshot.vips.iter().filter(|vip| vip.actual.as_ref() == Some(&snapshot.node));
-            let ready = here.filter(|vip| !handover.waits(&vip.pool)).map(|vip| vip.pool.clone()).collect();
+            let here =
+                snapshot.vips.iter().filter(|vip| vip.actual.as_ref() == Some(&snapshot.node));
+            let ready =
+                here.filter(|vip| !handover.waits(&vip.pool)).map(|vip| vip.pool.clone()).collect();
             targets.want(now, ready);
         }
         self.handover.as_mut()?.report(now)
@@ -59,19 +66,27 @@ impl PoolFiles {
         self.targets.as_mut().map_or(Ok(()), |targets| targets.audit(clock::now()))
     }
 
-    /// Whether any pool has services that hand over. Their files and reports change without a new status.
+    /// Whether any pool has services that hand over. Their files and reports change without a new
+    /// status.
     pub fn hands_over(&self) -> bool {
         self.handover.as_ref().is_some_and(ServiceHandover::has_pools)
     }
 }
 
 /// Shows the owners of pools whose services hand over.
-fn look(handover: &mut ServiceHandover, now: Instant, published: &Published, reports: &PeerReports) {
+fn look(
+    handover: &mut ServiceHandover,
+    now: Instant,
+    published: &Published,
+    reports: &PeerReports,
+) {
     let snapshot = &published.snapshot;
     let pools = published.report.generation.iter().flat_map(|generation| &generation.desired.pools);
     let mut exclusive: BTreeMap<PoolName, Exclusive> = pools
         .filter(|(_, pool)| !pool.finish.is_zero())
-        .map(|(name, pool)| (name.clone(), Exclusive { finish: pool.finish, owners: BTreeSet::new() }))
+        .map(|(name, pool)| {
+            (name.clone(), Exclusive { finish: pool.finish, owners: BTreeSet::new() })
+        })
         .collect();
     if !exclusive.is_empty() {
         for vip in snapshot.vips.iter() {

@@ -1,7 +1,8 @@
 //! Keeps the systemd targets of pools in step with the pools that this node serves.
 //!
-//! In: the pools whose services should run here. Out: a file for each in `pools` below the runtime directory, and a comparison for
-//! the audit. Not here: which pools these are ([`super::pool_files`]), starting the targets (`packaging/follow-pools`).
+//! In: the pools whose services should run here. Out: a file for each in `pools` below the runtime
+//! directory, and a comparison for the audit. Not here: which pools these are
+//! ([`super::pool_files`]), starting the targets (`packaging/follow-pools`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -33,13 +34,17 @@ impl PoolTargets {
     /// Removes the files of an earlier daemon.
     pub fn new(now: Instant, runtime_directory: &Path) -> Self {
         let runtime_directory = runtime_directory.to_owned();
-        let mut targets = Self { runtime_directory, wanted: BTreeSet::new(), changed: BTreeMap::new() };
-        targets.changed.extend(pools_in(&targets.running()).into_iter().flatten().map(|pool| (pool, now)));
+        let mut targets =
+            Self { runtime_directory, wanted: BTreeSet::new(), changed: BTreeMap::new() };
+        targets
+            .changed
+            .extend(pools_in(&targets.running()).into_iter().flatten().map(|pool| (pool, now)));
         targets.write();
         targets
     }
 
-    /// The directory in which systemd keeps a file for each pool whose services may run. The file is empty until the target stops.
+    /// The directory in which systemd keeps a file for each pool whose services may run. The file
+    /// is empty until the target stops.
     pub fn running(&self) -> PathBuf {
         self.runtime_directory.with_file_name("rendezvip-pools")
     }
@@ -47,7 +52,8 @@ impl PoolTargets {
     /// Sets the pools whose targets should be active.
     pub fn want(&mut self, now: Instant, pools: BTreeSet<PoolName>) {
         if pools != self.wanted {
-            self.changed.extend(pools.symmetric_difference(&self.wanted).map(|pool| (pool.clone(), now)));
+            self.changed
+                .extend(pools.symmetric_difference(&self.wanted).map(|pool| (pool.clone(), now)));
             self.wanted = pools;
             self.write();
         }
@@ -73,13 +79,19 @@ impl PoolTargets {
         // A host without the units of the package has no targets.
         let Ok(running) = pools_in(&self.running()) else { return Ok(()) };
         let difference = |pool: &PoolName| {
-            let is_stopping = fs::metadata(self.running().join(pool.as_str())).is_ok_and(|file| file.len() > 0);
-            let (state, patience) = match (self.wanted.contains(pool), running.contains(pool), is_stopping) {
-                (true, true, false) => return None,
-                (true, _, _) => ("is inactive, although this node has the pool", TIME_TO_FOLLOW),
-                (false, _, false) => ("is active, although the pool has left this node", TIME_TO_FOLLOW),
-                (false, _, true) => ("has services that do not stop", TIME_TO_STOP),
-            };
+            let is_stopping =
+                fs::metadata(self.running().join(pool.as_str())).is_ok_and(|file| file.len() > 0);
+            let (state, patience) =
+                match (self.wanted.contains(pool), running.contains(pool), is_stopping) {
+                    (true, true, false) => return None,
+                    (true, _, _) => {
+                        ("is inactive, although this node has the pool", TIME_TO_FOLLOW)
+                    }
+                    (false, _, false) => {
+                        ("is active, although the pool has left this node", TIME_TO_FOLLOW)
+                    }
+                    (false, _, true) => ("has services that do not stop", TIME_TO_STOP),
+                };
             let is_late = self.changed.get(pool).is_none_or(|at| now >= *at + patience);
             is_late.then(|| format!("rendezvip-pool@{pool}.target {state}"))
         };
@@ -104,13 +116,17 @@ impl PoolTargets {
         for pool in self.wanted.difference(&listed) {
             File::create(directory.join(pool.as_str()))?;
         }
-        // `rendezvip-pools.path` runs the script for as long as this file exists, so it misses no change.
+        // `rendezvip-pools.path` runs the script for as long as this file exists, so it misses no
+        // change.
         File::create(self.runtime_directory.join("pools-changed")).map(drop)
     }
 }
 
 fn pools_in(directory: &Path) -> io::Result<BTreeSet<PoolName>> {
-    Ok(fs::read_dir(directory)?.flatten().filter_map(|file| file.file_name().to_str()?.parse().ok()).collect())
+    Ok(fs::read_dir(directory)?
+        .flatten()
+        .filter_map(|file| file.file_name().to_str()?.parse().ok())
+        .collect())
 }
 
 #[cfg(test)]
@@ -152,8 +168,15 @@ mod tests {
         assert_eq!(targets.audit(at(5)), Ok(()), "this host has no targets");
 
         fs::create_dir(targets.running()).unwrap();
-        assert_eq!((targets.audit(at(1)), is_asked()), (Ok(()), false), "the target may be starting");
-        assert!(targets.audit(at(5)).unwrap_err().starts_with("rendezvip-pool@db.target is inactive") && is_asked());
+        assert_eq!(
+            (targets.audit(at(1)), is_asked()),
+            (Ok(()), false),
+            "the target may be starting"
+        );
+        assert!(
+            targets.audit(at(5)).unwrap_err().starts_with("rendezvip-pool@db.target is inactive")
+                && is_asked()
+        );
 
         let state = targets.running().join("db");
         fs::write(&state, "").unwrap();

@@ -1,6 +1,7 @@
 //! The server for clients, as the daemon holds it.
 //!
-//! In: signals. Out: whether one asked the daemon to stop. Not here: HTTP (`http`) and the control socket (`control`).
+//! In: signals. Out: whether one asked the daemon to stop. Not here: HTTP (`http`) and the control
+//! socket (`control`).
 
 use std::sync::mpsc::{Receiver, TryRecvError};
 

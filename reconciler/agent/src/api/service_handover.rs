@@ -1,10 +1,13 @@
-//! Services that follow a pool stop on all its former owners before they start on the new one, within `handover.finish`.
+//! Services that follow a pool stop on all its former owners before they start on the new one,
+//! within `handover.finish`.
 //!
-//! In: the owners of such pools, reports of the peers, the files of `packaging/follow-pools`. Out: pools whose services have to wait,
-//! a report of the pools whose services run on this host. Not here: starting services ([`super::pool_files`]).
+//! In: the owners of such pools, reports of the peers, the files of `packaging/follow-pools`. Out:
+//! pools whose services have to wait, a report of the pools whose services run on this host. Not
+//! here: starting services ([`super::pool_files`]).
 //!
-//! A node reports a pool from the moment it serves it until the last service has stopped. The new owner waits for the last
-//! one, and for every node that still reports the pool. Nobody waits for a dead node.
+//! A node reports a pool from the moment it serves it until the last service has stopped. The new
+//! owner waits for the last one, and for every node that still reports the pool. Nobody waits for a
+//! dead node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -52,10 +55,18 @@ impl ServiceHandover {
     pub fn new(me: NodeName, running: PathBuf) -> Self {
         let files = fs::read_dir(&running).into_iter().flatten().flatten();
         let reported = files.filter_map(|file| file.file_name().to_str()?.parse().ok()).collect();
-        Self { me, running, pools: BTreeMap::new(), waits: BTreeMap::new(), reported, report_at: Instant::ZERO }
+        Self {
+            me,
+            running,
+            pools: BTreeMap::new(),
+            waits: BTreeMap::new(),
+            reported,
+            report_at: Instant::ZERO,
+        }
     }
 
-    /// The pools with `handover.finish`, after a change of the status. `dead`: nodes that are no members.
+    /// The pools with `handover.finish`, after a change of the status. `dead`: nodes that are no
+    /// members.
     pub fn look(
         &mut self,
         now: Instant,
@@ -64,14 +75,17 @@ impl ServiceHandover {
         reports: &PeerReports,
     ) {
         for (name, pool) in &mut pools {
-            let before = self.pools.get(name).map(|before| before.owners.clone()).unwrap_or_default();
+            let before =
+                self.pools.get(name).map(|before| before.owners.clone()).unwrap_or_default();
             if pool.owners.is_empty() {
                 // It is moving.
                 pool.owners = before;
             } else if pool.owners.contains(&self.me) && !before.contains(&self.me) {
-                let stopping = reports.running(now, name).filter(|node| !pool.owners.contains(*node)).cloned();
+                let stopping =
+                    reports.running(now, name).filter(|node| !pool.owners.contains(*node)).cloned();
                 let nodes = stopping.chain(before).collect();
-                self.waits.insert(name.clone(), Wait { since: now, until: now + pool.finish, nodes });
+                self.waits
+                    .insert(name.clone(), Wait { since: now, until: now + pool.finish, nodes });
             }
         }
         self.pools = pools;
@@ -109,9 +123,12 @@ impl ServiceHandover {
         if self.pools.is_empty() {
             return None;
         }
-        let is_served = |name: &PoolName| self.pools.get(name).is_some_and(|pool| pool.owners.contains(&self.me));
+        let is_served = |name: &PoolName| {
+            self.pools.get(name).is_some_and(|pool| pool.owners.contains(&self.me))
+        };
         let served = self.pools.keys().filter(|name| is_served(name));
-        let is_stopping = |name: &PoolName| !is_served(name) && self.running.join(name.as_str()).exists();
+        let is_stopping =
+            |name: &PoolName| !is_served(name) && self.running.join(name.as_str()).exists();
         let stopping = self.reported.iter().filter(|name| is_stopping(name));
         let running: BTreeSet<PoolName> = served.chain(stopping).cloned().collect();
         if running == self.reported && now < self.report_at {
@@ -153,9 +170,15 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let [a, b] = ["edge-a", "edge-b"].map(|name| folder.path().join(name));
             fs::create_dir(&a).unwrap();
-            let [old, new] =
-                [("edge-a", &a), ("edge-b", &b)].map(|(name, path)| ServiceHandover::new(node(name), path.clone()));
-            let mut hosts = Self { file: a.join("db"), _folder: folder, old, new, reports: PeerReports::default() };
+            let [old, new] = [("edge-a", &a), ("edge-b", &b)]
+                .map(|(name, path)| ServiceHandover::new(node(name), path.clone()));
+            let mut hosts = Self {
+                file: a.join("db"),
+                _folder: folder,
+                old,
+                new,
+                reports: PeerReports::default(),
+            };
             hosts.look(at(1), &["edge-a"], &[]);
             fs::write(&hosts.file, "").unwrap();
             assert!(!hosts.new_waits(at(2)));
@@ -187,7 +210,8 @@ mod tests {
         assert!(!hosts.new_waits(at(21)));
     }
 
-    /// The pool goes from edge-a to edge-c, and on to edge-b. The daemon of edge-b may have restarted meanwhile.
+    /// The pool goes from edge-a to edge-c, and on to edge-b. The daemon of edge-b may have
+    /// restarted meanwhile.
     #[test]
     fn service_waits_for_every_former_owner() {
         for has_restarted in [false, true] {

@@ -1,10 +1,10 @@
 //! Notifies systemd of the daemon's state (sd_notify(3)).
 //!
-//! In: the rounds of the event loop, the published status. Out: READY, WATCHDOG, STATUS, STOPPING, and [`PoolFiles`]. Not here: systemd's
-//! reaction (packaging/rendezvip.service).
+//! In: the rounds of the event loop, the published status. Out: READY, WATCHDOG, STATUS, STOPPING,
+//! and [`PoolFiles`]. Not here: systemd's reaction (packaging/rendezvip.service).
 //!
-//! The watchdog covers the event loop only. If the reconcile loop hangs, the status is old; a restart for that would move
-//! all VIPs. Without a service manager, every notification is a no-op.
+//! The watchdog covers the event loop only. If the reconcile loop hangs, the status is old; a
+//! restart for that would move all VIPs. Without a service manager, every notification is a no-op.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,19 +26,23 @@ use rendezvip_core::time::Instant;
 /// Minimum interval between two updates of the status line.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum interval between two updates. A new status usually comes earlier, and saves this wake-up.
+/// Maximum interval between two updates. A new status usually comes earlier, and saves this
+/// wake-up.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Interval between two updates while something changes without a new status: the preparation of the host, services that hand over.
+/// Interval between two updates while something changes without a new status: the preparation of
+/// the host, services that hand over.
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Other services start once this one is ready, and a proxy among them binds VIPs on `lo`. Without a desired state on disk, these are
-/// unknown until the first fetch. The start does not wait for it any longer than this.
+/// Other services start once this one is ready, and a proxy among them binds VIPs on `lo`. Without
+/// a desired state on disk, these are unknown until the first fetch. The start does not wait for it
+/// any longer than this.
 const PREPARATION: Duration = Duration::from_secs(10);
 
 /// The latest notifications, and the times of the next ones.
 pub struct ServiceManager {
-    /// Gets the word that the host is prepared, and how long to wait for it. `None` once the service is ready.
+    /// Gets the word that the host is prepared, and how long to wait for it. `None` once the
+    /// service is ready.
     preparing: Option<(Receiver<()>, Instant)>,
     counters: Arc<Counters>,
     shared: SharedState,
@@ -53,7 +57,8 @@ pub struct ServiceManager {
 }
 
 impl ServiceManager {
-    /// The daemon has started: its ports are open and the event loop runs. The service is ready once the host `is_prepared`.
+    /// The daemon has started: its ports are open and the event loop runs. The service is ready
+    /// once the host `is_prepared`.
     pub fn new(shared: SharedState, inlet: Inlet, is_prepared: Receiver<()>) -> Self {
         let (now, counters) = (clock::now(), shared.counters.clone());
         let runtime_directory = std::env::var_os("RUNTIME_DIRECTORY");
@@ -72,8 +77,9 @@ impl ServiceManager {
         }
     }
 
-    /// Sends the notifications that are due. The watchdog gets one only if the event loop has run since the last one.
-    /// Returns the time until the next update, unless the status changes earlier.
+    /// Sends the notifications that are due. The watchdog gets one only if the event loop has run
+    /// since the last one. Returns the time until the next update, unless the status changes
+    /// earlier.
     pub fn update(&mut self) -> Duration {
         let now = clock::now();
         if let Some((is_prepared, until)) = &self.preparing
@@ -94,17 +100,22 @@ impl ServiceManager {
         }
         self.inlet.send_mail(self.pool_files.update(&self.shared).into_iter().collect());
         self.shared.audit.check(Part::Targets, || self.pool_files.audit());
-        let next_status = if now >= self.next_status { now + IDLE_INTERVAL } else { self.next_status };
+        let next_status =
+            if now >= self.next_status { now + IDLE_INTERVAL } else { self.next_status };
         if now >= self.next_status {
             self.next_status = now + STATUS_INTERVAL;
-            let status = self.shared.published().map_or_else(|| "starting".to_owned(), |it| status_line(&it));
+            let status = self
+                .shared
+                .published()
+                .map_or_else(|| "starting".to_owned(), |it| status_line(&it));
             if status != self.status {
                 notify(&[NotifyState::Status(&status)]);
                 self.status = status;
             }
         }
         let is_busy = self.preparing.is_some() || self.pool_files.hands_over();
-        let next = self.watchdog_interval.map_or(next_status, |_| self.next_watchdog.min(next_status));
+        let next =
+            self.watchdog_interval.map_or(next_status, |_| self.next_watchdog.min(next_status));
         if is_busy { BUSY_INTERVAL } else { next.since(now).max(BUSY_INTERVAL) }
     }
 }
@@ -124,13 +135,19 @@ fn notify(states: &[NotifyState]) {
 fn status_line(published: &Published) -> String {
     let snapshot = &published.snapshot;
     let alive = snapshot.members.iter().filter(|member| member.state == MemberState::Alive).count();
-    let (nodes, held, vips) = (snapshot.members.len(), published.report.attached.len(), snapshot.vips.len());
+    let (nodes, held, vips) =
+        (snapshot.members.len(), published.report.attached.len(), snapshot.vips.len());
     let draining = if published.report.draining { ", draining" } else { "" };
     match &snapshot.view {
         Some(view) if view.established => {
-            format!("view {}: {alive} of {nodes} nodes alive, {held} of {vips} VIPs here{draining}", view.number)
+            format!(
+                "view {}: {alive} of {nodes} nodes alive, {held} of {vips} VIPs here{draining}",
+                view.number
+            )
         }
-        Some(view) => format!("view {} is not established: {alive} of {nodes} nodes alive", view.number),
+        Some(view) => {
+            format!("view {} is not established: {alive} of {nodes} nodes alive", view.number)
+        }
         None => format!("no view yet: {alive} of {nodes} nodes alive"),
     }
 }

@@ -1,8 +1,9 @@
-//! The webhook: a forge reports a push, and the node fetches its source at once instead of at the next poll.
+//! The webhook: a forge reports a push, and the node fetches its source at once instead of at the
+//! next poll.
 //!
-//! In: POST requests, signed with the secret in `secretFile`. Out: a fetch. Not here: the source (`source`). The webhook is
-//! off unless the node configuration configures it. A replayed request only causes another fetch, so ids and timestamps of
-//! requests are not remembered.
+//! In: POST requests, signed with the secret in `secretFile`. Out: a fetch. Not here: the source
+//! (`source`). The webhook is off unless the node configuration configures it. A replayed request
+//! only causes another fetch, so ids and timestamps of requests are not remembered.
 //!
 //! | forge | header | signed text |
 //! | --- | --- | --- |
@@ -34,14 +35,15 @@ use crate::system::cannot_run::CannotRun;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::agent_file;
 
-/// Maximum size of a request. It is held in memory until its signature is verified. GitHub sends more only for a push
-/// of thousands of commits.
+/// Maximum size of a request. It is held in memory until its signature is verified. GitHub sends
+/// more only for a push of thousands of commits.
 const MAX_BODY_BYTES: usize = 2 << 20;
 /// The field of the node configuration with the address.
 pub const ADDRESS_FIELD: &str = "source.git.webhook.bind";
 /// Minimum length of the secret. A shorter one can be guessed.
 const MIN_SECRET_LENGTH: usize = 16;
-/// The start of a signing token of GitLab. The rest is the key in base64 (Standard Webhooks, "Signature scheme").
+/// The start of a signing token of GitLab. The rest is the key in base64 (Standard Webhooks,
+/// "Signature scheme").
 const SIGNING_TOKEN_PREFIX: &str = "whsec_";
 
 /// The webhook's listener and secret.
@@ -77,14 +79,18 @@ impl Secret {
     /// The first line of a file that only its owner can read.
     fn read(path: &Path) -> Result<Self, CannotRun> {
         let cannot = |reason: String| {
-            let message = format!("the webhook's secret {} cannot be used: {reason}", path.display());
+            let message =
+                format!("the webhook's secret {} cannot be used: {reason}", path.display());
             let help = format!(
                 "write one line of at least {MIN_SECRET_LENGTH} random characters, as from `openssl rand -hex 32`, or the \
                  signing token of GitLab, into the file; give the forge the same secret; chmod 600"
             );
             CannotRun::Failure(Failure::new("RV0615", message, help))
         };
-        let mode = std::fs::metadata(path).map_err(|error| cannot(error.to_string()))?.permissions().mode();
+        let mode = std::fs::metadata(path)
+            .map_err(|error| cannot(error.to_string()))?
+            .permissions()
+            .mode();
         if mode & 0o077 != 0 {
             return Err(cannot(format!("other users can read it (mode {:04o})", mode & 0o7777)));
         }
@@ -117,41 +123,53 @@ impl Secret {
         }
     }
 
-    /// Whether the sender of a request knows this secret. One scheme is enough: a webhook of GitLab can have a signing
-    /// token and a secret token, and the file contains one of them.
+    /// Whether the sender of a request knows this secret. One scheme is enough: a webhook of GitLab
+    /// can have a signing token and a secret token, and the file contains one of them.
     fn authenticates(&self, headers: &HeaderMap, body: &[u8]) -> bool {
         self.signs_body(headers, body) || self.signs_message(headers, body) || self.is_sent(headers)
     }
 
     /// GitHub, Bitbucket, Gitea, Forgejo.
     fn signs_body(&self, headers: &HeaderMap, body: &[u8]) -> bool {
-        let hub = ["x-hub-signature-256", "x-hub-signature"].into_iter().find_map(|name| text(headers, name));
+        let hub = ["x-hub-signature-256", "x-hub-signature"]
+            .into_iter()
+            .find_map(|name| text(headers, name));
         let signature = hub.and_then(|value| value.strip_prefix("sha256="));
         let signature = signature.or_else(|| text(headers, "x-gitea-signature")).map(hex::decode);
         let Some(Ok(signature)) = signature else { return false };
         let signs = |content: &[u8]| {
-            Self::mac(self.0.as_bytes(), &[content]).is_some_and(|mac| mac.verify_slice(&signature).is_ok())
+            Self::mac(self.0.as_bytes(), &[content])
+                .is_some_and(|mac| mac.verify_slice(&signature).is_ok())
         };
         signs(body) || form_payload(headers, body).is_some_and(|json| signs(json.as_bytes()))
     }
 
-    /// GitLab with a signing token. The header contains one signature for each valid key, separated by spaces.
+    /// GitLab with a signing token. The header contains one signature for each valid key, separated
+    /// by spaces.
     fn signs_message(&self, headers: &HeaderMap, body: &[u8]) -> bool {
-        let [id, timestamp, signatures] =
-            ["webhook-id", "webhook-timestamp", "webhook-signature"].map(|name| text(headers, name));
-        let (Some(id), Some(timestamp), Some(signatures)) = (id, timestamp, signatures) else { return false };
+        let [id, timestamp, signatures] = ["webhook-id", "webhook-timestamp", "webhook-signature"]
+            .map(|name| text(headers, name));
+        let (Some(id), Some(timestamp), Some(signatures)) = (id, timestamp, signatures) else {
+            return false;
+        };
         let Some(key) = self.signing_key() else { return false };
         let content = [id.as_bytes(), b".", timestamp.as_bytes(), b".", body];
-        signatures.split(' ').filter_map(|signature| signature.strip_prefix("v1,")).any(|signature| {
-            let decoded = BASE64_STANDARD.decode(signature).ok();
-            decoded.zip(Self::mac(&key, &content)).is_some_and(|(sent, mac)| mac.verify_slice(&sent).is_ok())
-        })
+        signatures.split(' ').filter_map(|signature| signature.strip_prefix("v1,")).any(
+            |signature| {
+                let decoded = BASE64_STANDARD.decode(signature).ok();
+                decoded
+                    .zip(Self::mac(&key, &content))
+                    .is_some_and(|(sent, mac)| mac.verify_slice(&sent).is_ok())
+            },
+        )
     }
 
-    /// GitLab with a secret token. Comparing two MACs instead of the texts takes the same time whatever was sent.
+    /// GitLab with a secret token. Comparing two MACs instead of the texts takes the same time
+    /// whatever was sent.
     fn is_sent(&self, headers: &HeaderMap) -> bool {
         let mac = |text: &str| Self::mac(self.0.as_bytes(), &[text.as_bytes()]);
-        let macs = text(headers, "x-gitlab-token").and_then(|token| Some((mac(token)?, mac(&self.0)?)));
+        let macs =
+            text(headers, "x-gitlab-token").and_then(|token| Some((mac(token)?, mac(&self.0)?)));
         macs.is_some_and(|(sent, own)| sent.verify(&own.finalize().into_bytes()).is_ok())
     }
 }
@@ -162,7 +180,9 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 
 /// The JSON in the field `payload` of a form, which Gitea and Forgejo sign instead of the body.
 fn form_payload(headers: &HeaderMap, body: &[u8]) -> Option<String> {
-    if !text(headers, header::CONTENT_TYPE.as_str())?.starts_with("application/x-www-form-urlencoded") {
+    if !text(headers, header::CONTENT_TYPE.as_str())?
+        .starts_with("application/x-www-form-urlencoded")
+    {
         return None;
     }
     let (_, payload) = form_urlencoded::parse(body).find(|(name, _)| name == "payload")?;
@@ -185,13 +205,22 @@ pub fn router(webhook: &Webhook, shared: SharedState) -> Router {
         .with_state(context)
 }
 
-async fn receive(State(context): State<Arc<Context>>, headers: HeaderMap, body: Bytes) -> (StatusCode, &'static str) {
+async fn receive(
+    State(context): State<Arc<Context>>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> (StatusCode, &'static str) {
     if !context.secret.authenticates(&headers, &body) {
-        return (StatusCode::FORBIDDEN, "the request is not signed with the secret in the node's secretFile\n");
+        return (
+            StatusCode::FORBIDDEN,
+            "the request is not signed with the secret in the node's secretFile\n",
+        );
     }
     tracing::info!("webhook received; fetching the source now");
     let shared = context.shared.clone();
-    tokio::task::spawn_blocking(move || shared.execute(ControlCommand::Reconcile { accept_history: None }));
+    tokio::task::spawn_blocking(move || {
+        shared.execute(ControlCommand::Reconcile { accept_history: None })
+    });
     (StatusCode::ACCEPTED, "fetching\n")
 }
 
@@ -228,17 +257,25 @@ mod tests {
         assert!(!self::accepts(SECRET, &[], BODY));
     }
 
-    /// Gitea and Forgejo compute both signatures from the JSON, whatever the content type of the webhook is.
+    /// Gitea and Forgejo compute both signatures from the JSON, whatever the content type of the
+    /// webhook is.
     #[test]
     fn gitea_signs_the_json_in_a_form() {
         let form = "application/x-www-form-urlencoded";
         let signature = format!("sha256={SIGNATURE}");
         let accepts = |kind: &str, body: &[u8]| {
-            let pairs = [("content-type", kind), ("x-hub-signature-256", &signature), ("x-gitea-signature", SIGNATURE)];
+            let pairs = [
+                ("content-type", kind),
+                ("x-hub-signature-256", &signature),
+                ("x-gitea-signature", SIGNATURE),
+            ];
             accepts(SECRET, &pairs, body)
         };
         assert!(accepts(form, b"payload=Hello%2C+World%21"));
-        assert!(accepts("application/x-www-form-urlencoded; charset=utf-8", b"a=b&payload=Hello%2C%20World%21"));
+        assert!(accepts(
+            "application/x-www-form-urlencoded; charset=utf-8",
+            b"a=b&payload=Hello%2C%20World%21"
+        ));
         assert!(!accepts(form, b"payload=Hello%2C+World%3F"));
         assert!(!accepts(form, b"Hello=World"));
         assert!(!accepts("application/json", b"payload=Hello%2C+World%21"));
@@ -257,7 +294,11 @@ mod tests {
         const TOKEN: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
         const GOOD: &str = "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=";
         let message = |id: &str, signature: &str, body: &[u8]| {
-            let pairs = [("webhook-id", id), ("webhook-timestamp", "1614265330"), ("webhook-signature", signature)];
+            let pairs = [
+                ("webhook-id", id),
+                ("webhook-timestamp", "1614265330"),
+                ("webhook-signature", signature),
+            ];
             accepts(TOKEN, &pairs, body)
         };
         let (id, body) = ("msg_p5jXN8AQM9LWM0D4loKWxJek", br#"{"test": 2432232314}"#);
@@ -272,8 +313,12 @@ mod tests {
         assert!(!message(id, &GOOD[3..], body));
         assert!(!accepts(TOKEN, &[("webhook-signature", GOOD)], body), "without id and timestamp");
         // A webhook with both tokens sends both headers, and the file may contain the secret token.
-        let headers =
-            [("webhook-id", id), ("webhook-timestamp", "1"), ("webhook-signature", GOOD), ("x-gitlab-token", SECRET)];
+        let headers = [
+            ("webhook-id", id),
+            ("webhook-timestamp", "1"),
+            ("webhook-signature", GOOD),
+            ("x-gitlab-token", SECRET),
+        ];
         assert!(accepts(SECRET, &headers, body));
     }
 
@@ -290,7 +335,8 @@ mod tests {
         listener.set_nonblocking(true).unwrap();
         let webhook = Webhook { listener, secret: Secret(SECRET.to_owned()) };
         std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
                 let router = router(&webhook, shared);
                 let listener = tokio::net::TcpListener::from_std(webhook.listener).unwrap();
@@ -299,7 +345,10 @@ mod tests {
         });
         let request = |head: &str, body: &str| {
             let mut stream = TcpStream::connect(address).unwrap();
-            let text = format!("{head} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n", body.len());
+            let text = format!(
+                "{head} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n",
+                body.len()
+            );
             write!(stream, "{text}X-Hub-Signature-256: sha256={SIGNATURE}\r\n\r\n{body}").unwrap();
             let mut answer = String::new();
             let _ = stream.read_to_string(&mut answer);
@@ -310,7 +359,10 @@ mod tests {
         assert!(inbox.try_recv().is_err(), "no fetch so far");
         assert_eq!(request("POST /", "Hello, World!"), "202");
         let message = inbox.recv_timeout(std::time::Duration::from_secs(10)).unwrap();
-        assert!(matches!(message, Message::Command(ControlCommand::Reconcile { accept_history: None }, _)));
+        assert!(matches!(
+            message,
+            Message::Command(ControlCommand::Reconcile { accept_history: None }, _)
+        ));
     }
 
     #[test]
@@ -324,7 +376,11 @@ mod tests {
         };
         assert_eq!(read("0123456789abcdef\nsecond line\n", 0o600).unwrap(), "0123456789abcdef");
         assert!(read("short\n", 0o600).unwrap_err().contains("it has 5 characters"));
-        assert!(read("0123456789abcdef\n", 0o644).unwrap_err().contains("other users can read it (mode 0644)"));
+        assert!(
+            read("0123456789abcdef\n", 0o644)
+                .unwrap_err()
+                .contains("other users can read it (mode 0644)")
+        );
         assert!(read("whsec_ of our own, no signing token\n", 0o600).is_ok());
         std::fs::remove_file(&path).unwrap();
         assert!(Secret::read(&path).unwrap_err().to_string().contains("No such file"));

@@ -1,8 +1,8 @@
-//! The durable writer: a thread that saves the state which a node must not lose, so that the event loop never waits for
-//! a disk.
+//! The durable writer: a thread that saves the state which a node must not lose, so that the event
+//! loop never waits for a disk.
 //!
-//! In: [`OnDisk`], after each change. Out: [`Event::Persisted`] once it would survive a power failure. Not here: the file
-//! (`state`), the messages that must wait until then (`membership`).
+//! In: [`OnDisk`], after each change. Out: [`Event::Persisted`] once it would survive a power
+//! failure. Not here: the file (`state`), the messages that must wait until then (`membership`).
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -16,14 +16,17 @@ use rendezvip_core::membership::protocol::OnDisk;
 /// Pause before a failed write is repeated. Meanwhile the node uses the voters that it already has.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A handle to the thread, which ends when the handle is dropped. Nobody waits for a write that is still under way,
-/// because no message depends on it yet.
+/// A handle to the thread, which ends when the handle is dropped. Nobody waits for a write that is
+/// still under way, because no message depends on it yet.
 #[derive(Debug)]
 pub struct DurableWriter(Sender<OnDisk>);
 
 impl DurableWriter {
     /// Starts the thread. It calls `deliver`.
-    pub fn start(state: Arc<State>, deliver: impl Fn(Event) + Send + 'static) -> std::io::Result<Self> {
+    pub fn start(
+        state: Arc<State>,
+        deliver: impl Fn(Event) + Send + 'static,
+    ) -> std::io::Result<Self> {
         let (writes, inbox) = channel();
         thread::start("durable_writer", move || run(&state, &inbox, deliver))?;
         Ok(Self(writes))
@@ -80,7 +83,8 @@ mod tests {
         let path = dir.path().join("state");
         let state = Arc::new(State::open(&path).unwrap());
         let (events, inbox) = channel();
-        let writer = DurableWriter::start(state.clone(), move |event| events.send(event).unwrap()).unwrap();
+        let writer =
+            DurableWriter::start(state.clone(), move |event| events.send(event).unwrap()).unwrap();
         let persisted = || match inbox.recv_timeout(Duration::from_secs(30)) {
             Ok(Event::Persisted(on_disk)) => on_disk,
             other => panic!("{other:?}"),
@@ -92,7 +96,10 @@ mod tests {
         let away = dir.path().join("away");
         std::fs::rename(&path, &away).unwrap();
         writer.write(max_lease(300));
-        assert!(inbox.recv_timeout(Duration::from_millis(200)).is_err(), "the directory is missing");
+        assert!(
+            inbox.recv_timeout(Duration::from_millis(200)).is_err(),
+            "the directory is missing"
+        );
         std::fs::rename(&away, &path).unwrap();
         assert_eq!(persisted(), max_lease(300));
         assert_eq!(state.membership(), Ok(max_lease(300)));

@@ -1,7 +1,8 @@
 //! The file with the gossip keys, read at start and again by `rendezvip reload`.
 //!
-//! In: the path from the node configuration. Out: the keys, or an error with its code. Not here: the format of a line and the
-//! choice of the key that encrypts (`wire::key`), the change of keys at run time (`gossip`).
+//! In: the path from the node configuration. Out: the keys, or an error with its code. Not here:
+//! the format of a line and the choice of the key that encrypts (`wire::key`), the change of keys
+//! at run time (`gossip`).
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -24,7 +25,8 @@ impl KeyFile {
     pub fn read(&self) -> Result<KeyRing, CannotRun> {
         let shown = self.0.display();
         let unreadable = |error: std::io::Error| {
-            let help = "`rendezvip keygen` creates a key; put the same one on every node, mode 0600";
+            let help =
+                "`rendezvip keygen` creates a key; put the same one on every node, mode 0600";
             Failure::new("RV0708", format!("{shown} cannot be read: {error}"), help)
         };
         let mode = std::fs::metadata(&self.0).map_err(unreadable)?.permissions().mode();

@@ -1,6 +1,7 @@
 //! The files that survive a restart, and the threads that write them.
 //!
-//! In: the data to keep. Out: the same after a restart. Not here: which data these are (`membership`, `source`).
+//! In: the data to keep. Out: the same after a restart. Not here: which data these are
+//! (`membership`, `source`).
 
 pub mod durable_writer;
 pub mod keyfile;

@@ -1,7 +1,7 @@
 //! The state directory: the data that survives a restart.
 //!
-//! In: the last good state, the voters, the incarnation. Out: the same after a restart, or an error with a code. Not here:
-//! the rules for voters (`membership`), the clone of the repository (`git`).
+//! In: the last good state, the voters, the incarnation. Out: the same after a restart, or an error
+//! with a code. Not here: the rules for voters (`membership`), the clone of the repository (`git`).
 //!
 //! ```text
 //!  stateDir/lock           locked by the daemon that uses the directory
@@ -18,9 +18,10 @@
 //!           home/          belongs to `git`
 //! ```
 //!
-//! These names and formats are an interface: a newer build reads the files of an older one. Each file starts with the
-//! SHA-256 digest of the rest. It is written under another name, flushed and renamed, and then the directory is flushed, so
-//! that a power failure leaves either the old file or the new one.
+//! These names and formats are an interface: a newer build reads the files of an older one. Each
+//! file starts with the SHA-256 digest of the rest. It is written under another name, flushed and
+//! renamed, and then the directory is flushed, so that a power failure leaves either the old file
+//! or the new one.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -64,7 +65,8 @@ pub struct State {
     _lock: Flock<File>,
 }
 
-/// Reads the last good state without a lock, for `rendezvip doctor`. `None` if there is none or this user cannot read it.
+/// Reads the last good state without a lock, for `rendezvip doctor`. `None` if there is none or
+/// this user cannot read it.
 pub fn peek(path: &Path) -> Option<LastGood> {
     let bytes = fs::read(path.join("desired")).ok()?;
     let (digest, content) = bytes.split_at_checked(32)?;
@@ -96,7 +98,11 @@ impl State {
                 Ok(Self { path: path.to_owned(), _lock: held })
             }
             Err((_, nix::errno::Errno::EWOULDBLOCK)) => {
-                let process = if holder.is_empty() { String::new() } else { format!(" (process {})", holder.trim()) };
+                let process = if holder.is_empty() {
+                    String::new()
+                } else {
+                    format!(" (process {})", holder.trim())
+                };
                 let message = format!("another rendezvip{process} uses {}", path.display());
                 Err(Problem::new(Code::StateLocked, message))
             }
@@ -121,42 +127,55 @@ impl State {
 
     /// Saves the state that runs.
     pub fn save_last_good(&self, revision: &Revision, desired: &Desired) -> Result<(), Problem> {
-        let good = LastGood { format: FORMAT, revision: revision.clone(), desired: desired.clone() };
-        let bytes = serde_json::to_vec(&good).map_err(|error| unusable(&self.path, "written", &error.into()))?;
+        let good =
+            LastGood { format: FORMAT, revision: revision.clone(), desired: desired.clone() };
+        let bytes = serde_json::to_vec(&good)
+            .map_err(|error| unusable(&self.path, "written", &error.into()))?;
         self.write("desired", &bytes)
     }
 
-    /// The incarnation, the voters and the max lease; zeros if nothing was saved yet. A damaged file is an error: a node
-    /// that forgot its voters must join as a new one, and only a person can decide that.
+    /// The incarnation, the voters and the max lease; zeros if nothing was saved yet. A damaged
+    /// file is an error: a node that forgot its voters must join as a new one, and only a person
+    /// can decide that.
     pub fn membership(&self) -> Result<OnDisk, Problem> {
         let Some(bytes) = self.read("phase")? else { return Ok(OnDisk::default()) };
         match postcard::take_from_bytes(&bytes) {
             Ok((on_disk, [])) => Ok(on_disk),
             _ => {
                 let path = self.path.join("phase");
-                let message = format!("{} was written by an incompatible version of rendezvip", path.display());
+                let message = format!(
+                    "{} was written by an incompatible version of rendezvip",
+                    path.display()
+                );
                 Err(Problem::new(Code::StateDamaged, message))
             }
         }
     }
 
-    /// Saves the incarnation, the voters and the max lease. They survive a power failure once this returns.
+    /// Saves the incarnation, the voters and the max lease. They survive a power failure once this
+    /// returns.
     pub fn save_membership(&self, on_disk: &OnDisk) -> Result<(), Problem> {
         let bytes = postcard::to_allocvec(on_disk).expect("names and numbers serialize");
         self.write("phase", &bytes)
     }
 
-    /// The kernel settings that this program changed: for each path the old and the new value. Empty if the file is damaged.
+    /// The kernel settings that this program changed: for each path the old and the new value.
+    /// Empty if the file is damaged.
     pub fn settings(&self) -> BTreeMap<String, (String, String)> {
         let bytes = self.read("settings").ok().flatten().unwrap_or_default();
         serde_json::from_slice(&bytes).unwrap_or_default()
     }
 
-    /// Adds changed settings. Saved ones stay as they are: after a crash, the current value is not the original one.
-    pub fn save_settings(&self, changed: BTreeMap<String, (String, String)>) -> Result<(), Problem> {
+    /// Adds changed settings. Saved ones stay as they are: after a crash, the current value is not
+    /// the original one.
+    pub fn save_settings(
+        &self,
+        changed: BTreeMap<String, (String, String)>,
+    ) -> Result<(), Problem> {
         let mut settings = changed;
         settings.extend(self.settings());
-        let bytes = serde_json::to_vec(&settings).map_err(|error| unusable(&self.path, "written", &error.into()))?;
+        let bytes = serde_json::to_vec(&settings)
+            .map_err(|error| unusable(&self.path, "written", &error.into()))?;
         self.write("settings", &bytes)
     }
 
@@ -165,11 +184,13 @@ impl State {
         let _ = fs::remove_file(self.path.join("settings"));
     }
 
-    /// For each pool, the time until which this node does not take VIPs back, in milliseconds of the wall clock. Empty if
-    /// the file is damaged, because that only allows an earlier failback.
+    /// For each pool, the time until which this node does not take VIPs back, in milliseconds of
+    /// the wall clock. Empty if the file is damaged, because that only allows an earlier failback.
     pub fn damped(&self) -> Result<BTreeMap<PoolName, u64>, Problem> {
         match self.read("damped") {
-            Ok(bytes) => Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()),
+            Ok(bytes) => {
+                Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
+            }
             Err(problem) if problem.code == Code::StateDamaged => Ok(BTreeMap::new()),
             Err(problem) => Err(problem),
         }
@@ -177,15 +198,18 @@ impl State {
 
     /// Saves these times.
     pub fn save_damped(&self, damped: &BTreeMap<PoolName, u64>) -> Result<(), Problem> {
-        let bytes = serde_json::to_vec(damped).map_err(|error| unusable(&self.path, "written", &error.into()))?;
+        let bytes = serde_json::to_vec(damped)
+            .map_err(|error| unusable(&self.path, "written", &error.into()))?;
         self.write("damped", &bytes)
     }
 
-    /// The recent stalls and losses. Empty if the file is missing or damaged, because the node finds them again.
+    /// The recent stalls and losses. Empty if the file is missing or damaged, because the node
+    /// finds them again.
     pub fn strains(&self) -> Vec<Strain> {
         let bytes = self.read("strains").ok().flatten().unwrap_or_default();
         let saved: Vec<Strain> = serde_json::from_slice(&bytes).unwrap_or_default();
-        let (now, wall) = (clock::now(), Instant::from_micros(clock::wall().as_millis().saturating_mul(1_000)));
+        let (now, wall) =
+            (clock::now(), Instant::from_micros(clock::wall().as_millis().saturating_mul(1_000)));
         saved.into_iter().map(|strain| strain.with_clock(|at| now + at.since(wall))).collect()
     }
 
@@ -193,11 +217,13 @@ impl State {
     pub fn save_strains(&self, strains: &[Strain]) -> Result<(), Problem> {
         let wall = |at: Instant| Instant::from_micros(clock::realtime_ns(at) / 1_000);
         let saved: Vec<Strain> = strains.iter().map(|strain| strain.with_clock(wall)).collect();
-        let bytes = serde_json::to_vec(&saved).map_err(|error| unusable(&self.path, "written", &error.into()))?;
+        let bytes = serde_json::to_vec(&saved)
+            .map_err(|error| unusable(&self.path, "written", &error.into()))?;
         self.write("strains", &bytes)
     }
 
-    /// The highest serial number of a ticket that this node has heard of. `None` if the file is missing or damaged.
+    /// The highest serial number of a ticket that this node has heard of. `None` if the file is
+    /// missing or damaged.
     pub fn ticket_seen(&self) -> Option<u64> {
         serde_json::from_slice(&self.read("ticket").ok()??).ok()
     }
@@ -207,10 +233,13 @@ impl State {
         self.write("ticket", serial.to_string().as_bytes())
     }
 
-    /// The last owners of VIPs. Empty if the file is damaged, because the first view with owners replaces it.
+    /// The last owners of VIPs. Empty if the file is damaged, because the first view with owners
+    /// replaces it.
     pub fn owners(&self) -> Result<Owners, Problem> {
         match self.read("owners") {
-            Ok(bytes) => Ok(bytes.and_then(|bytes| postcard::from_bytes(&bytes).ok()).unwrap_or_default()),
+            Ok(bytes) => {
+                Ok(bytes.and_then(|bytes| postcard::from_bytes(&bytes).ok()).unwrap_or_default())
+            }
             Err(problem) if problem.code == Code::StateDamaged => Ok(Owners::default()),
             Err(problem) => Err(problem),
         }
@@ -218,19 +247,22 @@ impl State {
 
     /// Saves these owners.
     pub fn save_owners(&self, owners: &Owners) -> Result<(), Problem> {
-        let bytes =
-            postcard::to_allocvec(owners).map_err(|error| unusable(&self.path, "written", &io::Error::other(error)))?;
+        let bytes = postcard::to_allocvec(owners)
+            .map_err(|error| unusable(&self.path, "written", &io::Error::other(error)))?;
         self.write("owners", &bytes)
     }
 
-    /// The addresses that the node needs to reach git. None if the file is missing or damaged: the next commit finds them again.
+    /// The addresses that the node needs to reach git. None if the file is missing or damaged: the
+    /// next commit finds them again.
     pub fn lifelines<T: Default + serde::de::DeserializeOwned>(&self) -> T {
-        serde_json::from_slice(&self.read("lifelines").ok().flatten().unwrap_or_default()).unwrap_or_default()
+        serde_json::from_slice(&self.read("lifelines").ok().flatten().unwrap_or_default())
+            .unwrap_or_default()
     }
 
     /// Saves these addresses.
     pub fn save_lifelines(&self, lifelines: &impl Serialize) -> Result<(), Problem> {
-        let bytes = serde_json::to_vec(lifelines).map_err(|error| unusable(&self.path, "written", &error.into()))?;
+        let bytes = serde_json::to_vec(lifelines)
+            .map_err(|error| unusable(&self.path, "written", &error.into()))?;
         self.write("lifelines", &bytes)
     }
 
@@ -248,8 +280,14 @@ impl State {
     #[expect(clippy::disallowed_methods, reason = "files have the time of the wall clock")]
     pub fn note_alive(&self) -> Result<(), Problem> {
         let path = self.path.join("history");
-        match OpenOptions::new().write(true).open(&path).and_then(|file| file.set_modified(SystemTime::now())) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unusable(&path, "written", &error)),
+        match OpenOptions::new()
+            .write(true)
+            .open(&path)
+            .and_then(|file| file.set_modified(SystemTime::now()))
+        {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(unusable(&path, "written", &error))
+            }
             _ => Ok(()),
         }
     }
@@ -267,9 +305,12 @@ impl State {
             Err(error) => return Err(unusable(&path, "read", &error)),
         };
         match bytes.split_at_checked(32) {
-            Some((digest, content)) if Digest::of(content).0 == digest => Ok(Some(content.to_vec())),
+            Some((digest, content)) if Digest::of(content).0 == digest => {
+                Ok(Some(content.to_vec()))
+            }
             _ => {
-                let message = format!("{} is damaged: its digest does not match its content", path.display());
+                let message =
+                    format!("{} is damaged: its digest does not match its content", path.display());
                 Err(Problem::new(Code::StateDamaged, message))
             }
         }
@@ -279,7 +320,12 @@ impl State {
         let path = self.path.join(name);
         let beside = self.path.join(format!("{name}.new"));
         let written = (|| {
-            let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o640).open(&beside)?;
+            let mut file = OpenOptions::new()
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(0o640)
+                .open(&beside)?;
             file.write_all(&Digest::of(content).0)?;
             file.write_all(content)?;
             file.sync_all()?;
@@ -305,7 +351,11 @@ mod tests {
     fn on_disk(number: u64) -> OnDisk {
         let names = ["a", "b"].map(|name| rendezvip_core::name::NodeName::new(name).unwrap());
         let configuration = Configuration { number, ..Configuration::first(names.into()) };
-        OnDisk { epoch: 1_777_896_000_000, configuration: Some(configuration), longest: Duration::from_millis(165) }
+        OnDisk {
+            epoch: 1_777_896_000_000,
+            configuration: Some(configuration),
+            longest: Duration::from_millis(165),
+        }
     }
 
     fn desired() -> Desired {
@@ -348,11 +398,20 @@ mod tests {
     fn strains_keep_their_remaining_time() {
         let dir = tempfile::tempdir().unwrap();
         let (state, hour) = (State::open(dir.path()).unwrap(), Duration::from_secs(3_600));
-        let saved = Strain { count: 3, span: hour, ends: clock::now() + hour, held_until: clock::now() + hour * 4 };
+        let saved = Strain {
+            count: 3,
+            span: hour,
+            ends: clock::now() + hour,
+            held_until: clock::now() + hour * 4,
+        };
         state.save_strains(&[saved]).unwrap();
         let [read] = state.strains()[..] else { panic!("{:?}", state.strains()) };
-        let error = read.held_until.since(saved.held_until).max(saved.held_until.since(read.held_until));
-        assert!((read.count, read.span) == (3, hour) && error < hour / 60, "{read:?} instead of {saved:?}");
+        let error =
+            read.held_until.since(saved.held_until).max(saved.held_until.since(read.held_until));
+        assert!(
+            (read.count, read.span) == (3, hour) && error < hour / 60,
+            "{read:?} instead of {saved:?}"
+        );
         fs::write(dir.path().join("strains"), "damaged").unwrap();
         assert_eq!(state.strains(), []);
     }
@@ -361,13 +420,19 @@ mod tests {
     fn first_original_setting_is_kept() {
         let dir = tempfile::tempdir().unwrap();
         let state = State::open(dir.path()).unwrap();
-        let change = |path: &str, old: &str| BTreeMap::from([(path.to_owned(), (old.to_owned(), "2".to_owned()))]);
+        let change = |path: &str, old: &str| {
+            BTreeMap::from([(path.to_owned(), (old.to_owned(), "2".to_owned()))])
+        };
         state.save_settings(change("eth0", "0")).unwrap();
         // After a crash the program finds its own value, not the original one.
         state.save_settings(change("eth0", "1")).unwrap();
         state.save_settings(change("eth1", "1")).unwrap();
-        let saved: Vec<(String, String)> = state.settings().into_iter().map(|(path, (old, _))| (path, old)).collect();
-        assert_eq!(saved, [("eth0".to_owned(), "0".to_owned()), ("eth1".to_owned(), "1".to_owned())]);
+        let saved: Vec<(String, String)> =
+            state.settings().into_iter().map(|(path, (old, _))| (path, old)).collect();
+        assert_eq!(
+            saved,
+            [("eth0".to_owned(), "0".to_owned()), ("eth1".to_owned(), "1".to_owned())]
+        );
         state.delete_settings();
         assert!(state.settings().is_empty());
     }

@@ -1,7 +1,8 @@
-//! The state writer: a thread that saves files for the reconcile loop, so that a slow disk does not delay commands.
+//! The state writer: a thread that saves files for the reconcile loop, so that a slow disk does not
+//! delay commands.
 //!
-//! In: writes to the state directory, in order. Out: a warning if one fails. Not here: the state that a node must not lose
-//! and waits for (`durable_writer`).
+//! In: writes to the state directory, in order. Out: a warning if one fails. Not here: the state
+//! that a node must not lose and waits for (`durable_writer`).
 
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -28,7 +29,11 @@ impl StateWriter {
     }
 
     /// Runs `write` after all earlier ones. `consequence` completes the warning if it fails.
-    pub fn save(&self, consequence: &'static str, write: impl FnOnce(&State) -> Result<(), Problem> + Send + 'static) {
+    pub fn save(
+        &self,
+        consequence: &'static str,
+        write: impl FnOnce(&State) -> Result<(), Problem> + Send + 'static,
+    ) {
         let write = move |state: &State| {
             if let Err(problem) = write(state) {
                 tracing::warn!(%problem, "cannot write to the state directory; {consequence}");

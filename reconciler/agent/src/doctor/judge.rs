@@ -1,7 +1,7 @@
 //! Judges a host: what is fine, worth knowing or must be fixed, and which heartbeat suits it.
 //!
-//! In: [`Facts`]. Out: [`Finding`]s in a fixed order, and [`Fits`]. Not here: collecting facts (`doctor`),
-//! output (`cli`).
+//! In: [`Facts`]. Out: [`Finding`]s in a fixed order, and [`Fits`]. Not here: collecting facts
+//! (`doctor`), output (`cli`).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -79,11 +79,22 @@ impl Finding {
 
 /// The parts of this host that its daemon cannot repair, by that daemon's status.
 pub fn drift(status: &Snapshot) -> Vec<Finding> {
-    let own = status.members.iter().filter(|member| member.node == status.node).flat_map(MemberStatus::notes);
+    let own = status
+        .members
+        .iter()
+        .filter(|member| member.node == status.node)
+        .flat_map(MemberStatus::notes);
     let finding = |note: &Note| {
-        let message = note.message.trim_start_matches(drift::CODE).trim_start_matches(": ").to_owned();
-        let help = format!("the daemon keeps trying; `rendezvip explain {}` lists the usual causes", drift::CODE);
-        Finding::refused("drift", Refusal { code: drift::CODE.to_owned(), message, help: Some(help) })
+        let message =
+            note.message.trim_start_matches(drift::CODE).trim_start_matches(": ").to_owned();
+        let help = format!(
+            "the daemon keeps trying; `rendezvip explain {}` lists the usual causes",
+            drift::CODE
+        );
+        Finding::refused(
+            "drift",
+            Refusal { code: drift::CODE.to_owned(), message, help: Some(help) },
+        )
     };
     own.filter(|note| note.reason == Reason::HostDrift).map(finding).collect()
 }
@@ -91,10 +102,17 @@ pub fn drift(status: &Snapshot) -> Vec<Finding> {
 /// Whether this node of a pair could win a tie, by its daemon's status.
 pub fn tie(status: &Snapshot) -> Option<Finding> {
     let tie = status.members.iter().find(|member| member.node == status.node)?.tie.as_ref()?;
-    let fine = |message| Finding { check: "tie".to_owned(), state: State::Fine, code: None, message, help: None };
+    let fine = |message| Finding {
+        check: "tie".to_owned(),
+        state: State::Fine,
+        code: None,
+        message,
+        help: None,
+    };
     Some(match (&tie.reason, tie.push_millis) {
         (Some(reason), _) => {
-            let message = format!("this node cannot take over from its peer: {}", printable(reason));
+            let message =
+                format!("this node cannot take over from its peer: {}", printable(reason));
             let help = Some("`rendezvip explain RV0442` lists the causes".to_owned());
             Finding::refused("tie", Refusal { code: "RV0442".to_owned(), message, help })
         }
@@ -120,7 +138,8 @@ pub struct Fits {
     pub declared_ms: u64,
     /// Whether a declared heartbeat could be read here.
     pub known: bool,
-    /// Whether the heartbeat is the default, because the repository declares none or could not be read.
+    /// Whether the heartbeat is the default, because the repository declares none or could not be
+    /// read.
     #[serde(skip)]
     pub is_default: bool,
     /// `default` or `fast`.
@@ -139,8 +158,8 @@ fn survives(heartbeat: Duration, profile: Profile) -> u64 {
     micros(timing.slack())
 }
 
-/// Longest delay of the daemon's own event loop, if this process has no real-time priority. A measurement at ordinary
-/// priority says little about the daemon.
+/// Longest delay of the daemon's own event loop, if this process has no real-time priority. A
+/// measurement at ordinary priority says little about the daemon.
 const fn latest_delay(facts: &Facts) -> Option<u64> {
     match facts.peers {
         Peers::Daemon { latest_us, .. } if !facts.pulse.real_time => Some(latest_us),
@@ -196,8 +215,21 @@ impl Fits {
 struct Findings(Vec<Finding>);
 
 impl Findings {
-    fn add(&mut self, check: &str, state: State, code: Option<&str>, message: String, help: Option<String>) {
-        self.0.push(Finding { check: check.to_owned(), state, code: code.map(str::to_owned), message, help });
+    fn add(
+        &mut self,
+        check: &str,
+        state: State,
+        code: Option<&str>,
+        message: String,
+        help: Option<String>,
+    ) {
+        self.0.push(Finding {
+            check: check.to_owned(),
+            state,
+            code: code.map(str::to_owned),
+            message,
+            help,
+        });
     }
 
     fn fine(&mut self, check: &str, message: impl Into<String>) {
@@ -208,7 +240,13 @@ impl Findings {
         self.add(check, State::Note, None, message.into(), Some(help.into()));
     }
 
-    fn mend(&mut self, check: &str, code: &str, message: impl Into<String>, help: impl Into<String>) {
+    fn mend(
+        &mut self,
+        check: &str,
+        code: &str,
+        message: impl Into<String>,
+        help: impl Into<String>,
+    ) {
         self.add(check, State::Mend, Some(code), message.into(), Some(help.into()));
     }
 
@@ -233,18 +271,26 @@ pub fn judge(facts: &Facts, fits: &Fits) -> Vec<Finding> {
         Seen::So(found) => interfaces(&mut all, found),
     }
     if !facts.absent.is_empty() {
-        let message =
-            format!("`allow.interfaces` names {}, and this host has none of that name", facts.absent.join(", "));
-        all.mend("interfaces", HostCode::InterfaceMissing.code(), message, HostCode::InterfaceMissing.help());
+        let message = format!(
+            "`allow.interfaces` names {}, and this host has none of that name",
+            facts.absent.join(", ")
+        );
+        all.mend(
+            "interfaces",
+            HostCode::InterfaceMissing.code(),
+            message,
+            HostCode::InterfaceMissing.help(),
+        );
     }
     if let Some(missing) = &facts.missing_address {
         all.mend("address", MissingAddress::CODE, missing.to_string(), GIVE_ADDRESS);
     }
     peers(&mut all, facts);
     let closed = |path: &str| match &facts.service {
-        Seen::So(attempts) => {
-            attempts.closed.get(Path::new(path)).map(|reason| (attempts.user.as_str(), reason.as_str()))
-        }
+        Seen::So(attempts) => attempts
+            .closed
+            .get(Path::new(path))
+            .map(|reason| (attempts.user.as_str(), reason.as_str())),
         Seen::Not(_) => None,
     };
     for one in &facts.files {
@@ -263,8 +309,7 @@ pub fn judge(facts: &Facts, fits: &Fits) -> Vec<Finding> {
             all.mend("state", "RV0326", format!("the file system of {} is full", state.path), help);
         }
         if state.volatile {
-            let help =
-                "put `stateDir` on a disk: its record of the nodes that count for a majority must survive a crash";
+            let help = "put `stateDir` on a disk: its record of the nodes that count for a majority must survive a crash";
             all.mend("state", "RV0327", format!("{} is in memory alone", state.path), help);
         } else if closed.is_none() && !state.full {
             all.fine("state", format!("{} is on a disk", state.path));
@@ -289,7 +334,8 @@ pub fn judge(facts: &Facts, fits: &Fits) -> Vec<Finding> {
         );
     }
     if !facts.rivals.is_empty() {
-        let message = format!("{} runs here too, and may answer for addresses", facts.rivals.join(", "));
+        let message =
+            format!("{} runs here too, and may answer for addresses", facts.rivals.join(", "));
         all.note(
             "others",
             message,
@@ -339,22 +385,29 @@ fn kernel(all: &mut Findings, facts: &Facts) {
         Seen::So(Trial::Refused(_)) | Seen::Not(_) => {}
     }
     if let Seen::So(Trial::Stands { denies_rewrites: true, .. }) = &facts.fence {
-        let help =
-            "use a privileged container or a virtual machine; or avoid `spread`, and set `handover: {linger: 0s}`";
+        let help = "use a privileged container or a virtual machine; or avoid `spread`, and set `handover: {linger: 0s}`";
         all.note("resets", rewrites::DENIED, help);
     }
 }
 
-/// Reports a saved ruleset that nft refuses. The remedy is safe, because the daemon creates its table itself.
+/// Reports a saved ruleset that nft refuses. The remedy is safe, because the daemon creates its
+/// table itself.
 fn firewall(all: &mut Findings, saved: &SavedTables) {
     let SavedTables { path, lines, unloadable } = saved;
-    let when = if *unloadable { "" } else { " while the daemon runs, and at boot if an interface appears late" };
-    let message =
-        format!("{path} has the daemon's tables, so nft refuses the whole file{when}: this host has no firewall then");
+    let when = if *unloadable {
+        ""
+    } else {
+        " while the daemon runs, and at boot if an interface appears late"
+    };
+    let message = format!(
+        "{path} has the daemon's tables, so nft refuses the whole file{when}: this host has no firewall then"
+    );
     let lines: Vec<String> = lines.iter().map(|(first, last)| format!("{first},{last}d")).collect();
     let lines = lines.join(";");
     let lines = if lines.contains(';') { format!("'{lines}'") } else { lines };
-    let help = format!("sed -i {lines} {path}   # `table netdev rendezvip`, which the daemon makes by itself");
+    let help = format!(
+        "sed -i {lines} {path}   # `table netdev rendezvip`, which the daemon makes by itself"
+    );
     all.mend("firewall", "RV0329", message, help);
 }
 
@@ -366,7 +419,10 @@ fn rights(all: &mut Findings, facts: &Facts) {
         Whose::Service => "the service".to_owned(),
         Whose::Caller => {
             if matches!(facts.peers, Peers::Daemon { .. }) {
-                return all.unseen("rights", "the daemon's privileges: it runs, and only root can find its process");
+                return all.unseen(
+                    "rights",
+                    "the daemon's privileges: it runs, and only root can find its process",
+                );
             }
             if has(NET_ADMIN) && has(NET_RAW) {
                 all.fine("rights", "CAP_NET_ADMIN and CAP_NET_RAW are available to this command");
@@ -376,7 +432,10 @@ fn rights(all: &mut Findings, facts: &Facts) {
             return scheduling(all, rights, "you");
         }
     };
-    let missing = [(NET_ADMIN, HostCode::NoNetAdmin, "CAP_NET_ADMIN"), (NET_RAW, HostCode::NoNetRaw, "CAP_NET_RAW")];
+    let missing = [
+        (NET_ADMIN, HostCode::NoNetAdmin, "CAP_NET_ADMIN"),
+        (NET_RAW, HostCode::NoNetRaw, "CAP_NET_RAW"),
+    ];
     let mut whole = true;
     for (capability, code, name) in missing {
         if !has(capability) {
@@ -396,7 +455,10 @@ fn scheduling(all: &mut Findings, rights: &Rights, who: &str) {
     match rights.memlock {
         Some(limit) if !has(IPC_LOCK) => all.note(
             "memory",
-            format!("{who} may lock {} KiB (RLIMIT_MEMLOCK): swapping can stall the event loop", limit / 1024),
+            format!(
+                "{who} may lock {} KiB (RLIMIT_MEMLOCK): swapping can stall the event loop",
+                limit / 1024
+            ),
             "CAP_IPC_LOCK, or LimitMEMLOCK=infinity in the unit",
         ),
         _ => all.fine("memory", format!("{who} may lock all memory")),
@@ -426,7 +488,10 @@ const SANDBOX: &str = "the service runs without root, sees nothing in /home, /ro
 /// Judges the abilities of the service, as tried.
 fn service(all: &mut Findings, attempts: &Seen<Attempts>) {
     let attempts = match attempts {
-        Seen::Not(why) => return all.unseen("service", format!("whether checks, hooks and git work there: {why}")),
+        Seen::Not(why) => {
+            return all
+                .unseen("service", format!("whether checks, hooks and git work there: {why}"));
+        }
         Seen::So(attempts) => attempts,
     };
     let user = &attempts.user;
@@ -435,11 +500,14 @@ fn service(all: &mut Findings, attempts: &Seen<Attempts>) {
         match result {
             Ok(()) => passing.push(name.as_str()),
             Err(reason) if attempts.pass_outside.contains(name) => {
-                let message = format!("`{name}` passes for you, and fails for the service, as {user}: {reason}");
+                let message = format!(
+                    "`{name}` passes for you, and fails for the service, as {user}: {reason}"
+                );
                 all.mend("checks", "RV0340", message, SANDBOX);
             }
             Err(reason) => {
-                let help = "this node takes no VIP whose pool names the check in `health` until it passes";
+                let help =
+                    "this node takes no VIP whose pool names the check in `health` until it passes";
                 all.note("checks", format!("`{name}` fails: {reason}"), help);
             }
         }
@@ -448,13 +516,15 @@ fn service(all: &mut Findings, attempts: &Seen<Attempts>) {
         all.fine("checks", format!("{} passed, as {user}", passing.join(", ")));
     }
     for (hook, reason) in &attempts.hooks {
-        let message = format!("{} cannot be run by the service, as {user}: {reason}", hook.display());
+        let message =
+            format!("{} cannot be run by the service, as {user}: {reason}", hook.display());
         all.mend("hooks", "RV0341", message, SANDBOX);
     }
     git_servers(all, &attempts.servers);
 }
 
-/// Judges the replies of the source's server and of the status branch's server, which come in this order.
+/// Judges the replies of the source's server and of the status branch's server, which come in this
+/// order.
 fn git_servers(all: &mut Findings, servers: &[(String, Result<(), Refusal>)]) {
     if let [(url, fetch), (status_url, push)] = servers
         && url == status_url
@@ -481,7 +551,10 @@ fn git_servers(all: &mut Findings, servers: &[(String, Result<(), Refusal>)]) {
 fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
     let pulse = &facts.pulse;
     let measured = match latest_delay(facts) {
-        Some(latest) => format!("the daemon's event loop woke {} late at the worst since it started", millis(latest)),
+        Some(latest) => format!(
+            "the daemon's event loop woke {} late at the worst since it started",
+            millis(latest)
+        ),
         None => format!(
             "a thread at {} priority came {} late at the worst, 99 of 100 times {} at most, in {}",
             if pulse.real_time { "real-time" } else { "ordinary" },
@@ -495,7 +568,11 @@ fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
         all.fine("lateness", measured);
         let message = format!("peers take over from this node after {tuned}");
         match tuned.is_long() {
-            true => all.note("failover", message, "remove the cause if you can; the time comes down by itself"),
+            true => all.note(
+                "failover",
+                message,
+                "remove the cause if you can; the time comes down by itself",
+            ),
             false => all.fine("failover", message),
         }
         return;
@@ -505,7 +582,9 @@ fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
     } else {
         let help = match fits.shortest_ms {
             Some(shortest) => {
-                format!("set `failover.heartbeat` of the Cluster to {shortest}ms, or find out why this host stalls")
+                format!(
+                    "set `failover.heartbeat` of the Cluster to {shortest}ms, or find out why this host stalls"
+                )
             }
             None => "find out why this host stalls: no heartbeat makes up for it".to_owned(),
         };
@@ -515,8 +594,8 @@ fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
             fits.declared_ms,
             millis(fits.survives_us)
         );
-        // A heartbeat that lacks only the safety margin is worth a note. So is a delay measured at ordinary priority,
-        // because the event loop would not be that late.
+        // A heartbeat that lacks only the safety margin is worth a note. So is a delay measured at
+        // ordinary priority, because the event loop would not be that late.
         if fits.fits || !pulse.real_time {
             all.note("lateness", message, help);
         } else {
@@ -527,8 +606,15 @@ fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
         && pulse.real_time
         && latest_us > fits.survives_us
     {
-        let message = format!("the running daemon's event loop woke {} late once since it started", millis(latest_us));
-        all.note("lateness", message, "the log of that time names the cause; a longer stall costs the lease");
+        let message = format!(
+            "the running daemon's event loop woke {} late once since it started",
+            millis(latest_us)
+        );
+        all.note(
+            "lateness",
+            message,
+            "the log of that time names the cause; a longer stall costs the lease",
+        );
     }
     if let Some(modes) = &facts.preemption
         && (modes.contains("(none)") || modes.contains("(voluntary)"))
@@ -538,12 +624,14 @@ fn lateness(all: &mut Findings, facts: &Facts, fits: &Fits) {
              loading a very large ruleset, can cost this node its lease",
             millis(fits.survives_us)
         );
-        let help = "if that happens here, boot with `preempt=full`, or set a longer `failover.heartbeat`";
+        let help =
+            "if that happens here, boot with `preempt=full`, or set a longer `failover.heartbeat`";
         all.note("lateness", message, help);
     }
 }
 
-/// The rates of two clocks may differ by 1 % (docs/internals/protocol.md). By default chrony slews by up to 8.3 %.
+/// The rates of two clocks may differ by 1 % (docs/internals/protocol.md). By default chrony slews
+/// by up to 8.3 %.
 const RATES_AGREE_PPM: i64 = 10_000;
 
 /// 2020-01-01. A clock before that date was never set.
@@ -553,22 +641,34 @@ fn clock(all: &mut Findings, facts: &Facts) {
     let clock = &facts.clock;
     if clock.realtime < NEVER_SET {
         let message = "the wall clock is years behind: a node without a state could come back under an old identity";
-        all.mend("clock", "RV0323", message, "set it, and let NTP keep it; nothing else depends on the time of day");
+        all.mend(
+            "clock",
+            "RV0323",
+            message,
+            "set it, and let NTP keep it; nothing else depends on the time of day",
+        );
         return;
     }
     if clock.stepped_ms != 0 {
-        let message = format!("the wall clock was set by {} ms during the measurement", clock.stepped_ms);
-        all.note("clock", message, "leases are renewed after a step; one that steps often is not disciplined");
+        let message =
+            format!("the wall clock was set by {} ms during the measurement", clock.stepped_ms);
+        all.note(
+            "clock",
+            message,
+            "leases are renewed after a step; one that steps often is not disciplined",
+        );
     }
     let help = "set `maxslewrate 5000` in chrony.conf, and restart chronyd";
     if clock.slew_ppm.abs() > RATES_AGREE_PPM {
         let how = if clock.slew_ppm > 0 { "faster" } else { "slower" };
         let percent = clock.slew_ppm.abs() as f64 / 10_000.0;
-        let message =
-            format!("the clocks run {percent:.1} % {how} while their time is corrected; leases allow for 1 %");
+        let message = format!(
+            "the clocks run {percent:.1} % {how} while their time is corrected; leases allow for 1 %"
+        );
         all.mend("clock", "RV0330", message, help);
     } else if facts.unlimited_chrony {
-        let message = "chrony may change the speed of the clocks by up to 8.3 %; leases allow for 1 %";
+        let message =
+            "chrony may change the speed of the clocks by up to 8.3 %; leases allow for 1 %";
         all.note("clock", message, help);
     }
     match &clock.synchronised {
@@ -584,7 +684,11 @@ fn clock(all: &mut Findings, facts: &Facts) {
         && matches!(source.as_str(), "jiffies" | "refined-jiffies" | "pit")
     {
         let message = format!("the clock source `{source}` is coarse");
-        all.note("clock", message, "see /sys/devices/system/clocksource/clocksource0/available_clocksource");
+        all.note(
+            "clock",
+            message,
+            "see /sys/devices/system/clocksource/clocksource0/available_clocksource",
+        );
     }
 }
 
@@ -597,7 +701,12 @@ fn interfaces(all: &mut Findings, interfaces: &[Interface]) {
     if all.0.len() == before {
         let help = "a node needs an address of its own in the subnet of its VIPs; `allow.interfaces` may leave out the \
                     one that has it";
-        all.mend("interfaces", "RV0321", "no interface here can carry a VIP: none has an address", help);
+        all.mend(
+            "interfaces",
+            "RV0321",
+            "no interface here can carry a VIP: none has an address",
+            help,
+        );
     }
     let answer = interfaces.iter().filter(|it| !it.allowed && it.up && it.arp_ignore == 0);
     let answer: Vec<&str> = answer.map(|it| it.name.as_str()).collect();
@@ -610,10 +719,13 @@ fn interfaces(all: &mut Findings, interfaces: &[Interface]) {
     }
 }
 
-/// Command for a setting that applies if either `all` or the interface has it. A dot in an interface's name is written
-/// as a slash.
+/// Command for a setting that applies if either `all` or the interface has it. A dot in an
+/// interface's name is written as a slash.
 fn sysctl(key: &str, name: &str, value: u8) -> String {
-    format!("sysctl -w net.ipv4.conf.all.{key}={value} net.ipv4.conf.{}.{key}={value}", name.replace('.', "/"))
+    format!(
+        "sysctl -w net.ipv4.conf.all.{key}={value} net.ipv4.conf.{}.{key}={value}",
+        name.replace('.', "/")
+    )
 }
 
 fn interface(all: &mut Findings, it: &Interface, several: bool) {
@@ -633,10 +745,20 @@ fn interface(all: &mut Findings, it: &Interface, several: bool) {
     }
     if !it.multicast {
         let help = format!("ip link set {name} multicast on");
-        all.mend(name, "RV0325", "it takes no multicast: neighbour discovery of IPv6 VIPs does not reach it", help);
+        all.mend(
+            name,
+            "RV0325",
+            "it takes no multicast: neighbour discovery of IPv6 VIPs does not reach it",
+            help,
+        );
     } else if it.filter == Some(false) {
         let help = "its driver does not take multicast addresses; IPv6 VIPs of `attach: loopback` and `none` get no neighbour solicitations";
-        all.mend(name, "RV0325", "a multicast address that was joined is not in the device's filter", help);
+        all.mend(
+            name,
+            "RV0325",
+            "a multicast address that was joined is not in the device's filter",
+            help,
+        );
     } else if it.filter.is_none() {
         all.unseen(name, "whether the device takes multicast addresses (needs CAP_NET_RAW)");
     }
@@ -645,8 +767,7 @@ fn interface(all: &mut Findings, it: &Interface, several: bool) {
         all.note(name, message, format!("ip link set {name} type bridge mcast_snooping 0"));
     }
     if it.merges_packets {
-        let message =
-            "large receive offload is on: merged packets of open connections cannot be passed on after a move";
+        let message = "large receive offload is on: merged packets of open connections cannot be passed on after a move";
         all.mend(name, "RV0332", message, format!("ethtool -K {name} lro off"));
     }
     if it.promiscuous {
@@ -656,19 +777,25 @@ fn interface(all: &mut Findings, it: &Interface, several: bool) {
             format!("ip link set {name} promisc off"),
         );
     }
-    // A VIP on an interface meets the conditions of values 1 to 3. Values 4 to 7 mean nothing (arp_ignore() in
-    // net/ipv4/arp.c).
+    // A VIP on an interface meets the conditions of values 1 to 3. Values 4 to 7 mean nothing
+    // (arp_ignore() in net/ipv4/arp.c).
     if it.arp_ignore == 8 {
-        let message = format!("arp_ignore is {}: the kernel answers for no VIP there", it.arp_ignore);
+        let message =
+            format!("arp_ignore is {}: the kernel answers for no VIP there", it.arp_ignore);
         all.mend(name, "RV0322", message, sysctl("arp_ignore", name, 1));
     }
     if it.arp_filter && several {
-        let message = "arp_filter is on: the kernel answers only where its route back to the requester leads";
+        let message =
+            "arp_filter is on: the kernel answers only where its route back to the requester leads";
         all.note(name, message, sysctl("arp_filter", name, 0));
     }
     if it.rp_filter == 1 && several {
         let message = "rp_filter is strict: packets for a VIP from clients whose route leads elsewhere are dropped";
-        all.note(name, message, format!("sysctl -w net.ipv4.conf.{}.rp_filter=2", name.replace('.', "/")));
+        all.note(
+            name,
+            message,
+            format!("sysctl -w net.ipv4.conf.{}.rp_filter=2", name.replace('.', "/")),
+        );
     }
     if it.proxy_arp {
         let message = "proxy_arp is on: this host answers for addresses of others; for VIPs the fence keeps it silent";
@@ -694,20 +821,24 @@ fn interface(all: &mut Findings, it: &Interface, several: bool) {
 }
 
 /// The remedy if a host lacks the address of its Node.
-const GIVE_ADDRESS: &str =
-    "change `spec.address` of the Node, or give the host its address back: fixed, or reserved in DHCP";
+const GIVE_ADDRESS: &str = "change `spec.address` of the Node, or give the host its address back: fixed, or reserved in DHCP";
 
 fn peers(all: &mut Findings, facts: &Facts) {
     if let Peers::Unknown(why) = &facts.peers {
         all.unseen("peers", format!("how long peers take: {why}"));
     }
-    let mut silent = if let Peers::Daemon { silent, .. } = &facts.peers { silent.clone() } else { BTreeMap::new() };
+    let mut silent = if let Peers::Daemon { silent, .. } = &facts.peers {
+        silent.clone()
+    } else {
+        BTreeMap::new()
+    };
     silent.retain(|node, _| !facts.displaced.contains_key(node));
     for (node, silence) in &silent {
         let (what, help) = match silence {
-            Silence::Absent => {
-                ("no datagram arrives from it", "start it, or open the gossip port (UDP) in both firewalls")
-            }
+            Silence::Absent => (
+                "no datagram arrives from it",
+                "start it, or open the gossip port (UDP) in both firewalls",
+            ),
             Silence::Refused => (
                 "this node refuses its datagrams",
                 "compare the gossip key, whose id `rendezvip reload` prints, and the cluster's name",
@@ -716,7 +847,9 @@ fn peers(all: &mut Findings, facts: &Facts) {
         };
         all.mend("peers", "RV0324", format!("{node} answers no heartbeat, and {what}"), help);
     }
-    for (trip, by_heartbeats) in facts.peers.round_trips().filter(|(trip, _)| !silent.contains_key(&trip.node)) {
+    for (trip, by_heartbeats) in
+        facts.peers.round_trips().filter(|(trip, _)| !silent.contains_key(&trip.node))
+    {
         let how = if by_heartbeats { "heartbeats" } else { "echo requests" };
         if let Some(note) = facts.displaced.get(&trip.node).filter(|_| trip.samples == 0) {
             let note = note.trim_start_matches(MissingAddress::CODE).trim_start_matches(": ");
@@ -726,7 +859,12 @@ fn peers(all: &mut Findings, facts: &Facts) {
         if trip.samples == 0 {
             let message = format!("{} answered none of {} {how}", trip.node, trip.lost);
             if by_heartbeats {
-                all.mend("peers", "RV0324", message, "does it run? is UDP open both ways, and the key the same?");
+                all.mend(
+                    "peers",
+                    "RV0324",
+                    message,
+                    "does it run? is UDP open both ways, and the key the same?",
+                );
             } else {
                 all.note("peers", message, "it may be off, or answer no ping; heartbeats use UDP");
             }
@@ -764,18 +902,23 @@ fn file(all: &mut Findings, file: &KeptFile, closed: Option<(&str, &str)>) {
         _ => "RV0326",
     };
     match (mode, closed) {
-        (Mode::Unseen, _) => all.unseen("file", format!("{path} ({field}): you may not look at it")),
+        (Mode::Unseen, _) => {
+            all.unseen("file", format!("{path} ({field}): you may not look at it"))
+        }
         (Mode::Missing(why), _) => {
-            let help = "the daemon cannot follow its source without it; docs/node.md says what it is for";
+            let help =
+                "the daemon cannot follow its source without it; docs/node.md says what it is for";
             all.mend("file", code, format!("{path} ({field}): {why}"), help);
         }
         (Mode::Refused(refusal), _) => all.refused("file", refusal),
         (Mode::Is(_), Some((user, reason))) => {
-            let message = format!("{path} ({field}) cannot be read by {user}, whom the daemon runs as: {reason}");
+            let message = format!(
+                "{path} ({field}) cannot be read by {user}, whom the daemon runs as: {reason}"
+            );
             all.mend("file", code, message, format!("chown {user}: {path}"));
         }
-        // A group may have access so that the daemon can read the file. If that is not allowed, the daemon itself
-        // refuses the file.
+        // A group may have access so that the daemon can read the file. If that is not allowed, the
+        // daemon itself refuses the file.
         (Mode::Is(mode), None) if *secret && mode & 0o007 != 0 => {
             let message = format!(
                 "{path} ({field}) can be read by others (mode {mode:04o}), so replace it if somebody may have read it"
@@ -798,9 +941,13 @@ mod tests {
 
     #[test]
     fn one_repository_gets_no_line_twice() {
-        let refused = || Err(Refusal { code: String::new(), message: "refused".to_owned(), help: None });
+        let refused =
+            || Err(Refusal { code: String::new(), message: "refused".to_owned(), help: None });
         let may_fetch = "URL answers, and lets this node fetch";
-        assert_eq!(git_lines(Ok(()), Ok(())), [may_fetch, "URL answers, and lets this node push the status"]);
+        assert_eq!(
+            git_lines(Ok(()), Ok(())),
+            [may_fetch, "URL answers, and lets this node push the status"]
+        );
         assert_eq!(git_lines(Ok(()), refused()), [may_fetch, "refused"]);
         assert_eq!(git_lines(refused(), refused()), ["refused"]);
     }

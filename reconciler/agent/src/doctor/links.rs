@@ -1,6 +1,7 @@
 //! Bonds and VRFs whose settings harm VIPs.
 //!
-//! In: the settings of links, and the timing of the cluster. Out: findings. Not here: other facts about interfaces (`judge`).
+//! In: the settings of links, and the timing of the cluster. Out: findings. Not here: other facts
+//! about interfaces (`judge`).
 
 use std::time::Duration;
 
@@ -51,10 +52,17 @@ impl Bond {
     /// A note if the bond may need longer to leave a dead cable than the node's lease allows.
     fn judge_timers(&self, name: &str, failover: Failover) -> Option<Finding> {
         let (millis, settings) = if self.arp_interval > 0 {
-            // The monitor allows half an interval more than it may miss, and looks once in each interval.
-            (self.arp_interval * (self.arp_missed_max + 2), format!("arp_interval {}", self.arp_interval))
+            // The monitor allows half an interval more than it may miss, and looks once in each
+            // interval.
+            (
+                self.arp_interval * (self.arp_missed_max + 2),
+                format!("arp_interval {}", self.arp_interval),
+            )
         } else {
-            (self.miimon + self.downdelay, format!("miimon {}, downdelay {}", self.miimon, self.downdelay))
+            (
+                self.miimon + self.downdelay,
+                format!("miimon {}, downdelay {}", self.miimon, self.downdelay),
+            )
         };
         let timing = Timing::new(failover);
         let tolerated = if failover.adapts { timing.close().slack() } else { timing.slack() };
@@ -79,30 +87,45 @@ impl Bond {
             BOND_MODE_ALB => "balance-alb",
             _ => return None,
         };
-        let message =
-            format!("{mode} sends from several MAC addresses: open connections can be reset when their VIP moves");
-        Some(note(name, message, "use the mode active-backup or 802.3ad for a bond with VIPs".to_owned()))
+        let message = format!(
+            "{mode} sends from several MAC addresses: open connections can be reset when their VIP moves"
+        );
+        Some(note(
+            name,
+            message,
+            "use the mode active-backup or 802.3ad for a bond with VIPs".to_owned(),
+        ))
     }
 }
 
 fn note(interface: &str, message: String, help: String) -> Finding {
-    Finding { check: interface.to_owned(), state: State::Note, code: None, message, help: Some(help) }
+    Finding {
+        check: interface.to_owned(),
+        state: State::Note,
+        code: None,
+        message,
+        help: Some(help),
+    }
 }
 
 fn in_vrf(interface: &str) -> Finding {
     let message =
         "it is in a VRF: `attach: loopback` and `spread` do not work there, and moves can end open connections"
             .to_owned();
-    let help = "take the interface out of the VRF, or give it and the daemon a network namespace".to_owned();
+    let help = "take the interface out of the VRF, or give it and the daemon a network namespace"
+        .to_owned();
     Finding::refused(interface, Refusal { code: "RV0333".to_owned(), message, help: Some(help) })
 }
 
 fn carries_vips(facts: &Facts, name: &str) -> bool {
     let Seen::So(interfaces) = &facts.interfaces else { return false };
-    interfaces.iter().any(|interface| interface.name == name && interface.allowed && interface.wanted)
+    interfaces
+        .iter()
+        .any(|interface| interface.name == name && interface.allowed && interface.wanted)
 }
 
-/// Judges the bonds of this host, and interfaces in a VRF. `failover` is `None` while the node has not loaded the manifests.
+/// Judges the bonds of this host, and interfaces in a VRF. `failover` is `None` while the node has
+/// not loaded the manifests.
 pub fn findings(facts: &Facts, failover: Option<Failover>) -> Vec<Finding> {
     let mut findings = Vec::new();
     // The check of the interfaces reports a host whose links cannot be read.
@@ -116,7 +139,9 @@ pub fn findings(facts: &Facts, failover: Option<Failover>) -> Vec<Finding> {
             findings.extend(bond.judge_timers(name, failover.unwrap_or_default()));
             findings.extend(bond.judge_mode(name));
         }
-        if attribute(info, libc::IFLA_INFO_SLAVE_KIND).and_then(text) == Some("vrf") && carries_vips(facts, name) {
+        if attribute(info, libc::IFLA_INFO_SLAVE_KIND).and_then(text) == Some("vrf")
+            && carries_vips(facts, name)
+        {
             let finding = in_vrf(name);
             // Without manifests, the interface may as well be one for management.
             findings.push(if failover.is_some() {

@@ -1,10 +1,12 @@
 //! Facts about this host that `rendezvip doctor` judges, collected without changing anything.
 //!
-//! In: the node configuration, /proc, /sys, the kernel's answers, some seconds of time. Out: [`Facts`], with [`Seen::Not`]
-//! for everything that this user may not see. Not here: whether a fact is good or bad (`judge`).
+//! In: the node configuration, /proc, /sys, the kernel's answers, some seconds of time. Out:
+//! [`Facts`], with [`Seen::Not`] for everything that this user may not see. Not here: whether a
+//! fact is good or bad (`judge`).
 //!
-//! `pulse` measures how late a thread wakes, and `probe` measures round trips to peers. `trial` tests the fence in a
-//! network namespace of its own, so that it touches nothing of this host. `service` tries what the daemon will do, as its service.
+//! `pulse` measures how late a thread wakes, and `probe` measures round trips to peers. `trial`
+//! tests the fence in a network namespace of its own, so that it touches nothing of this host.
+//! `service` tries what the daemon will do, as its service.
 
 pub mod judge;
 pub mod links;
@@ -80,7 +82,11 @@ pub struct Refusal {
 
 impl From<&HostError> for Refusal {
     fn from(error: &HostError) -> Self {
-        Self { code: error.code.code().to_owned(), message: error.message(), help: Some(error.help().to_owned()) }
+        Self {
+            code: error.code.code().to_owned(),
+            message: error.message(),
+            help: Some(error.help().to_owned()),
+        }
     }
 }
 
@@ -95,7 +101,13 @@ impl Refusal {
         match error {
             CannotRun::File(diagnostics) => diagnostics
                 .iter()
-                .map(|it| one(it.code.as_str(), format!("{}: {}", it.place, it.full_message()), it.help.as_ref()))
+                .map(|it| {
+                    one(
+                        it.code.as_str(),
+                        format!("{}: {}", it.place, it.full_message()),
+                        it.help.as_ref(),
+                    )
+                })
                 .collect(),
             CannotRun::Host(error) => vec![error.into()],
             CannotRun::Problem(problem) => {
@@ -103,9 +115,15 @@ impl Refusal {
                 vec![one(&problem.code.to_string(), problem.message.clone(), Some(&help))]
             }
             CannotRun::Keys { path, error } => {
-                vec![one(error.fault.code(), format!("{path}:{}: {}", error.line, error.fault), None)]
+                vec![one(
+                    error.fault.code(),
+                    format!("{path}:{}: {}", error.line, error.fault),
+                    None,
+                )]
             }
-            CannotRun::Failure(Failure { code, message, help }) => vec![one(code, message.clone(), Some(help))],
+            CannotRun::Failure(Failure { code, message, help }) => {
+                vec![one(code, message.clone(), Some(help))]
+            }
         }
     }
 }
@@ -115,7 +133,8 @@ impl Refusal {
 pub struct Facts {
     /// The kernel's release.
     pub kernel: String,
-    /// The kernel's preemption modes, with the current one in parentheses. `None` if unknown, or if the host has several processors.
+    /// The kernel's preemption modes, with the current one in parentheses. `None` if unknown, or if
+    /// the host has several processors.
     pub preemption: Option<String>,
     /// Result of the fence's trial on this kernel.
     pub fence: Seen<Trial>,
@@ -168,7 +187,8 @@ pub struct Rights {
     pub memlock: Option<u64>,
     /// The highest real-time priority that the limit allows.
     pub rtprio: u64,
-    /// Whether the kernel grants real-time priority. Its control group may have no budget for it, whatever the limit says.
+    /// Whether the kernel grants real-time priority. Its control group may have no budget for it,
+    /// whatever the limit says.
     pub real_time: bool,
 }
 
@@ -206,7 +226,8 @@ pub struct Clock {
     pub synchronised: Seen<bool>,
     /// The kernel's clock source.
     pub source: Seen<String>,
-    /// How much faster the kernel runs its clocks while it corrects the time, in parts per million. Negative if slower.
+    /// How much faster the kernel runs its clocks while it corrects the time, in parts per million.
+    /// Negative if slower.
     pub slew_ppm: i64,
 }
 
@@ -233,7 +254,8 @@ pub struct Interface {
     pub wireless: bool,
     /// Shares its parent's MAC address (ipvlan).
     pub shared_mac: bool,
-    /// Whether the device added a multicast address to its filter. `None` if that could not be tested.
+    /// Whether the device added a multicast address to its filter. `None` if that could not be
+    /// tested.
     pub filter: Option<bool>,
     /// The effective value: the higher of `all` and the interface.
     pub arp_ignore: u64,
@@ -316,14 +338,18 @@ impl Peers {
             Self::Probed(probed) => (&[], probed),
             Self::Unknown(_) => (&[], &[]),
         };
-        by_heartbeats.iter().map(|trip| (trip, true)).chain(by_echo.iter().map(|trip| (trip, false)))
+        by_heartbeats
+            .iter()
+            .map(|trip| (trip, true))
+            .chain(by_echo.iter().map(|trip| (trip, false)))
     }
 }
 
 /// Heartbeats that tell enough about the round trip to a peer.
 const ENOUGH: usize = 20;
 
-/// Collects the facts. `span` is the duration of the measurement, `timing` what a running daemon reports.
+/// Collects the facts. `span` is the duration of the measurement, `timing` what a running daemon
+/// reports.
 pub fn look(
     service: Seen<Attempts>,
     file: Option<&AgentFile>,
@@ -345,18 +371,23 @@ pub fn look(
     let peers = match timing {
         Some(LoopTiming { peers, silent, latest_us, .. }) => {
             // By multicast, nodes hardly ever ask each other. In pairs, one of them asks.
-            let is_measured = |trip: &RoundTripStats| trip.samples == 0 || trip.samples + trip.lost >= ENOUGH;
+            let is_measured =
+                |trip: &RoundTripStats| trip.samples == 0 || trip.samples + trip.lost >= ENOUGH;
             let mut others = others.unwrap_or_default();
-            others.retain(|(node, _)| !peers.iter().any(|trip| trip.node == *node && is_measured(trip)));
+            others.retain(|(node, _)| {
+                !peers.iter().any(|trip| trip.node == *node && is_measured(trip))
+            });
             let probed = probe::ask(&others).unwrap_or_default();
-            let is_probed = |trip: &RoundTripStats| probed.iter().any(|other| other.node == trip.node);
+            let is_probed =
+                |trip: &RoundTripStats| probed.iter().any(|other| other.node == trip.node);
             let round_trips = peers.into_iter().filter(|trip| !is_probed(trip)).collect();
             Peers::Daemon { round_trips, probed, silent, latest_us }
         }
         None => match others {
-            None => {
-                Peers::Unknown("no daemon answers, and no desired state can be read here that names peers".to_owned())
-            }
+            None => Peers::Unknown(
+                "no daemon answers, and no desired state can be read here that names peers"
+                    .to_owned(),
+            ),
             Some(others) => probe::ask(&others).map_or_else(Peers::Unknown, Peers::Probed),
         },
     };
@@ -401,8 +432,9 @@ fn kernel() -> String {
     text("/proc/sys/kernel/osrelease").unwrap_or_else(|| "unknown".to_owned())
 }
 
-/// The kernel's preemption modes, such as `none (voluntary) full`, on a host with one processor. On others the event loop moves away from
-/// a long system call. Only root can read them, and only if the kernel lets the administrator choose one (PREEMPT_DYNAMIC).
+/// The kernel's preemption modes, such as `none (voluntary) full`, on a host with one processor. On
+/// others the event loop moves away from a long system call. Only root can read them, and only if
+/// the kernel lets the administrator choose one (PREEMPT_DYNAMIC).
 fn preemption() -> Option<String> {
     let has_one = std::thread::available_parallelism().is_ok_and(|count| count.get() == 1);
     has_one.then(|| text("/sys/kernel/debug/sched/preempt")).flatten()
@@ -411,7 +443,8 @@ fn preemption() -> Option<String> {
 /// Process ID of the daemon that runs with this state directory.
 pub fn daemon(file: &AgentFile) -> Option<u32> {
     let pid: u32 = text(file.state_dir.join("lock"))?.parse().ok()?;
-    // A daemon that has exited leaves its process ID in the file, and another program may have it by now.
+    // A daemon that has exited leaves its process ID in the file, and another program may have it
+    // by now.
     let ours = text(format!("/proc/{pid}/comm")).is_some_and(|name| name == "rendezvip");
     let command = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     (ours && command.split(|byte| *byte == 0).any(|word| word == b"run")).then_some(pid)
@@ -426,7 +459,8 @@ fn status(process: &str, key: &str) -> Option<String> {
 /// Capabilities and limits of the daemon, or of this process if no daemon runs.
 pub fn rights(daemon: Option<u32>) -> Rights {
     let process = daemon.map_or_else(|| "self".to_owned(), |pid| pid.to_string());
-    let capabilities = status(&process, "CapEff:").and_then(|hex| u64::from_str_radix(&hex, 16).ok()).unwrap_or(0);
+    let capabilities =
+        status(&process, "CapEff:").and_then(|hex| u64::from_str_radix(&hex, 16).ok()).unwrap_or(0);
     let limits = text(format!("/proc/{process}/limits")).unwrap_or_default();
     let soft = |name: &str| {
         let rest = limits.lines().find_map(|line| line.strip_prefix(name))?;
@@ -446,7 +480,8 @@ pub fn rights(daemon: Option<u32>) -> Rights {
     Rights { of, capabilities, memlock, rtprio, real_time }
 }
 
-/// Whether the event loop of a daemon has real-time priority: SCHED_RR in the field `policy` of proc_pid_stat(5).
+/// Whether the event loop of a daemon has real-time priority: SCHED_RR in the field `policy` of
+/// proc_pid_stat(5).
 fn is_real_time(pid: u32) -> bool {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let mut stats = threads.filter_map(|thread| text(thread.path().join("stat")));
@@ -462,7 +497,8 @@ pub fn desired(file: &AgentFile) -> Option<Desired> {
     }
     match &file.source {
         Source::Directory(path) => {
-            let desired = OwnCluster::new(node_name(file).ok()?, None).load(directory::read(path)).ok()?;
+            let desired =
+                OwnCluster::new(node_name(file).ok()?, None).load(directory::read(path)).ok()?;
             Some(Arc::unwrap_or_clone(desired))
         }
         Source::Git(_) => None,
@@ -478,7 +514,10 @@ fn absent(file: &AgentFile) -> Vec<String> {
 /// The address of this node in the repository, if the host lacks it.
 fn missing_address(me: Option<&NodeName>, desired: Option<&Desired>) -> Option<MissingAddress> {
     let declared = desired?.nodes.get(me?)?.address.ip();
-    MissingAddress::find(declared, &Netlink::open().and_then(|mut netlink| netlink.snapshot()).ok()?)
+    MissingAddress::find(
+        declared,
+        &Netlink::open().and_then(|mut netlink| netlink.snapshot()).ok()?,
+    )
 }
 
 /// The interfaces that speak ARP.
@@ -487,13 +526,25 @@ pub fn interfaces(file: Option<&AgentFile>, desired: Option<&Desired>) -> Seen<V
         Ok(snapshot) => snapshot,
         Err(error) => return Seen::Not(error.message()),
     };
-    let uses_arp =
-        |it: &&netlink::Interface| !it.loopback && it.mac.is_some() && it.flags & libc::IFF_NOARP == 0 && !it.port;
+    let uses_arp = |it: &&netlink::Interface| {
+        !it.loopback && it.mac.is_some() && it.flags & libc::IFF_NOARP == 0 && !it.port
+    };
     let allowed = file.and_then(|file| file.allow.interfaces.as_ref());
-    Seen::So(snapshot.interfaces.values().filter(uses_arp).map(|it| interface(it, allowed, desired)).collect())
+    Seen::So(
+        snapshot
+            .interfaces
+            .values()
+            .filter(uses_arp)
+            .map(|it| interface(it, allowed, desired))
+            .collect(),
+    )
 }
 
-fn interface(it: &netlink::Interface, allowed: Option<&Vec<InterfaceName>>, desired: Option<&Desired>) -> Interface {
+fn interface(
+    it: &netlink::Interface,
+    allowed: Option<&Vec<InterfaceName>>,
+    desired: Option<&Desired>,
+) -> Interface {
     let name = &it.name;
     let own = it.addresses.values().filter(|address| !address.is_ours());
     let subnets: Vec<IpNet> = own
@@ -505,7 +556,9 @@ fn interface(it: &netlink::Interface, allowed: Option<&Vec<InterfaceName>>, desi
     let near = |address| subnets.iter().any(|subnet| subnet.contains(&address));
     let wanted = desired.is_none_or(|desired| {
         let mut pools = desired.pools.values();
-        pools.any(|pool| pool.interfaces.contains(name) || pool.addresses.iter().any(|vip| near(vip.address())))
+        pools.any(|pool| {
+            pool.interfaces.contains(name) || pool.addresses.iter().any(|vip| near(vip.address()))
+        })
     });
     let sys = format!("/sys/class/net/{name}");
     let conf = |family: &str, key: &str| {
@@ -539,7 +592,8 @@ fn interface(it: &netlink::Interface, allowed: Option<&Vec<InterfaceName>>, desi
     }
 }
 
-/// Joins an unused group and checks whether the device added it to its filter. Closing the socket leaves the group.
+/// Joins an unused group and checks whether the device added it to its filter. Closing the socket
+/// leaves the group.
 fn filter(name: &InterfaceName, index: u32) -> Option<bool> {
     // A documentation address (RFC 3849).
     let mut groups = Groups::default();
@@ -565,7 +619,8 @@ fn files(file: &AgentFile) -> Vec<KeptFile> {
     };
     // The daemon's own check of a file, unless this user may not read it.
     let read = |field, path: &Path, answer: Result<(), CannotRun>| {
-        let refused = answer.err().filter(|_| access(path, AccessFlags::R_OK) != Err(Errno::EACCES));
+        let refused =
+            answer.err().filter(|_| access(path, AccessFlags::R_OK) != Err(Errno::EACCES));
         let refused = refused.and_then(|error| Refusal::all(&error).pop());
         let kept = look(field, path, true);
         KeptFile { mode: refused.map_or(kept.mode, Mode::Refused), ..kept }
@@ -580,20 +635,36 @@ fn files(file: &AgentFile) -> Vec<KeptFile> {
         let paths = [key, hosts, remote.credentials_file.as_ref(), remote.ca_file.as_ref()];
         let secret = [true, false, true, false];
         let named = fields.into_iter().zip(paths).zip(secret);
-        named.filter_map(|((field, path), secret)| path.map(|path| look(field, path, secret))).collect::<Vec<_>>()
+        named
+            .filter_map(|((field, path), secret)| path.map(|path| look(field, path, secret)))
+            .collect::<Vec<_>>()
     };
     if let Source::Git(git) = &file.source {
         files.extend(of_remote(
             &git.remote,
-            ["source.git.sshKeyFile", "source.git.knownHostsFile", "source.git.credentialsFile", "source.git.caFile"],
+            [
+                "source.git.sshKeyFile",
+                "source.git.knownHostsFile",
+                "source.git.credentialsFile",
+                "source.git.caFile",
+            ],
         ));
         let hook = git.webhook.iter().map(|hook| &hook.secret_file);
-        files.extend(hook.map(|path| read("source.git.webhook.secretFile", path, webhook::check_secret(path))));
+        files.extend(
+            hook.map(|path| {
+                read("source.git.webhook.secretFile", path, webhook::check_secret(path))
+            }),
+        );
     }
     if let Some(StatusTarget::Git(git)) = &file.status {
         files.extend(of_remote(
             &git.remote,
-            ["status.git.sshKeyFile", "status.git.knownHostsFile", "status.git.credentialsFile", "status.git.caFile"],
+            [
+                "status.git.sshKeyFile",
+                "status.git.knownHostsFile",
+                "status.git.credentialsFile",
+                "status.git.caFile",
+            ],
         ));
     }
     // The status usually goes to the repository of the source, with the same files.
@@ -602,14 +673,16 @@ fn files(file: &AgentFile) -> Vec<KeptFile> {
     files
 }
 
-/// The state directory. If it does not exist yet, the nearest existing parent shows where it will be.
+/// The state directory. If it does not exist yet, the nearest existing parent shows where it will
+/// be.
 fn state(file: &AgentFile) -> State {
     /// A file system with fewer free blocks counts as full: about a megabyte.
     const MIN_BLOCKS: u64 = 256;
     let place = file.state_dir.ancestors().find_map(|folder| nix::sys::statfs::statfs(folder).ok());
     let full = place.is_some_and(|it| it.blocks() > 0 && it.blocks_available() < MIN_BLOCKS);
     let kind = place.map(|it| it.filesystem_type());
-    let volatile = kind.is_some_and(|kind| kind == nix::sys::statfs::TMPFS_MAGIC || kind.0 == RAMFS_MAGIC);
+    let volatile =
+        kind.is_some_and(|kind| kind == nix::sys::statfs::TMPFS_MAGIC || kind.0 == RAMFS_MAGIC);
     State { path: file.state_dir.display().to_string(), volatile, full }
 }
 
@@ -618,9 +691,9 @@ const RAMFS_MAGIC: libc::__fsword_t = 0x8584_58f6;
 
 /// Ports that the daemon needs, but could not bind.
 fn ports(file: &AgentFile) -> Vec<Refusal> {
-    let gossip = UdpSocket::bind(file.gossip.bind)
-        .map(drop)
-        .map_err(|error| HostError::bind(format!("UDP {} (gossip.bind)", file.gossip.bind), &error).into());
+    let gossip = UdpSocket::bind(file.gossip.bind).map(drop).map_err(|error| {
+        HostError::bind(format!("UDP {} (gossip.bind)", file.gossip.bind), &error).into()
+    });
     let hook = match &file.source {
         Source::Git(git) => git.webhook.as_ref(),
         Source::Directory(_) => None,
@@ -641,7 +714,8 @@ fn programs(file: &AgentFile) -> Vec<Refusal> {
     missing.into_iter().map(refusal).collect()
 }
 
-/// VIPs that moved away, and whose traffic this host still accepts: those with a local route and no address.
+/// VIPs that moved away, and whose traffic this host still accepts: those with a local route and no
+/// address.
 fn lingering() -> BTreeSet<Vip> {
     // Without an answer there is nothing to say about them.
     let left = Netlink::open().and_then(|mut netlink| netlink.edits_to(&[])).unwrap_or_default();
@@ -653,14 +727,25 @@ fn lingering() -> BTreeSet<Vip> {
 
 /// Running programs that answer for addresses, as rendezvip does.
 fn rivals() -> Vec<String> {
-    running(&["keepalived", "kube-vip", "vrrpd", "ucarp", "corosync", "pacemakerd", "speaker", "cilium-agent"])
+    running(&[
+        "keepalived",
+        "kube-vip",
+        "vrrpd",
+        "ucarp",
+        "corosync",
+        "pacemakerd",
+        "speaker",
+        "cilium-agent",
+    ])
 }
 
 /// Which of these programs run on this host.
 fn running(programs: &[&str]) -> Vec<String> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let mut found: Vec<String> = processes
-        .filter(|entry| entry.file_name().to_string_lossy().bytes().all(|byte| byte.is_ascii_digit()))
+        .filter(|entry| {
+            entry.file_name().to_string_lossy().bytes().all(|byte| byte.is_ascii_digit())
+        })
         .filter_map(|entry| text(entry.path().join("comm")))
         .filter(|name| programs.contains(&name.as_str()))
         .collect();
@@ -676,7 +761,11 @@ fn unlimited_chrony() -> bool {
 
 /// Whether chrony's configuration has no `maxslewrate`. False if there is no configuration.
 fn lacks_slew_limit(etc: &Path) -> bool {
-    let parts = fs::read_dir(etc.join("chrony/conf.d")).into_iter().flatten().flatten().map(|entry| entry.path());
+    let parts = fs::read_dir(etc.join("chrony/conf.d"))
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
     let files = [etc.join("chrony/chrony.conf"), etc.join("chrony.conf")].into_iter().chain(parts);
     let texts: Vec<String> = files.filter_map(text).collect();
     let mut lines = texts.iter().flat_map(|text| text.lines());
@@ -685,7 +774,8 @@ fn lacks_slew_limit(etc: &Path) -> bool {
 
 /// Nodes that report that their host lacks its declared address.
 pub fn displaced(status: &Snapshot) -> BTreeMap<NodeName, String> {
-    let notes = status.members.iter().flat_map(|member| member.notes().map(|note| (&member.node, note)));
+    let notes =
+        status.members.iter().flat_map(|member| member.notes().map(|note| (&member.node, note)));
     let missing = notes.filter(|(_, note)| note.reason == Reason::AddressMissing);
     missing.map(|(node, note)| (node.clone(), note.message.clone())).collect()
 }
@@ -696,8 +786,12 @@ pub fn declared(timing: Option<&LoopTiming>, failover: Option<Failover>) -> Opti
     let Some(heartbeat) = timing.heartbeat_ms.map(Duration::from_millis) else { return failover };
     let profile = failover.map(|failover| failover.profile).unwrap_or_default();
     // The daemon also reports a heartbeat that the repository leaves at its default.
-    let is_default = failover.is_some_and(|failover| failover.adapts && failover.heartbeat == heartbeat);
-    Some(Failover { adapts: is_default || timing.tuned.is_some(), ..Failover::declared(heartbeat, profile) })
+    let is_default =
+        failover.is_some_and(|failover| failover.adapts && failover.heartbeat == heartbeat);
+    Some(Failover {
+        adapts: is_default || timing.tuned.is_some(),
+        ..Failover::declared(heartbeat, profile)
+    })
 }
 
 #[cfg(test)]
@@ -721,11 +815,15 @@ mod tests {
     #[test]
     fn running_default_heartbeat_is_not_declared() {
         let mut timing: LoopTiming =
-            serde_json::from_str(r#"{"heartbeatMs": 100, "late": 0, "latestUs": 0, "peers": []}"#).unwrap();
+            serde_json::from_str(r#"{"heartbeatMs": 100, "late": 0, "latestUs": 0, "peers": []}"#)
+                .unwrap();
         assert_eq!(declared(Some(&timing), Some(Failover::default())), Some(Failover::default()));
         assert!(!declared(Some(&timing), None).unwrap().adapts);
         timing.tuned = Some(FailoverTime::new(Duration::from_millis(200), "no multicast"));
-        assert!(declared(Some(&timing), None).unwrap().adapts, "only a node without a declared heartbeat tunes itself");
+        assert!(
+            declared(Some(&timing), None).unwrap().adapts,
+            "only a node without a declared heartbeat tunes itself"
+        );
     }
 
     fn codes(refused: &[Refusal]) -> Vec<&str> {
@@ -736,7 +834,8 @@ mod tests {
     fn node_file_problems_have_positions() {
         let text = b"apiVersion: rendezvip/v1\nkind: Agent\nsource: {directory: here}\nhttp: 9747\nstate: /x\n";
         let refused = Refusal::all(&CannotRun::File(parse_agent(text, "node.yaml").unwrap_err()));
-        let places: Vec<&str> = refused.iter().map(|it| it.message.split_once(": ").unwrap().0).collect();
+        let places: Vec<&str> =
+            refused.iter().map(|it| it.message.split_once(": ").unwrap().0).collect();
         assert_eq!(places, ["node.yaml:3:21", "node.yaml:4:7", "node.yaml:5:1"]);
     }
 
@@ -748,7 +847,10 @@ mod tests {
         fs::write(&key, "rubbish\n").unwrap();
         fs::set_permissions(&key, Permissions::from_mode(0o600)).unwrap();
         let kept = files(&file).remove(0);
-        assert!(matches!(&kept.mode, Mode::Refused(refusal) if refusal.code == "RV0702"), "{kept:?}");
+        assert!(
+            matches!(&kept.mode, Mode::Refused(refusal) if refusal.code == "RV0702"),
+            "{kept:?}"
+        );
     }
 
     #[test]
@@ -775,7 +877,8 @@ mod tests {
         let lacks_limit = || lacks_slew_limit(etc.path());
         assert!(!lacks_limit());
         fs::create_dir_all(etc.path().join("chrony/conf.d")).unwrap();
-        fs::write(etc.path().join("chrony/chrony.conf"), "makestep 1 3\n# maxslewrate 5000\n").unwrap();
+        fs::write(etc.path().join("chrony/chrony.conf"), "makestep 1 3\n# maxslewrate 5000\n")
+            .unwrap();
         assert!(lacks_limit());
         fs::write(etc.path().join("chrony/conf.d/slew.conf"), "maxslewrate 5000\n").unwrap();
         assert!(!lacks_limit());

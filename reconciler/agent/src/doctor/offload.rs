@@ -1,6 +1,7 @@
 //! Whether a network card merges incoming packets into larger ones.
 //!
-//! In: an interface. Out: the state of its large receive offload. Not here: why that matters (`cli::doctor`).
+//! In: an interface. Out: the state of its large receive offload. Not here: why that matters
+//! (`cli::doctor`).
 #![expect(unsafe_code, reason = "no crate wraps SIOCETHTOOL")]
 
 use std::mem;
@@ -30,8 +31,10 @@ pub fn merges_packets(interface: &str) -> bool {
         *to = from as libc::c_char;
     }
     request.ifr_ifru.ifru_data = (&raw mut flags).cast();
-    // SAFETY: the request and the flags that it points to live through the call, which writes only into these.
-    let answer = unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCETHTOOL as _, &raw mut request) };
+    // SAFETY: the request and the flags that it points to live through the call, which writes only
+    // into these.
+    let answer =
+        unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCETHTOOL as _, &raw mut request) };
     answer == 0 && flags.flags & LARGE_RECEIVE != 0
 }
 

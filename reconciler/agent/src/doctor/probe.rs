@@ -1,7 +1,8 @@
 //! Round trips to the peers, where no daemon measures them.
 //!
-//! In: the peers' addresses. Out: [`RoundTripStats`] for each, by ICMP echo (RFC 792, RFC 4443): twenty requests, 50 ms
-//! apart. Not here: the measurements of a daemon's heartbeats (`round_trips`).
+//! In: the peers' addresses. Out: [`RoundTripStats`] for each, by ICMP echo (RFC 792, RFC 4443):
+//! twenty requests, 50 ms apart. Not here: the measurements of a daemon's heartbeats
+//! (`round_trips`).
 
 use std::io::{self, Read as _};
 use std::net::{IpAddr, SocketAddr};
@@ -22,8 +23,8 @@ const INTERVAL: Duration = Duration::from_millis(50);
 
 /// Sends several rounds of echo requests to all peers. Fails if this user may not send them.
 pub fn ask(peers: &[(NodeName, IpAddr)]) -> Result<Vec<RoundTripStats>, String> {
-    // The first type needs no capability, but a group in net.ipv4.ping_group_range. By default not even root's group is
-    // in it.
+    // The first type needs no capability, but a group in net.ipv4.ping_group_range. By default not
+    // even root's group is in it.
     ask_by(&[Type::DGRAM, Type::RAW], peers)
 }
 
@@ -35,7 +36,8 @@ fn ask_by(kinds: &[Type], peers: &[(NodeName, IpAddr)]) -> Result<Vec<RoundTripS
         let mut tried = kinds.iter().map(|kind| open(*kind, address));
         tried.find(Result::is_ok).unwrap_or_else(|| open(kinds[0], address))
     };
-    let sockets: Vec<io::Result<Socket>> = peers.iter().map(|(_, address)| open(*address)).collect();
+    let sockets: Vec<io::Result<Socket>> =
+        peers.iter().map(|(_, address)| open(*address)).collect();
     if let Some(Err(error)) = sockets.first()
         && sockets.iter().all(Result::is_err)
     {
@@ -53,14 +55,19 @@ fn ask_by(kinds: &[Type], peers: &[(NodeName, IpAddr)]) -> Result<Vec<RoundTripS
             }
         }
         while clock::now() < end {
-            let mut sockets: Vec<PollFd<'_>> =
-                waiting.iter().map(|(_, socket, ..)| PollFd::new(socket.as_fd(), PollFlags::POLLIN)).collect();
-            let _ = ppoll(&mut sockets, Some(TimeSpec::from_duration(end.since(clock::now()))), None);
+            let mut sockets: Vec<PollFd<'_>> = waiting
+                .iter()
+                .map(|(_, socket, ..)| PollFd::new(socket.as_fd(), PollFlags::POLLIN))
+                .collect();
+            let _ =
+                ppoll(&mut sockets, Some(TimeSpec::from_duration(end.since(clock::now()))), None);
             let now = clock::now();
             waiting.retain(|&(index, mut socket, request, sent)| {
                 let mut buffer = [0; 128];
                 match socket.read(&mut buffer) {
-                    Ok(length) if answers(&buffer[..length], &request) => samples[index].push(micros(now.since(sent))),
+                    Ok(length) if answers(&buffer[..length], &request) => {
+                        samples[index].push(micros(now.since(sent)))
+                    }
                     // Another packet, or a late answer to an earlier request.
                     Ok(_) => return true,
                     Err(error) => return error.kind() == io::ErrorKind::WouldBlock,
@@ -86,8 +93,8 @@ fn open(kind: Type, address: IpAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Builds an echo request: type, code, checksum, identifier, sequence and this process's ID. The kernel fills in the
-/// checksum, except on raw IPv4 sockets.
+/// Builds an echo request: type, code, checksum, identifier, sequence and this process's ID. The
+/// kernel fills in the checksum, except on raw IPv4 sockets.
 fn request(to: IpAddr, sequence: u16) -> [u8; 64] {
     let mut request = [0; 64];
     request[0] = if to.is_ipv4() { 8 } else { 128 };
@@ -98,8 +105,8 @@ fn request(to: IpAddr, sequence: u16) -> [u8; 64] {
     request
 }
 
-/// Whether a packet answers this request. A raw IPv4 socket also receives the IP header, and the answers to other
-/// programs.
+/// Whether a packet answers this request. A raw IPv4 socket also receives the IP header, and the
+/// answers to other programs.
 fn answers(packet: &[u8], request: &[u8; 64]) -> bool {
     let Some((_, answer)) = packet.split_last_chunk::<64>() else { return false };
     answer[0] == if request[0] == 8 { 0 } else { 129 } && answer[6..] == request[6..]
@@ -107,7 +114,8 @@ fn answers(packet: &[u8], request: &[u8; 64]) -> bool {
 
 /// The internet checksum (RFC 1071) of an even number of bytes.
 pub fn checksum(bytes: &[u8]) -> u16 {
-    let mut sum: u32 = bytes.chunks_exact(2).map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]]))).sum();
+    let mut sum: u32 =
+        bytes.chunks_exact(2).map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]]))).sum();
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);
     }
@@ -127,7 +135,10 @@ mod tests {
         for kind in [Type::DGRAM, Type::RAW] {
             match ask_by(&[kind], &[peer("me", "127.0.0.1")]) {
                 Ok(round_trips) => {
-                    assert_eq!((round_trips[0].samples, round_trips[0].lost), (usize::from(REQUESTS), 0))
+                    assert_eq!(
+                        (round_trips[0].samples, round_trips[0].lost),
+                        (usize::from(REQUESTS), 0)
+                    )
                 }
                 Err(why) => assert!(why.contains("ping_group_range"), "{why}"),
             }
@@ -137,8 +148,12 @@ mod tests {
     #[test]
     fn unreachable_peer_does_not_block_others() {
         // The kernel refuses to send to a broadcast address without SO_BROADCAST.
-        let Ok(round_trips) = ask(&[peer("nobody", "255.255.255.255"), peer("me", "127.0.0.1")]) else { return };
-        let counts: Vec<(usize, usize)> = round_trips.iter().map(|trip| (trip.samples, trip.lost)).collect();
+        let Ok(round_trips) = ask(&[peer("nobody", "255.255.255.255"), peer("me", "127.0.0.1")])
+        else {
+            return;
+        };
+        let counts: Vec<(usize, usize)> =
+            round_trips.iter().map(|trip| (trip.samples, trip.lost)).collect();
         assert_eq!(counts, [(0, usize::from(REQUESTS)), (usize::from(REQUESTS), 0)]);
     }
 }

@@ -1,7 +1,8 @@
-//! How late a thread wakes that wants to run every 2 ms, at the priority that the event loop would have here.
+//! How late a thread wakes that wants to run every 2 ms, at the priority that the event loop would
+//! have here.
 //!
-//! In: the length of the measurement. Out: [`Pulse`], and the state of the clocks. Not here: how late is too late
-//! (`cli::doctor`).
+//! In: the length of the measurement. Out: [`Pulse`], and the state of the clocks. Not here: how
+//! late is too late (`cli::doctor`).
 
 use std::time::Duration;
 
@@ -41,7 +42,8 @@ pub fn feel(span: Duration) -> (Pulse, Clock) {
     let before = (realtime(), clock::now());
     let pulse = std::thread::spawn(move || {
         let real_time = priority::raise().is_ok();
-        let mut late: Vec<u64> = Vec::with_capacity((span.as_millis() / TICK.as_millis()) as usize + 1);
+        let mut late: Vec<u64> =
+            Vec::with_capacity((span.as_millis() / TICK.as_millis()) as usize + 1);
         let end = clock::now() + span;
         let mut due = clock::now() + TICK;
         while due < end {
@@ -70,7 +72,10 @@ pub fn feel(span: Duration) -> (Pulse, Clock) {
         synchronised,
         slew_ppm,
         source: text("/sys/devices/system/clocksource/clocksource0/current_clocksource")
-            .map_or_else(|| Seen::Not("the kernel does not name its clock source".to_owned()), Seen::So),
+            .map_or_else(
+                || Seen::Not("the kernel does not name its clock source".to_owned()),
+                Seen::So,
+            ),
     };
     (pulse, clock)
 }

@@ -1,10 +1,11 @@
-//! Tries what the daemon will do, as its service does it: by its user, in its sandbox and control group, with its environment.
+//! Tries what the daemon will do, as its service does it: by its user, in its sandbox and control
+//! group, with its environment.
 //!
-//! In: the node configuration, the systemd unit. Out: [`Attempts`], or the reason why there are none. Not here: judging them
-//! (`cli::doctor`).
+//! In: the node configuration, the systemd unit. Out: [`Attempts`], or the reason why there are
+//! none. Not here: judging them (`cli::doctor`).
 //!
-//! systemd starts this binary again with the settings of the unit (systemd-run(1)). The daemon need not run. Without a unit, this user
-//! is whom the daemon runs as.
+//! systemd starts this binary again with the settings of the unit (systemd-run(1)). The daemon need
+//! not run. Without a unit, this user is whom the daemon runs as.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -32,7 +33,8 @@ const UNIT: &str = "rendezvip.service";
 /// Time limit for everything. A server that answers slowly takes most of it.
 const TIMEOUT: Duration = Duration::from_secs(45);
 
-/// Settings of a unit that belong to its daemon, by the beginning of their names. All others apply to any program that it runs.
+/// Settings of a unit that belong to its daemon, by the beginning of their names. All others apply
+/// to any program that it runs.
 const OF_THE_DAEMON: [&str; 22] = [
     "BusName",
     "ExecCondition",
@@ -108,7 +110,8 @@ pub fn run(text: &[u8], file: &AgentFile) -> Seen<Attempts> {
 
 /// The command that starts this binary as the service would.
 fn command() -> Result<Command, String> {
-    let program = std::env::current_exe().map_err(|error| format!("cannot find this binary: {error}"))?;
+    let program =
+        std::env::current_exe().map_err(|error| format!("cannot find this binary: {error}"))?;
     let unit = Command::new("systemctl").args(["cat", UNIT]).stderr(Stdio::null()).output();
     let Some(unit) = unit.ok().filter(|output| output.status.success()) else {
         let mut command = Command::new(program);
@@ -127,7 +130,8 @@ fn command() -> Result<Command, String> {
     Ok(command)
 }
 
-/// The settings in the text of a unit and its drop-ins that apply to any program of the service, as systemd-run expects them.
+/// The settings in the text of a unit and its drop-ins that apply to any program of the service, as
+/// systemd-run expects them.
 fn properties(unit: &str) -> Vec<String> {
     let unit = unit.replace("\\\n", " ");
     let (mut section, mut found) = ("", Vec::<(String, String)>::new());
@@ -135,10 +139,14 @@ fn properties(unit: &str) -> Vec<String> {
         if line.starts_with('[') {
             section = line;
         }
-        let Some((key, value)) = line.split_once('=').filter(|_| section == "[Service]") else { continue };
+        let Some((key, value)) = line.split_once('=').filter(|_| section == "[Service]") else {
+            continue;
+        };
         let (key, value) = (key.trim(), value.trim());
-        let is_of_the_daemon = key == "Type" || OF_THE_DAEMON.iter().any(|start| key.starts_with(start));
-        if is_of_the_daemon || key.ends_with("DirectoryMode") || key.ends_with("DirectoryPreserve") {
+        let is_of_the_daemon =
+            key == "Type" || OF_THE_DAEMON.iter().any(|start| key.starts_with(start));
+        if is_of_the_daemon || key.ends_with("DirectoryMode") || key.ends_with("DirectoryPreserve")
+        {
             continue;
         }
         if let Some((_, parent)) = FOLDERS.iter().find(|(folder, _)| *folder == key) {
@@ -147,7 +155,8 @@ fn properties(unit: &str) -> Vec<String> {
             continue;
         }
         // In a unit, later lines add capabilities. In a property, the last one counts.
-        let earlier = found.iter_mut().find(|(earlier, _)| earlier == key && key.contains("Capabilit"));
+        let earlier =
+            found.iter_mut().find(|(earlier, _)| earlier == key && key.contains("Capabilit"));
         match earlier {
             Some((_, all)) if value.is_empty() => all.clear(),
             Some((_, all)) => *all += &format!(" {value}"),
@@ -159,13 +168,16 @@ fn properties(unit: &str) -> Vec<String> {
 
 /// Hands the node configuration to the child and reads its answer.
 fn ask(command: &mut Command, text: &[u8]) -> Result<Attempts, String> {
-    let output = Run { limit: TIMEOUT, input: text, ..Run::default() }.output(command.stdout(Stdio::piped()));
-    let attempts =
-        output.and_then(|output| serde_json::from_slice(&output).map_err(|_| "it gave no answer".to_owned()));
+    let output = Run { limit: TIMEOUT, input: text, ..Run::default() }
+        .output(command.stdout(Stdio::piped()));
+    let attempts = output.and_then(|output| {
+        serde_json::from_slice(&output).map_err(|_| "it gave no answer".to_owned())
+    });
     attempts.map_err(|reason| format!("the service could not be tried: {reason}"))
 }
 
-/// The child process: reads the node configuration from standard input, tries everything and prints the result.
+/// The child process: reads the node configuration from standard input, tries everything and prints
+/// the result.
 pub fn main() {
     let mut text = Vec::new();
     let read = std::io::stdin().read_to_end(&mut text);
@@ -177,7 +189,10 @@ pub fn main() {
 fn attempt(file: &AgentFile) -> Attempts {
     let user = nix::unistd::User::from_uid(geteuid()).ok().flatten();
     let hooks = [&file.hooks.acquired, &file.hooks.released, &file.hooks.incident];
-    let hooks = hooks.into_iter().flatten().filter_map(|hook| Some((hook.clone(), cannot_run(hook).err()?)));
+    let hooks = hooks
+        .into_iter()
+        .flatten()
+        .filter_map(|hook| Some((hook.clone(), cannot_run(hook).err()?)));
     Attempts {
         user: user.map_or_else(|| geteuid().to_string(), |user| user.name),
         closed: closed(file),
@@ -197,14 +212,16 @@ fn attempt(file: &AgentFile) -> Attempts {
 /// Opens every file that the node configuration names.
 fn closed(file: &AgentFile) -> BTreeMap<PathBuf, String> {
     let unreadable = super::files(file).into_iter().map(|kept| PathBuf::from(kept.path));
-    let unreadable = unreadable.filter_map(|path| File::open(&path).err().map(|error| (path, error.to_string())));
+    let unreadable = unreadable
+        .filter_map(|path| File::open(&path).err().map(|error| (path, error.to_string())));
     let mut folders = vec![&file.state_dir];
     if let Some(StatusTarget::Directory(path)) = &file.status {
         folders.push(path);
     }
     // The daemon creates a missing one.
     let unwritable = folders.into_iter().filter(|path| path.exists()).filter_map(|path| {
-        let refused = access(path, AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK).err()?;
+        let refused =
+            access(path, AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK).err()?;
         Some((path.clone(), refused.desc().to_owned()))
     });
     let mut closed: BTreeMap<PathBuf, String> = unreadable.chain(unwritable).collect();
@@ -218,28 +235,34 @@ fn closed(file: &AgentFile) -> BTreeMap<PathBuf, String> {
 
 /// Looks whether a program, and the interpreter of a script, can be run, without running it.
 fn cannot_run(program: &Path) -> Result<(), String> {
-    let may_run = |path: &Path| access(path, AccessFlags::X_OK).map_err(|errno| errno.desc().to_owned());
+    let may_run =
+        |path: &Path| access(path, AccessFlags::X_OK).map_err(|errno| errno.desc().to_owned());
     may_run(program)?;
     if program.is_dir() {
         return Err("it is a directory".to_owned());
     }
     let mut first = Vec::new();
     // A binary may be executable and not readable.
-    let _ = File::open(program).and_then(|file| BufReader::new(file).take(256).read_until(b'\n', &mut first));
+    let _ = File::open(program)
+        .and_then(|file| BufReader::new(file).take(256).read_until(b'\n', &mut first));
     let first = String::from_utf8_lossy(&first).into_owned();
     match first.strip_prefix("#!").and_then(|rest| rest.split_whitespace().next()) {
-        Some(interpreter) => may_run(Path::new(interpreter)).map_err(|error| format!("{interpreter}: {error}")),
+        Some(interpreter) => {
+            may_run(Path::new(interpreter)).map_err(|error| format!("{interpreter}: {error}"))
+        }
         None => Ok(()),
     }
 }
 
 /// Asks the git servers, from a scratch folder: the daemon may be using its own.
 fn servers(file: &AgentFile) -> Vec<(String, Result<(), Refusal>)> {
-    // Without a temporary folder of its own, a sandboxed service can write only to its state directory.
+    // Without a temporary folder of its own, a sandboxed service can write only to its state
+    // directory.
     let scratch = tempfile::tempdir().or_else(|_| tempfile::tempdir_in(&file.state_dir));
     let (Ok(me), Ok(scratch)) = (node_name(file), scratch) else { return Vec::new() };
     let answers = git::reach(file, &me, scratch.path());
-    let refusal = |problem| Refusal::all(&crate::system::cannot_run::CannotRun::Problem(problem)).remove(0);
+    let refusal =
+        |problem| Refusal::all(&crate::system::cannot_run::CannotRun::Problem(problem)).remove(0);
     answers.into_iter().map(|(url, answer)| (url, answer.map_err(refusal))).collect()
 }
 
@@ -279,6 +302,9 @@ mod tests {
         mode(0o755);
         assert_eq!(cannot_run(&hook), Ok(()));
         fs::write(&hook, "#! /usr/bin/nonexistent -x\n").unwrap();
-        assert_eq!(cannot_run(&hook), Err("/usr/bin/nonexistent: No such file or directory".to_owned()));
+        assert_eq!(
+            cannot_run(&hook),
+            Err("/usr/bin/nonexistent: No such file or directory".to_owned())
+        );
     }
 }

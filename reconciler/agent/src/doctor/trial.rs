@@ -1,10 +1,11 @@
-//! Tests whether this kernel can enforce a lease and pass packets of open connections on, by building the real tables in a network
-//! namespace of its own.
+//! Tests whether this kernel can enforce a lease and pass packets of open connections on, by
+//! building the real tables in a network namespace of its own.
 //!
-//! In: nothing. Out: [`Trial`]. Not here: the fence (`nft`), the tables of connections (`connection_table`).
+//! In: nothing. Out: [`Trial`]. Not here: the fence (`nft`), the tables of connections
+//! (`connection_table`).
 //!
-//! The binary starts itself again, because a process that enters a namespace must have one thread. Everything that the
-//! child creates there ends with it.
+//! The binary starts itself again, because a process that enters a namespace must have one thread.
+//! Everything that the child creates there ends with it.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -49,7 +50,8 @@ pub enum Trial {
         renews_by_frames: bool,
         /// Whether this host is a container in which no rule may rewrite packets.
         denies_rewrites: bool,
-        /// Kernel modules that open connections need after a move, and that the kernel does not have.
+        /// Kernel modules that open connections need after a move, and that the kernel does not
+        /// have.
         missing_modules: Vec<String>,
     },
     /// The kernel refuses the fence.
@@ -59,10 +61,11 @@ pub enum Trial {
 /// Runs the trial in a child process.
 pub fn run() -> Seen<Trial> {
     let run = Run { limit: TIMEOUT, ..Run::default() };
-    let output = match run.output(Command::new("/proc/self/exe").arg(COMMAND).stdout(Stdio::piped())) {
-        Ok(output) => output,
-        Err(reason) => return Seen::Not(format!("the trial gave no answer: {reason}")),
-    };
+    let output =
+        match run.output(Command::new("/proc/self/exe").arg(COMMAND).stdout(Stdio::piped())) {
+            Ok(output) => output,
+            Err(reason) => return Seen::Not(format!("the trial gave no answer: {reason}")),
+        };
     match serde_json::from_slice(&output) {
         Ok(Ok(trial)) => Seen::So(trial),
         Ok(Err(why)) => Seen::Not(why),
@@ -80,15 +83,16 @@ fn attempt() -> Result<Trial, String> {
     // A user namespace that only this trial enters says nothing about the daemon.
     let is_container = rewrites::is_user_namespace();
     let privileged = unshare(CloneFlags::CLONE_NEWNET);
-    let entered = privileged.or_else(|_| unshare(CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWNET));
+    let entered =
+        privileged.or_else(|_| unshare(CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWNET));
     entered.map_err(|_| NO_NAMESPACE.to_owned()).and_then(|()| answer(lease(is_container)))
 }
 
 fn answer(lease: Result<Trial, HostError>) -> Result<Trial, String> {
     match lease {
         Ok(trial) => Ok(trial),
-        // AppArmor on Ubuntu refuses this even in a new namespace. The reason is then the user's rights, not the
-        // kernel.
+        // AppArmor on Ubuntu refuses this even in a new namespace. The reason is then the user's
+        // rights, not the kernel.
         Err(error) if error.code == HostCode::NoNetAdmin => Err(NO_NAMESPACE.to_owned()),
         Err(error) => Ok(Trial::Refused(Refusal::from(&error))),
     }
@@ -96,14 +100,23 @@ fn answer(lease: Result<Trial, HostError>) -> Result<Trial, String> {
 
 /// Each table needs one module more than those before it.
 fn missing_modules() -> Vec<String> {
-    let hop = NextHop { interface: 1, mac: MacAddr::ZERO, v4: Ipv4Addr::LOCALHOST, v6: Ipv6Addr::LOCALHOST };
+    let hop = NextHop {
+        interface: 1,
+        mac: MacAddr::ZERO,
+        v4: Ipv4Addr::LOCALHOST,
+        v6: Ipv6Addr::LOCALHOST,
+    };
     let vips = |text: &str| text.parse::<Vip>().into_iter().collect::<BTreeSet<Vip>>();
     let copies = |vips: BTreeSet<Vip>| {
         let holder = PeerPath { hops: vec![hop], vips: vips.clone() };
         Content { vips, holders: vec![holder], ..Content::default() }
     };
-    let spread =
-        Spread { vips: vips("192.0.2.1"), to: vec![Some(hop)], before: vec![vec![Some(hop)]], ..Spread::default() };
+    let spread = Spread {
+        vips: vips("192.0.2.1"),
+        to: vec![Some(hop)],
+        before: vec![vec![Some(hop)]],
+        ..Spread::default()
+    };
     let tables = [
         ("nft_dup_ipv4", copies(vips("192.0.2.1"))),
         ("nft_dup_ipv6", copies(vips("2001:db8::1"))),
@@ -111,9 +124,14 @@ fn missing_modules() -> Vec<String> {
     ];
     let Ok(mut table) = ConnectionTable::open() else { return Vec::new() };
     // The kernel has no such expression. A host without IPv6 needs no module for it.
-    let mut lacks = |content: &Content| table.set(content).is_err_and(|error| error.errno == Some(libc::ENOENT));
-    let mut missing: Vec<String> =
-        tables.iter().filter(|(_, content)| lacks(content)).map(|(module, _)| (*module).to_owned()).collect();
+    let mut lacks = |content: &Content| {
+        table.set(content).is_err_and(|error| error.errno == Some(libc::ENOENT))
+    };
+    let mut missing: Vec<String> = tables
+        .iter()
+        .filter(|(_, content)| lacks(content))
+        .map(|(module, _)| (*module).to_owned())
+        .collect();
     if table.clear_timestamps(&copies(BTreeSet::new())) == Err(libc::ENOENT) {
         missing.push("nft_fwd_netdev".to_owned());
     }
@@ -124,7 +142,8 @@ fn missing_modules() -> Vec<String> {
 
 fn lease(is_container: bool) -> Result<Trial, HostError> {
     let mut fence = Fence::open()?;
-    let mut state = HostState { lease: Some(clock::now() + Duration::from_secs(1)), ..HostState::default() };
+    let mut state =
+        HostState { lease: Some(clock::now() + Duration::from_secs(1)), ..HostState::default() };
     if let (Ok(interface), Ok(vip)) = (InterfaceName::new("lo"), "192.0.2.1".parse()) {
         fence.interfaces(&[Device::named(interface.clone())])?;
         state.guarded = Some(Arc::new([vip].into()));

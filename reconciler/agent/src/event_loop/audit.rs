@@ -1,5 +1,6 @@
-//! Tells the threads that audit the host what it should have, and starts the repairs that they request. The comparisons
-//! may wait for the kernel, so they run elsewhere (`system::audit` lists them).
+//! Tells the threads that audit the host what it should have, and starts the repairs that they
+//! request. The comparisons may wait for the kernel, so they run elsewhere (`system::audit` lists
+//! them).
 
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use crate::shared::message::{Message, Wanted};
 const OFFER_EVERY: Duration = Duration::from_millis(500);
 
 impl EventLoop {
-    /// Offers the wanted state for comparison. The offers end with the event loop, so no repair undoes the work of a stopping daemon.
+    /// Offers the wanted state for comparison. The offers end with the event loop, so no repair
+    /// undoes the work of a stopping daemon.
     pub(super) fn offer_audit(&mut self, host: &mut Host, at: Instant) {
         // A fence that is not placed yet would count as drift.
         if at < host.timers.audit || self.fence.is_placing() {
@@ -34,7 +36,12 @@ impl EventLoop {
         // A host that lacks the node's address has a note of its own.
         let multicast = if has_interface { membership } else { None };
         let are_frames_failing = self.fence.are_frames_failing();
-        self.shared.send(Message::Audit(Box::new(Wanted { at, fence, are_frames_failing, multicast })));
+        self.shared.send(Message::Audit(Box::new(Wanted {
+            at,
+            fence,
+            are_frames_failing,
+            multicast,
+        })));
     }
 
     pub(super) fn repair(&mut self, repair: Repair) {

@@ -1,5 +1,5 @@
-//! Keeps the fence in the state that the engine wants. If the kernel refuses a change, the event loop closes the fence
-//! until it can repair it.
+//! Keeps the fence in the state that the engine wants. If the kernel refuses a change, the event
+//! loop closes the fence until it can repair it.
 
 use std::time::Duration;
 
@@ -10,12 +10,13 @@ use crate::system::poller::Ready;
 use rendezvip_core::engine::host::HostState;
 use rendezvip_core::time::Instant;
 
-/// How long the kernel may refuse the fence before the daemon exits. Its peers then take over the VIPs, and the next
-/// start reports the reason.
+/// How long the kernel may refuse the fence before the daemon exits. Its peers then take over the
+/// VIPs, and the next start reports the reason.
 const REPAIR_TIMEOUT: Duration = Duration::from_millis(300);
 
 impl EventLoop {
-    /// Handles a step of the wall clock and a refusal that the fence worker reports, and repairs a closed fence.
+    /// Handles a step of the wall clock and a refusal that the fence worker reports, and repairs a
+    /// closed fence.
     pub(super) fn maintain_fence(&mut self, host: &mut Host, ready: &Ready) {
         // The kernel compares the ends of both leases with the wall clock.
         if ready.has(&self.clock) && self.clock.stepped() {
@@ -40,8 +41,9 @@ impl EventLoop {
         }
     }
 
-    /// Closes the fence after the kernel refused a change. Peers may learn right after this that a VIP is free, so the
-    /// node must stop answering first. It answers for no VIP until the fence is repaired.
+    /// Closes the fence after the kernel refused a change. Peers may learn right after this that a
+    /// VIP is free, so the node must stop answering first. It answers for no VIP until the fence is
+    /// repaired.
     fn close_fence(&mut self, host: &mut Host, error: &HostError) {
         tracing::error!(%error, "cannot change the fence: this node answers for no VIP until it is repaired");
         host.fence_broken_since.get_or_insert_with(clock::now);
@@ -60,8 +62,12 @@ impl EventLoop {
                 tracing::info!("the fence is complete again; this node answers for its VIPs");
                 host.fence_broken_since = None;
             }
-            // This panic ends the process as soon as the thread is joined. The cleanup helper then cleans up.
-            Err(error) => assert!(clock::now() < since + REPAIR_TIMEOUT, "the kernel refuses the fence: {error}"),
+            // This panic ends the process as soon as the thread is joined. The cleanup helper then
+            // cleans up.
+            Err(error) => assert!(
+                clock::now() < since + REPAIR_TIMEOUT,
+                "the kernel refuses the fence: {error}"
+            ),
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Carries out a step of the engine. It changes the fence and the addresses to the new host state, and performs the step's
-//! actions in an order that rules out a split brain.
+//! Carries out a step of the engine. It changes the fence and the addresses to the new host state,
+//! and performs the step's actions in an order that rules out a split brain.
 
 use std::time::Duration;
 
@@ -10,12 +10,14 @@ use rendezvip_core::engine::action::Action;
 use rendezvip_core::engine::host::HostState;
 use rendezvip_core::vip::Vip;
 
-/// The smallest extension of the lease that is worth a renewal. Each burst of heartbeats brings a smaller one.
+/// The smallest extension of the lease that is worth a renewal. Each burst of heartbeats brings a
+/// smaller one.
 const MIN_EXTENSION: Duration = Duration::from_millis(2);
 
 impl EventLoop {
-    /// Carries out a step. Datagrams leave after the kernel has stopped everything that the new state forbids, so they tell the
-    /// truth. Frames claim VIPs, so they leave after the kernel allows everything that the state allows.
+    /// Carries out a step. Datagrams leave after the kernel has stopped everything that the new
+    /// state forbids, so they tell the truth. Frames claim VIPs, so they leave after the kernel
+    /// allows everything that the state allows.
     pub(super) fn carry_out(&mut self, host: &mut Host, step: Step) {
         let Step { host: wanted, actions } = step;
         // Most steps of an idle node change nothing on the host but the end of the lease.
@@ -24,7 +26,8 @@ impl EventLoop {
             self.perform_all(host, actions);
             return;
         }
-        let (frames, others) = actions.into_iter().partition(|action| matches!(action, Action::Transmit(_)));
+        let (frames, others) =
+            actions.into_iter().partition(|action| matches!(action, Action::Transmit(_)));
         let changed = wanted.vips.changed_since(&host.state.vips);
         timed("forbid", || self.forbid(host, &wanted, &changed));
         let before = std::mem::replace(&mut host.state, wanted);
@@ -50,7 +53,9 @@ impl EventLoop {
     /// Applies the new state to the fence, except for VIPs that start.
     fn forbid(&mut self, host: &mut Host, wanted: &HostState, changed: &[Vip]) {
         let before = host.state.clone();
-        let is_stopped = |vip: &Vip| before.vips.attachment(*vip).is_some() && !wanted.vips.stays(*vip, &before.vips);
+        let is_stopped = |vip: &Vip| {
+            before.vips.attachment(*vip).is_some() && !wanted.vips.stays(*vip, &before.vips)
+        };
         let stopped: Vec<Vip> = changed.iter().copied().filter(is_stopped).collect();
         let mut without_starts = HostState { vips: before.vips.clone(), ..wanted.clone() };
         for vip in &stopped {
@@ -71,7 +76,8 @@ impl EventLoop {
     fn allow(&mut self, host: &mut Host, before: &HostState, changed: &[Vip]) {
         let state = host.state.clone();
         self.change_fence(host, &state);
-        let started: Vec<Vip> = changed.iter().copied().filter(|vip| state.vips.attachment(*vip).is_some()).collect();
+        let started: Vec<Vip> =
+            changed.iter().copied().filter(|vip| state.vips.attachment(*vip).is_some()).collect();
         if !started.is_empty() {
             let now = clock::now();
             let is_alone = state.lease.is_none();
@@ -93,7 +99,8 @@ impl EventLoop {
         if !changes_tables && !changes_addresses && !changes_routes {
             return;
         }
-        // Change the settings before the first VIP is on `lo`. Otherwise the kernel answers ARP for it.
+        // Change the settings before the first VIP is on `lo`. Otherwise the kernel answers ARP for
+        // it.
         if before.on_loopback.is_empty() && !state.on_loopback.is_empty() {
             for name in host.links.keys() {
                 self.prepare_settings(name, true);

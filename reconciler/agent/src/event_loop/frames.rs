@@ -42,8 +42,14 @@ impl EventLoop {
                     && let Some(interface) = host.interfaces.get(name)
                 {
                     let serves = |vip| {
-                        let is_here = host.state.vips.attachment(vip).is_some_and(|(carrier, _)| carrier == name);
-                        is_here && self.engine.has_announced(vip) && !host.state.macs.vips.contains(&vip)
+                        let is_here = host
+                            .state
+                            .vips
+                            .attachment(vip)
+                            .is_some_and(|(carrier, _)| carrier == name);
+                        is_here
+                            && self.engine.has_announced(vip)
+                            && !host.state.macs.vips.contains(&vip)
                     };
                     if let Some(reply) = host_watch::reply_for_kernel(bytes, interface, serves) {
                         replies.push((name.clone(), reply));
@@ -74,7 +80,8 @@ impl EventLoop {
         }
     }
 
-    /// Sends each frame on its interface. Frames that an interface cannot take now wait in its outbox.
+    /// Sends each frame on its interface. Frames that an interface cannot take now wait in its
+    /// outbox.
     pub(super) fn transmit(&self, host: &mut Host, frames: Vec<(InterfaceName, Vec<u8>)>) {
         let mut by_interface: BTreeMap<InterfaceName, Vec<Vec<u8>>> = BTreeMap::new();
         for (interface, frame) in frames {
@@ -94,7 +101,9 @@ impl EventLoop {
     /// Sends the frames that an interface did not take earlier.
     pub(super) fn resume_sending(&self, host: &mut Host) {
         for (interface, link) in &mut host.links {
-            if link.outbox.wants_room() || link.outbox.next_deadline().is_some_and(|due| clock::now() >= due) {
+            if link.outbox.wants_room()
+                || link.outbox.next_deadline().is_some_and(|due| clock::now() >= due)
+            {
                 self.send(link, Vec::new());
                 if link.outbox.is_empty() {
                     host.takeovers.sent(clock::now(), interface);

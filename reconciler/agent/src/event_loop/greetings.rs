@@ -1,4 +1,5 @@
-//! Sends and receives greetings (`segment::greetings`): frames by which nodes learn each other's MAC address on a segment.
+//! Sends and receives greetings (`segment::greetings`): frames by which nodes learn each other's
+//! MAC address on a segment.
 
 use super::{ConnectionTables, EventLoop, Host, Link};
 use crate::segment::greetings::{Greeter, Greeting};
@@ -28,16 +29,22 @@ impl Host {
 }
 
 impl EventLoop {
-    /// Greets on interfaces that have a new MAC address, or that have begun to carry VIPs with `spread`.
+    /// Greets on interfaces that have a new MAC address, or that have begun to carry VIPs with
+    /// `spread`.
     pub(super) fn greet_after_change(&self, host: &mut Host) {
-        let pools = self.engine.newest().into_iter().flat_map(|generation| generation.desired.pools.values());
+        let pools = self
+            .engine
+            .newest()
+            .into_iter()
+            .flat_map(|generation| generation.desired.pools.values());
         let spread: Vec<_> = pools.filter(|pool| pool.spread != Spread::None).collect();
         host.greeters.retain(|name, _| host.links.contains_key(name));
         for (name, link) in &host.links {
             let Some(interface) = host.interfaces.get(name) else { continue };
             let is_named = spread.iter().any(|pool| pool.interfaces.contains(name));
             let mut vips = spread.iter().flat_map(|pool| &pool.addresses);
-            let has_vip = vips.any(|vip| interface.subnets.iter().any(|subnet| subnet.contains(&vip.address())));
+            let has_vip = vips
+                .any(|vip| interface.subnets.iter().any(|subnet| subnet.contains(&vip.address())));
             let greeter = host.greeters.entry(name.clone()).or_default();
             if greeter.update(interface.mac, interface.usable && (is_named || has_vip)) {
                 link.greet(greeter.broadcast());
@@ -46,7 +53,12 @@ impl EventLoop {
     }
 
     /// Replies to a greeting, and passes packets for its sender to this MAC address from now on.
-    pub(super) fn receive_greeting(&self, host: &mut Host, interface: &InterfaceName, greeting: Greeting) {
+    pub(super) fn receive_greeting(
+        &self,
+        host: &mut Host,
+        interface: &InterfaceName,
+        greeting: Greeting,
+    ) {
         let Some(link) = host.links.get(interface) else { return };
         link.greet(host.greeters.get(interface).and_then(|greeter| greeter.reply(greeting)));
 
@@ -56,7 +68,10 @@ impl EventLoop {
         // The record of a node that has just started arrives after its greeting.
         let mut has_new_mac = false;
         if let Some(sender) = records.find(|record| record.macs.contains(&greeting.from.0)) {
-            let latest = host.greeted.iter().find(|(index, mac)| *index == link.index && sender.macs.contains(&mac.0));
+            let latest = host
+                .greeted
+                .iter()
+                .find(|(index, mac)| *index == link.index && sender.macs.contains(&mac.0));
             has_new_mac = latest != Some(&neighbour);
         }
         host.greeted.retain(|earlier| *earlier != neighbour);

@@ -1,5 +1,5 @@
-//! Follows the host's interfaces, addresses, gateways and kernel settings. It passes their changes to the engine, and keeps
-//! a packet socket and the fence on each interface that can carry VIPs.
+//! Follows the host's interfaces, addresses, gateways and kernel settings. It passes their changes
+//! to the engine, and keeps a packet socket and the fence on each interface that can carry VIPs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -26,12 +26,12 @@ use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
 
-/// Period after a link comes up in which an ARP request may get lost. The kernel repeats a lost request only after a
-/// second.
+/// Period after a link comes up in which an ARP request may get lost. The kernel repeats a lost
+/// request only after a second.
 const LINK_SETTLE_TIME: Duration = Duration::from_secs(1);
 
-/// Interval between checks of the default gateways and of settings that other programs may change. The event loop gets no
-/// notifications about these.
+/// Interval between checks of the default gateways and of settings that other programs may change.
+/// The event loop gets no notifications about these.
 const POLL_HOST_EVERY: Duration = Duration::from_secs(5);
 
 /// Interval between two checks for connections that need a lost link.
@@ -44,7 +44,8 @@ enum CutBy {
 }
 
 impl Host {
-    /// The problem of an owner that shares connections with other nodes, and cannot agree with them on resets.
+    /// The problem of an owner that shares connections with other nodes, and cannot agree with them
+    /// on resets.
     fn missing_resets(&self) -> Option<Note> {
         let shared = &self.state.connections;
         let has_live_holder = shared.holders.keys().any(|name| !shared.silent.contains(name));
@@ -69,8 +70,8 @@ impl Host {
     /// The addresses of this host that the agent did not add, and that could conflict with a VIP.
     fn foreign_addresses(&self, snapshot: &Snapshot) -> BTreeSet<Vip> {
         let mut foreign = BTreeSet::new();
-        // On a device without ARP an address only accepts traffic. kube-proxy, for example, puts the address of every
-        // service on `kube-ipvs0` of every node.
+        // On a device without ARP an address only accepts traffic. kube-proxy, for example, puts
+        // the address of every service on `kube-ipvs0` of every node.
         for interface in snapshot.interfaces.values().filter(|interface| interface.uses_arp()) {
             for address in interface.host_addresses() {
                 let Ok(vip) = Vip::new(address.address) else { continue };
@@ -90,12 +91,15 @@ impl Host {
 }
 
 impl EventLoop {
-    /// Counts connections as ended if they need a link or a next hop that this host has lost. The owner of their VIP then
-    /// stops passing packets here.
+    /// Counts connections as ended if they need a link or a next hop that this host has lost. The
+    /// owner of their VIP then stops passing packets here.
     pub(super) fn end_cut_connections(&mut self, host: &mut Host) {
         let now = clock::now();
-        let may_lack_next_hop = !host.state.connections.kept.is_empty() && self.engine.has_failing_checks();
-        if now < host.timers.lost_links || !(may_lack_next_hop || host.may_have_cut_connections(now)) {
+        let may_lack_next_hop =
+            !host.state.connections.kept.is_empty() && self.engine.has_failing_checks();
+        if now < host.timers.lost_links
+            || !(may_lack_next_hop || host.may_have_cut_connections(now))
+        {
             return;
         }
         host.timers.lost_links = now + LOST_LINKS_EVERY;
@@ -128,7 +132,10 @@ impl EventLoop {
                 tracing::warn!(%iface, vips, "an interface lost its link: open connections of VIPs that moved away end here")
             }
             CutBy::SilentNextHop => {
-                tracing::warn!(vips, "the next hop does not answer: open connections of VIPs that moved away end here")
+                tracing::warn!(
+                    vips,
+                    "the next hop does not answer: open connections of VIPs that moved away end here"
+                )
             }
         }
     }
@@ -153,24 +160,32 @@ impl EventLoop {
     /// Reacts to changes of interfaces and addresses that the kernel has reported.
     pub(super) fn host_changed(&mut self, host: &mut Host, changes: &[Change]) {
         // The kernel also reports each VIP that this node adds.
-        if changes.iter().all(|change| matches!(change, Change::Address(_, address) if address.is_ours())) {
+        if changes
+            .iter()
+            .all(|change| matches!(change, Change::Address(_, address) if address.is_ours()))
+        {
             return;
         }
-        // A bridge does not repeat the failover notification of its port, so that of any interface counts.
+        // A bridge does not repeat the failover notification of its port, so that of any interface
+        // counts.
         if changes.contains(&Change::Port) {
             self.step(host, Event::PortChanged);
         }
         self.reorder_addresses(changes);
-        // The engine restarts VIPs that another program removed or whose interface is gone. The address worker restores those on `lo`.
+        // The engine restarts VIPs that another program removed or whose interface is gone. The
+        // address worker restores those on `lo`.
         let mut removed = Vec::new();
         let mut removed_from_loopback = Vec::new();
         for change in changes {
             match change {
                 Change::AddressGone(index, address) if address.is_ours() => {
                     let Ok(vip) = Vip::new(address.address) else { continue };
-                    let Some(interface) = self.monitor.snapshot().interfaces.get(index) else { continue };
+                    let Some(interface) = self.monitor.snapshot().interfaces.get(index) else {
+                        continue;
+                    };
                     let on_loopback = interface.loopback && host.state.on_loopback.contains(&vip);
-                    let on_interface = host.state.vips.attachment(vip) == Some((&interface.name, Attach::Interface));
+                    let on_interface = host.state.vips.attachment(vip)
+                        == Some((&interface.name, Attach::Interface));
                     if (on_loopback || on_interface) && !self.monitor.snapshot().has_vip(vip) {
                         tracing::warn!(%vip, "another program removed a VIP from this host; adding it again");
                         removed.push(vip);
@@ -181,7 +196,9 @@ impl EventLoop {
                 }
                 Change::LinkGone(interface) => {
                     let vips = &host.state.vips;
-                    let was_there = |vip: &Vip| vips.attachment(*vip).is_some_and(|(name, _)| *name == interface.name);
+                    let was_there = |vip: &Vip| {
+                        vips.attachment(*vip).is_some_and(|(name, _)| *name == interface.name)
+                    };
                     removed.extend(vips.served().filter(was_there));
                 }
                 _ => {}
@@ -193,14 +210,16 @@ impl EventLoop {
         }
         self.join_group();
         timed("refresh host", || self.refresh_host(host));
-        // The tables of open connections depend on interfaces and their addresses, and an interface that was down has lost its routes.
+        // The tables of open connections depend on interfaces and their addresses, and an interface
+        // that was down has lost its routes.
         self.change_addresses(host, removed_from_loopback, ConnectionTables::Update);
         if !removed.is_empty() {
             self.step(host, Event::Removed(removed));
         }
     }
 
-    /// Moves the VIPs behind the host's own IPv4 address on each interface where that address has changed.
+    /// Moves the VIPs behind the host's own IPv4 address on each interface where that address has
+    /// changed.
     fn reorder_addresses(&self, changes: &[Change]) {
         let mut readdressed = BTreeSet::new();
         for change in changes {
@@ -219,7 +238,8 @@ impl EventLoop {
         }
     }
 
-    /// Reads the whole host again: interfaces, sockets, the fence's interfaces, addresses of other programs.
+    /// Reads the whole host again: interfaces, sockets, the fence's interfaces, addresses of other
+    /// programs.
     pub(super) fn refresh_host(&mut self, host: &mut Host) {
         let snapshot = self.monitor.snapshot().clone();
         host.lost_links.update(clock::now(), &snapshot);
@@ -247,7 +267,8 @@ impl EventLoop {
         self.report_host(host);
     }
 
-    /// Closes the packet sockets of interfaces that are gone, were recreated, or can no longer carry VIPs.
+    /// Closes the packet sockets of interfaces that are gone, were recreated, or can no longer
+    /// carry VIPs.
     fn close_sockets(
         &mut self,
         host: &mut Host,
@@ -256,7 +277,8 @@ impl EventLoop {
     ) {
         let mut closed = Vec::new();
         for (name, link) in std::mem::take(&mut host.links) {
-            let is_same_device = devices.get(&name).is_some_and(|device| device.index == link.index);
+            let is_same_device =
+                devices.get(&name).is_some_and(|device| device.index == link.index);
             if is_same_device && interfaces.contains_key(&name) {
                 host.links.insert(name, link);
             } else {
@@ -265,7 +287,8 @@ impl EventLoop {
             }
         }
         if !closed.is_empty() {
-            // The kernel takes some 16 ms to close each socket. If no thread starts, the event loop has to wait for that.
+            // The kernel takes some 16 ms to close each socket. If no thread starts, the event loop
+            // has to wait for that.
             let _ = thread::start("close_sockets", move || drop(closed));
         }
     }
@@ -278,8 +301,9 @@ impl EventLoop {
         devices: &BTreeMap<InterfaceName, Device>,
     ) {
         for (name, interface) in interfaces {
-            // Without a subnet only an uplink can carry a VIP, so others need no socket. Containers come and go, so a host may
-            // have hundreds of such interfaces, and closing one socket takes the kernel some 16 ms.
+            // Without a subnet only an uplink can carry a VIP, so others need no socket. Containers
+            // come and go, so a host may have hundreds of such interfaces, and closing one socket
+            // takes the kernel some 16 ms.
             let needs_socket = !interface.subnets.is_empty() || host.uplinks.contains(name);
             if !needs_socket || host.links.contains_key(name) {
                 continue;
@@ -289,7 +313,12 @@ impl EventLoop {
             match PacketSocket::open(name, device.index, self.fence.coverage()) {
                 Ok(socket) => {
                     let ignores_arp = !host_watch::answers_arp(name);
-                    let link = Link { index: device.index, socket, outbox: Outbox::default(), ignores_arp };
+                    let link = Link {
+                        index: device.index,
+                        socket,
+                        outbox: Outbox::default(),
+                        ignores_arp,
+                    };
                     host.links.insert(name.clone(), link);
                 }
                 Err(error) => {
@@ -299,8 +328,9 @@ impl EventLoop {
         }
     }
 
-    /// Places the fence on each interface that may carry VIPs, except the ports of a bridge that has the fence itself.
-    /// These ports carry the frames of guests, and the host's own frames leave through the bridge.
+    /// Places the fence on each interface that may carry VIPs, except the ports of a bridge that
+    /// has the fence itself. These ports carry the frames of guests, and the host's own frames
+    /// leave through the bridge.
     pub(super) fn place_fence(&self, host: &mut Host) {
         let interfaces = &self.monitor.snapshot().interfaces;
         host.fenced.clear();
@@ -314,8 +344,9 @@ impl EventLoop {
         self.fence.place(host.fenced.clone());
     }
 
-    /// Tells the engine which addresses cannot be VIPs: those that the segment needs for itself, those that the node needs to
-    /// reach git, and those that the node configuration does not allow. `next` is a generation that the engine is about to load.
+    /// Tells the engine which addresses cannot be VIPs: those that the segment needs for itself,
+    /// those that the node needs to reach git, and those that the node configuration does not
+    /// allow. `next` is a generation that the engine is about to load.
     pub(super) fn set_limits(&mut self, host: &mut Host, next: Option<&Arc<Generation>>) {
         host.timers.poll_host = clock::now() + POLL_HOST_EVERY;
         let is_probed = |address| host.is_on_link(address) && !self.is_loopback_vip(address, next);
@@ -349,11 +380,15 @@ impl EventLoop {
         }
     }
 
-    /// Whether `next`, the newest generation or the one in force declares the address with `attach: loopback`.
+    /// Whether `next`, the newest generation or the one in force declares the address with
+    /// `attach: loopback`.
     fn is_loopback_vip(&self, address: IpAddr, next: Option<&Arc<Generation>>) -> bool {
         let Ok(vip) = Vip::new(address) else { return false };
-        let mut generations = [next, self.engine.newest(), self.engine.in_force()].into_iter().flatten();
-        generations.any(|generation| generation.pool_of(vip).is_some_and(|pool| pool.attach == Attach::Loopback))
+        let mut generations =
+            [next, self.engine.newest(), self.engine.in_force()].into_iter().flatten();
+        generations.any(|generation| {
+            generation.pool_of(vip).is_some_and(|pool| pool.attach == Attach::Loopback)
+        })
     }
 
     /// Looks for settings that another program changed since the last time.
@@ -367,7 +402,10 @@ impl EventLoop {
     /// Reports why this host endangers its VIPs, if that changed.
     fn report_host(&self, host: &mut Host) {
         let silent = host.links.iter().filter(|(_, link)| link.ignores_arp).map(|(name, _)| name);
-        let missing = self.gossip.own_address().and_then(|own| MissingAddress::find(own, self.monitor.snapshot()));
+        let missing = self
+            .gossip
+            .own_address()
+            .and_then(|own| MissingAddress::find(own, self.monitor.snapshot()));
         let mut notes = host_watch::notes(silent, missing.as_ref());
         notes.extend(self.missing_fence());
         notes.extend(host.missing_resets());
@@ -388,7 +426,8 @@ impl EventLoop {
         if node.weight == 0 {
             return None;
         }
-        let message = format!("{}: {}, so this node serves no VIP", error.code.code(), error.message());
+        let message =
+            format!("{}: {}, so this node serves no VIP", error.code.code(), error.message());
         Some(host_watch::setting(&message))
     }
 
@@ -396,16 +435,21 @@ impl EventLoop {
     fn local_interfaces(&self, snapshot: &Snapshot) -> BTreeMap<InterfaceName, LocalInterface> {
         let mut interfaces = BTreeMap::new();
         for interface in snapshot.interfaces.values() {
-            // Nobody asks for a VIP on an interface without ARP, even if it has the address already.
+            // Nobody asks for a VIP on an interface without ARP, even if it has the address
+            // already.
             if !interface.uses_arp() || !self.may_carry_vips(interface) {
                 continue;
             }
-            let routable = interface.host_addresses().filter(|address| !is_link_local(address.address));
+            let routable =
+                interface.host_addresses().filter(|address| !is_link_local(address.address));
             let sources = interface.host_addresses().filter(|address| address.may_speak());
             let local = LocalInterface {
                 usable: interface.up && interface.running && self.no_fence.is_none(),
                 mac: interface.mac.unwrap_or_default(),
-                subnets: routable.filter_map(|address| address.with_prefix()).map(|net| net.trunc()).collect(),
+                subnets: routable
+                    .filter_map(|address| address.with_prefix())
+                    .map(|net| net.trunc())
+                    .collect(),
                 own: sources.map(|address| address.address).collect(),
                 router: forwards_ipv6(&interface.name),
             };
@@ -416,7 +460,12 @@ impl EventLoop {
 
     /// Whether the node configuration allows VIPs on the interface. Always false for `lo`.
     fn may_carry_vips(&self, interface: &Interface) -> bool {
-        !interface.loopback && self.allow.interfaces.as_ref().is_none_or(|allowed| allowed.contains(&interface.name))
+        !interface.loopback
+            && self
+                .allow
+                .interfaces
+                .as_ref()
+                .is_none_or(|allowed| allowed.contains(&interface.name))
     }
 
     /// Changes the kernel settings that VIPs need on an interface.
@@ -425,7 +474,9 @@ impl EventLoop {
             Ok(changed) if changed.is_empty() => {}
             // An orderly stop restores these settings.
             Ok(changed) => self.shared.send(Message::Settings(changed)),
-            Err(error) => tracing::warn!(%error, "cannot change a kernel setting that VIPs need on this interface"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot change a kernel setting that VIPs need on this interface")
+            }
         }
     }
 
@@ -436,7 +487,8 @@ impl EventLoop {
         }
     }
 
-    /// Makes a change that may close sockets of the gossip port. The next wait registers the sockets with the poller again.
+    /// Makes a change that may close sockets of the gossip port. The next wait registers the
+    /// sockets with the poller again.
     pub(super) fn with_new_sockets(&mut self, change: impl FnOnce(&mut Gossip)) {
         for socket in self.gossip.sockets() {
             self.poller.forget(&socket);

@@ -1,7 +1,8 @@
-//! The event loop is the one thread that steps the engine and performs its actions. It turns datagrams, frames, kernel
-//! notifications, deadlines and messages of other threads into events.
+//! The event loop is the one thread that steps the engine and performs its actions. It turns
+//! datagrams, frames, kernel notifications, deadlines and messages of other threads into events.
 //!
-//! It never waits for git, disks, addresses or operators. `host::address_worker` and `reconcile_loop` do the slow work.
+//! It never waits for git, disks, addresses or operators. `host::address_worker` and
+//! `reconcile_loop` do the slow work.
 
 mod audit;
 mod fence;
@@ -60,12 +61,13 @@ use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::ethernet::MacAddr;
 use report_schedule::ReportSchedule;
 
-/// Threshold for logging work that blocks the event loop. The shortest leases survive a stall of 25 to 40 ms.
+/// Threshold for logging work that blocks the event loop. The shortest leases survive a stall of 25
+/// to 40 ms.
 const BLOCKED: Duration = Duration::from_millis(20);
 /// Minimum time between two attempts to resolve a peer. A neighbour on the segment answers sooner.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum delay of frames that need no reply from this node. Otherwise each request on the segment would wake the event
-/// loop, and a busy segment has hundreds a second.
+/// Maximum delay of frames that need no reply from this node. Otherwise each request on the segment
+/// would wake the event loop, and a busy segment has hundreds a second.
 const MAX_FRAME_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of datagrams or frames read from one socket before the others have their turn.
 const BATCH: usize = 128;
@@ -75,12 +77,13 @@ const ON_TIME: Duration = Duration::from_millis(1);
 const LATE_WAKE_UP: Duration = Duration::from_millis(5);
 /// Maximum number of batches of frames read before a due deadline. A socket's buffer holds fewer.
 const BATCHES_BEFORE_TICK: usize = 16;
-/// Maximum time spent on events from other threads in one round, so that heartbeats do not wait for all of them.
+/// Maximum time spent on events from other threads in one round, so that heartbeats do not wait for
+/// all of them.
 const INLET_TIME: Duration = Duration::from_millis(5);
 /// Delay between two attempts to start a cleanup helper.
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of VIPs that one takeover logs one by one. A node may take thousands from a dead peer, and must
-/// announce them first.
+/// Maximum number of VIPs that one takeover logs one by one. A node may take thousands from a dead
+/// peer, and must announce them first.
 const LOGGED_TAKEOVERS: usize = 64;
 
 /// Everything that the event loop works with.
@@ -164,12 +167,14 @@ struct Host {
     link_local: BTreeMap<Vip, Vec<InterfaceName>>,
     /// The host as the engine wants it.
     state: HostState,
-    /// When the kernel refused a change of the fence. The node answers for no VIP until it is repaired.
+    /// When the kernel refused a change of the fence. The node answers for no VIP until it is
+    /// repaired.
     fence_broken_since: Option<Instant>,
     /// More frames wait in a socket than one round reads.
     has_more_frames: bool,
     frames_read_at: Instant,
-    /// Another event came after the engine's deadline and moved it. Only a tick tells the engine that a reply is missing.
+    /// Another event came after the engine's deadline and moved it. Only a tick tells the engine
+    /// that a reply is missing.
     owes_tick: bool,
     /// MAC addresses that sent ARP or neighbour discovery, with the index of the interface.
     seen: BTreeSet<(u32, MacAddr)>,
@@ -206,8 +211,8 @@ struct Host {
 impl EventLoop {
     /// Runs until the engine has left the cluster. Afterwards the node holds no VIP.
     pub fn run(mut self) -> Self {
-        // The kernel may still have VIPs that an earlier daemon kept for their connections. Starting from the engine's state
-        // makes sure that a later change removes them.
+        // The kernel may still have VIPs that an earlier daemon kept for their connections.
+        // Starting from the engine's state makes sure that a later change removes them.
         let mut host = Host { state: self.engine.host(), ..Host::default() };
         let fence = self.fence.lock();
         if fence.keeping() == Protection::Ordinary {
@@ -250,7 +255,8 @@ impl EventLoop {
         poller.watch_if(true, &self.inlet);
         poller.watch_if(true, &self.clock);
         poller.watch_if(!self.monitor.reads_again(), &self.monitor);
-        // The descriptor of a dead helper stays readable. Polling it before the next attempt would make this loop spin.
+        // The descriptor of a dead helper stays readable. Polling it before the next attempt would
+        // make this loop spin.
         poller.watch_if(now >= host.timers.cleanup_helper, &self.cleanup);
         for socket in self.gossip.sockets() {
             poller.watch_if(true, &socket);
@@ -258,7 +264,9 @@ impl EventLoop {
         if let Some(watch) = &host.fence_watch {
             poller.watch_if(true, watch);
         }
-        let frames_may_wait = self.engine.frames_may_wait() && !host.has_more_frames && until <= now + MAX_FRAME_DELAY;
+        let frames_may_wait = self.engine.frames_may_wait()
+            && !host.has_more_frames
+            && until <= now + MAX_FRAME_DELAY;
         for link in host.links.values() {
             let mut wanted = EpollFlags::empty();
             wanted.set(EpollFlags::EPOLLIN, !frames_may_wait || link.ignores_arp);
@@ -269,12 +277,16 @@ impl EventLoop {
         let late = clock::now().since(until);
         if until > now && late > LATE_WAKE_UP {
             Counters::count(&self.shared.counters.late);
-            self.shared.counters.latest.fetch_max(rendezvip_core::time::micros(late), Ordering::Relaxed);
+            self.shared
+                .counters
+                .latest
+                .fetch_max(rendezvip_core::time::micros(late), Ordering::Relaxed);
         }
         ready
     }
 
-    /// Handles everything that is ready or due. The fence and heartbeats come first, because the lease depends on them.
+    /// Handles everything that is ready or due. The fence and heartbeats come first, because the
+    /// lease depends on them.
     fn round(&mut self, host: &mut Host, ready: &Ready) {
         Counters::count(&self.shared.counters.rounds);
         self.maintain_fence(host, ready);
@@ -308,7 +320,8 @@ impl EventLoop {
         self.report(host);
     }
 
-    /// Handles the messages of other threads for up to [`INLET_TIME`]. Breaks if the engine has left the cluster.
+    /// Handles the messages of other threads for up to [`INLET_TIME`]. Breaks if the engine has
+    /// left the cluster.
     fn receive_messages(&mut self, host: &mut Host, ready: &Ready) -> ControlFlow<()> {
         if ready.has(&self.inlet) {
             self.inlet.clear_wake();
@@ -368,7 +381,8 @@ impl EventLoop {
                 }
             }
             Event::Accepts(_) | Event::Attached(_) => {
-                // The last owner has answered the requests that still wait here. A second reply would look like a split brain.
+                // The last owner has answered the requests that still wait here. A second reply
+                // would look like a split brain.
                 self.read_earlier_frames(host, clock::now());
                 self.step(host, event);
             }
@@ -411,10 +425,12 @@ impl EventLoop {
         self.set_limits(host, None);
         self.watch_settings(host);
         host.repeat_greetings();
-        // Another program may have removed routes to peers, and a peer may have another network card.
+        // Another program may have removed routes to peers, and a peer may have another network
+        // card.
         let ForwardingTables { holders, owners, spread, .. } = &*host.state.connections;
         let forwards_packets = !holders.is_empty() || !owners.is_empty() || !spread.is_empty();
-        // A node that only serves a pool with `spread` forwards nothing. But its rules against loops depend on the pool and the routes.
+        // A node that only serves a pool with `spread` forwards nothing. But its rules against
+        // loops depend on the pool and the routes.
         let had_unattached_spread = host.has_unattached_spread;
         host.has_unattached_spread = sharing::has_unattached_spread(&self.engine);
         if forwards_packets || had_unattached_spread || host.has_unattached_spread {
@@ -422,7 +438,8 @@ impl EventLoop {
         }
     }
 
-    /// Tells the reconcile loop if the problems that datagrams reveal about their senders have changed.
+    /// Tells the reconcile loop if the problems that datagrams reveal about their senders have
+    /// changed.
     fn report_gossip_problems(&mut self, host: &mut Host) {
         if let Some(skewed) = self.gossip.skewed_anew() {
             self.shared.send(Message::Skewed(skewed));
@@ -434,8 +451,9 @@ impl EventLoop {
         }
     }
 
-    /// Passes waiting datagrams to the engine. With three nodes there is one or none, and the next wait tells whether there are more. All are
-    /// read before a deadline counts as passed, because the silence of a peer must not be this node's own delay.
+    /// Passes waiting datagrams to the engine. With three nodes there is one or none, and the next
+    /// wait tells whether there are more. All are read before a deadline counts as passed, because
+    /// the silence of a peer must not be this node's own delay.
     fn receive_datagrams(&mut self, host: &mut Host, ready: &Ready) {
         let is_ready = self.gossip.sockets().any(|socket| ready.has(&socket));
         let has_many_peers = self.engine.protocol().peers().nth(2).is_some();
@@ -454,8 +472,9 @@ impl EventLoop {
         }
     }
 
-    /// Reports a passed deadline to the engine, after reading the frames that arrived before it. A reply that waits in a
-    /// socket must not count as missing, however long this thread was blocked.
+    /// Reports a passed deadline to the engine, after reading the frames that arrived before it. A
+    /// reply that waits in a socket must not count as missing, however long this thread was
+    /// blocked.
     fn tick(&mut self, host: &mut Host) {
         let now = clock::now();
         if host.owes_tick || now >= self.engine.next_deadline() {
@@ -524,14 +543,17 @@ impl EventLoop {
             Action::Multicast(mut datagram) => {
                 let now = clock::now();
                 let protocol = self.engine.protocol();
-                host.mailbox.fill_for_all(&mut datagram.heartbeat, |peer| protocol.receives_multicast(now, peer));
+                host.mailbox.fill_for_all(&mut datagram.heartbeat, |peer| {
+                    protocol.receives_multicast(now, peer)
+                });
                 self.gossip.multicast(&datagram, self.engine.protocol().peers());
             }
             Action::Transmit(frames) => self.transmit(host, frames),
             Action::Persist(on_disk) => self.durable_writer.write(on_disk),
             Action::Damped(damped) => {
-                let until_wall_ms =
-                    damped.into_iter().map(|(pool, until)| (pool, clock::realtime_ns(until) / 1_000_000));
+                let until_wall_ms = damped
+                    .into_iter()
+                    .map(|(pool, until)| (pool, clock::realtime_ns(until) / 1_000_000));
                 self.shared.send(Message::Damped(until_wall_ms.collect()));
             }
             Action::Strains(strains) => self.shared.send(Message::Strains(strains)),
@@ -552,8 +574,8 @@ impl EventLoop {
         }
     }
 
-    /// Chooses the cluster name that datagrams carry, which a commit may change. A member uses the name in force, because its
-    /// peers may not have loaded the commit.
+    /// Chooses the cluster name that datagrams carry, which a commit may change. A member uses the
+    /// name in force, because its peers may not have loaded the commit.
     fn choose_cluster_name(&mut self) {
         let has_lease = self.engine.protocol().lease().is_some();
         let generation = match self.engine.in_force() {
@@ -566,7 +588,8 @@ impl EventLoop {
         }
     }
 
-    /// Hands the wanted state to the address worker. `gone` lists the VIPs that another program removed.
+    /// Hands the wanted state to the address worker. `gone` lists the VIPs that another program
+    /// removed.
     fn change_addresses(&self, host: &Host, gone: Vec<Vip>, tables: ConnectionTables) {
         let sharing = match tables {
             ConnectionTables::Keep => None,
@@ -581,13 +604,19 @@ impl EventLoop {
         self.address_worker.give(Task::Follow { state, gone, sharing });
     }
 
-    /// Makes the kernel repeat its ARP request for a peer just after a link came up. The first request may have been
-    /// lost, and until the peer answers no heartbeat reaches it.
+    /// Makes the kernel repeat its ARP request for a peer just after a link came up. The first
+    /// request may have been lost, and until the peer answers no heartbeat reaches it.
     fn resolve(&mut self, host: &mut Host, datagram: &Outgoing) {
         let now = clock::now();
-        let has_just_tried =
-            host.resolve_retries.last_attempt.get(&datagram.to).is_some_and(|at| now < *at + RESOLVE_INTERVAL);
-        if now >= host.resolve_retries.until || has_just_tried || !datagram.heartbeat.flags.contains(Flags::ANSWER_ME) {
+        let has_just_tried = host
+            .resolve_retries
+            .last_attempt
+            .get(&datagram.to)
+            .is_some_and(|at| now < *at + RESOLVE_INTERVAL);
+        if now >= host.resolve_retries.until
+            || has_just_tried
+            || !datagram.heartbeat.flags.contains(Flags::ANSWER_ME)
+        {
             return;
         }
         if let Some(neighbour) = self.gossip.place_of(&datagram.to).map(|address| address.ip())
@@ -598,7 +627,8 @@ impl EventLoop {
         }
     }
 
-    /// Updates the goodbyes that the cleanup helper sends. They depend on the incarnation and on the peers.
+    /// Updates the goodbyes that the cleanup helper sends. They depend on the incarnation and on
+    /// the peers.
     fn update_goodbye(&mut self, host: &mut Host) {
         let protocol = self.engine.protocol();
         let version = GoodbyeVersion { epoch: protocol.epoch(), peers: protocol.peers().count() };
@@ -667,7 +697,10 @@ fn log(note: &Note) {
     match note {
         Note::View(view) => tracing::info!(view, "accepted a view"),
         Note::Lapsed { epoch } => {
-            tracing::warn!(epoch, "the lease expired: this node stopped all VIPs that need a majority")
+            tracing::warn!(
+                epoch,
+                "the lease expired: this node stopped all VIPs that need a majority"
+            )
         }
         Note::Took { vip, from: Some(from) } => tracing::info!(%vip, %from, "took over a VIP"),
         Note::ServesAlone { vips, with } => {
@@ -678,7 +711,9 @@ fn log(note: &Note) {
                 "no quorum: this node serves the VIPs of `available` pools anyway; split brain is possible"
             );
         }
-        Note::Won(commit) => tracing::info!(%commit, "won the tie: this node has a quorum without its peer"),
+        Note::Won(commit) => {
+            tracing::info!(%commit, "won the tie: this node has a quorum without its peer")
+        }
         Note::Yielded(peer) => tracing::warn!(
             %peer,
             "a peer runs the cluster with later voters, as after `rendezvip form`: this node serves no VIP until it joins them"

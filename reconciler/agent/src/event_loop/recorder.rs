@@ -1,9 +1,9 @@
-//! Records the engine's events to a file while the daemon runs: `rendezvip run --record FILE`. `engine::recording` in the
-//! core defines the format.
+//! Records the engine's events to a file while the daemon runs: `rendezvip run --record FILE`.
+//! `engine::recording` in the core defines the format.
 //!
-//! A thread writes the file, behind a queue of limited length, so that the event loop never waits for the disk. The recording
-//! ends with an error in the log if the queue is full, a write fails or the file reaches its maximum size. The daemon
-//! continues without it.
+//! A thread writes the file, behind a queue of limited length, so that the event loop never waits
+//! for the disk. The recording ends with an error in the log if the queue is full, a write fails or
+//! the file reaches its maximum size. The daemon continues without it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, ErrorKind, Read as _};
@@ -11,7 +11,9 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, channel, sync_channel};
+use std::sync::mpsc::{
+    Receiver, RecvTimeoutError, SyncSender, TrySendError, channel, sync_channel,
+};
 use std::time::Duration;
 
 use crate::segment::counters::Counters;
@@ -72,9 +74,14 @@ impl RecordingFile {
     }
 
     /// Starts to record an engine with these initial values.
-    pub fn start(self, config: &EngineConfig, counters: Arc<Counters>) -> Result<(Recorder, Finished), CannotRun> {
+    pub fn start(
+        self,
+        config: &EngineConfig,
+        counters: Arc<Counters>,
+    ) -> Result<(Recorder, Finished), CannotRun> {
         let Self { path, file } = self;
-        let mut writer = Writer::begin(BufWriter::new(file), config).map_err(|error| cannot_record(&path, &error))?;
+        let mut writer = Writer::begin(BufWriter::new(file), config)
+            .map_err(|error| cannot_record(&path, &error))?;
         writer.flush().map_err(|error| cannot_record(&path, &error))?;
         let (queue, requests) = sync_channel(MAX_QUEUED);
         let (done, finished) = channel();
@@ -94,14 +101,21 @@ impl RecordingFile {
                 let _ = done.send(());
             })
             .map_err(|error| cannot_record(&path, &error))?;
-        Ok((Recorder { tape: Tape::new(config), queue: Some(queue), queue_was_full }, Finished(finished)))
+        Ok((
+            Recorder { tape: Tape::new(config), queue: Some(queue), queue_was_full },
+            Finished(finished),
+        ))
     }
 }
 
 fn cannot_record(path: &Path, error: &io::Error) -> CannotRun {
     let message = format!("cannot record to {}: {error}", path.display());
-    Failure::new("RV0616", message, "name a file that does not exist yet, in a directory that this user can write to")
-        .into()
+    Failure::new(
+        "RV0616",
+        message,
+        "name a file that does not exist yet, in a directory that this user can write to",
+    )
+    .into()
 }
 
 impl Recorder {
@@ -109,7 +123,9 @@ impl Recorder {
     pub fn step(&mut self, engine: &mut Engine, now: Instant, event: Event) -> Step {
         let Some(queue) = &self.queue else { return engine.step(now, event) };
         let mut refused = None;
-        let step = self.tape.step(engine, now, event, |entry| refused = queue.try_send(Request::Append(entry)).err());
+        let step = self.tape.step(engine, now, event, |entry| {
+            refused = queue.try_send(Request::Append(entry)).err()
+        });
         if let Some(error) = refused {
             self.queue_was_full.store(matches!(error, TrySendError::Full(_)), Ordering::Relaxed);
             self.queue = None;
@@ -125,7 +141,8 @@ impl Recorder {
     }
 }
 
-/// Creates a file that only this user can read. Renames an earlier recording, and refuses to replace anything else.
+/// Creates a file that only this user can read. Renames an earlier recording, and refuses to
+/// replace anything else.
 fn create(path: &Path) -> io::Result<File> {
     let new = || OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     match new() {
@@ -150,7 +167,8 @@ fn create(path: &Path) -> io::Result<File> {
     }
 }
 
-/// The new name of an earlier recording. A daemon that restarts after a crash must not overwrite the events before it.
+/// The new name of an earlier recording. A daemon that restarts after a crash must not overwrite
+/// the events before it.
 fn old_path(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(".old");
@@ -172,7 +190,8 @@ impl WriterThread {
         counters.recorded.store(self.writer.length(), Ordering::Relaxed);
         let path = self.path.clone();
         let max_bytes = self.max_bytes;
-        let result = self.write(requests).and_then(|ending| self.writer.end(ending).map(|_| ending));
+        let result =
+            self.write(requests).and_then(|ending| self.writer.end(ending).map(|_| ending));
         counters.recording.store(false, Ordering::Relaxed);
         let path = path.display();
         match result {
@@ -183,7 +202,9 @@ impl WriterThread {
             Ok(Ending::Overrun) => {
                 tracing::error!(%path, "RV0617: the disk is too slow for the recording; the node continues without it");
             }
-            Ok(Ending::Died) => tracing::error!(%path, "RV0617: the recording ended because the event loop crashed"),
+            Ok(Ending::Died) => {
+                tracing::error!(%path, "RV0617: the recording ended because the event loop crashed")
+            }
             Err(error) => {
                 tracing::error!(%path, %error, "RV0617: cannot write the recording; the node continues without it");
             }
@@ -226,7 +247,13 @@ mod tests {
 
     fn config() -> EngineConfig {
         let me = NodeName::new("edge-a").unwrap();
-        let incarnation = Startup { me, epoch: 7, on_disk: OnDisk::default(), at: Instant::ZERO, without: Vec::new() };
+        let incarnation = Startup {
+            me,
+            epoch: 7,
+            on_disk: OnDisk::default(),
+            at: Instant::ZERO,
+            without: Vec::new(),
+        };
         EngineConfig {
             build: "0.1.0".to_owned(),
             wall_ms: 0,
@@ -305,15 +332,21 @@ mod tests {
             let refused = RecordingFile::create(path).unwrap_err().to_string();
             assert!(refused.starts_with("error[RV0616]: "), "{refused}");
         }
-        assert_eq!((fs::read_to_string(&text).unwrap().as_str(), nowhere.exists()), ("rendezvous", false));
+        assert_eq!(
+            (fs::read_to_string(&text).unwrap().as_str(), nowhere.exists()),
+            ("rendezvous", false)
+        );
     }
 
     #[test]
     fn slow_disk_ends_only_the_recording() {
         let (queue, requests) = sync_channel(2);
         let queue_was_full = Arc::<AtomicBool>::default();
-        let mut recorder =
-            Recorder { tape: Tape::new(&config()), queue: Some(queue), queue_was_full: queue_was_full.clone() };
+        let mut recorder = Recorder {
+            tape: Tape::new(&config()),
+            queue: Some(queue),
+            queue_was_full: queue_was_full.clone(),
+        };
         run_engine(&mut recorder, 10);
         assert!(recorder.queue.is_none() && queue_was_full.load(Ordering::Relaxed));
         let directory = tempfile::tempdir().unwrap();
@@ -325,7 +358,11 @@ mod tests {
     /// The queued requests after some seconds of an engine.
     fn queued(seconds: u64) -> (Recorder, Receiver<Request>) {
         let (queue, requests) = sync_channel(100);
-        let mut recorder = Recorder { tape: Tape::new(&config()), queue: Some(queue), queue_was_full: Arc::default() };
+        let mut recorder = Recorder {
+            tape: Tape::new(&config()),
+            queue: Some(queue),
+            queue_was_full: Arc::default(),
+        };
         run_engine(&mut recorder, seconds);
         (recorder, requests)
     }
@@ -358,7 +395,10 @@ mod tests {
         };
         recorder.queue.take().unwrap().send(Request::Finish).unwrap();
         thread.run(&requests);
-        assert!(counters.recorded.load(Ordering::Relaxed) > 0 && !counters.recording.load(Ordering::Relaxed));
+        assert!(
+            counters.recorded.load(Ordering::Relaxed) > 0
+                && !counters.recording.load(Ordering::Relaxed)
+        );
         drop(requests);
         run_engine(&mut recorder, 3);
     }

@@ -1,4 +1,5 @@
-//! Decides when the event loop reports the engine's state to the reconcile loop, which builds the status from it.
+//! Decides when the event loop reports the engine's state to the reconcile loop, which builds the
+//! status from it.
 
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use rendezvip_core::time::Instant;
 
 /// Minimum time between two reports.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
-/// Minimum time between two reports, per VIP. A report costs time for each VIP, and more VIPs take longer to start.
+/// Minimum time between two reports, per VIP. A report costs time for each VIP, and more VIPs take
+/// longer to start.
 const MIN_INTERVAL_PER_VIP: Duration = Duration::from_micros(10);
 /// Maximum time between two reports, because some values change with time alone.
 pub const MAX_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,7 +37,8 @@ impl ReportSchedule {
 
     /// Whether to report now. `generation` is the generation in force.
     pub fn is_due(&self, now: Instant, generation: Option<Digest>) -> bool {
-        // A new generation must get to disk at once, so that a node that stops right afterwards restarts with it.
+        // A new generation must get to disk at once, so that a node that stops right afterwards
+        // restarts with it.
         if generation != self.generation {
             return true;
         }
@@ -44,7 +47,8 @@ impl ReportSchedule {
 
     /// Records a report about a generation with this number of VIPs.
     pub fn mark_sent(&mut self, now: Instant, generation: Option<Digest>, vips: usize) {
-        let interval = MIN_INTERVAL.max(MIN_INTERVAL_PER_VIP * u32::try_from(vips).unwrap_or_default());
+        let interval =
+            MIN_INTERVAL.max(MIN_INTERVAL_PER_VIP * u32::try_from(vips).unwrap_or_default());
         *self = Self { is_requested: false, not_before: now + interval, sent_at: now, generation };
     }
 }

@@ -1,4 +1,5 @@
-//! Collects the facts about this host and its peers from which the address worker builds the connection tables.
+//! Collects the facts about this host and its peers from which the address worker builds the
+//! connection tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::ethernet::MacAddr;
 
 pub(super) fn collect(engine: &Engine, snapshot: &Snapshot, host: &Host) -> Sharing {
-    let named_by_pools: BTreeSet<&InterfaceName> = pools(engine).flat_map(|pool| pool.named_interfaces()).collect();
+    let named_by_pools: BTreeSet<&InterfaceName> =
+        pools(engine).flat_map(|pool| pool.named_interfaces()).collect();
     let mut own: BTreeSet<MacAddr> = host.state.macs.accepted.iter().map(|(_, mac)| *mac).collect();
     let mut subnets = Vec::new();
     let mut named = Vec::new();
@@ -35,7 +37,11 @@ pub(super) fn collect(engine: &Engine, snapshot: &Snapshot, host: &Host) -> Shar
     Sharing {
         me: engine.protocol().me().clone(),
         macs,
-        gateways: pools(engine).filter(|pool| pool.gateway).flat_map(|pool| &pool.addresses).copied().collect(),
+        gateways: pools(engine)
+            .filter(|pool| pool.gateway)
+            .flat_map(|pool| &pool.addresses)
+            .copied()
+            .collect(),
         interfaces: host.links.values().map(|link| link.index).collect(),
         seen: host.seen.iter().filter(|(_, mac)| peer_macs.contains(mac)).copied().collect(),
         own,
@@ -70,8 +76,8 @@ fn macs_by_peer(engine: &Engine) -> BTreeMap<NodeName, Vec<MacAddr>> {
     by_peer
 }
 
-/// The VIPs with `attach: none` whose packets nodes forward to each other. Tables with all such VIPs would slow a large
-/// takeover down.
+/// The VIPs with `attach: none` whose packets nodes forward to each other. Tables with all such
+/// VIPs would slow a large takeover down.
 fn forwarded_unattached_vips(engine: &Engine, shared: &ForwardingTables) -> Vec<Vip> {
     let mut unattached = Vec::new();
     for pool in pools(engine).filter(|pool| pool.attach == Attach::None) {

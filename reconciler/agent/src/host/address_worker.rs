@@ -1,9 +1,10 @@
-//! The address worker is the thread that adds VIPs to the host and removes them. It tells the engine which ones the kernel
-//! accepted. It does not touch the fence, because silencing a VIP must not wait.
+//! The address worker is the thread that adds VIPs to the host and removes them. It tells the
+//! engine which ones the kernel accepted. It does not touch the fence, because silencing a VIP must
+//! not wait.
 //!
-//! Every change here waits for `rtnl_lock`, the kernel's one lock over the interfaces of a host. Another program may
-//! hold it for a second: a driver that resets a card, or a container runtime that removes a namespace. The event loop
-//! must never wait for it.
+//! Every change here waits for `rtnl_lock`, the kernel's one lock over the interfaces of a host.
+//! Another program may hold it for a second: a driver that resets a card, or a container runtime
+//! that removes a namespace. The event loop must never wait for it.
 
 mod audit;
 
@@ -33,22 +34,26 @@ use rendezvip_core::placement::senders::Senders;
 use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
 
-/// Number of VIPs added at a time, so that the first are announced while the last are still being added.
+/// Number of VIPs added at a time, so that the first are announced while the last are still being
+/// added.
 const CHUNK: usize = 256;
 
-/// How long to wait for the kernel's own route to an IPv6 address before our local route is removed. A kernel worker
-/// adds it within milliseconds, on a busy host later, and without any route nobody answers. After this time our route
-/// is removed anyway: a worker that is blocked for so long blocks this thread as well.
+/// How long to wait for the kernel's own route to an IPv6 address before our local route is
+/// removed. A kernel worker adds it within milliseconds, on a busy host later, and without any
+/// route nobody answers. After this time our route is removed anyway: a worker that is blocked for
+/// so long blocks this thread as well.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum number of VIPs per family that get their addresses at once. Larger groups follow in chunks between tasks, IPv6 after
-/// `IPV6_DELAY`. On a host with hundreds of addresses the kernel takes up to half a millisecond for each, on a CPU that the clients'
-/// first packets need just then. Meanwhile clients find the new owner through its local routes.
+/// Maximum number of VIPs per family that get their addresses at once. Larger groups follow in
+/// chunks between tasks, IPv6 after `IPV6_DELAY`. On a host with hundreds of addresses the kernel
+/// takes up to half a millisecond for each, on a CPU that the clients' first packets need just
+/// then. Meanwhile clients find the new owner through its local routes.
 const MAX_IMMEDIATE: usize = 16;
 /// How long a large group of IPv6 VIPs waits for its addresses.
 const IPV6_DELAY: Duration = Duration::from_millis(150);
 
-/// Maximum time for which work that is due yields to new tasks. Tasks come first, because a takeover may be among them.
+/// Maximum time for which work that is due yields to new tasks. Tasks come first, because a
+/// takeover may be among them.
 const MAX_YIELD: Duration = Duration::from_millis(200);
 
 /// A VIP to add to the host.
@@ -167,7 +172,8 @@ struct WorkerThread<'a, Deliver> {
     mac_filter: MacFilter,
     /// VIPs whose solicited-node group was joined, with the interface.
     joined: BTreeMap<Vip, (InterfaceName, u32)>,
-    /// Index of the interface that each VIP was added to. The interface may have another name by now.
+    /// Index of the interface that each VIP was added to. The interface may have another name by
+    /// now.
     placed: BTreeMap<Vip, u32>,
     /// VIPs that the kernel refused at their last start.
     refused: BTreeSet<Vip>,
@@ -184,16 +190,24 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
     fn run(&mut self, inbox: &Receiver<Task>) {
         let mut yielding_since = Instant::ZERO;
         loop {
-            let deadlines = self.delayed.iter().map(|chunk| chunk.due).chain(self.source_routes.next_deadline());
+            let deadlines = self
+                .delayed
+                .iter()
+                .map(|chunk| chunk.due)
+                .chain(self.source_routes.next_deadline());
             let task = match deadlines.min() {
                 None => inbox.recv().map_err(RecvTimeoutError::from),
-                Some(due) if clock::now() >= due.max(yielding_since) + MAX_YIELD => Err(RecvTimeoutError::Timeout),
+                Some(due) if clock::now() >= due.max(yielding_since) + MAX_YIELD => {
+                    Err(RecvTimeoutError::Timeout)
+                }
                 Some(due) => inbox.recv_timeout(due.since(clock::now())),
             };
             match task {
                 Ok(task) => self.perform(task),
                 Err(RecvTimeoutError::Timeout) => {
-                    if let Some(next) = self.delayed.iter().position(|chunk| clock::now() >= chunk.due) {
+                    if let Some(next) =
+                        self.delayed.iter().position(|chunk| clock::now() >= chunk.due)
+                    {
                         self.add_delayed_chunk(next);
                     }
                     self.source_routes.tick();
@@ -235,12 +249,15 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
         }
     }
 
-    /// Changes the host from the last state to the next. VIPs on `lo` stay there, on every node that may own them.
+    /// Changes the host from the last state to the next. VIPs on `lo` stay there, on every node
+    /// that may own them.
     fn follow(&mut self, state: HostState, gone: &[Vip], sharing: Option<&Sharing>) {
         let before = std::mem::replace(&mut self.state, state.clone());
         let changed = state.vips.changed_since(&before.vips);
-        // The tables of open connections keep new clients away from lingering VIPs. So a VIP stops lingering before the tables change.
-        let has_left = |vip: &Vip| before.vips.attachment(*vip).is_none() && state.vips.get(*vip).is_none();
+        // The tables of open connections keep new clients away from lingering VIPs. So a VIP stops
+        // lingering before the tables change.
+        let has_left =
+            |vip: &Vip| before.vips.attachment(*vip).is_none() && state.vips.get(*vip).is_none();
         let (left, changed): (Vec<Vip>, Vec<Vip>) = changed.into_iter().partition(has_left);
         self.apply(left.into_iter().map(Edit::StopLingering));
         // Before a VIP starts, the host knows where to pass the packets of older connections.
@@ -250,7 +267,8 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
             }
             self.source_routes.set_peers(sharing.macs.values().flatten().copied().collect());
         }
-        // The host stops using a VIP as its source before the VIP is removed, and starts only after the VIP is added.
+        // The host stops using a VIP as its source before the VIP is removed, and starts only after
+        // the VIP is added.
         if state.senders != before.senders {
             let mut unchanged = Senders::clone(&state.senders);
             unchanged.networks.retain(|net, vip| before.senders.networks.get(net) == Some(vip));
@@ -312,8 +330,11 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
         for vip in &released {
             self.leave_group(*vip);
         }
-        // A resting VIP waits for this node behind the closed fence. Its service keeps running until the VIP is given up.
-        released.extend(before.expected_back.iter().filter(|vip| self.state.vips.attachment(**vip).is_none()));
+        // A resting VIP waits for this node behind the closed fence. Its service keeps running
+        // until the VIP is given up.
+        released.extend(
+            before.expected_back.iter().filter(|vip| self.state.vips.attachment(**vip).is_none()),
+        );
         released.retain(|vip| !self.state.expected_back.contains(vip));
         if !released.is_empty() {
             self.hooks.released(released);
@@ -351,8 +372,8 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
         self.source_routes.follow(senders, carriers);
     }
 
-    /// Moves VIPs behind the interface's own address. The kernel appends new addresses to its list, so each VIP is
-    /// removed and added again. A local route accepts its traffic meanwhile.
+    /// Moves VIPs behind the interface's own address. The kernel appends new addresses to its list,
+    /// so each VIP is removed and added again. A local route accepts its traffic meanwhile.
     fn put_behind_own(&mut self, interface: u32) {
         match self.netlink.ahead_of_own(interface) {
             Ok(vips) => {
@@ -371,7 +392,8 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
         }
     }
 
-    /// Updates the interfaces. A recreated device has no memberships, so its groups are joined again.
+    /// Updates the interfaces. A recreated device has no memberships, so its groups are joined
+    /// again.
     fn set_interfaces(&mut self, known: BTreeMap<InterfaceName, Device>) {
         self.interfaces = known;
         let mut moved = Vec::new();
@@ -417,12 +439,19 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
     /// Puts exactly these VIPs on `lo`.
     fn set_loopback_vips(&mut self, wanted: &BTreeSet<Vip>) {
         let interface = self.loopback;
-        let add = wanted.difference(&self.on_loopback).map(|vip| Edit::Add { vip: *vip, interface });
-        let remove = self.on_loopback.difference(wanted).map(|vip| Edit::Remove { vip: *vip, interface });
+        let add =
+            wanted.difference(&self.on_loopback).map(|vip| Edit::Add { vip: *vip, interface });
+        let remove =
+            self.on_loopback.difference(wanted).map(|vip| Edit::Remove { vip: *vip, interface });
         // A local route prevents a gap for a VIP that moves from `lo` to an interface.
-        let moved: Vec<Vip> =
-            self.placed.keys().filter(|vip| self.on_loopback.contains(vip) && !wanted.contains(vip)).copied().collect();
-        let edits: Vec<Edit> = moved.iter().map(|vip| Edit::Linger(*vip)).chain(add).chain(remove).collect();
+        let moved: Vec<Vip> = self
+            .placed
+            .keys()
+            .filter(|vip| self.on_loopback.contains(vip) && !wanted.contains(vip))
+            .copied()
+            .collect();
+        let edits: Vec<Edit> =
+            moved.iter().map(|vip| Edit::Linger(*vip)).chain(add).chain(remove).collect();
         self.on_loopback.clone_from(wanted);
         let refused = self.netlink.apply(&edits);
         self.netlink.await_routes(&moved, ROUTE_TIMEOUT);
@@ -437,12 +466,13 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
 
     /// Adds VIPs to the host: first their local routes, then their addresses.
     ///
-    /// With a route the host accepts traffic from its neighbours, so the VIP can be announced. Adding a route takes a
-    /// tenth of the time of an address, above all on a host with many. The addresses then replace the routes, and show
-    /// people and programs which host has a VIP.
+    /// With a route the host accepts traffic from its neighbours, so the VIP can be announced.
+    /// Adding a route takes a tenth of the time of an address, above all on a host with many. The
+    /// addresses then replace the routes, and show people and programs which host has a VIP.
     ///
-    /// VIPs that need no change in the kernel wait for none of this. Nor do those on an uplink: without their address, the host's first
-    /// ARP request for the gateway would have a sender that the gateway ignores.
+    /// VIPs that need no change in the kernel wait for none of this. Nor do those on an uplink:
+    /// without their address, the host's first ARP request for the gateway would have a sender that
+    /// the gateway ignores.
     fn attach(&mut self, started: Vec<VipStart>) {
         let (ready, started): (Vec<VipStart>, Vec<VipStart>) =
             started.into_iter().partition(|start| self.skips_local_route(start));
@@ -461,7 +491,8 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
                 (self.deliver)(Event::Accepts(accepted));
             }
         }
-        let (v4, v6): (Vec<VipStart>, Vec<VipStart>) = started.into_iter().partition(|start| start.vip.is_ipv4());
+        let (v4, v6): (Vec<VipStart>, Vec<VipStart>) =
+            started.into_iter().partition(|start| start.vip.is_ipv4());
         let mut immediate = Vec::new();
         for (family, delay) in [(v4, Duration::ZERO), (v6, IPV6_DELAY)] {
             let (by_route, others): (Vec<VipStart>, Vec<VipStart>) =
@@ -476,7 +507,8 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
         self.add(&immediate);
     }
 
-    /// Whether a VIP starts without a local route: an IPv4 VIP that needs no change in the kernel, or that is on an uplink.
+    /// Whether a VIP starts without a local route: an IPv4 VIP that needs no change in the kernel,
+    /// or that is on an uplink.
     fn skips_local_route(&self, start: &VipStart) -> bool {
         if !start.vip.is_ipv4() {
             return false;
@@ -484,11 +516,14 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
         match start.attach {
             Attach::None => true,
             Attach::Loopback => self.on_loopback.contains(&start.vip),
-            Attach::Interface => self.state.uplinks.iter().any(|route| route.interface == start.interface),
+            Attach::Interface => {
+                self.state.uplinks.iter().any(|route| route.interface == start.interface)
+            }
         }
     }
 
-    /// Adds a local route for each VIP with `attach: interface`. Returns the VIPs that the host can serve by their route.
+    /// Adds a local route for each VIP with `attach: interface`. Returns the VIPs that the host can
+    /// serve by their route.
     fn add_local_routes(&mut self, chunk: &[VipStart]) -> Vec<Vip> {
         let mut routes = Vec::new();
         let mut served = Vec::new();
@@ -497,22 +532,25 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
                 continue;
             }
             let Some(device) = self.interfaces.get(&start.interface) else { continue };
-            // Every address gets a local route first, even if neighbours are told later. The kernel acknowledges an
-            // IPv6 address before it accepts traffic for it.
+            // Every address gets a local route first, even if neighbours are told later. The kernel
+            // acknowledges an IPv6 address before it accepts traffic for it.
             routes.push(Edit::Linger(start.vip));
             if device.answers_by_route(start.vip) {
                 served.push(start.vip);
             }
         }
-        // A refused route is not an error yet. The node announces such a VIP if the kernel accepts its address.
-        let refused: BTreeSet<Vip> = self.netlink.apply(&routes).into_iter().map(|(edit, _)| edit.vip()).collect();
+        // A refused route is not an error yet. The node announces such a VIP if the kernel accepts
+        // its address.
+        let refused: BTreeSet<Vip> =
+            self.netlink.apply(&routes).into_iter().map(|(edit, _)| edit.vip()).collect();
         served.retain(|vip| !refused.contains(vip));
         served
     }
 
     /// Schedules the addresses of VIPs that their local routes already serve.
     fn add_later(&mut self, started: &[VipStart], delay: Duration) {
-        // These VIPs are already announced, so solicitations arrive before their addresses are added.
+        // These VIPs are already announced, so solicitations arrive before their addresses are
+        // added.
         for start in started {
             self.receive_solicitations(start);
         }
@@ -526,7 +564,9 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
     }
 
     fn add_delayed_if(&mut self, is_needed: impl Fn(&VipStart) -> bool) {
-        while let Some(next) = self.delayed.iter().position(|chunk| chunk.vips.iter().any(&is_needed)) {
+        while let Some(next) =
+            self.delayed.iter().position(|chunk| chunk.vips.iter().any(&is_needed))
+        {
             self.add_delayed_chunk(next);
         }
     }
@@ -542,13 +582,14 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
 
     /// Makes the VIP's interface receive neighbour solicitations for it.
     fn receive_solicitations(&mut self, start: &VipStart) {
-        if let Some(index) = self.interfaces.get(&start.interface).map(|interface| interface.index) {
+        if let Some(index) = self.interfaces.get(&start.interface).map(|interface| interface.index)
+        {
             self.join_group(start.vip, start.interface.clone(), index);
         }
     }
 
-    /// Removes VIPs from their interface that are attached in another way now. A local route accepts their traffic until
-    /// the address on `lo` has its own.
+    /// Removes VIPs from their interface that are attached in another way now. A local route
+    /// accepts their traffic until the address on `lo` has its own.
     fn leave_interface(&mut self, started: &[VipStart]) {
         let mut edits = Vec::new();
         let mut removed = Vec::new();
@@ -585,7 +626,9 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
                 accepted.push(vip);
                 match attach {
                     Attach::Interface => new_on_interface.push(vip),
-                    Attach::Loopback if !self.on_loopback.contains(&vip) => new_on_loopback.push(vip),
+                    Attach::Loopback if !self.on_loopback.contains(&vip) => {
+                        new_on_loopback.push(vip)
+                    }
                     Attach::Loopback | Attach::None => {}
                 }
             }
@@ -594,7 +637,8 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
             (self.deliver)(Event::Attached(accepted.clone()));
             self.leave_interface(chunk);
             self.hooks.acquired(accepted);
-            // Remove our route once the address has its own, or at once if the kernel refused the address.
+            // Remove our route once the address has its own, or at once if the kernel refused the
+            // address.
             self.netlink.await_routes(&new_on_interface, ROUTE_TIMEOUT);
             let with_route = chunk.iter().filter(|start| start.attach == Attach::Interface);
             self.apply(with_route.map(|start| Edit::StopLingering(start.vip)));
@@ -614,17 +658,22 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
                     self.placed.insert(start.vip, interface.index);
                     edits.push(Edit::Add { vip: start.vip, interface: interface.index });
                 }
-                (Attach::Interface, None) => refused.push((start.vip, format!("{} is gone", start.interface))),
+                (Attach::Interface, None) => {
+                    refused.push((start.vip, format!("{} is gone", start.interface)))
+                }
                 // If the VIP is not on `lo`, the kernel refused it earlier and may accept it now.
                 (Attach::Loopback, _) if self.on_loopback.contains(&start.vip) => {}
-                (Attach::Loopback, _) => edits.push(Edit::Add { vip: start.vip, interface: self.loopback }),
+                (Attach::Loopback, _) => {
+                    edits.push(Edit::Add { vip: start.vip, interface: self.loopback })
+                }
                 (Attach::None, _) => {}
             }
         }
         for (edit, error) in self.netlink.apply(&edits) {
             tracing::warn!(%error, "cannot add a VIP to this host; retrying, while its owner reports it as not served");
             if let Edit::Add { vip, .. } = edit {
-                // The host has this address from another program, so it must survive the removal of the VIP that follows.
+                // The host has this address from another program, so it must survive the removal of
+                // the VIP that follows.
                 if error.errno == Some(libc::EEXIST) {
                     self.placed.remove(&vip);
                 }

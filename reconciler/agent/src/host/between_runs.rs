@@ -1,5 +1,6 @@
-//! Prepares the host when the daemon starts, and cleans it when the daemon stops. Only VIPs with open connections stay,
-//! behind the fence, until they expire. `cleanup` handles a daemon that dies.
+//! Prepares the host when the daemon starts, and cleans it when the daemon stops. Only VIPs with
+//! open connections stay, behind the fence, until they expire. `cleanup` handles a daemon that
+//! dies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,17 +16,19 @@ use crate::system::error::HostError;
 use rendezvip_core::engine::Engine;
 use rendezvip_core::vip::Vip;
 
-/// Time for which a stopping node still accepts new clients of VIPs that it has handed over and that have no connections.
+/// Time for which a stopping node still accepts new clients of VIPs that it has handed over and
+/// that have no connections.
 const LINGER_AT_STOP: Duration = Duration::from_secs(2);
 
-/// Time after the goodbye in which peers may still send copies of packets: their tables change a moment later.
+/// Time after the goodbye in which peers may still send copies of packets: their tables change a
+/// moment later.
 const LAST_COPIES: Duration = Duration::from_millis(500);
 
 /// VIPs that stay on the host for their open connections, and for how long.
 type Kept = BTreeMap<Vip, Duration>;
 
-/// Takes the host over from an earlier daemon, whether it stopped or crashed. VIPs that it kept get a local route instead of the
-/// address, as any VIP that moved away.
+/// Takes the host over from an earlier daemon, whether it stopped or crashed. VIPs that it kept get
+/// a local route instead of the address, as any VIP that moved away.
 pub fn take_over(netlink: &mut Netlink) -> Result<Kept, HostError> {
     if let Err(error) = UplinkRoutes::remove_leftovers() {
         tracing::warn!(%error, "cannot remove the routes that an earlier daemon left on an uplink");
@@ -42,10 +45,12 @@ pub fn take_over(netlink: &mut Netlink) -> Result<Kept, HostError> {
     Ok(kept)
 }
 
-/// Removes everything that the daemon created on the host, except VIPs with open connections. Returns whether any of them stay.
+/// Removes everything that the daemon created on the host, except VIPs with open connections.
+/// Returns whether any of them stay.
 ///
-/// Peers send this host copies of packets whose connections are elsewhere, and its kernel resets these unless the tables prevent it.
-/// So the tables give up a VIP only when the host no longer accepts its packets, or no longer gets any.
+/// Peers send this host copies of packets whose connections are elsewhere, and its kernel resets
+/// these unless the tables prevent it. So the tables give up a VIP only when the host no longer
+/// accepts its packets, or no longer gets any.
 pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker) -> bool {
     address_worker.finish();
     let reported = reported(engine);
@@ -67,9 +72,14 @@ pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker)
     if accepts_others {
         std::thread::sleep(LAST_COPIES);
     }
-    address_worker.give(Task::LeaveConnections(if accepts_others { reported } else { kept.clone() }));
+    address_worker.give(Task::LeaveConnections(if accepts_others {
+        reported
+    } else {
+        kept.clone()
+    }));
     drop(address_worker);
-    // As long as an address is left, the fence has to stay closed, or this host would answer beside the new owner.
+    // As long as an address is left, the fence has to stay closed, or this host would answer beside
+    // the new owner.
     match cleaned {
         Ok(Cleaned::Completely) if !kept.is_empty() => {
             tracing::info!(
@@ -99,7 +109,8 @@ pub fn leave(engine: &Engine, address_worker: AddressWorker, fence: FenceWorker)
 enum Cleaned {
     /// The host accepts no traffic for the removed VIPs.
     Completely,
-    /// Another program has a local route for this VIP, as with `attach: none`. Linux answers ARP for such addresses.
+    /// Another program has a local route for this VIP, as with `attach: none`. Linux answers ARP
+    /// for such addresses.
     ExceptForeignRoute(Vip),
 }
 
@@ -117,17 +128,21 @@ fn remove_vips(netlink: &mut Netlink, fence: &Fence, kept: &Kept) -> Result<Clea
     Ok(Cleaned::Completely)
 }
 
-/// The VIPs that the goodbye named. Peers send copies for them until the next daemon starts, even if no connection is left here.
+/// The VIPs that the goodbye named. Peers send copies for them until the next daemon starts, even
+/// if no connection is left here.
 fn reported(engine: &Engine) -> Kept {
     let now = clock::now();
     let kept = engine.kept_connections().map(|(vip, until)| (vip, until.since(now)));
     kept.filter(|(_, left)| left.as_secs() > 0).collect()
 }
 
-/// The reported VIPs that still have connections. If the kernel does not reply, all of them may have some.
+/// The reported VIPs that still have connections. If the kernel does not reply, all of them may
+/// have some.
 fn connected(engine: &Engine, reported: &Kept) -> Kept {
     let mut kept = reported.clone();
-    if let Ok(connected) = connection_count::connected(engine.in_force().map(|generation| &**generation)) {
+    if let Ok(connected) =
+        connection_count::connected(engine.in_force().map(|generation| &**generation))
+    {
         kept.retain(|vip, _| connected.contains(vip));
     }
     kept

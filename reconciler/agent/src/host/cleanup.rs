@@ -1,17 +1,19 @@
-//! The cleanup helper is a small child process that silences the node when the daemon dies. It closes the fence, sends the
-//! goodbyes, and removes the agent's addresses and routes, in this order. At last it removes the tables of open connections,
-//! which would drop the new clients of an earlier release.
+//! The cleanup helper is a small child process that silences the node when the daemon dies. It
+//! closes the fence, sends the goodbyes, and removes the agent's addresses and routes, in this
+//! order. At last it removes the tables of open connections, which would drop the new clients of an
+//! earlier release.
 //!
-//! The goodbyes arrive sealed, so the helper has no keys. If the helper dies too, the kernel ends the lease by itself.
+//! The goodbyes arrive sealed, so the helper has no keys. If the helper dies too, the kernel ends
+//! the lease by itself.
 //!
 //! ```text
 //!   daemon ── socket pair (state, dismissal; its end) ──▶ cleanup helper
 //!      └───── pidfd (if the pair stays open anyway) ─────▶
 //! ```
-//! The daemon starts its own binary again, so there is nothing to install and the code is in memory. The cleanup helper
-//! must outlive the daemon by a moment. So it runs in its own process group, and ignores signals that a terminal or a
-//! service manager sends to all processes. It opens its sockets and allocates its buffers in advance, and locks its
-//! pages if permitted.
+//! The daemon starts its own binary again, so there is nothing to install and the code is in
+//! memory. The cleanup helper must outlive the daemon by a moment. So it runs in its own process
+//! group, and ignores signals that a terminal or a service manager sends to all processes. It opens
+//! its sockets and allocates its buffers in advance, and locks its pages if permitted.
 
 use std::ffi::OsString;
 use std::fs;
@@ -27,7 +29,9 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::mman::{MlockAllFlags, mlockall};
 use nix::sys::signal::{SigHandler, Signal, signal};
-use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, recv, send, setsockopt, socketpair, sockopt};
+use nix::sys::socket::{
+    AddressFamily, MsgFlags, SockFlag, SockType, recv, send, setsockopt, socketpair, sockopt,
+};
 use nix::unistd::getppid;
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +47,8 @@ pub const ARGUMENT: &str = "__cleanup";
 
 /// Maximum size of a message to the cleanup helper: goodbyes for a few hundred peers.
 const MAX_MESSAGE: usize = 192 * 1024;
-/// How long the table may still belong to the dead daemon. Its sockets close at almost the same moment.
+/// How long the table may still belong to the dead daemon. Its sockets close at almost the same
+/// moment.
 const TABLE_RELEASE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// One datagram to send when the daemon dies.
@@ -72,7 +77,8 @@ enum Request {
     Exit,
 }
 
-/// The daemon's end of the socket pair. When it closes, the cleanup helper assumes that the daemon died.
+/// The daemon's end of the socket pair. When it closes, the cleanup helper assumes that the daemon
+/// died.
 #[derive(Debug)]
 pub struct CleanupHelper {
     child: Child,
@@ -108,7 +114,8 @@ impl CleanupHelper {
         Ok(Self { child, socket: ours })
     }
 
-    /// Replaces the goodbyes to send, without waiting. An error means that the cleanup helper is gone or stuck.
+    /// Replaces the goodbyes to send, without waiting. An error means that the cleanup helper is
+    /// gone or stuck.
     pub fn update(&self, state: &CleanupState) -> Result<(), HostError> {
         self.send_request(&Request::Update(state.clone()))
     }
@@ -123,12 +130,14 @@ impl CleanupHelper {
         send(self.socket.as_raw_fd(), &bytes, flags).map(drop).map_err(refused)
     }
 
-    /// Whether the cleanup helper has died. Its descriptor becomes readable then, and the daemon must start another.
+    /// Whether the cleanup helper has died. Its descriptor becomes readable then, and the daemon
+    /// must start another.
     pub fn is_gone(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Ends the cleanup helper at an orderly stop, without any cleanup. Call this when nothing is left to clean up.
+    /// Ends the cleanup helper at an orderly stop, without any cleanup. Call this when nothing is
+    /// left to clean up.
     pub fn dismiss(mut self) -> Result<(), HostError> {
         let sent = self.send_request(&Request::Exit);
         if sent.is_err() {
@@ -146,21 +155,26 @@ impl AsFd for CleanupHelper {
     }
 }
 
-/// Whether the process was started as a cleanup helper. The first of `arguments` is the program's name.
+/// Whether the process was started as a cleanup helper. The first of `arguments` is the program's
+/// name.
 pub fn is_wanted(mut arguments: impl Iterator<Item = OsString>) -> bool {
     arguments.nth(1).is_some_and(|argument| argument == ARGUMENT)
 }
 
 /// Runs the cleanup helper. Its standard input is the socket to the daemon.
 pub fn main() {
-    for ignored in [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM, Signal::SIGPIPE] {
+    for ignored in
+        [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM, Signal::SIGPIPE]
+    {
         ignore(ignored);
     }
     let _ = nix::sys::prctl::set_name(c"rendezvip-keep");
     // If permitted, the kernel kills this process last and never swaps it out.
     let _ = fs::write("/proc/self/oom_score_adj", "-900");
     let _ = mlockall(
-        MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE | MlockAllFlags::from_bits_retain(libc::MCL_ONFAULT),
+        MlockAllFlags::MCL_CURRENT
+            | MlockAllFlags::MCL_FUTURE
+            | MlockAllFlags::from_bits_retain(libc::MCL_ONFAULT),
     );
     let stdin = io::stdin();
     let parent = open_parent_pidfd();
@@ -176,7 +190,11 @@ pub fn main() {
 }
 
 /// Waits for a request. `None` means that the daemon has died.
-fn await_request(socket: BorrowedFd<'_>, parent: Option<&OwnedFd>, message: &mut [u8]) -> Option<Request> {
+fn await_request(
+    socket: BorrowedFd<'_>,
+    parent: Option<&OwnedFd>,
+    message: &mut [u8],
+) -> Option<Request> {
     loop {
         let mut watched = vec![PollFd::new(socket, PollFlags::POLLIN)];
         if let Some(parent) = parent {
@@ -197,7 +215,10 @@ fn await_request(socket: BorrowedFd<'_>, parent: Option<&OwnedFd>, message: &mut
             }
             Err(Errno::EINTR) => {}
             Err(Errno::EAGAIN) => {
-                let died = watched.get(1).and_then(PollFd::revents).is_some_and(|events| !events.is_empty());
+                let died = watched
+                    .get(1)
+                    .and_then(PollFd::revents)
+                    .is_some_and(|events| !events.is_empty());
                 if died {
                     return None;
                 }
@@ -250,17 +271,19 @@ impl Cleaner {
         Some(Self { closer, netlink, source_routes, connections, state: None })
     }
 
-    /// Cleans up after the daemon. A goodbye says that the node holds nothing, so it never leaves before that is true.
+    /// Cleans up after the daemon. A goodbye says that the node holds nothing, so it never leaves
+    /// before that is true.
     fn run(mut self) {
         match self.closer.close(TABLE_RELEASE_TIMEOUT) {
             Ok(true) => {
                 self.send_goodbyes();
                 self.remove_leftovers();
             }
-            // Another process owns the fence. Either the next daemon has started and cleans up itself, or the dead one
-            // is still exiting and the end of its lease silences it.
+            // Another process owns the fence. Either the next daemon has started and cleans up
+            // itself, or the dead one is still exiting and the end of its lease silences it.
             Err(error) if error.errno == Some(libc::EPERM) => return,
-            // Without a closed fence the addresses still answer, so they go before the goodbyes leave.
+            // Without a closed fence the addresses still answer, so they go before the goodbyes
+            // leave.
             not_closed => {
                 if let Err(error) = not_closed {
                     print_error(&error.to_string());
@@ -283,14 +306,17 @@ impl Cleaner {
     /// Removes our addresses and routes. Returns true if none is left.
     fn remove_leftovers(&mut self) -> bool {
         let mut refused = Vec::new();
-        // The source routes go first. Otherwise new connections would get a source address that the host no longer has.
+        // The source routes go first. Otherwise new connections would get a source address that the
+        // host no longer has.
         if let Some(routes) = &mut self.source_routes
             && let Err(error) = routes.remove_leftovers()
         {
             refused.push(error);
         }
         match self.netlink.edits_to(&[]) {
-            Ok(edits) => refused.extend(self.netlink.apply(&edits).into_iter().map(|(_, error)| error)),
+            Ok(edits) => {
+                refused.extend(self.netlink.apply(&edits).into_iter().map(|(_, error)| error))
+            }
             Err(error) => refused.push(error),
         }
         for error in &refused {
@@ -302,7 +328,8 @@ impl Cleaner {
     fn send_goodbyes(&self) {
         let Some(PreparedGoodbye { socket: Some(socket), goodbyes }) = &self.state else { return };
         for goodbye in goodbyes {
-            // Whether the goodbye arrives does not matter: the lease has ended, and nobody waits for it.
+            // Whether the goodbye arrives does not matter: the lease has ended, and nobody waits
+            // for it.
             let _ = socket.send_to(&goodbye.datagram, goodbye.to);
         }
     }

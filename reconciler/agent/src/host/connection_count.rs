@@ -1,7 +1,9 @@
-//! Counts the open TCP connections of each VIP on this host, and the connections and UDP flows that it routes as a gateway.
+//! Counts the open TCP connections of each VIP on this host, and the connections and UDP flows that
+//! it routes as a gateway.
 //!
-//! Three places know of connections: the sockets of this host, connection tracking for those that another host or a container answers
-//! behind an address translation, and IPVS for those that it balances.
+//! Three places know of connections: the sockets of this host, connection tracking for those that
+//! another host or a container answers behind an address translation, and IPVS for those that it
+//! balances.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -24,9 +26,11 @@ use rendezvip_core::vip::Vip;
 const INTERVAL: Duration = Duration::from_secs(2);
 
 // include/uapi/linux/inet_diag.h
-/// Lists the sockets of both families in one pass. Each pass visits all buckets of the kernel's table, even on an idle host.
+/// Lists the sockets of both families in one pass. Each pass visits all buckets of the kernel's
+/// table, even on an idle host.
 const TCPDIAG_GETSOCK: u16 = 18;
-/// Established, SYN received, FIN wait 1 and 2, close wait, last ACK and closing (include/net/tcp_states.h).
+/// Established, SYN received, FIN wait 1 and 2, close wait, last ACK and closing
+/// (include/net/tcp_states.h).
 const OPEN_SOCKET_STATES: u32 = 1 << 1 | 1 << 3 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
 /// Size of `struct inet_diag_req`, and the position of `idiag_states`. All other bytes are zero.
 const REQUEST_SIZE: usize = 60;
@@ -39,7 +43,8 @@ const OPEN_CONNTRACK_STATES: std::ops::RangeInclusive<u8> = 2..=6;
 /// IPS_ASSURED: a UDP flow with packets in both directions for more than two seconds.
 const ASSURED: u32 = 1 << 2;
 
-// include/uapi/linux/netfilter/nfnetlink_conntrack.h. Addresses have one attribute for IPv4 and one for IPv6.
+// include/uapi/linux/netfilter/nfnetlink_conntrack.h. Addresses have one attribute for IPv4 and one
+// for IPv6.
 const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_REPLY: u16 = 2;
 const CTA_STATUS: u16 = 3;
@@ -52,7 +57,8 @@ const CTA_PROTO_NUM: u16 = 1;
 const CTA_PROTOINFO_TCP: u16 = 1;
 const CTA_PROTOINFO_TCP_STATE: u16 = 1;
 
-/// Number of tracked connections. A dump takes milliseconds even without any, because it visits each bucket of the table.
+/// Number of tracked connections. A dump takes milliseconds even without any, because it visits
+/// each bucket of the table.
 const TRACKED_COUNT: &str = "/proc/sys/net/netfilter/nf_conntrack_count";
 
 /// IPVS's connections (net/netfilter/ipvs/ip_vs_conn.c), with their origin.
@@ -61,9 +67,11 @@ const IPVS_CONNECTIONS: &str = "/proc/thread-self/net/ip_vs_conn_sync";
 /// Open connections of this host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// TCP connections of each local address that may be a VIP, and UDP flows that this host translates to a gateway's VIP.
+    /// TCP connections of each local address that may be a VIP, and UDP flows that this host
+    /// translates to a gateway's VIP.
     pub vips: BTreeMap<Vip, usize>,
-    /// Connections between other hosts that this host routes, for IPv4 and for IPv6. Counted only if a pool has `gateway`.
+    /// Connections between other hosts that this host routes, for IPv4 and for IPv6. Counted only
+    /// if a pool has `gateway`.
     pub routed: [usize; 2],
 }
 
@@ -118,9 +126,11 @@ fn count_tracked(generation: Option<&Generation>) -> Counts {
     if std::fs::read(TRACKED_COUNT).is_ok_and(|count| count == b"0\n") {
         return counts;
     }
-    // A kernel without connection tracking translates no addresses, so errors mean that there is nothing to count.
+    // A kernel without connection tracking translates no addresses, so errors mean that there is
+    // nothing to count.
     let Ok(mut channel) = Channel::open(NETLINK_NETFILTER) else { return counts };
-    let has_gateway = generation.is_some_and(|generation| generation.desired.pools.values().any(|pool| pool.gateway));
+    let has_gateway = generation
+        .is_some_and(|generation| generation.desired.pools.values().any(|pool| pool.gateway));
     let own = if has_gateway { own_addresses() } else { BTreeSet::new() };
     let is_remote = |address: IpAddr| !own.contains(&address) && !is_vip(generation, address);
     let _ = dump(&mut channel, CONNTRACK_GET, &[0; 4], |body| {
@@ -150,7 +160,8 @@ fn count_balanced() -> BTreeMap<Vip, usize> {
     counts
 }
 
-/// Whether the address is a declared VIP. Without a generation, every address counts that could be one.
+/// Whether the address is a declared VIP. Without a generation, every address counts that could be
+/// one.
 fn is_vip(generation: Option<&Generation>, address: IpAddr) -> bool {
     let Ok(vip) = Vip::new(address) else { return false };
     generation.is_none_or(|generation| generation.declares(vip))
@@ -176,8 +187,8 @@ fn own_addresses() -> BTreeSet<IpAddr> {
     own
 }
 
-/// The VIP in a line of [`IPVS_CONNECTIONS`], if that is an open TCP connection which this host balances: protocol, address and port of the
-/// client, the VIP and the server, state, origin.
+/// The VIP in a line of [`IPVS_CONNECTIONS`], if that is an open TCP connection which this host
+/// balances: protocol, address and port of the client, the VIP and the server, state, origin.
 fn balanced(line: &str) -> Option<IpAddr> {
     let mut words = line.split_ascii_whitespace();
     let protocol = words.next()?;
@@ -214,10 +225,13 @@ struct Tracked {
 impl Tracked {
     /// Parses an entry of connection tracking. Returns `None` unless the connection is open.
     fn parse(entry: &[u8]) -> Option<Self> {
-        let protocol = i32::from(*nested(entry, &[CTA_TUPLE_ORIG, CTA_TUPLE_PROTO, CTA_PROTO_NUM])?.first()?);
+        let protocol =
+            i32::from(*nested(entry, &[CTA_TUPLE_ORIG, CTA_TUPLE_PROTO, CTA_PROTO_NUM])?.first()?);
         let is_open = match protocol {
             libc::IPPROTO_TCP => {
-                let state = nested(entry, &[CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE])?.first()?;
+                let state =
+                    nested(entry, &[CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE])?
+                        .first()?;
                 OPEN_CONNTRACK_STATES.contains(state)
             }
             libc::IPPROTO_UDP => {
@@ -238,7 +252,8 @@ impl Tracked {
         })
     }
 
-    /// The VIP that stands for another host or a container in this connection, by destination NAT or source NAT.
+    /// The VIP that stands for another host or a container in this connection, by destination NAT
+    /// or source NAT.
     fn translated_vip(&self, generation: Option<&Generation>) -> Option<IpAddr> {
         if self.destination != self.reply_source && is_vip(generation, self.destination) {
             return Some(self.destination);
@@ -264,11 +279,13 @@ fn tuple_address(entry: &[u8], tuple: u16, [ipv4, ipv6]: [u16; 2]) -> Option<IpA
     address(attribute(addresses, ipv4).or_else(|| attribute(addresses, ipv6))?)
 }
 
-/// The VIPs with open connections. A connection that this host routes counts for all gateway VIPs of its family.
+/// The VIPs with open connections. A connection that this host routes counts for all gateway VIPs
+/// of its family.
 pub fn connected(generation: Option<&Generation>) -> io::Result<BTreeSet<Vip>> {
     let Counts { vips, routed } = count(generation)?;
     let pools = generation.into_iter().flat_map(|generation| generation.desired.pools.values());
-    let gateways = pools.filter(|pool| pool.gateway).flat_map(|pool| pool.addresses.iter().copied());
+    let gateways =
+        pools.filter(|pool| pool.gateway).flat_map(|pool| pool.addresses.iter().copied());
     let is_used = |vip: &Vip| routed[usize::from(!vip.is_ipv4())] > 0;
     Ok(vips.into_keys().chain(gateways.filter(is_used)).collect())
 }
@@ -291,9 +308,12 @@ impl Watched {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until the next count is due, and returns its VIPs. Returns `None` once the thread must stop.
+    /// Waits until the next count is due, and returns its VIPs. Returns `None` once the thread must
+    /// stop.
     fn wait(&self) -> Option<Vec<Vip>> {
-        let woken = self.changed.wait_while(self.lock(), |state| state.vips.is_empty() && !state.is_stopped);
+        let woken = self
+            .changed
+            .wait_while(self.lock(), |state| state.vips.is_empty() && !state.is_stopped);
         let state = woken.unwrap_or_else(PoisonError::into_inner);
         let vips = state.vips.clone();
         // Without a pause, a host with many connections would do nothing but count.
@@ -318,14 +338,16 @@ impl Drop for ConnectionWatch {
 }
 
 impl ConnectionWatch {
-    /// Starts the thread. It passes [`Event::Connected`] to `deliver`. `in_force` returns the generation in force.
+    /// Starts the thread. It passes [`Event::Connected`] to `deliver`. `in_force` returns the
+    /// generation in force.
     pub fn start(
         in_force: impl Fn() -> Option<Arc<Generation>> + Send + 'static,
         deliver: impl Fn(Event) + Send + 'static,
     ) -> io::Result<Self> {
         let watched = Arc::new(Watched::default());
         let shared = watched.clone();
-        let thread = thread::Joined::start("connections", move || watch(&shared, in_force, deliver))?;
+        let thread =
+            thread::Joined::start("connections", move || watch(&shared, in_force, deliver))?;
         Ok(Self { watched, _thread: thread })
     }
 
@@ -336,7 +358,11 @@ impl ConnectionWatch {
     }
 }
 
-fn watch(shared: &Watched, in_force: impl Fn() -> Option<Arc<Generation>>, deliver: impl Fn(Event)) {
+fn watch(
+    shared: &Watched,
+    in_force: impl Fn() -> Option<Arc<Generation>>,
+    deliver: impl Fn(Event),
+) {
     while let Some(vips) = shared.wait() {
         // Until this node has a view, it cannot tell which VIPs are gateways.
         let Some(generation) = in_force() else { continue };
@@ -371,7 +397,8 @@ mod tests {
             "TCP fd99:0000:0000:0000:0000:0000:0000:0240 B0C2 fd99:0000:0000:0000:0000:0000:0000:0100 1B59 \
              fd99:0000:0000:0000:0000:0000:0000:0060 1B59 ESTABLISHED LOCAL      899",
         ];
-        let vips: Vec<String> = vips.into_iter().filter_map(balanced).map(|vip| vip.to_string()).collect();
+        let vips: Vec<String> =
+            vips.into_iter().filter_map(balanced).map(|vip| vip.to_string()).collect();
         assert_eq!(vips, ["10.99.0.104", "fd99::100"]);
     }
 }

@@ -1,5 +1,6 @@
-//! Writes the nftables tables that forward packets to the nodes that know their connections. There is a table for IPv4, one
-//! for IPv6, and one for outgoing frames. The submodules add the rules for `spread`, resets, gateways and loops.
+//! Writes the nftables tables that forward packets to the nodes that know their connections. There
+//! is a table for IPv4, one for IPv6, and one for outgoing frames. The submodules add the rules for
+//! `spread`, resets, gateways and loops.
 //!
 //! ```text
 //!  prerouting   a TCP packet for a VIP that neither opens a connection nor belongs to one of this host: a copy to every next hop
@@ -10,15 +11,20 @@
 //!  egress       a copy: loses the time of its arrival
 //! ```
 //!
-//! - This host gets every packet too, so a connection that was idle for long, or does not fit the set, loses nothing.
-//! - Only owners pass on what comes from a peer's MAC address, because peers route for clients. No node copies a copy: see `loops`.
-//! - Clients beyond the segment, such as this host's containers, have no other way to the VIP than through this host. So it serves them
-//!   like its own programs.
-//! - A copy keeps the time at which the packet arrived, if any program on the host asked for such times. The queueing discipline `fq`
-//!   takes that for the time to send the copy at, and drops it. `fwd` clears the time.
-//! - ICMP errors quote a packet of a connection, and are copied as well. Without them a connection hangs behind a smaller MTU.
+//! - This host gets every packet too, so a connection that was idle for long, or does not fit the
+//!   set, loses nothing.
+//! - Only owners pass on what comes from a peer's MAC address, because peers route for clients. No
+//!   node copies a copy: see `loops`.
+//! - Clients beyond the segment, such as this host's containers, have no other way to the VIP than
+//!   through this host. So it serves them like its own programs.
+//! - A copy keeps the time at which the packet arrived, if any program on the host asked for such
+//!   times. The queueing discipline `fq` takes that for the time to send the copy at, and drops it.
+//!   `fwd` clears the time.
+//! - ICMP errors quote a packet of a connection, and are copied as well. Without them a connection
+//!   hangs behind a smaller MTU.
 //! - The rules work in a user namespace too: `dup` finds the MAC address by the next hop.
-//! - From Linux 6.9 on, only this process can remove the tables. `nft flush ruleset` would end all connections of other nodes.
+//! - From Linux 6.9 on, only this process can remove the tables. `nft flush ruleset` would end all
+//!   connections of other nodes.
 
 mod expressions;
 mod loops;
@@ -37,8 +43,8 @@ use super::fence_rules::{FAMILY_NETDEV, NETDEV_EGRESS};
 use super::netlink::octets;
 use super::nft::OWNER_PERSIST;
 use super::nft_messages::{
-    DELTABLE, Expressions, LESS_THAN, META_IIF, META_MARK, META_PKTTYPE, NEWSETELEM, Parts, REGISTER, Set, TCP,
-    Transaction, put_elements,
+    DELTABLE, Expressions, LESS_THAN, META_IIF, META_MARK, META_PKTTYPE, NEWSETELEM, Parts,
+    REGISTER, Set, TCP, Transaction, put_elements,
 };
 use super::nft_reader::{Reader, Rules, rules_of};
 use super::nfta;
@@ -113,11 +119,13 @@ pub struct PeerPath {
 pub struct Router {
     /// The node, and the gateway's VIPs.
     pub path: PeerPath,
-    /// Whether the node follows this host in the order of routers, and so gets the packets that peers forward to this host.
+    /// Whether the node follows this host in the order of routers, and so gets the packets that
+    /// peers forward to this host.
     pub is_after: bool,
 }
 
-/// The nodes that may know the connections through a gateway, in the order in which they get a packet.
+/// The nodes that may know the connections through a gateway, in the order in which they get a
+/// packet.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Routers {
     /// The order for TCP connections and ICMP errors.
@@ -141,13 +149,15 @@ impl Routers {
 pub struct Spread {
     /// The VIPs whose packets are forwarded.
     pub vips: BTreeSet<Vip>,
-    /// Each VIP with the interfaces to its segment. Other nodes can serve only the clients that arrive there.
+    /// Each VIP with the interfaces to its segment. Other nodes can serve only the clients that
+    /// arrive there.
     pub shared: BTreeSet<(u32, Vip)>,
     /// Whether the bucket of a TCP connection depends on the client's port as well as its address.
     pub by_port: bool,
     /// The next hop of each bucket of clients; none if this host serves it.
     pub to: Vec<Option<NextHop>>,
-    /// Earlier values of `to`, whose nodes may still have connections. An entry that equals the one in `to` adds no node.
+    /// Earlier values of `to`, whose nodes may still have connections. An entry that equals the one
+    /// in `to` adds no node.
     pub before: Vec<Vec<Option<NextHop>>>,
 }
 
@@ -156,7 +166,8 @@ pub struct Spread {
 pub struct Content {
     /// VIPs that have connections on several nodes.
     pub vips: BTreeSet<Vip>,
-    /// Interfaces with VIPs for which this host drops whatever belongs to no open connection: it may not serve new clients there.
+    /// Interfaces with VIPs for which this host drops whatever belongs to no open connection: it
+    /// may not serve new clients there.
     pub closed: BTreeSet<(u32, Vip)>,
     /// The members of `vips` that this node owns.
     pub owned: BTreeSet<Vip>,
@@ -174,9 +185,11 @@ pub struct Content {
     pub own: BTreeSet<MacAddr>,
     /// For a daemon that stops: when the kernel forgets the VIPs.
     pub expires: Option<Duration>,
-    /// VIPs with `attach: none` whose packets nodes pass on, each with the interfaces to its segment.
+    /// VIPs with `attach: none` whose packets nodes pass on, each with the interfaces to its
+    /// segment.
     pub unattached: BTreeSet<(u32, Vip)>,
-    /// The host's default gateways, which would route packets for `unattached` VIPs back to their owner.
+    /// The host's default gateways, which would route packets for `unattached` VIPs back to their
+    /// owner.
     pub default_gateways: BTreeSet<IpAddr>,
 }
 
@@ -252,7 +265,8 @@ impl Family {
     }
 }
 
-/// The family with this number. Any other table counts as IPv4, which is harmless because its rules read no address.
+/// The family with this number. Any other table counts as IPv4, which is harmless because its rules
+/// read no address.
 const fn family(number: u8) -> &'static Family {
     if number == IPV6.number { &IPV6 } else { &IPV4 }
 }
@@ -284,14 +298,17 @@ fn concatenated_type(fields: &[u32]) -> u32 {
 pub struct ConnectionTable {
     channel: Channel,
     batch: Transaction,
-    /// By family, the parts that the next change replaces one by one, so that [`LOCAL_CONNECTIONS`] stays. Without them it replaces the table.
+    /// By family, the parts that the next change replaces one by one, so that [`LOCAL_CONNECTIONS`]
+    /// stays. Without them it replaces the table.
     replaceable: BTreeMap<u8, Parts>,
     /// Flags of the tables; none before Linux 6.9.
     flags: u32,
-    /// Whether the kernel lets rules rewrite packets. In a user namespace it does not, and then nodes cannot agree on resets: the owner
-    /// resets a client only if no other node has old connections of the VIP.
+    /// Whether the kernel lets rules rewrite packets. In a user namespace it does not, and then
+    /// nodes cannot agree on resets: the owner resets a client only if no other node has old
+    /// connections of the VIP.
     rewrites: bool,
-    /// Whether rules can look up routes (`nft_fib`). Without that, a former gateway returns a new flow only if it has a route for it.
+    /// Whether rules can look up routes (`nft_fib`). Without that, a former gateway returns a new
+    /// flow only if it has a route for it.
     has_fib: bool,
     /// The rules that the kernel accepted last, by family.
     written: BTreeMap<u8, Rules>,
@@ -302,8 +319,9 @@ pub struct ConnectionTable {
 impl ConnectionTable {
     /// Opens the socket. Tables of an earlier daemon stay as they are.
     pub fn open() -> Result<Self, HostError> {
-        let channel = Channel::open(NETLINK_NETFILTER)
-            .map_err(|error| HostError::admin("open the tables of connections by", "nfnetlink", errno(&error)))?;
+        let channel = Channel::open(NETLINK_NETFILTER).map_err(|error| {
+            HostError::admin("open the tables of connections by", "nfnetlink", errno(&error))
+        })?;
         // The kernel refuses a send that is larger than the buffer.
         channel.set_buffers(8 << 20, 1 << 20);
         let batch = Transaction::new(TABLE, IPV4.number);
@@ -325,12 +343,17 @@ impl ConnectionTable {
         self.write_pending(content)
     }
 
-    /// Writes the tables that the kernel has refused since the last [`Self::set`] of this content. A refused transaction does not
-    /// disturb programs that read the ruleset, but writing the other table again would.
+    /// Writes the tables that the kernel has refused since the last [`Self::set`] of this content.
+    /// A refused transaction does not disturb programs that read the ruleset, but writing the other
+    /// table again would.
     pub fn write_pending(&mut self, content: &Content) -> Result<(), HostError> {
         while let Some(family) = self.pending.first().copied() {
             self.replace_as_supported(family, content).map_err(|errno| {
-                HostError::admin("pass packets of open connections on by", format!("the nftables table {TABLE}"), errno)
+                HostError::admin(
+                    "pass packets of open connections on by",
+                    format!("the nftables table {TABLE}"),
+                    errno,
+                )
             })?;
             self.pending.remove(0);
         }
@@ -380,9 +403,14 @@ impl ConnectionTable {
 
     fn replace(&mut self, family: &Family, content: &Content) -> Result<(), i32> {
         // The number of a spread is part of the names of its sets and chains.
-        let spread: Vec<(usize, &Spread)> =
-            content.spread.iter().enumerate().filter(|(_, spread)| family.has_any(&spread.vips)).collect();
-        let has_table = family.has_any(&content.vips) || !spread.is_empty() || content.has_unattached(family);
+        let spread: Vec<(usize, &Spread)> = content
+            .spread
+            .iter()
+            .enumerate()
+            .filter(|(_, spread)| family.has_any(&spread.vips))
+            .collect();
+        let has_table =
+            family.has_any(&content.vips) || !spread.is_empty() || content.has_unattached(family);
         let replaceable = self.replaceable.remove(&family.number);
         let parts = if has_table { replaceable } else { None };
         self.begin(family.number, parts.as_ref());
@@ -418,11 +446,14 @@ impl ConnectionTable {
     pub fn compare(&mut self, content: &Content) -> Comparison {
         for family in [IPV4, IPV6] {
             let written = self.written.get(&family.number).cloned().unwrap_or_default();
-            let mut reader = Reader { channel: &mut self.channel, family: family.number, table: TABLE };
+            let mut reader =
+                Reader { channel: &mut self.channel, family: family.number, table: TABLE };
             let cannot_read = |error| format!("cannot read the nftables table {TABLE}: {error}");
             let rules = reader.rules().map_err(cannot_read)?;
             let vips = reader.vips(VIPS).map_err(cannot_read)?;
-            if rules != written || !vips.iter().eq(content.vips.iter().filter(|vip| family.has(**vip))) {
+            if rules != written
+                || !vips.iter().eq(content.vips.iter().filter(|vip| family.has(**vip)))
+            {
                 return Err(format!("another program changed the nftables table {TABLE}"));
             }
         }
@@ -431,16 +462,20 @@ impl ConnectionTable {
 
     /// Whether the kernel accepted this content only without the rules for gateways.
     pub fn lacks_gateway_rules(&self, content: &Content) -> bool {
-        self.written.iter().any(|(number, rules)| routing::lacks_rules(family(*number), content, rules))
+        self.written
+            .iter()
+            .any(|(number, rules)| routing::lacks_rules(family(*number), content, rules))
     }
 
-    /// Replaces the table that clears the time of copies, with a chain for each interface that these leave by. Call this after
-    /// [`Self::set`]. Kernels without egress hooks or `nft_fwd_netdev` refuse it, and need it only for `fq`.
+    /// Replaces the table that clears the time of copies, with a chain for each interface that
+    /// these leave by. Call this after [`Self::set`]. Kernels without egress hooks or
+    /// `nft_fwd_netdev` refuse it, and need it only for `fq`.
     pub fn clear_timestamps(&mut self, content: &Content) -> Result<(), i32> {
         self.begin(FAMILY_NETDEV, None);
         let spread = content.spread.iter().flat_map(Spread::servers).flatten();
         let others = content.holders.iter().chain(&content.owners).flat_map(|node| &node.hops);
-        let interfaces: BTreeSet<u32> = others.copied().chain(spread).map(|hop| hop.interface).collect();
+        let interfaces: BTreeSet<u32> =
+            others.copied().chain(spread).map(|hop| hop.interface).collect();
         let names = if_nameindex();
         let mut leaving = Vec::new();
         for interface in names.iter().flatten() {
@@ -487,11 +522,14 @@ impl ConnectionTable {
     fn add_sets(&mut self, content: &Content) {
         self.add_vip_set(VIPS, &content.vips, content.expires);
         self.add_vip_set(OWNED, &content.owned, None);
-        for (name, macs, expires) in [(PEERS, &content.peers, content.expires), (THIS_HOST, &content.own, None)] {
+        for (name, macs, expires) in
+            [(PEERS, &content.peers, content.expires), (THIS_HOST, &content.own, None)]
+        {
             let set = Set { name, key: (TYPE_MAC, 6), expires, ..Set::default() };
             self.add_set(set, macs.iter().map(|mac| mac.0));
         }
-        let shared = content.spread.iter().flat_map(|spread| spread.shared.iter().copied()).collect();
+        let shared =
+            content.spread.iter().flat_map(|spread| spread.shared.iter().copied()).collect();
         self.add_interface_vip_set(CLOSED, &content.closed);
         self.add_interface_vip_set(SHARED, &shared);
         self.add_connection_set(LOCAL_CONNECTIONS, IDLE_TIMEOUT);
@@ -500,17 +538,21 @@ impl ConnectionTable {
     /// Adds a set of pairs of an interface and a VIP of the family.
     fn add_interface_vip_set(&mut self, name: &str, pairs: &BTreeSet<(u32, Vip)>) {
         let family = self.family();
-        let key = (concatenated_type(&[TYPE_INTERFACE, family.address_type]), 4 + family.address_length);
+        let key =
+            (concatenated_type(&[TYPE_INTERFACE, family.address_type]), 4 + family.address_length);
         let pairs = pairs.iter().filter(|(_, vip)| family.has(*vip));
-        let elements = pairs.map(|(index, vip)| [&index.to_ne_bytes()[..], &octets(vip.address())].concat());
+        let elements =
+            pairs.map(|(index, vip)| [&index.to_ne_bytes()[..], &octets(vip.address())].concat());
         self.add_set(Set { name, key, ..Set::default() }, elements);
     }
 
     /// Adds a set of connections that forgets each after a while.
     fn add_connection_set(&mut self, name: &str, expires: Duration) {
         let family = self.family();
-        // The key is the client, the VIP, the client's port and the VIP's port. Each port is padded to four bytes.
-        let kind = concatenated_type(&[family.address_type, family.address_type, TYPE_PORT, TYPE_PORT]);
+        // The key is the client, the VIP, the client's port and the VIP's port. Each port is padded
+        // to four bytes.
+        let kind =
+            concatenated_type(&[family.address_type, family.address_type, TYPE_PORT, TYPE_PORT]);
         let key = (kind, 2 * family.address_length + 8);
         self.add_set(
             Set {
@@ -530,21 +572,30 @@ impl ConnectionTable {
         let family = self.family();
         let elements = vips.iter().filter(|vip| family.has(**vip)).map(|vip| octets(vip.address()));
         self.add_set(
-            Set { name, key: (family.address_type, family.address_length), expires, ..Set::default() },
+            Set {
+                name,
+                key: (family.address_type, family.address_length),
+                expires,
+                ..Set::default()
+            },
             elements,
         );
     }
 
-    /// Adds the rules for packets to a VIP. They copy the packets of unknown connections to the holders.
+    /// Adds the rules for packets to a VIP. They copy the packets of unknown connections to the
+    /// holders.
     fn add_request_rules(&mut self, content: &Content) {
         for chain in [REQUESTS, COPIES] {
             self.batch.chain(chain);
         }
         self.batch.rule("before-routing", |e| e.destination().in_set(VIPS).goto(REQUESTS));
         self.accept_foreign(REQUESTS, content);
-        self.batch.rule(REQUESTS, |e| e.opens_connection().interface_and_vip().in_set(CLOSED).drop_packet());
+        self.batch.rule(REQUESTS, |e| {
+            e.opens_connection().interface_and_vip().in_set(CLOSED).drop_packet()
+        });
         self.batch.rule(REQUESTS, |e| e.opens_connection().accept());
-        self.batch.rule(REQUESTS, |e| e.protocol(TCP).request_key().in_set(LOCAL_CONNECTIONS).accept());
+        self.batch
+            .rule(REQUESTS, |e| e.protocol(TCP).request_key().in_set(LOCAL_CONNECTIONS).accept());
         self.batch.rule(REQUESTS, |e| e.protocol(TCP).goto(COPIES));
         for error in self.family().errors {
             self.batch.rule(REQUESTS, |e| e.icmp(*error).goto(COPIES));
@@ -557,7 +608,12 @@ impl ConnectionTable {
         }
         for (number, holder) in content.holders.iter().enumerate() {
             let vips = format!("holder-{number}");
-            self.add_copy_rules(COPIES, holder, |e| _ = e.destination().in_set(&vips), Original::Continues);
+            self.add_copy_rules(
+                COPIES,
+                holder,
+                |e| _ = e.destination().in_set(&vips),
+                Original::Continues,
+            );
         }
     }
 
@@ -577,14 +633,16 @@ impl ConnectionTable {
             self.batch.rule(chain, |e| {
                 matches(e);
                 e.is_ethernet(is_ethernet);
-                // While two nodes count as owners, a copy would go back and forth. Packets that this host drops cannot loop, because
-                // they visit the nodes in a fixed order.
+                // While two nodes count as owners, a copy would go back and forth. Packets that
+                // this host drops cannot loop, because they visit the nodes in a fixed order.
                 if is_ethernet && original == Original::Continues {
                     e.source_mac().differs(&hop.mac.0);
                 }
-                // A copy leaves by the interface that the packet came from if the node is there, and otherwise by the best next hop.
+                // A copy leaves by the interface that the packet came from if the node is there,
+                // and otherwise by the best next hop.
                 if Some(hop) == hops.first() {
-                    for other in interfaces.iter().filter(|interface| **interface != hop.interface) {
+                    for other in interfaces.iter().filter(|interface| **interface != hop.interface)
+                    {
                         e.meta(META_IIF).differs(&other.to_ne_bytes());
                     }
                 } else {
@@ -596,10 +654,13 @@ impl ConnectionTable {
         }
     }
 
-    /// With br_netfilter, rules also see packets that a bridge forwards between others, as if they were for this host.
+    /// With br_netfilter, rules also see packets that a bridge forwards between others, as if they
+    /// were for this host.
     fn accept_bridged(&mut self, chain: &str, content: &Content) {
         if !content.own.is_empty() {
-            self.batch.rule(chain, |e| e.is_ethernet(true).destination_mac().not_in_set(THIS_HOST).accept());
+            self.batch.rule(chain, |e| {
+                e.is_ethernet(true).destination_mac().not_in_set(THIS_HOST).accept()
+            });
         }
     }
 
@@ -610,8 +671,11 @@ impl ConnectionTable {
         self.accept_bridged(chain, content);
         // This host's own programs use its own service.
         self.batch.rule(chain, |e| e.meta(META_IIF).equals(&LOOPBACK.to_ne_bytes()).accept());
-        // A peer passed the packet on, unless it comes from a program there. Owners also get packets that peers route for clients.
-        self.batch.rule(chain, |e| e.comes_from_peer().was_forwarded().destination().not_in_set(OWNED).accept());
+        // A peer passed the packet on, unless it comes from a program there. Owners also get
+        // packets that peers route for clients.
+        self.batch.rule(chain, |e| {
+            e.comes_from_peer().was_forwarded().destination().not_in_set(OWNED).accept()
+        });
         self.batch.rule(chain, |e| e.ttl().compare(LESS_THAN, &[2]).accept());
     }
 
@@ -621,7 +685,8 @@ impl ConnectionTable {
         self.batch.base_chain("after-routing", POST_ROUTING, AFTER_NAT, None);
         self.batch.rule("after-routing", |e| e.source().in_set(VIPS).goto(ANSWERS));
         self.catch_own_resets();
-        self.batch.rule(ANSWERS, |e| _ = e.protocol(TCP).reply_key().remember_in(LOCAL_CONNECTIONS));
+        self.batch
+            .rule(ANSWERS, |e| _ = e.protocol(TCP).reply_key().remember_in(LOCAL_CONNECTIONS));
     }
 
     /// Adds a set with its elements. Returns its number.
@@ -639,7 +704,8 @@ impl ConnectionTable {
         id
     }
 
-    /// Sends the transaction and waits for the kernel's reply. Returns the errno of the first refusal.
+    /// Sends the transaction and waits for the kernel's reply. Returns the errno of the first
+    /// refusal.
     fn commit(&mut self) -> Result<(), i32> {
         self.batch.commit(&mut self.channel).map_err(|(errno, _)| errno)
     }

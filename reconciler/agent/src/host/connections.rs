@@ -1,5 +1,6 @@
-//! Keeps connections open after their VIP has moved. The engine names the nodes that may have connections. This module finds
-//! the next hops to these nodes, and derives the content of the tables (`connection_table`) that forward packets to them.
+//! Keeps connections open after their VIP has moved. The engine names the nodes that may have
+//! connections. This module finds the next hops to these nodes, and derives the content of the
+//! tables (`connection_table`) that forward packets to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,7 +9,9 @@ use std::time::Duration;
 use ipnet::IpNet;
 use nix::net::if_::{Interface, if_indextoname, if_nameindex};
 
-use super::connection_table::{ConnectionTable, Content, NextHop, PeerPath, Router, Routers, Spread};
+use super::connection_table::{
+    ConnectionTable, Content, NextHop, PeerPath, Router, Routers, Spread,
+};
 use super::next_hops::NextHops;
 use crate::system::error::HostError;
 use rendezvip_core::drift::Comparison;
@@ -34,7 +37,8 @@ pub struct Sharing {
     pub interfaces: Vec<u32>,
     /// MAC addresses that sent frames on these interfaces.
     pub seen: BTreeSet<(u32, MacAddr)>,
-    /// MAC addresses at which hosts send packets to this one. Those of containers' veth devices are left out, because they change too often.
+    /// MAC addresses at which hosts send packets to this one. Those of containers' veth devices are
+    /// left out, because they change too often.
     pub own: BTreeSet<MacAddr>,
     /// Subnets of this host's interfaces, by their index.
     pub subnets: Vec<(u32, IpNet)>,
@@ -50,7 +54,11 @@ pub struct Sharing {
 
 impl Sharing {
     /// The interfaces on which a node is a neighbour, with its MAC address there.
-    fn neighbours(&self, macs: &[MacAddr], known: &BTreeSet<(u32, MacAddr)>) -> Vec<(u32, MacAddr)> {
+    fn neighbours(
+        &self,
+        macs: &[MacAddr],
+        known: &BTreeSet<(u32, MacAddr)>,
+    ) -> Vec<(u32, MacAddr)> {
         if let ([interface], [mac]) = (&self.interfaces[..], macs) {
             return vec![(*interface, *mac)];
         }
@@ -62,7 +70,8 @@ impl Sharing {
                 }
             }
         }
-        // A bond may change its MAC address to that of another card, and the node's record lists both. The latest greeting decides.
+        // A bond may change its MAC address to that of another card, and the node's record lists
+        // both. The latest greeting decides.
         neighbours.sort_by_key(|&(interface, mac)| {
             let age = self.greeted.iter().position(|sender| *sender == (interface, mac));
             (interface, age.unwrap_or(usize::MAX))
@@ -70,8 +79,8 @@ impl Sharing {
         neighbours
     }
 
-    /// The interfaces by which clients on the VIP's own segment reach this host. Clients behind other interfaces, such as this host's
-    /// containers, have no other way to the VIP.
+    /// The interfaces by which clients on the VIP's own segment reach this host. Clients behind
+    /// other interfaces, such as this host's containers, have no other way to the VIP.
     fn segment_of(&self, vip: Vip) -> Vec<u32> {
         let inside = self.subnets.iter().filter(|(_, net)| net.contains(&vip.address()));
         let inside: Vec<u32> = inside.map(|(index, _)| *index).collect();
@@ -93,7 +102,10 @@ impl Sharing {
     }
 
     /// Groups VIPs by the interfaces to their segment.
-    fn by_segment<'a>(&self, vips: impl IntoIterator<Item = &'a Vip>) -> BTreeMap<Vec<u32>, BTreeSet<Vip>> {
+    fn by_segment<'a>(
+        &self,
+        vips: impl IntoIterator<Item = &'a Vip>,
+    ) -> BTreeMap<Vec<u32>, BTreeSet<Vip>> {
         let mut segments: BTreeMap<Vec<u32>, BTreeSet<Vip>> = BTreeMap::new();
         for vip in vips {
             segments.entry(self.segment_of(*vip)).or_default().insert(*vip);
@@ -116,7 +128,8 @@ impl Paths<'_> {
         hops
     }
 
-    /// The nodes with their VIPs. A node with several next hops has an entry for each segment of its VIPs.
+    /// The nodes with their VIPs. A node with several next hops has an entry for each segment of
+    /// its VIPs.
     fn to_nodes(&self, nodes: &BTreeMap<NodeName, BTreeSet<Vip>>) -> Vec<PeerPath> {
         let mut paths = Vec::new();
         for (name, vips) in nodes {
@@ -133,14 +146,16 @@ impl Paths<'_> {
         paths
     }
 
-    /// The other nodes that may route connections through a gateway, in the order in which they get a packet.
+    /// The other nodes that may route connections through a gateway, in the order in which they get
+    /// a packet.
     fn routers(&self, shared: &ForwardingTables) -> Routers {
         let Sharing { me, gateways, .. } = self.sharing;
         let mut candidates: BTreeMap<&NodeName, BTreeSet<Vip>> = BTreeMap::new();
         for (name, vips) in shared.holders.iter().chain(&shared.owners) {
             candidates.entry(name).or_default().extend(vips.intersection(gateways));
         }
-        // The order for TCP is by name. The order for UDP has the former owners by name, and then the owners by name.
+        // The order for TCP is by name. The order for UDP has the former owners by name, and then
+        // the owners by name.
         let is_owner_here = !shared.owned.is_disjoint(gateways);
         let mut routers = Routers::default();
         let mut udp_owners = Vec::new();
@@ -164,15 +179,18 @@ impl Paths<'_> {
         routers
     }
 
-    /// The next hop to a server of VIPs with `spread`. Until the server is known on their segment, another network has to do, unless a
-    /// reverse path filter would drop the packets there. The server is assumed to filter as this host does.
+    /// The next hop to a server of VIPs with `spread`. Until the server is known on their segment,
+    /// another network has to do, unless a reverse path filter would drop the packets there. The
+    /// server is assumed to filter as this host does.
     fn server(&self, name: &NodeName, segment: &[u32], has_ipv4: bool) -> Option<NextHop> {
         let mut hops = self.hops(name, segment).into_iter();
-        hops.find(|hop| segment.contains(&hop.interface) || !has_ipv4 || !has_strict_rp_filter(hop.interface))
+        hops.find(|hop| {
+            segment.contains(&hop.interface) || !has_ipv4 || !has_strict_rp_filter(hop.interface)
+        })
     }
 
-    /// The next hops of all buckets, for each segment of the VIPs. This host serves the clients of a server without a next hop, and
-    /// adds that server to `unreached`.
+    /// The next hops of all buckets, for each segment of the VIPs. This host serves the clients of
+    /// a server without a next hop, and adds that server to `unreached`.
     fn spread(&self, spreading: &Spreading, unreached: &mut BTreeSet<NodeName>) -> Vec<Spread> {
         let mut all = Vec::new();
         for (segment, vips) in self.sharing.by_segment(&spreading.vips) {
@@ -192,7 +210,11 @@ impl Paths<'_> {
                 vips,
                 by_port: spreading.by_port,
                 to: spreading.to.iter().map(hop).collect(),
-                before: spreading.before.iter().map(|nodes| nodes.iter().map(hop).collect()).collect(),
+                before: spreading
+                    .before
+                    .iter()
+                    .map(|nodes| nodes.iter().map(hop).collect())
+                    .collect(),
             });
         }
         all
@@ -207,7 +229,8 @@ fn has_strict_rp_filter(interface: u32) -> bool {
 }
 
 fn rp_filter(interface: &str) -> Option<u8> {
-    let text = std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{interface}/rp_filter")).ok()?;
+    let text =
+        std::fs::read_to_string(format!("/proc/sys/net/ipv4/conf/{interface}/rp_filter")).ok()?;
     text.trim().parse().ok()
 }
 
@@ -217,7 +240,8 @@ pub struct Connections {
     table: ConnectionTable,
     next_hops: NextHops,
     content: Content,
-    /// Whether the kernel has accepted a write. Until then it may have the tables of an earlier daemon.
+    /// Whether the kernel has accepted a write. Until then it may have the tables of an earlier
+    /// daemon.
     is_written: bool,
     /// Why the kernel refused the last change.
     refused: Option<HostError>,
@@ -226,24 +250,44 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// Opens the sockets. `kept` are the VIPs that an earlier daemon left for their connections. They accept no new clients.
+    /// Opens the sockets. `kept` are the VIPs that an earlier daemon left for their connections.
+    /// They accept no new clients.
     pub fn open(kept: BTreeSet<Vip>) -> Result<Self, HostError> {
         let table = ConnectionTable::open()?;
         let next_hops = NextHops::open()?;
         let content = Content::default();
-        let mut connections =
-            Self { table, next_hops, content, is_written: false, refused: None, unreached: BTreeSet::new() };
+        let mut connections = Self {
+            table,
+            next_hops,
+            content,
+            is_written: false,
+            refused: None,
+            unreached: BTreeSet::new(),
+        };
         // The VIPs are closed on all interfaces, because their segments are not known yet.
         let interfaces: Vec<u32> = if_nameindex().iter().flatten().map(Interface::index).collect();
-        let closed = kept.iter().flat_map(|vip| interfaces.iter().map(|index| (*index, *vip))).collect();
+        let closed =
+            kept.iter().flat_map(|vip| interfaces.iter().map(|index| (*index, *vip))).collect();
         connections.set(Content { vips: kept, closed, ..Content::default() });
         Ok(connections)
     }
 
     /// Updates the next hops and the tables for the connections that this node shares with others.
     pub fn share(&mut self, shared: &ForwardingTables, sharing: &Sharing) {
-        let ForwardingTables { kept, closed, known_elsewhere, owned, holders, silent: _, owners, spread } = shared;
-        let names = holders.keys().chain(owners.keys()).chain(spread.iter().flat_map(|spreading| &spreading.nodes));
+        let ForwardingTables {
+            kept,
+            closed,
+            known_elsewhere,
+            owned,
+            holders,
+            silent: _,
+            owners,
+            spread,
+        } = shared;
+        let names = holders
+            .keys()
+            .chain(owners.keys())
+            .chain(spread.iter().flat_map(|spreading| &spreading.nodes));
         let names: BTreeSet<&NodeName> = names.collect();
         let known = if names.is_empty() { BTreeSet::new() } else { self.next_hops.neighbours() };
         let mut nodes = BTreeMap::new();
@@ -255,12 +299,19 @@ impl Connections {
         let next_hops = self.next_hops.add(&neighbours);
         let mut paths = Paths { hops: BTreeMap::new(), sharing };
         for (name, neighbours) in nodes {
-            paths
-                .hops
-                .insert(name, neighbours.iter().filter_map(|neighbour| next_hops.get(neighbour).copied()).collect());
+            paths.hops.insert(
+                name,
+                neighbours
+                    .iter()
+                    .filter_map(|neighbour| next_hops.get(neighbour).copied())
+                    .collect(),
+            );
         }
         self.unreached.clear();
-        let spread = spread.iter().flat_map(|spreading| paths.spread(spreading, &mut self.unreached)).collect();
+        let spread = spread
+            .iter()
+            .flat_map(|spreading| paths.spread(spreading, &mut self.unreached))
+            .collect();
         let routers = paths.routers(shared);
         let unattached = &sharing.unattached;
         let content = Content {
@@ -275,7 +326,11 @@ impl Connections {
             own: sharing.own.clone(),
             expires: None,
             unattached: sharing.with_interfaces(unattached),
-            default_gateways: if unattached.is_empty() { BTreeSet::new() } else { sharing.default_gateways.clone() },
+            default_gateways: if unattached.is_empty() {
+                BTreeSet::new()
+            } else {
+                sharing.default_gateways.clone()
+            },
         };
         // Without tables, a new MAC address of a peer's container is no reason for a transaction.
         self.set(if content.needs_tables() { content } else { Content::default() });
@@ -300,7 +355,10 @@ impl Connections {
             }
         }
         if self.table.lacks_gateway_rules(&self.content) {
-            return Err("the kernel lacks nft_ct: connections through a gateway end when its VIP moves".to_owned());
+            return Err(
+                "the kernel lacks nft_ct: connections through a gateway end when its VIP moves"
+                    .to_owned(),
+            );
         }
         if self.unreached.is_empty() {
             return Ok(());
@@ -322,9 +380,13 @@ impl Connections {
         if content == self.content && (self.is_written || self.refused.is_some()) {
             return;
         }
-        // While another node served a VIP's clients, one of them may have used its port again. Otherwise the host keeps its list of
-        // connections: without it, each holder gets a copy of their next packet, and a stopping node of version 0.1.0 may reset them.
-        if !self.is_written || !content.owned.is_subset(&self.content.owned) || content.spread != self.content.spread {
+        // While another node served a VIP's clients, one of them may have used its port again.
+        // Otherwise the host keeps its list of connections: without it, each holder gets a copy of
+        // their next packet, and a stopping node of version 0.1.0 may reset them.
+        if !self.is_written
+            || !content.owned.is_subset(&self.content.owned)
+            || content.spread != self.content.spread
+        {
             self.table.forget_connections();
         }
         self.content = content;
@@ -354,10 +416,12 @@ impl Connections {
         }
     }
 
-    /// Writes the tables that outlive a stopping daemon. `kept` says how long each VIP stays on this host.
+    /// Writes the tables that outlive a stopping daemon. `kept` says how long each VIP stays on
+    /// this host.
     ///
-    /// The tables drop no new clients, because an earlier release that starts next would not remove them. Resets still go to the
-    /// current owners, and so do the new UDP flows that a gateway's owner forwards to this host.
+    /// The tables drop no new clients, because an earlier release that starts next would not remove
+    /// them. Resets still go to the current owners, and so do the new UDP flows that a gateway's
+    /// owner forwards to this host.
     pub fn leave(&mut self, kept: &BTreeMap<Vip, Duration>) {
         let expires = kept.values().max().copied();
         let mut owners = self.content.owners.clone();
@@ -365,11 +429,14 @@ impl Connections {
             owner.vips.retain(|vip| kept.contains_key(vip));
         }
         owners.retain(|owner| !owner.vips.is_empty());
-        let owner_hops: Vec<NextHop> = owners.iter().flat_map(|owner| &owner.hops).copied().collect();
-        let neighbours: BTreeSet<(u32, MacAddr)> = owner_hops.iter().map(|hop| (hop.interface, hop.mac)).collect();
+        let owner_hops: Vec<NextHop> =
+            owners.iter().flat_map(|owner| &owner.hops).copied().collect();
+        let neighbours: BTreeSet<(u32, MacAddr)> =
+            owner_hops.iter().map(|hop| (hop.interface, hop.mac)).collect();
         let mut udp = self.content.routers.udp.clone();
         udp.retain(|router| router.path.hops.iter().any(|hop| owner_hops.contains(hop)));
-        let mut peers: BTreeSet<MacAddr> = udp.iter().flat_map(|router| &router.path.hops).map(|hop| hop.mac).collect();
+        let mut peers: BTreeSet<MacAddr> =
+            udp.iter().flat_map(|router| &router.path.hops).map(|hop| hop.mac).collect();
         let mut unattached = self.content.unattached.clone();
         unattached.retain(|(_, vip)| kept.contains_key(vip));
         if !unattached.is_empty() {
@@ -415,7 +482,11 @@ mod tests {
             unattached: Vec::new(),
             default_gateways: BTreeSet::new(),
         };
-        assert_eq!(sharing.neighbours(&[mac(1)], &BTreeSet::new()), [(3, mac(1))], "there is only one");
+        assert_eq!(
+            sharing.neighbours(&[mac(1)], &BTreeSet::new()),
+            [(3, mac(1))],
+            "there is only one"
+        );
         let both = [mac(1), mac(2)];
         sharing.interfaces = vec![3, 4];
         assert_eq!(sharing.neighbours(&both, &BTreeSet::new()), []);
@@ -424,6 +495,10 @@ mod tests {
         assert_eq!(sharing.neighbours(&both, &BTreeSet::new()), [(4, mac(1))]);
         sharing.seen.insert((4, mac(2)));
         sharing.greeted = vec![(4, mac(2)), (4, mac(1))];
-        assert_eq!(sharing.neighbours(&both, &BTreeSet::new()), sharing.greeted, "the latest greeting counts");
+        assert_eq!(
+            sharing.neighbours(&both, &BTreeSet::new()),
+            sharing.greeted,
+            "the latest greeting counts"
+        );
     }
 }

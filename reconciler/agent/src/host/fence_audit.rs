@@ -1,4 +1,5 @@
-//! Compares the fence in the kernel with the one that the engine wants, and describes the first difference.
+//! Compares the fence in the kernel with the one that the engine wants, and describes the first
+//! difference.
 //!
 //! The lease is not compared: the kernel confirms each renewal, and a refused one closes the fence.
 
@@ -28,11 +29,16 @@ pub struct WantedFence {
 impl WantedFence {
     /// The fence for this state on these interfaces.
     pub fn new(state: &HostState, interfaces: Vec<Device>, coverage: Coverage) -> Self {
-        Self { state: HostState { lease: None, alone: None, ..state.clone() }, interfaces, coverage }
+        Self {
+            state: HostState { lease: None, alone: None, ..state.clone() },
+            interfaces,
+            coverage,
+        }
     }
 
-    /// Compares this fence with the kernel's. `verified` is the fence that the last comparison found in the kernel. If it equals
-    /// this one, the sets of an owned table are not read again, because only this daemon can change them.
+    /// Compares this fence with the kernel's. `verified` is the fence that the last comparison
+    /// found in the kernel. If it equals this one, the sets of an owned table are not read again,
+    /// because only this daemon can change them.
     pub fn compare(&self, verified: Option<&Self>) -> Comparison {
         match self.difference(verified == Some(self)) {
             Ok(None) => Ok(()),
@@ -41,12 +47,17 @@ impl WantedFence {
         }
     }
 
-    /// Whether the kernel has accepted the rules that rewrite advertisements, and refuses the rewrite for most frames.
+    /// Whether the kernel has accepted the rules that rewrite advertisements, and refuses the
+    /// rewrite for most frames.
     pub fn skips_rewrites(&self) -> bool {
         let Ok(mut channel) = Channel::open(NETLINK_NETFILTER) else { return false };
         self.coverage.families().iter().any(|&family| {
-            let counters = Reader { channel: &mut channel, family, table: TABLE }.counters().unwrap_or_default();
-            counters.chunks(2).any(|pair| matches!(pair, [rewritten, unchanged] if unchanged > rewritten))
+            let counters = Reader { channel: &mut channel, family, table: TABLE }
+                .counters()
+                .unwrap_or_default();
+            counters
+                .chunks(2)
+                .any(|pair| matches!(pair, [rewritten, unchanged] if unchanged > rewritten))
         })
     }
 
@@ -59,7 +70,9 @@ impl WantedFence {
             for (key, wanted) in &rules {
                 let (chain_family, chain) = key;
                 if *chain_family == family && present.get(key).is_none_or(|count| count < wanted) {
-                    return Ok(Some(format!("the chain {chain} of the nftables table {TABLE} lacks rules")));
+                    return Ok(Some(format!(
+                        "the chain {chain} of the nftables table {TABLE} lacks rules"
+                    )));
                 }
             }
             let are_sets_unchanged = is_verified && reader.is_owned()?;
@@ -82,9 +95,12 @@ impl WantedFence {
         for (names, wanted) in sets {
             let Some(wanted) = wanted else { continue };
             for (name, ipv4) in sets_of(family, names) {
-                let wanted: Vec<Vip> = wanted.iter().copied().filter(|vip| vip.is_ipv4() == ipv4).collect();
+                let wanted: Vec<Vip> =
+                    wanted.iter().copied().filter(|vip| vip.is_ipv4() == ipv4).collect();
                 if !reader.vips(name)?.iter().eq(&wanted) {
-                    return Ok(Some(format!("the set {name} of the nftables table {TABLE} has the wrong VIPs")));
+                    return Ok(Some(format!(
+                        "the set {name} of the nftables table {TABLE} has the wrong VIPs"
+                    )));
                 }
             }
         }
@@ -93,7 +109,9 @@ impl WantedFence {
         }
         for (name, wanted) in mac_sets(&self.state.macs) {
             if reader.macs(name)? != wanted {
-                return Ok(Some(format!("the set {name} of the nftables table {TABLE} has the wrong MAC addresses")));
+                return Ok(Some(format!(
+                    "the set {name} of the nftables table {TABLE} has the wrong MAC addresses"
+                )));
             }
         }
         Ok(None)

@@ -1,4 +1,5 @@
-//! Builds the sets, chains and rules of the fence, as the messages of one transaction. `nft` sends them to the kernel.
+//! Builds the sets, chains and rules of the fence, as the messages of one transaction. `nft` sends
+//! them to the kernel.
 //!
 //! ```text
 //!  egress-IF    a frame that claims a VIP: accepted while the node holds the VIP and the lease lasts, else dropped
@@ -8,7 +9,8 @@
 //!               kernels without egress hooks.
 //! ```
 //!
-//! A kernel without egress hooks ([`Coverage::OwnFrames`]) gets the first chain in another form. Three tables share the lease:
+//! A kernel without egress hooks ([`Coverage::OwnFrames`]) gets the first chain in another form.
+//! Three tables share the lease:
 //!
 //! ```text
 //!  arp, inet    output: claims of the kernel itself, by the same rules
@@ -28,8 +30,8 @@ use serde::{Deserialize, Serialize};
 use super::device::Device;
 use super::nft::TABLE;
 use super::nft_messages::{
-    DELCHAIN, DELRULE, DELTABLE, Expressions, LINK, META_MARK, NETWORK, NEWSETELEM, REGISTER, Set, TRANSPORT,
-    TYPE_INTEGER, Transaction, put_key,
+    DELCHAIN, DELRULE, DELTABLE, Expressions, LINK, META_MARK, NETWORK, NEWSETELEM, REGISTER, Set,
+    TRANSPORT, TYPE_INTEGER, Transaction, put_key,
 };
 use super::nfta;
 use leases::Lease;
@@ -47,8 +49,8 @@ pub const FAMILY_NETDEV: u8 = 5;
 pub enum Coverage {
     /// All, by the egress hook of each interface (Linux 5.16).
     AllFrames,
-    /// Those of the kernel, by the output hooks of the families arp and inet, and those of the daemon, by the ingress hook of `lo`.
-    /// Other programs' packet sockets are free.
+    /// Those of the kernel, by the output hooks of the families arp and inet, and those of the
+    /// daemon, by the ingress hook of `lo`. Other programs' packet sockets are free.
     OwnFrames,
 }
 
@@ -67,7 +69,8 @@ impl Coverage {
 pub enum Rewrite {
     /// By their offset in the frame, as rules read them.
     ByFrame,
-    /// By their offset in their own header. Linux 7.3 lets no rule write beyond the header that it names.
+    /// By their offset in their own header. Linux 7.3 lets no rule write beyond the header that it
+    /// names.
     ByHeader,
 }
 
@@ -80,12 +83,16 @@ pub const fn has_sets_of(family: u8, ipv4: bool) -> bool {
     }
 }
 
-/// The sets that a family's table has out of a pair for IPv4 and IPv6. The flag is true for the IPv4 set.
+/// The sets that a family's table has out of a pair for IPv4 and IPv6. The flag is true for the
+/// IPv4 set.
 pub fn sets_of(family: u8, [ipv4, ipv6]: [&str; 2]) -> impl Iterator<Item = (&str, bool)> {
-    [(ipv4, true), (ipv6, false)].into_iter().filter(move |(_, is_ipv4)| has_sets_of(family, *is_ipv4))
+    [(ipv4, true), (ipv6, false)]
+        .into_iter()
+        .filter(move |(_, is_ipv4)| has_sets_of(family, *is_ipv4))
 }
 
-/// Mark of a frame that the daemon sends over `lo`. Its lower part is the index of the interface to forward it to.
+/// Mark of a frame that the daemon sends over `lo`. Its lower part is the index of the interface to
+/// forward it to.
 const OWN_FRAME: u32 = 0x7600_0000;
 const OWN_FRAME_MASK: u32 = 0xff00_0000;
 
@@ -108,18 +115,20 @@ pub const MAY_BE_ALONE: [&str; 2] = [MAY_BE_ALONE4, MAY_BE_ALONE6];
 
 /// Number of nft's type for IPv4 addresses.
 const TYPE_IPV4: u32 = 7;
-/// Maximum number of VIPs in a repository. A set of known size gets its hash table at once (0.7 MiB). A growing set
-/// took 40 ms instead of 5 ms for 10,000 elements, and the lease cannot be renewed meanwhile.
+/// Maximum number of VIPs in a repository. A set of known size gets its hash table at once (0.7
+/// MiB). A growing set took 40 ms instead of 5 ms for 10,000 elements, and the lease cannot be
+/// renewed meanwhile.
 const MAX_VIPS: u32 = 65_536;
 
-/// Chains for ARP, for neighbour discovery, and for packets that open a connection. Their names must not be keywords of
-/// nft's language. Otherwise nft could not load a saved ruleset (`nft list ruleset > /etc/nftables.conf`), and the host
-/// would boot without a firewall.
+/// Chains for ARP, for neighbour discovery, and for packets that open a connection. Their names
+/// must not be keywords of nft's language. Otherwise nft could not load a saved ruleset
+/// (`nft list ruleset > /etc/nftables.conf`), and the host would boot without a firewall.
 const ARP: &str = "arp-frames";
 const ND: &str = "nd-frames";
 const OPENINGS: &str = "openings";
 const OWN_OPENINGS: &str = "own-openings";
-/// Chains of a kernel without egress hooks: the kernel's own frames, its solicitations, and the frames of the daemon.
+/// Chains of a kernel without egress hooks: the kernel's own frames, its solicitations, and the
+/// frames of the daemon.
 const KERNEL_FRAMES: &str = "kernel-frames";
 const SOLICITATIONS: &str = "solicitations";
 const LOOPBACK_FRAMES: &str = "loopback-frames";
@@ -147,9 +156,9 @@ pub enum Step {
     Lease,
 }
 
-/// User data that nft stores for `typeof @ll,OFFSET,LENGTH` or `@nh`: a key in network byte order, and the expression that
-/// looks it up. The fence matches frames by raw offsets, which nft treats as integers. It refuses to load a set of addresses
-/// for them.
+/// User data that nft stores for `typeof @ll,OFFSET,LENGTH` or `@nh`: a key in network byte order,
+/// and the expression that looks it up. The fence matches frames by raw offsets, which nft treats
+/// as integers. It refuses to load a set of addresses for them.
 fn address_udata(family: u8, offset: u32, length: u32) -> Vec<u8> {
     let mut udata = vec![0, 4, 2, 0, 0, 0, 3, 38, 0, 4, 7, 0, 0, 0, 1, 30];
     // PROTO_BASE_LL_HDR or PROTO_BASE_NETWORK_HDR.
@@ -162,12 +171,18 @@ fn address_udata(family: u8, offset: u32, length: u32) -> Vec<u8> {
     udata
 }
 
-/// The key type and the user data of a set of IPv4 addresses. Only in the family arp does nft know the sender's address by name.
+/// The key type and the user data of a set of IPv4 addresses. Only in the family arp does nft know
+/// the sender's address by name.
 fn ipv4_key(family: u8) -> (u32, Vec<u8>) {
-    if family == FAMILY_ARP { (TYPE_IPV4, Vec::new()) } else { (TYPE_INTEGER, address_udata(family, ARP_SENDER, 4)) }
+    if family == FAMILY_ARP {
+        (TYPE_IPV4, Vec::new())
+    } else {
+        (TYPE_INTEGER, address_udata(family, ARP_SENDER, 4))
+    }
 }
 
-/// User data with the VIP as a comment (NFTNL_UDATA_SET_ELEM_COMMENT), because `nft list` prints the key as a number.
+/// User data with the VIP as a comment (NFTNL_UDATA_SET_ELEM_COMMENT), because `nft list` prints
+/// the key as a number.
 fn comment_udata(vip: Vip) -> Vec<u8> {
     let comment = vip.to_string();
     let mut udata = vec![0, comment.len() as u8 + 1];
@@ -176,8 +191,8 @@ fn comment_udata(vip: Vip) -> Vec<u8> {
     udata
 }
 
-/// Name of an interface's chain. Chain names allow fewer characters than interface names, so any other byte becomes `/` and
-/// its hexadecimal number. No interface has a slash in its name.
+/// Name of an interface's chain. Chain names allow fewer characters than interface names, so any
+/// other byte becomes `/` and its hexadecimal number. No interface has a slash in its name.
 fn chain_name(prefix: &str, interface: &InterfaceName) -> String {
     let mut chain = prefix.to_owned();
     for byte in interface.as_str().bytes() {
@@ -300,12 +315,23 @@ impl Batch {
         self.for_step(Step::Set).set(&Set { name, flags, key, size, expires, user_data });
     }
 
-    /// Adds or deletes addresses in a pair of sets, one for IPv4 and one for IPv6, in pieces that fit an attribute.
-    pub fn elements<'a>(&mut self, message: u16, sets: [&str; 2], vips: impl Iterator<Item = &'a Vip> + Clone) {
+    /// Adds or deletes addresses in a pair of sets, one for IPv4 and one for IPv6, in pieces that
+    /// fit an attribute.
+    pub fn elements<'a>(
+        &mut self,
+        message: u16,
+        sets: [&str; 2],
+        vips: impl Iterator<Item = &'a Vip> + Clone,
+    ) {
         self.in_each_table(|batch| batch.elements_of_table(message, sets, vips.clone()));
     }
 
-    fn elements_of_table<'a>(&mut self, message: u16, sets: [&str; 2], vips: impl Iterator<Item = &'a Vip> + Clone) {
+    fn elements_of_table<'a>(
+        &mut self,
+        message: u16,
+        sets: [&str; 2],
+        vips: impl Iterator<Item = &'a Vip> + Clone,
+    ) {
         let family = self.transaction.family;
         for (set, ipv4) in sets_of(family, sets) {
             let mut rest = vips.clone().filter(|vip| vip.is_ipv4() == ipv4).peekable();
@@ -327,7 +353,8 @@ impl Batch {
         }
     }
 
-    /// Ends these leases in the table of one family. With `flags`, this process becomes its owner first.
+    /// Ends these leases in the table of one family. With `flags`, this process becomes its owner
+    /// first.
     pub fn close_table(&mut self, family: u8, flags: Option<u32>, leases: &[&str]) {
         self.transaction.family = family;
         if let Some(flags) = flags {
@@ -373,7 +400,8 @@ impl Batch {
         self.delete_rules(name);
     }
 
-    /// Replaces the rules in shared chains that name an interface. Only a kernel without egress hooks has such rules.
+    /// Replaces the rules in shared chains that name an interface. Only a kernel without egress
+    /// hooks has such rules.
     pub fn interface_rules(&mut self, interfaces: &[Device]) {
         if self.coverage == Coverage::AllFrames {
             return;
@@ -414,7 +442,8 @@ impl Batch {
 
     /// Deletes the chains of an interface.
     pub fn delete_interface_chains(&mut self, interface: &Device) {
-        let prefixes = if self.coverage == Coverage::AllFrames { &[INGRESS, EGRESS][..] } else { &[INGRESS] };
+        let prefixes =
+            if self.coverage == Coverage::AllFrames { &[INGRESS, EGRESS][..] } else { &[INGRESS] };
         for prefix in prefixes {
             let chain = chain_name(prefix, &interface.name);
             self.delete_rules(&chain);
@@ -438,7 +467,8 @@ impl Batch {
         });
     }
 
-    /// Adds the rules that give solicitations from VIPs without a lease the interface's own address as their source.
+    /// Adds the rules that give solicitations from VIPs without a lease the interface's own address
+    /// as their source.
     fn solicitation_rules(&mut self, chain: &str, interface: &Device) {
         let Some(own) = interface.own6 else { return };
         let Some(rewrite) = self.rewrites else { return };
@@ -446,13 +476,17 @@ impl Batch {
         let oif = if self.transaction.family == FAMILY_INET { Some(&interface.name) } else { None };
         let [lease, alone] = self.leases;
         self.rule(chain, |e| e.leaves_by(oif).solicitation_from(HELD6).within(lease).accept());
-        self.rule(chain, |e| e.leaves_by(oif).solicitation_from(HELD6).in_set(MAY_BE_ALONE6).within(alone).accept());
-        self.for_step(Step::Rewrite)
-            .rule(chain, |e| e.leaves_by(oif).solicitation_from(GUARDED6).set_ipv6_source(own, rewrite).accept());
+        self.rule(chain, |e| {
+            e.leaves_by(oif).solicitation_from(HELD6).in_set(MAY_BE_ALONE6).within(alone).accept()
+        });
+        self.for_step(Step::Rewrite).rule(chain, |e| {
+            e.leaves_by(oif).solicitation_from(GUARDED6).set_ipv6_source(own, rewrite).accept()
+        });
     }
 
-    /// Adds the chains that all interfaces share. They let claims of held VIPs pass within the lease, and drop other
-    /// claims of guarded VIPs. A packet that opens a connection to a held VIP needs the lease as well.
+    /// Adds the chains that all interfaces share. They let claims of held VIPs pass within the
+    /// lease, and drop other claims of guarded VIPs. A packet that opens a connection to a held VIP
+    /// needs the lease as well.
     fn shared_chains(&mut self) {
         for lease in self.leases {
             self.renewal_rules(lease);
@@ -493,7 +527,9 @@ impl Batch {
         }
         self.nd_rules();
         self.for_step(Step::Rule).base_chain(KERNEL_FRAMES, INET_OUTPUT, 0, None);
-        self.rule(KERNEL_FRAMES, |e| e.icmpv6().frame(ICMPV6_TYPE, 1).equals(&[SOLICITATION]).jump(SOLICITATIONS));
+        self.rule(KERNEL_FRAMES, |e| {
+            e.icmpv6().frame(ICMPV6_TYPE, 1).equals(&[SOLICITATION]).jump(SOLICITATIONS)
+        });
         self.rule(KERNEL_FRAMES, |e| e.icmpv6().goto(ND));
     }
 
@@ -501,7 +537,9 @@ impl Batch {
         let [lease, alone] = self.leases;
         self.drop_kernel_arp_replies();
         self.rule(ARP, |e| e.arp_sender_in(HELD4).within(lease).return_from_chain());
-        self.rule(ARP, |e| e.arp_sender_in(HELD4).in_set(MAY_BE_ALONE4).within(alone).return_from_chain());
+        self.rule(ARP, |e| {
+            e.arp_sender_in(HELD4).in_set(MAY_BE_ALONE4).within(alone).return_from_chain()
+        });
         self.rule(ARP, |e| e.arp_sender_in(GUARDED4).drop_packet());
     }
 
@@ -509,18 +547,23 @@ impl Batch {
         let [lease, alone] = self.leases;
         self.drop_kernel_advertisements();
         self.advertisement_rules(|e| _ = e.advertisement_of(HELD6).within(lease));
-        self.advertisement_rules(|e| _ = e.advertisement_of(HELD6).in_set(MAY_BE_ALONE6).within(alone));
+        self.advertisement_rules(|e| {
+            _ = e.advertisement_of(HELD6).in_set(MAY_BE_ALONE6).within(alone)
+        });
         self.rule(ND, |e| e.advertisement_of(GUARDED6).drop_packet());
         // Hosts learn the sender's MAC address from a router advertisement, too.
         for kind in [SOLICITATION, ROUTER_ADVERTISEMENT] {
             self.rule(ND, |e| e.sent_from(kind, HELD6).within(lease).return_from_chain());
-            self.rule(ND, |e| e.sent_from(kind, HELD6).in_set(MAY_BE_ALONE6).within(alone).return_from_chain());
+            self.rule(ND, |e| {
+                e.sent_from(kind, HELD6).in_set(MAY_BE_ALONE6).within(alone).return_from_chain()
+            });
             self.rule(ND, |e| e.sent_from(kind, GUARDED6).drop_packet());
         }
     }
 
-    /// Lets advertisements pass that match. A rewrite that the kernel refuses for a frame ends its rule, so a second rule passes
-    /// that frame unchanged. Each counts its frames, for `fence_audit`.
+    /// Lets advertisements pass that match. A rewrite that the kernel refuses for a frame ends its
+    /// rule, so a second rule passes that frame unchanged. Each counts its frames, for
+    /// `fence_audit`.
     fn advertisement_rules(&mut self, matches: impl Fn(&mut Expressions<'_>)) {
         let Some(rewrite) = self.rewrites else {
             self.rule(ND, |e| {
@@ -537,12 +580,20 @@ impl Batch {
         }
     }
 
-    /// Adds the rules for packets that open a connection. `addresses` are the offsets of the VIP in IPv4 and IPv6 frames.
+    /// Adds the rules for packets that open a connection. `addresses` are the offsets of the VIP in
+    /// IPv4 and IPv6 frames.
     fn opening_rules(&mut self, chain: &str, addresses: [u32; 2]) {
         let [lease, alone] = self.leases;
-        for (ether_type, held, may_be_alone) in [(IPV4, HELD4, MAY_BE_ALONE4), (IPV6, HELD6, MAY_BE_ALONE6)] {
+        for (ether_type, held, may_be_alone) in
+            [(IPV4, HELD4, MAY_BE_ALONE4), (IPV6, HELD6, MAY_BE_ALONE6)]
+        {
             self.rule(chain, |e| e.address_in(ether_type, addresses, held).within(lease).accept());
-            self.rule(chain, |e| e.address_in(ether_type, addresses, held).in_set(may_be_alone).within(alone).accept());
+            self.rule(chain, |e| {
+                e.address_in(ether_type, addresses, held)
+                    .in_set(may_be_alone)
+                    .within(alone)
+                    .accept()
+            });
             self.rule(chain, |e| e.address_in(ether_type, addresses, held).drop_packet());
         }
     }
@@ -561,8 +612,9 @@ const INET_OUTPUT: u32 = 3;
 // enum nft_meta_keys.
 const META_OIFNAME: u32 = 7;
 
-// Offsets from the first byte of the frame (NFT_PAYLOAD_LL_HEADER). Kernels before late 2026 place the network header four
-// bytes too late in one case: a packet socket sends through a VLAN interface over a card without VLAN offload.
+// Offsets from the first byte of the frame (NFT_PAYLOAD_LL_HEADER). Kernels before late 2026 place
+// the network header four bytes too late in one case: a packet socket sends through a VLAN
+// interface over a card without VLAN offload.
 
 /// Offset of the network header, after the Ethernet header.
 const PACKET: u32 = 14;
@@ -602,12 +654,14 @@ enum FrameKind {
 }
 
 impl Expressions<'_> {
-    /// Converts an offset in the frame to a header and an offset in that header. The output hooks have no Ethernet header yet.
+    /// Converts an offset in the frame to a header and an offset in that header. The output hooks
+    /// have no Ethernet header yet.
     const fn locate(&self, offset: u32) -> (u32, u32) {
         if self.family == FAMILY_NETDEV { (LINK, offset) } else { (NETWORK, offset - PACKET) }
     }
 
-    /// Converts an offset as [`Self::locate`] does, for bytes that a rule rewrites in a neighbour discovery packet.
+    /// Converts an offset as [`Self::locate`] does, for bytes that a rule rewrites in a neighbour
+    /// discovery packet.
     const fn locate_for_write(&self, offset: u32, rewrite: Rewrite) -> (u32, u32) {
         match rewrite {
             Rewrite::ByFrame => self.locate(offset),
@@ -621,12 +675,16 @@ impl Expressions<'_> {
         self.load(base, offset, length, 0)
     }
 
-    /// Matches the frame's own EtherType. A packet socket may declare another protocol. On the output hooks, the version of IP
-    /// takes its place.
+    /// Matches the frame's own EtherType. A packet socket may declare another protocol. On the
+    /// output hooks, the version of IP takes its place.
     fn ether_type(&mut self, value: u16) -> &mut Self {
         match self.family {
             FAMILY_NETDEV => self.frame(12, 2).equals(&value.to_be_bytes()),
-            _ => self.frame(PACKET, 1).bits(&[0xf0], &[0]).equals(&[if value == IPV6 { 0x60 } else { 0x40 }]),
+            _ => self.frame(PACKET, 1).bits(&[0xf0], &[0]).equals(&[if value == IPV6 {
+                0x60
+            } else {
+                0x40
+            }]),
         }
     }
 
@@ -690,8 +748,9 @@ impl Expressions<'_> {
         )
     }
 
-    /// Sets the override flag of an advertisement (RFC 4861, 4.4). A VIP has one owner, so the receiver must replace
-    /// any other MAC address that it knows. Linux omits the flag in answers to unicast solicitations (`ndisc_recv_ns`).
+    /// Sets the override flag of an advertisement (RFC 4861, 4.4). A VIP has one owner, so the
+    /// receiver must replace any other MAC address that it knows. Linux omits the flag in answers
+    /// to unicast solicitations (`ndisc_recv_ns`).
     fn set_override_flag(&mut self, rewrite: Option<Rewrite>) -> &mut Self {
         let Some(rewrite) = rewrite else { return self };
         self.frame(ND_FLAGS, 4).bits(&(!OVERRIDE).to_be_bytes(), &OVERRIDE.to_be_bytes());
@@ -718,7 +777,8 @@ mod tests {
 
     #[test]
     fn every_interface_names_its_chain() {
-        for (interface, chain) in [("eth0.100", "egress-eth0.100"), ("lan+", "egress-lan/2b"), ("é", "egress-/c3/a9")]
+        for (interface, chain) in
+            [("eth0.100", "egress-eth0.100"), ("lan+", "egress-lan/2b"), ("é", "egress-/c3/a9")]
         {
             let interface = InterfaceName::new(interface).unwrap();
             assert_eq!(chain_name(EGRESS, &interface), chain);

@@ -1,19 +1,20 @@
-//! The fence worker renews the leases in the kernel, so that the event loop need not wait for the firewalls of other programs.
+//! The fence worker renews the leases in the kernel, so that the event loop need not wait for the
+//! firewalls of other programs.
 //!
-//! The kernel runs one nftables transaction at a time in a network namespace. While another program loads a large
-//! ruleset, every other transaction waits, for hundreds of milliseconds. An event loop that waits too sends no
-//! heartbeat, and the node loses its VIPs.
+//! The kernel runs one nftables transaction at a time in a network namespace. While another program
+//! loads a large ruleset, every other transaction waits, for hundreds of milliseconds. An event
+//! loop that waits too sends no heartbeat, and the node loses its VIPs.
 //!
 //! Three changes need not wait for the kernel:
 //! - A later end of a lease, which takes a transaction only if frames cannot extend it.
 //!   Until then the kernel only ends the answers earlier. The end is absolute, so a renewal
 //!   that arrives after it has no effect.
-//! - The interfaces with the fence. No VIP starts there before, because every other change first completes the waiting
-//!   ones.
+//! - The interfaces with the fence. No VIP starts there before, because every other change first
+//!   completes the waiting ones.
 //! - A new table after another program deleted it. To wait would not bring it sooner.
 //!
-//! All other changes are in the kernel when the call returns. So a node tells the truth when it reports that it stopped
-//! a VIP or gave up its lease.
+//! All other changes are in the kernel when the call returns. So a node tells the truth when it
+//! reports that it stopped a VIP or gave up its lease.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -73,7 +74,8 @@ impl Changes {
     }
 }
 
-/// Whether the kernel may get the new state later, because the state changes nothing in the fence but to extend a lease.
+/// Whether the kernel may get the new state later, because the state changes nothing in the fence
+/// but to extend a lease.
 fn may_wait(old: &HostState, new: &HostState) -> bool {
     if !keeps_or_extends(old.lease, new.lease) || !keeps_or_extends(old.alone, new.alone) {
         return false;
@@ -82,7 +84,9 @@ fn may_wait(old: &HostState, new: &HostState) -> bool {
         return false;
     }
     let changed = new.vips.changed_since(&old.vips);
-    changed.iter().all(|vip| old.vips.attachment(*vip).is_some() == new.vips.attachment(*vip).is_some())
+    changed
+        .iter()
+        .all(|vip| old.vips.attachment(*vip).is_some() == new.vips.attachment(*vip).is_some())
 }
 
 /// Whether the end of a lease is unchanged, or moves later while the lease still lasts.
@@ -95,8 +99,8 @@ fn keeps_or_extends(old: Option<Instant>, new: Option<Instant>) -> bool {
 
 #[derive(Debug)]
 struct ForwardingTables {
-    /// Always lock this before `pending`, so that changes taken from there are in the kernel before another thread gets
-    /// the fence.
+    /// Always lock this before `pending`, so that changes taken from there are in the kernel before
+    /// another thread gets the fence.
     fence: Mutex<Fence>,
     pending: Mutex<Pending>,
     changed: Condvar,
@@ -128,8 +132,9 @@ impl ForwardingTables {
 
     /// Waits until a change is pending. Returns false once the thread must end.
     fn wait_for_changes(&self) -> bool {
-        let woken =
-            self.changed.wait_while(lock(&self.pending), |pending| pending.changes.is_empty() && !pending.ended);
+        let woken = self.changed.wait_while(lock(&self.pending), |pending| {
+            pending.changes.is_empty() && !pending.ended
+        });
         !woken.unwrap_or_else(PoisonError::into_inner).ended
     }
 
@@ -229,7 +234,8 @@ impl FenceWorker {
         pending.is_placing || pending.changes.interfaces.is_some()
     }
 
-    /// Rebuilds the table after another program changed it. Does not wait for the kernel, which may be at work for that program.
+    /// Rebuilds the table after another program changed it. Does not wait for the kernel, which may
+    /// be at work for that program.
     pub fn rebuild(&self) {
         lock(&self.shared.pending).changes.rebuild = true;
         self.shared.changed.notify_one();

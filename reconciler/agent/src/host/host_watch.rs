@@ -1,5 +1,6 @@
-//! Detects host settings that other programs may change while the daemon runs, and that endanger its VIPs. They become notes
-//! in the status. If the kernel ignores ARP requests, this module also builds the replies.
+//! Detects host settings that other programs may change while the daemon runs, and that endanger
+//! its VIPs. They become notes in the status. If the kernel ignores ARP requests, this module also
+//! builds the replies.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -13,13 +14,16 @@ use rendezvip_core::note::{Note, Reason};
 use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::frame::{Body, Frame};
 
-/// Maximum difference in speed between two clocks (docs/internals/protocol.md), in parts per million.
+/// Maximum difference in speed between two clocks (docs/internals/protocol.md), in parts per
+/// million.
 pub const MAX_RATE_PPM: i64 = 10_000;
 
-/// Value of `arp_ignore` with which the kernel answers no ARP request (Documentation/networking/ip-sysctl.rst).
+/// Value of `arp_ignore` with which the kernel answers no ARP request
+/// (Documentation/networking/ip-sysctl.rst).
 const IGNORES_ALL: u8 = 8;
 
-/// Whether the kernel answers ARP requests on an interface. The higher value of `all` and the interface applies.
+/// Whether the kernel answers ARP requests on an interface. The higher value of `all` and the
+/// interface applies.
 pub fn answers_arp(interface: &InterfaceName) -> bool {
     let ignores = |conf: &str| {
         let path = format!("/proc/sys/net/ipv4/conf/{conf}/arp_ignore");
@@ -28,8 +32,13 @@ pub fn answers_arp(interface: &InterfaceName) -> bool {
     !ignores("all") && !ignores(interface.as_str())
 }
 
-/// The reply to an ARP request that the kernel ignores, if `holds` says that this node serves the VIP on that interface.
-pub fn reply_for_kernel(request: &[u8], interface: &LocalInterface, holds: impl Fn(Vip) -> bool) -> Option<Vec<u8>> {
+/// The reply to an ARP request that the kernel ignores, if `holds` says that this node serves the
+/// VIP on that interface.
+pub fn reply_for_kernel(
+    request: &[u8],
+    interface: &LocalInterface,
+    holds: impl Fn(Vip) -> bool,
+) -> Option<Vec<u8>> {
     let frame = Frame::parse(request).ok()?;
     if !matches!(frame.body, Body::Arp(_)) {
         return None;
@@ -37,7 +46,8 @@ pub fn reply_for_kernel(request: &[u8], interface: &LocalInterface, holds: impl 
     Some(answer(&frame, interface, holds)?.to_bytes())
 }
 
-/// The address of this node in the repository, if no interface of the host has it. The other nodes cannot reach this one then.
+/// The address of this node in the repository, if no interface of the host has it. The other nodes
+/// cannot reach this one then.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MissingAddress {
     /// The address in the repository.
@@ -83,9 +93,12 @@ pub fn is_link_local(address: IpAddr) -> bool {
     }
 }
 
-/// The notes for the status, if another program changed the host so that it endangers VIPs. `silent` lists the interfaces on which the
-/// kernel answers no ARP request.
-pub fn notes<'a>(silent: impl Iterator<Item = &'a InterfaceName>, missing: Option<&MissingAddress>) -> Vec<Note> {
+/// The notes for the status, if another program changed the host so that it endangers VIPs.
+/// `silent` lists the interfaces on which the kernel answers no ARP request.
+pub fn notes<'a>(
+    silent: impl Iterator<Item = &'a InterfaceName>,
+    missing: Option<&MissingAddress>,
+) -> Vec<Note> {
     describe(silent, missing, clock::discipline().map_or(0, |discipline| discipline.rate_ppm))
 }
 
@@ -102,7 +115,10 @@ fn describe<'a>(
     let names: Vec<&str> = silent.map(InterfaceName::as_str).collect();
     let mut notes = Vec::new();
     if let Some(missing) = missing {
-        notes.push(Note::new(Reason::AddressMissing, format!("{}: {missing}", MissingAddress::CODE)));
+        notes.push(Note::new(
+            Reason::AddressMissing,
+            format!("{}: {missing}", MissingAddress::CODE),
+        ));
     }
     if !names.is_empty() {
         notes.push(setting(&format!(
@@ -112,8 +128,9 @@ fn describe<'a>(
     }
     if rate_ppm.abs() > MAX_RATE_PPM {
         let percent = rate_ppm.abs() / 10_000;
-        let message =
-            format!("RV0330: the clocks run more than {percent} % too fast or too slow; leases allow for 1 %");
+        let message = format!(
+            "RV0330: the clocks run more than {percent} % too fast or too slow; leases allow for 1 %"
+        );
         notes.push(setting(&message));
     }
     notes
@@ -133,7 +150,8 @@ mod tests {
             here: vec!["10.99.0.77".parse().unwrap(), "10.98.0.1".parse().unwrap()],
         };
         let notes = describe([eth0].iter(), Some(&missing), -83_300);
-        let notes: Vec<String> = notes.iter().map(|note| format!("{}: {}", note.reason, note.message)).collect();
+        let notes: Vec<String> =
+            notes.iter().map(|note| format!("{}: {}", note.reason, note.message)).collect();
         insta::assert_snapshot!(notes.join("\n"), @"
         AddressMissing: RV0350: the host lacks 10.99.0.10, the address of its Node in the repository, and has 10.99.0.77, 10.98.0.1
         HostSetting: host setting: RV0322: arp_ignore is 8 on eth0: the daemon answers for its VIPs, and nobody for this host's own address
@@ -150,8 +168,12 @@ mod tests {
         ]
         .concat();
         let eth0 = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 1]));
-        let reply = reply_for_kernel(&request, &eth0, |vip| vip.to_string() == "10.99.0.100").unwrap();
-        assert_eq!((&reply[..6], &reply[22..32]), (&request[6..12], &[2, 0, 0, 0, 0, 1, 10, 99, 0, 100][..]));
+        let reply =
+            reply_for_kernel(&request, &eth0, |vip| vip.to_string() == "10.99.0.100").unwrap();
+        assert_eq!(
+            (&reply[..6], &reply[22..32]),
+            (&request[6..12], &[2, 0, 0, 0, 0, 1, 10, 99, 0, 100][..])
+        );
         assert_eq!(reply_for_kernel(&request, &eth0, |_| false), None);
     }
 }

@@ -1,8 +1,9 @@
-//! Lifelines are the addresses of other hosts that this node needs to fetch the next commit. No commit may take them away, so
-//! they cannot be VIPs here, and the host reaches them from its own address. `source::git::way` finds them.
+//! Lifelines are the addresses of other hosts that this node needs to fetch the next commit. No
+//! commit may take them away, so they cannot be VIPs here, and the host reaches them from its own
+//! address. `source::git::way` finds them.
 //!
-//! A cluster may serve its own name server, or the proxy in front of its git server. Such an address is no lifeline: it was a VIP before
-//! git used it, or a peer serves it.
+//! A cluster may serve its own name server, or the proxy in front of its git server. Such an
+//! address is no lifeline: it was a VIP before git used it, or a peer serves it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -52,7 +53,8 @@ pub struct Way {
 pub struct Lifelines(BTreeMap<IpAddr, Role>);
 
 impl Lifelines {
-    /// The lifelines after a fetch. `was_vip` tells whether a revision before the fetched one declares an address.
+    /// The lifelines after a fetch. `was_vip` tells whether a revision before the fetched one
+    /// declares an address.
     pub fn after(&self, way: Way, was_vip: impl Fn(IpAddr) -> bool) -> Self {
         let mut found = way.addresses;
         found.retain(|address, _| self.0.contains_key(address) || !was_vip(*address));
@@ -62,22 +64,29 @@ impl Lifelines {
         Self(found)
     }
 
-    /// The lifelines without addresses that a node of the cluster serves. A node with an empty disk takes those for another host's.
+    /// The lifelines without addresses that a node of the cluster serves. A node with an empty disk
+    /// takes those for another host's.
     pub fn without(&self, is_served: impl Fn(IpAddr) -> bool) -> Self {
         let mut remaining = self.0.clone();
         remaining.retain(|address, _| !is_served(*address));
         Self(remaining)
     }
 
-    /// The addresses that cannot be VIPs, each with the reason. An address that `allow.prefixes` lists by itself is a VIP on purpose.
+    /// The addresses that cannot be VIPs, each with the reason. An address that `allow.prefixes`
+    /// lists by itself is a VIP on purpose.
     ///
-    /// `is_probed` tells whether an address stays off this host while another host on the segment answers for it. That is enough for a name
-    /// server, which is often a VIP that keepalived is about to give up.
-    pub fn reserved(&self, allowed: &[IpNet], is_probed: impl Fn(IpAddr) -> bool) -> Vec<(IpAddr, String)> {
+    /// `is_probed` tells whether an address stays off this host while another host on the segment
+    /// answers for it. That is enough for a name server, which is often a VIP that keepalived is
+    /// about to give up.
+    pub fn reserved(
+        &self,
+        allowed: &[IpNet],
+        is_probed: impl Fn(IpAddr) -> bool,
+    ) -> Vec<(IpAddr, String)> {
         let mut reserved = Vec::new();
         for (&address, &role) in &self.0 {
-            let may_be_vip =
-                allowed.contains(&IpNet::from(address)) || (role == Role::NameServer && is_probed(address));
+            let may_be_vip = allowed.contains(&IpNet::from(address))
+                || (role == Role::NameServer && is_probed(address));
             if !may_be_vip {
                 reserved.push((address, role.description().to_owned()));
             }
@@ -85,17 +94,22 @@ impl Lifelines {
         reserved
     }
 
-    /// The uplink routes that divert no lifeline. The route to an uplink's subnet is left out if that subnet contains a lifeline other than a router.
+    /// The uplink routes that divert no lifeline. The route to an uplink's subnet is left out if
+    /// that subnet contains a lifeline other than a router.
     pub fn safe_routes(&self, routes: &BTreeSet<UplinkRoute>) -> Arc<BTreeSet<UplinkRoute>> {
         let diverts = |route: &UplinkRoute| {
             route.gateway.is_none()
-                && self.0.iter().any(|(address, role)| *role != Role::Router && route.to.contains(address))
+                && self
+                    .0
+                    .iter()
+                    .any(|(address, role)| *role != Role::Router && route.to.contains(address))
         };
         Arc::new(routes.iter().filter(|route| !diverts(route)).cloned().collect())
     }
 
-    /// Keeps git's connections on the host's own address: a firewall may not know the VIP, or no route may lead back to it. A name server
-    /// that a pool names by its single address gets the VIP as the source, as zone transfers need it.
+    /// Keeps git's connections on the host's own address: a firewall may not know the VIP, or no
+    /// route may lead back to it. A name server that a pool names by its single address gets the
+    /// VIP as the source, as zone transfers need it.
     pub fn exempt(&self, senders: &Arc<Senders>) -> Arc<Senders> {
         let mut exempted = Arc::clone(senders);
         if senders.networks.is_empty() {
@@ -124,21 +138,28 @@ mod tests {
     }
 
     fn way(addresses: &[(u8, Role)], is_complete: bool) -> Way {
-        Way { addresses: addresses.iter().map(|(last, role)| (address(*last), *role)).collect(), is_complete }
+        Way {
+            addresses: addresses.iter().map(|(last, role)| (address(*last), *role)).collect(),
+            is_complete,
+        }
     }
 
     fn reserved(lifelines: &Lifelines, allowed: &[IpNet], is_probed: bool) -> Vec<IpAddr> {
         lifelines.reserved(allowed, |_| is_probed).into_iter().map(|(address, _)| address).collect()
     }
 
-    /// The second commit finds the address declared by the first. A failed lookup proves nothing, a successful one does.
+    /// The second commit finds the address declared by the first. A failed lookup proves nothing, a
+    /// successful one does.
     #[test]
     fn lifeline_lasts_until_the_server_moves() {
         let first = Lifelines::default().after(way(&[(7, Role::Server)], true), |_| false);
         let is_declared = |it| it == address(7);
         assert_eq!(first.after(way(&[(7, Role::Server)], true), is_declared), first);
         assert_eq!(first.after(way(&[], false), is_declared), first);
-        assert_eq!(reserved(&first.after(way(&[(8, Role::Server)], true), is_declared), &[], true), [address(8)]);
+        assert_eq!(
+            reserved(&first.after(way(&[(8, Role::Server)], true), is_declared), &[], true),
+            [address(8)]
+        );
     }
 
     #[test]
@@ -150,7 +171,10 @@ mod tests {
         assert_eq!(reinstalled.without(|it| it == address(53)), upgraded);
         assert_eq!(reserved(&reinstalled, &[], false), [address(7), address(53)]);
         assert_eq!(reserved(&reinstalled, &[], true), [address(7)]);
-        assert_eq!(reserved(&reinstalled, &["10.99.0.0/24".parse().unwrap(), address(7).into()], false), [address(53)]);
+        assert_eq!(
+            reserved(&reinstalled, &["10.99.0.0/24".parse().unwrap(), address(7).into()], false),
+            [address(53)]
+        );
     }
 
     #[test]
@@ -158,8 +182,16 @@ mod tests {
         let all = way(&[(1, Role::Router), (7, Role::Server), (53, Role::NameServer)], true);
         let lifelines = Lifelines::default().after(all, |_| false);
         let exempt = |to: &[&str]| {
-            let networks = to.iter().map(|net| (net.parse().unwrap(), "10.99.0.100".parse().unwrap())).collect();
-            Vec::from_iter(lifelines.exempt(&Arc::new(Senders { networks, ..Senders::default() })).nodes.clone())
+            let networks = to
+                .iter()
+                .map(|net| (net.parse().unwrap(), "10.99.0.100".parse().unwrap()))
+                .collect();
+            Vec::from_iter(
+                lifelines
+                    .exempt(&Arc::new(Senders { networks, ..Senders::default() }))
+                    .nodes
+                    .clone(),
+            )
         };
         assert!(exempt(&[]).is_empty());
         assert_eq!(exempt(&["0.0.0.0/0"]), [address(7), address(53)]);

@@ -1,7 +1,8 @@
-//! Remembers the links that this host has lost recently. Open connections of a VIP that moved away cannot continue here if they
-//! need such a link.
+//! Remembers the links that this host has lost recently. Open connections of a VIP that moved away
+//! cannot continue here if they need such a link.
 //!
-//! A gateway routes between all its interfaces, also those that carry no VIP. So the loss of any link ends its connections.
+//! A gateway routes between all its interfaces, also those that carry no VIP. So the loss of any
+//! link ends its connections.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +17,8 @@ use rendezvip_core::vip::Vip;
 
 /// A link that returns within this time breaks no connection.
 const GRACE_PERIOD: Duration = Duration::from_millis(300);
-/// How long a loss counts, because it may be the reason for a later move. By then no connection uses the link.
+/// How long a loss counts, because it may be the reason for a later move. By then no connection
+/// uses the link.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 
 /// An interface while it had a link and an address.
@@ -34,7 +36,9 @@ pub struct LostLinks(BTreeMap<InterfaceName, Link>);
 impl LostLinks {
     /// Records the current interfaces of the host.
     pub fn update(&mut self, now: Instant, host: &Snapshot) {
-        let has_ports = |bridge: &Interface| host.interfaces.values().any(|port| port.bridge == Some(bridge.index));
+        let has_ports = |bridge: &Interface| {
+            host.interfaces.values().any(|port| port.bridge == Some(bridge.index))
+        };
         self.0.retain(|name, link| {
             // A bridge for containers loses its link with the last of them.
             let is_unused = link.is_bridge && !host.named(name.as_str()).is_some_and(has_ports);
@@ -48,7 +52,10 @@ impl LostLinks {
             }
             let own = interface.host_addresses().filter(|own| !is_link_local(own.address));
             let subnets = own.filter_map(|address| address.with_prefix()).collect();
-            self.0.insert(interface.name.clone(), Link { subnets, is_bridge: has_ports(interface), lost_at: None });
+            self.0.insert(
+                interface.name.clone(),
+                Link { subnets, is_bridge: has_ports(interface), lost_at: None },
+            );
         }
     }
 
@@ -61,7 +68,8 @@ impl LostLinks {
             }
             // The address may have moved to a bridge or a bond.
             let mut working = self.0.values().filter(|other| other.lost_at.is_none());
-            let is_replaced = working.any(|other| other.subnets == link.subnets || (!is_gateway && other.reaches(vip)));
+            let is_replaced = working
+                .any(|other| other.subnets == link.subnets || (!is_gateway && other.reaches(vip)));
             if !is_replaced {
                 return Some(name);
             }
@@ -94,11 +102,17 @@ mod tests {
         Instant::ZERO + Duration::from_secs(seconds)
     }
 
-    /// Each interface has a name, an address in a /24 or none, a link or none, and the index of its bridge.
+    /// Each interface has a name, an address in a /24 or none, a link or none, and the index of its
+    /// bridge.
     fn host(interfaces: &[(&str, &str, bool, Option<u32>)]) -> Snapshot {
         let interfaces = (2..).zip(interfaces).map(|(index, &(name, address, running, bridge))| {
-            let address =
-                address.parse().map(|address| Address { address, prefix: 24, protocol: 0, scope: 0, flags: 0 });
+            let address = address.parse().map(|address| Address {
+                address,
+                prefix: 24,
+                protocol: 0,
+                scope: 0,
+                flags: 0,
+            });
             let addresses = address.into_iter().map(|it| ((it.address, it.prefix), it)).collect();
             let name = InterfaceName::new(name).unwrap();
             let interface = Interface {
@@ -123,13 +137,17 @@ mod tests {
     /// The interface that a service on the LAN misses, and the one that a gateway misses.
     fn needed(links: &LostLinks, now: Instant) -> [Option<&str>; 2] {
         let vip = "10.0.0.1".parse().unwrap();
-        [false, true].map(|is_gateway| links.needed_by(now, vip, is_gateway).map(InterfaceName::as_str))
+        [false, true]
+            .map(|is_gateway| links.needed_by(now, vip, is_gateway).map(InterfaceName::as_str))
     }
 
     #[test]
     fn only_gateways_need_the_uplink() {
         let mut links = LostLinks::default();
-        links.update(at(0), &host(&[LAN, ("wan", "10.1.0.2", true, None), ("spare", "10.2.0.2", false, None)]));
+        links.update(
+            at(0),
+            &host(&[LAN, ("wan", "10.1.0.2", true, None), ("spare", "10.2.0.2", false, None)]),
+        );
         assert_eq!(needed(&links, at(1)), [None; 2], "the spare card never had a link");
         links.update(at(1), &host(&[LAN, ("wan", "10.1.0.2", false, None)]));
         assert_eq!(needed(&links, at(1)), [None; 2], "it may return at once");
@@ -142,7 +160,10 @@ mod tests {
     #[test]
     fn changed_bridges_are_no_loss() {
         let mut links = LostLinks::default();
-        links.update(at(0), &host(&[LAN, ("docker0", "10.1.0.1", true, None), ("veth0", "", true, Some(3))]));
+        links.update(
+            at(0),
+            &host(&[LAN, ("docker0", "10.1.0.1", true, None), ("veth0", "", true, Some(3))]),
+        );
         links.update(at(1), &host(&[LAN, ("docker0", "10.1.0.1", false, None)]));
         assert_eq!(needed(&links, at(2)), [None; 2], "the last container ended");
         links.update(at(2), &host(&[("lan", "", true, Some(3)), ("br0", "10.0.0.2", true, None)]));

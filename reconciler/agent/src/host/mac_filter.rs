@@ -1,8 +1,9 @@
-//! Adds virtual MAC addresses to the unicast filters of the network cards. They are memberships of a packet socket, so they end
-//! with the daemon.
+//! Adds virtual MAC addresses to the unicast filters of the network cards. They are memberships of
+//! a packet socket, so they end with the daemon.
 //!
-//! The kernel passes each address down to the cards below a VLAN or a bond. A card without a filter, or a bridge, becomes promiscuous.
-//! Each change waits for the kernel's lock over all interfaces, so the event loop must not call this module.
+//! The kernel passes each address down to the cards below a VLAN or a bond. A card without a
+//! filter, or a bridge, becomes promiscuous. Each change waits for the kernel's lock over all
+//! interfaces, so the event loop must not call this module.
 #![expect(unsafe_code, reason = "no crate wraps the options of packet sockets")]
 
 use std::collections::BTreeSet;
@@ -28,8 +29,8 @@ pub struct MacFilter {
 }
 
 impl MacFilter {
-    /// Makes the interfaces with these indices receive frames for exactly these addresses, and the advertisements of VRRP routers that
-    /// may use one of them. Returns the first refusal.
+    /// Makes the interfaces with these indices receive frames for exactly these addresses, and the
+    /// advertisements of VRRP routers that may use one of them. Returns the first refusal.
     pub fn follow(&mut self, wanted: &BTreeSet<(u32, MacAddr)>) -> Comparison {
         let wanted = &with_vrrp_groups(wanted);
         for (index, mac) in &self.added - wanted {
@@ -43,7 +44,9 @@ impl MacFilter {
                 Ok(()) => {
                     self.added.insert((index, mac));
                 }
-                Err(error) => result = result.and(Err(format!("cannot receive frames for {mac}: {error}"))),
+                Err(error) => {
+                    result = result.and(Err(format!("cannot receive frames for {mac}: {error}")))
+                }
             }
         }
         result
@@ -57,11 +60,18 @@ impl MacFilter {
         let mr_type = if mac.is_multicast() { PACKET_MR_MULTICAST } else { PACKET_MR_UNICAST };
         let mut mr_address = [0; 8];
         mr_address[..6].copy_from_slice(&mac.0);
-        let request = libc::packet_mreq { mr_ifindex: index.cast_signed(), mr_type, mr_alen: 6, mr_address };
+        let request =
+            libc::packet_mreq { mr_ifindex: index.cast_signed(), mr_type, mr_alen: 6, mr_address };
         let length = size_of_val(&request) as libc::socklen_t;
         // SAFETY: the pointer is to a value that lives through the call, and the length is its own.
         let answer = unsafe {
-            libc::setsockopt(socket.as_raw_fd(), libc::SOL_PACKET, option, (&raw const request).cast(), length)
+            libc::setsockopt(
+                socket.as_raw_fd(),
+                libc::SOL_PACKET,
+                option,
+                (&raw const request).cast(),
+                length,
+            )
         };
         if answer == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }

@@ -1,5 +1,5 @@
-//! The interfaces to this host's kernel: the fence, addresses, routes, and the tables for open connections. The engine decides
-//! what the host should have, and these modules set it up.
+//! The interfaces to this host's kernel: the fence, addresses, routes, and the tables for open
+//! connections. The engine decides what the host should have, and these modules set it up.
 
 pub mod address_worker;
 pub mod between_runs;

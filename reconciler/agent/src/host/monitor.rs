@@ -1,4 +1,5 @@
-//! Keeps a snapshot of this host's interfaces and addresses up to date from the kernel's notifications, and reports each change.
+//! Keeps a snapshot of this host's interfaces and addresses up to date from the kernel's
+//! notifications, and reports each change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,26 +22,30 @@ pub struct Monitor {
     snapshot: Snapshot,
     /// Port of the socket that this program changes addresses with.
     own_port: Option<u32>,
-    /// The whole state, which another thread reads after the kernel dropped notifications. Later notifications wait in the socket.
+    /// The whole state, which another thread reads after the kernel dropped notifications. Later
+    /// notifications wait in the socket.
     resync: Option<Receiver<Result<Snapshot, HostError>>>,
 }
 
 impl Monitor {
-    /// Subscribes to notifications and then reads the current state, in this order, so that no change is missed.
+    /// Subscribes to notifications and then reads the current state, in this order, so that no
+    /// change is missed.
     pub fn open() -> Result<Self, HostError> {
         let mut events = Channel::open(NETLINK_ROUTE)
             .map_err(|error| HostError::admin("open", "a netlink socket", errno(&error)))?;
         events.set_buffers(64 * 1024, 8 << 20);
         for group in GROUPS {
-            events.join(group).map_err(|error| HostError::admin("follow", "the kernel's notices", errno(&error)))?;
+            events.join(group).map_err(|error| {
+                HostError::admin("follow", "the kernel's notices", errno(&error))
+            })?;
         }
         let mut netlink = Netlink::open()?;
         let snapshot = netlink.snapshot()?;
         Ok(Self { events, netlink, snapshot, own_port: None, resync: None })
     }
 
-    /// Ignores removals by the socket with this port, because this program made them itself. (The kernel names the
-    /// socket only for IPv4.)
+    /// Ignores removals by the socket with this port, because this program made them itself. (The
+    /// kernel names the socket only for IPv4.)
     #[must_use]
     pub fn ignoring(self, port: u32) -> Self {
         Self { own_port: Some(port), ..self }
@@ -62,8 +67,9 @@ impl Monitor {
         &self.snapshot
     }
 
-    /// Reads pending notifications into `changes`, without waiting. If the kernel dropped some, another thread reads the whole
-    /// state again, because that waits for whoever holds the kernel's interface lock. A later call reports the differences.
+    /// Reads pending notifications into `changes`, without waiting. If the kernel dropped some,
+    /// another thread reads the whole state again, because that waits for whoever holds the
+    /// kernel's interface lock. A later call reports the differences.
     pub fn read(&mut self, changes: &mut Vec<Change>) -> Result<(), HostError> {
         if let Some(reading) = &self.resync {
             let Ok(later) = reading.try_recv() else { return Ok(()) };
@@ -94,7 +100,9 @@ impl Monitor {
                     self.events.drain();
                     return self.start_resync();
                 }
-                Err(error) => return Err(HostError::admin("follow", "the kernel's notices", errno(&error))),
+                Err(error) => {
+                    return Err(HostError::admin("follow", "the kernel's notices", errno(&error)));
+                }
             }
         }
     }
@@ -105,7 +113,8 @@ impl Monitor {
             let snapshot = Netlink::open().and_then(|mut netlink| netlink.snapshot());
             let _ = done.send(snapshot);
         };
-        thread::start("interfaces", read).map_err(|error| HostError::admin("start", "a thread", errno(&error)))?;
+        thread::start("interfaces", read)
+            .map_err(|error| HostError::admin("start", "a thread", errno(&error)))?;
         self.resync = Some(reading);
         Ok(())
     }

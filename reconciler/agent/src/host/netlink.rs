@@ -1,16 +1,18 @@
 //! Reads and changes the interfaces, addresses and local routes of this host, over rtnetlink.
 //!
-//! The agent marks its addresses and routes with protocol 118 (IFA_PROTO, rtm_protocol), and recognises them by it
-//! after a crash. Kernels before 5.18 forget the protocol of an address, so it also has a metric that no other program uses. A lingering VIP has a route of type local on `lo` instead of an address: the host accepts its
-//! traffic, and `ip addr` does not show it.
+//! The agent marks its addresses and routes with protocol 118 (IFA_PROTO, rtm_protocol), and
+//! recognises them by it after a crash. Kernels before 5.18 forget the protocol of an address, so
+//! it also has a metric that no other program uses. A lingering VIP has a route of type local on
+//! `lo` instead of an address: the host accepts its traffic, and `ip addr` does not show it.
 //!
 //! A VIP is not the source of the host's own traffic, unless a route says so (`source_routes`):
-//! - An IPv4 VIP on an interface is a /32 of scope global, which the kernel lists behind the interface's own address.
-//!   The kernel and programs (kubelet, flannel, `hostname -I`) take the first one. If the interface later gets another
-//!   address of its own, the VIPs move behind it ([`Netlink::ahead_of_own`]). The kernel would always list a VIP of
-//!   scope host first.
-//! - An IPv6 VIP is a /128 without duplicate address detection and with preferred lifetime 0. The kernel lists the
-//!   newest IPv6 address first, so programs that take the first one may take a VIP for the host's address.
+//! - An IPv4 VIP on an interface is a /32 of scope global, which the kernel lists behind the
+//!   interface's own address. The kernel and programs (kubelet, flannel, `hostname -I`) take the
+//!   first one. If the interface later gets another address of its own, the VIPs move behind it
+//!   ([`Netlink::ahead_of_own`]). The kernel would always list a VIP of scope host first.
+//! - An IPv6 VIP is a /128 without duplicate address detection and with preferred lifetime 0. The
+//!   kernel lists the newest IPv6 address first, so programs that take the first one may take a VIP
+//!   for the host's address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -22,8 +24,8 @@ use ipnet::IpNet;
 use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::tlv::{
-    Channel, Control, Message, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REQUEST, Writer,
-    address, attribute, attributes, messages, ne32, text, until_complete,
+    Channel, Control, Message, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL,
+    NLM_F_REQUEST, Writer, address, attribute, attributes, messages, ne32, text, until_complete,
 };
 use crate::system::error::{HostCode, HostError, errno};
 use rendezvip_core::name::InterfaceName;
@@ -46,8 +48,10 @@ const GETROUTE: u16 = libc::RTM_GETROUTE;
 const DELNEIGH: u16 = libc::RTM_DELNEIGH;
 const GETNEIGH: u16 = libc::RTM_GETNEIGH;
 /// The groups that announce changes of interfaces and addresses.
-pub(super) const GROUPS: [u32; 3] = [libc::RTNLGRP_LINK, libc::RTNLGRP_IPV4_IFADDR, libc::RTNLGRP_IPV6_IFADDR];
-/// The cause of a notification about an interface, and two of its values (include/uapi/linux/if_link.h).
+pub(super) const GROUPS: [u32; 3] =
+    [libc::RTNLGRP_LINK, libc::RTNLGRP_IPV4_IFADDR, libc::RTNLGRP_IPV6_IFADDR];
+/// The cause of a notification about an interface, and two of its values
+/// (include/uapi/linux/if_link.h).
 const IFLA_EVENT: u16 = 44;
 const EVENT_BONDING_FAILOVER: u32 = 3;
 const EVENT_NOTIFY_PEERS: u32 = 4;
@@ -60,13 +64,13 @@ const ARPHRD_ETHER: u16 = 1;
 const IPV4: u8 = libc::AF_INET as u8;
 const IPV6: u8 = libc::AF_INET6 as u8;
 
-/// Messages in one send. On a host with hundreds of IPv6 addresses, each takes up to half a millisecond. A kernel
-/// without preemption runs nothing else on that CPU before the call returns. Larger batches would hardly be
-/// faster.
+/// Messages in one send. On a host with hundreds of IPv6 addresses, each takes up to half a
+/// millisecond. A kernel without preemption runs nothing else on that CPU before the call returns.
+/// Larger batches would hardly be faster.
 const BATCH: usize = 16;
 
-/// IFA_RT_PRIORITY of the agent's addresses, and its value. It is meant for the route to an address's subnet, which a VIP does not
-/// need.
+/// IFA_RT_PRIORITY of the agent's addresses, and its value. It is meant for the route to an
+/// address's subnet, which a VIP does not need.
 const IFA_RT_PRIORITY: u16 = 9;
 const METRIC: u32 = 784_700_118;
 
@@ -101,10 +105,11 @@ impl Address {
         self.flags & libc::IFA_F_DADFAILED != 0
     }
 
-    /// Whether this host may send from this address. Duplicate address detection must have finished (RFC 4862, section 5.4),
-    /// unless the address is optimistic.
+    /// Whether this host may send from this address. Duplicate address detection must have finished
+    /// (RFC 4862, section 5.4), unless the address is optimistic.
     pub const fn may_speak(&self) -> bool {
-        !self.is_duplicate() && (self.flags & libc::IFA_F_TENTATIVE == 0 || self.flags & libc::IFA_F_OPTIMISTIC != 0)
+        !self.is_duplicate()
+            && (self.flags & libc::IFA_F_TENTATIVE == 0 || self.flags & libc::IFA_F_OPTIMISTIC != 0)
     }
 }
 
@@ -127,8 +132,9 @@ pub struct Interface {
     pub flags: i32,
     /// Index of the bridge, if it is a port of one.
     pub bridge: Option<u32>,
-    /// Whether it is a port of a bridge or a bond. The host's own traffic then uses the bridge or bond, and the port of
-    /// a bridge also carries traffic of others. (The interfaces of a VRF keep their own traffic.)
+    /// Whether it is a port of a bridge or a bond. The host's own traffic then uses the bridge or
+    /// bond, and the port of a bridge also carries traffic of others. (The interfaces of a VRF keep
+    /// their own traffic.)
     pub port: bool,
     /// The addresses, by address and prefix length.
     pub addresses: BTreeMap<(IpAddr, u8), Address>,
@@ -157,9 +163,11 @@ impl Interface {
         self.flags & libc::IFF_NOARP == 0
     }
 
-    /// Whether the host has an address of its own on this interface, beyond the link-local ones that every interface gets.
+    /// Whether the host has an address of its own on this interface, beyond the link-local ones
+    /// that every interface gets.
     pub fn has_own_address(&self) -> bool {
-        let is_link_local = |address: IpAddr| matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
+        let is_link_local =
+            |address: IpAddr| matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
         self.host_addresses().any(|own| !is_link_local(own.address))
     }
 
@@ -205,7 +213,11 @@ impl Snapshot {
     /// All addresses that the agent added, with the index of their interface.
     pub fn ours(&self) -> impl Iterator<Item = (u32, &Address)> {
         self.interfaces.values().flat_map(|interface| {
-            interface.addresses.values().filter(|address| address.is_ours()).map(|address| (interface.index, address))
+            interface
+                .addresses
+                .values()
+                .filter(|address| address.is_ours())
+                .map(|address| (interface.index, address))
         })
     }
 }
@@ -213,9 +225,11 @@ impl Snapshot {
 /// A change on this host, from a kernel notification or a dump.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// An interface appeared, or something other than its addresses changed: name, MAC, up, running, bridge.
+    /// An interface appeared, or something other than its addresses changed: name, MAC, up,
+    /// running, bridge.
     Link(u32),
-    /// An interface may be behind another switch port: a bond has failed over, or the guest has migrated.
+    /// An interface may be behind another switch port: a bond has failed over, or the guest has
+    /// migrated.
     Port,
     /// An interface disappeared, with all its addresses.
     LinkGone(Interface),
@@ -235,19 +249,21 @@ pub enum Edit {
         /// Index of the interface.
         interface: u32,
     },
-    /// Remove a VIP from an interface. Removes only the /32 or /128, never another program's address with a shorter
-    /// prefix. Succeeds if the VIP is already gone.
+    /// Remove a VIP from an interface. Removes only the /32 or /128, never another program's
+    /// address with a shorter prefix. Succeeds if the VIP is already gone.
     Remove {
         /// The VIP.
         vip: Vip,
         /// Index of the interface.
         interface: u32,
     },
-    /// Accept traffic for a VIP without its address. To leave no gap, put this before the `Remove` in the same list.
+    /// Accept traffic for a VIP without its address. To leave no gap, put this before the `Remove`
+    /// in the same list.
     Linger(Vip),
     /// Remove the local route of a lingering VIP.
     StopLingering(Vip),
-    /// Accept traffic for a VIP for a limited time, even without a daemon: the kernel removes the address itself.
+    /// Accept traffic for a VIP for a limited time, even without a daemon: the kernel removes the
+    /// address itself.
     Keep {
         /// The VIP, which becomes an address of `lo`.
         vip: Vip,
@@ -302,16 +318,26 @@ impl Edit {
 
     fn write(self, writer: &mut Writer, sequence: u32) {
         match self {
-            Self::Add { vip, interface } => {
-                write_address(writer, sequence, NEWADDR, NLM_F_CREATE | NLM_F_EXCL, vip, interface, FOREVER)
+            Self::Add { vip, interface } => write_address(
+                writer,
+                sequence,
+                NEWADDR,
+                NLM_F_CREATE | NLM_F_EXCL,
+                vip,
+                interface,
+                FOREVER,
+            ),
+            Self::Remove { vip, interface } => {
+                write_address(writer, sequence, DELADDR, 0, vip, interface, FOREVER)
             }
-            Self::Remove { vip, interface } => write_address(writer, sequence, DELADDR, 0, vip, interface, FOREVER),
             Self::Keep { vip, seconds } => {
                 let flags = NLM_F_CREATE | libc::NLM_F_REPLACE as u16;
                 write_address(writer, sequence, NEWADDR, flags, vip, LOOPBACK, seconds);
             }
             // Append, because the kernel's own route for the address may still be there.
-            Self::Linger(vip) => write_route(writer, sequence, NEWROUTE, NLM_F_CREATE | NLM_F_APPEND, vip),
+            Self::Linger(vip) => {
+                write_route(writer, sequence, NEWROUTE, NLM_F_CREATE | NLM_F_APPEND, vip)
+            }
             Self::StopLingering(vip) => write_route(writer, sequence, DELROUTE, 0, vip),
         }
     }
@@ -354,7 +380,15 @@ pub(super) const fn family(address: IpAddr) -> (u8, u8) {
 /// The lifetime of an address that only the agent removes.
 const FOREVER: u32 = u32::MAX;
 
-fn write_address(writer: &mut Writer, sequence: u32, kind: u16, flags: u16, vip: Vip, interface: u32, valid: u32) {
+fn write_address(
+    writer: &mut Writer,
+    sequence: u32,
+    kind: u16,
+    flags: u16,
+    vip: Vip,
+    interface: u32,
+    valid: u32,
+) {
     let (family, prefix) = family(vip.address());
     let scope = if vip.is_ipv4() && interface == LOOPBACK { SCOPE_HOST } else { 0 };
     let [a, b, c, d] = interface.to_ne_bytes();
@@ -407,7 +441,8 @@ impl Netlink {
         let channel = Channel::open(NETLINK_ROUTE)
             .map_err(|error| HostError::admin("open", "a netlink socket", errno(&error)))?;
         channel.set_buffers(1 << 20, 4 << 20);
-        // With strict checking the kernel itself leaves out the routes of other tables and protocols.
+        // With strict checking the kernel itself leaves out the routes of other tables and
+        // protocols.
         let _ = channel.socket().set_netlink_get_strict_chk(true);
         Ok(Self { channel })
     }
@@ -432,8 +467,8 @@ impl Netlink {
         self.channel.port()
     }
 
-    /// IPv4 VIPs that the kernel lists before the interface's own address. Programs that look for the host's address
-    /// take the first.
+    /// IPv4 VIPs that the kernel lists before the interface's own address. Programs that look for
+    /// the host's address take the first.
     pub fn ahead_of_own(&mut self, interface: u32) -> Result<Vec<Vip>, HostError> {
         until_complete(|error: &HostError| error.errno, || self.read_ahead_of_own(interface))
     }
@@ -459,11 +494,13 @@ impl Netlink {
         Ok(ahead)
     }
 
-    /// VIPs that an earlier daemon left for their connections ([`Edit::Keep`]), and how long they still stay.
+    /// VIPs that an earlier daemon left for their connections ([`Edit::Keep`]), and how long they
+    /// still stay.
     pub fn kept(&mut self) -> Result<BTreeMap<Vip, Duration>, HostError> {
         let mut kept = BTreeMap::new();
         self.dump(GETADDR, &[0; 8], |message| {
-            let lifetimes = message.body.get(8..).and_then(|rest| attribute(rest, libc::IFA_CACHEINFO));
+            let lifetimes =
+                message.body.get(8..).and_then(|rest| attribute(rest, libc::IFA_CACHEINFO));
             if let Some((LOOPBACK, address)) = parse_address(message.body)
                 && address.is_ours()
                 && let Ok(vip) = Vip::new(address.address)
@@ -476,7 +513,8 @@ impl Netlink {
         Ok(kept)
     }
 
-    /// Lists the edits after which the host has the results of `wanted`, and nothing else of the agent.
+    /// Lists the edits after which the host has the results of `wanted`, and nothing else of the
+    /// agent.
     pub fn edits_to(&mut self, wanted: &[Edit]) -> Result<Vec<Edit>, HostError> {
         let mut edits = until_complete(|error: &HostError| error.errno, || self.removals())?;
         let kept: BTreeSet<Edit> = wanted.iter().filter_map(|edit| edit.reverse()).collect();
@@ -485,7 +523,8 @@ impl Netlink {
         Ok(edits)
     }
 
-    /// Lists those of the `wanted` edits whose result the host lacks, and the removal of everything else of the agent.
+    /// Lists those of the `wanted` edits whose result the host lacks, and the removal of everything
+    /// else of the agent.
     pub fn differences(&mut self, wanted: &BTreeSet<Edit>) -> Result<Vec<Edit>, HostError> {
         let present = until_complete(|error: &HostError| error.errno, || self.removals())?;
         let mut surplus: BTreeSet<Edit> = present.into_iter().collect();
@@ -517,14 +556,16 @@ impl Netlink {
             let dumped = self.dump(GETROUTE, &fixed, |message| {
                 if let [_, _, _, _, TABLE_LOCAL, PROTOCOL, _, TYPE_LOCAL, ..] = message.body
                     && message.kind == NEWROUTE
-                    && let Some(destination) = message.body.get(12..).and_then(|body| attribute(body, libc::RTA_DST))
+                    && let Some(destination) =
+                        message.body.get(12..).and_then(|body| attribute(body, libc::RTA_DST))
                     && let Some(Ok(vip)) = address(destination).map(Vip::new)
                 {
                     edits.push(Edit::StopLingering(vip));
                 }
             });
             match dumped {
-                // A kernel without IPv6 has no such routes, and a namespace without any address has no such table.
+                // A kernel without IPv6 has no such routes, and a namespace without any address has
+                // no such table.
                 Err(error) if matches!(error.errno, Some(libc::EOPNOTSUPP | libc::ENOENT)) => {}
                 other => other?,
             }
@@ -543,7 +584,9 @@ impl Netlink {
             let existing = self.snapshot().unwrap_or_default();
             refused.retain(|(edit, error)| match edit {
                 Edit::Add { vip, interface } if error.errno == Some(libc::EEXIST) => {
-                    !existing.ours().any(|(index, address)| index == *interface && address.address == vip.address())
+                    !existing.ours().any(|(index, address)| {
+                        index == *interface && address.address == vip.address()
+                    })
                 }
                 _ => true,
             });
@@ -551,11 +594,12 @@ impl Netlink {
         refused
     }
 
-    /// Waits, at most `limit`, until the kernel accepts traffic for the addresses of these IPv6 VIPs.
+    /// Waits, at most `limit`, until the kernel accepts traffic for the addresses of these IPv6
+    /// VIPs.
     ///
-    /// The kernel acknowledges an IPv6 address first. One of its workers (addrconf_dad_work) adds the route later, on a
-    /// busy host by some milliseconds. A node that announces the VIP before that loses the traffic that arrives
-    /// meanwhile.
+    /// The kernel acknowledges an IPv6 address first. One of its workers (addrconf_dad_work) adds
+    /// the route later, on a busy host by some milliseconds. A node that announces the VIP before
+    /// that loses the traffic that arrives meanwhile.
     pub fn await_routes(&mut self, vips: &[Vip], limit: Duration) {
         const PAUSE: Duration = Duration::from_micros(500);
         let mut missing: Vec<Vip> = vips.iter().filter(|vip| !vip.is_ipv4()).copied().collect();
@@ -573,22 +617,26 @@ impl Netlink {
         self.way_out(destination)?.1
     }
 
-    /// The index of the interface by which the kernel would reach an address, and the gateway there, if any.
+    /// The index of the interface by which the kernel would reach an address, and the gateway
+    /// there, if any.
     pub fn way_out(&mut self, destination: IpAddr) -> Option<(u32, Option<IpAddr>)> {
         let mut next_hop = None;
         let _ = self.route_to(destination, |route| {
             let attributes = route.get(12..).unwrap_or_default();
             let gateway = attribute(attributes, libc::RTA_GATEWAY).and_then(address);
-            next_hop = attribute(attributes, libc::RTA_OIF).and_then(ne32).map(|index| (index, gateway));
+            next_hop =
+                attribute(attributes, libc::RTA_OIF).and_then(ne32).map(|index| (index, gateway));
         });
         next_hop
     }
 
-    /// The default gateways, IPv4 first, each with the index of its interface. These are the gateways to documentation addresses, which no
-    /// host has (RFC 5737, RFC 3849).
+    /// The default gateways, IPv4 first, each with the index of its interface. These are the
+    /// gateways to documentation addresses, which no host has (RFC 5737, RFC 3849).
     pub fn default_gateways(&mut self) -> Vec<(u32, IpAddr)> {
-        let unused: [IpAddr; 2] =
-            [Ipv4Addr::new(192, 0, 2, 1).into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()];
+        let unused: [IpAddr; 2] = [
+            Ipv4Addr::new(192, 0, 2, 1).into(),
+            Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
+        ];
         let mut gateways = Vec::new();
         for address in unused {
             if let Some((index, Some(gateway))) = self.way_out(address) {
@@ -606,7 +654,8 @@ impl Netlink {
         self.channel.ask(GETROUTE, NLM_F_ACK, &fixed, to, |message| each(message.body))
     }
 
-    /// Whether the VIP has a local route other than the one that lets it linger. True if the kernel does not answer.
+    /// Whether the VIP has a local route other than the one that lets it linger. True if the kernel
+    /// does not answer.
     pub fn has_route(&mut self, vip: Vip) -> bool {
         let mut has_route = false;
         let answer = self.route_to(vip.address(), |route| {
@@ -617,9 +666,10 @@ impl Netlink {
 
     /// Makes the kernel resolve a neighbour again if it waits in vain for the MAC address.
     ///
-    /// A request can get lost while the link or the switch's port is still coming up. The kernel repeats it only after
-    /// a second (neigh/retrans_time_ms), and holds back everything for the neighbour meanwhile. Once the entry is
-    /// deleted, the next datagram triggers a new request. Returns true if there was such an entry.
+    /// A request can get lost while the link or the switch's port is still coming up. The kernel
+    /// repeats it only after a second (neigh/retrans_time_ms), and holds back everything for the
+    /// neighbour meanwhile. Once the entry is deleted, the next datagram triggers a new request.
+    /// Returns true if there was such an entry.
     pub fn forget_unresolved(&mut self, interface: u32, neighbour: IpAddr) -> bool {
         // NUD_INCOMPLETE and NUD_FAILED (linux/neighbour.h).
         const UNRESOLVED: u16 = 0x01 | 0x20;
@@ -630,7 +680,8 @@ impl Netlink {
         let destination = |writer: &mut Writer| writer.put(libc::NDA_DST, &octets(neighbour));
         let mut state = 0;
         let found = self.channel.ask(GETNEIGH, NLM_F_ACK, &fixed, destination, |message| {
-            state = message.body.get(8..10).map_or(0, |state| u16::from_ne_bytes([state[0], state[1]]));
+            state =
+                message.body.get(8..10).map_or(0, |state| u16::from_ne_bytes([state[0], state[1]]));
         });
         if found.is_err() || state & UNRESOLVED == 0 {
             return false;
@@ -638,7 +689,8 @@ impl Netlink {
         self.channel.ask(DELNEIGH, NLM_F_ACK, &fixed, destination, |_| ()).is_ok()
     }
 
-    /// Sends up to [`BATCH`] edits in one system call, and passes each failed one to `refused` with its errno.
+    /// Sends up to [`BATCH`] edits in one system call, and passes each failed one to `refused` with
+    /// its errno.
     fn send(&mut self, edits: &[Edit], mut refused: impl FnMut(Edit, i32)) {
         if edits.is_empty() {
             return;
@@ -650,8 +702,8 @@ impl Netlink {
             edit.write(&mut self.channel.request, sequence);
             last = sequence;
         }
-        // The kernel processes the whole list before the call returns. It answers the last message, and each one that
-        // it refuses.
+        // The kernel processes the whole list before the call returns. It answers the last message,
+        // and each one that it refuses.
         self.channel.request.add_flags(NLM_F_ACK);
         self.channel.drain();
         if let Err(error) = self.channel.send(self.channel.request.bytes()) {
@@ -691,7 +743,12 @@ impl Netlink {
         }
     }
 
-    fn dump(&mut self, kind: u16, fixed: &[u8], each: impl FnMut(Message<'_>)) -> Result<(), HostError> {
+    fn dump(
+        &mut self,
+        kind: u16,
+        fixed: &[u8],
+        each: impl FnMut(Message<'_>),
+    ) -> Result<(), HostError> {
         let attributes = |writer: &mut Writer| {
             if kind == GETLINK {
                 writer.put_ne32(libc::IFLA_EXT_MASK, libc::RTEXT_FILTER_SKIP_STATS.cast_unsigned());
@@ -706,7 +763,10 @@ impl Netlink {
 /// Whether a notification about an interface asks programs to announce their addresses again.
 fn reports_port_change(body: &[u8]) -> bool {
     let Some(attributes) = body.get(16..) else { return false };
-    matches!(attribute(attributes, IFLA_EVENT).and_then(ne32), Some(EVENT_BONDING_FAILOVER | EVENT_NOTIFY_PEERS))
+    matches!(
+        attribute(attributes, IFLA_EVENT).and_then(ne32),
+        Some(EVENT_BONDING_FAILOVER | EVENT_NOTIFY_PEERS)
+    )
 }
 
 impl Snapshot {
@@ -728,9 +788,14 @@ impl Snapshot {
                 }
             }
             DELLINK => {
-                // A bridge sends DELLINK of family AF_BRIDGE when a port leaves it. The interface itself stays.
+                // A bridge sends DELLINK of family AF_BRIDGE when a port leaves it. The interface
+                // itself stays.
                 if message.body.first() == Some(&0)
-                    && let Some(gone) = message.body.get(4..).and_then(ne32).and_then(|i| self.interfaces.remove(&i))
+                    && let Some(gone) = message
+                        .body
+                        .get(4..)
+                        .and_then(ne32)
+                        .and_then(|i| self.interfaces.remove(&i))
                 {
                     changes.push(Change::LinkGone(gone));
                 }
@@ -787,8 +852,10 @@ fn parse_link(body: &[u8]) -> Option<Interface> {
     }
     let kind = u16::from_ne_bytes([fixed[2], fixed[3]]);
     let flags = ne32(&fixed[8..])?.cast_signed();
-    let mac = attribute(rest, libc::IFLA_ADDRESS).and_then(|mac| Some(MacAddr(mac.try_into().ok()?)));
-    let master = attribute(rest, libc::IFLA_LINKINFO).and_then(|info| attribute(info, libc::IFLA_INFO_SLAVE_KIND));
+    let mac =
+        attribute(rest, libc::IFLA_ADDRESS).and_then(|mac| Some(MacAddr(mac.try_into().ok()?)));
+    let master = attribute(rest, libc::IFLA_LINKINFO)
+        .and_then(|info| attribute(info, libc::IFLA_INFO_SLAVE_KIND));
     let master = master.and_then(text);
     Some(Interface {
         index: ne32(&fixed[4..])?,
@@ -825,7 +892,8 @@ fn parse_address(body: &[u8]) -> Option<(u32, Address)> {
             _ => {}
         }
     }
-    let address = Address { address: local.or(plain)?, prefix: fixed[1], protocol, scope: fixed[3], flags };
+    let address =
+        Address { address: local.or(plain)?, prefix: fixed[1], protocol, scope: fixed[3], flags };
     Some((ne32(&fixed[4..])?, address))
 }
 
@@ -842,12 +910,16 @@ pub struct Setting {
     pub new: &'static str,
 }
 
-/// Changes the kernel settings that VIPs need on an interface. Returns the settings that were changed.
+/// Changes the kernel settings that VIPs need on an interface. Returns the settings that were
+/// changed.
 /// - `arp_announce=2`: otherwise the host's own ARP requests would announce a VIP.
 /// - `keep_addr_on_down=1`: otherwise IPv6 VIPs disappear when the interface goes down.
-/// - `arp_ignore=1`, only with VIPs on `lo`: otherwise the kernel answers ARP for them whether the node owns them or
-///   not.
-pub fn prepare_interface(interface: &InterfaceName, vips_on_loopback: bool) -> Result<Vec<Setting>, HostError> {
+/// - `arp_ignore=1`, only with VIPs on `lo`: otherwise the kernel answers ARP for them whether the
+///   node owns them or not.
+pub fn prepare_interface(
+    interface: &InterfaceName,
+    vips_on_loopback: bool,
+) -> Result<Vec<Setting>, HostError> {
     let mut wanted = vec![ARP_ANNOUNCE, KEEP_ADDR_ON_DOWN];
     if vips_on_loopback {
         wanted.push(ARP_IGNORE);
@@ -855,8 +927,9 @@ pub fn prepare_interface(interface: &InterfaceName, vips_on_loopback: bool) -> R
     change_settings(interface.as_str(), &wanted)
 }
 
-/// Keeps the host from answering ARP for VIPs on `lo`, and from naming them in its own requests. The fence does so too, but without a
-/// daemon `nft flush ruleset` removes it. These settings also hold for interfaces that appear later.
+/// Keeps the host from answering ARP for VIPs on `lo`, and from naming them in its own requests.
+/// The fence does so too, but without a daemon `nft flush ruleset` removes it. These settings also
+/// hold for interfaces that appear later.
 pub fn silence_loopback() -> Result<Vec<Setting>, HostError> {
     change_settings("all", &[ARP_ANNOUNCE, ARP_IGNORE])
 }
@@ -882,7 +955,12 @@ fn change_settings(interface: &str, wanted: &[Sysctl]) -> Result<Vec<Setting>, H
                 io::ErrorKind::PermissionDenied => HostCode::NoNetAdmin,
                 _ => HostCode::Refused,
             };
-            HostError::new(code, "set", format!("net.{family}.conf.{interface}.{key}={new}"), error.raw_os_error())
+            HostError::new(
+                code,
+                "set",
+                format!("net.{family}.conf.{interface}.{key}={new}"),
+                error.raw_os_error(),
+            )
         };
         let old = match std::fs::read_to_string(&path) {
             // A kernel without IPv6 has no addresses to keep.
@@ -900,7 +978,8 @@ fn change_settings(interface: &str, wanted: &[Sysctl]) -> Result<Vec<Setting>, H
     Ok(changed)
 }
 
-/// Restores the settings that still have the value that this program wrote. Each has a path, the old value and ours.
+/// Restores the settings that still have the value that this program wrote. Each has a path, the
+/// old value and ours.
 pub fn restore_settings<'a>(settings: impl Iterator<Item = (&'a str, &'a str, &'a str)>) {
     for (path, old, new) in settings {
         // The settings of a removed interface are gone with it.

@@ -1,8 +1,9 @@
-//! Creates next hops by which this host forwards packets to another node's MAC address. Each next hop is an unused IP address
-//! with a route and a permanent neighbour entry.
+//! Creates next hops by which this host forwards packets to another node's MAC address. Each next
+//! hop is an unused IP address with a route and a permanent neighbour entry.
 //!
-//! A node's own addresses would not do: its gossip address may be on another network, or of the other family. The addresses come from
-//! the documentation prefixes (RFC 5737, RFC 3849), which no host has.
+//! A node's own addresses would not do: its gossip address may be on another network, or of the
+//! other family. The addresses come from the documentation prefixes (RFC 5737, RFC 3849), which no
+//! host has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -70,8 +71,8 @@ impl NextHops {
         known
     }
 
-    /// Adds next hops for these MAC addresses, each on its interface. Those that exist get their routes again, because the kernel
-    /// removes them when the interface goes down.
+    /// Adds next hops for these MAC addresses, each on its interface. Those that exist get their
+    /// routes again, because the kernel removes them when the interface goes down.
     pub fn add(&mut self, wanted: &BTreeSet<(u32, MacAddr)>) -> BTreeMap<(u32, MacAddr), NextHop> {
         let mut hops = BTreeMap::new();
         for &(interface, mac) in wanted {
@@ -81,7 +82,8 @@ impl NextHops {
                     slot
                 }
                 None => {
-                    let free = (0..MAX_NEXT_HOPS).find(|slot| self.slots.values().all(|used| used != slot));
+                    let free = (0..MAX_NEXT_HOPS)
+                        .find(|slot| self.slots.values().all(|used| used != slot));
                     let Some(slot) = free else { break };
                     if let Err(error) = self.install(slot, interface, mac) {
                         // The interface may be down. The others still carry packets.
@@ -129,7 +131,8 @@ impl NextHops {
         Ok(())
     }
 
-    /// Removes the route and the neighbour entry of a next hop. Both may be gone with their interface.
+    /// Removes the route and the neighbour entry of a next hop. Both may be gone with their
+    /// interface.
     fn uninstall(&mut self, address: IpAddr, interface: u32) {
         let _ = self.change(libc::RTM_DELROUTE, 0, address, interface, None);
         let _ = self.change(libc::RTM_DELNEIGH, 0, address, interface, None);

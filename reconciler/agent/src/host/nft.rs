@@ -1,32 +1,34 @@
-//! The fence lets a frame that claims a guarded VIP leave this host only while the node holds the VIP and the lease lasts. It is
-//! an nftables table of the family netdev, with chains on the hooks of each interface. `fence_rules` builds its rules.
+//! The fence lets a frame that claims a guarded VIP leave this host only while the node holds the
+//! VIP and the lease lasts. It is an nftables table of the family netdev, with chains on the hooks
+//! of each interface. `fence_rules` builds its rules.
 //!
 //! A frame claims a VIP if it makes a neighbour map the VIP to our MAC address:
 //! - ARP with the VIP as the sender, in replies and requests alike;
 //! - a neighbour advertisement with the VIP as the target;
-//! - a neighbour solicitation or a router advertisement with the VIP as the source (RFC 4861, 7.2.3 and 6.3.4).
+//! - a neighbour solicitation or a router advertisement with the VIP as the source (RFC 4861, 7.2.3
+//!   and 6.3.4).
 //!
-//! The egress hook sees the kernel's own frames and those of packet sockets. The ingress hook drops packets that open a
-//! connection to a held VIP once the lease is over.
+//! The egress hook sees the kernel's own frames and those of packet sockets. The ingress hook drops
+//! packets that open a connection to a held VIP once the lease is over.
 //!
-//! The end of the lease is absolute (`fence_rules::leases`). A transaction begins, shortens or ends a lease. Frames
-//! extend it (`renewer`), and a transaction steps in wherever they fail.
+//! The end of the lease is absolute (`fence_rules::leases`). A transaction begins, shortens or ends
+//! a lease. Frames extend it (`renewer`), and a transaction steps in wherever they fail.
 //!
-//! VIPs that may be served without a majority (pools of `partition: available`) have their own set, and a second lease
-//! of the same form that counts for them alone. Rules that accept frames of strict pools check the lease that a view
-//! grants.
+//! VIPs that may be served without a majority (pools of `partition: available`) have their own set,
+//! and a second lease of the same form that counts for them alone. Rules that accept frames of
+//! strict pools check the lease that a view grants.
 //!
-//! The table has the flags owner and persist (Linux 6.9). `nft flush ruleset` leaves it alone. When this process dies
-//! the table stays, and closes by itself. Older kernels get an ordinary table, and [`FenceWatch`] reports when another
-//! process changed it.
+//! The table has the flags owner and persist (Linux 6.9). `nft flush ruleset` leaves it alone. When
+//! this process dies the table stays, and closes by itself. Older kernels get an ordinary table,
+//! and [`FenceWatch`] reports when another process changed it.
 //!
-//! Kernels before 5.16 have no egress hook. There the fence uses other hooks ([`Coverage::OwnFrames`]), and the daemon's packet
-//! sockets send by way of `lo` (`packet`). A kernel without these hooks has no fence, and the node serves no VIP
-//! ([`Fence::absent`]).
+//! Kernels before 5.16 have no egress hook. There the fence uses other hooks
+//! ([`Coverage::OwnFrames`]), and the daemon's packet sockets send by way of `lo` (`packet`). A
+//! kernel without these hooks has no fence, and the node serves no VIP ([`Fence::absent`]).
 //!
-//! Two rules rewrite frames: the source of a solicitation from a lingering VIP, and the override flag of an
-//! advertisement. Some kernels allow no rewriting in a user namespace (seen on 6.18.44), and others restrict it. Whenever the
-//! kernel refuses these rules, the fence works without them.
+//! Two rules rewrite frames: the source of a solicitation from a lingering VIP, and the override
+//! flag of an advertisement. Some kernels allow no rewriting in a user namespace (seen on 6.18.44),
+//! and others restrict it. Whenever the kernel refuses these rules, the fence works without them.
 
 mod renewer;
 
@@ -44,13 +46,17 @@ use super::fence_rules::leases::Lease;
 use super::fence_rules::slots::Slots;
 use super::fence_rules::virtual_macs::WITH_MAC;
 use super::fence_rules::{
-    Batch, FAMILY_ARP, FAMILY_NETDEV, GUARDED, HELD, MAX_ELEMENTS, MAY_BE_ALONE, Rewrite, Step, header,
-    interface_of_chain,
+    Batch, FAMILY_ARP, FAMILY_NETDEV, GUARDED, HELD, MAX_ELEMENTS, MAY_BE_ALONE, Rewrite, Step,
+    header, interface_of_chain,
 };
-use super::nft_messages::{DELSETELEM, GETCHAIN, GETSETELEM, GETTABLE, NEWGEN, NEWSETELEM, SUBSYSTEM, message_type};
+use super::nft_messages::{
+    DELSETELEM, GETCHAIN, GETSETELEM, GETTABLE, NEWGEN, NEWSETELEM, SUBSYSTEM, message_type,
+};
 use super::nft_reader::{Reader, vips_in};
 use super::nfta;
-use super::tlv::{Channel, NLM_F_ACK, NLM_F_DUMP, Writer, attribute, messages, text, until_complete};
+use super::tlv::{
+    Channel, NLM_F_ACK, NLM_F_DUMP, Writer, attribute, messages, text, until_complete,
+};
 use crate::system::clock::{self, LeaseEnd};
 use crate::system::error::{HostCode, HostError, errno};
 use rendezvip_core::engine::host::{HostState, VirtualMacs};
@@ -63,7 +69,8 @@ use renewer::Renewer;
 pub const TABLE: &str = "rendezvip";
 
 /// The effect of a fence that rewrites no frames.
-pub const WITHOUT_REWRITES: &str = "the fence works without that, and IPv6 VIPs linger for a shorter time after a move";
+pub const WITHOUT_REWRITES: &str =
+    "the fence works without that, and IPv6 VIPs linger for a shorter time after a move";
 
 /// The effect of a fence that renews its leases by transactions.
 pub const WITH_TRANSACTIONS: &str = "each renewal of the lease is an nftables transaction, so with a large firewall \
@@ -85,7 +92,8 @@ const MAX_ELEMENT_SIZE: usize = 80;
 pub enum Protection {
     /// Owned and persistent: no other process can change it, and it outlives the daemon.
     Owned,
-    /// An ordinary table (before Linux 6.9). Flushing the ruleset opens the fence until the daemon rebuilds it.
+    /// An ordinary table (before Linux 6.9). Flushing the ruleset opens the fence until the daemon
+    /// rebuilds it.
     Ordinary,
 }
 
@@ -108,8 +116,8 @@ struct Table {
     /// None on a kernel without nftables. All changes succeed there, and have no effect.
     channel: Option<Channel>,
     batch: Batch,
-    /// The leases as the kernel's rules have them. Slots must match the mask in those rules, so this changes only
-    /// after a commit.
+    /// The leases as the kernel's rules have them. Slots must match the mask in those rules, so
+    /// this changes only after a commit.
     leases: [Lease; 2],
 }
 
@@ -139,12 +147,14 @@ impl Table {
     }
 
     fn begin(&mut self) {
-        // Reserve sequence numbers for the whole transaction, so that a late answer matches no other.
+        // Reserve sequence numbers for the whole transaction, so that a late answer matches no
+        // other.
         self.batch.start(self.channel.as_mut().map_or(0, |channel| channel.skip(1 << 16)));
         self.batch.leases = self.leases;
     }
 
-    /// Sends the transaction and waits for the kernel's reply. The kernel applies all of it or nothing.
+    /// Sends the transaction and waits for the kernel's reply. The kernel applies all of it or
+    /// nothing.
     fn commit(&mut self) -> Result<(), Refusal> {
         if self.batch.is_empty() {
             return Ok(());
@@ -153,7 +163,8 @@ impl Table {
         let Batch { transaction, steps, .. } = &mut self.batch;
         if let Err((errno, sequence)) = transaction.commit(channel) {
             // The first sequence number stands for the whole transaction. The commands follow it.
-            let position = sequence.and_then(|sequence| (sequence - transaction.first).checked_sub(1));
+            let position =
+                sequence.and_then(|sequence| (sequence - transaction.first).checked_sub(1));
             let step = position.and_then(|position| steps.get(position as usize)).copied();
             return Err(Refusal { errno, step });
         }
@@ -170,10 +181,12 @@ impl Table {
         let Some(channel) = &mut self.channel else { return Ok(None) };
         let mut flags = None;
         let table = |writer: &mut Writer| writer.put_str(nfta::TABLE_NAME, TABLE);
-        let asked = channel.ask(message_type(GETTABLE), NLM_F_ACK, &header(family), table, |message| {
-            let value = attribute(message.body.get(4..).unwrap_or_default(), nfta::TABLE_FLAGS);
-            flags = value.and_then(|value| Some(u32::from_be_bytes(value.get(..4)?.try_into().ok()?)));
-        });
+        let asked =
+            channel.ask(message_type(GETTABLE), NLM_F_ACK, &header(family), table, |message| {
+                let value = attribute(message.body.get(4..).unwrap_or_default(), nfta::TABLE_FLAGS);
+                flags = value
+                    .and_then(|value| Some(u32::from_be_bytes(value.get(..4)?.try_into().ok()?)));
+            });
         match asked {
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(None),
             Err(error) => Err(error.into()),
@@ -195,7 +208,8 @@ impl Table {
         // The slots go too, because loading a saved ruleset can bring a timer back.
         let [lease, alone] = Lease::INTERVALS;
         let sets = [lease.name, alone.name, lease.slot_set, alone.slot_set];
-        // Tables of earlier releases have no slots, or only one lease. A table without any was never finished.
+        // Tables of earlier releases have no slots, or only one lease. A table without any was
+        // never finished.
         let counts: &[usize] = match self.batch.coverage {
             Coverage::AllFrames => &[4, 2, 1, 0],
             Coverage::OwnFrames => &[2, 1, 0],
@@ -219,15 +233,23 @@ impl Table {
     fn take_over_with_retries(&mut self) -> Result<Found, Refusal> {
         for _ in 0..300 {
             match self.take_over() {
-                Err(Refusal { errno: libc::EPERM, step: Some(_) }) => std::thread::sleep(Duration::from_millis(10)),
+                Err(Refusal { errno: libc::EPERM, step: Some(_) }) => {
+                    std::thread::sleep(Duration::from_millis(10))
+                }
                 result => return result,
             }
         }
         self.take_over()
     }
 
-    /// Passes each message of a dump to `each`, without its header. Something that does not exist counts as empty.
-    fn list(&mut self, kind: u16, set: Option<&str>, mut each: impl FnMut(&[u8])) -> Result<(), Refusal> {
+    /// Passes each message of a dump to `each`, without its header. Something that does not exist
+    /// counts as empty.
+    fn list(
+        &mut self,
+        kind: u16,
+        set: Option<&str>,
+        mut each: impl FnMut(&[u8]),
+    ) -> Result<(), Refusal> {
         let Some(channel) = &mut self.channel else { return Ok(()) };
         let name_set = |writer: &mut Writer| {
             if let Some(set) = set {
@@ -235,9 +257,13 @@ impl Table {
                 writer.put_str(nfta::SET_ELEM_LIST_SET, set);
             }
         };
-        let listed = channel.ask(message_type(kind), NLM_F_DUMP, &header(FAMILY_NETDEV), name_set, |message| {
-            each(message.body.get(4..).unwrap_or_default())
-        });
+        let listed = channel.ask(
+            message_type(kind),
+            NLM_F_DUMP,
+            &header(FAMILY_NETDEV),
+            name_set,
+            |message| each(message.body.get(4..).unwrap_or_default()),
+        );
         match listed {
             Err(error) if error.raw_os_error() != Some(libc::ENOENT) => Err(error.into()),
             _ => Ok(()),
@@ -262,33 +288,39 @@ pub struct Fence {
 }
 
 impl Fence {
-    /// Opens the fence of this network namespace. It starts closed: any lease of an earlier process is over.
+    /// Opens the fence of this network namespace. It starts closed: any lease of an earlier process
+    /// is over.
     ///
-    /// VIPs that the earlier process guarded stay guarded, on the same interfaces, until `follow` and `interfaces`
-    /// change that. So leftover addresses are silent while they are removed.
+    /// VIPs that the earlier process guarded stay guarded, on the same interfaces, until `follow`
+    /// and `interfaces` change that. So leftover addresses are silent while they are removed.
     ///
-    /// If another living process owns the fence, this call waits some 3 s before it fails. The owner may be a cleanup
-    /// helper, which needs that long to remove thousands of IPv6 addresses.
+    /// If another living process owns the fence, this call waits some 3 s before it fails. The
+    /// owner may be a cleanup helper, which needs that long to remove thousands of IPv6 addresses.
     pub fn open() -> Result<Self, HostError> {
         Self::open_as(Protection::Owned, Coverage::AllFrames)
     }
 
-    /// Opens the fence with at most this protection. `Ordinary` behaves as on a kernel before Linux 6.9, and `OwnFrames` as on one
-    /// before 5.16.
+    /// Opens the fence with at most this protection. `Ordinary` behaves as on a kernel before Linux
+    /// 6.9, and `OwnFrames` as on one before 5.16.
     pub fn open_as(keeping: Protection, coverage: Coverage) -> Result<Self, HostError> {
-        // Open the packet socket first, so that the kernel closes it last when the daemon dies. Closing it takes
-        // milliseconds, and the cleanup helper waits for the table's socket.
+        // Open the packet socket first, so that the kernel closes it last when the daemon dies.
+        // Closing it takes milliseconds, and the cleanup helper waits for the table's socket.
         let renewer = Renewer::open();
         let table = Table::open()?;
         if let Some(channel) = &table.channel {
-            // The kernel refuses a send that is larger than the buffer. A transaction with 65,536 VIPs has 5 MiB, or twice that.
+            // The kernel refuses a send that is larger than the buffer. A transaction with 65,536
+            // VIPs has 5 MiB, or twice that.
             channel.set_buffers(16 << 20, 1 << 20);
         }
         let mut fence = Self::new(table, keeping);
         fence.table.batch.coverage = coverage;
-        let found = fence.table.take_over_with_retries().map_err(|refusal| fence.explain("open", refusal))?;
+        let found = fence
+            .table
+            .take_over_with_retries()
+            .map_err(|refusal| fence.explain("open", refusal))?;
         if fence.coverage() == Coverage::AllFrames {
-            // Without CAP_NET_RAW the node serves no VIP, and its other packet sockets report the reason.
+            // Without CAP_NET_RAW the node serves no VIP, and its other packet sockets report the
+            // reason.
             fence.renewer = renewer.ok();
         }
         if found != Found::Nothing {
@@ -302,12 +334,18 @@ impl Fence {
     fn build_first(&mut self, found: Found) -> Result<(), Refusal> {
         let mut built = self.build(found);
         // EOPNOTSUPP: this kernel lacks the flag persist. EINVAL: it also lacks owner.
-        if let Err(Refusal { errno: libc::EOPNOTSUPP | libc::EINVAL, step: Some(Step::Table) }) = built {
+        if let Err(Refusal { errno: libc::EOPNOTSUPP | libc::EINVAL, step: Some(Step::Table) }) =
+            built
+        {
             self.keeping = Protection::Ordinary;
             built = self.build(found);
         }
-        // An interface of the earlier process is gone, and before Linux 6.14 a chain needs its device.
-        while let Err(Refusal { errno: libc::ENOENT | libc::ENODEV, step: Some(Step::Chain(index)) }) = built
+        // An interface of the earlier process is gone, and before Linux 6.14 a chain needs its
+        // device.
+        while let Err(Refusal {
+            errno: libc::ENOENT | libc::ENODEV,
+            step: Some(Step::Chain(index)),
+        }) = built
             && index < self.interfaces.len()
         {
             self.interfaces.remove(index);
@@ -315,14 +353,18 @@ impl Fence {
         }
         built?;
         // The chain for renewals is on an egress hook, which proves that the kernel has them.
-        if self.coverage() == Coverage::AllFrames && !self.renews_by_frames() && !self.has_egress_hook()? {
+        if self.coverage() == Coverage::AllFrames
+            && !self.renews_by_frames()
+            && !self.has_egress_hook()?
+        {
             self.table.batch.coverage = Coverage::OwnFrames;
             self.build(Found::Nothing)?;
         }
         Ok(())
     }
 
-    /// The fence of a kernel that can have none. It accepts every change, so the node must serve no VIP.
+    /// The fence of a kernel that can have none. It accepts every change, so the node must serve no
+    /// VIP.
     pub fn absent() -> Self {
         Self::new(Table::new(None), Protection::Owned)
     }
@@ -339,8 +381,8 @@ impl Fence {
         }
     }
 
-    /// Adds chains to `lo` and deletes them, in one transaction. Kernels of distributions have the hook earlier or later than their
-    /// version says.
+    /// Adds chains to `lo` and deletes them, in one transaction. Kernels of distributions have the
+    /// hook earlier or later than their version says.
     fn has_egress_hook(&mut self) -> Result<bool, Refusal> {
         let Ok(name) = InterfaceName::new("lo") else { return Ok(true) };
         let interface = Device::named(name);
@@ -348,7 +390,9 @@ impl Fence {
         self.table.batch.interface_chains(0, &interface);
         self.table.batch.delete_interface_chains(&interface);
         match self.table.commit() {
-            Err(Refusal { errno: libc::EOPNOTSUPP | libc::EINVAL, step: Some(Step::Chain(_)) }) => Ok(false),
+            Err(Refusal { errno: libc::EOPNOTSUPP | libc::EINVAL, step: Some(Step::Chain(_)) }) => {
+                Ok(false)
+            }
             Err(refusal) => Err(refusal),
             Ok(()) => Ok(true),
         }
@@ -364,8 +408,9 @@ impl Fence {
         self.keeping
     }
 
-    /// Whether the kernel lets the fence rewrite frames. If not, a lingering IPv6 VIP serves a client only as long as
-    /// the node knows the client's MAC address. An answer to a unicast solicitation then overrides no other.
+    /// Whether the kernel lets the fence rewrite frames. If not, a lingering IPv6 VIP serves a
+    /// client only as long as the node knows the client's MAC address. An answer to a unicast
+    /// solicitation then overrides no other.
     pub const fn rewrites(&self) -> bool {
         self.table.batch.rewrites.is_some()
     }
@@ -375,7 +420,8 @@ impl Fence {
         self.renewer.is_some()
     }
 
-    /// Whether the frames that extend a lease keep failing, so that each renewal takes a transaction.
+    /// Whether the frames that extend a lease keep failing, so that each renewal takes a
+    /// transaction.
     pub fn are_frames_failing(&self) -> bool {
         self.renewer.as_ref().is_some_and(Renewer::is_failing)
     }
@@ -397,17 +443,22 @@ impl Fence {
         Ok(FenceWatch { channel, own_port: self.table.channel.as_ref().map_or(0, Channel::port) })
     }
 
-    /// Puts the fence on exactly these interfaces. Before Linux 6.16 a missing interface is the error
-    /// `InterfaceMissing`. Later kernels accept the name, and the fence is there when the interface appears.
+    /// Puts the fence on exactly these interfaces. Before Linux 6.16 a missing interface is the
+    /// error `InterfaceMissing`. Later kernels accept the name, and the fence is there when the
+    /// interface appears.
     pub fn interfaces(&mut self, wanted: &[Device]) -> Result<(), HostError> {
         if wanted == self.interfaces {
             return Ok(());
         }
         let old = std::mem::replace(&mut self.interfaces, wanted.to_vec());
-        // Since Linux 6.14, the chain of a deleted device stays without a hook. After a rename it stays on the old device.
-        let is_replaced = |new: &Device| old.iter().any(|old| old.name == new.name && old.index != new.index);
+        // Since Linux 6.14, the chain of a deleted device stays without a hook. After a rename it
+        // stays on the old device.
+        let is_replaced =
+            |new: &Device| old.iter().any(|old| old.name == new.name && old.index != new.index);
         if wanted.iter().any(is_replaced) {
-            return self.build(Found::Nothing).map_err(|refusal| self.restore_interfaces(old, refusal));
+            return self
+                .build(Found::Nothing)
+                .map_err(|refusal| self.restore_interfaces(old, refusal));
         }
         self.table.begin();
         let batch = &mut self.table.batch;
@@ -436,32 +487,42 @@ impl Fence {
         error
     }
 
-    /// Applies a state to the kernel. The fence drops the claims of guarded VIPs for which the host may not answer. Frames of other
-    /// addresses pass freely.
+    /// Applies a state to the kernel. The fence drops the claims of guarded VIPs for which the host
+    /// may not answer. Frames of other addresses pass freely.
     pub fn follow(&mut self, wanted: &HostState) -> Result<(), HostError> {
         let guarded = wanted.guarded.clone().or_else(|| self.state.guarded.clone());
         let before = std::mem::replace(&mut self.state, HostState { guarded, ..wanted.clone() });
         let sent = if self.is_refused { self.build(Found::Nothing) } else { self.change(&before) };
         sent.map_err(|refusal| self.refused("change", refusal))?;
-        // The kernel may have taken longer than a lease lasts. Its absolute end has passed then, but a wall clock that was set back
-        // would revive it.
+        // The kernel may have taken longer than a lease lasts. Its absolute end has passed then,
+        // but a wall clock that was set back would revive it.
         let is_over = |until: &Option<Instant>| until.is_some_and(|until| clock::now() >= until);
         if lease_ends(&self.state).iter().any(is_over) { self.renew() } else { Ok(()) }
     }
 
-    /// Writes the difference between `before` and the current state. Deletions are the additions of the opposite direction.
+    /// Writes the difference between `before` and the current state. Deletions are the additions of
+    /// the opposite direction.
     fn change(&mut self, before: &HostState) -> Result<(), Refusal> {
         let now = self.state.clone();
         let changed = now.vips.changed_since(&before.vips);
         self.table.begin();
         for (message, new, old) in [(DELSETELEM, before, &now), (NEWSETELEM, &now, before)] {
             self.write_elements(message, HELD, &newly_served(&changed, new, old))?;
-            self.write_elements(message, GUARDED, &added(new.guarded.as_ref(), old.guarded.as_ref()))?;
-            self.write_elements(message, MAY_BE_ALONE, &added(Some(&new.may_be_alone), Some(&old.may_be_alone)))?;
+            self.write_elements(
+                message,
+                GUARDED,
+                &added(new.guarded.as_ref(), old.guarded.as_ref()),
+            )?;
+            self.write_elements(
+                message,
+                MAY_BE_ALONE,
+                &added(Some(&new.may_be_alone), Some(&old.may_be_alone)),
+            )?;
         }
         self.write_macs(&before.macs)?;
         let mut extended = Vec::new();
-        for (index, (old, new)) in lease_ends(before).into_iter().zip(lease_ends(&now)).enumerate() {
+        for (index, (old, new)) in lease_ends(before).into_iter().zip(lease_ends(&now)).enumerate()
+        {
             if self.renews_by_frames() && old.is_some() && new > old {
                 extended.push(index);
             } else if new != old {
@@ -487,17 +548,29 @@ impl Fence {
         }
         self.table.batch.change_macs(before, &now);
         for (message, new, old) in [(DELSETELEM, before, &now), (NEWSETELEM, &now, before)] {
-            self.write_elements(message, WITH_MAC, &new.vips.difference(&old.vips).copied().collect::<Vec<_>>())?;
+            self.write_elements(
+                message,
+                WITH_MAC,
+                &new.vips.difference(&old.vips).copied().collect::<Vec<_>>(),
+            )?;
         }
         Ok(())
     }
 
-    /// Adds elements to the transaction. If it outgrows a send, it is committed and a new one begins.
-    fn write_elements(&mut self, message: u16, sets: [&str; 2], vips: &[Vip]) -> Result<(), Refusal> {
+    /// Adds elements to the transaction. If it outgrows a send, it is committed and a new one
+    /// begins.
+    fn write_elements(
+        &mut self,
+        message: u16,
+        sets: [&str; 2],
+        vips: &[Vip],
+    ) -> Result<(), Refusal> {
         for vips in vips.chunks(MAX_ELEMENTS) {
             let limit = self.table.channel.as_ref().map_or(usize::MAX, Channel::send_limit);
             // Each VIP has an element in up to two tables.
-            if self.table.batch.transaction.writer.size() + 2 * MAX_ELEMENT_SIZE * MAX_ELEMENTS > limit {
+            if self.table.batch.transaction.writer.size() + 2 * MAX_ELEMENT_SIZE * MAX_ELEMENTS
+                > limit
+            {
                 self.commit()?;
                 self.table.begin();
             }
@@ -513,7 +586,8 @@ impl Fence {
         }
     }
 
-    /// Adds the end of one lease to the transaction. `index` is the lease's position in [`lease_ends`].
+    /// Adds the end of one lease to the transaction. `index` is the lease's position in
+    /// [`lease_ends`].
     fn write_lease(&mut self, index: usize) {
         let end = lease_ends(&self.state)[index].and_then(self.clock);
         let batch = &mut self.table.batch;
@@ -532,10 +606,15 @@ impl Fence {
         let Some(renewer) = &mut self.renewer else { return false };
         let Some(channel) = &mut self.table.channel else { return false };
         let Some(end) = lease_ends(&self.state)[index].and_then(self.clock) else { return false };
-        renewer.extend(self.table.leases[index], end, Reader { channel, family: FAMILY_NETDEV, table: TABLE })
+        renewer.extend(
+            self.table.leases[index],
+            end,
+            Reader { channel, family: FAMILY_NETDEV, table: TABLE },
+        )
     }
 
-    /// Writes the ends of both leases again, because the wall clock was set. A lease that is over is removed.
+    /// Writes the ends of both leases again, because the wall clock was set. A lease that is over
+    /// is removed.
     pub fn renew(&mut self) -> Result<(), HostError> {
         self.table.begin();
         self.write_leases();
@@ -549,13 +628,15 @@ impl Fence {
         self.renew()
     }
 
-    /// Rebuilds the table in one transaction. An ordinary table needs this after another process changed it. Kernels
-    /// before 6.16 need it after an interface came back, because they delete a chain with its device.
+    /// Rebuilds the table in one transaction. An ordinary table needs this after another process
+    /// changed it. Kernels before 6.16 need it after an interface came back, because they delete a
+    /// chain with its device.
     pub fn rebuild(&mut self) -> Result<(), HostError> {
         self.build(Found::Nothing).map_err(|refusal| self.refused("rebuild", refusal))
     }
 
-    /// Guards only these VIPs, which stay on the host for the given time after the daemon stopped. Afterwards the table does nothing.
+    /// Guards only these VIPs, which stay on the host for the given time after the daemon stopped.
+    /// Afterwards the table does nothing.
     pub fn expire(&mut self, kept: &BTreeMap<Vip, Duration>) -> Result<(), HostError> {
         /// The kernel removes an address up to a second late.
         const MARGIN: Duration = Duration::from_secs(10);
@@ -571,7 +652,8 @@ impl Fence {
     pub fn remove(mut self) -> Result<(), HostError> {
         let flags = self.flags();
         self.table.begin();
-        // Another program may have deleted one of several tables. Create it, so that the others go, too.
+        // Another program may have deleted one of several tables. Create it, so that the others go,
+        // too.
         self.table.batch.table(flags);
         self.table.batch.delete_table();
         self.table.commit().map_err(|refusal| self.explain("remove", refusal))
@@ -585,8 +667,8 @@ impl Fence {
         }
     }
 
-    /// Commits the transaction. If parts of the table are gone, rebuilds all of it: another process may have deleted
-    /// them, or their interface disappeared.
+    /// Commits the transaction. If parts of the table are gone, rebuilds all of it: another process
+    /// may have deleted them, or their interface disappeared.
     fn commit(&mut self) -> Result<(), Refusal> {
         match self.table.commit() {
             Err(Refusal { errno: libc::ENOENT, .. }) => self.build(Found::Nothing),
@@ -594,8 +676,8 @@ impl Fence {
         }
     }
 
-    /// Replaces the table. If the kernel refuses a rewrite, tries the next form of it, and at last none. If it
-    /// refuses the rules for renewals, the leases become intervals.
+    /// Replaces the table. If the kernel refuses a rewrite, tries the next form of it, and at last
+    /// none. If it refuses the rules for renewals, the leases become intervals.
     fn build(&mut self, found: Found) -> Result<(), Refusal> {
         loop {
             let built = self.try_build(found);
@@ -626,7 +708,8 @@ impl Fence {
         let batch = &mut self.table.batch;
         batch.leases = Lease::INTERVALS;
         if self.renewer.is_some() {
-            // While a table was missing, captures on `lo` could see its tokens. So each table gets new ones.
+            // While a table was missing, captures on `lo` could see its tokens. So each table gets
+            // new ones.
             for (lease, end) in batch.leases.iter_mut().zip(lease_ends(&self.state)) {
                 lease.slots = Slots::new();
                 if let (Some(slots), Some(end)) = (&mut lease.slots, end) {
@@ -634,7 +717,8 @@ impl Fence {
                 }
             }
         }
-        // Create the table, so that there is one to delete. The kernel refuses other flags than the present ones.
+        // Create the table, so that there is one to delete. The kernel refuses other flags than the
+        // present ones.
         let present_flags = match found {
             Found::Other(other_flags) => other_flags,
             Found::Nothing | Found::Orphan => flags,
@@ -688,14 +772,17 @@ impl Fence {
     fn explain(&self, operation: &'static str, refusal: Refusal) -> HostError {
         let Refusal { errno, step } = refusal;
         let interface = match step {
-            Some(Step::Chain(index)) => self.interfaces.get(index).map(|interface| interface.name.as_str()),
+            Some(Step::Chain(index)) => {
+                self.interfaces.get(index).map(|interface| interface.name.as_str())
+            }
             _ => None,
         };
         if self.coverage() == Coverage::OwnFrames
             && matches!(errno, libc::ENOENT | libc::EOPNOTSUPP | libc::EINVAL)
             && matches!(step, Some(Step::Table | Step::Rule))
         {
-            let object = "this kernel: its nftables have neither egress hooks nor all that replaces them";
+            let object =
+                "this kernel: its nftables have neither egress hooks nor all that replaces them";
             return HostError::new(HostCode::NoFence, "silence a hung node on", object, None);
         }
         let (code, object) = match (errno, step, interface) {
@@ -707,7 +794,9 @@ impl Fence {
             (_, _, Some(interface)) if matches!(errno, libc::EOPNOTSUPP | libc::EINVAL) => {
                 (HostCode::NoNfTables, format!("the fence on {interface}"))
             }
-            (libc::EPERM, Some(_), _) => (HostCode::FenceOwned, format!("the fence (table {TABLE})")),
+            (libc::EPERM, Some(_), _) => {
+                (HostCode::FenceOwned, format!("the fence (table {TABLE})"))
+            }
             (libc::EPERM, None, _) => (HostCode::NoNetAdmin, "the fence".to_owned()),
             (libc::EOPNOTSUPP, _, _) => (HostCode::NoNfTables, "the fence".to_owned()),
             (_, Some(step), _) => (HostCode::Refused, format!("the fence ({step:?})")),
@@ -724,7 +813,8 @@ const fn lease_ends(state: &HostState) -> [Option<Instant>; 2] {
 
 /// Those of the `changed` VIPs that only the new state serves.
 fn newly_served(changed: &[Vip], new: &HostState, old: &HostState) -> Vec<Vip> {
-    let is_new = |vip: &Vip| new.vips.attachment(*vip).is_some() && old.vips.attachment(*vip).is_none();
+    let is_new =
+        |vip: &Vip| new.vips.attachment(*vip).is_some() && old.vips.attachment(*vip).is_none();
     changed.iter().copied().filter(is_new).collect()
 }
 
@@ -746,8 +836,8 @@ pub struct FenceWatch {
 }
 
 impl FenceWatch {
-    /// Reads all pending notifications. Returns true if another process changed the table, or if notifications were
-    /// lost.
+    /// Reads all pending notifications. Returns true if another process changed the table, or if
+    /// notifications were lost.
     pub fn touched(&mut self) -> bool {
         let mut touched = false;
         loop {
@@ -764,7 +854,11 @@ impl FenceWatch {
                 message.kind >> 8 == SUBSYSTEM
                     && message.kind != message_type(NEWGEN)
                     && message.port != self.own_port
-                    && message.body.get(4..).and_then(|body| attribute(body, nfta::TABLE_NAME)).and_then(text)
+                    && message
+                        .body
+                        .get(4..)
+                        .and_then(|body| attribute(body, nfta::TABLE_NAME))
+                        .and_then(text)
                         == Some(TABLE)
             });
         }
@@ -777,8 +871,8 @@ impl AsFd for FenceWatch {
     }
 }
 
-/// Closes the fence after its owner's death, as the first action of the cleanup helper. Everything that it needs exists
-/// in advance.
+/// Closes the fence after its owner's death, as the first action of the cleanup helper. Everything
+/// that it needs exists in advance.
 #[derive(Debug)]
 pub struct Closer(Table);
 
@@ -791,8 +885,9 @@ impl Closer {
         }
     }
 
-    /// Takes over the table and ends its lease. Returns false if there is no fence. The owner's socket may close
-    /// slightly after its pipe, so this retries for `timeout` before it fails with EPERM.
+    /// Takes over the table and ends its lease. Returns false if there is no fence. The owner's
+    /// socket may close slightly after its pipe, so this retries for `timeout` before it fails with
+    /// EPERM.
     pub fn close(&mut self, timeout: Duration) -> Result<bool, HostError> {
         const PAUSE: Duration = Duration::from_micros(200);
         let mut left = timeout;

@@ -1,16 +1,20 @@
-//! Encodes nftables transactions and the expressions that rules consist of. `fence_rules` and `connection_table` build their tables from them.
+//! Encodes nftables transactions and the expressions that rules consist of. `fence_rules` and
+//! `connection_table` build their tables from them.
 //!
-//! This module writes the attributes by hand. netlink-packet-netfilter lacks the table flags, the `byteorder` and
-//! `payload` writes that the fence consists of, and the commands that empty a set.
+//! This module writes the attributes by hand. netlink-packet-netfilter lacks the table flags, the
+//! `byteorder` and `payload` writes that the fence consists of, and the commands that empty a set.
 //!
-//! Numbers: include/uapi/linux/netfilter/nfnetlink.h, nf_tables.h and include/uapi/linux/netfilter.h.
+//! Numbers: include/uapi/linux/netfilter/nfnetlink.h, nf_tables.h and
+//! include/uapi/linux/netfilter.h.
 #![expect(missing_docs, reason = "constants have the kernel's own names")]
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use super::nfta;
-use super::tlv::{Channel, Control, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_REQUEST, Writer, messages};
+use super::tlv::{
+    Channel, Control, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_REQUEST, Writer, messages,
+};
 use crate::system::error::errno;
 
 /// Type of the message that begins a transaction.
@@ -45,7 +49,8 @@ pub const GOTO: u32 = (-4_i32).cast_unsigned();
 /// Continues after the rule that jumped here. Without one, the packet is accepted.
 pub const RETURN: u32 = (-5_i32).cast_unsigned();
 
-/// Number of nft's type for integers (`enum datatypes`). It only tells nft how to print and load a set.
+/// Number of nft's type for integers (`enum datatypes`). It only tells nft how to print and load a
+/// set.
 pub const TYPE_INTEGER: u32 = 4;
 /// NFT_SET_ANONYMOUS: the set belongs to one rule.
 const SET_ANONYMOUS: u32 = 0x1;
@@ -123,7 +128,14 @@ pub struct Transaction {
 
 impl Transaction {
     pub fn new(table: &'static str, family: u8) -> Self {
-        Self { writer: Writer::with_capacity(16 * 1024), table, family, first: 0, last: 0, added: Parts::default() }
+        Self {
+            writer: Writer::with_capacity(16 * 1024),
+            table,
+            family,
+            first: 0,
+            last: 0,
+            added: Parts::default(),
+        }
     }
 
     /// Begins a new transaction, whose sequence numbers start at `first`.
@@ -136,7 +148,8 @@ impl Transaction {
         self.writer.end();
     }
 
-    /// Adds a command on the table. `rest` writes the attributes after the table's name, which is attribute 1 of every command.
+    /// Adds a command on the table. `rest` writes the attributes after the table's name, which is
+    /// attribute 1 of every command.
     pub fn command(&mut self, message: u16, rest: impl FnOnce(&mut Writer)) {
         let flags = match message {
             NEWRULE => NLM_F_CREATE | NLM_F_APPEND,
@@ -144,7 +157,12 @@ impl Transaction {
             _ => 0,
         };
         self.last = self.last.wrapping_add(1);
-        self.writer.begin(message_type(message), NLM_F_REQUEST | flags, self.last, &[self.family, 0, 0, 0]);
+        self.writer.begin(
+            message_type(message),
+            NLM_F_REQUEST | flags,
+            self.last,
+            &[self.family, 0, 0, 0],
+        );
         self.writer.put_str(nfta::TABLE_NAME, self.table);
         rest(&mut self.writer);
         self.writer.end();
@@ -213,7 +231,10 @@ impl Transaction {
                 w.put(nfta::SET_USERDATA, set.user_data);
             }
             if let Some(expires) = set.expires {
-                w.put(nfta::SET_TIMEOUT, &u64::try_from(expires.as_millis()).unwrap_or(u64::MAX).to_be_bytes());
+                w.put(
+                    nfta::SET_TIMEOUT,
+                    &u64::try_from(expires.as_millis()).unwrap_or(u64::MAX).to_be_bytes(),
+                );
             }
             more(w);
         });
@@ -229,8 +250,8 @@ impl Transaction {
         });
     }
 
-    /// Ends and sends the transaction, and waits for the kernel's reply. Fails with the first errno, and with the number of the refused
-    /// message if one was refused.
+    /// Ends and sends the transaction, and waits for the kernel's reply. Fails with the first
+    /// errno, and with the number of the refused message if one was refused.
     pub fn commit(&mut self, channel: &mut Channel) -> Result<(), (i32, Option<u32>)> {
         let Self { writer, first, last, .. } = self;
         // The kernel answers the last command after the commit.
@@ -269,12 +290,15 @@ pub fn put_key(writer: &mut Writer, address: IpAddr) {
 pub fn put_elements(writer: &mut Writer, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) {
     writer.nest(nfta::SET_ELEM_LIST_ELEMENTS, |w| {
         for key in keys {
-            w.nest(nfta::LIST_ELEM, |w| w.nest(nfta::SET_ELEM_KEY, |w| w.put(nfta::DATA_VALUE, key.as_ref())));
+            w.nest(nfta::LIST_ELEM, |w| {
+                w.nest(nfta::SET_ELEM_KEY, |w| w.put(nfta::DATA_VALUE, key.as_ref()))
+            });
         }
     });
 }
 
-/// The expressions of a rule, in the order of evaluation. A rule ends at the first that does not match.
+/// The expressions of a rule, in the order of evaluation. A rule ends at the first that does not
+/// match.
 pub struct Expressions<'a> {
     pub writer: &'a mut Writer,
     /// The family of the table.
@@ -326,7 +350,8 @@ impl Expressions<'_> {
         })
     }
 
-    /// Continues if the register compares to the value as `operation` says, for example [`LESS_THAN`].
+    /// Continues if the register compares to the value as `operation` says, for example
+    /// [`LESS_THAN`].
     pub fn compare(&mut self, operation: u32, value: &[u8]) -> &mut Self {
         self.expression("cmp", |w| {
             w.put_be32(nfta::CMP_SREG, REGISTER);

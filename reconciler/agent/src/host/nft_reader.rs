@@ -1,13 +1,18 @@
-//! Reads an nftables table back from the kernel: the number of rules in each chain, and the elements of its sets.
+//! Reads an nftables table back from the kernel: the number of rules in each chain, and the
+//! elements of its sets.
 //!
 //! Reading takes no lock that the renewal of a lease needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use super::nft_messages::{GETRULE, GETSETELEM, GETTABLE, NEWRULE, Transaction, message_type, put_elements};
+use super::nft_messages::{
+    GETRULE, GETSETELEM, GETTABLE, NEWRULE, Transaction, message_type, put_elements,
+};
 use super::nfta;
-use super::tlv::{Channel, NLM_F_ACK, NLM_F_DUMP, Writer, address, attribute, attributes, messages, text};
+use super::tlv::{
+    Channel, NLM_F_ACK, NLM_F_DUMP, Writer, address, attribute, attributes, messages, text,
+};
 use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::ethernet::MacAddr;
 
@@ -67,7 +72,8 @@ impl Reader<'_> {
     fn flags(&mut self) -> io::Result<Option<u8>> {
         let mut flags = None;
         self.ask(GETTABLE, NLM_F_ACK, None, |body| {
-            flags = attribute(attributes_of(body), nfta::TABLE_FLAGS).and_then(<[u8]>::last).copied();
+            flags =
+                attribute(attributes_of(body), nfta::TABLE_FLAGS).and_then(<[u8]>::last).copied();
         })?;
         Ok(flags)
     }
@@ -76,8 +82,11 @@ impl Reader<'_> {
     pub fn counters(&mut self) -> io::Result<Vec<u64>> {
         let mut counters = Vec::new();
         self.ask(GETRULE, NLM_F_DUMP, None, |body| {
-            let expressions = attribute(attributes_of(body), nfta::RULE_EXPRESSIONS).unwrap_or_default();
-            counters.extend(attributes(expressions).filter_map(|(_, expression)| counted_packets(expression)));
+            let expressions =
+                attribute(attributes_of(body), nfta::RULE_EXPRESSIONS).unwrap_or_default();
+            counters.extend(
+                attributes(expressions).filter_map(|(_, expression)| counted_packets(expression)),
+            );
         })?;
         Ok(counters)
     }
@@ -85,7 +94,9 @@ impl Reader<'_> {
     /// The addresses in a set.
     pub fn vips(&mut self, set: &str) -> io::Result<BTreeSet<Vip>> {
         let mut vips = BTreeSet::new();
-        self.ask(GETSETELEM, NLM_F_DUMP, Some(set), |body| vips.extend(vips_in(attributes_of(body))))?;
+        self.ask(GETSETELEM, NLM_F_DUMP, Some(set), |body| {
+            vips.extend(vips_in(attributes_of(body)))
+        })?;
         Ok(vips)
     }
 
@@ -101,12 +112,20 @@ impl Reader<'_> {
     pub fn macs(&mut self, set: &str) -> io::Result<BTreeSet<MacAddr>> {
         let mut macs = BTreeSet::new();
         self.ask(GETSETELEM, NLM_F_DUMP, Some(set), |body| {
-            macs.extend(keys_in(attributes_of(body)).filter_map(|key| key.try_into().ok().map(MacAddr)));
+            macs.extend(
+                keys_in(attributes_of(body)).filter_map(|key| key.try_into().ok().map(MacAddr)),
+            );
         })?;
         Ok(macs)
     }
 
-    fn ask(&mut self, kind: u16, flags: u16, set: Option<&str>, each: impl FnMut(&[u8])) -> io::Result<()> {
+    fn ask(
+        &mut self,
+        kind: u16,
+        flags: u16,
+        set: Option<&str>,
+        each: impl FnMut(&[u8]),
+    ) -> io::Result<()> {
         self.ask_with(kind, flags, set, |_| {}, each)
     }
 
@@ -125,9 +144,18 @@ impl Reader<'_> {
             }
             more(writer);
         };
-        match self.channel.ask(message_type(kind), flags, &[self.family, 0, 0, 0], request, |reply| each(reply.body)) {
-            // Any transaction marks running dumps as interrupted, even one that changes nothing that they list.
-            Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EINTR)) => Ok(()),
+        match self.channel.ask(
+            message_type(kind),
+            flags,
+            &[self.family, 0, 0, 0],
+            request,
+            |reply| each(reply.body),
+        ) {
+            // Any transaction marks running dumps as interrupted, even one that changes nothing
+            // that they list.
+            Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EINTR)) => {
+                Ok(())
+            }
             other => other,
         }
     }
@@ -151,7 +179,9 @@ fn attributes_of(body: &[u8]) -> &[u8] {
 /// The keys in the attributes of a message about a set's elements.
 fn keys_in(message: &[u8]) -> impl Iterator<Item = &[u8]> {
     let elements = attributes(attribute(message, nfta::SET_ELEM_LIST_ELEMENTS).unwrap_or_default());
-    elements.filter_map(|(_, element)| attribute(attribute(element, nfta::SET_ELEM_KEY)?, nfta::DATA_VALUE))
+    elements.filter_map(|(_, element)| {
+        attribute(attribute(element, nfta::SET_ELEM_KEY)?, nfta::DATA_VALUE)
+    })
 }
 
 /// The VIPs in the attributes of a message about a set's elements.

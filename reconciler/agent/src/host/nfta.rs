@@ -1,4 +1,5 @@
-//! The attributes of nftables messages, named as in include/uapi/linux/netfilter/nf_tables.h without `NFTA_`.
+//! The attributes of nftables messages, named as in include/uapi/linux/netfilter/nf_tables.h
+//! without `NFTA_`.
 #![expect(missing_docs, reason = "constants have the kernel's own names")]
 
 pub const BITWISE_SREG: u16 = 1;

@@ -1,4 +1,5 @@
-//! Finds out whether nftables rules may rewrite packets. Recent kernels deny that in a user namespace, such as an unprivileged container.
+//! Finds out whether nftables rules may rewrite packets. Recent kernels deny that in a user
+//! namespace, such as an unprivileged container.
 
 use std::sync::OnceLock;
 
@@ -8,14 +9,16 @@ use super::nft_messages::{DELTABLE, NETWORK, REGISTER, Transaction};
 use super::nfta;
 use super::tlv::Channel;
 
-/// The effect of the denial, for the status and `doctor`. Nodes agree on a reset by changing its TTL.
+/// The effect of the denial, for the status and `doctor`. Nodes agree on a reset by changing its
+/// TTL.
 pub const DENIED: &str = "the kernel lets no rule rewrite packets in an unprivileged container: while several nodes have \
                           connections of a VIP, clients of a dead node get no reset";
 
 const FAMILY_IPV4: u8 = 2;
 const TTL_OFFSET: u32 = 8;
 
-/// Whether the kernel denies rules that rewrite packets. Only the first call asks the kernel, and it needs `CAP_NET_ADMIN`.
+/// Whether the kernel denies rules that rewrite packets. Only the first call asks the kernel, and
+/// it needs `CAP_NET_ADMIN`.
 pub fn are_denied() -> bool {
     static ARE_DENIED: OnceLock<bool> = OnceLock::new();
     *ARE_DENIED.get_or_init(|| is_user_namespace() && refuses_a_rewrite())
@@ -23,7 +26,8 @@ pub fn are_denied() -> bool {
 
 /// Whether this process runs in a user namespace. The host's own namespace maps all user IDs.
 pub fn is_user_namespace() -> bool {
-    std::fs::read_to_string("/proc/self/uid_map").is_ok_and(|map| !map.contains(&u32::MAX.to_string()))
+    std::fs::read_to_string("/proc/self/uid_map")
+        .is_ok_and(|map| !map.contains(&u32::MAX.to_string()))
 }
 
 /// Adds a rule that sets the TTL, in a table that the same transaction deletes.

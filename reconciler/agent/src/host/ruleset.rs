@@ -1,10 +1,14 @@
-//! Finds the daemon's tables in the nftables rulesets that the host loads at boot, so that the status and `doctor` can warn about them.
+//! Finds the daemon's tables in the nftables rulesets that the host loads at boot, so that the
+//! status and `doctor` can warn about them.
 //!
-//! `nft list ruleset > /etc/nftables.conf` saves the tables of every program. nft refuses such a file as a whole, and the host has no
-//! firewall, in each of these cases:
-//! - The daemon runs. From Linux 6.9 on, it owns its tables, and the kernel lets nobody else load them.
-//! - An interface does not exist yet at boot. Before Linux 6.14, each chain of the fence needs its device.
-//! - The table was saved under release e5d2ed3. It has a chain named `arp`, a keyword of nft's language.
+//! `nft list ruleset > /etc/nftables.conf` saves the tables of every program. nft refuses such a
+//! file as a whole, and the host has no firewall, in each of these cases:
+//! - The daemon runs. From Linux 6.9 on, it owns its tables, and the kernel lets nobody else load
+//!   them.
+//! - An interface does not exist yet at boot. Before Linux 6.14, each chain of the fence needs its
+//!   device.
+//! - The table was saved under release e5d2ed3. It has a chain named `arp`, a keyword of nft's
+//!   language.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsStr;
@@ -54,7 +58,9 @@ impl RulesetWatch {
     pub fn note(&mut self, now: Instant) -> Option<Note> {
         if now >= self.check_at {
             self.check_at = now + INTERVAL;
-            if self.files.is_empty() || self.files.iter().any(|(path, time)| modified(path) != *time) {
+            if self.files.is_empty()
+                || self.files.iter().any(|(path, time)| modified(path) != *time)
+            {
                 self.read_files();
             }
         }
@@ -80,9 +86,11 @@ fn modified(path: &Path) -> Option<SystemTime> {
     fs::metadata(path).and_then(|file| file.modified()).ok()
 }
 
-/// Finds the daemon's tables in these rulesets and in the files that they include. Also returns when each file was
-/// modified.
-fn search(mut paths: VecDeque<PathBuf>) -> (Vec<SavedTables>, BTreeMap<PathBuf, Option<SystemTime>>) {
+/// Finds the daemon's tables in these rulesets and in the files that they include. Also returns
+/// when each file was modified.
+fn search(
+    mut paths: VecDeque<PathBuf>,
+) -> (Vec<SavedTables>, BTreeMap<PathBuf, Option<SystemTime>>) {
     let mut tables = Vec::new();
     let mut files = BTreeMap::new();
     while files.len() < MAX_FILES
@@ -101,11 +109,16 @@ fn search(mut paths: VecDeque<PathBuf>) -> (Vec<SavedTables>, BTreeMap<PathBuf, 
     (tables, files)
 }
 
-/// The files that a line includes. A file name may contain one `*`. Its directory is then returned too, because a new file
-/// modifies it.
+/// The files that a line includes. A file name may contain one `*`. Its directory is then returned
+/// too, because a new file modifies it.
 fn included(line: &str) -> BTreeSet<PathBuf> {
-    let quoted = line.trim_start().strip_prefix("include").and_then(|rest| rest.trim_start().strip_prefix('"'));
-    let Some((path, _)) = quoted.and_then(|rest| rest.split_once('"')) else { return BTreeSet::new() };
+    let quoted = line
+        .trim_start()
+        .strip_prefix("include")
+        .and_then(|rest| rest.trim_start().strip_prefix('"'));
+    let Some((path, _)) = quoted.and_then(|rest| rest.split_once('"')) else {
+        return BTreeSet::new();
+    };
     // nft searches for relative paths in /etc.
     let path = Path::new("/etc").join(path);
     let Some(directory) = path.parent() else { return BTreeSet::new() };
@@ -128,7 +141,9 @@ fn begins_our_table(line: &str) -> bool {
     let words: Vec<&str> = line.split_whitespace().take(4).collect();
     match words[..] {
         ["table", family, nft::TABLE, "{"] => matches!(family, "netdev" | "arp" | "inet"),
-        ["table", family, connection_table::TABLE, "{"] => matches!(family, "ip" | "ip6" | "netdev"),
+        ["table", family, connection_table::TABLE, "{"] => {
+            matches!(family, "ip" | "ip6" | "netdev")
+        }
         _ => false,
     }
 }
@@ -142,7 +157,8 @@ fn find(path: &Path, text: &str) -> Option<SavedTables> {
             first = Some(number);
         }
         let Some(begin) = first else { continue };
-        // For flags that it does not know, such as `persist` before 1.1, nft writes the word `flags` alone.
+        // For flags that it does not know, such as `persist` before 1.1, nft writes the word
+        // `flags` alone.
         unloadable |= ["chain arp {", "flags"].contains(&line.trim());
         // nft writes the end of a table without indentation.
         if line.starts_with('}') {
@@ -195,10 +211,17 @@ mod tests {
         fs::write(path("inner"), include("main") + table).unwrap();
 
         let (tables, files) = search([path("main")].into());
-        let saved = SavedTables { path: path("inner").display().to_string(), lines: vec![(2, 3)], unloadable: false };
+        let saved = SavedTables {
+            path: path("inner").display().to_string(),
+            lines: vec![(2, 3)],
+            unloadable: false,
+        };
         assert_eq!(tables, [saved]);
         assert!(files.contains_key(&path("parts")), "{files:?}");
-        assert_eq!(included("include \"nft/a.nft\""), BTreeSet::from([PathBuf::from("/etc/nft/a.nft")]));
+        assert_eq!(
+            included("include \"nft/a.nft\""),
+            BTreeSet::from([PathBuf::from("/etc/nft/a.nft")])
+        );
         assert_eq!(included("# include \"/etc/a.nft\""), BTreeSet::new());
     }
 }

@@ -1,5 +1,6 @@
-//! Makes the kernel choose a VIP as the source of the host's own new connections. The module keeps a routing table of its own, with
-//! copies of the main table's routes, and the rules that lead to it.
+//! Makes the kernel choose a VIP as the source of the host's own new connections. The module keeps
+//! a routing table of its own, with copies of the main table's routes, and the rules that lead to
+//! it.
 //!
 //! ```text
 //!  rules    IPv4  from 0.0.0.0 iif lo         our table: a program of this host has bound no address
@@ -10,11 +11,14 @@
 //!           whatever is no ordinary route
 //! ```
 //!
-//! - A program that binds an address, an open connection and forwarded packets never come here. The main table stays as it is.
-//! - The kernel looks a destination up once to choose the source, and again to connect. Only packets of unconnected sockets, such as those
-//!   of some DNS servers, take the next hop of our table. So it has to be right, and follows the main table within [`POLL_INTERVAL`].
+//! - A program that binds an address, an open connection and forwarded packets never come here. The
+//!   main table stays as it is.
+//! - The kernel looks a destination up once to choose the source, and again to connect. Only
+//!   packets of unconnected sockets, such as those of some DNS servers, take the next hop of our
+//!   table. So it has to be right, and follows the main table within [`POLL_INTERVAL`].
 //! - Rules of an administrator come first: new ones get a lower number than any other.
-//! - Source NAT would not do. The kernel's tables do not tell whether a program or the kernel chose the source.
+//! - Source NAT would not do. The kernel's tables do not tell whether a program or the kernel chose
+//!   the source.
 
 mod overruled;
 
@@ -29,8 +33,8 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::netlink::{PROTOCOL, family, octets};
 use super::tlv::{
-    Channel, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, Writer, address, attribute, attributes, messages, ne32,
-    until_complete,
+    Channel, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, Writer, address, attribute, attributes, messages,
+    ne32, until_complete,
 };
 use crate::system::clock;
 use crate::system::error::{HostError, errno};
@@ -46,15 +50,20 @@ const TABLE: u32 = 784_700_118;
 /// Priority of our rules, directly before that of the main table.
 const PRIORITY: u32 = 32_765;
 
-/// Interval between two checks for changes of the main table. A routing daemon may make thousands in a row.
+/// Interval between two checks for changes of the main table. A routing daemon may make thousands
+/// in a row.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Interval at which the main table is read without a notification. The kernel sends none for the routes of an interface that goes down.
+/// Interval at which the main table is read without a notification. The kernel sends none for the
+/// routes of an interface that goes down.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
-/// After an update, the next one waits this many times its duration. That limits the CPU time for a large routing table.
+/// After an update, the next one waits this many times its duration. That limits the CPU time for a
+/// large routing table.
 const PAUSE_PER_COST: u32 = 20;
-/// Number of failures in a row before a warning. An IPv6 address may still be on its way to the kernel.
+/// Number of failures in a row before a warning. An IPv6 address may still be on its way to the
+/// kernel.
 const FAILURES_BEFORE_WARNING: u32 = 10;
-/// Maximum number of routes in our table. The kernel takes some 10 µs for each, and a VIP that moves away waits for that.
+/// Maximum number of routes in our table. The kernel takes some 10 µs for each, and a VIP that
+/// moves away waits for that.
 const MAX_ROUTES: usize = 10_000;
 
 // include/uapi/linux/rtnetlink.h and fib_rules.h
@@ -117,8 +126,14 @@ struct Route {
 
 impl Route {
     /// A route that makes the lookup continue in the main table.
-    const THROW: Self =
-        Self { kind: TYPE_THROW, scope: 0, onlink: 0, attributes: Vec::new(), source: None, interfaces: Vec::new() };
+    const THROW: Self = Self {
+        kind: TYPE_THROW,
+        scope: 0,
+        onlink: 0,
+        attributes: Vec::new(),
+        source: None,
+        interfaces: Vec::new(),
+    };
 
     /// Parses a kernel message into the route's table, protocol, key and remaining fields.
     fn parse(body: &[u8]) -> Option<(u32, u8, Key, Self)> {
@@ -128,19 +143,32 @@ impl Route {
         if flags & CLONED != 0 || from != 0 {
             return None;
         }
-        let any = if family == IPV4 { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
-        let to = IpNet::new(attribute(rest, libc::RTA_DST).and_then(address).unwrap_or(any), prefix).ok()?;
+        let any = if family == IPV4 {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED)
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
+        let to =
+            IpNet::new(attribute(rest, libc::RTA_DST).and_then(address).unwrap_or(any), prefix)
+                .ok()?;
         let number = |kind| attribute(rest, kind).and_then(ne32);
         let key = Key { to, tos, metric: number(libc::RTA_PRIORITY).unwrap_or_default() };
         let route = if kind == TYPE_UNICAST {
-            // If the route refers to a next hop object, the kernel also lists the object's attributes. The copy takes only the reference.
-            let copied = if number(RTA_NH_ID).is_some() { &[libc::RTA_METRICS, RTA_NH_ID][..] } else { &COPIED };
+            // If the route refers to a next hop object, the kernel also lists the object's
+            // attributes. The copy takes only the reference.
+            let copied = if number(RTA_NH_ID).is_some() {
+                &[libc::RTA_METRICS, RTA_NH_ID][..]
+            } else {
+                &COPIED
+            };
             let attributes = attributes(rest).filter(|(kind, _)| copied.contains(kind));
             Self {
                 kind,
                 scope,
                 onlink: flags.to_ne_bytes()[0] & ONLINK,
-                attributes: attributes.map(|(kind, value)| (kind, without_state(kind, value))).collect(),
+                attributes: attributes
+                    .map(|(kind, value)| (kind, without_state(kind, value)))
+                    .collect(),
                 source: attribute(rest, libc::RTA_PREFSRC).and_then(address),
                 interfaces: match attribute(rest, libc::RTA_MULTIPATH) {
                     Some(hops) => next_hops(hops).filter_map(|at| ne32(&hops[at + 4..])).collect(),
@@ -153,10 +181,12 @@ impl Route {
         Some((number(libc::RTA_TABLE)?, protocol, key, route))
     }
 
-    /// The route in our table that stands for this route of the main table. `protocol` is that of this route.
+    /// The route in our table that stands for this route of the main table. `protocol` is that of
+    /// this route.
     fn copy_for(&self, protocol: u8, vip: Vip, carriers: &Carriers) -> Self {
         // Hosts behind another interface may have no route back to the VIP.
-        let uses_vip_interface = self.interfaces.iter().all(|index| carriers.get(&vip) == Some(index));
+        let uses_vip_interface =
+            self.interfaces.iter().all(|index| carriers.get(&vip) == Some(index));
         // The agent's own routes are next hops to other nodes, by addresses that no host has.
         if self.kind == TYPE_UNICAST && protocol != PROTOCOL && uses_vip_interface {
             Self { source: Some(vip.address()), ..self.clone() }
@@ -201,7 +231,8 @@ fn neighbour(body: &[u8]) -> Option<(IpAddr, MacAddr)> {
 /// The index of the interface that carries each VIP.
 pub type Carriers = BTreeMap<Vip, u32>;
 
-/// The content of our table for one family. `main` is the main table, with the protocol of each route.
+/// The content of our table for one family. `main` is the main table, with the protocol of each
+/// route.
 fn wanted_routes(
     senders: &Senders,
     carriers: &Carriers,
@@ -213,7 +244,8 @@ fn wanted_routes(
     let mut table = BTreeMap::new();
     // A network may have no route of its own, so it gets the most specific routes that contain it.
     for (net, vip) in &networks {
-        let longest_prefix = main.keys().filter(|key| key.to.contains(net)).map(|key| key.to.prefix_len()).max();
+        let longest_prefix =
+            main.keys().filter(|key| key.to.contains(net)).map(|key| key.to.prefix_len()).max();
         for (key, (protocol, route)) in main {
             if key.to.contains(net) && Some(key.to.prefix_len()) == longest_prefix {
                 table.insert(Key { to: *net, ..*key }, route.copy_for(*protocol, *vip, carriers));
@@ -227,7 +259,8 @@ fn wanted_routes(
     }
     // Connections to nodes and to special addresses never leave from a VIP.
     let nodes = senders.nodes.iter().copied().map(IpNet::from);
-    let exempt: Vec<IpNet> = nodes.chain(NEVER).filter(|net| source_for(&networks, net).is_some()).collect();
+    let exempt: Vec<IpNet> =
+        nodes.chain(NEVER).filter(|net| source_for(&networks, net).is_some()).collect();
     table.retain(|key, _| !exempt.iter().any(|net| net.contains(&key.to)));
     let metric = if ipv4 { 0 } else { 1_024 };
     for to in exempt {
@@ -273,8 +306,8 @@ pub struct SourceRoutes {
     carriers: Carriers,
     /// MAC addresses of the other nodes.
     peers: BTreeSet<MacAddr>,
-    /// The other nodes' addresses in the neighbour table. A former owner still has the VIP for its connections, so it could not reply
-    /// to a connection from the VIP.
+    /// The other nodes' addresses in the neighbour table. A former owner still has the VIP for its
+    /// connections, so it could not reply to a connection from the VIP.
     peers_addresses: BTreeSet<IpAddr>,
     /// When to read the notifications next.
     poll_at: Instant,
@@ -306,8 +339,9 @@ impl SourceRoutes {
 
     /// Removes the routes and rules that a daemon left.
     pub fn remove_leftovers(&mut self) -> Result<(), HostError> {
-        self.update(&Senders::default())
-            .map_err(|error| HostError::admin("remove", "the routes for connections from a VIP", errno(&error)))
+        self.update(&Senders::default()).map_err(|error| {
+            HostError::admin("remove", "the routes for connections from a VIP", errno(&error))
+        })
     }
 
     /// Makes these VIPs the source addresses.
@@ -331,7 +365,8 @@ impl SourceRoutes {
         let _ = self.refresh();
     }
 
-    /// Sets the MAC addresses of the other nodes. Updates the table in any case, because there may be new next hops to them.
+    /// Sets the MAC addresses of the other nodes. Updates the table in any case, because there may
+    /// be new next hops to them.
     pub fn set_peers(&mut self, macs: BTreeSet<MacAddr>) {
         let is_new = self.peers != macs;
         self.peers = macs;
@@ -379,7 +414,8 @@ impl SourceRoutes {
         }
     }
 
-    /// Reads all notifications. Returns true if another program changed a route or a rule, or a peer has a new address.
+    /// Reads all notifications. Returns true if another program changed a route or a rule, or a
+    /// peer has a new address.
     fn read_notifications(&mut self) -> bool {
         let Some(notifications) = &mut self.notifications else { return false };
         let mut changed = false;
@@ -412,10 +448,12 @@ impl SourceRoutes {
             return Ok(());
         }
         let overruled = self.refresh().and_then(|()| self.overruled());
-        match overruled.map_err(|error| format!("cannot set the routes of table {TABLE}: {error}"))? {
-            Some((to, vip)) => {
-                Err(format!("connections to {to} do not leave from {vip}: an earlier `ip rule` decides"))
-            }
+        match overruled
+            .map_err(|error| format!("cannot set the routes of table {TABLE}: {error}"))?
+        {
+            Some((to, vip)) => Err(format!(
+                "connections to {to} do not leave from {vip}: an earlier `ip rule` decides"
+            )),
             None => Ok(()),
         }
     }
@@ -433,7 +471,8 @@ impl SourceRoutes {
             Ok(()) => self.failures = 0,
             Err(error) => {
                 self.failures = self.failures.saturating_add(1);
-                self.poll_at = self.poll_at + (POLL_INTERVAL * self.failures.min(FAILURES_BEFORE_WARNING));
+                self.poll_at =
+                    self.poll_at + (POLL_INTERVAL * self.failures.min(FAILURES_BEFORE_WARNING));
                 if self.failures == FAILURES_BEFORE_WARNING {
                     tracing::warn!(%error, "cannot set the routes for connections from a VIP: some leave from the host's own address; retrying");
                 }
@@ -442,13 +481,21 @@ impl SourceRoutes {
         updated
     }
 
-    /// Updates the routes and rules of both families. Continues after an error, and returns the first.
+    /// Updates the routes and rules of both families. Continues after an error, and returns the
+    /// first.
     fn update(&mut self, senders: &Senders) -> io::Result<()> {
         let mut result = Ok(());
         for family in FAMILIES {
             let updated = match self.update_family(family, senders) {
                 // The kernel has no IPv6, or a table without routes does not exist.
-                Err(error) if matches!(error.raw_os_error(), Some(libc::EOPNOTSUPP | libc::EAFNOSUPPORT)) => Ok(()),
+                Err(error)
+                    if matches!(
+                        error.raw_os_error(),
+                        Some(libc::EOPNOTSUPP | libc::EAFNOSUPPORT)
+                    ) =>
+                {
+                    Ok(())
+                }
                 other => other,
             };
             result = result.and(updated);
@@ -473,12 +520,19 @@ impl SourceRoutes {
         }
         let present = self.routes(family, TABLE)?;
         let mut result = Ok(());
-        let is_new = |(key, route): &(&Key, &Route)| present.get(*key).is_none_or(|(_, old)| old != *route);
+        let is_new =
+            |(key, route): &(&Key, &Route)| present.get(*key).is_none_or(|(_, old)| old != *route);
         let mut new: Vec<(&Key, &Route)> = wanted.iter().filter(is_new).collect();
-        // Routes with a gateway come last, because the kernel looks for the gateway among the routes of the same table first.
+        // Routes with a gateway come last, because the kernel looks for the gateway among the
+        // routes of the same table first.
         new.sort_by_key(|(_, route)| route.has_gateway());
         for (key, route) in new {
-            result = result.and(self.change(libc::RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, key, route));
+            result = result.and(self.change(
+                libc::RTM_NEWROUTE,
+                NLM_F_CREATE | NLM_F_REPLACE,
+                key,
+                route,
+            ));
         }
         for (key, (_, route)) in present.iter().filter(|(key, _)| !wanted.contains_key(*key)) {
             match self.change(libc::RTM_DELROUTE, 0, key, route) {
@@ -499,13 +553,14 @@ impl SourceRoutes {
             let mut routes = BTreeMap::new();
             let in_table = |writer: &mut Writer| writer.put_ne32(libc::RTA_TABLE, table);
             let fixed = [family, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-            let dumped = self.channel.ask(libc::RTM_GETROUTE, NLM_F_DUMP, &fixed, in_table, |message| {
-                if let Some((number, protocol, key, route)) = Route::parse(message.body)
-                    && number == table
-                {
-                    routes.entry(key).or_insert((protocol, route));
-                }
-            });
+            let dumped =
+                self.channel.ask(libc::RTM_GETROUTE, NLM_F_DUMP, &fixed, in_table, |message| {
+                    if let Some((number, protocol, key, route)) = Route::parse(message.body)
+                        && number == table
+                    {
+                        routes.entry(key).or_insert((protocol, route));
+                    }
+                });
             match dumped {
                 // No route was ever in this table.
                 Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(BTreeMap::new()),
@@ -530,7 +585,8 @@ impl SourceRoutes {
         if present == wanted {
             return Ok(());
         }
-        // The rule for our table goes first and comes last. Without the others, it would catch programs that have bound an address.
+        // The rule for our table goes first and comes last. Without the others, it would catch
+        // programs that have bound an address.
         for rule in present.iter().rev() {
             self.change_rule(libc::RTM_DELRULE, 0, family, rule)?;
         }
@@ -540,7 +596,13 @@ impl SourceRoutes {
         Ok(())
     }
 
-    fn change_rule(&mut self, kind: u16, flags: u16, family: u8, Rule { source, table }: &Rule) -> io::Result<()> {
+    fn change_rule(
+        &mut self,
+        kind: u16,
+        flags: u16,
+        family: u8,
+        Rule { source, table }: &Rule,
+    ) -> io::Result<()> {
         let length = source.map_or(0, |source| source.prefix_len());
         let attributes = |writer: &mut Writer| {
             if let Some(source) = source {
@@ -555,7 +617,13 @@ impl SourceRoutes {
         self.channel.ask(kind, NLM_F_ACK | flags, &fixed, attributes, |_| ())
     }
 
-    fn change(&mut self, kind: u16, flags: u16, Key { to, tos, metric }: &Key, route: &Route) -> io::Result<()> {
+    fn change(
+        &mut self,
+        kind: u16,
+        flags: u16,
+        Key { to, tos, metric }: &Key,
+        route: &Route,
+    ) -> io::Result<()> {
         let attributes = |writer: &mut Writer| {
             writer.put(libc::RTA_DST, &octets(to.addr()));
             writer.put_ne32(libc::RTA_TABLE, TABLE);
@@ -570,7 +638,20 @@ impl SourceRoutes {
             }
         };
         let (family, _) = family(to.addr());
-        let fixed = [family, to.prefix_len(), 0, *tos, 0, PROTOCOL, route.scope, route.kind, route.onlink, 0, 0, 0];
+        let fixed = [
+            family,
+            to.prefix_len(),
+            0,
+            *tos,
+            0,
+            PROTOCOL,
+            route.scope,
+            route.kind,
+            route.onlink,
+            0,
+            0,
+            0,
+        ];
         self.channel.ask(kind, NLM_F_ACK | flags, &fixed, attributes, |_| ())
     }
 }
@@ -579,7 +660,8 @@ impl SourceRoutes {
 mod tests {
     use super::*;
 
-    /// A main table with a subnet, a default gateway, a blocked network, a next hop to another node, and a second card.
+    /// A main table with a subnet, a default gateway, a blocked network, a next hop to another
+    /// node, and a second card.
     fn main_table() -> BTreeMap<Key, (u8, Route)> {
         let route = |kind, scope| Route { kind, scope, interfaces: vec![2], ..Route::THROW };
         [
@@ -591,18 +673,24 @@ mod tests {
             ("203.0.113.3/32", PROTOCOL, route(TYPE_UNICAST, 253)),
         ]
         .into_iter()
-        .map(|(to, protocol, route)| (Key { to: to.parse().unwrap(), tos: 0, metric: 0 }, (protocol, route)))
+        .map(|(to, protocol, route)| {
+            (Key { to: to.parse().unwrap(), tos: 0, metric: 0 }, (protocol, route))
+        })
         .collect()
     }
 
     /// The table for these senders: each destination with its source, or `main`.
     fn table(senders: &[(&str, &str)]) -> Vec<String> {
-        let networks = senders.iter().map(|(net, vip)| (net.parse().unwrap(), vip.parse().unwrap())).collect();
+        let networks =
+            senders.iter().map(|(net, vip)| (net.parse().unwrap(), vip.parse().unwrap())).collect();
         let nodes = BTreeSet::from(["10.99.0.11".parse().unwrap()]);
         let carriers = senders.iter().map(|(_, vip)| (vip.parse().unwrap(), 2)).collect();
         let wanted = wanted_routes(&Senders { networks, nodes }, &carriers, true, &main_table());
         let words = |(Key { to, .. }, route): (&Key, &Route)| {
-            format!("{to} {}", route.source.map_or_else(|| "main".to_owned(), |source| source.to_string()))
+            format!(
+                "{to} {}",
+                route.source.map_or_else(|| "main".to_owned(), |source| source.to_string())
+            )
         };
         wanted.iter().map(words).collect()
     }

@@ -1,8 +1,9 @@
-//! Writes, parses and exchanges netlink messages. A message has a header and attributes, each with a length, a type and a value.
+//! Writes, parses and exchanges netlink messages. A message has a header and attributes, each with
+//! a length, a type and a value.
 //!
-//! Both families, nfnetlink and rtnetlink, use this small writer. Renewals of the lease and the cleanup helper must not
-//! allocate memory, and the reader must skip unknown attributes of newer kernels. Format: `man 7 netlink`;
-//! include/uapi/linux/netlink.h.
+//! Both families, nfnetlink and rtnetlink, use this small writer. Renewals of the lease and the
+//! cleanup helper must not allocate memory, and the reader must skip unknown attributes of newer
+//! kernels. Format: `man 7 netlink`; include/uapi/linux/netlink.h.
 #![expect(missing_docs, reason = "names and fields are those of netlink's own documentation")]
 
 use std::fmt;
@@ -24,7 +25,8 @@ pub const NLM_F_DUMP: u16 = libc::NLM_F_DUMP as u16;
 pub const NLM_F_CREATE: u16 = libc::NLM_F_CREATE as u16;
 pub const NLM_F_EXCL: u16 = libc::NLM_F_EXCL as u16;
 pub const NLM_F_APPEND: u16 = libc::NLM_F_APPEND as u16;
-/// The kernel sets this in a dump if something changed since its first part (include/uapi/linux/netlink.h).
+/// The kernel sets this in a dump if something changed since its first part
+/// (include/uapi/linux/netlink.h).
 const NLM_F_DUMP_INTR: u16 = 0x10;
 const NLMSG_ERROR: u16 = libc::NLMSG_ERROR as u16;
 const NLMSG_DONE: u16 = libc::NLMSG_DONE as u16;
@@ -154,7 +156,8 @@ pub enum Control {
 
 impl Message<'_> {
     pub fn control(&self) -> Control {
-        let errno = || ne32(self.body).map_or(0, |code| code.cast_signed().unsigned_abs().cast_signed());
+        let errno =
+            || ne32(self.body).map_or(0, |code| code.cast_signed().unsigned_abs().cast_signed());
         match self.kind {
             NLMSG_ERROR => Control::Answer(errno()),
             NLMSG_DONE => Control::Done(errno()),
@@ -221,8 +224,8 @@ pub fn address(bytes: &[u8]) -> Option<IpAddr> {
     }
 }
 
-/// Repeats a dump until nothing changed during it. Ends with the last error if that happens every time, so that a busy
-/// host does not look like a hanging one.
+/// Repeats a dump until nothing changed during it. Ends with the last error if that happens every
+/// time, so that a busy host does not look like a hanging one.
 pub(crate) fn until_complete<T, E>(
     errno: impl Fn(&E) -> Option<i32>,
     mut read: impl FnMut() -> Result<T, E>,
@@ -257,13 +260,20 @@ impl fmt::Debug for Channel {
 const INPUT: usize = 64 * 1024;
 
 impl Channel {
-    /// Opens a socket for a protocol. It is closed on exec, so that no child process keeps its tables alive.
+    /// Opens a socket for a protocol. It is closed on exec, so that no child process keeps its
+    /// tables alive.
     pub fn open(protocol: isize) -> io::Result<Self> {
         let mut socket = Socket::new(protocol)?;
         let port = socket.bind_auto()?.port_number();
         // Otherwise an error would contain the whole request, up to 64 KiB.
         socket.set_cap_ack(true)?;
-        Ok(Self { socket, port, sequence: 1, request: Writer::with_capacity(4096), input: vec![0; INPUT] })
+        Ok(Self {
+            socket,
+            port,
+            sequence: 1,
+            request: Writer::with_capacity(4096),
+            input: vec![0; INPUT],
+        })
     }
 
     pub fn socket(&self) -> &Socket {
@@ -327,20 +337,23 @@ impl Channel {
         }
     }
 
-    /// Maximum number of bytes in a send (`netlink_sendmsg` refuses more than the buffer size minus 32).
+    /// Maximum number of bytes in a send (`netlink_sendmsg` refuses more than the buffer size minus
+    /// 32).
     pub fn send_limit(&self) -> usize {
         nix::sys::socket::getsockopt(&self.socket, nix::sys::socket::sockopt::SndBuf)
             .map_or(64 * 1024, |size| size.saturating_sub(64))
     }
 
-    /// Requests a dump without a filter, and passes the body of each entry to `each`. Fails as [`Self::ask`] does.
+    /// Requests a dump without a filter, and passes the body of each entry to `each`. Fails as
+    /// [`Self::ask`] does.
     pub fn list(&mut self, kind: u16, fixed: &[u8], mut each: impl FnMut(&[u8])) -> io::Result<()> {
         self.ask(kind, NLM_F_DUMP, fixed, |_| (), |message| each(message.body))
     }
 
-    /// Sends a request and passes each message of the answer to `each`. `flags` is NLM_F_DUMP for a list, or else NLM_F_ACK. Returns EINTR
-    /// if a list changed meanwhile: entries may be missing, so the caller repeats the request ([`until_complete`]). EPROTO means that the
-    /// kernel did not answer.
+    /// Sends a request and passes each message of the answer to `each`. `flags` is NLM_F_DUMP for a
+    /// list, or else NLM_F_ACK. Returns EINTR if a list changed meanwhile: entries may be missing,
+    /// so the caller repeats the request ([`until_complete`]). EPROTO means that the kernel did not
+    /// answer.
     pub fn ask(
         &mut self,
         kind: u16,
@@ -366,8 +379,12 @@ impl Channel {
                 match message.control() {
                     Control::Payload => each(message),
                     Control::Done(0) | Control::Answer(0) if is_complete => return Ok(()),
-                    Control::Done(0) | Control::Answer(0) => return Err(io::Error::from_raw_os_error(libc::EINTR)),
-                    Control::Done(errno) | Control::Answer(errno) => return Err(io::Error::from_raw_os_error(errno)),
+                    Control::Done(0) | Control::Answer(0) => {
+                        return Err(io::Error::from_raw_os_error(libc::EINTR));
+                    }
+                    Control::Done(errno) | Control::Answer(errno) => {
+                        return Err(io::Error::from_raw_os_error(errno));
+                    }
                 }
             }
         }
@@ -406,7 +423,10 @@ mod tests {
             },
         );
         assert_eq!(read, Ok(3));
-        assert_eq!(until_complete(|errno| Some(*errno), || Err::<(), _>(libc::EPERM)), Err(libc::EPERM));
+        assert_eq!(
+            until_complete(|errno| Some(*errno), || Err::<(), _>(libc::EPERM)),
+            Err(libc::EPERM)
+        );
     }
 
     proptest! {

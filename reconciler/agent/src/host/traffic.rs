@@ -1,5 +1,5 @@
-//! Measures the traffic of the node's busiest interface from the kernel's counters (proc_net(5)). The engine needs it to tell a
-//! saturated port from a bad cable.
+//! Measures the traffic of the node's busiest interface from the kernel's counters (proc_net(5)).
+//! The engine needs it to tell a saturated port from a bad cable.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,7 +54,10 @@ impl Traffic {
         }
         let own = report.nodes.get(&report.node)?.latest_eligibility.as_ref()?;
         let text = std::fs::read_to_string(COUNTERS).ok()?;
-        self.compare(now, counters(&text, |name| own.interfaces.keys().any(|own| own.as_str() == name)))
+        self.compare(
+            now,
+            counters(&text, |name| own.interfaces.keys().any(|own| own.as_str() == name)),
+        )
     }
 
     fn compare(&mut self, now: Instant, counters: BTreeMap<String, [u64; 2]>) -> Option<u64> {
@@ -88,7 +91,9 @@ mod tests {
         let kernel = std::fs::read_to_string(COUNTERS).unwrap();
         assert!(counters(&kernel, |_| true).contains_key("lo"), "{kernel}");
         let mut read = |second: u64, received: u64, sent: u64| {
-            let text = format!("Inter-| Receive\n  eth0:{received} 1 0 0 0 0 0 0 {sent} 1 0\n    lo: 7 x\n");
+            let text = format!(
+                "Inter-| Receive\n  eth0:{received} 1 0 0 0 0 0 0 {sent} 1 0\n    lo: 7 x\n"
+            );
             traffic.compare(Instant::from_micros(second * 1_000_000), counters(&text, |_| true))
         };
         assert_eq!(read(1, 5, 5), None);

@@ -1,7 +1,9 @@
-//! Keeps the main table's routes through uplinks: interfaces on which the host has no address of its own.
+//! Keeps the main table's routes through uplinks: interfaces on which the host has no address of
+//! its own.
 //!
-//! With the last IPv4 address of an interface, the kernel removes its routes and neighbour entries. A former owner needs both for its
-//! open connections. So the interface has a loopback address of scope host as long as it has routes.
+//! With the last IPv4 address of an interface, the kernel removes its routes and neighbour entries.
+//! A former owner needs both for its open connections. So the interface has a loopback address of
+//! scope host as long as it has routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,14 +14,18 @@ use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::device::Device;
 use super::netlink::{family, mark_address, octets};
-use super::tlv::{Channel, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, Writer, address, attribute, ne32};
+use super::tlv::{
+    Channel, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, Writer, address, attribute, ne32,
+};
 use rendezvip_core::drift::Comparison;
 use rendezvip_core::engine::host::UplinkRoute;
 use rendezvip_core::name::InterfaceName;
 
-/// The protocol of uplink routes. It differs from `netlink::PROTOCOL`, which marks next hops to peers in the main table.
+/// The protocol of uplink routes. It differs from `netlink::PROTOCOL`, which marks next hops to
+/// peers in the main table.
 const PROTOCOL: u8 = 119;
-/// The metric at the owner. It is above those of network managers, so no commit replaces a host's default route unasked.
+/// The metric at the owner. It is above those of network managers, so no commit replaces a host's
+/// default route unasked.
 const OWNER_METRIC: u32 = 30_000;
 /// The metric at a former owner.
 const FORMER_OWNER_METRIC: u32 = 4_000_000_000;
@@ -60,10 +66,16 @@ impl UplinkRoutes {
     }
 
     /// Sets these routes, and removes the earlier ones.
-    pub fn follow(&mut self, routes: &BTreeSet<UplinkRoute>, interfaces: &BTreeMap<InterfaceName, Device>) {
+    pub fn follow(
+        &mut self,
+        routes: &BTreeSet<UplinkRoute>,
+        interfaces: &BTreeMap<InterfaceName, Device>,
+    ) {
         let mut wanted = Entries::new();
         for &UplinkRoute { ref interface, to, gateway, is_owner } in routes {
-            let Some(index) = interfaces.get(interface).map(|device| device.index) else { continue };
+            let Some(index) = interfaces.get(interface).map(|device| device.index) else {
+                continue;
+            };
             let metric = if is_owner { OWNER_METRIC } else { FORMER_OWNER_METRIC };
             wanted.insert((Entry::Route { gateway, to, metric }, index));
             if to.addr().is_ipv4() {
@@ -106,7 +118,8 @@ fn open() -> io::Result<Channel> {
     Ok(channel)
 }
 
-/// Adds entries and then removes others. Returns the number of changes, or the first error after all were tried.
+/// Adds entries and then removes others. Returns the number of changes, or the first error after
+/// all were tried.
 fn apply(channel: &mut Channel, new: &Entries, gone: &Entries) -> io::Result<usize> {
     let mut results = Vec::new();
     for &(entry, index) in new {
@@ -126,7 +139,8 @@ fn apply(channel: &mut Channel, new: &Entries, gone: &Entries) -> io::Result<usi
     Ok(changes)
 }
 
-/// Whether an error means that the host is already in the wanted state, or that the interface is down or gone.
+/// Whether an error means that the host is already in the wanted state, or that the interface is
+/// down or gone.
 fn is_harmless(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
@@ -150,12 +164,31 @@ fn change(channel: &mut Channel, operation: Operation, entry: Entry, index: u32)
             mark_address(writer);
         };
         let kind = if adds { libc::RTM_NEWADDR } else { libc::RTM_DELADDR };
-        return channel.ask(kind, flags, &[libc::AF_INET as u8, 32, 0, SCOPE_HOST, a, b, c, d], attributes, |_| ());
+        return channel.ask(
+            kind,
+            flags,
+            &[libc::AF_INET as u8, 32, 0, SCOPE_HOST, a, b, c, d],
+            attributes,
+            |_| (),
+        );
     };
     let scope = if gateway.is_none() && to.addr().is_ipv4() { SCOPE_LINK } else { 0 };
     let route_flags = if gateway.is_some() { ONLINK } else { 0 };
     let [a, b, c, d] = route_flags.to_ne_bytes();
-    let fixed = [family(to.addr()).0, to.prefix_len(), 0, 0, TABLE_MAIN, PROTOCOL, scope, TYPE_UNICAST, a, b, c, d];
+    let fixed = [
+        family(to.addr()).0,
+        to.prefix_len(),
+        0,
+        0,
+        TABLE_MAIN,
+        PROTOCOL,
+        scope,
+        TYPE_UNICAST,
+        a,
+        b,
+        c,
+        d,
+    ];
     let attributes = |writer: &mut Writer| {
         writer.put(libc::RTA_DST, &octets(to.addr()));
         writer.put_ne32(libc::RTA_OIF, index);
@@ -164,22 +197,32 @@ fn change(channel: &mut Channel, operation: Operation, entry: Entry, index: u32)
             writer.put(libc::RTA_GATEWAY, &octets(gateway));
         }
     };
-    channel.ask(if adds { libc::RTM_NEWROUTE } else { libc::RTM_DELROUTE }, flags, &fixed, attributes, |_| ())
+    channel.ask(
+        if adds { libc::RTM_NEWROUTE } else { libc::RTM_DELROUTE },
+        flags,
+        &fixed,
+        attributes,
+        |_| (),
+    )
 }
 
 fn read_entries(channel: &mut Channel) -> io::Result<Entries> {
     let mut entries = Entries::new();
     channel.list(libc::RTM_GETADDR, &[libc::AF_INET as u8, 0, 0, 0, 0, 0, 0, 0], |body| {
-        let is_anchor = body.get(8..).and_then(|rest| attribute(rest, libc::IFA_LOCAL)) == Some(&ANCHOR.octets());
+        let is_anchor = body.get(8..).and_then(|rest| attribute(rest, libc::IFA_LOCAL))
+            == Some(&ANCHOR.octets());
         if is_anchor && let Some(index) = body.get(4..).and_then(ne32) {
             entries.insert((Entry::Anchor, index));
         }
     })?;
     for unspecified in [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)] {
         let fixed = [family(unspecified).0, 0, 0, 0, 0, PROTOCOL, 0, 0, 0, 0, 0, 0];
-        match channel.list(libc::RTM_GETROUTE, &fixed, |body| entries.extend(parse_route(body, unspecified))) {
+        match channel
+            .list(libc::RTM_GETROUTE, &fixed, |body| entries.extend(parse_route(body, unspecified)))
+        {
             // The kernel has no IPv6.
-            Err(error) if matches!(error.raw_os_error(), Some(libc::EOPNOTSUPP | libc::EAFNOSUPPORT)) => {}
+            Err(error)
+                if matches!(error.raw_os_error(), Some(libc::EOPNOTSUPP | libc::EAFNOSUPPORT)) => {}
             other => other?,
         }
     }
@@ -189,7 +232,8 @@ fn read_entries(channel: &mut Channel) -> io::Result<Entries> {
 fn parse_route(body: &[u8], unspecified: IpAddr) -> Option<(Entry, u32)> {
     let [_, prefix, _, _, TABLE_MAIN, PROTOCOL, ..] = *body else { return None };
     let value = |kind| attribute(body.get(12..)?, kind);
-    let to = IpNet::new(value(libc::RTA_DST).and_then(address).unwrap_or(unspecified), prefix).ok()?;
+    let to =
+        IpNet::new(value(libc::RTA_DST).and_then(address).unwrap_or(unspecified), prefix).ok()?;
     let metric = ne32(value(libc::RTA_PRIORITY)?)?;
     if metric != OWNER_METRIC && metric != FORMER_OWNER_METRIC {
         return None;

@@ -1,7 +1,9 @@
-//! Maintains the history of this node: records its observations, exchanges records with peers, and saves them.
+//! Maintains the history of this node: records its observations, exchanges records with peers, and
+//! saves them.
 //!
-//! In: reports, takeovers, commands, messages of peers. Out: the shared journal, messages for heartbeats, a file. Not here:
-//! what counts as an event (`observer`), which records a peer lacks (`history::exchange`).
+//! In: reports, takeovers, commands, messages of peers. Out: the shared journal, messages for
+//! heartbeats, a file. Not here: what counts as an event (`observer`), which records a peer lacks
+//! (`history::exchange`).
 //!
 //! It runs in the reconcile loop, so nothing here delays a heartbeat or a lease.
 
@@ -36,12 +38,13 @@ use rendezvip_core::time::Instant;
 
 /// Minimum time between two writes to disk. After a crash, the peers still have the lost records.
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
-/// Period after which other peers answer a digest, so that a missing record is not requested from the same three peers
-/// again.
+/// Period after which other peers answer a digest, so that a missing record is not requested from
+/// the same three peers again.
 const ROTATION: Duration = Duration::from_secs(2);
 /// How often the node notes on disk that it is alive.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(30);
-/// Once there is a majority, other nodes report the end of this node's last incarnation within this time, if they saw it.
+/// Once there is a majority, other nodes report the end of this node's last incarnation within this
+/// time, if they saw it.
 const REPORT_TIME: Duration = Duration::from_secs(15);
 
 /// An order to hold that is older than this is recorded again.
@@ -66,7 +69,8 @@ pub struct HistoryWriter {
     files: (u64, Files),
     save_at: Instant,
     alive_at: Instant,
-    /// The last incarnation of this node if it was not stopped in order, and when it was last alive.
+    /// The last incarnation of this node if it was not stopped in order, and when it was last
+    /// alive.
     interrupted: Option<(String, WallTime)>,
     /// Declared nodes that this one does not hear.
     missing: Vec<NodeName>,
@@ -125,17 +129,26 @@ impl HistoryWriter {
     /// Writes the first records by the time of the cluster.
     fn append_early(&mut self) {
         let early = self.early.take().unwrap_or_default();
-        let early: Vec<Record> = early.into_iter().map(|it| Record { at: self.common(it.at), ..it }).collect();
+        let early: Vec<Record> =
+            early.into_iter().map(|it| Record { at: self.common(it.at), ..it }).collect();
         self.append(early);
     }
 
-    /// Takes a report of the engine with the status that follows from it. `problem`: why the newest revision is refused, if it is.
-    pub fn observe(&mut self, now: Instant, report: &Arc<Report>, snapshot: &Snapshot, problem: Option<&Problem>) {
+    /// Takes a report of the engine with the status that follows from it. `problem`: why the newest
+    /// revision is refused, if it is.
+    pub fn observe(
+        &mut self,
+        now: Instant,
+        report: &Arc<Report>,
+        snapshot: &Snapshot,
+        problem: Option<&Problem>,
+    ) {
         let live = report.nodes.iter().filter(|(_, known)| known.state == MemberState::Alive);
         self.live = live.map(|(name, _)| name.clone()).collect();
         self.missing.clone_from(&report.missing);
         let has_history = self.has_history(now);
-        let wall_ms = self.common(WallTime::from_millis(clock::realtime_ns(now) / 1_000_000)).as_millis();
+        let wall_ms =
+            self.common(WallTime::from_millis(clock::realtime_ns(now) / 1_000_000)).as_millis();
         let moment = Moment { now, wall_ms, report, snapshot, problem, has_history };
         let records = self.observer.observe(moment, &self.shared.journal());
         self.append(records);
@@ -153,7 +166,10 @@ impl HistoryWriter {
     pub fn note_of_clock(&self, node: &NodeName) -> Option<Note> {
         let (_, ahead) = self.exchange.clocks().wrong(&self.me).find(|(name, _)| *name == node)?;
         let direction = if ahead > 0 { "ahead of" } else { "behind" };
-        let message = format!("RV0351: its clock is {} {direction} the others", roughly(ahead.unsigned_abs()));
+        let message = format!(
+            "RV0351: its clock is {} {direction} the others",
+            roughly(ahead.unsigned_abs())
+        );
         Some(Note::new(Reason::ClockDiffers, message))
     }
 
@@ -161,11 +177,17 @@ impl HistoryWriter {
         self.exchange.has_history(now, *self.began.get_or_insert(now))
     }
 
-    /// If all nodes lose their power, nobody sees the others die. If only a daemon crashes, its peers may think that it was
-    /// stopped.
+    /// If all nodes lose their power, nobody sees the others die. If only a daemon crashes, its
+    /// peers may think that it was stopped.
     fn explain_last_end(&mut self) {
         let Some((incarnation, last_alive)) = self.interrupted.take() else { return };
-        let ends = observer::unseen_ends(&self.me, incarnation, last_alive, &self.missing, &self.shared.journal());
+        let ends = observer::unseen_ends(
+            &self.me,
+            incarnation,
+            last_alive,
+            &self.missing,
+            &self.shared.journal(),
+        );
         self.append(ends);
     }
 
@@ -180,7 +202,8 @@ impl HistoryWriter {
         self.append(record);
     }
 
-    /// An operator holds new commits, or lets one pass. All nodes obey, as the journal reaches each of them.
+    /// An operator holds new commits, or lets one pass. All nodes obey, as the journal reaches each
+    /// of them.
     pub fn order(&mut self, order: &Order, reason: &str) {
         // It counts at once, also right after the start.
         self.append_early();
@@ -198,11 +221,16 @@ impl HistoryWriter {
         if self.ordered.replace(journal.changes()) == Some(journal.changes()) {
             return None;
         }
-        let latest = journal.newest().find(|record| matches!(record.kind, Kind::Held | Kind::Passed)).cloned();
+        let latest = journal
+            .newest()
+            .find(|record| matches!(record.kind, Kind::Held | Kind::Passed))
+            .cloned();
         drop(journal);
         // The journal forgets its oldest records, and an order to hold lasts until another one.
         let now = self.common(clock::wall()).as_millis();
-        if let Some(held) = latest.as_ref().filter(|it| it.kind == Kind::Held && it.at.as_millis() + ORDER_AGE_MS < now)
+        if let Some(held) = latest
+            .as_ref()
+            .filter(|it| it.kind == Kind::Held && it.at.as_millis() + ORDER_AGE_MS < now)
         {
             self.append([Record { at: WallTime::from_millis(now), ..held.clone() }]);
         }
@@ -227,7 +255,13 @@ impl HistoryWriter {
     }
 
     /// A check of this node has a new result. It passed for the last time at `last_pass`.
-    pub fn checked(&mut self, now: Instant, check: &CheckName, passes: bool, last_pass: Option<Instant>) {
+    pub fn checked(
+        &mut self,
+        now: Instant,
+        check: &CheckName,
+        passes: bool,
+        last_pass: Option<Instant>,
+    ) {
         let failing_for = last_pass.map(|at| now.since(at));
         let record = self.observer.checked(self.common(clock::wall()), check, passes, failing_for);
         self.append(record);
@@ -237,9 +271,16 @@ impl HistoryWriter {
     pub fn receive(&mut self, now: Instant, from: &NodeName, bytes: &[u8]) {
         let others: Vec<&NodeName> = self.live.iter().filter(|name| *name != from).collect();
         let place = others.iter().position(|name| **name == self.me).unwrap_or_default();
-        let turn = usize::try_from(now.as_micros() / rendezvip_core::time::micros(ROTATION)).unwrap_or_default();
+        let turn = usize::try_from(now.as_micros() / rendezvip_core::time::micros(ROTATION))
+            .unwrap_or_default();
         let rank = (place + turn) % others.len().max(1);
-        let mails = self.exchange.receive((now, clock::wall()), from, rank, bytes, &mut self.shared.journal());
+        let mails = self.exchange.receive(
+            (now, clock::wall()),
+            from,
+            rank,
+            bytes,
+            &mut self.shared.journal(),
+        );
         self.inlet.send_mail(mails);
         // From now on, records have the time of the cluster.
         if self.early.is_some() && !self.exchange.clocks().is_empty() {
@@ -259,7 +300,14 @@ impl HistoryWriter {
         let mut journal = self.shared.journal();
         // A node that others do not count yet comes last.
         let rank = self.live.iter().position(|name| *name == self.me).unwrap_or(self.live.len());
-        self.hook.poll(now, self.exchange.clocks().common(clock::wall()), rank, has_history, &self.me, &mut journal);
+        self.hook.poll(
+            now,
+            self.exchange.clocks().common(clock::wall()),
+            rank,
+            has_history,
+            &self.me,
+            &mut journal,
+        );
         self.inlet.send_mail(self.exchange.poll(now, clock::wall(), &journal));
         drop(journal);
         if now >= self.save_at {
@@ -267,7 +315,8 @@ impl HistoryWriter {
         }
         if now >= self.alive_at {
             self.alive_at = now + ALIVE_INTERVAL;
-            let consequence = "after a power failure of all nodes, the history does not tell when it happened";
+            let consequence =
+                "after a power failure of all nodes, the history does not tell when it happened";
             state_writer.save(consequence, State::note_alive);
         }
     }
@@ -276,14 +325,22 @@ impl HistoryWriter {
     pub fn finish(&mut self, state_writer: &StateWriter) {
         self.append_early();
         let incarnation = observer::interrupted_incarnation(&self.me, &self.shared.journal());
-        // This daemon may have stopped before it could join, and before it knew how the last one ended.
+        // This daemon may have stopped before it could join, and before it knew how the last one
+        // ended.
         let is_its_own = |incarnation: &String| {
-            let is_earlier = self.interrupted.as_ref().is_some_and(|(earlier, _)| earlier == incarnation);
+            let is_earlier =
+                self.interrupted.as_ref().is_some_and(|(earlier, _)| earlier == incarnation);
             !is_earlier && !self.shared.journal().has(&Kind::Died, incarnation)
         };
         let incarnation = incarnation.filter(is_its_own);
         self.append(incarnation.map(|incarnation| {
-            observer::end(&self.me, incarnation, self.common(clock::wall()), Kind::Left, End::Stopped.as_str())
+            observer::end(
+                &self.me,
+                incarnation,
+                self.common(clock::wall()),
+                Kind::Left,
+                End::Stopped.as_str(),
+            )
         }));
         self.save(clock::now(), state_writer);
     }
@@ -300,7 +357,8 @@ impl HistoryWriter {
         state_writer.save(consequence, move |state| state.save_history(&bytes));
     }
 
-    /// The files for the status branch. The scribe needs them every half minute, and they rarely change.
+    /// The files for the status branch. The scribe needs them every half minute, and they rarely
+    /// change.
     pub fn files(&mut self) -> Files {
         let journal = self.shared.journal();
         if self.files.0 != journal.changes() {

@@ -1,11 +1,12 @@
 //! Notifies people of incidents: runs the programs in `hooks.incident`, once in the whole cluster.
 //!
-//! In: the journal. Out: runs of the user's programs, each with the incident as text and as JSON, and a record of the
-//! notification. Not here: the programs that run when VIPs move (`hooks`).
+//! In: the journal. Out: runs of the user's programs, each with the incident as text and as JSON,
+//! and a record of the notification. Not here: the programs that run when VIPs move (`hooks`).
 //!
-//! The nodes with such a program wait for increasing times, ordered by name, and run nothing if another node has
-//! recorded its notification. So there is one notification, even if a node died. If all programs of a node fail, it
-//! records that, and the next node tries. A partition can hide these records, and then both sides send one.
+//! The nodes with such a program wait for increasing times, ordered by name, and run nothing if
+//! another node has recorded its notification. So there is one notification, even if a node died.
+//! If all programs of a node fail, it records that, and the next node tries. A partition can hide
+//! these records, and then both sides send one.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -26,19 +27,21 @@ use rendezvip_core::time::Instant;
 
 /// The moves after a death take a moment, and belong to the message.
 const COLLECT_TIME: Duration = Duration::from_secs(1);
-/// How much longer each node waits than the one before it: longer than a record takes to all of them.
+/// How much longer each node waits than the one before it: longer than a record takes to all of
+/// them.
 const RANK_DELAY: Duration = Duration::from_secs(3);
-/// Pause after all programs of a node have failed. The network may be down for them, too. After every few attempts the pause
-/// doubles, as each one adds records to the history.
+/// Pause after all programs of a node have failed. The network may be down for them, too. After
+/// every few attempts the pause doubles, as each one adds records to the history.
 const RETRY: Duration = Duration::from_secs(60);
 /// Attempts before the pause doubles.
 const ATTEMPTS_PER_PAUSE: u32 = 3;
 /// Maximum number of times that the pause doubles: up to an hour.
 const MAX_DOUBLINGS: u32 = 6;
-/// Incidents that the nodes noticed earlier, for example before they had such programs, cause no notification.
+/// Incidents that the nodes noticed earlier, for example before they had such programs, cause no
+/// notification.
 const MAX_AGE_MS: u64 = 600_000;
-/// Maximum age of an incident whose programs failed, and of one that nobody noticed at first, as after a power failure of all
-/// nodes.
+/// Maximum age of an incident whose programs failed, and of one that nobody noticed at first, as
+/// after a power failure of all nodes.
 const MAX_DELAY_MS: u64 = 86_400_000;
 /// Maximum number of addresses in each event on the standard input.
 const MAX_VIPS: usize = 16;
@@ -79,7 +82,8 @@ pub struct IncidentHook {
     due: BTreeMap<String, Instant>,
     /// Incidents for which all programs of this node failed, and when it tries again.
     failed: BTreeMap<String, Instant>,
-    /// The first call. The history of the time before comes from peers, at first perhaps without the notifications.
+    /// The first call. The history of the time before comes from peers, at first perhaps without
+    /// the notifications.
     started: Option<WallTime>,
     /// The state of the journal that was looked at last.
     changes: u64,
@@ -89,11 +93,13 @@ pub struct IncidentHook {
     status: Option<SharedState>,
 }
 
-/// The next run for an incident: its number and its key. It is the first one, or another one after failures. `None` after a
-/// success, and while a run has not ended.
+/// The next run for an incident: its number and its key. It is the first one, or another one after
+/// failures. `None` after a success, and while a run has not ended.
 fn next_run(journal: &Journal, incident: &str) -> Option<(u32, String)> {
-    let keys = std::iter::once(incident.to_owned()).chain((2..).map(|number| format!("{incident} attempt {number}")));
-    let has_failed = |key: &str| journal.has(&Kind::Told, key) && journal.has(&Kind::Told, &failure_of(key));
+    let keys = std::iter::once(incident.to_owned())
+        .chain((2..).map(|number| format!("{incident} attempt {number}")));
+    let has_failed =
+        |key: &str| journal.has(&Kind::Told, key) && journal.has(&Kind::Told, &failure_of(key));
     let mut runs = (1..).zip(keys).skip_while(|(_, key)| has_failed(key));
     runs.next().filter(|(_, key)| !journal.has(&Kind::Told, key))
 }
@@ -127,7 +133,8 @@ fn failure_of(key: &str) -> String {
 /// Runs the programs for one incident.
 fn tell(programs: &[PathBuf], run: Run) -> Ended {
     let Run { incident, key, text, json } = run;
-    let succeeds = |program: &&PathBuf| hooks::run(program, std::slice::from_ref(&text), Some(&json));
+    let succeeds =
+        |program: &&PathBuf| hooks::run(program, std::slice::from_ref(&text), Some(&json));
     // All of them run, also after one has succeeded.
     let succeeded = programs.iter().filter(succeeds).count();
     Ended { incident, key, delivered: succeeded > 0 }
@@ -144,10 +151,15 @@ impl IncidentHook {
         let (outbox, ended) = channel();
         thread::start("incident_hook", move || {
             for run in inbox {
-                let failure = Ended { incident: run.incident.clone(), key: run.key.clone(), delivered: false };
+                let failure = Ended {
+                    incident: run.incident.clone(),
+                    key: run.key.clone(),
+                    delivered: false,
+                };
                 let (programs, ends) = (programs.clone(), outbox.clone());
                 // A program that hangs must not delay the message about another incident.
-                let started = thread::start("incident", move || _ = ends.send(tell(&programs, run)));
+                let started =
+                    thread::start("incident", move || _ = ends.send(tell(&programs, run)));
                 if let Err(error) = started {
                     tracing::warn!(%error, incident = failure.incident, "cannot run the hooks for an incident; another node tries");
                     let _ = outbox.send(failure);
@@ -163,8 +175,9 @@ impl IncidentHook {
         Self { status: Some(status), ..self }
     }
 
-    /// Runs the programs for each incident whose time has come. `rank` is the position of this node among the live ones.
-    /// `has_history`: this node has the records of its peers, and among them the notifications of the time before its start.
+    /// Runs the programs for each incident whose time has come. `rank` is the position of this node
+    /// among the live ones. `has_history`: this node has the records of its peers, and among them
+    /// the notifications of the time before its start.
     pub fn poll(
         &mut self,
         now: Instant,
@@ -189,25 +202,31 @@ impl IncidentHook {
         }
         let started = *self.started.get_or_insert(wall);
         let has_more = std::mem::replace(&mut self.had_history, has_history) != has_history;
-        let is_due = has_more || self.due.values().chain(self.failed.values()).any(|due| now >= *due);
+        let is_due =
+            has_more || self.due.values().chain(self.failed.values()).any(|due| now >= *due);
         self.failed.retain(|_, retry| now < *retry);
         if !is_due && std::mem::replace(&mut self.changes, journal.changes()) == journal.changes() {
             return;
         }
         let before = |millis| WallTime::from_millis(wall.as_millis().saturating_sub(millis));
         let published = self.status.as_ref().and_then(SharedState::published);
-        let book = published.map(|published| AddressBook::of(&published.snapshot)).unwrap_or_default();
+        let book =
+            published.map(|published| AddressBook::of(&published.snapshot)).unwrap_or_default();
         let mut recent = incidents_since(journal, before(MAX_DELAY_MS), MAX_VIPS, &book);
-        recent
-            .retain(|(incident, _)| !self.failed.contains_key(&incident.id) && (has_history || incident.at >= started));
+        recent.retain(|(incident, _)| {
+            !self.failed.contains_key(&incident.id) && (has_history || incident.at >= started)
+        });
         let new = recent.into_iter().filter_map(|(incident, events)| {
             let (attempt, key) = next_run(journal, &incident.id)?;
-            let is_wanted = attempt > 1 || incident.noticed >= before(MAX_AGE_MS) || self.due.contains_key(&key);
+            let is_wanted = attempt > 1
+                || incident.noticed >= before(MAX_AGE_MS)
+                || self.due.contains_key(&key);
             is_wanted.then_some((key, incident, events))
         });
         let new: Vec<_> = new.collect();
         self.due.retain(|due, _| new.iter().any(|(key, ..)| key == due));
-        let delay = COLLECT_TIME + RANK_DELAY.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX));
+        let delay =
+            COLLECT_TIME + RANK_DELAY.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX));
         for (key, Summary { id, text, .. }, events) in new {
             let due = *self.due.entry(key.clone()).or_insert(now + delay);
             if now < due || programs.running >= MAX_RUNNING {
@@ -247,22 +266,39 @@ mod tests {
 
     fn died(minute: u64, epoch: u64) -> Record {
         let incarnation = format!("edge-b@{epoch}");
-        let record = Record::new(WallTime::from_millis(minute * MINUTE_MS), Kind::Died, Some(&node("edge-b")));
+        let record = Record::new(
+            WallTime::from_millis(minute * MINUTE_MS),
+            Kind::Died,
+            Some(&node("edge-b")),
+        );
         Record { key: incarnation.clone(), cause: incarnation, ..record }
     }
 
     /// Polls the hook of a node in one second of the hour after the first.
     fn poll(hook: &mut IncidentHook, second: u64, rank: usize, journal: &mut Journal) {
         let wall = WallTime::from_millis(60 * MINUTE_MS + second * 1_000);
-        hook.poll(Instant::from_micros(second * 1_000_000), wall, rank, true, &node("edge-a"), journal);
+        hook.poll(
+            Instant::from_micros(second * 1_000_000),
+            wall,
+            rank,
+            true,
+            &node("edge-a"),
+            journal,
+        );
     }
 
-    /// All hosts lost their power at minute 0. An hour later two of them are back, and record the end of all.
+    /// All hosts lost their power at minute 0. An hour later two of them are back, and record the
+    /// end of all.
     #[test]
     fn late_record_of_an_incident_is_told() {
         let ((mut hook, runs, _ends), back) = (hook(), 60 * MINUTE_MS);
-        let mut journal = Journal::new(LogId { node: node("edge-a"), epoch: back - 30 * MINUTE_MS });
-        journal.append(Record::new(WallTime::from_millis(back), Kind::Majority, Some(&node("edge-a"))));
+        let mut journal =
+            Journal::new(LogId { node: node("edge-a"), epoch: back - 30 * MINUTE_MS });
+        journal.append(Record::new(
+            WallTime::from_millis(back),
+            Kind::Majority,
+            Some(&node("edge-a")),
+        ));
         journal.append(died(0, 1));
         (0..3).for_each(|second| poll(&mut hook, second, 0, &mut journal));
         assert_eq!(runs.try_iter().map(|run| run.text).collect::<Vec<_>>(), ["edge-b died"]);
@@ -281,7 +317,10 @@ mod tests {
                 ends.send(Ended { incident, key, delivered: second > 3 * 3_600 }).unwrap();
             }
         }
-        assert!(tried.last().is_some_and(|last| *last > 3 * 3_600) && tried.len() < 30, "{tried:?}");
+        assert!(
+            tried.last().is_some_and(|last| *last > 3 * 3_600) && tried.len() < 30,
+            "{tried:?}"
+        );
     }
 
     /// A node that is back after a failure does not know yet which incidents the others have told.
@@ -304,8 +343,13 @@ mod tests {
         // An hour ago, and now. A planned change is no incident.
         journal.append(died(0, 1));
         journal.append(died(60, 2));
-        journal.append(Record::new(WallTime::from_millis(60 * MINUTE_MS), Kind::Drained, Some(&node("edge-c"))));
-        let ((mut first, first_runs, _first), (mut second, second_runs, _second)) = (hook(), hook());
+        journal.append(Record::new(
+            WallTime::from_millis(60 * MINUTE_MS),
+            Kind::Drained,
+            Some(&node("edge-c")),
+        ));
+        let ((mut first, first_runs, _first), (mut second, second_runs, _second)) =
+            (hook(), hook());
         for second_of_time in 0..20 {
             poll(&mut first, second_of_time, 0, &mut journal);
             poll(&mut second, second_of_time, 1, &mut journal);
@@ -369,15 +413,28 @@ mod tests {
         journal.append(died(60, 1));
         for number in 0..600 {
             let pool = format!("imported-pool-with-a-long-name-{number}").parse().ok();
-            let moved = Record::new(WallTime::from_millis(60 * MINUTE_MS), Kind::Moved, Some(&node("edge-a")));
-            journal.append(Record { pool, cause: "edge-b@1".to_owned(), from: Some(node("edge-b")), ..moved });
+            let moved = Record::new(
+                WallTime::from_millis(60 * MINUTE_MS),
+                Kind::Moved,
+                Some(&node("edge-a")),
+            );
+            journal.append(Record {
+                pool,
+                cause: "edge-b@1".to_owned(),
+                from: Some(node("edge-b")),
+                ..moved
+            });
         }
         let (mut hook, runs, _ends) = hook();
         (0..2).for_each(|second| poll(&mut hook, second, 0, &mut journal));
         let json = runs.try_recv().unwrap().json;
         assert!(json.len() <= hooks::MAX_INPUT);
         let timeline: Timeline = serde_json::from_str(&json).unwrap();
-        assert!(timeline.omitted > 0 && timeline.omitted + timeline.events.len() == 601, "{}", timeline.omitted);
+        assert!(
+            timeline.omitted > 0 && timeline.omitted + timeline.events.len() == 601,
+            "{}",
+            timeline.omitted
+        );
     }
 
     #[test]
@@ -417,7 +474,8 @@ mod tests {
         }
         poll(&mut hook, 0, 0, &mut journal);
         poll(&mut hook, 1, 0, &mut journal);
-        let ended = hook.programs.as_ref().unwrap().ended.recv_timeout(Duration::from_secs(15)).unwrap();
+        let ended =
+            hook.programs.as_ref().unwrap().ended.recv_timeout(Duration::from_secs(15)).unwrap();
         assert!(ended.delivered && ended.incident == "edge-b", "{}", ended.incident);
         assert_eq!(std::fs::read_to_string(log).unwrap(), "edge-b died\n");
     }

@@ -1,6 +1,7 @@
 //! The status that a stopping node leaves on the status branch if no quorum remains to write one.
 //!
-//! In: the engine's last report, and its snapshot. Out: the status after the stop. Not here: writing it (`reconcile_loop`).
+//! In: the engine's last report, and its snapshot. Out: the status after the stop. Not here:
+//! writing it (`reconcile_loop`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,10 +13,11 @@ use rendezvip_core::note::{Note, Reason};
 use rendezvip_core::status::condition::{ConditionType, Truth};
 use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState};
 
-/// The status after this node has stopped. `None` if other nodes report it, or may run out of this node's reach. `had_quorum`: the
-/// view was established when the stop began.
+/// The status after this node has stopped. `None` if other nodes report it, or may run out of this
+/// node's reach. `had_quorum`: the view was established when the stop began.
 pub fn last_status(report: &Report, had_quorum: bool, mut snapshot: Snapshot) -> Option<Snapshot> {
-    let (voters, desired) = (report.view.as_ref()?.configuration(), &report.generation.as_ref()?.desired);
+    let (voters, desired) =
+        (report.view.as_ref()?.configuration(), &report.generation.as_ref()?.desired);
     if !report.newest.as_ref()?.desired.nodes.contains_key(&report.node) {
         return None;
     }
@@ -28,7 +30,12 @@ pub fn last_status(report: &Report, had_quorum: bool, mut snapshot: Snapshot) ->
         }
     }
     let in_state = |state| -> BTreeSet<NodeName> {
-        snapshot.members.iter().filter(|member| member.state == state).map(|member| member.node.clone()).collect()
+        snapshot
+            .members
+            .iter()
+            .filter(|member| member.state == state)
+            .map(|member| member.node.clone())
+            .collect()
     };
     let (alive, left) = (in_state(MemberState::Alive), in_state(MemberState::Left));
     let is_quorum = |holds: &dyn Fn(&NodeName) -> bool| match report.tie {
@@ -44,13 +51,17 @@ pub fn last_status(report: &Report, had_quorum: bool, mut snapshot: Snapshot) ->
         false => (NO_QUORUM, "too many nodes are stopped, and the others have no quorum"),
     };
     for ready in snapshot.conditions.iter_mut().filter(|it| it.kind == ConditionType::Ready) {
-        (ready.status, ready.reason, ready.message) = (Truth::False, reason.to_owned(), message.to_owned());
+        (ready.status, ready.reason, ready.message) =
+            (Truth::False, reason.to_owned(), message.to_owned());
     }
     for vip in Arc::make_mut(&mut snapshot.vips) {
-        let is_available = desired.pools.get(&vip.pool).is_some_and(|pool| pool.partition != Partition::Strict);
+        let is_available =
+            desired.pools.get(&vip.pool).is_some_and(|pool| pool.partition != Partition::Strict);
         let owner = vip.desired.take().filter(|owner| is_available && alive.contains(owner));
         let (state, note) = match owner {
-            Some(_) => (VipState::Held, Note::new(Reason::ServedAlone, "left to a node without a quorum")),
+            Some(_) => {
+                (VipState::Held, Note::new(Reason::ServedAlone, "left to a node without a quorum"))
+            }
             None => (VipState::Unowned, Note::new(Reason::Stopped, message)),
         };
         vip.since = if vip.actual == owner { vip.since } else { snapshot.at };
@@ -60,13 +71,19 @@ pub fn last_status(report: &Report, had_quorum: bool, mut snapshot: Snapshot) ->
     Some(snapshot)
 }
 
-/// Peers that stop at the same time. Their goodbye may come after this node's, but all of them have given up their VIPs.
+/// Peers that stop at the same time. Their goodbye may come after this node's, but all of them have
+/// given up their VIPs.
 fn leaving(report: &Report, desired: &Desired) -> BTreeSet<NodeName> {
-    let peers = report.nodes.iter().filter(|(name, known)| **name != report.node && known.state == MemberState::Alive);
+    let peers = report
+        .nodes
+        .iter()
+        .filter(|(name, known)| **name != report.node && known.state == MemberState::Alive);
     let takes_vips = |name: &NodeName| desired.nodes.get(name).is_some_and(|node| node.weight > 0);
-    let peers = peers.filter(|(name, _)| takes_vips(name) && report.note_of(name, &Reason::Drained).is_none());
+    let peers = peers
+        .filter(|(name, _)| takes_vips(name) && report.note_of(name, &Reason::Drained).is_none());
     let has_given_up = peers.clone().all(|(_, known)| {
-        known.leased && known.latest_eligibility.as_ref().is_some_and(|eligibility| eligibility.is_empty())
+        known.leased
+            && known.latest_eligibility.as_ref().is_some_and(|eligibility| eligibility.is_empty())
     });
     peers.filter(|_| has_given_up).map(|(name, _)| name.clone()).collect()
 }

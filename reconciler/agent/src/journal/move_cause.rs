@@ -1,7 +1,7 @@
 //! Why a VIP moved, as far as this node can tell from two consecutive reports.
 //!
-//! In: the report in which it has a new owner, and the one before. Out: a [`MoveCause`]. Not here: which events belong together
-//! (`observer`, `history`).
+//! In: the report in which it has a new owner, and the one before. Out: a [`MoveCause`]. Not here:
+//! which events belong together (`observer`, `history`).
 
 use std::fmt;
 
@@ -59,7 +59,8 @@ impl MoveCause {
         if let Some(candidate) = candidates.iter().find(is_spare)
             && !report.missing.contains(from)
         {
-            let reason = report.note_of_cable(from).unwrap_or_else(|| candidate.eligibility.to_string());
+            let reason =
+                report.note_of_cable(from).unwrap_or_else(|| candidate.eligibility.to_string());
             return Self::Ineligible { owner: from.clone(), no_interface: false, reason };
         }
         match state {
@@ -67,18 +68,31 @@ impl MoveCause {
             Some(MemberState::Dead | MemberState::Suspect) => return Self::Dead(from.clone()),
             Some(MemberState::Alive) | None => {}
         }
-        if let Some(candidate) = candidates.iter().find(|it| it.node == *from && !it.is_eligible()) {
+        if let Some(candidate) = candidates.iter().find(|it| it.node == *from && !it.is_eligible())
+        {
             let no_interface = matches!(
                 candidate.eligibility,
-                Eligibility::No(Reason::EligibleForNothing | Reason::NoInterface(_) | Reason::NoSubnet(_))
+                Eligibility::No(
+                    Reason::EligibleForNothing | Reason::NoInterface(_) | Reason::NoSubnet(_)
+                )
             );
-            return Self::Ineligible { owner: from.clone(), no_interface, reason: report.reason_of(vip, candidate) };
+            return Self::Ineligible {
+                owner: from.clone(),
+                no_interface,
+                reason: report.reason_of(vip, candidate),
+            };
         }
-        // The VIP may start some time after the commit came into force. The view before shows the change as well.
+        // The VIP may start some time after the commit came into force. The view before shows the
+        // change as well.
         let of_last = last.and_then(|last| last.generation.as_ref());
         let of_view_before = report.before.as_ref().map(|(generation, _)| generation);
         match &report.generation {
-            Some(now) if of_last.into_iter().chain(of_view_before).any(|before| before.digest() != now.digest()) => {
+            Some(now)
+                if of_last
+                    .into_iter()
+                    .chain(of_view_before)
+                    .any(|before| before.digest() != now.digest()) =>
+            {
                 Self::Commit(now.revision.clone())
             }
             _ => Self::Failback,

@@ -1,10 +1,11 @@
 //! Turns the difference between two reports of the engine into records for the history.
 //!
-//! In: reports, snapshots, takeovers, results of checks. Out: [`Record`]s that this node writes. Not here: where they go
-//! (`history_writer`).
+//! In: reports, snapshots, takeovers, results of checks. Out: [`Record`]s that this node writes.
+//! Not here: where they go (`history_writer`).
 //!
-//! The new owner records a move, and each node its own drains, checks and lost leases. Whatever all nodes see, such as a
-//! death, they record in the order of their names: each waits a moment longer, and writes nothing if another has already.
+//! The new owner records a move, and each node its own drains, checks and lost leases. Whatever all
+//! nodes see, such as a death, they record in the order of their names: each waits a moment longer,
+//! and writes nothing if another has already.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,17 +37,21 @@ use rendezvip_core::vip::Vip;
 const RANK_DELAY: Duration = Duration::from_millis(700);
 /// Shorter pauses without an owner belong to a move.
 const UNSERVED_AFTER: Duration = Duration::from_secs(2);
-/// The same for VIPs that had no owner since this daemon started, or since a commit declared them: their service may still start.
+/// The same for VIPs that had no owner since this daemon started, or since a commit declared them:
+/// their service may still start.
 const NEVER_SERVED_AFTER: Duration = Duration::from_secs(60);
-/// A shorter loss of the majority is no event: a death in a cluster of two looks the same for a moment.
+/// A shorter loss of the majority is no event: a death in a cluster of two looks the same for a
+/// moment.
 const NO_MAJORITY_AFTER: Duration = Duration::from_secs(1);
-/// The same for a node that has had no majority since its start: the others may start a little later.
+/// The same for a node that has had no majority since its start: the others may start a little
+/// later.
 const NO_MAJORITY_AT_START: Duration = Duration::from_secs(60);
 /// A node that is back is in a view within this time.
 const RETURN_TIME: Duration = Duration::from_secs(10);
 /// A node that is back has told its peers within this time if it had only paused.
 const OWN_WORD: Duration = Duration::from_secs(3);
-/// A foreign host with the address of a VIP may announce itself only now and then. The alert for it has the same window.
+/// A foreign host with the address of a VIP may announce itself only now and then. The alert for it
+/// has the same window.
 const CLAIM_PAUSE: Duration = Duration::from_secs(600);
 /// Two nodes notice a new revision within this time, by their clocks.
 const MAX_SKEW_MS: u64 = 1_000;
@@ -55,8 +60,8 @@ const SAME_CHANGE_MS: u64 = 10_000;
 /// Maximum size of the VIPs in one record, so that a heartbeat can carry it.
 const MAX_VIP_BYTES: usize = 300;
 
-/// VIPs with one record: their pool, the incarnation that had them, whether the outage was measured, and whether there was no
-/// majority.
+/// VIPs with one record: their pool, the incarnation that had them, whether the outage was
+/// measured, and whether there was no majority.
 type Move = (PoolName, Option<(NodeName, u64)>, bool, bool);
 
 /// VIPs with one record: their pool, their last owner, and why they have none.
@@ -101,7 +106,8 @@ pub struct Observer {
     interfaces: BTreeMap<InterfaceName, bool>,
     has_bad_link: bool,
     router_lags: RouterLags,
-    /// Nodes that are not heard, or were not a moment ago: when they were last heard, and when they were heard again.
+    /// Nodes that are not heard, or were not a moment ago: when they were last heard, and when they
+    /// were heard again.
     silent: BTreeMap<NodeName, (Instant, Option<Instant>)>,
     /// When this node first saw the present incarnation of each member in an established view.
     member_since: BTreeMap<NodeName, Instant>,
@@ -127,20 +133,24 @@ fn joined(incarnation: &str) -> String {
 
 /// The last incarnation of a node that joined.
 fn last_incarnation(name: &NodeName, journal: &Journal) -> Option<String> {
-    let is_its = |record: &&Record| record.kind == Kind::Joined && record.node.as_ref() == Some(name);
+    let is_its =
+        |record: &&Record| record.kind == Kind::Joined && record.node.as_ref() == Some(name);
     Some(journal.newest().find(is_its)?.key.strip_prefix(&joined(""))?.to_owned())
 }
 
-/// The last incarnation of this node, `me`, if it did not record that it was stopped. Its peers may take a crash for a stop.
+/// The last incarnation of this node, `me`, if it did not record that it was stopped. Its peers may
+/// take a crash for a stop.
 pub fn interrupted_incarnation(me: &NodeName, journal: &Journal) -> Option<String> {
     let incarnation = last_incarnation(me, journal)?;
     let is_own_stop = |record: &Record| record.kind == Kind::Left && record.key == incarnation;
-    let was_stopped = journal.records().any(|(log, _, record)| log.node == *me && is_own_stop(record));
+    let was_stopped =
+        journal.records().any(|(log, _, record)| log.node == *me && is_own_stop(record));
     (!was_stopped).then_some(incarnation)
 }
 
-/// Records that the other nodes lack about the end of `incarnation`, the last one of `me`, which was alive at `last_alive`.
-/// If no node saw that end, all of them failed, and so did those that are still `missing`.
+/// Records that the other nodes lack about the end of `incarnation`, the last one of `me`, which
+/// was alive at `last_alive`. If no node saw that end, all of them failed, and so did those that
+/// are still `missing`.
 pub fn unseen_ends(
     me: &NodeName,
     incarnation: String,
@@ -151,18 +161,32 @@ pub fn unseen_ends(
     if journal.has(&Kind::Died, &incarnation) {
         return Vec::new();
     }
-    if let Some(left) = journal.newest().find(|record| record.kind == Kind::Left && record.key == incarnation) {
+    if let Some(left) =
+        journal.newest().find(|record| record.kind == Kind::Left && record.key == incarnation)
+    {
         return vec![end(me, incarnation, left.at, Kind::Died, End::Crashed.as_str())];
     }
-    let has_ended = |incarnation: &String| [Kind::Died, Kind::Left].iter().any(|kind| journal.has(kind, incarnation));
+    let has_ended = |incarnation: &String| {
+        [Kind::Died, Kind::Left].iter().any(|kind| journal.has(kind, incarnation))
+    };
     let missing = missing.iter().filter_map(|name| Some((name, last_incarnation(name, journal)?)));
-    let ended = std::iter::once((me, incarnation)).chain(missing.filter(|(_, incarnation)| !has_ended(incarnation)));
-    ended.map(|(name, incarnation)| end(name, incarnation, last_alive, Kind::Died, End::Unseen.as_str())).collect()
+    let ended = std::iter::once((me, incarnation))
+        .chain(missing.filter(|(_, incarnation)| !has_ended(incarnation)));
+    ended
+        .map(|(name, incarnation)| {
+            end(name, incarnation, last_alive, Kind::Died, End::Unseen.as_str())
+        })
+        .collect()
 }
 
-/// A record about the end of an incarnation. All nodes give it the same key, and it causes what follows.
+/// A record about the end of an incarnation. All nodes give it the same key, and it causes what
+/// follows.
 pub fn end(name: &NodeName, incarnation: String, at: WallTime, kind: Kind, reason: &str) -> Record {
-    Record { key: incarnation.clone(), cause: incarnation, ..Record::new(at, kind, Some(name)).because(reason) }
+    Record {
+        key: incarnation.clone(),
+        cause: incarnation,
+        ..Record::new(at, kind, Some(name)).because(reason)
+    }
 }
 
 impl Observer {
@@ -204,7 +228,8 @@ impl Observer {
         incarnation(&self.me, member.map_or(0, |member| member.epoch))
     }
 
-    /// The cause of all that follows from a lost lease. Empty if this node has had none since its start.
+    /// The cause of all that follows from a lost lease. Empty if this node has had none since its
+    /// start.
     fn incarnation_in_view(&self) -> String {
         if self.view.is_some() { self.my_incarnation() } else { String::new() }
     }
@@ -219,8 +244,8 @@ impl Observer {
         Some(Record { cause, ..Record::new(at, kind, Some(&self.me)) })
     }
 
-    /// The result of a check of this node, and for how long the service may have failed. A check fails until its first success,
-    /// which is no event.
+    /// The result of a check of this node, and for how long the service may have failed. A check
+    /// fails until its first success, which is no event.
     pub fn checked(
         &mut self,
         at: WallTime,
@@ -239,7 +264,11 @@ impl Observer {
         let kind = if passes { Kind::CheckPassed } else { Kind::CheckFailed };
         let cause = if passes { String::new() } else { self.my_incarnation() };
         let unanswered_ms = failing_for.filter(|_| !passes).map(rounded_up);
-        Some(Record { cause, unanswered_ms, ..Record::new(at, kind, Some(&self.me)).because(check.as_str()) })
+        Some(Record {
+            cause,
+            unanswered_ms,
+            ..Record::new(at, kind, Some(&self.me)).because(check.as_str())
+        })
     }
 
     /// The records that follow from a new report.
@@ -260,7 +289,8 @@ impl Observer {
             self.commits(&moment, view, journal);
             self.unserved(&moment, view, journal);
         }
-        // A move belongs to the view in which it happened, and the cause of that view is known by now.
+        // A move belongs to the view in which it happened, and the cause of that view is known by
+        // now.
         records.extend(self.moves(&moment));
         records.extend(self.router_lags.observe(&moment));
         let is_new = !Arc::ptr_eq(&self.vips, &snapshot.vips);
@@ -278,16 +308,22 @@ impl Observer {
         self.view = established.or(self.view.take());
         // The revision may run for weeks, and other nodes recorded that.
         let is_known = |record: &Record| moment.has_history || record.kind != Kind::Activated;
-        let is_back =
-            |name: &NodeName| self.silent.get(name).and_then(|(_, back)| *back).is_some_and(|at| now < at + OWN_WORD);
-        let may_be_pause = |record: &Record| {
-            is_end(record) && !report.patience().is_zero() && record.node.as_ref().is_some_and(is_back)
+        let is_back = |name: &NodeName| {
+            self.silent.get(name).and_then(|(_, back)| *back).is_some_and(|at| now < at + OWN_WORD)
         };
-        let due =
-            self.proposals.extract_if(.., |it| it.due <= now && is_known(&it.record) && !may_be_pause(&it.record));
+        let may_be_pause = |record: &Record| {
+            is_end(record)
+                && !report.patience().is_zero()
+                && record.node.as_ref().is_some_and(is_back)
+        };
+        let due = self.proposals.extract_if(.., |it| {
+            it.due <= now && is_known(&it.record) && !may_be_pause(&it.record)
+        });
         let was_pause = |record: &Record| is_end(record) && journal.has(&Kind::Paused, &record.key);
         let due = due.map(|proposal| proposal.record);
-        records.extend(due.filter(|record| !journal.has(&record.kind, &record.key) && !was_pause(record)));
+        records.extend(
+            due.filter(|record| !journal.has(&record.kind, &record.key) && !was_pause(record)),
+        );
         records
     }
 
@@ -298,20 +334,29 @@ impl Observer {
         self.proposals.push(Proposal { due: now + RANK_DELAY.saturating_mul(rank), record });
     }
 
-    /// This node may have learned the time of the cluster, or somebody set its clock. What waits to be recorded has the time of before.
+    /// This node may have learned the time of the cluster, or somebody set its clock. What waits to
+    /// be recorded has the time of before.
     fn correct_times(&mut self, moment: &Moment<'_>) {
-        let zero_ms = moment.wall_ms.cast_signed().saturating_sub((moment.now.as_micros() / 1_000).cast_signed());
-        let later_by = self.zero_ms.replace(zero_ms).map_or(0, |before| zero_ms.saturating_sub(before));
+        let zero_ms = moment
+            .wall_ms
+            .cast_signed()
+            .saturating_sub((moment.now.as_micros() / 1_000).cast_signed());
+        let later_by =
+            self.zero_ms.replace(zero_ms).map_or(0, |before| zero_ms.saturating_sub(before));
         for Proposal { record, .. } in &mut self.proposals {
-            record.at = WallTime::from_millis(record.at.as_millis().saturating_add_signed(later_by));
+            record.at =
+                WallTime::from_millis(record.at.as_millis().saturating_add_signed(later_by));
         }
     }
 
-    /// Notes which nodes are not heard. Without a majority no view tells of their end before they are back.
+    /// Notes which nodes are not heard. Without a majority no view tells of their end before they
+    /// are back.
     fn listen(&mut self, moment: &Moment<'_>) {
         let Moment { now, report, .. } = *moment;
         // After a goodbye, silence tells nothing.
-        let has_left = |name: &&NodeName| report.nodes.get(*name).is_some_and(|known| known.state == MemberState::Left);
+        let has_left = |name: &&NodeName| {
+            report.nodes.get(*name).is_some_and(|known| known.state == MemberState::Left)
+        };
         for name in report.missing.iter().filter(|name| !has_left(name)) {
             let heard_at = report.nodes.get(name).and_then(|known| known.heard_at).unwrap_or(now);
             self.silent.entry(name.clone()).or_insert((heard_at, None)).1 = None;
@@ -344,13 +389,18 @@ impl Observer {
         };
         match (too_few, &mut self.too_few) {
             (Some(_), None) => self.too_few = Some((moment.now, false)),
-            (Some((heard, all)), Some((since, recorded))) if !*recorded && moment.now >= *since + patience => {
+            (Some((heard, all)), Some((since, recorded)))
+                if !*recorded && moment.now >= *since + patience =>
+            {
                 // While the first nodes of a cluster are installed, nothing is lost.
-                if moment.report.view.is_none() && !journal.newest().any(|record| record.kind == Kind::Joined) {
+                if moment.report.view.is_none()
+                    && !journal.newest().any(|record| record.kind == Kind::Joined)
+                {
                     return None;
                 }
                 *recorded = true;
-                let record = record(Kind::NoMajority).because(&format!("{heard} of {all} nodes, itself included"));
+                let record = record(Kind::NoMajority)
+                    .because(&format!("{heard} of {all} nodes, itself included"));
                 return Some(Record { key: incarnation.clone(), cause: incarnation, ..record });
             }
             (None, Some((_, recorded))) => {
@@ -380,9 +430,13 @@ impl Observer {
                 continue;
             }
             let is_mine = report.attached.contains(vip) || self.owners.get(vip) == Some(&self.me);
-            let pool = report.generation.as_ref().and_then(|generation| generation.ranking.declaring(*vip));
+            let pool = report
+                .generation
+                .as_ref()
+                .and_then(|generation| generation.ranking.declaring(*vip));
             let Some(pool) = pool.filter(|_| is_mine && !is_peer(&claim.mac.0)) else { continue };
-            let new_claim = (pool.clone(), format!("{} claims it on {}", claim.mac, claim.iface), moment.now);
+            let new_claim =
+                (pool.clone(), format!("{} claims it on {}", claim.mac, claim.iface), moment.now);
             self.claims.insert(*vip, (new_claim.clone(), claim.last));
             new.entry(new_claim).or_default().push(*vip);
         }
@@ -396,10 +450,16 @@ impl Observer {
         });
         let record = |kind, at| Record::new(moment.wall(at), kind, Some(&self.me));
         let new = new.into_iter().flat_map(|((pool, reason, at), vips)| {
-            with_vips(&Record { pool: Some(pool), ..record(Kind::Claimed, at).because(&reason) }, vips)
+            with_vips(
+                &Record { pool: Some(pool), ..record(Kind::Claimed, at).because(&reason) },
+                vips,
+            )
         });
         let over = over.into_iter().flat_map(|(((pool, _, since), last), vips)| {
-            with_vips(&Record { pool: Some(pool), ..record(Kind::ClaimOver, last.max(since)) }, vips)
+            with_vips(
+                &Record { pool: Some(pool), ..record(Kind::ClaimOver, last.max(since)) },
+                vips,
+            )
         });
         new.chain(over).collect()
     }
@@ -408,7 +468,9 @@ impl Observer {
     fn interfaces(&mut self, moment: &Moment<'_>) -> Vec<Record> {
         let Moment { report, .. } = *moment;
         let eligibility = |report: &Report| report.nodes.get(&self.me)?.latest_eligibility.clone();
-        let (Some(own), Some(generation)) = (eligibility(report), &report.generation) else { return Vec::new() };
+        let (Some(own), Some(generation)) = (eligibility(report), &report.generation) else {
+            return Vec::new();
+        };
         // There may be thousands of VIPs, and a report each tenth of a second.
         let is_same = |last: &Arc<Report>| {
             eligibility(last).is_some_and(|last| Arc::ptr_eq(&last, &own))
@@ -434,7 +496,10 @@ impl Observer {
         let record = |(name, is_up): (InterfaceName, bool)| {
             let kind = if is_up { Kind::InterfaceUp } else { Kind::InterfaceDown };
             let cause = if is_up { String::new() } else { self.my_incarnation() };
-            Record { cause, ..Record::new(moment.wall(moment.now), kind, Some(&self.me)).because(name.as_str()) }
+            Record {
+                cause,
+                ..Record::new(moment.wall(moment.now), kind, Some(&self.me)).because(name.as_str())
+            }
         };
         changed.into_iter().map(record).collect()
     }
@@ -447,12 +512,15 @@ impl Observer {
         }
         let record = |kind| Record::new(moment.wall(moment.now), kind, Some(&self.me));
         Some(match note {
-            Some(note) => Record { cause: self.my_incarnation(), ..record(Kind::LinkBad).because(&note) },
+            Some(note) => {
+                Record { cause: self.my_incarnation(), ..record(Kind::LinkBad).because(&note) }
+            }
             None => record(Kind::LinkSound),
         })
     }
 
-    /// The start of a member's recent silence. A silence that ended before the member joined does not explain its end.
+    /// The start of a member's recent silence. A silence that ended before the member joined does
+    /// not explain its end.
     fn silent_since(&self, name: &NodeName) -> Option<Instant> {
         let (since, back) = self.silent.get(name)?;
         match (back, self.member_since.get(name)) {
@@ -472,8 +540,9 @@ impl Observer {
             .iter()
             .flat_map(|before| before.members())
             .filter(|(name, member)| **name != self.me && !view.has(name, member.epoch));
-        let ended: Vec<Record> =
-            ended.map(|(name, member)| moment.end_of(name, member.epoch, self.silent_since(name))).collect();
+        let ended: Vec<Record> = ended
+            .map(|(name, member)| moment.end_of(name, member.epoch, self.silent_since(name)))
+            .collect();
         for record in ended {
             // Without a goodbye, the node may only have paused.
             let known = record.node.as_ref().and_then(|name| report.nodes.get(name));
@@ -491,11 +560,13 @@ impl Observer {
             };
             if is_new {
                 let key = joined(&incarnation(name, member.epoch));
-                let record = Record { key, ..Record::new(moment.wall(now), Kind::Joined, Some(name)) };
+                let record =
+                    Record { key, ..Record::new(moment.wall(now), Kind::Joined, Some(name)) };
                 self.propose(now, view, record);
             }
         }
-        let digest = |report: &Report| report.generation.as_ref().map(|generation| generation.digest());
+        let digest =
+            |report: &Report| report.generation.as_ref().map(|generation| generation.digest());
         if let Some(last) = self.last.clone().filter(|last| digest(last) != digest(report)) {
             self.undeclared(moment, view, &last, journal);
         }
@@ -507,13 +578,17 @@ impl Observer {
         let mut gone: BTreeMap<(PoolName, Option<NodeName>), Vec<Vip>> = BTreeMap::new();
         for ranked in old.ranking.vips().iter().filter(|ranked| !new.declares(ranked.vip)) {
             self.unserved.remove(&ranked.vip);
-            gone.entry((ranked.pool.clone(), self.owners.remove(&ranked.vip))).or_default().push(ranked.vip);
+            gone.entry((ranked.pool.clone(), self.owners.remove(&ranked.vip)))
+                .or_default()
+                .push(ranked.vip);
         }
         for ((pool, from), vips) in gone {
-            let record = Record::new(moment.wall(moment.now), Kind::Undeclared, None).because(&moment.revision());
+            let record = Record::new(moment.wall(moment.now), Kind::Undeclared, None)
+                .because(&moment.revision());
             let record = Record { pool: Some(pool), from, cause: new.digest().short(), ..record };
             for record in with_vips(&record, vips) {
-                let first = record.vips.iter().next().map(|vip| vip.to_string()).unwrap_or_default();
+                let first =
+                    record.vips.iter().next().map(|vip| vip.to_string()).unwrap_or_default();
                 let mut key = format!("{} {first}", record.cause);
                 // The same content may come into force again after a revert.
                 let is_earlier = |known: &Record| {
@@ -547,15 +622,26 @@ impl Observer {
         // Another node has recorded it, maybe weeks before this one started.
         self.proposals.retain(|Proposal { record, .. }| {
             let until = WallTime::from_millis(record.at.as_millis() + MAX_SKEW_MS);
-            let is_known = || journal.latest(&Kind::Activated, until).is_some_and(|known| known.cause == record.cause);
+            let is_known = || {
+                journal
+                    .latest(&Kind::Activated, until)
+                    .is_some_and(|known| known.cause == record.cause)
+            };
             record.kind != Kind::Activated || !is_known()
         });
 
-        let stalled =
-            snapshot.conditions.iter().find(|it| it.kind == ConditionType::Stalled && it.status == Truth::True);
-        let attempted = snapshot.attempted.as_ref().filter(|attempted| Some(*attempted) != snapshot.revision.as_ref());
+        let stalled = snapshot
+            .conditions
+            .iter()
+            .find(|it| it.kind == ConditionType::Stalled && it.status == Truth::True);
+        let attempted = snapshot
+            .attempted
+            .as_ref()
+            .filter(|attempted| Some(*attempted) != snapshot.revision.as_ref());
         let refused = stalled.and(attempted).map(ToString::to_string).unwrap_or_default();
-        if let Some(problem) = moment.problem.filter(|_| !refused.is_empty() && refused != self.refused) {
+        if let Some(problem) =
+            moment.problem.filter(|_| !refused.is_empty() && refused != self.refused)
+        {
             let record = record(Kind::Refused, &refused).because(&problem.to_string());
             self.propose(now, view, Record { key: refused.clone(), ..record });
         }
@@ -586,28 +672,36 @@ impl Observer {
             // This daemon may have started long after the others recorded it.
             if !*recorded && now >= *since + patience && (owner.is_some() || moment.has_history) {
                 *recorded = true;
-                let reason =
-                    vip.note.as_ref().map_or_else(|| "no node is eligible".to_owned(), |note| note.message.clone());
-                let (_, vips) =
-                    lost.entry((vip.pool.clone(), owner.cloned(), reason)).or_insert_with(|| (*since, Vec::new()));
+                let reason = vip
+                    .note
+                    .as_ref()
+                    .map_or_else(|| "no node is eligible".to_owned(), |note| note.message.clone());
+                let (_, vips) = lost
+                    .entry((vip.pool.clone(), owner.cloned(), reason))
+                    .or_insert_with(|| (*since, Vec::new()));
                 vips.push(vip.vip);
             }
         }
         let is_known = |vip: Vip| {
             let of_vip = |record: &&Record| {
-                matches!(record.kind, Kind::Moved | Kind::Unserved | Kind::Undeclared) && record.vips.contains(vip)
+                matches!(record.kind, Kind::Moved | Kind::Unserved | Kind::Undeclared)
+                    && record.vips.contains(vip)
             };
             journal.newest().find(of_vip).is_some_and(|record| record.kind == Kind::Unserved)
         };
-        lost.retain(|(_, from, _), (_, vips)| from.is_some() || !vips.first().is_some_and(|vip| is_known(*vip)));
+        lost.retain(|(_, from, _), (_, vips)| {
+            from.is_some() || !vips.first().is_some_and(|vip| is_known(*vip))
+        });
         for ((pool, from, reason), (since, vips)) in lost {
-            let epoch = from.as_ref().and_then(|from| view.members().get(from)).map(|member| member.epoch);
+            let epoch =
+                from.as_ref().and_then(|from| view.members().get(from)).map(|member| member.epoch);
             let record = Record::new(moment.wall(since), Kind::Unserved, None).because(&reason);
             // All of them are one incident.
             let cause = format!("unserved in {}", view.id());
             let record = Record { pool: Some(pool), from, cause, ..record };
             for record in with_vips(&record, vips) {
-                let first = record.vips.iter().next().map(|vip| vip.to_string()).unwrap_or_default();
+                let first =
+                    record.vips.iter().next().map(|vip| vip.to_string()).unwrap_or_default();
                 let key = format!("{first} in {} {}", view.id(), epoch.unwrap_or_default());
                 self.propose(now, view, Record { key, ..record });
             }
@@ -628,7 +722,11 @@ impl Observer {
         let mut records = Vec::new();
         for ((name_of_pool, from, _, alone), takeovers) in moves {
             let Some(pool) = generation.desired.pools.get(&name_of_pool) else { continue };
-            let (Some(first), Some(at)) = (takeovers.first(), takeovers.iter().map(|it| it.at).min()) else { continue };
+            let (Some(first), Some(at)) =
+                (takeovers.first(), takeovers.iter().map(|it| it.at).min())
+            else {
+                continue;
+            };
             let name = from.as_ref().map(|(name, _)| name);
             let why = if name == Some(&self.me) {
                 MoveCause::LostLease
@@ -643,10 +741,14 @@ impl Observer {
             };
             // The former owner accepts traffic for much longer than this node needs.
             let lingers = |it: &Takeover| {
-                it.handover != Handover::None && pool.attach == Attach::Interface && it.unanswered < Some(pool.linger())
+                it.handover != Handover::None
+                    && pool.attach == Attach::Interface
+                    && it.unanswered < Some(pool.linger())
             };
             let is_planned = |it: &Takeover| it.handover == Handover::Planned && lingers(it);
-            let unanswered = |it: &Takeover| if is_planned(it) { it.unanswered.map(|_| MARGIN) } else { it.unanswered };
+            let unanswered = |it: &Takeover| {
+                if is_planned(it) { it.unanswered.map(|_| MARGIN) } else { it.unanswered }
+            };
             let longest = takeovers.iter().filter_map(unanswered).max();
             let record = Record {
                 pool: Some(name_of_pool),
@@ -654,7 +756,8 @@ impl Observer {
                 cause,
                 unanswered_ms: longest.map(rounded_up),
                 lingered: takeovers.iter().all(lingers),
-                ..Record::new(moment.wall(at), Kind::Moved, Some(&snapshot.node)).because(&why.to_string())
+                ..Record::new(moment.wall(at), Kind::Moved, Some(&snapshot.node))
+                    .because(&why.to_string())
             };
             records.extend(with_vips(&record, takeovers.iter().map(|it| it.vip).collect()));
         }
@@ -696,7 +799,8 @@ impl Moment<'_> {
         WallTime::from_millis(self.wall_ms.saturating_sub(ago))
     }
 
-    /// Without a view: the number of declared nodes that this node hears, and of all, if that is no majority.
+    /// Without a view: the number of declared nodes that this node hears, and of all, if that is no
+    /// majority.
     fn too_few_at_start(&self) -> Option<(usize, usize)> {
         let all = self.report.newest.as_ref()?.desired.nodes.len();
         let heard = all.saturating_sub(self.report.missing.len());
@@ -708,8 +812,8 @@ impl Moment<'_> {
         self.snapshot.revision.as_ref().map(ToString::to_string).unwrap_or_default()
     }
 
-    /// An incarnation that the established view no longer contains. `silent` is the time when the node was last heard, if that
-    /// was followed by a pause.
+    /// An incarnation that the established view no longer contains. `silent` is the time when the
+    /// node was last heard, if that was followed by a pause.
     fn end_of(&self, name: &NodeName, epoch: u64, silent: Option<Instant>) -> Record {
         let known = self.report.nodes.get(name);
         let owned = self.report.before.as_ref().is_some_and(|(generation, placement)| {
@@ -718,7 +822,8 @@ impl Moment<'_> {
         let said_goodbye = known.is_some_and(|known| known.state == MemberState::Left);
         let is_back = !said_goodbye && !self.report.missing.contains(name);
         let silent = silent.filter(|since| is_back && self.now.since(*since) > NO_MAJORITY_AFTER);
-        let kept_running = known.and_then(|known| known.epoch).is_some_and(|latest| is_same_run(epoch, latest));
+        let kept_running =
+            known.and_then(|known| known.epoch).is_some_and(|latest| is_same_run(epoch, latest));
         let (kind, how) = match (said_goodbye || is_back, owned) {
             _ if silent.is_some() => (Kind::Died, End::WasSilent),
             _ if is_back && kept_running => (Kind::Died, End::LostLease),
@@ -731,7 +836,9 @@ impl Moment<'_> {
         let at = silent.or(heard_at).unwrap_or(self.now);
         // The others still hear a node that they cannot reach.
         match self.missing_address(name).filter(|_| is_back) {
-            Some(missing) => end(name, incarnation(name, epoch), self.wall(at), Kind::Died, &missing),
+            Some(missing) => {
+                end(name, incarnation(name, epoch), self.wall(at), Kind::Died, &missing)
+            }
             None => end(name, incarnation(name, epoch), self.wall(at), kind, how.as_str()),
         }
     }
@@ -742,18 +849,29 @@ impl Moment<'_> {
     }
 
     /// The cause that a move shares with the record about it.
-    fn incident_of_move(&self, from: &NodeName, epoch: u64, pool: &Pool, why: &MoveCause) -> String {
+    fn incident_of_move(
+        &self,
+        from: &NodeName,
+        epoch: u64,
+        pool: &Pool,
+        why: &MoveCause,
+    ) -> String {
         let known = self.report.nodes.get(from);
         let eligibility = known.and_then(|known| known.latest_eligibility.as_ref());
         // A drained or stopping node is eligible for nothing.
-        let gives_away =
-            eligibility.is_some_and(|it| it.is_empty() || it.failing.iter().any(|check| pool.health.contains(check)));
+        let gives_away = eligibility.is_some_and(|it| {
+            it.is_empty() || it.failing.iter().any(|check| pool.health.contains(check))
+        });
         let lost_interface = matches!(why, MoveCause::Ineligible { no_interface: true, .. });
         let has_bad_link = self.report.note_of_cable(from).is_some();
         if gives_away || lost_interface || has_bad_link || !self.is_member(from, epoch) {
             incarnation(from, epoch)
         } else if matches!(why, MoveCause::Commit(_)) {
-            self.report.generation.as_ref().map(|generation| generation.digest().short()).unwrap_or_default()
+            self.report
+                .generation
+                .as_ref()
+                .map(|generation| generation.digest().short())
+                .unwrap_or_default()
         } else {
             self.change_of_view()
         }
@@ -821,10 +939,21 @@ mod tests {
 
     /// The report of edge-a without a view.
     fn report(addresses: &str) -> Report {
-        let incarnation =
-            Startup { me: node("edge-a"), epoch: 1, on_disk: OnDisk::default(), at: at(0), without: Vec::new() };
+        let incarnation = Startup {
+            me: node("edge-a"),
+            epoch: 1,
+            on_disk: OnDisk::default(),
+            at: at(0),
+            without: Vec::new(),
+        };
         let build = "0.1.0".to_owned();
-        let config = EngineConfig { build, wall_ms: 0, incarnation, timing: Timing::default(), rates: (10_000, 15) };
+        let config = EngineConfig {
+            build,
+            wall_ms: 0,
+            incarnation,
+            timing: Timing::default(),
+            rates: (10_000, 15),
+        };
         let generation = generation(addresses);
         Report {
             generation: Some(generation.clone()),
@@ -840,7 +969,8 @@ mod tests {
         let member = Member { epoch: 1, eligibility: Digest::default() };
         let members = names.iter().map(|name| (name.clone(), member)).collect();
         let configuration = Configuration::first(names.into());
-        let view = View::new(ViewBody { number, configuration, generation: Digest::default(), members });
+        let view =
+            View::new(ViewBody { number, configuration, generation: Digest::default(), members });
         Report { view: Some(Arc::new(view)), established: true, missing: Vec::new(), ..report }
     }
 
@@ -857,15 +987,22 @@ mod tests {
         let digest = report.generation.as_ref().map(|generation| generation.digest());
         snapshot.revision = digest.map(Revision::Directory);
         let wall_ms = wall(seconds).as_millis();
-        let moment =
-            Moment { now: at(seconds), wall_ms, report: &report, snapshot: &snapshot, problem: None, has_history };
+        let moment = Moment {
+            now: at(seconds),
+            wall_ms,
+            report: &report,
+            snapshot: &snapshot,
+            problem: None,
+            has_history,
+        };
         let records = observer.observe(moment, journal);
         let kinds = records.iter().map(|record| record.kind.clone()).collect();
         records.into_iter().for_each(|record| journal.append(record));
         kinds
     }
 
-    /// All hosts lost their power, and only one is back. A cluster that is being installed has lost nothing.
+    /// All hosts lost their power, and only one is back. A cluster that is being installed has lost
+    /// nothing.
     #[test]
     fn lonely_start_is_recorded() {
         let lonely = report("10.99.0.100");
@@ -874,23 +1011,42 @@ mod tests {
             if lived {
                 journal.append(Record::new(wall(0), Kind::Joined, Some(&node("edge-b"))));
             }
-            let seen = (0..200).flat_map(|second| observe(&mut observer, second, &lonely, true, &mut journal));
+            let seen = (0..200)
+                .flat_map(|second| observe(&mut observer, second, &lonely, true, &mut journal));
             assert_eq!(seen.collect::<Vec<_>>(), recorded);
         }
     }
 
-    /// The node loses its lease at second 10. It has it back after a pause of this many seconds, or never.
+    /// The node loses its lease at second 10. It has it back after a pause of this many seconds, or
+    /// never.
     #[test]
     fn only_long_absence_is_a_lapse() {
-        for (length, recorded) in [(Some(2), Kind::Paused), (Some(4), Kind::Lapsed), (None, Kind::Lapsed)] {
+        for (length, recorded) in
+            [(Some(2), Kind::Paused), (Some(4), Kind::Lapsed), (None, Kind::Lapsed)]
+        {
             let (mut observer, mut journal) = (Observer::new(node("edge-a")), journal("edge-a"));
             let mut seen = Vec::new();
             for second in 0..30 {
                 let back = length.filter(|length| second >= 10 + length);
-                let pause = back.map(|it| Pause { ended: at(10 + it), length: Duration::from_secs(it), is_own: true });
+                let pause = back.map(|it| Pause {
+                    ended: at(10 + it),
+                    length: Duration::from_secs(it),
+                    is_own: true,
+                });
                 let (lease, lapses) = (second < 10 || back.is_some(), u64::from(second >= 10));
-                let report = Report { lease, lapses, pauses: (pause, 0, Duration::ZERO), ..report("10.99.0.100") };
-                seen.extend(observe(&mut observer, second, &in_view(1, report), true, &mut journal));
+                let report = Report {
+                    lease,
+                    lapses,
+                    pauses: (pause, 0, Duration::ZERO),
+                    ..report("10.99.0.100")
+                };
+                seen.extend(observe(
+                    &mut observer,
+                    second,
+                    &in_view(1, report),
+                    true,
+                    &mut journal,
+                ));
             }
             seen.retain(|kind| matches!(kind, Kind::Paused | Kind::Lapsed));
             assert_eq!(seen, [recorded], "{length:?}");
@@ -908,8 +1064,11 @@ mod tests {
             report.attached = Arc::new([vip].into());
             let last = second / 120 * 120;
             if second < 1_200 && second < last + 30 {
-                let (iface, mac) = (InterfaceName::new("eth0").unwrap(), MacAddr([2, 0, 0, 0, 0, 0x77]));
-                report.foreign.insert(vip, ForeignClaim { iface, mac, since: at(last), last: at(last) });
+                let (iface, mac) =
+                    (InterfaceName::new("eth0").unwrap(), MacAddr([2, 0, 0, 0, 0, 0x77]));
+                report
+                    .foreign
+                    .insert(vip, ForeignClaim { iface, mac, since: at(last), last: at(last) });
             }
             let claims = observe(&mut observer, second, &report, true, &mut journal).into_iter();
             seen.extend(claims.filter(|kind| matches!(kind, Kind::Claimed | Kind::ClaimOver)));
@@ -930,7 +1089,8 @@ mod tests {
         assert!(runs(&mut observer, 100, true, &mut journal));
     }
 
-    /// A node starts with a clock that is an hour ahead, and learns the time of the cluster while its first records wait.
+    /// A node starts with a clock that is an hour ahead, and learns the time of the cluster while
+    /// its first records wait.
     #[test]
     fn waiting_records_follow_the_corrected_clock() {
         // Its turn comes after that of the two others.
@@ -941,11 +1101,13 @@ mod tests {
         for (second, ahead) in [(0, 3_600), (1, 0), (2, 0)] {
             let wall_ms = wall(second + ahead).as_millis();
             let (now, problem, has_history) = (at(second), None, true);
-            let moment = Moment { now, wall_ms, report: &report, snapshot: &snapshot, problem, has_history };
+            let moment =
+                Moment { now, wall_ms, report: &report, snapshot: &snapshot, problem, has_history };
             let records = observer.observe(moment, &journal);
             records.into_iter().for_each(|record| journal.append(record));
         }
-        let times: Vec<_> = journal.newest().map(|record| (record.kind.clone(), record.at)).collect();
+        let times: Vec<_> =
+            journal.newest().map(|record| (record.kind.clone(), record.at)).collect();
         assert_eq!(times.len(), 2, "{times:?}");
         assert!(times.iter().all(|(_, time)| *time == wall(0)), "{times:?}");
     }
@@ -955,7 +1117,9 @@ mod tests {
     fn commit_without_changes_is_no_event() {
         let mut journal = journal("edge-a");
         let mut seen = Vec::new();
-        for (incarnation, addresses) in ["10.99.0.100", "10.99.0.100", "10.99.0.101"].into_iter().enumerate() {
+        for (incarnation, addresses) in
+            ["10.99.0.100", "10.99.0.100", "10.99.0.101"].into_iter().enumerate()
+        {
             let mut observer = Observer::new(node("edge-a"));
             let report = Arc::new(in_view(1, report(addresses)));
             for second in 0..33 {
@@ -974,7 +1138,10 @@ mod tests {
                 };
                 let records = observer.observe(moment, &journal);
                 seen.extend(
-                    records.iter().filter(|it| it.kind == Kind::Activated).map(|it| it.revision[10..12].to_owned()),
+                    records
+                        .iter()
+                        .filter(|it| it.kind == Kind::Activated)
+                        .map(|it| it.revision[10..12].to_owned()),
                 );
                 records.into_iter().for_each(|record| journal.append(record));
             }
@@ -987,10 +1154,13 @@ mod tests {
     fn repeated_removal_is_recorded_again() {
         let (mut observer, mut journal) = (Observer::new(node("edge-a")), journal("edge-a"));
         let mut removed = 0;
-        for (number, addresses) in (1..).zip(["10.99.0.100, 10.99.0.101", "10.99.0.100"].into_iter().cycle().take(4)) {
+        for (number, addresses) in
+            (1..).zip(["10.99.0.100, 10.99.0.101", "10.99.0.100"].into_iter().cycle().take(4))
+        {
             let report = in_view(number, report(addresses));
-            let kinds =
-                (0..20).flat_map(|second| observe(&mut observer, number * 60 + second, &report, true, &mut journal));
+            let kinds = (0..20).flat_map(|second| {
+                observe(&mut observer, number * 60 + second, &report, true, &mut journal)
+            });
             removed += kinds.filter(|kind| *kind == Kind::Undeclared).count();
         }
         assert_eq!(removed, 2);
@@ -998,8 +1168,16 @@ mod tests {
 
     /// The records of edge-b at its next start.
     fn last_end(journal: &Journal) -> Vec<String> {
-        let Some(incarnation) = interrupted_incarnation(&node("edge-b"), journal) else { return Vec::new() };
-        let ends = unseen_ends(&node("edge-b"), incarnation, wall(60), &[node("edge-a"), node("edge-c")], journal);
+        let Some(incarnation) = interrupted_incarnation(&node("edge-b"), journal) else {
+            return Vec::new();
+        };
+        let ends = unseen_ends(
+            &node("edge-b"),
+            incarnation,
+            wall(60),
+            &[node("edge-a"), node("edge-c")],
+            journal,
+        );
         ends.iter().map(|end| format!("{}: {}", end.key, end.reason)).collect()
     }
 
@@ -1009,12 +1187,14 @@ mod tests {
             let key = joined(&incarnation(&node(name), 1));
             Record { key, ..Record::new(wall(0), Kind::Joined, Some(&node(name))) }
         };
-        let ended = |name: &str, kind| end(&node(name), incarnation(&node(name), 1), wall(50), kind, "");
+        let ended =
+            |name: &str, kind| end(&node(name), incarnation(&node(name), 1), wall(50), kind, "");
         let mut before = journal("edge-b");
         ["edge-a", "edge-b", "edge-c"].iter().for_each(|name| before.append(joined(name)));
         before.append(ended("edge-c", Kind::Left));
         let with = |of: &str, record| {
-            let (mut journal, mut other) = (Journal::restore(before.own().clone(), &before.to_bytes()), journal(of));
+            let (mut journal, mut other) =
+                (Journal::restore(before.own().clone(), &before.to_bytes()), journal(of));
             other.append(record);
             if of == "edge-b" {
                 journal.append(other.newest().next().unwrap().clone());
@@ -1029,7 +1209,10 @@ mod tests {
             ["edge-b@1", "edge-a@1"].map(|incarnation| format!("{incarnation}: {}", End::Unseen))
         );
         // Its peers heard the goodbye of the cleanup helper.
-        assert_eq!(last_end(&with("edge-a", ended("edge-b", Kind::Left))), [format!("edge-b@1: {}", End::Crashed)]);
+        assert_eq!(
+            last_end(&with("edge-a", ended("edge-b", Kind::Left))),
+            [format!("edge-b@1: {}", End::Crashed)]
+        );
         assert!(last_end(&with("edge-a", ended("edge-b", Kind::Died))).is_empty());
         assert!(last_end(&with("edge-b", ended("edge-b", Kind::Left))).is_empty());
     }

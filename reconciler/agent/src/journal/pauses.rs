@@ -1,7 +1,8 @@
-//! Tells a pause of this node from a fault. A lost lease is an incident only if the node is not back within the patience.
+//! Tells a pause of this node from a fault. A lost lease is an incident only if the node is not
+//! back within the patience.
 //!
-//! In: reports, the record of a lost lease. Out: that record, or one of a pause in its place. Not here: measuring a pause
-//! (`membership`), the records of the peers (`observer`).
+//! In: reports, the record of a lost lease. Out: that record, or one of a pause in its place. Not
+//! here: measuring a pause (`membership`), the records of the peers (`observer`).
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use rendezvip_core::time::Instant;
 const TOGETHER: Duration = Duration::from_secs(1);
 /// A node that is back has its lease within this time.
 const RETURN: Duration = Duration::from_millis(1_500);
-/// A pause that the lease survives gets a record from this length on, and at most once in that interval. The metrics count all.
+/// A pause that the lease survives gets a record from this length on, and at most once in that
+/// interval. The metrics count all.
 const NOTABLE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(600));
 
 /// The pauses that are not recorded yet.
@@ -29,7 +31,8 @@ pub struct PauseWatch {
 }
 
 impl PauseWatch {
-    /// Returns the records that are certain now. `lapse` is that of a lease which was lost just now.
+    /// Returns the records that are certain now. `lapse` is that of a lease which was lost just
+    /// now.
     pub fn observe(
         &mut self,
         now: Instant,
@@ -38,13 +41,21 @@ impl PauseWatch {
         wall: impl Fn(Instant) -> WallTime,
     ) -> Vec<Record> {
         let mut records: Vec<Record> = Vec::new();
-        records.extend(lapse.and_then(|lapse| self.lapse.replace((lapse, now))).map(|(earlier, _)| earlier));
+        records.extend(
+            lapse.and_then(|lapse| self.lapse.replace((lapse, now))).map(|(earlier, _)| earlier),
+        );
         let patience = report.patience();
-        let last = report.pauses.0.filter(|pause| pause.ended > self.seen && !pause.length.is_zero());
+        let last =
+            report.pauses.0.filter(|pause| pause.ended > self.seen && !pause.length.is_zero());
         let of_pause = |pause: Pause| {
             let millis = u32::try_from(pause.length.as_millis()).unwrap_or(u32::MAX);
-            let reason = format!("{} for {millis} ms", if pause.is_own { "paused" } else { "was cut off" });
-            let record = Record::new(wall(pause.ended.before(pause.length)), Kind::Paused, Some(&report.node));
+            let reason =
+                format!("{} for {millis} ms", if pause.is_own { "paused" } else { "was cut off" });
+            let record = Record::new(
+                wall(pause.ended.before(pause.length)),
+                Kind::Paused,
+                Some(&report.node),
+            );
             Record { unanswered_ms: Some(millis), ..record.because(&reason) }
         };
         if let Some((lapse, at)) = self.lapse.take() {
@@ -57,7 +68,8 @@ impl PauseWatch {
                 _ if patience.is_zero() || now >= at + patience + RETURN => records.push(lapse),
                 _ => self.lapse = Some((lapse, at)),
             }
-            self.seen = pause.filter(|_| self.lapse.is_none()).map_or(self.seen, |pause| pause.ended);
+            self.seen =
+                pause.filter(|_| self.lapse.is_none()).map_or(self.seen, |pause| pause.ended);
         } else if let Some(pause) = last.filter(|pause| now >= pause.ended + TOGETHER) {
             self.seen = pause.ended;
             if (NOTABLE.0..=patience).contains(&pause.length) && now >= self.next_notable {

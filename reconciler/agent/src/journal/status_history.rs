@@ -1,7 +1,8 @@
-//! Turns the engine's reports into the published status. A report describes one moment; the status also says since when.
+//! Turns the engine's reports into the published status. A report describes one moment; the status
+//! also says since when.
 //!
-//! In: reports, conditions. Out: a [`Snapshot`] with times. Not here: the content of a report (`engine::report`), publishing it
-//! (`reconcile_loop`), why a VIP moved (`observer`).
+//! In: reports, conditions. Out: a [`Snapshot`] with times. Not here: the content of a report
+//! (`engine::report`), publishing it (`reconcile_loop`), why a VIP moved (`observer`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,13 +32,19 @@ pub struct StatusHistory {
     members: BTreeMap<NodeName, (MemberState, WallTime)>,
     /// The latest report, and the status of the VIPs that follows from it.
     last: Option<(Arc<Report>, Arc<Vec<VipStatus>>)>,
-    /// The VIPs in `last` that need attention or have no owner. Otherwise each report would search all VIPs.
+    /// The VIPs in `last` that need attention or have no owner. Otherwise each report would search
+    /// all VIPs.
     troubled: Vec<VipStatus>,
 }
 
 impl StatusHistory {
     /// The snapshot for a report, with the times of the latest changes.
-    pub fn add(&mut self, now: WallTime, report: &Arc<Report>, mut conditions: Vec<Condition>) -> Snapshot {
+    pub fn add(
+        &mut self,
+        now: WallTime,
+        report: &Arc<Report>,
+        mut conditions: Vec<Condition>,
+    ) -> Snapshot {
         carry_over(&self.conditions, &mut conditions);
         self.conditions.clone_from(&conditions);
         let last = self.last.take().filter(|(last, _)| report.has_same_vips(last));
@@ -48,7 +55,9 @@ impl StatusHistory {
         };
         for member in &mut snapshot.members {
             let known = self.members.entry(member.node.clone()).or_insert((member.state, now));
-            let is_recent = Duration::from_millis(now.as_millis().saturating_sub(known.1.as_millis())) < RESTART_TIME;
+            let is_recent =
+                Duration::from_millis(now.as_millis().saturating_sub(known.1.as_millis()))
+                    < RESTART_TIME;
             if (known.0, member.state) == (MemberState::Left, MemberState::Dead) && is_recent {
                 member.state = MemberState::Left;
             }
@@ -85,9 +94,10 @@ impl StatusHistory {
     fn add_owners(&mut self, now: WallTime, report: &Report, snapshot: &mut Snapshot) {
         for vip in Arc::make_mut(&mut snapshot.vips) {
             let known = self.owners.entry(vip.vip).or_insert((vip.actual.clone(), now));
-            // Each commit creates a new view. An owner that keeps its VIP confirms that a moment later. Until then the VIP
-            // must not appear as moving.
-            let is_awaited = |owner: &NodeName| report.nodes.get(owner).is_some_and(|owner| owner.awaited);
+            // Each commit creates a new view. An owner that keeps its VIP confirms that a moment
+            // later. Until then the VIP must not appear as moving.
+            let is_awaited =
+                |owner: &NodeName| report.nodes.get(owner).is_some_and(|owner| owner.awaited);
             if vip.state == VipState::Moving
                 && vip.actual.is_none()
                 && known.0 == vip.desired
@@ -100,10 +110,12 @@ impl StatusHistory {
             }
             vip.since = known.1;
         }
-        // Every VIP of the snapshot has an entry now. With more entries than that, some VIPs are no longer declared.
+        // Every VIP of the snapshot has an entry now. With more entries than that, some VIPs are no
+        // longer declared.
         if self.owners.len() > snapshot.vips.len() {
             let is_declared = |vip: &Vip| {
-                let in_effect = report.generation.as_ref().is_none_or(|generation| generation.declares(*vip));
+                let in_effect =
+                    report.generation.as_ref().is_none_or(|generation| generation.declares(*vip));
                 in_effect || report.alone_for(*vip).is_some()
             };
             self.owners.retain(|vip, _| is_declared(vip));

@@ -1,13 +1,15 @@
 //! Health checks of the services behind the VIPs on this host.
 //!
-//! In: the checks of the node configuration and of the repository. Out: an event when the result of a check changes. Not here: the effect
-//! of a failing check (`engine`), the pools that require it (`manifest`).
+//! In: the checks of the node configuration and of the repository. Out: an event when the result of
+//! a check changes. Not here: the effect of a failing check (`engine`), the pools that require it
+//! (`manifest`).
 //!
-//! All checks run in one thread and none waits for another. Operations that can block in the kernel, such as a file on a dead
-//! server, run in extra threads with a time limit.
+//! All checks run in one thread and none waits for another. Operations that can block in the
+//! kernel, such as a file on a dead server, run in extra threads with a time limit.
 //!
-//! A check counts as failing until it passes for the first time, so that a node whose service is down takes no VIP at boot.
-//! The first result counts at once, later ones according to `fall` and `rise`.
+//! A check counts as failing until it passes for the first time, so that a node whose service is
+//! down takes no VIP at boot. The first result counts at once, later ones according to `fall` and
+//! `rise`.
 
 mod network;
 
@@ -38,26 +40,31 @@ use rendezvip_core::manifest::desired::{Desired, Pool};
 use rendezvip_core::name::{CheckName, InterfaceName, NodeName};
 use rendezvip_core::time::Instant;
 
-/// Extra time for a program to end after SIGKILL. It takes longer only if it is blocked in the kernel.
+/// Extra time for a program to end after SIGKILL. It takes longer only if it is blocked in the
+/// kernel.
 const KILL_TIME: Duration = Duration::from_millis(100);
 
-/// Extra time to find a next hop, and to open and close a packet socket. These wait for locks of the kernel.
+/// Extra time to find a next hop, and to open and close a packet socket. These wait for locks of
+/// the kernel.
 const SOCKET_TIME: Duration = Duration::from_secs(1);
 
-/// Maximum time that the first desired state waits for the results of its checks. The node has no VIP to lose yet, and its peers
-/// may need its vote.
+/// Maximum time that the first desired state waits for the results of its checks. The node has no
+/// VIP to lose yet, and its peers may need its vote.
 const RESULTS_AT_START: Duration = Duration::from_secs(1);
 
 /// The same for a later commit. The reconcile loop does nothing else meanwhile.
 const RESULTS_OF_COMMIT: Duration = Duration::from_secs(10);
 
-/// Time between the starts of two new checks. They keep this distance, so that they do not overflow the backlog of one service.
+/// Time between the starts of two new checks. They keep this distance, so that they do not overflow
+/// the backlog of one service.
 const STAGGER: Duration = Duration::from_micros(500);
 
-/// File descriptors of the daemon for each check that runs at one time. A check needs two at most; git and the state need the rest.
+/// File descriptors of the daemon for each check that runs at one time. A check needs two at most;
+/// git and the state need the rest.
 const DESCRIPTORS: u64 = 4;
 
-/// Asks a next hop within a time limit, on one of these interfaces if there is a list. It needs a packet socket, which a higher layer has.
+/// Asks a next hop within a time limit, on one of these interfaces if there is a list. It needs a
+/// packet socket, which a higher layer has.
 pub type AskNextHop = fn(&NextHop, Duration, Option<&[InterfaceName]>) -> Result<(), String>;
 
 /// A handle to the thread. Dropping it ends all running programs.
@@ -74,11 +81,13 @@ pub struct Checks {
     _thread: Joined,
 }
 
-/// The checks of the repository that should run, and a channel that closes when the new ones have a result.
+/// The checks of the repository that should run, and a channel that closes when the new ones have a
+/// result.
 type Order = (BTreeMap<CheckName, Check>, mpsc::Sender<()>);
 
 impl Checks {
-    /// Starts the thread. It calls `deliver` with each new result and the start of the last run that passed.
+    /// Starts the thread. It calls `deliver` with each new result and the start of the last run
+    /// that passed.
     pub fn start(
         checks: impl IntoIterator<Item = (CheckName, Check)>,
         allow: &Allow,
@@ -95,13 +104,15 @@ impl Checks {
         let cancel = CancelOnDrop::default();
         let means = Means { cancelled: Arc::clone(&cancel.0), ask, interfaces: None };
         let interfaces = allow.interfaces.as_deref().map(Arc::from);
-        let confinement = Confinement { ports: allow.check_ports.clone(), turns: Semaphore::new(turns()) };
+        let confinement =
+            Confinement { ports: allow.check_ports.clone(), turns: Semaphore::new(turns()) };
         let run = move || {
             runtime.block_on(async move {
                 for (name, check) in checks {
                     tokio::spawn(Repeated::new(name, check, &means).run(deliver.clone()));
                 }
-                run_declared(inbox, Arc::new(confinement), &Means { interfaces, ..means }, deliver).await;
+                run_declared(inbox, Arc::new(confinement), &Means { interfaces, ..means }, deliver)
+                    .await;
             });
             // An ordinary shutdown would wait for operations that are blocked in the kernel.
             runtime.shutdown_background();
@@ -122,10 +133,12 @@ impl Checks {
         self.in_file.contains(check)
     }
 
-    /// Runs the checks that these states declare for node `me`, and no others. Waits for the first results of new ones, so that a
-    /// commit that adds a check takes no VIP from a node that passes it.
+    /// Runs the checks that these states declare for node `me`, and no others. Waits for the first
+    /// results of new ones, so that a commit that adds a check takes no VIP from a node that passes
+    /// it.
     pub fn declare<'a>(&self, me: &NodeName, states: impl Iterator<Item = &'a Desired>) {
-        let checks = states.flat_map(|desired| desired.checks_on(me, |pool| is_allowed(&self.allow, pool)));
+        let checks =
+            states.flat_map(|desired| desired.checks_on(me, |pool| is_allowed(&self.allow, pool)));
         let checks = checks.filter(|(name, _)| !self.in_file.contains(name)).collect();
         let (pending, results) = mpsc::channel();
         if self.orders.send((checks, pending)).is_ok() {
@@ -137,18 +150,17 @@ impl Checks {
 
 /// Whether the node may own any VIP of this pool.
 fn is_allowed(allow: &Allow, pool: &Pool) -> bool {
-    let has_vip = allow
-        .prefixes
-        .as_ref()
-        .is_none_or(|nets| pool.addresses.iter().any(|vip| nets.iter().any(|net| net.contains(&vip.address()))));
-    let has_interface = allow
-        .interfaces
-        .as_ref()
-        .is_none_or(|names| names.iter().any(|name| pool.interfaces.is_empty() || pool.interfaces.contains(name)));
+    let has_vip = allow.prefixes.as_ref().is_none_or(|nets| {
+        pool.addresses.iter().any(|vip| nets.iter().any(|net| net.contains(&vip.address())))
+    });
+    let has_interface = allow.interfaces.as_ref().is_none_or(|names| {
+        names.iter().any(|name| pool.interfaces.is_empty() || pool.interfaces.contains(name))
+    });
     has_vip && has_interface
 }
 
-/// Raises the limit of file descriptors for the most checks that a repository may declare. Returns how many may run at one time.
+/// Raises the limit of file descriptors for the most checks that a repository may declare. Returns
+/// how many may run at one time.
 fn turns() -> usize {
     let (mut soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap_or((1_024, 1_024));
     let wanted = hard.min(MAX_DECLARED as u64 * DESCRIPTORS);
@@ -171,10 +183,14 @@ impl Confinement {
     fn admit(&self, address: SocketAddr) -> Result<(), String> {
         let (host, port) = (address.ip(), address.port());
         if self.ports.as_ref().is_some_and(|ports| !ports.contains(&port)) {
-            return Err(format!("port {port} is not in `allow.checkPorts` of the node configuration"));
+            return Err(format!(
+                "port {port} is not in `allow.checkPorts` of the node configuration"
+            ));
         }
         if !host.is_loopback() && !network::is_local(address).map_err(|error| error.to_string())? {
-            return Err(format!("{host} is not an address of this host; correct `address` in its Node"));
+            return Err(format!(
+                "{host} is not an address of this host; correct `address` in its Node"
+            ));
         }
         Ok(())
     }
@@ -202,7 +218,8 @@ async fn run_declared(
 ) {
     let mut running: BTreeMap<CheckName, Running> = BTreeMap::new();
     while let Some((wanted, pending)) = orders.recv().await {
-        // The name of a check follows from its content, so another `interval` makes a new check. Its service is still healthy.
+        // The name of a check follows from its content, so another `interval` makes a new check.
+        // Its service is still healthy.
         let passing = running.values().filter(|it| it.passes.load(Ordering::Relaxed));
         let healthy: BTreeSet<Probe> = passing.map(|it| it.check.probe.clone()).collect();
         running.retain(|name, it| wanted.get(name) == Some(&it.check));
@@ -219,7 +236,11 @@ async fn run_declared(
                     ..Repeated::new(name, check.clone(), means)
                 };
                 delay += STAGGER;
-                Running { check, passes: repeated.passes.clone(), task: tokio::spawn(repeated.run(deliver.clone())) }
+                Running {
+                    check,
+                    passes: repeated.passes.clone(),
+                    task: tokio::spawn(repeated.run(deliver.clone())),
+                }
             });
         }
     }
@@ -287,11 +308,22 @@ impl Repeated {
     /// A check without limits that starts at once.
     fn new(name: CheckName, check: Check, means: &Means) -> Self {
         let (means, passes) = (means.clone(), Arc::default());
-        Self { name, check, means, confinement: None, delay: Duration::ZERO, passes, first_result: None }
+        Self {
+            name,
+            check,
+            means,
+            confinement: None,
+            delay: Duration::ZERO,
+            passes,
+            first_result: None,
+        }
     }
 
     async fn run(mut self, deliver: impl Fn(Event, Option<Instant>)) {
-        let mut state = CheckState { passes: self.passes.load(Ordering::Relaxed).then_some(true), contradictions: 0 };
+        let mut state = CheckState {
+            passes: self.passes.load(Ordering::Relaxed).then_some(true),
+            contradictions: 0,
+        };
         sleep(self.delay).await;
         let mut ticks = interval(self.check.interval);
         // After a stall, each check returns to its own place in the interval.
@@ -302,10 +334,14 @@ impl Repeated {
             let began = clock::now();
             let result = self.probe(&mut pending).await;
             last_pass = if result.is_ok() { Some(began) } else { last_pass };
-            let Some(passes) = state.add(result.is_ok(), self.check.fall, self.check.rise) else { continue };
+            let Some(passes) = state.add(result.is_ok(), self.check.fall, self.check.rise) else {
+                continue;
+            };
             let name = &self.name;
             match result {
-                Ok(()) => tracing::info!(check = %name, "health check passes; this node can own VIPs that require it"),
+                Ok(()) => {
+                    tracing::info!(check = %name, "health check passes; this node can own VIPs that require it")
+                }
                 Err(reason) => {
                     tracing::warn!(check = %name, %reason, "health check fails; VIPs that require it move to other nodes");
                 }
@@ -332,13 +368,17 @@ impl Repeated {
 /// Runs a check once, for `rendezvip doctor`. Returns the reason if it fails.
 pub fn run_once(check: &Check, ask: AskNextHop) -> Result<(), String> {
     let means = Means { cancelled: Arc::default(), ask, interfaces: None };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|it| it.to_string())?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|it| it.to_string())?;
     let result = runtime.block_on(async { probe(check, &means, &mut None).await });
     runtime.shutdown_background();
     result
 }
 
-/// A blocking operation that has exceeded its time limit. The next run of the check waits for it instead of starting another.
+/// A blocking operation that has exceeded its time limit. The next run of the check waits for it
+/// instead of starting another.
 type Pending = Option<JoinHandle<Result<(), String>>>;
 
 /// Runs a check once. Returns the reason if it fails.
@@ -346,7 +386,9 @@ async fn probe(check: &Check, means: &Means, pending: &mut Pending) -> Result<()
     let limit = check.timeout;
     match &check.probe {
         Probe::Tcp(address) | Probe::Http { address, .. } => {
-            let result = timeout(limit, network::probe(check, *address)).await.map_err(|_| no_answer(limit))?;
+            let result = timeout(limit, network::probe(check, *address))
+                .await
+                .map_err(|_| no_answer(limit))?;
             result.map_err(|error| error.to_string())
         }
         Probe::Exec(words) => {
@@ -363,7 +405,8 @@ async fn probe(check: &Check, means: &Means, pending: &mut Pending) -> Result<()
         }
         Probe::NextHop(hop) => {
             let (hop, Means { ask, interfaces, .. }) = (hop.clone(), means.clone());
-            blocking(pending, limit + SOCKET_TIME, move || ask(&hop, limit, interfaces.as_deref())).await
+            blocking(pending, limit + SOCKET_TIME, move || ask(&hop, limit, interfaces.as_deref()))
+                .await
         }
         Probe::Process(name) => {
             let name = name.clone();
@@ -393,7 +436,8 @@ async fn blocking(
     }
 }
 
-/// Runs a program without a shell, in its own process group. The whole group is killed when the program ends.
+/// Runs a program without a shell, in its own process group. The whole group is killed when the
+/// program ends.
 fn exec(words: &[String], limit: Duration, cancelled: &AtomicBool) -> Result<(), String> {
     let [program, arguments @ ..] = words else { return Err("no program".to_owned()) };
     let run = Run { limit, cancelled: Some(cancelled), ..Run::default() };
@@ -404,14 +448,16 @@ fn exec(words: &[String], limit: Duration, cancelled: &AtomicBool) -> Result<(),
 fn is_running(proc: &Path, name: &str) -> Result<(), String> {
     let entries = std::fs::read_dir(proc).map_err(|error| error.to_string())?;
     let found = entries.flatten().any(|entry| {
-        let is_process = entry.file_name().to_string_lossy().bytes().all(|byte| byte.is_ascii_digit());
+        let is_process =
+            entry.file_name().to_string_lossy().bytes().all(|byte| byte.is_ascii_digit());
         // A zombie is still listed (proc_pid_stat(5)).
         let is_dead = || {
             let stat = std::fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
             stat.rsplit_once(") ").is_some_and(|(_, state)| state.starts_with(['Z', 'X']))
         };
         is_process
-            && std::fs::read(entry.path().join("comm")).is_ok_and(|comm| comm.trim_ascii_end() == name.as_bytes())
+            && std::fs::read(entry.path().join("comm"))
+                .is_ok_and(|comm| comm.trim_ascii_end() == name.as_bytes())
             && !is_dead()
     });
     if found { Ok(()) } else { Err(format!("no process `{name}` is running")) }
@@ -425,11 +471,19 @@ mod tests {
     use std::sync::mpsc::channel;
 
     const LIMIT: Duration = Duration::from_secs(20);
-    const NO_NEXT_HOP: AskNextHop = |_, _, _| unreachable!("no check of these tests has a next hop");
+    const NO_NEXT_HOP: AskNextHop =
+        |_, _, _| unreachable!("no check of these tests has a next hop");
 
     fn run_once(it: &Probe, limit: Duration) -> Result<(), String> {
         super::run_once(
-            &Check { probe: it.clone(), interval: LIMIT, timeout: limit, fall: 1, rise: 1, is_localhost: false },
+            &Check {
+                probe: it.clone(),
+                interval: LIMIT,
+                timeout: limit,
+                fall: 1,
+                rise: 1,
+                is_localhost: false,
+            },
             NO_NEXT_HOP,
         )
     }
@@ -441,12 +495,17 @@ mod tests {
     #[test]
     fn later_results_count_by_fall_and_rise() {
         let mut state = CheckState::default();
-        let results = [true, true, false, true, false, false, false, true, true, false, true, true, true];
+        let results =
+            [true, true, false, true, false, false, false, true, true, false, true, true, true];
         let changes: Vec<_> = results.iter().map(|passed| state.add(*passed, 2, 3)).collect();
         let mut expected = vec![None; results.len()];
         (expected[0], expected[5], expected[12]) = (Some(true), Some(false), Some(true));
         assert_eq!(changes, expected);
-        assert_eq!(CheckState::default().add(false, 5, 5), Some(false), "the first result counts at once");
+        assert_eq!(
+            CheckState::default().add(false, 5, 5),
+            Some(false),
+            "the first result counts at once"
+        );
     }
 
     #[test]
@@ -454,7 +513,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         assert_eq!(run_once(&Probe::Tcp(address), LIMIT), Ok(()));
-        // The port of a client's socket. A closed listener would live on in a child process that another test has just forked.
+        // The port of a client's socket. A closed listener would live on in a child process that
+        // another test has just forked.
         let client = TcpStream::connect(address).unwrap();
         assert!(run_once(&Probe::Tcp(client.local_addr().unwrap()), LIMIT).is_err());
     }
@@ -481,18 +541,28 @@ mod tests {
                 stream.write_all(answer.as_bytes()).unwrap();
                 String::from_utf8_lossy(&request[..count]).into_owned()
             });
-            let it =
-                Probe::Http { address, host: "vip.example".to_owned(), path: "/health?x=1".to_owned(), tls: false };
+            let it = Probe::Http {
+                address,
+                host: "vip.example".to_owned(),
+                path: "/health?x=1".to_owned(),
+                tls: false,
+            };
             assert_eq!(run_once(&it, LIMIT).is_ok(), passes, "{answer}");
             let request = server.join().unwrap();
-            assert!(request.starts_with("GET /health?x=1 HTTP/1.1\r\nHost: vip.example\r\n"), "{request}");
+            assert!(
+                request.starts_with("GET /health?x=1 HTTP/1.1\r\nHost: vip.example\r\n"),
+                "{request}"
+            );
         }
     }
 
     #[test]
     fn exec_passes_by_exit_code_without_a_shell() {
         assert_eq!(run_once(&exec_of(&["/bin/true"]), LIMIT), Ok(()));
-        assert_eq!(run_once(&exec_of(&["/bin/false"]), LIMIT), Err("/bin/false exited with 1".to_owned()));
+        assert_eq!(
+            run_once(&exec_of(&["/bin/false"]), LIMIT),
+            Err("/bin/false exited with 1".to_owned())
+        );
         assert!(run_once(&exec_of(&["/nonexistent/program"]), LIMIT).is_err());
         assert_eq!(run_once(&exec_of(&["/usr/bin/test", "$HOME", "=", "$HOME"]), LIMIT), Ok(()));
         let folder = tempfile::tempdir().unwrap();
@@ -505,7 +575,8 @@ mod tests {
     fn slow_program_is_killed_with_its_children() {
         let folder = tempfile::tempdir().unwrap();
         let (pid, late) = (folder.path().join("pid"), folder.path().join("late"));
-        let script = format!("echo $$ > {}; (sleep 3; touch {}) & sleep 60", pid.display(), late.display());
+        let script =
+            format!("echo $$ > {}; (sleep 3; touch {}) & sleep 60", pid.display(), late.display());
         // Not by `run_once`: on a busy machine, its own time limit may end first.
         let words = ["/bin/sh".to_owned(), "-c".to_owned(), script];
         let result = exec(&words, Duration::from_secs(1), &AtomicBool::new(false));
@@ -524,16 +595,21 @@ mod tests {
         let script = format!("sleep 60 & echo $! > {}; exit 0", pid.display());
         assert_eq!(run_once(&exec_of(&["/bin/sh", "-c", &script]), LIMIT), Ok(()));
         let pid = std::fs::read_to_string(pid).unwrap();
-        let state = || std::fs::read_to_string(format!("/proc/{}/stat", pid.trim())).unwrap_or_default();
+        let state =
+            || std::fs::read_to_string(format!("/proc/{}/stat", pid.trim())).unwrap_or_default();
         let lives = || !state().is_empty() && !state().contains(") Z");
-        (0..100).take_while(|_| lives()).for_each(|_| std::thread::sleep(Duration::from_millis(20)));
+        (0..100)
+            .take_while(|_| lives())
+            .for_each(|_| std::thread::sleep(Duration::from_millis(20)));
         assert!(!lives(), "{}", state());
     }
 
-    /// `exited with 1` alone names no cause. A program that writes more than a pipe holds must not wait.
+    /// `exited with 1` alone names no cause. A program that writes more than a pipe holds must not
+    /// wait.
     #[test]
     fn failed_program_is_quoted() {
-        let script = "yes 0123456789 | head -c 300000 >&2; echo >&2; echo 'no route to host' >&2; exit 3";
+        let script =
+            "yes 0123456789 | head -c 300000 >&2; echo >&2; echo 'no route to host' >&2; exit 3";
         let result = run_once(&exec_of(&["/bin/sh", "-c", script]), LIMIT);
         assert_eq!(result, Err("/bin/sh exited with 3: no route to host".to_owned()));
     }
@@ -594,7 +670,10 @@ mod tests {
         let removed = clock::now();
         std::fs::remove_file(&path).unwrap();
         let (passes, last_pass) = next_with_time();
-        assert!(!passes && last_pass.is_some_and(|at| at < removed + Duration::from_millis(5)), "{last_pass:?}");
+        assert!(
+            !passes && last_pass.is_some_and(|at| at < removed + Duration::from_millis(5)),
+            "{last_pass:?}"
+        );
         std::fs::write(&path, "").unwrap();
         assert!(next());
         assert!(inbox.recv_timeout(Duration::from_millis(200)).is_err(), "nothing has changed");

@@ -1,10 +1,11 @@
 //! Hooks: runs the programs of the node configuration when VIPs start or stop on this host.
 //!
-//! In: VIPs from the address worker. Out: programs with these VIPs as arguments, one program after the other. Not here:
-//! starting and stopping VIPs (`address_worker`), which never waits for a hook.
+//! In: VIPs from the address worker. Out: programs with these VIPs as arguments, one program after
+//! the other. Not here: starting and stopping VIPs (`address_worker`), which never waits for a
+//! hook.
 //!
-//! A program learns only the latest state of a VIP: if a VIP starts and stops while another program runs, no hook runs for
-//! it. After a crash of the daemon, `released` does not run.
+//! A program learns only the latest state of a VIP: if a VIP starts and stops while another program
+//! runs, no hook runs for it. After a crash of the daemon, `released` does not run.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -40,8 +41,8 @@ struct Change {
 pub struct Hooks(Option<Sender<Change>>);
 
 impl Hooks {
-    /// Starts the thread if there is a program to run. It ends after the last clone of the handle is dropped; the receiver
-    /// is disconnected then.
+    /// Starts the thread if there is a program to run. It ends after the last clone of the handle
+    /// is dropped; the receiver is disconnected then.
     pub fn start(programs: Programs) -> io::Result<(Self, Receiver<()>)> {
         let (running, ended) = channel();
         if programs.acquired.is_empty() && programs.released.is_empty() {
@@ -78,11 +79,14 @@ fn run_all(programs: &Programs, inbox: &Receiver<Change>) {
     let mut is_last = false;
     while !is_last {
         let Ok(Change { acquired, vips }) = inbox.recv() else { return };
-        let mut changed: BTreeMap<Vip, bool> = vips.into_iter().map(|vip| (vip, acquired)).collect();
+        let mut changed: BTreeMap<Vip, bool> =
+            vips.into_iter().map(|vip| (vip, acquired)).collect();
         let until = clock::now() + BATCH_TIME;
         while clock::now() < until {
             match inbox.recv_timeout(until.since(clock::now())) {
-                Ok(Change { acquired, vips }) => changed.extend(vips.into_iter().map(|vip| (vip, acquired))),
+                Ok(Change { acquired, vips }) => {
+                    changed.extend(vips.into_iter().map(|vip| (vip, acquired)))
+                }
                 Err(RecvTimeoutError::Timeout) => break,
                 Err(RecvTimeoutError::Disconnected) => {
                     is_last = true;
@@ -92,8 +96,11 @@ fn run_all(programs: &Programs, inbox: &Receiver<Change>) {
         }
         changed.retain(|vip, acquired| reported.get(vip).copied().unwrap_or(false) != *acquired);
         for (acquired, programs) in [(false, &programs.released), (true, &programs.acquired)] {
-            let vips: Vec<String> =
-                changed.iter().filter(|(_, it)| **it == acquired).map(|(vip, _)| vip.to_string()).collect();
+            let vips: Vec<String> = changed
+                .iter()
+                .filter(|(_, it)| **it == acquired)
+                .map(|(vip, _)| vip.to_string())
+                .collect();
             for vips in vips.chunks(MAX_ARGUMENTS) {
                 programs.iter().for_each(|program| _ = run(program, vips, None));
             }
@@ -118,8 +125,18 @@ pub(crate) fn run(program: &Path, arguments: &[String], input: Option<&str>) -> 
     result.is_ok()
 }
 
-fn run_within(program: &Path, arguments: &[String], input: Option<&str>, limit: Duration) -> Result<(), String> {
-    let run = Run { limit, input: input.unwrap_or_default().as_bytes(), cancelled: None, spares_background: true };
+fn run_within(
+    program: &Path,
+    arguments: &[String],
+    input: Option<&str>,
+    limit: Duration,
+) -> Result<(), String> {
+    let run = Run {
+        limit,
+        input: input.unwrap_or_default().as_bytes(),
+        cancelled: None,
+        spares_background: true,
+    };
     run.output(Command::new(program).args(arguments).stdout(Stdio::null())).map(drop)
 }
 
@@ -137,7 +154,11 @@ mod tests {
     fn program(folder: &Path, word: &str, wait: &str) -> PathBuf {
         let path = folder.join(word);
         let log = folder.join("log");
-        std::fs::write(&path, format!("#!/bin/sh\nsleep {wait}\necho {word} \"$@\" >> {}\n", log.display())).unwrap();
+        std::fs::write(
+            &path,
+            format!("#!/bin/sh\nsleep {wait}\necho {word} \"$@\" >> {}\n", log.display()),
+        )
+        .unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
         path
     }
@@ -146,7 +167,10 @@ mod tests {
     fn programs_get_each_change_once() {
         let folder = tempfile::tempdir().unwrap();
         let programs = Programs {
-            acquired: vec![PathBuf::from("/nonexistent/hook"), program(folder.path(), "acquired", "0.5")],
+            acquired: vec![
+                PathBuf::from("/nonexistent/hook"),
+                program(folder.path(), "acquired", "0.5"),
+            ],
             released: vec![program(folder.path(), "released", "0")],
             incident: Vec::new(),
         };
@@ -160,14 +184,22 @@ mod tests {
         hooks.released(vips(&["10.99.0.105"]));
         hooks.acquired(vips(&["10.99.0.101"]));
         drop(hooks);
-        assert_eq!(ended.recv_timeout(Duration::from_secs(30)), Err(RecvTimeoutError::Disconnected));
+        assert_eq!(
+            ended.recv_timeout(Duration::from_secs(30)),
+            Err(RecvTimeoutError::Disconnected)
+        );
         let log = std::fs::read_to_string(folder.path().join("log")).unwrap();
         assert_eq!(log, "acquired 10.99.0.100 10.99.0.101 fd99::1\nreleased 10.99.0.100\n");
     }
 
     #[test]
     fn hanging_hook_is_killed() {
-        let result = run_within(Path::new("/bin/sleep"), &["60".to_owned()], None, Duration::from_millis(100));
+        let result = run_within(
+            Path::new("/bin/sleep"),
+            &["60".to_owned()],
+            None,
+            Duration::from_millis(100),
+        );
         assert_eq!(result, Err("/bin/sleep did not end within 100 ms".to_owned()));
     }
 

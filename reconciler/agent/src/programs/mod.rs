@@ -1,6 +1,7 @@
 //! The programs of the user: health checks and hooks.
 //!
-//! In: the checks of the node and of the repository, VIPs that start or stop. Out: results of checks, runs of programs. Not here: their effect (`engine`).
+//! In: the checks of the node and of the repository, VIPs that start or stop. Out: results of
+//! checks, runs of programs. Not here: their effect (`engine`).
 
 pub mod checks;
 pub mod hooks;

@@ -1,7 +1,7 @@
 //! Counts of the event loop.
 //!
-//! In: datagrams, frames and rounds. Out: the same counts for the metrics and for `rendezvip doctor`. Not here: their names
-//! (`metrics`).
+//! In: datagrams, frames and rounds. Out: the same counts for the metrics and for
+//! `rendezvip doctor`. Not here: their names (`metrics`).
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -1,7 +1,7 @@
 //! The gossip port: one UDP socket, sealed datagrams, and the address of each peer.
 //!
-//! In: datagrams from peers, heartbeats to send. Out: heartbeats with a valid seal, sealed datagrams. Not here: the
-//! content of heartbeats (`membership`), the seal itself (`wire`).
+//! In: datagrams from peers, heartbeats to send. Out: heartbeats with a valid seal, sealed
+//! datagrams. Not here: the content of heartbeats (`membership`), the seal itself (`wire`).
 
 use std::collections::BTreeMap;
 use std::io;
@@ -58,7 +58,8 @@ pub struct Gossip {
     seal: Option<Seal>,
     /// The cluster's earlier or next name. While a commit renames the cluster, nodes accept both.
     other_seal: Option<Seal>,
-    /// Also sends under the other name, because a node that has not loaded that commit may be missing for a majority.
+    /// Also sends under the other name, because a node that has not loaded that commit may be
+    /// missing for a majority.
     sends_both: bool,
     addresses: BTreeMap<NodeName, SocketAddr>,
     /// The `otherAddresses` of the nodes that have some.
@@ -67,7 +68,8 @@ pub struct Gossip {
     group: Option<Group>,
     /// The last attempt to join the group, with its error if it failed.
     membership: Option<(Membership, Option<String>)>,
-    /// The group that another thread is about to join. That waits for whoever holds the kernel's interface lock.
+    /// The group that another thread is about to join. That waits for whoever holds the kernel's
+    /// interface lock.
     joining: Option<Receiver<io::Result<Group>>>,
     versions: PeerVersions,
     shared_names: SharedNames,
@@ -84,7 +86,8 @@ impl Gossip {
         versions: Versions,
         counters: Arc<Counters>,
     ) -> Result<Self, HostError> {
-        let explain = |error: io::Error| HostError::bind(format!("UDP {bind} (gossip.bind)"), &error);
+        let explain =
+            |error: io::Error| HostError::bind(format!("UDP {bind} (gossip.bind)"), &error);
         let socket = UdpSocket::bind(bind).map_err(explain)?;
         socket.set_nonblocking(true).map_err(explain)?;
         mark_as_network_control(&socket);
@@ -111,10 +114,13 @@ impl Gossip {
         })
     }
 
-    /// Learns the cluster's name and the addresses of its nodes. Nodes of earlier desired states keep their address.
+    /// Learns the cluster's name and the addresses of its nodes. Nodes of earlier desired states
+    /// keep their address.
     pub fn learn(&mut self, desired: &Desired) {
-        self.addresses.extend(desired.nodes.iter().map(|(name, node)| (name.clone(), node.address)));
-        self.others.extend(desired.nodes.iter().map(|(name, node)| (name.clone(), node.others.clone())));
+        self.addresses
+            .extend(desired.nodes.iter().map(|(name, node)| (name.clone(), node.address)));
+        self.others
+            .extend(desired.nodes.iter().map(|(name, node)| (name.clone(), node.others.clone())));
         self.others.retain(|_, others| !others.is_empty());
         let cluster = &desired.cluster.name;
         let seals = [&self.seal, &self.other_seal];
@@ -123,13 +129,17 @@ impl Gossip {
         }
         let sealer = Sealer::new(self.ring.sending(), cluster, self.me.clone(), self.salt);
         let sealer = sealer.speaking(self.versions.newest());
-        let seal = Seal { cluster: cluster.clone(), sealer, opener: Opener::new(self.ring.clone(), cluster.clone()) };
+        let seal = Seal {
+            cluster: cluster.clone(),
+            sealer,
+            opener: Opener::new(self.ring.clone(), cluster.clone()),
+        };
         let place = if self.seal.is_none() { &mut self.seal } else { &mut self.other_seal };
         *place = Some(seal);
     }
 
-    /// Sends under this name of the cluster from now on, and under the other one too if `sends_both`. Returns whether that is another
-    /// one than before.
+    /// Sends under this name of the cluster from now on, and under the other one too if
+    /// `sends_both`. Returns whether that is another one than before.
     pub fn use_name(&mut self, cluster: &ClusterName, sends_both: bool) -> bool {
         self.sends_both = sends_both;
         let is_new = self.other_seal.as_ref().is_some_and(|seal| seal.cluster == *cluster);
@@ -144,17 +154,20 @@ impl Gossip {
         self.addresses.get(&self.me).map(SocketAddr::ip)
     }
 
-    /// The node's own address, which identifies the interface for the cluster's multicast. `None` if no multicast is
-    /// expected.
+    /// The node's own address, which identifies the interface for the cluster's multicast. `None`
+    /// if no multicast is expected.
     pub fn multicast_address(&self) -> Option<IpAddr> {
         let own = self.own_address()?;
-        (self.addresses.len() >= MULTICAST_FROM && own.is_ipv4() == self.bind.is_ipv4()).then_some(own)
+        (self.addresses.len() >= MULTICAST_FROM && own.is_ipv4() == self.bind.is_ipv4())
+            .then_some(own)
     }
 
-    /// Joins the cluster's multicast group on this interface. Without the group, the node sends heartbeats to each
-    /// peer.
+    /// Joins the cluster's multicast group on this interface. Without the group, the node sends
+    /// heartbeats to each peer.
     pub fn join_group(&mut self, index: u32) {
-        let (Some(own), Some(Seal { cluster, .. })) = (self.multicast_address(), &self.seal) else { return };
+        let (Some(own), Some(Seal { cluster, .. })) = (self.multicast_address(), &self.seal) else {
+            return;
+        };
         let wanted = Membership::new(cluster, own, index);
         if self.membership.as_ref().is_none_or(|(last, _)| *last != wanted) {
             self.join(wanted);
@@ -168,7 +181,8 @@ impl Gossip {
         }
     }
 
-    /// The last attempt to join the group, with its error if it failed. `None` while an attempt runs.
+    /// The last attempt to join the group, with its error if it failed. `None` while an attempt
+    /// runs.
     pub fn membership(&mut self) -> Option<(Membership, Option<String>)> {
         self.finish_joining();
         self.membership.clone().filter(|_| self.joining.is_none())
@@ -180,7 +194,8 @@ impl Gossip {
         let last = self.membership.take().map(|(last, _)| last);
         let joins = self.socket.try_clone().and_then(|socket| {
             thread::start("multicast", move || {
-                // The listener of the old group is bound to the address, and a socket cannot join a group twice.
+                // The listener of the old group is bound to the address, and a socket cannot join a
+                // group twice.
                 drop((old, earlier.map(|earlier| earlier.recv())));
                 last.into_iter().chain([wanted]).for_each(|membership| membership.leave(&socket));
                 let _ = done.send(Group::join(wanted, &socket, bind));
@@ -198,7 +213,10 @@ impl Gossip {
                 tracing::info!(group = %group.place, "joined the multicast group; heartbeats use it while it reaches the other nodes");
                 self.group = Some(group);
             }
-            Err(error) => self.membership.iter_mut().for_each(|(_, failure)| *failure = Some(error.to_string())),
+            Err(error) => self
+                .membership
+                .iter_mut()
+                .for_each(|(_, failure)| *failure = Some(error.to_string())),
         }
     }
 
@@ -209,8 +227,14 @@ impl Gossip {
 
     /// The further addresses of a peer, if this node is on further networks too.
     fn other_places(&self, peer: &NodeName) -> impl Iterator<Item = SocketAddr> {
-        let others = self.others.get(peer).filter(|_| self.others.contains_key(&self.me)).zip(self.addresses.get(peer));
-        others.into_iter().flat_map(|(others, first)| others.iter().map(|other| SocketAddr::new(*other, first.port())))
+        let others = self
+            .others
+            .get(peer)
+            .filter(|_| self.others.contains_key(&self.me))
+            .zip(self.addresses.get(peer));
+        others.into_iter().flat_map(|(others, first)| {
+            others.iter().map(|other| SocketAddr::new(*other, first.port()))
+        })
     }
 
     /// Seals with the first of these keys from now on, and accepts only these keys.
@@ -231,13 +255,17 @@ impl Gossip {
     /// Reads the next datagram without waiting for one. Counts refused datagrams.
     pub fn receive(&mut self) -> Received {
         let mut received = self.socket.recv_from(&mut self.buffer);
-        if let (Err(_), Some(listener)) = (&received, self.group.as_ref().and_then(|it| it.listener.as_ref())) {
+        if let (Err(_), Some(listener)) =
+            (&received, self.group.as_ref().and_then(|it| it.listener.as_ref()))
+        {
             received = listener.recv_from(&mut self.buffer);
         }
         let (length, from) = match received {
             Ok(received) => received,
             // The ICMP error of an unreachable peer is returned here, for an earlier send.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Received::Refused,
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                return Received::Refused;
+            }
             Err(_) => return Received::Nothing,
         };
         if self.seal.is_none() {
@@ -247,7 +275,9 @@ impl Gossip {
             || {
                 Counters::count(&self.counters.refused);
                 let mut peers = self.addresses.iter().filter(|(name, _)| **name != self.me);
-                if let Some((peer, _)) = peers.find(|(_, address)| address.ip() == from.ip().to_canonical()) {
+                if let Some((peer, _)) =
+                    peers.find(|(_, address)| address.ip() == from.ip().to_canonical())
+                {
                     self.counters.round_trips.peer_refused(peer, clock::now());
                 }
                 Received::Refused
@@ -269,7 +299,10 @@ impl Gossip {
         let mut heartbeat = Heartbeat::from_bytes(&opened.payload)?;
         let (now, from_ip) = (clock::now(), from.ip());
         let mut paths = (1..).zip(self.others.get(&opened.sender).into_iter().flatten());
-        paths.find(|(_, other)| **other == from_ip.to_canonical()).into_iter().for_each(|it| heartbeat.mark_path(it.0));
+        paths
+            .find(|(_, other)| **other == from_ip.to_canonical())
+            .into_iter()
+            .for_each(|it| heartbeat.mark_path(it.0));
         self.shared_names.received(now, &opened.sender, opened.epoch, opened.counter, from_ip);
         Counters::count(&self.counters.received);
         self.counters.round_trips.peer_seen(
@@ -279,10 +312,14 @@ impl Gossip {
             now,
         );
         if let Ok(at) = heartbeat.peers.binary_search_by(|report| report.name.cmp(&self.me)) {
-            self.counters.round_trips.answer_received(&opened.sender, heartbeat.peers[at].counter, now);
+            self.counters.round_trips.answer_received(
+                &opened.sender,
+                heartbeat.peers[at].counter,
+                now,
+            );
         }
-        // A sender may have the key and yet be in no revision that this node loaded. It gets answers at its source
-        // address.
+        // A sender may have the key and yet be in no revision that this node loaded. It gets
+        // answers at its source address.
         self.addresses.entry(opened.sender.clone()).or_insert(from);
         Some(Event::Heartbeat {
             from: opened.sender,
@@ -302,9 +339,14 @@ impl Gossip {
         Some(self.shared_names.changed(clock::now())?.to_vec())
     }
 
-    /// Sends a datagram to one peer. A failed send counts as a lost datagram, which the protocol requests again.
+    /// Sends a datagram to one peer. A failed send counts as a lost datagram, which the protocol
+    /// requests again.
     pub fn send(&mut self, datagram: &Outgoing) {
-        let (Some(Seal { sealer, .. }), Some(to)) = (&mut self.seal, self.addresses.get(&datagram.to)) else { return };
+        let (Some(Seal { sealer, .. }), Some(to)) =
+            (&mut self.seal, self.addresses.get(&datagram.to))
+        else {
+            return;
+        };
         let Some(payload) = datagram.heartbeat.to_bytes_within(MAX_PAYLOAD) else { return };
         let version = self.versions.version_for(&datagram.to);
         let sealed = sealer.seal_as(version, datagram.epoch, datagram.counter, &payload);
@@ -314,21 +356,36 @@ impl Gossip {
             let _ = self.socket.send_to(&copy, to);
         }
         for to in self.other_places(&datagram.to) {
-            self.counters.sent.fetch_add(self.socket.send_to(&sealed, to).is_ok().into(), Ordering::Relaxed);
+            self.counters
+                .sent
+                .fetch_add(self.socket.send_to(&sealed, to).is_ok().into(), Ordering::Relaxed);
         }
         if self.socket.send_to(&sealed, to).is_ok() {
             self.counters.sent.fetch_add(1, Ordering::Relaxed);
             if datagram.heartbeat.flags.contains(Flags::ANSWER_ME) {
-                self.counters.round_trips.request_sent(&datagram.to, datagram.counter, clock::now());
+                self.counters.round_trips.request_sent(
+                    &datagram.to,
+                    datagram.counter,
+                    clock::now(),
+                );
             }
         }
     }
 
     /// Sends a datagram to the group, in a version that all these peers understand.
-    pub fn multicast<'a>(&mut self, datagram: &Multicast, peers: impl Iterator<Item = &'a NodeName>) {
+    pub fn multicast<'a>(
+        &mut self,
+        datagram: &Multicast,
+        peers: impl Iterator<Item = &'a NodeName>,
+    ) {
         self.finish_joining();
-        let (Some(Seal { sealer, .. }), Some(group)) = (&mut self.seal, &self.group) else { return };
-        let version = peers.map(|peer| self.versions.version_for(peer)).min().unwrap_or_else(|| self.versions.newest());
+        let (Some(Seal { sealer, .. }), Some(group)) = (&mut self.seal, &self.group) else {
+            return;
+        };
+        let version = peers
+            .map(|peer| self.versions.version_for(peer))
+            .min()
+            .unwrap_or_else(|| self.versions.newest());
         let Some(payload) = datagram.heartbeat.to_bytes_within(MAX_PAYLOAD) else { return };
         let sealed = sealer.seal_as(version, datagram.epoch, datagram.counter, &payload);
         if self.socket.send_to(&sealed, group.place).is_ok() {
@@ -348,7 +405,8 @@ impl Gossip {
         let goodbyes = peers
             .filter_map(|peer| Some((peer, self.addresses.get(peer)?)))
             .map(|(peer, to)| {
-                let datagram = sealer.seal_as(self.versions.version_for(peer), epoch, GOODBYE, &goodbye);
+                let datagram =
+                    sealer.seal_as(self.versions.version_for(peer), epoch, GOODBYE, &goodbye);
                 Goodbye { to: *to, datagram }
             })
             .collect();
@@ -356,11 +414,13 @@ impl Gossip {
     }
 }
 
-/// Lets heartbeats pass other traffic in the queues of this host and of switches. Without the marks they still arrive.
+/// Lets heartbeats pass other traffic in the queues of this host and of switches. Without the marks
+/// they still arrive.
 fn mark_as_network_control(socket: &UdpSocket) {
     /// DSCP CS6 (RFC 4594, section 3.2) in the upper six bits.
     const NETWORK_CONTROL: u32 = 0xc0;
-    /// TC_PRIO_INTERACTIVE, the highest priority that needs no capability (socket(7)). It selects the first band of `pfifo_fast` and `fq`.
+    /// TC_PRIO_INTERACTIVE, the highest priority that needs no capability (socket(7)). It selects
+    /// the first band of `pfifo_fast` and `fq`.
     const PRIORITY: u32 = 6;
     let socket = SockRef::from(socket);
     // A socket on `::` sends both families. The first call also resets the priority.
@@ -384,17 +444,25 @@ mod tests {
         use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg};
         use std::os::fd::AsRawFd as _;
         let (bind, ring) = ("127.0.0.1:0".parse().unwrap(), KeyRing::new(Key::new([7; 32])));
-        let gossip = Gossip::open(bind, name("edge-a"), ring, Versions::of_this_build(), Arc::default()).unwrap();
+        let gossip =
+            Gossip::open(bind, name("edge-a"), ring, Versions::of_this_build(), Arc::default())
+                .unwrap();
         let peer = UdpSocket::bind(bind).unwrap();
         SockRef::from(&peer).set_recv_tos_v4(true).unwrap();
         gossip.socket.send_to(b"x", peer.local_addr().unwrap()).unwrap();
         let mut control = nix::cmsg_space!(u32);
-        let message = recvmsg::<()>(peer.as_raw_fd(), &mut [], Some(&mut control), MsgFlags::empty()).unwrap();
-        assert_eq!(message.cmsgs().unwrap().collect::<Vec<_>>(), [ControlMessageOwned::Ipv4Tos(48 << 2)]);
+        let message =
+            recvmsg::<()>(peer.as_raw_fd(), &mut [], Some(&mut control), MsgFlags::empty())
+                .unwrap();
+        assert_eq!(
+            message.cmsgs().unwrap().collect::<Vec<_>>(),
+            [ControlMessageOwned::Ipv4Tos(48 << 2)]
+        );
         assert_eq!(SockRef::from(&gossip.socket).priority().unwrap(), 6);
     }
 
-    /// Without the commit that renamed the cluster, a node must still be able to help the others to a majority.
+    /// Without the commit that renamed the cluster, a node must still be able to help the others to
+    /// a majority.
     #[test]
     fn node_without_lease_sends_under_both_names() {
         let open = |me: &str| {
@@ -415,7 +483,8 @@ mod tests {
                 node("edge-a", "10.99.0.10"),
                 node("edge-b", "10.99.0.11")
             );
-            let loaded = load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into_bytes() }]);
+            let loaded =
+                load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into_bytes() }]);
             let mut desired = loaded.desired.unwrap_or_else(|| panic!("{:?}", loaded.diagnostics));
             desired.nodes.get_mut(&name("edge-a")).unwrap().address = a;
             desired.nodes.get_mut(&name("edge-b")).unwrap().address = b;
@@ -427,7 +496,12 @@ mod tests {
         let prod = ClusterName::new("prod").unwrap();
         for (counter, sends_both) in [(1, false), (2, true)] {
             ours.use_name(&prod, sends_both);
-            ours.send(&Outgoing { to: name("edge-b"), epoch: 1, counter, heartbeat: Heartbeat::default() });
+            ours.send(&Outgoing {
+                to: name("edge-b"),
+                epoch: 1,
+                counter,
+                heartbeat: Heartbeat::default(),
+            });
             let received = std::iter::from_fn(|| match theirs.receive() {
                 Received::Nothing => None,
                 other => Some(matches!(other, Received::Heartbeat(_))),

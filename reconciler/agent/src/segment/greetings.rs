@@ -1,10 +1,12 @@
 //! Frames by which nodes learn each other's MAC address on the segment of a VIP.
 //!
-//! In: frames, and changes of an interface. Out: greetings to send. Not here: the sockets (`event_loop`).
+//! In: frames, and changes of an interface. Out: greetings to send. Not here: the sockets
+//! (`event_loop`).
 //!
-//! A node's record lists all its MAC addresses, but not the segment of each. Heartbeats may use another network, so the nodes may never
-//! exchange a packet on the VIP's segment. A greeting is an empty frame whose source address supplies the missing fact. It is not ARP, so
-//! switches with ARP inspection do not count it, and earlier releases do not receive it.
+//! A node's record lists all its MAC addresses, but not the segment of each. Heartbeats may use
+//! another network, so the nodes may never exchange a packet on the VIP's segment. A greeting is an
+//! empty frame whose source address supplies the missing fact. It is not ARP, so switches with ARP
+//! inspection do not count it, and earlier releases do not receive it.
 
 use rendezvip_core::wire::ethernet::MacAddr;
 
@@ -12,7 +14,8 @@ use rendezvip_core::wire::ethernet::MacAddr;
 pub const ETHERTYPE: u16 = 0x88b5;
 /// Tells greetings from other uses of the EtherType.
 const PAYLOAD: &[u8] = b"rendezvip";
-/// Number of broadcasts after a change. A switch port may drop the first frames after its link comes up.
+/// Number of broadcasts after a change. A switch port may drop the first frames after its link
+/// comes up.
 const BROADCASTS: u8 = 3;
 
 /// A greeting. Nodes reply to a broadcast with a greeting to its sender.
@@ -48,7 +51,8 @@ pub struct Greeter {
 }
 
 impl Greeter {
-    /// Notes the interface's MAC address, and whether peers need to find this node there. Returns whether a broadcast is due now.
+    /// Notes the interface's MAC address, and whether peers need to find this node there. Returns
+    /// whether a broadcast is due now.
     pub fn update(&mut self, mac: MacAddr, is_needed: bool) -> bool {
         let has_new_mac = self.mac.is_some_and(|earlier| earlier != mac);
         let is_due = has_new_mac || (is_needed && !self.is_needed);
@@ -85,7 +89,9 @@ mod tests {
     #[test]
     fn only_changes_cause_broadcasts() {
         let mut greeter = Greeter::default();
-        for (mac, is_needed, expected) in [(FIRST, false, 0), (FIRST, true, 3), (FIRST, true, 0), (SECOND, false, 3)] {
+        for (mac, is_needed, expected) in
+            [(FIRST, false, 0), (FIRST, true, 3), (FIRST, true, 0), (SECOND, false, 3)]
+        {
             greeter.update(mac, is_needed);
             assert_eq!(std::iter::from_fn(|| greeter.broadcast()).count(), expected);
         }

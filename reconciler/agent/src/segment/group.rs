@@ -1,8 +1,8 @@
 //! The multicast group of a cluster, through which one datagram reaches all nodes.
 //!
-//! In: the cluster's name, the node's own address, the interface that has it. Out: the address of the group, and a
-//! listening socket if the gossip port itself cannot receive. Not here: the datagrams (`gossip`), whether they arrive
-//! (`membership`).
+//! In: the cluster's name, the node's own address, the interface that has it. Out: the address of
+//! the group, and a listening socket if the gossip port itself cannot receive. Not here: the
+//! datagrams (`gossip`), whether they arrive (`membership`).
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
@@ -17,8 +17,8 @@ use rendezvip_core::name::ClusterName;
 pub struct Group {
     /// Address and port that all nodes of the cluster listen on.
     pub place: SocketAddr,
-    /// Receives the group's datagrams if the gossip port is bound to one address. Such a socket receives nothing sent
-    /// to other addresses.
+    /// Receives the group's datagrams if the gossip port is bound to one address. Such a socket
+    /// receives nothing sent to other addresses.
     pub listener: Option<UdpSocket>,
 }
 
@@ -42,9 +42,8 @@ impl Membership {
     /// Ends it, if this socket has it.
     pub fn leave(self, socket: &UdpSocket) {
         let _ = match self.group {
-            IpAddr::V4(group) => {
-                SockRef::from(socket).leave_multicast_v4_n(&group, &InterfaceIndexOrAddress::Index(self.index))
-            }
+            IpAddr::V4(group) => SockRef::from(socket)
+                .leave_multicast_v4_n(&group, &InterfaceIndexOrAddress::Index(self.index)),
             IpAddr::V6(group) => socket.leave_multicast_v6(&group, self.index),
         };
     }
@@ -55,8 +54,11 @@ impl Membership {
             IpAddr::V4(group) => ("igmp", format!("{:08X}", u32::from_ne_bytes(group.octets()))),
             IpAddr::V6(group) => ("igmp6", format!("{:032x}", group.to_bits())),
         };
-        let Ok(list) = std::fs::read_to_string(format!("/proc/thread-self/net/{list}")) else { return Ok(()) };
-        // A line starts with the index of an interface. In `igmp`, its groups follow on indented lines.
+        let Ok(list) = std::fs::read_to_string(format!("/proc/thread-self/net/{list}")) else {
+            return Ok(());
+        };
+        // A line starts with the index of an interface. In `igmp`, its groups follow on indented
+        // lines.
         let mut index = None;
         let is_listed = list.lines().any(|line| {
             if !line.starts_with('\t') {
@@ -69,8 +71,8 @@ impl Membership {
 }
 
 impl Group {
-    /// Joins the group. `socket` is the gossip port, bound to `bind`. From now on it also sends to the group on this
-    /// interface.
+    /// Joins the group. `socket` is the gossip port, bound to `bind`. From now on it also sends to
+    /// the group on this interface.
     pub fn join(
         Membership { group, own, index }: Membership,
         socket: &UdpSocket,
@@ -88,7 +90,8 @@ impl Group {
             listener.set_nonblocking(true)?;
             Some(listener)
         };
-        let (sender, receiver) = (SockRef::from(socket), SockRef::from(listener.as_ref().unwrap_or(socket)));
+        let (sender, receiver) =
+            (SockRef::from(socket), SockRef::from(listener.as_ref().unwrap_or(socket)));
         match (place.ip(), own) {
             (IpAddr::V4(group), IpAddr::V4(own)) => {
                 receiver.join_multicast_v4_n(&group, &InterfaceIndexOrAddress::Index(index))?;
@@ -100,15 +103,17 @@ impl Group {
                 sender.set_multicast_if_v6(index)?;
                 sender.set_multicast_loop_v6(false)?;
             }
-            (IpAddr::V4(_), IpAddr::V6(_)) => unreachable!("the group is of the family of the address"),
+            (IpAddr::V4(_), IpAddr::V6(_)) => {
+                unreachable!("the group is of the family of the address")
+            }
         }
         Ok(Self { place, listener })
     }
 }
 
-/// The group of a cluster. Each cluster has its own, so that two clusters on a segment do not wake each other. An IPv4
-/// group is in the Local Scope (RFC 2365, section 6.1). An IPv6 group is transient and of link-local scope (RFC 4291,
-/// section 2.7).
+/// The group of a cluster. Each cluster has its own, so that two clusters on a segment do not wake
+/// each other. An IPv4 group is in the Local Scope (RFC 2365, section 6.1). An IPv6 group is
+/// transient and of link-local scope (RFC 4291, section 2.7).
 fn group_of(cluster: &ClusterName, own: IpAddr) -> IpAddr {
     let tag = Digest::of(cluster.as_str().as_bytes()).0;
     let half = |at: usize| u16::from_be_bytes([tag[at], tag[at + 1]]);

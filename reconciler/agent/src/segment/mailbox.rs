@@ -1,6 +1,7 @@
 //! Messages of the history that wait for a heartbeat to their recipient.
 //!
-//! In: [`Mail`] from the reconcile loop, datagrams that the engine sends anyway. Out: the same datagrams, some with a message.
+//! In: [`Mail`] from the reconcile loop, datagrams that the engine sends anyway. Out: the same
+//! datagrams, some with a message.
 //! Not here: what the messages contain (`history::exchange`).
 //!
 //! A heartbeat that is urgent or already long carries none, so the history never delays a lease.
@@ -20,7 +21,8 @@ const MAX_WAITING: usize = 64;
 #[derive(Debug, Default)]
 pub struct Mailbox(BTreeMap<NodeName, VecDeque<Arc<Mail>>>);
 
-/// Whether a heartbeat has room for a message. One with bodies follows a change that peers must learn at once.
+/// Whether a heartbeat has room for a message. One with bodies follows a change that peers must
+/// learn at once.
 fn has_room(heartbeat: &Heartbeat) -> bool {
     heartbeat.eligibilities.is_empty()
         && heartbeat.views.is_empty()
@@ -52,15 +54,22 @@ impl Mailbox {
         }
     }
 
-    /// The same for a multicast heartbeat: the longest queue is next, and a message to all leaves the queue of each peer that
-    /// receives it.
-    pub fn fill_for_all(&mut self, heartbeat: &mut Heartbeat, receives: impl Fn(&NodeName) -> bool) {
-        let mut reached: Vec<_> = self.0.iter_mut().filter(|(peer, _)| receives(peer)).map(|(_, it)| it).collect();
+    /// The same for a multicast heartbeat: the longest queue is next, and a message to all leaves
+    /// the queue of each peer that receives it.
+    pub fn fill_for_all(
+        &mut self,
+        heartbeat: &mut Heartbeat,
+        receives: impl Fn(&NodeName) -> bool,
+    ) {
+        let mut reached: Vec<_> =
+            self.0.iter_mut().filter(|(peer, _)| receives(peer)).map(|(_, it)| it).collect();
         if let Some(waiting) = reached.iter_mut().max_by_key(|waiting| waiting.len())
             && has_room(heartbeat)
             && let Some(mail) = waiting.pop_front()
         {
-            reached.iter_mut().for_each(|waiting| waiting.retain(|other| !Arc::ptr_eq(other, &mail)));
+            reached
+                .iter_mut()
+                .for_each(|waiting| waiting.retain(|other| !Arc::ptr_eq(other, &mail)));
             heartbeat.gossip.push(mail.bytes.clone());
         }
     }
@@ -82,7 +91,13 @@ mod tests {
 
     fn heartbeat() -> Heartbeat {
         let at = Instant::ZERO;
-        let startup = Startup { me: node("a"), epoch: 1, on_disk: OnDisk::default(), at, without: Vec::new() };
+        let startup = Startup {
+            me: node("a"),
+            epoch: 1,
+            on_disk: OnDisk::default(),
+            at,
+            without: Vec::new(),
+        };
         Protocol::new(startup, Timing::default()).last_words()
     }
 

@@ -1,6 +1,7 @@
 //! The network segment: datagrams between nodes, and frames of ARP and neighbour discovery.
 //!
-//! In: datagrams and frames, from the engine and from the wire. Out: the same for the other side. Not here: their meaning (`membership`, `announce`).
+//! In: datagrams and frames, from the engine and from the wire. Out: the same for the other side.
+//! Not here: their meaning (`membership`, `announce`).
 
 pub mod counters;
 pub mod gossip;

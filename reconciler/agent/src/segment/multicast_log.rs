@@ -1,6 +1,7 @@
 //! Logs whether heartbeats use multicast.
 //!
-//! In: the engine's reports. Out: a log line for each change that lasts. Not here: the choice (`membership`), the group (`group`).
+//! In: the engine's reports. Out: a log line for each change that lasts. Not here: the choice
+//! (`membership`), the group (`group`).
 
 use std::time::Duration;
 
@@ -30,7 +31,9 @@ impl MulticastLog {
             (Some(true), Some(false)) => tracing::warn!(
                 "multicast no longer reaches two other nodes; heartbeats use unicast. If the nodes run, check IGMP and MLD in firewalls and switches"
             ),
-            (_, Some(false)) => tracing::info!("multicast does not reach two other nodes; heartbeats use unicast"),
+            (_, Some(false)) => {
+                tracing::info!("multicast does not reach two other nodes; heartbeats use unicast")
+            }
             (_, None) => {}
         }
     }

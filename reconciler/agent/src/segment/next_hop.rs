@@ -1,10 +1,11 @@
 //! The probe of a `nextHop` check: does a neighbour answer ARP or neighbour discovery?
 //!
-//! In: a next hop, a time limit. Out: success, or the reason of the failure. Not here: when a probe runs (`programs::checks`).
+//! In: a next hop, a time limit. Out: success, or the reason of the failure. Not here: when a probe
+//! runs (`programs::checks`).
 //!
-//! The request never comes from a VIP, so a node without a lease can send it. On an interface without an own address it has no
-//! source (`anonymous_requests`).
-//! The reply also confirms the kernel's entry for the neighbour, which a former owner could not renew there.
+//! The request never comes from a VIP, so a node without a lease can send it. On an interface
+//! without an own address it has no source (`anonymous_requests`). The reply also confirms the
+//! kernel's entry for the neighbour, which a former owner could not renew there.
 
 mod anonymous_requests;
 
@@ -33,15 +34,26 @@ use rendezvip_core::wire::{arp, ndp};
 /// Number of requests within the time limit, so that one lost frame fails no probe.
 const REQUESTS: u32 = 2;
 
-/// Accesses the state of the requests for a neighbour. It outlives a probe, and all checks of that neighbour share it.
-fn with_requests<T>(name: &InterfaceName, neighbour: IpAddr, access: impl FnOnce(&mut AnonymousRequests) -> T) -> T {
-    static ALL: Mutex<BTreeMap<(InterfaceName, IpAddr), AnonymousRequests>> = Mutex::new(BTreeMap::new());
+/// Accesses the state of the requests for a neighbour. It outlives a probe, and all checks of that
+/// neighbour share it.
+fn with_requests<T>(
+    name: &InterfaceName,
+    neighbour: IpAddr,
+    access: impl FnOnce(&mut AnonymousRequests) -> T,
+) -> T {
+    static ALL: Mutex<BTreeMap<(InterfaceName, IpAddr), AnonymousRequests>> =
+        Mutex::new(BTreeMap::new());
     let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
     access(all.entry((name.clone(), neighbour)).or_default())
 }
 
-/// Asks the next hop. Unless it is the default gateway, it must be on one of the `allowed` interfaces.
-pub fn ask(hop: &NextHop, limit: Duration, allowed: Option<&[InterfaceName]>) -> Result<(), String> {
+/// Asks the next hop. Unless it is the default gateway, it must be on one of the `allowed`
+/// interfaces.
+pub fn ask(
+    hop: &NextHop,
+    limit: Duration,
+    allowed: Option<&[InterfaceName]>,
+) -> Result<(), String> {
     let (interface, neighbour) = find(hop)?;
     let name = &interface.name;
     if *hop != NextHop::Default && allowed.is_some_and(|allowed| !allowed.contains(name)) {
@@ -69,10 +81,16 @@ pub fn ask(hop: &NextHop, limit: Duration, allowed: Option<&[InterfaceName]>) ->
 }
 
 /// The request to send now from the interface with this name and MAC address, if any.
-fn next_request(name: &InterfaceName, mac: MacAddr, source: IpAddr, neighbour: IpAddr) -> Option<Frame> {
+fn next_request(
+    name: &InterfaceName,
+    mac: MacAddr,
+    source: IpAddr,
+    neighbour: IpAddr,
+) -> Option<Frame> {
     let mut frame = request(source, neighbour, None, &LocalInterface::with_mac(mac))?;
     if source.is_ipv4() && source.is_unspecified() {
-        frame.destination = with_requests(name, neighbour, |requests| requests.next_destination(clock::now()))?;
+        frame.destination =
+            with_requests(name, neighbour, |requests| requests.next_destination(clock::now()))?;
     }
     Some(frame)
 }
@@ -81,15 +99,21 @@ fn find(hop: &NextHop) -> Result<(Interface, IpAddr), String> {
     let mut netlink = Netlink::open().map_err(|error| error.message())?;
     let mut host = netlink.snapshot().map_err(|error| error.message())?;
     let (index, neighbour) = match hop {
-        NextHop::Default => netlink.default_gateways().first().copied().ok_or("this host has no default gateway")?,
+        NextHop::Default => {
+            netlink.default_gateways().first().copied().ok_or("this host has no default gateway")?
+        }
         NextHop::Towards(address) => {
-            let (index, gateway) =
-                netlink.way_out(*address).ok_or_else(|| format!("this host has no route to {address}"))?;
+            let (index, gateway) = netlink
+                .way_out(*address)
+                .ok_or_else(|| format!("this host has no route to {address}"))?;
             (index, gateway.unwrap_or(*address))
         }
-        NextHop::On(address, name) => {
-            (host.named(name.as_str()).ok_or_else(|| format!("this host has no interface {name}"))?.index, *address)
-        }
+        NextHop::On(address, name) => (
+            host.named(name.as_str())
+                .ok_or_else(|| format!("this host has no interface {name}"))?
+                .index,
+            *address,
+        ),
     };
     Ok((host.interfaces.remove(&index).ok_or("the interface is gone")?, neighbour))
 }
@@ -98,8 +122,11 @@ fn find(hop: &NextHop) -> Result<(Interface, IpAddr), String> {
 fn source(interface: &Interface, neighbour: IpAddr) -> IpAddr {
     let own = interface.addresses.values().filter(|it| !it.is_ours() && it.may_speak());
     let own = own.filter(|it| it.address.is_ipv4() == neighbour.is_ipv4());
-    let best = own.max_by_key(|it| ipnet::IpNet::new(it.address, it.prefix).is_ok_and(|net| net.contains(&neighbour)));
-    let unspecified = if neighbour.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
+    let best = own.max_by_key(|it| {
+        ipnet::IpNet::new(it.address, it.prefix).is_ok_and(|net| net.contains(&neighbour))
+    });
+    let unspecified =
+        if neighbour.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
     best.map_or(unspecified, |it| it.address)
 }
 
@@ -121,7 +148,9 @@ fn awaits_reply(
         }
         // A request of the neighbour would show only one direction.
         let replier = match body {
-            Some(Body::Arp(it)) if it.operation == arp::Operation::Reply => IpAddr::V4(it.sender_ip),
+            Some(Body::Arp(it)) if it.operation == arp::Operation::Reply => {
+                IpAddr::V4(it.sender_ip)
+            }
             Some(Body::Ndp(ndp::Repr::Advertisement(it))) => IpAddr::V6(it.target),
             _ => continue,
         };

@@ -1,10 +1,12 @@
-//! Frames that an interface does not take at once. They are kept until it does, as long as they are true.
+//! Frames that an interface does not take at once. They are kept until it does, as long as they are
+//! true.
 //!
-//! In: frames, VIPs that this node gave up, time. Out: frames for the interface's socket, and the time of the next
-//! attempt. Not here: the socket (`packet`), which frames to send and when (`announce`).
+//! In: frames, VIPs that this node gave up, time. Out: frames for the interface's socket, and the
+//! time of the next attempt. Not here: the socket (`packet`), which frames to send and when
+//! (`announce`).
 //!
-//! When many VIPs move at once, the later rounds of announcements take a minute. If a first announcement is lost,
-//! clients keep the dead owner's MAC address for that long.
+//! When many VIPs move at once, the later rounds of announcements take a minute. If a first
+//! announcement is lost, clients keep the dead owner's MAC address for that long.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -18,13 +20,14 @@ use rendezvip_core::time::Instant;
 use rendezvip_core::vip::Vip;
 use rendezvip_core::wire::frame::Frame;
 
-/// Maximum number of frames kept: more than the first announcements of one second at the default rate. It also bounds
-/// the memory that other hosts can fill by sending requests.
+/// Maximum number of frames kept: more than the first announcements of one second at the default
+/// rate. It also bounds the memory that other hosts can fill by sending requests.
 const MAX_FRAMES: usize = 16_384;
 /// Delay before a dropped frame is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
-/// How long a dropped frame is retried. A full queue empties within milliseconds, and a lease that ended by a step of
-/// the clock is renewed in the next round. A fence that stays closed for longer is closed on purpose.
+/// How long a dropped frame is retried. A full queue empties within milliseconds, and a lease that
+/// ended by a step of the clock is renewed in the next round. A fence that stays closed for longer
+/// is closed on purpose.
 const RETRY_TIME: Duration = Duration::from_millis(300);
 
 /// A frame that waits to be sent.
@@ -52,11 +55,11 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// Passes the waiting frames and then `frames` to `port`, and keeps those that it does not take. Returns how many
-    /// were sent.
+    /// Passes the waiting frames and then `frames` to `port`, and keeps those that it does not
+    /// take. Returns how many were sent.
     ///
-    /// An error means that the interface is down or gone. Nothing is kept then, because all VIPs are announced again
-    /// when it is back.
+    /// An error means that the interface is down or gone. Nothing is kept then, because all VIPs
+    /// are announced again when it is back.
     pub fn send(
         &mut self,
         now: Instant,
@@ -83,7 +86,10 @@ impl Outbox {
             }
         }
         if lost > 0 {
-            tracing::warn!(frames = lost, "dropped announcements that the fence or a full queue refused for 300 ms");
+            tracing::warn!(
+                frames = lost,
+                "dropped announcements that the fence or a full queue refused for 300 ms"
+            );
         }
         if retry {
             self.retry_at = now + RETRY_PAUSE;
@@ -109,7 +115,8 @@ impl Outbox {
     /// Discards all frames that claim these VIPs, because this node gave them up.
     pub fn gave_up(&mut self, interface: &InterfaceName, vips: &BTreeSet<Vip>) {
         let is_current = |frame: &Waiting| {
-            let claim = Frame::parse(&frame.bytes).ok().and_then(|frame| Claim::of(interface, &frame));
+            let claim =
+                Frame::parse(&frame.bytes).ok().and_then(|frame| Claim::of(interface, &frame));
             claim.is_none_or(|claim| !vips.contains(&claim.vip))
         };
         self.waiting.retain(is_current);
@@ -134,7 +141,8 @@ mod tests {
 
     fn frame(number: u8) -> Vec<u8> {
         let port = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 1]));
-        announcement(&Announcement { iface: eth0(), vip: vip(number), form: Form::Request }, &port).to_bytes()
+        announcement(&Announcement { iface: eth0(), vip: vip(number), form: Form::Request }, &port)
+            .to_bytes()
     }
 
     fn frames(numbers: impl IntoIterator<Item = u8>) -> Vec<Vec<u8>> {
@@ -145,7 +153,8 @@ mod tests {
         Instant::from_micros(millis * 1_000)
     }
 
-    /// A port that takes `taken` frames and has no room for more. It drops the frames at the places in `dropped`.
+    /// A port that takes `taken` frames and has no room for more. It drops the frames at the places
+    /// in `dropped`.
     fn taking(
         taken: usize,
         dropped: &'static [usize],
@@ -155,7 +164,8 @@ mod tests {
             let tried = taken.min(batch.len());
             let goes = (0..tried).filter(|place| !dropped.contains(place));
             wire.extend(goes.map(|place| batch[place].bytes.clone()));
-            let dropped: Vec<usize> = dropped.iter().copied().filter(|place| *place < tried).collect();
+            let dropped: Vec<usize> =
+                dropped.iter().copied().filter(|place| *place < tried).collect();
             Ok(Sent { sent: tried - dropped.len(), dropped, left: batch.len() - tried })
         }
     }

@@ -1,14 +1,18 @@
 //! ARP and neighbour discovery frames to and from one interface, over a packet socket.
 //!
-//! In: frames to send, frames from neighbours. Out: bytes for `wire`, and the number of frames sent. Not here: the
-//! meaning of a frame (`wire`), which ones to send (`announce`), whether they may leave (`nft`: the fence drops them on
-//! egress).
+//! In: frames to send, frames from neighbours. Out: bytes for `wire`, and the number of frames
+//! sent. Not here: the meaning of a frame (`wire`), which ones to send (`announce`), whether they
+//! may leave (`nft`: the fence drops them on egress).
 //!
-//! On a kernel without egress hooks, frames leave by way of `lo`, whose ingress hook drops or forwards them.
+//! On a kernel without egress hooks, frames leave by way of `lo`, whose ingress hook drops or
+//! forwards them.
 //!
-//! A filter in the kernel accepts only ARP, VRRP, solicitations, advertisements and the daemon's echoes of this segment, so that the
-//! host's other traffic causes no wake-ups.
-#![expect(unsafe_code, reason = "no crate wraps options of packet sockets, or sendmmsg of borrowed frames")]
+//! A filter in the kernel accepts only ARP, VRRP, solicitations, advertisements and the daemon's
+//! echoes of this segment, so that the host's other traffic causes no wake-ups.
+#![expect(
+    unsafe_code,
+    reason = "no crate wraps options of packet sockets, or sendmmsg of borrowed frames"
+)]
 
 use std::io;
 use std::marker::PhantomData;
@@ -29,8 +33,9 @@ use rendezvip_core::wire::vrrp;
 
 /// Size of the receive buffer. The relevant part of every frame that passes the filter fits.
 const FRAME: usize = 2_048;
-/// Padding up to the minimum length of Ethernet frames. On a VLAN whose card does not add the tag, Linux 6.1 gives a shorter frame no
-/// header in front of the packet, and the fence would let it pass.
+/// Padding up to the minimum length of Ethernet frames. On a VLAN whose card does not add the tag,
+/// Linux 6.1 gives a shorter frame no header in front of the packet, and the fence would let it
+/// pass.
 static PADDING: [u8; 60] = [0; 60];
 /// Frames per system call. The kernel takes at most 1,024 (UIO_MAXIOV).
 const BATCH: usize = 512;
@@ -46,12 +51,13 @@ const ANY_BIT: u32 = libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K;
 const RETURN: u32 = libc::BPF_RET | libc::BPF_K;
 /// SKF_AD_OFF + SKF_AD_VLAN_TAG: the tag that the kernel has removed from the frame.
 const VLAN_TAG: u32 = (-0x1000_i32 + 44).cast_unsigned();
-/// SKF_AD_OFF + SKF_AD_VLAN_TAG_PRESENT. On a VLAN interface, Linux 6.1 clears only this flag and leaves the tag's value behind.
+/// SKF_AD_OFF + SKF_AD_VLAN_TAG_PRESENT. On a VLAN interface, Linux 6.1 clears only this flag and
+/// leaves the tag's value behind.
 const VLAN_TAG_PRESENT: u32 = (-0x1000_i32 + 48).cast_unsigned();
 
-/// Accepts ARP, greetings, VRRP, ICMPv6 of type 135 and 136, and replies to the daemon's echoes, of this segment alone.
-/// ICMP must directly follow a plain IP header.
-/// Each step has an operation, the number of steps to skip if it is true and if it is false, and a value.
+/// Accepts ARP, greetings, VRRP, ICMPv6 of type 135 and 136, and replies to the daemon's echoes, of
+/// this segment alone. ICMP must directly follow a plain IP header. Each step has an operation, the
+/// number of steps to skip if it is true and if it is false, and a value.
 const FILTER: [(u32, u8, u8, u32); 31] = [
     (LOAD_WORD, 0, 0, VLAN_TAG_PRESENT),
     (EQUALS, 2, 0, 0),
@@ -93,7 +99,8 @@ pub struct Sent {
     pub sent: usize,
     /// Places in the batch of the frames that the fence or a full queue dropped.
     pub dropped: Vec<usize>,
-    /// Number of frames at the end of the batch that were not tried, because the socket's buffer is full.
+    /// Number of frames at the end of the batch that were not tried, because the socket's buffer is
+    /// full.
     pub left: usize,
 }
 
@@ -108,13 +115,16 @@ pub struct PacketSocket {
 }
 
 impl PacketSocket {
-    /// Opens a non-blocking socket on the interface with this name and index. `fence` tells which frames pass the
-    /// fence.
+    /// Opens a non-blocking socket on the interface with this name and index. `fence` tells which
+    /// frames pass the fence.
     pub fn open(name: &InterfaceName, index: u32, fence: Coverage) -> Result<Self, HostError> {
-        let explain = |error: io::Error| HostError::raw("open a packet socket on", name.to_string(), errno(&error));
+        let explain = |error: io::Error| {
+            HostError::raw("open a packet socket on", name.to_string(), errno(&error))
+        };
         let socket = packet_socket::open().map_err(explain)?;
-        let filter =
-            FILTER.map(|(code, if_true, if_false, value)| SockFilter::new(code as u16, if_true, if_false, value));
+        let filter = FILTER.map(|(code, if_true, if_false, value)| {
+            SockFilter::new(code as u16, if_true, if_false, value)
+        });
         socket.attach_filter(&filter).map_err(explain)?;
         set_option(&socket, PACKET_IGNORE_OUTGOING, &1_i32).map_err(explain)?;
         let _ = socket.set_recv_buffer_size(1 << 20);
@@ -127,7 +137,8 @@ impl PacketSocket {
             let _ = loopback.set_send_buffer_size(4 << 20);
             Ok(loopback)
         };
-        let loopback = (fence == Coverage::OwnFrames).then(to_loopback).transpose().map_err(explain)?;
+        let loopback =
+            (fence == Coverage::OwnFrames).then(to_loopback).transpose().map_err(explain)?;
         Ok(Self { socket, loopback, name: name.clone(), input: Box::new([0; FRAME]) })
     }
 
@@ -138,12 +149,15 @@ impl PacketSocket {
                 Ok(length) => return Ok(Some(&self.input[..length])),
                 Err(Errno::EINTR) => {}
                 Err(Errno::EAGAIN) => return Ok(None),
-                Err(error) => return Err(HostError::raw("receive on", self.name.to_string(), error as i32)),
+                Err(error) => {
+                    return Err(HostError::raw("receive on", self.name.to_string(), error as i32));
+                }
             }
         }
     }
 
-    /// Sends frames in order. A frame that the fence drops does not affect the others. By way of `lo`, it counts as sent.
+    /// Sends frames in order. A frame that the fence drops does not affect the others. By way of
+    /// `lo`, it counts as sent.
     pub fn send<F: AsRef<[u8]>>(&self, frames: &[F]) -> Result<Sent, HostError> {
         let mut outcome = Sent::default();
         for (number, piece) in frames.chunks(BATCH).enumerate() {
@@ -156,7 +170,8 @@ impl PacketSocket {
                         outcome.sent += sent;
                         next += sent;
                     }
-                    // The call stops at a dropped frame, and returns this error if the frame comes first.
+                    // The call stops at a dropped frame, and returns this error if the frame comes
+                    // first.
                     Err(Errno::ENOBUFS) => {
                         outcome.dropped.push(first + next);
                         next += 1;
@@ -166,7 +181,9 @@ impl PacketSocket {
                         outcome.left = frames.len() - first - next;
                         return Ok(outcome);
                     }
-                    Err(error) => return Err(HostError::raw("send on", self.name.to_string(), error as i32)),
+                    Err(error) => {
+                        return Err(HostError::raw("send on", self.name.to_string(), error as i32));
+                    }
                 }
             }
         }
@@ -195,17 +212,22 @@ fn set_option<T: Copy>(socket: &Socket, option: libc::c_int, value: &T) -> io::R
     if answer == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Frames in the form that sendmmsg takes. They are prepared once, however often the call stops on the way.
+/// Frames in the form that sendmmsg takes. They are prepared once, however often the call stops on
+/// the way.
 struct Batch<'a> {
     messages: Vec<libc::mmsghdr>,
-    /// The buffers that the messages point to: a frame, and its padding. Never changed, so that the pointers stay valid.
+    /// The buffers that the messages point to: a frame, and its padding. Never changed, so that the
+    /// pointers stay valid.
     _parts: Vec<[libc::iovec; 2]>,
     _frames: PhantomData<&'a [u8]>,
 }
 
 impl<'a> Batch<'a> {
     fn new<F: AsRef<[u8]>>(frames: &'a [F]) -> Self {
-        let part = |bytes: &[u8]| libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
+        let part = |bytes: &[u8]| libc::iovec {
+            iov_base: bytes.as_ptr().cast_mut().cast(),
+            iov_len: bytes.len(),
+        };
         let mut parts: Vec<[libc::iovec; 2]> = frames
             .iter()
             .map(|frame| {
@@ -216,8 +238,8 @@ impl<'a> Batch<'a> {
         let messages = parts
             .iter_mut()
             .map(|parts| {
-                // SAFETY: mmsghdr has integers and pointers, for which all zero (no address, no control data) is a
-                // valid value.
+                // SAFETY: mmsghdr has integers and pointers, for which all zero (no address, no
+                // control data) is a valid value.
                 let mut message: libc::mmsghdr = unsafe { mem::zeroed() };
                 message.msg_hdr.msg_iov = parts.as_mut_ptr();
                 // The type differs between C libraries.
@@ -228,14 +250,20 @@ impl<'a> Batch<'a> {
         Self { messages, _parts: parts, _frames: PhantomData }
     }
 
-    /// Calls sendmmsg once, from the frame at this place on. Returns how many frames were sent before the first
-    /// failure, or the error if the first frame failed.
+    /// Calls sendmmsg once, from the frame at this place on. Returns how many frames were sent
+    /// before the first failure, or the error if the first frame failed.
     fn send(&mut self, socket: &Socket, from: usize) -> Result<usize, Errno> {
         let rest = &mut self.messages[from..];
-        // SAFETY: each message points to two iovecs in `_parts`, and these to a frame that `'a` keeps and to a constant; all outlive the call,
-        // the kernel only reads the frames, and the count is the slice's own.
+        // SAFETY: each message points to two iovecs in `_parts`, and these to a frame that `'a`
+        // keeps and to a constant; all outlive the call, the kernel only reads the frames, and the
+        // count is the slice's own.
         let sent = unsafe {
-            libc::sendmmsg(socket.as_raw_fd(), rest.as_mut_ptr(), rest.len() as libc::c_uint, libc::MSG_DONTWAIT as _)
+            libc::sendmmsg(
+                socket.as_raw_fd(),
+                rest.as_mut_ptr(),
+                rest.len() as libc::c_uint,
+                libc::MSG_DONTWAIT as _,
+            )
         };
         Errno::result(sent).map(|sent| sent as usize)
     }

@@ -1,7 +1,8 @@
 //! Reports of the other nodes about their hosts. Only the latest of each kind counts.
 //!
-//! In: messages of peers, time. Out: messages for all peers, open connections for the status, services for `api::pool_files`. Not here:
-//! counting (`connection_count`), the heartbeats that carry a message (`mailbox`).
+//! In: messages of peers, time. Out: messages for all peers, open connections for the status,
+//! services for `api::pool_files`. Not here: counting (`connection_count`), the heartbeats that
+//! carry a message (`mailbox`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -31,7 +32,8 @@ pub fn connections(open: usize) -> Mail {
     report(Report::Connections, Kind::Connections, &open.to_be_bytes())
 }
 
-/// Tells all peers of which pools services run here. Nobody hears of a list that is too long, and peers wait as long as they may.
+/// Tells all peers of which pools services run here. Nobody hears of a list that is too long, and
+/// peers wait as long as they may.
 pub fn services(pools: &BTreeSet<PoolName>) -> Option<Mail> {
     let names: Vec<&str> = pools.iter().map(PoolName::as_str).collect();
     let list = names.join("\n");
@@ -68,7 +70,10 @@ impl PeerReports {
 
     /// The peers that reported lately that services of this pool run there.
     pub fn running(&self, now: Instant, pool: &PoolName) -> impl Iterator<Item = &NodeName> {
-        let running = self.services.iter().filter(move |(_, (pools, at))| now < *at + EXPIRY && pools.contains(pool));
+        let running = self
+            .services
+            .iter()
+            .filter(move |(_, (pools, at))| now < *at + EXPIRY && pools.contains(pool));
         running.map(|(name, _)| name)
     }
 
@@ -95,7 +100,10 @@ mod tests {
         assert!(is_for_agent(&bytes) && reports.receive(at(1), &a, &bytes));
         assert!(reports.receive(at(1), &b, &bytes[..3]), "a message that was cut off");
         assert!(!reports.receive(at(1), &b, &[0, 1, 7]));
-        assert_eq!((reports.connections_of(at(12), &a), reports.connections_of(at(12), &b)), (Some(450), None));
+        assert_eq!(
+            (reports.connections_of(at(12), &a), reports.connections_of(at(12), &b)),
+            (Some(450), None)
+        );
         assert_eq!(reports.connections_of(at(17), &a), None);
     }
 
@@ -112,7 +120,8 @@ mod tests {
         assert_eq!(hear(3, &[&db, &web]), [false, false]);
         assert_eq!(hear(4, &[&web]), [true, false]);
         assert_eq!(hear(5, &[]), [true, true]);
-        let many = (0..100).map(|number| format!("a-long-name-{number}").parse().unwrap()).collect();
+        let many =
+            (0..100).map(|number| format!("a-long-name-{number}").parse().unwrap()).collect();
         assert_eq!(services(&many), None);
     }
 }

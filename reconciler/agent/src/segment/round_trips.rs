@@ -1,7 +1,7 @@
 //! Round trip times to the other nodes, measured with the heartbeats themselves.
 //!
-//! In: the times at which requests leave and answers arrive. Out: [`RoundTripStats`] for each peer over the last minute,
-//! and the [`Silence`] of those that do not answer.
+//! In: the times at which requests leave and answers arrive. Out: [`RoundTripStats`] for each peer
+//! over the last minute, and the [`Silence`] of those that do not answer.
 //! Not here: the heartbeat that they allow (`doctor`). No decision of the protocol depends on them.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -15,7 +15,8 @@ use rendezvip_core::time::{Instant, micros};
 
 /// Maximum number of samples for each peer.
 const MAX_SAMPLES: usize = 512;
-/// Age limit of samples. It is long because in each pair of nodes only one sends requests while both are healthy.
+/// Age limit of samples. It is long because in each pair of nodes only one sends requests while
+/// both are healthy.
 const MAX_AGE: Duration = Duration::from_secs(60);
 /// Maximum number of open requests to one peer. With one more, the oldest counts as lost.
 const MAX_OPEN: usize = 32;
@@ -47,7 +48,8 @@ pub struct RoundTripStats {
     pub p99: u64,
     /// The maximum.
     pub max: u64,
-    /// The mean difference between consecutive samples (RFC 3550, section 6.4.1, without smoothing).
+    /// The mean difference between consecutive samples (RFC 3550, section 6.4.1, without
+    /// smoothing).
     pub jitter: u64,
     /// The number of samples.
     pub samples: usize,
@@ -60,11 +62,21 @@ impl RoundTripStats {
     pub fn of(node: NodeName, samples: &[u64], lost: usize) -> Self {
         let mut sorted = samples.to_vec();
         sorted.sort_unstable();
-        let percentile = |per_mille: usize| sorted.get(sorted.len() * per_mille / 1000).copied().unwrap_or(0);
+        let percentile =
+            |per_mille: usize| sorted.get(sorted.len() * per_mille / 1000).copied().unwrap_or(0);
         let steps = samples.windows(2).map(|pair| pair[0].abs_diff(pair[1]));
-        let jitter = steps.sum::<u64>().checked_div(samples.len().saturating_sub(1) as u64).unwrap_or(0);
+        let jitter =
+            steps.sum::<u64>().checked_div(samples.len().saturating_sub(1) as u64).unwrap_or(0);
         let max = sorted.last().copied().unwrap_or(0);
-        Self { node, p50: percentile(500), p99: percentile(990), max, jitter, samples: samples.len(), lost }
+        Self {
+            node,
+            p50: percentile(500),
+            p99: percentile(990),
+            max,
+            jitter,
+            samples: samples.len(),
+            lost,
+        }
     }
 }
 
@@ -99,8 +111,11 @@ impl Peer {
         if self.refused_at.is_some_and(|at| now < at + REFUSAL_AGE && is_only_refused(at)) {
             return Some(Silence::Refused);
         }
-        let (_, sent) =
-            self.open.iter().nth_back(requests - 1).filter(|_| self.asked_at.is_some_and(|at| at + time < now))?;
+        let (_, sent) = self
+            .open
+            .iter()
+            .nth_back(requests - 1)
+            .filter(|_| self.asked_at.is_some_and(|at| at + time < now))?;
         Some(if self.seen_at > Some(*sent) { Silence::Deaf } else { Silence::Absent })
     }
 }
@@ -110,8 +125,8 @@ impl Peer {
 pub struct RoundTrips(Mutex<BTreeMap<NodeName, Peer>>);
 
 impl RoundTrips {
-    /// Notes a datagram of a peer. A new incarnation or a goodbye discards all samples: requests to a node that was off
-    /// say nothing about the network.
+    /// Notes a datagram of a peer. A new incarnation or a goodbye discards all samples: requests to
+    /// a node that was off say nothing about the network.
     pub fn peer_seen(&self, from: &NodeName, epoch: u64, is_goodbye: bool, now: Instant) {
         let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let peer = peers.entry(from.clone()).or_default();
@@ -123,7 +138,12 @@ impl RoundTrips {
 
     /// Notes a refused datagram from the address of a peer.
     pub fn peer_refused(&self, from: &NodeName, now: Instant) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(from.clone()).or_default().refused_at = Some(now);
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .entry(from.clone())
+            .or_default()
+            .refused_at = Some(now);
     }
 
     /// Notes a datagram that the peer must answer at once.
@@ -141,7 +161,8 @@ impl RoundTrips {
         peer.asked_at.get_or_insert(now);
     }
 
-    /// Notes an answer. It names the latest datagram that the peer received, so older requests count as lost.
+    /// Notes an answer. It names the latest datagram that the peer received, so older requests
+    /// count as lost.
     pub fn answer_received(&self, from: &NodeName, counter: u64, now: Instant) {
         let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(peer) = peers.get_mut(from) else { return };
@@ -151,7 +172,8 @@ impl RoundTrips {
         {
             peer.open.pop_front();
             peer.asked_at = None;
-            // If the answer names a datagram that was no request, the time of the request's own answer is unknown.
+            // If the answer names a datagram that was no request, the time of the request's own
+            // answer is unknown.
             if names_request {
                 peer.add(now, (sent == counter).then(|| micros(now.since(at))));
             }
@@ -191,7 +213,10 @@ mod tests {
         round_trips.answer_received(&peer, 3, at(500));
         round_trips.answer_received(&peer, 3, at(900));
         let stats = round_trips.summary(at(900)).remove(0);
-        assert_eq!((stats.p50, stats.max, stats.jitter, stats.samples, stats.lost), (300, 300, 260, 2, 1));
+        assert_eq!(
+            (stats.p50, stats.max, stats.jitter, stats.samples, stats.lost),
+            (300, 300, 260, 2, 1)
+        );
     }
 
     #[test]
@@ -223,7 +248,11 @@ mod tests {
         };
         round_trips.peer_seen(&peer, 1, false, Instant::ZERO);
         ask(0..40);
-        assert_eq!(round_trips.summary(at(40)).remove(0).lost, 8, "the peer runs and does not answer");
+        assert_eq!(
+            round_trips.summary(at(40)).remove(0).lost,
+            8,
+            "the peer runs and does not answer"
+        );
         round_trips.peer_seen(&peer, 1, true, Instant::ZERO);
         ask(40..80);
         assert_eq!(round_trips.summary(at(80)), [], "the peer is off");

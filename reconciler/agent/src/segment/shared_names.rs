@@ -1,11 +1,12 @@
 //! Finds names that two machines use at the same time, such as a machine and its clone.
 //!
-//! In: the name, incarnation and source address of each authentic datagram. Out: [`SharedName`]s. Not here: which of the
-//! machines the protocol follows (`membership`).
+//! In: the name, incarnation and source address of each authentic datagram. Out: [`SharedName`]s.
+//! Not here: which of the machines the protocol follows (`membership`).
 //!
-//! Datagrams of a node that restarts come from its new incarnation alone. Two machines go on with an incarnation each, or
-//! take turns with new ones, each from its own address. (Somebody who replays recorded datagrams looks the same. The
-//! protocol ignores those, and a status that names the address helps here, too.)
+//! Datagrams of a node that restarts come from its new incarnation alone. Two machines go on with
+//! an incarnation each, or take turns with new ones, each from its own address. (Somebody who
+//! replays recorded datagrams looks the same. The protocol ignores those, and a status that names
+//! the address helps here, too.)
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,7 +17,8 @@ use rendezvip_core::name::NodeName;
 use rendezvip_core::time::Instant;
 use rendezvip_core::wire::seal::GOODBYE;
 
-/// How long both machines must send. A datagram of an earlier incarnation may arrive late, but not that late.
+/// How long both machines must send. A datagram of an earlier incarnation may arrive late, but not
+/// that late.
 const OVERLAP: Duration = Duration::from_secs(3);
 /// A machine that is silent for this long no longer counts.
 const FORGET_AFTER: Duration = Duration::from_secs(10);
@@ -62,7 +64,14 @@ pub struct SharedNames {
 
 impl SharedNames {
     /// Takes note of an authentic datagram.
-    pub fn received(&mut self, now: Instant, sender: &NodeName, epoch: u64, counter: u64, from: IpAddr) {
+    pub fn received(
+        &mut self,
+        now: Instant,
+        sender: &NodeName,
+        epoch: u64,
+        counter: u64,
+        from: IpAddr,
+    ) {
         // The cleanup helper sends the goodbye after its daemon, perhaps during the next start.
         if counter == GOODBYE {
             return;
@@ -99,7 +108,8 @@ impl SharedNames {
             known.retain(|one| now < one.last + FORGET_AFTER);
             !known.is_empty()
         });
-        let shared = self.senders.iter().filter(|(_, known)| known.len() > 1 && are_two_machines(known));
+        let shared =
+            self.senders.iter().filter(|(_, known)| known.len() > 1 && are_two_machines(known));
         let found: Vec<SharedName> = shared
             .map(|(node, known)| SharedName {
                 node: node.clone(),
@@ -121,16 +131,21 @@ impl Incarnation {
 }
 
 fn are_two_machines(known: &[Incarnation]) -> bool {
-    let overlap =
-        |(one, other): (&(Instant, Instant), &(Instant, Instant))| one.1.min(other.1) >= one.0.max(other.0) + OVERLAP;
+    let overlap = |(one, other): (&(Instant, Instant), &(Instant, Instant))| {
+        one.1.min(other.1) >= one.0.max(other.0) + OVERLAP
+    };
     let times: Vec<(Instant, Instant)> = known.iter().map(|one| (one.first, one.last)).collect();
     let pairs = |times: &[(Instant, Instant)]| {
-        times.iter().enumerate().any(|(at, one)| times[at + 1..].iter().any(|other| overlap((one, other))))
+        times
+            .iter()
+            .enumerate()
+            .any(|(at, one)| times[at + 1..].iter().any(|other| overlap((one, other))))
     };
     if pairs(&times) {
         return true;
     }
-    // Machines that take turns: each address is in use all the time, and no incarnation uses two of them.
+    // Machines that take turns: each address is in use all the time, and no incarnation uses two of
+    // them.
     if known.iter().any(|one| one.addresses.len() > 1) {
         return false;
     }
@@ -151,7 +166,8 @@ mod tests {
     const HOME: &str = "10.99.0.10";
     const CLONE: &str = "10.99.0.99";
 
-    /// Sends a datagram from each of these in turn, ten a second for as many seconds, and returns what is found at the end.
+    /// Sends a datagram from each of these in turn, ten a second for as many seconds, and returns
+    /// what is found at the end.
     fn found(seconds: u64, sender: impl Fn(u64) -> Vec<(u64, &'static str)>) -> Vec<String> {
         let node = NodeName::new("edge-a").unwrap();
         let mut names = SharedNames::default();
@@ -176,13 +192,21 @@ mod tests {
             found(5, |_| vec![(7, HOME), (9, HOME)]),
             ["RV0711: two machines use the name edge-a, at 10.99.0.10"]
         );
-        assert!(found(20, |tick| if tick < 50 { vec![(7, HOME), (9, CLONE)] } else { vec![(9, CLONE)] }).is_empty());
+        assert!(
+            found(20, |tick| if tick < 50 {
+                vec![(7, HOME), (9, CLONE)]
+            } else {
+                vec![(9, CLONE)]
+            })
+            .is_empty()
+        );
     }
 
     /// Each one's return ends the other's lease, so that it comes back with a newer epoch.
     #[test]
     fn machines_that_take_turns_are_found() {
-        let turns = |tick: u64| vec![(tick / 5, if (tick / 5).is_multiple_of(2) { HOME } else { CLONE })];
+        let turns =
+            |tick: u64| vec![(tick / 5, if (tick / 5).is_multiple_of(2) { HOME } else { CLONE })];
         assert_eq!(found(5, turns).len(), 1);
     }
 
@@ -190,7 +214,13 @@ mod tests {
     fn single_machine_is_no_clone() {
         assert!(found(9, |tick| vec![(tick / 30, HOME)]).is_empty(), "restarts");
         assert!(found(9, |_| vec![(7, HOME), (7, CLONE)]).is_empty(), "two interfaces");
-        assert!(found(9, |tick| vec![(tick / 45, if tick < 45 { HOME } else { CLONE })]).is_empty(), "a new address");
-        assert!(found(9, |tick| vec![(tick / 15, HOME), (tick / 15, CLONE)]).is_empty(), "both of it");
+        assert!(
+            found(9, |tick| vec![(tick / 45, if tick < 45 { HOME } else { CLONE })]).is_empty(),
+            "a new address"
+        );
+        assert!(
+            found(9, |tick| vec![(tick / 15, HOME), (tick / 15, CLONE)]).is_empty(),
+            "both of it"
+        );
     }
 }

@@ -1,13 +1,14 @@
-//! Measures how long nobody answered for a VIP that this node took over. The result is an upper bound, by this node's
-//! clock alone.
+//! Measures how long nobody answered for a VIP that this node took over. The result is an upper
+//! bound, by this node's clock alone.
 //!
-//! In: heartbeats of the former owner, takeovers, announcements that left. Out: [`Takeover`]s. Not here: taking over
-//! (`engine`), the history that keeps the result (`history_writer`).
+//! In: heartbeats of the former owner, takeovers, announcements that left. Out: [`Takeover`]s. Not
+//! here: taking over (`engine`), the history that keeps the result (`history_writer`).
 //!
-//! The period begins with the last datagram from which the former owner can have answered, and ends when the first
-//! announcement of this node has left. A host dies at most one heartbeat after its last datagram, so the bound exceeds
-//! the true time by at most that and [`MARGIN`]. If this node itself lost its lease and nobody took over, the period
-//! begins when it last worked under that lease.
+//! The period begins with the last datagram from which the former owner can have answered, and ends
+//! when the first announcement of this node has left. A host dies at most one heartbeat after its
+//! last datagram, so the bound exceeds the true time by at most that and [`MARGIN`]. If this node
+//! itself lost its lease and nobody took over, the period begins when it last worked under that
+//! lease.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -26,7 +27,8 @@ use rendezvip_core::wire::frame::Frame;
 
 /// Added to each bound.
 pub const MARGIN: Duration = Duration::from_millis(MARGIN_MS as u64);
-/// A VIP whose announcement has not left by then is reported without a bound: its interface is down.
+/// A VIP whose announcement has not left by then is reported without a bound: its interface is
+/// down.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number of views that are kept.
@@ -55,7 +57,8 @@ pub enum Handover {
     /// It is no member any more, or there was none.
     #[default]
     None,
-    /// It can no longer serve the VIP, or does not want to: a failed interface looks like a drain from here.
+    /// It can no longer serve the VIP, or does not want to: a failed interface looks like a drain
+    /// from here.
     Ineligible,
     /// It could still serve the VIP, and the cluster chose another node.
     Planned,
@@ -69,7 +72,8 @@ struct Answering {
     last: Instant,
     /// Maximum time between the end of its lease and its lapse.
     lapsed_after: Duration,
-    /// Views in which it has stopped what it does not own, each with the arrival of the last datagram before it said so.
+    /// Views in which it has stopped what it does not own, each with the arrival of the last
+    /// datagram before it said so.
     clean: VecDeque<(ViewId, Instant)>,
     /// Its present eligibility.
     eligibility: Digest,
@@ -116,7 +120,8 @@ struct Served {
 enum Ending {
     /// The incarnation continues.
     None,
-    /// It ended. A peer went on, may have been in a majority, and may have served the VIP meanwhile.
+    /// It ended. A peer went on, may have been in a majority, and may have served the VIP
+    /// meanwhile.
     Own,
     /// It ended, and so did those of all peers: nobody served the VIP meanwhile.
     OfAll,
@@ -125,7 +130,8 @@ enum Ending {
 /// The takeovers of this node that are under way.
 #[derive(Default)]
 pub struct TakeoverClock {
-    /// The times of the last two steps of the event loop. In the latest it may have noticed that the host stood still.
+    /// The times of the last two steps of the event loop. In the latest it may have noticed that
+    /// the host stood still.
     steps: [Instant; 2],
     lapse_delay: Duration,
     /// VIPs that this node served and stopped.
@@ -143,7 +149,8 @@ pub struct TakeoverClock {
 }
 
 impl TakeoverClock {
-    /// The event loop works. `lapse_delay`: the longest time from the end of a lease to its lapse, by the timing in force.
+    /// The event loop works. `lapse_delay`: the longest time from the end of a lease to its lapse,
+    /// by the timing in force.
     pub const fn step(&mut self, now: Instant, lapse_delay: Duration) {
         (self.steps, self.lapse_delay) = ([self.steps[1], now], lapse_delay);
     }
@@ -152,7 +159,8 @@ impl TakeoverClock {
     pub fn heard(&mut self, now: Instant, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) {
         let has_it = |accepted: &Accepted| accepted.view.has(from, epoch);
         // A node that stood still reports its lease for a moment after it was left out.
-        if self.views.back().is_some_and(|latest| !has_it(latest)) && self.views.iter().any(has_it) {
+        if self.views.back().is_some_and(|latest| !has_it(latest)) && self.views.iter().any(has_it)
+        {
             return;
         }
         // This goodbye follows a lapse. The cleanup helper's goodbye has a lease of zero.
@@ -232,25 +240,47 @@ impl TakeoverClock {
         }
     }
 
-    /// This node starts a VIP, in the view that it accepted last or `alone`. It may start thousands and has to announce them
-    /// first, so the former owner is looked up later.
+    /// This node starts a VIP, in the view that it accepted last or `alone`. It may start thousands
+    /// and has to announce them first, so the former owner is looked up later.
     pub fn took(&mut self, at: Instant, vip: Vip, alone: bool) {
         self.waiting.insert(vip, Start { at, alone });
     }
 
     /// The takeover of a VIP by this node, `me`. `None` if the VIP was here before.
-    fn takeover(&self, me: &NodeName, vip: Vip, start: Start, announced: Option<Instant>) -> Option<Takeover> {
+    fn takeover(
+        &self,
+        me: &NodeName,
+        vip: Vip,
+        start: Start,
+        announced: Option<Instant>,
+    ) -> Option<Takeover> {
         let taken = |from, since: Option<Instant>, handover| {
-            let unanswered = announced.zip(since).map(|(announced, since)| announced.since(since) + MARGIN);
-            Takeover { vip, from, at: announced.unwrap_or(start.at), unanswered, handover, alone: start.alone }
+            let unanswered =
+                announced.zip(since).map(|(announced, since)| announced.since(since) + MARGIN);
+            Takeover {
+                vip,
+                from,
+                at: announced.unwrap_or(start.at),
+                unanswered,
+                handover,
+                alone: start.alone,
+            }
         };
-        // Several views may have given the VIP to this node before it could start it: the first of them counts.
+        // Several views may have given the VIP to this node before it could start it: the first of
+        // them counts.
         let is_mine = |accepted: &Accepted| accepted.owner(vip).is_some_and(|owner| owner == *me);
-        let last = if start.alone { self.views.len().checked_sub(1) } else { self.views.iter().rposition(is_mine) };
+        let last = if start.alone {
+            self.views.len().checked_sub(1)
+        } else {
+            self.views.iter().rposition(is_mine)
+        };
         let end = last.map_or(0, |last| last + 1);
-        let first = self.views.range(..end).rposition(|accepted| !is_mine(accepted)).map_or(0, |at| at + 1);
+        let first =
+            self.views.range(..end).rposition(|accepted| !is_mine(accepted)).map_or(0, |at| at + 1);
         let since = if first < end { self.views[first].at } else { Instant::NEVER };
-        if let Some(served) = self.served.get(&vip).filter(|served| served.until > since && served.until <= start.at) {
+        if let Some(served) =
+            self.served.get(&vip).filter(|served| served.until > since && served.until <= start.at)
+        {
             let (epoch, lost) = (served.epoch?, self.ending(me, *served));
             if lost == Ending::None && !start.alone {
                 return None;
@@ -262,7 +292,8 @@ impl TakeoverClock {
             return Some(taken(None, None, Handover::None));
         };
         if name == *me {
-            let Some(served) = self.served.get(&vip).filter(|served| served.until <= start.at) else {
+            let Some(served) = self.served.get(&vip).filter(|served| served.until <= start.at)
+            else {
                 return Some(taken(None, None, Handover::None));
             };
             let since = Some(served.until).filter(|_| self.ending(me, *served) != Ending::Own);
@@ -278,13 +309,21 @@ impl TakeoverClock {
             Some(now) if now.eligibility == member.eligibility => Handover::Planned,
             Some(_) => Handover::Ineligible,
         };
-        let known = self.peers.get(&name).and_then(|peer| peer.iter().flatten().find(|it| it.epoch == member.epoch));
-        let clean = known.and_then(|known| known.clean.iter().find(|(view, _)| *view > before.view.id()));
+        let known = self
+            .peers
+            .get(&name)
+            .and_then(|peer| peer.iter().flatten().find(|it| it.epoch == member.epoch));
+        let clean =
+            known.and_then(|known| known.clean.iter().find(|(view, _)| *view > before.view.id()));
         // It may have died before it could give the VIP away.
         let handover = if clean.is_some() { planned } else { Handover::None };
         let since = known.map(|known| {
             // If its interface failed, it has not answered since then.
-            let last_eligible = known.earlier.iter().rev().find(|(eligibility, _)| *eligibility == member.eligibility);
+            let last_eligible = known
+                .earlier
+                .iter()
+                .rev()
+                .find(|(eligibility, _)| *eligibility == member.eligibility);
             let last_eligible = last_eligible.filter(|_| planned == Handover::Ineligible);
             [clean.map(|(_, last)| *last), last_eligible.map(|(_, last)| *last)]
                 .into_iter()
@@ -299,14 +338,21 @@ impl TakeoverClock {
         Some(taken(Some((name, member.epoch)), since, handover))
     }
 
-    /// The last node that served a VIP before the view at `next`, and the last view that names it as the owner. After a lost
-    /// majority, views follow each other quickly: a node may own a VIP for a moment and never start it.
+    /// The last node that served a VIP before the view at `next`, and the last view that names it
+    /// as the owner. After a lost majority, views follow each other quickly: a node may own a VIP
+    /// for a moment and never start it.
     fn former_owner(&self, me: &NodeName, vip: Vip, mut next: usize) -> Option<(NodeName, usize)> {
         while let Some(last) = next.checked_sub(1) {
             let owner = (self.views[last].owners)(vip);
-            let start = self.views.range(..next).rposition(|it| (it.owners)(vip) != owner).map_or(0, |at| at + 1);
+            let start = self
+                .views
+                .range(..next)
+                .rposition(|it| (it.owners)(vip) != owner)
+                .map_or(0, |at| at + 1);
             match owner {
-                Some(Some(owner)) if start == 0 || self.has_served(me, vip, &owner, start..next) => {
+                Some(Some(owner))
+                    if start == 0 || self.has_served(me, vip, &owner, start..next) =>
+                {
                     return Some((owner, last));
                 }
                 // Nobody could have answered before the VIP was declared.
@@ -320,7 +366,10 @@ impl TakeoverClock {
     /// Whether a node served a VIP in one of these views, as far as this node, `me`, knows.
     fn has_served(&self, me: &NodeName, vip: Vip, owner: &NodeName, views: Range<usize>) -> bool {
         if owner == me {
-            return self.served.get(&vip).is_some_and(|served| served.until > self.views[views.start].at);
+            return self
+                .served
+                .get(&vip)
+                .is_some_and(|served| served.until > self.views[views.start].at);
         }
         let incarnations = self.peers.get(owner).into_iter().flatten().flatten();
         let mut started = incarnations.flat_map(|incarnation| &incarnation.started);
@@ -330,12 +379,15 @@ impl TakeoverClock {
     /// Whether this node, `me`, lost its lease after it had served a VIP.
     fn ending(&self, me: &NodeName, served: Served) -> Ending {
         let epoch_in = |view: &View| view.members().get(me).map(|member| member.epoch);
-        let Some(latest) = self.views.back().filter(|latest| epoch_in(&latest.view) != served.epoch) else {
+        let Some(latest) =
+            self.views.back().filter(|latest| epoch_in(&latest.view) != served.epoch)
+        else {
             return Ending::None;
         };
         let before = self.views.iter().rfind(|accepted| epoch_in(&accepted.view) == served.epoch);
-        let continues =
-            |before: &Accepted| latest.view.members().iter().any(|(name, member)| before.view.has(name, member.epoch));
+        let continues = |before: &Accepted| {
+            latest.view.members().iter().any(|(name, member)| before.view.has(name, member.epoch))
+        };
         if before.is_some_and(|before| !continues(before)) { Ending::OfAll } else { Ending::Own }
     }
 
@@ -356,7 +408,8 @@ impl TakeoverClock {
         if self.waiting.is_empty() {
             return;
         }
-        let claims = frames.iter().filter_map(|bytes| Claim::of(interface, &Frame::parse(bytes).ok()?));
+        let claims =
+            frames.iter().filter_map(|bytes| Claim::of(interface, &Frame::parse(bytes).ok()?));
         let taken = claims.map(|claim| claim.vip).filter(|vip| self.waiting.contains_key(vip));
         let taken: Vec<Vip> = taken.collect();
         if !taken.is_empty() {
@@ -409,7 +462,9 @@ mod tests {
 
     /// A view in which `owner` has all VIPs.
     fn accept(clock: &mut TakeoverClock, millis: u64, view: &Arc<View>, owner: &'static str) {
-        clock.view_changed(at(millis), view.clone(), move |_| Some((!owner.is_empty()).then(|| node(owner))));
+        clock.view_changed(at(millis), view.clone(), move |_| {
+            Some((!owner.is_empty()).then(|| node(owner)))
+        });
     }
 
     fn view(number: u64, names: &[&str]) -> Arc<View> {
@@ -423,11 +478,22 @@ mod tests {
 
     fn view_of(number: u64, members: BTreeMap<NodeName, Member>) -> Arc<View> {
         let configuration = Configuration::first(members.keys().cloned().collect());
-        Arc::new(View::new(ViewBody { number, configuration, generation: Digest::default(), members }))
+        Arc::new(View::new(ViewBody {
+            number,
+            configuration,
+            generation: Digest::default(),
+            members,
+        }))
     }
 
     fn heartbeat(flags: Flags, clean: Option<ViewId>) -> Heartbeat {
-        let startup = Startup { me: node("a"), epoch: 1, on_disk: OnDisk::default(), at: at(0), without: Vec::new() };
+        let startup = Startup {
+            me: node("a"),
+            epoch: 1,
+            on_disk: OnDisk::default(),
+            at: at(0),
+            without: Vec::new(),
+        };
         Heartbeat {
             flags,
             clean,
@@ -440,14 +506,20 @@ mod tests {
     fn announce(clock: &mut TakeoverClock, vip: Vip, millis: u64) -> Option<u128> {
         let eth0 = InterfaceName::new("eth0").unwrap();
         let port = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 1]));
-        let frame = announcement(&Announcement { iface: eth0.clone(), vip, form: Form::Request }, &port).to_bytes();
+        let frame =
+            announcement(&Announcement { iface: eth0.clone(), vip, form: Form::Request }, &port)
+                .to_bytes();
         clock.handed(&eth0, &[frame]);
-        assert!(clock.take_done(at(millis), &node("b")).is_empty(), "the interface has not sent it yet");
+        assert!(
+            clock.take_done(at(millis), &node("b")).is_empty(),
+            "the interface has not sent it yet"
+        );
         clock.sent(at(millis), &eth0);
         clock.take_done(at(millis), &node("b")).pop()?.unanswered.map(|it| it.as_millis())
     }
 
-    /// A node reports its lease until it lapses, and its kernel may have stopped answering 58 ms earlier.
+    /// A node reports its lease until it lapses, and its kernel may have stopped answering 58 ms
+    /// earlier.
     #[test]
     fn ended_lease_shortens_no_bound() {
         let bound_after = |later: &[(u64, Flags)]| {
@@ -459,7 +531,12 @@ mod tests {
                 if *millis > 1_190 {
                     accept(&mut clock, 1_190, &view(2, &["b"]), "b");
                 }
-                clock.heard(at(*millis), &node("a"), 1, &Heartbeat { lease: 165_000, ..heartbeat(*flags, None) });
+                clock.heard(
+                    at(*millis),
+                    &node("a"),
+                    1,
+                    &Heartbeat { lease: 165_000, ..heartbeat(*flags, None) },
+                );
             }
             accept(&mut clock, 1_190, &view(2, &["b"]), "b");
             clock.took(at(1_200), vip, false);
@@ -496,7 +573,8 @@ mod tests {
     fn lost_lease_counts_from_its_end() {
         let vip = "10.99.0.100".parse().unwrap();
         let incarnation = |number, epochs: [u64; 2]| {
-            let member = |(name, epoch)| (node(name), Member { epoch, eligibility: Digest::default() });
+            let member =
+                |(name, epoch)| (node(name), Member { epoch, eligibility: Digest::default() });
             view_of(number, ["b", "c"].into_iter().zip(epochs).map(member).collect())
         };
         // The other node may have served the VIP if it still has its lease.
@@ -505,7 +583,9 @@ mod tests {
             accept(&mut clock, 10, &incarnation(1, [1, 1]), "b");
             clock.took(at(20), vip, false);
             assert_eq!(announce(&mut clock, vip, 21), None);
-            [1_100, 1_160, 1_165].into_iter().for_each(|millis| clock.step(at(millis), Duration::ZERO));
+            [1_100, 1_160, 1_165]
+                .into_iter()
+                .for_each(|millis| clock.step(at(millis), Duration::ZERO));
             clock.stopped(&node("b"), &[vip], Some(at(1_165)));
             // For a moment a view gives the VIP to the other node, which never starts it.
             accept(&mut clock, 4_800, &incarnation(2, epochs), "c");
@@ -537,7 +617,9 @@ mod tests {
         let (before, accepted) = (view(1, &["a", "b"]), view(2, &["a", "b"]));
         accept(&mut clock, 0, &before, "a");
         accept(&mut clock, 1_003, &accepted, "b");
-        for (millis, clean) in [(1_000, &before), (1_004, &before), (1_006, &accepted), (1_100, &accepted)] {
+        for (millis, clean) in
+            [(1_000, &before), (1_004, &before), (1_006, &accepted), (1_100, &accepted)]
+        {
             clock.heard(at(millis), &node("a"), 1, &heartbeat(Flags::LEASED, Some(clean.id())));
         }
         clock.took(at(1_101), vip, false);
@@ -563,7 +645,12 @@ mod tests {
             clock.heard(at(1_000), &node("a"), 1, &heartbeat(Flags::LEASED, Some(before.id())));
             accept(&mut clock, 1_003, &accepted, "b");
             if stops {
-                clock.heard(at(1_006), &node("a"), 1, &heartbeat(Flags::LEASED, Some(accepted.id())));
+                clock.heard(
+                    at(1_006),
+                    &node("a"),
+                    1,
+                    &heartbeat(Flags::LEASED, Some(accepted.id())),
+                );
             }
             clock.took(at(1_400), vip, false);
             let takeover = clock.take_done(at(20_000), &node("b")).pop().unwrap();
@@ -575,7 +662,8 @@ mod tests {
     #[test]
     fn failed_interface_counts_from_last_eligible_heartbeat() {
         let (mut clock, vip) = (TakeoverClock::default(), "10.99.0.100".parse().unwrap());
-        let (before, accepted) = (view(1, &["a", "b"]), view_with(2, &["a", "b"], Digest::of(b"less")));
+        let (before, accepted) =
+            (view(1, &["a", "b"]), view_with(2, &["a", "b"], Digest::of(b"less")));
         accept(&mut clock, 0, &before, "a");
         for (millis, eligibility) in
             [(900, Digest::default()), (1_000, Digest::default()), (1_050, Digest::of(b"less"))]

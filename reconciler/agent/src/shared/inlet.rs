@@ -1,7 +1,7 @@
 //! The queue of the event loop.
 //!
-//! In: events, keys and messages from other threads. Out: the same for the event loop, which an eventfd wakes. Not here: their
-//! effect (`event_loop`).
+//! In: events, keys and messages from other threads. Out: the same for the event loop, which an
+//! eventfd wakes. Not here: their effect (`event_loop`).
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
@@ -104,7 +104,8 @@ impl AsFd for Inlet {
     }
 }
 
-/// Creates the event loop's queue: the side for other threads, and the side that the event loop reads.
+/// Creates the event loop's queue: the side for other threads, and the side that the event loop
+/// reads.
 pub fn inlet() -> Result<(Inlet, Receiver<Handed>), HostError> {
     let (events, outlet) = channel();
     let wake = EventFd::from_value_and_flags(0, EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)

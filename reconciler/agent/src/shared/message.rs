@@ -1,6 +1,7 @@
 //! Messages from other threads to the reconcile loop, and the commands of operators.
 //!
-//! In: nothing. Out: [`Message`], [`ControlCommand`] and its [`Answer`]. Not here: their effect (`reconcile_loop`).
+//! In: nothing. Out: [`Message`], [`ControlCommand`] and its [`Answer`]. Not here: their effect
+//! (`reconcile_loop`).
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
@@ -39,7 +40,8 @@ pub enum Message {
     Audit(Box<Wanted>),
     /// Kernel settings that were changed.
     Settings(Vec<Setting>),
-    /// For each pool, the time until which this node does not take VIPs back, in milliseconds of the wall clock.
+    /// For each pool, the time until which this node does not take VIPs back, in milliseconds of
+    /// the wall clock.
     Damped(BTreeMap<PoolName, u64>),
     /// The recent stalls and losses that determine the lease.
     Strains(Vec<Strain>),
@@ -65,8 +67,8 @@ pub enum Message {
     Checked(CheckName, bool, Option<Instant>),
     /// A message of a peer about the history, or about its connections.
     Mail(NodeName, Vec<u8>),
-    /// End the loop: the node has handed over all VIPs. With the engine's last report, and whether the view was established when
-    /// the stop began.
+    /// End the loop: the node has handed over all VIPs. With the engine's last report, and whether
+    /// the view was established when the stop began.
     Stop(Box<Report>, bool),
 }
 
@@ -79,7 +81,8 @@ pub struct Wanted {
     pub fence: Option<WantedFence>,
     /// Whether the frames that extend the fence's leases keep failing.
     pub are_frames_failing: bool,
-    /// The multicast group, with the error of the last attempt to join it. `None` if the node needs none, or is joining it.
+    /// The multicast group, with the error of the last attempt to join it. `None` if the node needs
+    /// none, or is joining it.
     pub multicast: Option<(Membership, Option<String>)>,
 }
 

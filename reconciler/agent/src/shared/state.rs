@@ -1,8 +1,9 @@
-//! The state that the daemon's threads share with clients: the published status, and a queue for control commands.
+//! The state that the daemon's threads share with clients: the published status, and a queue for
+//! control commands.
 //!
-//! In: status from the reconcile loop, counts from the event loop. Out: [`Published`] for readers, [`Message`]s for the
-//! reconcile loop. Not here: HTTP and the control socket (`http`, `control`), the content of the status
-//! (`reconcile_loop`).
+//! In: status from the reconcile loop, counts from the event loop. Out: [`Published`] for readers,
+//! [`Message`]s for the reconcile loop. Not here: HTTP and the control socket (`http`, `control`),
+//! the content of the status (`reconcile_loop`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -61,8 +62,8 @@ pub struct OwnerChange {
     pub cause: String,
 }
 
-/// Why a VIP is on its node. Its JSON is the output of `rendezvip why VIP --format json`, so the field names are an
-/// interface.
+/// Why a VIP is on its node. Its JSON is the output of `rendezvip why VIP --format json`, so the
+/// field names are an interface.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VipExplanation {
     /// The VIP with its owner.
@@ -92,9 +93,13 @@ pub struct VipExplanation {
 impl VipExplanation {
     /// The networks to which the owner of a VIP sends from it, by the owners in a status.
     pub fn sends_to(desired: &Desired, snapshot: &Snapshot, status: &VipStatus) -> Vec<IpNet> {
-        let (Some(pool), Some(owner)) = (desired.pools.get(&status.pool), &status.actual) else { return Vec::new() };
-        let its = snapshot.vips.iter().filter(|it| it.actual.as_ref() == Some(owner)).map(|it| it.vip);
-        let its: BTreeSet<Vip> = if pool.sends_to.is_empty() { BTreeSet::new() } else { its.collect() };
+        let (Some(pool), Some(owner)) = (desired.pools.get(&status.pool), &status.actual) else {
+            return Vec::new();
+        };
+        let its =
+            snapshot.vips.iter().filter(|it| it.actual.as_ref() == Some(owner)).map(|it| it.vip);
+        let its: BTreeSet<Vip> =
+            if pool.sends_to.is_empty() { BTreeSet::new() } else { its.collect() };
         destinations(pool, status.vip, |vip| its.contains(&vip))
     }
 }
@@ -102,10 +107,24 @@ impl VipExplanation {
 impl OwnerChange {
     /// The latest moves of a VIP, oldest first.
     pub fn latest(journal: &Journal, vip: Vip) -> Vec<Self> {
-        let filter = Filter { vip: Some(vip), kind: Some(Kind::Moved), limit: Some(MAX_MOVES), ..Filter::default() };
+        let filter = Filter {
+            vip: Some(vip),
+            kind: Some(Kind::Moved),
+            limit: Some(MAX_MOVES),
+            ..Filter::default()
+        };
         let events =
-            Timeline::new(journal, &filter, WallTime::default(), None, &AddressBook::default()).events.into_iter();
-        events.map(|event| Self { at: event.time, from: event.from, to: event.to, cause: event.reason }).collect()
+            Timeline::new(journal, &filter, WallTime::default(), None, &AddressBook::default())
+                .events
+                .into_iter();
+        events
+            .map(|event| Self {
+                at: event.time,
+                from: event.from,
+                to: event.to,
+                cause: event.reason,
+            })
+            .collect()
     }
 }
 
@@ -126,12 +145,19 @@ impl Published {
         may_stop::obstacles(&self.snapshot, desired, &rankings)
     }
 
-    /// Why a VIP with these moves is on its node, and who serves a client; `None` if no pool declares the VIP.
-    pub fn explain(&self, vip: Vip, client: Option<Client>, moves: Vec<OwnerChange>) -> Option<VipExplanation> {
+    /// Why a VIP with these moves is on its node, and who serves a client; `None` if no pool
+    /// declares the VIP.
+    pub fn explain(
+        &self,
+        vip: Vip,
+        client: Option<Client>,
+        moves: Vec<OwnerChange>,
+    ) -> Option<VipExplanation> {
         let status = self.snapshot.vips.iter().find(|status| status.vip == vip)?.clone();
         let service = self.report.service(vip);
         let desired = self.report.generation.as_ref().map(|generation| &generation.desired);
-        let sends_to = desired.map(|desired| VipExplanation::sends_to(desired, &self.snapshot, &status));
+        let sends_to =
+            desired.map(|desired| VipExplanation::sends_to(desired, &self.snapshot, &status));
         Some(VipExplanation {
             sends_to: sends_to.unwrap_or_default(),
             about: self.snapshot.pools.get(&status.pool).cloned().unwrap_or_default(),
@@ -149,7 +175,8 @@ impl Published {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LoopTiming {
-    /// The heartbeat interval in effect, in milliseconds. `None` before the first revision is loaded.
+    /// The heartbeat interval in effect, in milliseconds. `None` before the first revision is
+    /// loaded.
     pub heartbeat_ms: Option<u64>,
     /// Rounds of the event loop that started more than 5 ms late.
     pub late: u64,
@@ -212,7 +239,8 @@ impl SharedState {
         self.wake_main_thread();
     }
 
-    /// Ends a sleep of the main thread, which follows the status and waits for the end of the daemon.
+    /// Ends a sleep of the main thread, which follows the status and waits for the end of the
+    /// daemon.
     pub fn wake_main_thread(&self) {
         self.main_thread.unpark();
     }
@@ -224,8 +252,11 @@ impl SharedState {
         let here = published.open_connections();
         let (now, reports) = (clock::now(), self.peer_reports());
         for member in &mut snapshot.members {
-            member.connections =
-                if member.node == snapshot.node { here } else { reports.connections_of(now, &member.node) };
+            member.connections = if member.node == snapshot.node {
+                here
+            } else {
+                reports.connections_of(now, &member.node)
+            };
         }
         Some(snapshot)
     }
@@ -256,7 +287,9 @@ impl SharedState {
         let heartbeat = generation.map(|generation| generation.desired.cluster.failover.heartbeat);
         let failover = self.published().map(|published| published.report.failover);
         LoopTiming {
-            tuned: failover.filter(|it| it.1 != Cause::Declared).map(|(time, cause)| FailoverTime::new(time, cause)),
+            tuned: failover
+                .filter(|it| it.1 != Cause::Declared)
+                .map(|(time, cause)| FailoverTime::new(time, cause)),
             heartbeat_ms: heartbeat.map(|heartbeat| micros(heartbeat) / 1000),
             late: self.counters.late.load(Ordering::Relaxed),
             latest_us: self.counters.latest.load(Ordering::Relaxed),
@@ -272,8 +305,8 @@ impl SharedState {
         answer.recv().map_err(|_| STOPPING)?
     }
 
-    /// Whether the cluster runs this revision or a descendant of it, or with `newest`, whether the source has one. `None` until git has
-    /// answered; ask again.
+    /// Whether the cluster runs this revision or a descendant of it, or with `newest`, whether the
+    /// source has one. `None` until git has answered; ask again.
     pub fn runs(&self, revision: String, newest: bool) -> Option<bool> {
         let (reply, answer) = channel();
         self.messages.send(Message::Runs(revision, newest, reply)).ok()?;

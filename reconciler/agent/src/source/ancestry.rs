@@ -1,7 +1,8 @@
-//! Answers whether a commit is an ancestor of the running one, for `rendezvip wait`. Git is asked once for each pair, not
-//! for each request.
+//! Answers whether a commit is an ancestor of the running one, for `rendezvip wait`. Git is asked
+//! once for each pair, not for each request.
 //!
-//! In: pairs of commits, git's answers. Out: yes, no, or not known yet. Not here: git (`git`), the requests (`http`).
+//! In: pairs of commits, git's answers. Out: yes, no, or not known yet. Not here: git (`git`), the
+//! requests (`http`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,8 +35,9 @@ pub struct AncestryCache {
 }
 
 impl AncestryCache {
-    /// Whether the commit whose hash starts with `ancestor` is an ancestor of `descendant`. If that is not known,
-    /// `ask_git` starts a query with the given id and returns whether git accepted it.
+    /// Whether the commit whose hash starts with `ancestor` is an ancestor of `descendant`. If that
+    /// is not known, `ask_git` starts a query with the given id and returns whether git accepted
+    /// it.
     pub fn is_ancestor(
         &mut self,
         now: Instant,
@@ -60,7 +62,8 @@ impl AncestryCache {
         }
         self.last_id += 1;
         if ask_git(self.last_id, ancestor.clone()) {
-            self.queries.insert((ancestor, descendant), Query { id: self.last_id, at: now, answer: None });
+            self.queries
+                .insert((ancestor, descendant), Query { id: self.last_id, at: now, answer: None });
         }
         None
     }
@@ -93,12 +96,21 @@ mod tests {
     fn only_negative_answers_expire() {
         let mut cache = AncestryCache::default();
         assert_eq!(cache.is_ancestor(at(0), "abcd".into(), HEAD, |id, _| id == 1), None);
-        assert_eq!(cache.is_ancestor(at(0), "abcd".into(), HEAD, |_, _| panic!("asked twice")), None);
+        assert_eq!(
+            cache.is_ancestor(at(0), "abcd".into(), HEAD, |_, _| panic!("asked twice")),
+            None
+        );
         cache.answer(at(1), 1, Some(false));
-        assert_eq!(cache.is_ancestor(at(1), "abcd".into(), HEAD, |_, _| panic!("cached")), Some(false));
+        assert_eq!(
+            cache.is_ancestor(at(1), "abcd".into(), HEAD, |_, _| panic!("cached")),
+            Some(false)
+        );
         assert_eq!(cache.is_ancestor(at(4), "abcd".into(), HEAD, |_, _| true), None);
         cache.answer(at(4), 2, Some(true));
-        assert_eq!(cache.is_ancestor(at(4_000), "abcd".into(), HEAD, |_, _| panic!("cached")), Some(true));
+        assert_eq!(
+            cache.is_ancestor(at(4_000), "abcd".into(), HEAD, |_, _| panic!("cached")),
+            Some(true)
+        );
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! Reads the manifests in a directory.
 //!
-//! In: its path. Out: the files that [`listing`] selects, and a finding for each that cannot be read. Not here: the content
-//! of manifests (`manifest`), changes of the directory (`watch`).
+//! In: its path. Out: the files that [`listing`] selects, and a finding for each that cannot be
+//! read. Not here: the content of manifests (`manifest`), changes of the directory (`watch`).
 //!
-//! The root can be a symbolic link that git-sync switches at any time. It is resolved once, so that all files come from
-//! the same version. Below it the rules are those for a commit: links to files are followed if they stay inside the
-//! directory, because mounted ConfigMaps consist of such links. Links to folders and submodules are not followed.
+//! The root can be a symbolic link that git-sync switches at any time. It is resolved once, so that
+//! all files come from the same version. Below it the rules are those for a commit: links to files
+//! are followed if they stay inside the directory, because mounted ConfigMaps consist of such
+//! links. Links to folders and submodules are not followed.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -36,7 +37,8 @@ impl Listing {
         self.load_within(None)
     }
 
-    /// The same, with warnings about addresses that no node allows, if the allowed prefixes are known.
+    /// The same, with warnings about addresses that no node allows, if the allowed prefixes are
+    /// known.
     pub fn load_within(&self, allowed: Option<&[IpNet]>) -> Loaded {
         if !self.diagnostics.iter().any(Diagnostic::is_error) {
             let mut loaded = load_within(&self.files, allowed);
@@ -44,11 +46,16 @@ impl Listing {
             loaded.diagnostics.sort_by(|a, b| (&a.place, a.code).cmp(&(&b.place, b.code)));
             return loaded;
         }
-        // The unreadable file may contain the Cluster or a Node, or be included, so findings about missing objects may be wrong.
+        // The unreadable file may contain the Cluster or a Node, or be included, so findings about
+        // missing objects may be wrong.
         let missing = |code| {
             matches!(
                 code,
-                Code::NoCluster | Code::NoNodes | Code::SelectsNobody | Code::PreferUndeclared | Code::BadInclude
+                Code::NoCluster
+                    | Code::NoNodes
+                    | Code::SelectsNobody
+                    | Code::PreferUndeclared
+                    | Code::BadInclude
             )
         };
         let mut diagnostics = load(&self.files).diagnostics;
@@ -62,13 +69,16 @@ impl Listing {
 /// Reads the directory.
 pub fn read(directory: &Path) -> Listing {
     let mut listing = Listing::default();
-    let unreadable =
-        |path: &str, message: String| Diagnostic::new(Code::Unreadable, &Arc::from(path), Span::FIRST, message);
+    let unreadable = |path: &str, message: String| {
+        Diagnostic::new(Code::Unreadable, &Arc::from(path), Span::FIRST, message)
+    };
     let root = match directory.canonicalize() {
         Ok(root) => root,
         Err(error) => {
             let message = format!("cannot read {}: {error}", directory.display());
-            listing.diagnostics.push(unreadable(".", message).help("name an existing, readable directory"));
+            listing
+                .diagnostics
+                .push(unreadable(".", message).help("name an existing, readable directory"));
             return listing;
         }
     };
@@ -104,7 +114,10 @@ fn read_files(root: &Path, found: &BTreeSet<String>, listing: &mut Listing) {
     }
     let (ignores, others): (Vec<&str>, Vec<&str>) =
         found.iter().map(String::as_str).partition(|path| path.ends_with(listing::IGNORE_FILE));
-    for path in listing::outside_ignored(others.into_iter().filter(|path| listing::is_near_miss(path)), ignores) {
+    for path in listing::outside_ignored(
+        others.into_iter().filter(|path| listing::is_near_miss(path)),
+        ignores,
+    ) {
         if let Ok(Some(text)) = read_file(root, path)
             && listing::is_ours(&tree::decode(&text).0)
         {
@@ -113,10 +126,14 @@ fn read_files(root: &Path, found: &BTreeSet<String>, listing: &mut Listing) {
     }
 }
 
-/// The repository of a directory, and the directory's path in it. Without a `.git` nobody knows where a repository ends, so the folder above
-/// the directory counts.
+/// The repository of a directory, and the directory's path in it. Without a `.git` nobody knows
+/// where a repository ends, so the folder above the directory counts.
 fn repository_of(root: &Path) -> (&Path, String) {
-    let top = root.ancestors().find(|folder| folder.join(".git").exists()).or(root.parent()).unwrap_or(root);
+    let top = root
+        .ancestors()
+        .find(|folder| folder.join(".git").exists())
+        .or(root.parent())
+        .unwrap_or(root);
     (top, root.strip_prefix(top).unwrap_or(root).to_string_lossy().into_owned())
 }
 
@@ -124,10 +141,14 @@ fn repository_of(root: &Path) -> (&Path, String) {
 pub fn included(root: &Path, files: &[SourceFile]) -> BTreeSet<PathBuf> {
     let (top, place) = repository_of(root);
     let paths = sites::included_elsewhere(files).into_iter();
-    paths.filter_map(|path| include::in_repository(&place, &path)).map(|path| top.join(path)).collect()
+    paths
+        .filter_map(|path| include::in_repository(&place, &path))
+        .map(|path| top.join(path))
+        .collect()
 }
 
-/// Adds the manifests that clusters include from beside the directory. They are read as from the top of the repository.
+/// Adds the manifests that clusters include from beside the directory. They are read as from the
+/// top of the repository.
 fn add_included(root: &Path, listing: &mut Listing) {
     let (top, place) = repository_of(root);
     let (mut found, mut shared) = (BTreeSet::new(), Listing::default());
@@ -148,7 +169,9 @@ fn add_included(root: &Path, listing: &mut Listing) {
     }
     read_files(top, &found, &mut shared);
     let seen = |path: &str| include::seen_from(&place, path);
-    listing.files.extend(shared.files.into_iter().map(|file| SourceFile { path: seen(&file.path), ..file }));
+    listing
+        .files
+        .extend(shared.files.into_iter().map(|file| SourceFile { path: seen(&file.path), ..file }));
     listing.diagnostics.extend(shared.diagnostics.into_iter().map(|mut it| {
         it.place.file = seen(&it.place.file).into();
         it
@@ -178,13 +201,17 @@ fn walk(root: &Path, folder: &str, diagnostics: &mut Vec<Diagnostic>) -> BTreeSe
             Err(error) => {
                 let path = if prefix.is_empty() { "." } else { prefix.trim_end_matches('/') };
                 let message = format!("cannot read this directory: {error}");
-                let unreadable = Diagnostic::new(Code::Unreadable, &Arc::from(path), Span::FIRST, message);
-                diagnostics.push(unreadable.help("give this user read access, or move it out of the source directory"));
+                let unreadable =
+                    Diagnostic::new(Code::Unreadable, &Arc::from(path), Span::FIRST, message);
+                diagnostics
+                    .push(unreadable.help(
+                        "give this user read access, or move it out of the source directory",
+                    ));
                 continue;
             }
         };
-        // A submodule's manifests are in no commit of this repository. Its `.git` is a file, or a folder if an existing
-        // clone was added as the submodule.
+        // A submodule's manifests are in no commit of this repository. Its `.git` is a file, or a
+        // folder if an existing clone was added as the submodule.
         let git = folder.join(".git");
         if !prefix.is_empty() && (git.is_file() || is_clone && git.join("HEAD").is_file()) {
             if has_manifests(&folder) {
@@ -198,16 +225,22 @@ fn walk(root: &Path, folder: &str, diagnostics: &mut Vec<Diagnostic>) -> BTreeSe
             let name = entry.file_name().to_string_lossy().into_owned();
             ignored |= name == listing::IGNORE_FILE;
             let path = format!("{prefix}{name}");
-            // `file_type` does not follow links, so a link to a parent folder causes no endless loop.
+            // `file_type` does not follow links, so a link to a parent folder causes no endless
+            // loop.
             match entry.file_type() {
                 Ok(kind) if kind.is_dir() => {
                     if listing::is_input_folder(&name) {
                         below.push((format!("{path}/"), entry.path()));
                     }
                 }
-                Ok(kind) if kind.is_symlink() && listing::is_input_folder(&name) && entry.path().is_dir() => {
+                Ok(kind)
+                    if kind.is_symlink()
+                        && listing::is_input_folder(&name)
+                        && entry.path().is_dir() =>
+                {
                     // The files of a folder in this directory count where they are.
-                    let is_read = entry.path().canonicalize().is_ok_and(|target| target.starts_with(root));
+                    let is_read =
+                        entry.path().canonicalize().is_ok_and(|target| target.starts_with(root));
                     if !is_read && has_manifests(&entry.path()) {
                         diagnostics.push(Refusal::FolderLink.warning(&path));
                     }
@@ -228,20 +261,27 @@ fn walk(root: &Path, folder: &str, diagnostics: &mut Vec<Diagnostic>) -> BTreeSe
 fn read_file(root: &Path, path: &str) -> Result<Option<Vec<u8>>, Refusal> {
     links::named(path)?;
     let target = match entry_at(&root.join(path)) {
-        Some(EntryKind::Link(target)) => match links::follow(path, &target, |path| entry_at(&root.join(path)))? {
-            Some(file) => root.join(file),
-            None => return Ok(None),
-        },
+        Some(EntryKind::Link(target)) => {
+            match links::follow(path, &target, |path| entry_at(&root.join(path)))? {
+                Some(file) => root.join(file),
+                None => return Ok(None),
+            }
+        }
         _ => root.join(path),
     };
-    let unreadable = |error: io::Error| Refusal::Unreadable(format!("cannot read this file: {error}"));
+    let unreadable =
+        |error: io::Error| Refusal::Unreadable(format!("cannot read this file: {error}"));
     // Reading a pipe or a device may block for ever.
     if !fs::metadata(&target).map_err(unreadable)?.is_file() {
         return Err(Refusal::Unreadable("this is not a regular file".to_owned()));
     }
     let mut text = Vec::new();
     let limit = MAX_FILE_BYTES as u64 + 1;
-    fs::File::open(&target).map_err(unreadable)?.take(limit).read_to_end(&mut text).map_err(unreadable)?;
+    fs::File::open(&target)
+        .map_err(unreadable)?
+        .take(limit)
+        .read_to_end(&mut text)
+        .map_err(unreadable)?;
     Ok(Some(text))
 }
 
@@ -282,7 +322,8 @@ mod tests {
         write(root.path(), ".git/HEAD", "ref: refs/heads/main");
         write(root.path(), "clone/.git/HEAD", "ref: refs/heads/main");
         write(root.path(), "clone/a.yaml", "kind: Nonsense");
-        fs::write(root.path().join(std::ffi::OsStr::from_bytes(b"b\xe4d.yaml")), "apiVersion: v1").unwrap();
+        fs::write(root.path().join(std::ffi::OsStr::from_bytes(b"b\xe4d.yaml")), "apiVersion: v1")
+            .unwrap();
         let listing = read(root.path());
         assert_eq!(paths(&listing), ["ok.yaml"]);
         let findings: Vec<_> = listing.diagnostics.iter().map(ToString::to_string).collect();
@@ -306,10 +347,15 @@ mod tests {
         symlink("loop.yaml", root.path().join("loop.yaml")).unwrap();
         let listing = read(root.path());
         assert_eq!(paths(&listing), ["inside.yaml", "pools/a.yaml"]);
-        let codes: Vec<_> = listing.diagnostics.iter().map(|d| (d.place.file.as_ref(), d.code)).collect();
+        let codes: Vec<_> =
+            listing.diagnostics.iter().map(|d| (d.place.file.as_ref(), d.code)).collect();
         assert_eq!(
             codes,
-            [("dangling.yml", Code::Unreadable), ("loop.yaml", Code::Unreadable), ("out.yaml", Code::Link)]
+            [
+                ("dangling.yml", Code::Unreadable),
+                ("loop.yaml", Code::Unreadable),
+                ("out.yaml", Code::Link)
+            ]
         );
         assert_eq!(listing.load().desired, None);
     }

@@ -1,7 +1,9 @@
-//! The port to git. It runs jobs in child processes and returns outcomes through a callback, so no caller waits.
+//! The port to git. It runs jobs in child processes and returns outcomes through a callback, so no
+//! caller waits.
 //!
-//! In: jobs. Out: [`Outcome`]s, passed to the function given to [`GitPort::new`], from a thread of the port. Not here:
-//! the work itself ([`child`]), when to fetch or to push (`source`, `status::scribe`).
+//! In: jobs. Out: [`Outcome`]s, passed to the function given to [`GitPort::new`], from a thread of
+//! the port. Not here: the work itself ([`child`]), when to fetch or to push (`source`,
+//! `status::scribe`).
 //!
 //! ```text
 //!  callers  ──submit──▶ lane `source` ──▶ child per job ──▶ git ──▶ server
@@ -12,8 +14,8 @@
 //!      └────deliver──────┴── one thread each, a few jobs wait, a child without progress is killed
 //! ```
 //!
-//! The lanes are independent, so that a hanging server of one does not delay the others. Each lane accepts a limited number of
-//! waiting jobs and refuses more.
+//! The lanes are independent, so that a hanging server of one does not delay the others. Each lane
+//! accepts a limited number of waiting jobs and refuses more.
 
 #![expect(clippy::disallowed_methods, reason = "the shell reads clocks")]
 
@@ -65,9 +67,12 @@ use super::own_cluster::OwnCluster;
 use crate::host::lifelines::Way;
 use crate::system::thread::Joined;
 use protocol::{
-    Answer, Commit, Content, History, Job, Line, Prove, Pull, Renewal, Request, TicketJob, TreeFile, Trust, Voters,
+    Answer, Commit, Content, History, Job, Line, Prove, Pull, Renewal, Request, TicketJob,
+    TreeFile, Trust, Voters,
 };
-use rendezvip_core::manifest::agent_file::{self, Author, GitSource, GitStatus, Remote, Source, StatusTarget};
+use rendezvip_core::manifest::agent_file::{
+    self, Author, GitSource, GitStatus, Remote, Source, StatusTarget,
+};
 use rendezvip_core::manifest::desired::Desired;
 use rendezvip_core::manifest::diagnostic;
 use rendezvip_core::manifest::tree::MAX_FILE_BYTES;
@@ -83,8 +88,8 @@ use rendezvip_core::status::Snapshot;
 use rendezvip_core::status::files::Files;
 use rendezvip_core::status::scribe::Written;
 
-/// Maximum duration of a job. A first fetch over a slow line may take long, as long as it makes progress. Only a server
-/// that sends a few bytes now and then reaches this limit.
+/// Maximum duration of a job. A first fetch over a slow line may take long, as long as it makes
+/// progress. Only a server that sends a few bytes now and then reaches this limit.
 pub const LIMIT: Duration = Duration::from_secs(3600);
 
 /// Maximum time in which a server answers [`reach`].
@@ -96,7 +101,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The directories in which a systemd service finds programs, for a daemon without `PATH`.
 const PROGRAMS: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Maximum number of packs in the mirror. With more, they are merged. The same limit as in `git gc`.
+/// Maximum number of packs in the mirror. With more, they are merged. The same limit as in
+/// `git gc`.
 const PACKS: usize = 50;
 
 /// Maximum number of loose objects in one of their 256 folders. The same limit as in `git gc`.
@@ -108,7 +114,8 @@ const TICKET_IDLE: Duration = Duration::from_secs(1);
 /// Pause after a failed attempt to merge packs.
 const REPACK_RETRY: Duration = Duration::from_secs(3600);
 
-/// After everything was fetched into a new mirror in vain, the pause is this many times as long as that took.
+/// After everything was fetched into a new mirror in vain, the pause is this many times as long as
+/// that took.
 const RENEWAL_PAUSE: u32 = 10;
 
 /// Number of further attempts to read the history of nodes, one per second.
@@ -126,7 +133,8 @@ const LONGEST_LINE: usize = 512 << 20;
 /// Paths and limits of the port.
 #[derive(Debug, Clone)]
 pub struct GitConfig {
-    /// The program that has the hidden command. By default the running binary, even if its file was replaced.
+    /// The program that has the hidden command. By default the running binary, even if its file was
+    /// replaced.
     pub program: PathBuf,
     /// The state directory, which contains the mirror and the home folders of the children.
     pub state_dir: PathBuf,
@@ -145,7 +153,8 @@ pub struct GitConfig {
 }
 
 impl GitConfig {
-    /// Reads the settings from a node configuration. `node` is the default author of status commits.
+    /// Reads the settings from a node configuration. `node` is the default author of status
+    /// commits.
     pub fn new(file: &agent_file::AgentFile, node: &NodeName) -> Self {
         let source = match &file.source {
             Source::Directory(_) => None,
@@ -168,14 +177,22 @@ impl GitConfig {
         }
     }
 
-    /// A node that signs the status, or lists the keys of others, believes only those on the status branch.
+    /// A node that signs the status, or lists the keys of others, believes only those on the status
+    /// branch.
     fn trust(&self) -> Option<Trust> {
-        let status =
-            self.status_branch().filter(|it| it.signing_key_file.is_some() || it.allowed_signers_file.is_some())?;
-        let of_source = self.source.as_ref().and_then(|source| source.verify.allowed_signers_file.as_ref());
+        let status = self
+            .status_branch()
+            .filter(|it| it.signing_key_file.is_some() || it.allowed_signers_file.is_some())?;
+        let of_source =
+            self.source.as_ref().and_then(|source| source.verify.allowed_signers_file.as_ref());
         Some(Trust {
             signing_key_file: status.signing_key_file.clone(),
-            allowed_signers_files: status.allowed_signers_file.iter().chain(of_source).cloned().collect(),
+            allowed_signers_files: status
+                .allowed_signers_file
+                .iter()
+                .chain(of_source)
+                .cloned()
+                .collect(),
             gossip_key_file: self.gossip_key_file.clone(),
         })
     }
@@ -193,7 +210,8 @@ impl GitConfig {
 pub enum Outcome {
     /// Result of [`GitPort::pull`], with the number of the attempt, for `Source::observe`.
     Pulled(u64, Seen),
-    /// Result of [`GitPort::write_status`], for `Scribe::done`. The problem goes to the log and into the node's note.
+    /// Result of [`GitPort::write_status`], for `Scribe::done`. The problem goes to the log and
+    /// into the node's note.
     StatusWritten(Written, Option<Problem>),
     /// Result of [`GitPort::descends`], with the id given there.
     Descends(u64, Result<bool, Problem>),
@@ -221,10 +239,12 @@ enum Task {
 #[derive(Debug)]
 pub struct GitPort {
     source: Lane,
-    /// Reading the history of a large repository takes minutes, in which the source must be fetched.
+    /// Reading the history of a large repository takes minutes, in which the source must be
+    /// fetched.
     history: Lane,
     status: Lane,
-    /// The first VIP may wait for the voters, which therefore wait for no other job and have a repository of their own.
+    /// The first VIP may wait for the voters, which therefore wait for no other job and have a
+    /// repository of their own.
     voters: Lane,
     /// The same holds for the ticket of a pair.
     ticket: Lane,
@@ -234,25 +254,47 @@ pub struct GitPort {
 
 impl GitPort {
     /// Starts the lanes. Their threads call `deliver`, which should only pass the outcome on.
-    pub fn new(config: GitConfig, deliver: impl Fn(Outcome) + Send + Sync + 'static) -> Result<Self, Problem> {
+    pub fn new(
+        config: GitConfig,
+        deliver: impl Fn(Outcome) + Send + Sync + 'static,
+    ) -> Result<Self, Problem> {
         for lane in ["source", "status", "voters", "ticket", "way"] {
             let home = home(&config, lane);
             std::fs::create_dir_all(&home).map_err(|error| {
-                Problem::new(Code::StateUnusable, format!("{} cannot be made: {error}", home.display()))
+                Problem::new(
+                    Code::StateUnusable,
+                    format!("{} cannot be made: {error}", home.display()),
+                )
             })?;
         }
         // Leftovers of an interrupted renewal.
-        for leftover in ["mirror.new", "mirror.old", "voters.new", "voters.old", "ticket.new", "ticket.old"] {
+        for leftover in
+            ["mirror.new", "mirror.old", "voters.new", "voters.old", "ticket.new", "ticket.old"]
+        {
             let _ = std::fs::remove_dir_all(config.state_dir.join(leftover));
         }
-        let (mirror, shallow) = (Mirror::new("mirror.git"), Mirror::shallow("voters.git", "voters"));
+        let (mirror, shallow) =
+            (Mirror::new("mirror.git"), Mirror::shallow("voters.git", "voters"));
         let has_status_branch = matches!(config.status, Some(StatusTarget::Git(_)));
-        let (config, deliver): (_, Arc<dyn Fn(Outcome) + Send + Sync>) = (Arc::new(config), Arc::new(deliver));
-        let lane = |name, mirror| Lane::start(name, Arc::clone(&config), Arc::clone(mirror), Arc::clone(&deliver));
-        let [source, history, status] = ["git-source", "git-history", "git-status"].map(|name| lane(name, &mirror));
-        let (voters, ticket) =
-            (lane("git-voters", &shallow)?, lane("git-ticket", &Mirror::shallow("ticket.git", "ticket"))?);
-        Ok(Self { source: source?, history: history?, status: status?, voters, ticket, has_status_branch })
+        let (config, deliver): (_, Arc<dyn Fn(Outcome) + Send + Sync>) =
+            (Arc::new(config), Arc::new(deliver));
+        let lane = |name, mirror| {
+            Lane::start(name, Arc::clone(&config), Arc::clone(mirror), Arc::clone(&deliver))
+        };
+        let [source, history, status] =
+            ["git-source", "git-history", "git-status"].map(|name| lane(name, &mirror));
+        let (voters, ticket) = (
+            lane("git-voters", &shallow)?,
+            lane("git-ticket", &Mirror::shallow("ticket.git", "ticket"))?,
+        );
+        Ok(Self {
+            source: source?,
+            history: history?,
+            status: status?,
+            voters,
+            ticket,
+            has_status_branch,
+        })
     }
 
     /// Fetches the source. Returns false if too many jobs wait; there is no outcome then.
@@ -275,28 +317,33 @@ impl GitPort {
         self.status.submit(Task::WriteStatus(Box::new(snapshot), history))
     }
 
-    /// Reads which voters the status branch names for a cluster. Returns false if the status has no branch, or if too many jobs wait.
+    /// Reads which voters the status branch names for a cluster. Returns false if the status has no
+    /// branch, or if too many jobs wait.
     pub fn read_voters(&self, cluster: &ClusterName) -> bool {
         self.has_status_branch && self.voters.submit(Task::ReadVoters(cluster.clone()))
     }
 
-    /// Asks about the ticket of a cluster, and ends the request before. Returns false if too many jobs wait.
+    /// Asks about the ticket of a cluster, and ends the request before. Returns false if too many
+    /// jobs wait.
     pub fn ticket(&self, cluster: ClusterName, request: Box<TicketRequest>) -> bool {
         self.ticket.at_work.kill();
         self.ticket.submit(Task::Ticket(cluster, request))
     }
 
-    /// Finds the addresses through which the node reaches its ticket. Returns false if too many jobs wait.
+    /// Finds the addresses through which the node reaches its ticket. Returns false if too many
+    /// jobs wait.
     pub fn find_way(&self) -> bool {
         self.history.submit(Task::Way)
     }
 
-    /// Fetches the status branch with its history, so that this node can write it at once when the scribe dies. There is no outcome.
+    /// Fetches the status branch with its history, so that this node can write it at once when the
+    /// scribe dies. There is no outcome.
     pub fn fetch_status(&self) -> bool {
         self.has_status_branch && self.status.submit(Task::FetchStatus)
     }
 
-    /// Asks whether `descendant` descends from the commit whose hash starts with `ancestor`. The outcome contains `id`.
+    /// Asks whether `descendant` descends from the commit whose hash starts with `ancestor`. The
+    /// outcome contains `id`.
     pub fn descends(&self, id: u64, ancestor: String, descendant: CommitHash) -> bool {
         self.source.submit(Task::Descends(id, ancestor, descendant))
     }
@@ -307,11 +354,17 @@ impl GitPort {
     }
 }
 
-/// Asks the servers of source and status whether this node may fetch and push, and changes nothing there. Returns an answer for each URL.
-/// `scratch` is an empty folder.
-pub fn reach(file: &agent_file::AgentFile, me: &NodeName, scratch: &Path) -> Vec<(String, Result<(), Problem>)> {
-    let config = GitConfig { state_dir: scratch.to_owned(), limit: REACH_LIMIT, ..GitConfig::new(file, me) };
-    let source = config.source.as_ref().map(|source| (source.remote.clone(), Job::Ask(source.reference())));
+/// Asks the servers of source and status whether this node may fetch and push, and changes nothing
+/// there. Returns an answer for each URL. `scratch` is an empty folder.
+pub fn reach(
+    file: &agent_file::AgentFile,
+    me: &NodeName,
+    scratch: &Path,
+) -> Vec<(String, Result<(), Problem>)> {
+    let config =
+        GitConfig { state_dir: scratch.to_owned(), limit: REACH_LIMIT, ..GitConfig::new(file, me) };
+    let source =
+        config.source.as_ref().map(|source| (source.remote.clone(), Job::Ask(source.reference())));
     let status = config.status.as_ref().and_then(|status| match status {
         StatusTarget::Git(git) => Some((git.remote.clone(), Job::AskToPush(git.branch.clone()))),
         StatusTarget::Directory(_) => None,
@@ -319,7 +372,8 @@ pub fn reach(file: &agent_file::AgentFile, me: &NodeName, scratch: &Path) -> Vec
     let _ = rights::withhold();
     let worker = Worker::new(Arc::new(config), Mirror::new("mirror.git"));
     let ask = |(remote, job): (Remote, Job)| {
-        let made = std::fs::create_dir_all(home(&worker.config, "source")).map_err(|error| helper(&error));
+        let made =
+            std::fs::create_dir_all(home(&worker.config, "source")).map_err(|error| helper(&error));
         let answer = made.and_then(|()| match worker.ask("source", &remote, job) {
             Answer::Permitted => Ok(()),
             other => Err(unexpected(other)),
@@ -344,7 +398,8 @@ struct AtWork {
 }
 
 impl AtWork {
-    /// Kills the child and all processes that it started. A child that has just started may not have its own group yet.
+    /// Kills the child and all processes that it started. A child that has just started may not
+    /// have its own group yet.
     fn kill(&self) {
         if let Some(child) = self.child.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
             let _ = killpg(group(child), Signal::SIGKILL);
@@ -352,8 +407,8 @@ impl AtWork {
         }
     }
 
-    /// Waits for the end of a killed child. In a container without an init process, this process inherits the children
-    /// of the child.
+    /// Waits for the end of a killed child. In a container without an init process, this process
+    /// inherits the children of the child.
     fn reap(&self) {
         if let Some(mut child) = self.child.lock().unwrap_or_else(PoisonError::into_inner).take() {
             let _ = child.wait();
@@ -386,8 +441,10 @@ impl Lane {
         let (jobs, waiting) = sync_channel(WAITING);
         let worker = Worker::new(config, mirror);
         let at_work = Arc::clone(&worker.at_work);
-        let thread = Joined::start(name, move || worker.run(&waiting, &*deliver))
-            .map_err(|error| Problem::new(Code::HelperFailed, format!("no thread could be started: {error}")))?;
+        let thread =
+            Joined::start(name, move || worker.run(&waiting, &*deliver)).map_err(|error| {
+                Problem::new(Code::HelperFailed, format!("no thread could be started: {error}"))
+            })?;
         Ok(Self { jobs, at_work, _thread: thread })
     }
 
@@ -410,7 +467,8 @@ struct Mirror {
     name: &'static str,
     /// For a repository that keeps only the newest commits: the one lane that uses it.
     shallow_lane: Option<&'static str>,
-    /// Only one lane merges packs, and only while the others are idle, because libgit2 may have a pack open.
+    /// Only one lane merges packs, and only while the others are idle, because libgit2 may have a
+    /// pack open.
     in_use: RwLock<()>,
     /// A lane found damage that the lane of the source has to repair.
     is_damaged: AtomicBool,
@@ -448,7 +506,14 @@ impl Worker {
     fn new(config: Arc<GitConfig>, mirror: Arc<Mirror>) -> Self {
         let renewed = Cell::new(Renewed { has_helped: true, pause_until: Instant::now() });
         let own_cluster = RefCell::new(config.own_cluster.clone());
-        Self { config, mirror, at_work: Arc::default(), renewed, is_checked: Cell::new(false), own_cluster }
+        Self {
+            config,
+            mirror,
+            at_work: Arc::default(),
+            renewed,
+            is_checked: Cell::new(false),
+            own_cluster,
+        }
     }
 
     fn run(&self, waiting: &Receiver<Task>, deliver: &dyn Fn(Outcome)) {
@@ -493,11 +558,12 @@ impl Worker {
         }
     }
 
-    /// Merges the packs of the mirror if there are too many, or prunes a shallow repository. If the other lane is busy, this happens
-    /// after its next job.
+    /// Merges the packs of the mirror if there are too many, or prunes a shallow repository. If the
+    /// other lane is busy, this happens after its next job.
     fn repack(&self) -> Result<(), Problem> {
         let mirror = self.mirror_path();
-        let has_old_commits = self.mirror.shallow_lane.is_some() && transport::has_old_commits(&mirror);
+        let has_old_commits =
+            self.mirror.shallow_lane.is_some() && transport::has_old_commits(&mirror);
         if !has_old_commits && !is_cluttered(&mirror) {
             return Ok(());
         }
@@ -524,31 +590,45 @@ impl Worker {
         Some(match task {
             Task::Pull(attempt) => {
                 let id = attempt.id;
-                let Some(source) = source else { return Some(Outcome::Pulled(id, Seen::Failed(no_source()))) };
+                let Some(source) = source else {
+                    return Some(Outcome::Pulled(id, Seen::Failed(no_source())));
+                };
                 let (known, runs, after) = (attempt.known, attempt.activated, attempt.after);
                 let job = Job::Pull(Box::new(Pull {
                     reference: source.reference(),
-                    pin: attempt.at.or(source.commit.as_ref().and_then(|commit| commit.parse().ok())),
+                    pin: attempt
+                        .at
+                        .or(source.commit.as_ref().and_then(|commit| commit.parse().ok())),
                     verify: source.verify.clone(),
                     path,
                     known: attempt.known,
                     activated: attempt.activated,
                     accepted: attempt.accepted,
-                    status: self.config.status_branch().map(|git| git.remote.clone()).filter(|it| *it != source.remote),
+                    status: self
+                        .config
+                        .status_branch()
+                        .map(|git| git.remote.clone())
+                        .filter(|it| *it != source.remote),
                 }));
                 let answer = self.ask("source", &source.remote, job);
                 if let Answer::Pulled { way, .. } = &answer {
-                    *self.at_work.way.lock().unwrap_or_else(PoisonError::into_inner) = Some(way.clone());
+                    *self.at_work.way.lock().unwrap_or_else(PoisonError::into_inner) =
+                        Some(way.clone());
                 }
                 let seen = seen(answer, source.label(), &mut self.own_cluster.borrow_mut());
                 match known.filter(|_| matches!(seen, Seen::Unchanged) && !after.is_empty()) {
-                    Some(commit) => Outcome::Pulled(id, self.prove(Prove { branch: None, commit, runs, after })),
+                    Some(commit) => {
+                        Outcome::Pulled(id, self.prove(Prove { branch: None, commit, runs, after }))
+                    }
                     None => Outcome::Pulled(id, seen),
                 }
             }
             Task::Descends(id, ancestor, descendant) => {
-                let Some(source) = source else { return Some(Outcome::Descends(id, Err(no_source()))) };
-                let answer = self.ask("source", &source.remote, Job::Descends { ancestor, descendant });
+                let Some(source) = source else {
+                    return Some(Outcome::Descends(id, Err(no_source())));
+                };
+                let answer =
+                    self.ask("source", &source.remote, Job::Descends { ancestor, descendant });
                 Outcome::Descends(
                     id,
                     match answer {
@@ -558,7 +638,9 @@ impl Worker {
                 )
             }
             Task::History(commit, nodes) => {
-                let Some(source) = source else { return Some(Outcome::History(nodes, Err(no_source()))) };
+                let Some(source) = source else {
+                    return Some(Outcome::History(nodes, Err(no_source())));
+                };
                 let ask = || match self.ask(
                     "source",
                     &source.remote,
@@ -568,9 +650,11 @@ impl Worker {
                     other => Err(unexpected(other)),
                 };
                 let mut history = ask();
-                // An error here would hide an earlier cluster. The other lane may only be replacing a damaged mirror.
+                // An error here would hide an earlier cluster. The other lane may only be replacing
+                // a damaged mirror.
                 for _ in 0..HISTORY_RETRIES {
-                    let is_late = history.as_ref().is_err_and(|problem| problem.code == Code::TimedOut);
+                    let is_late =
+                        history.as_ref().is_err_and(|problem| problem.code == Code::TimedOut);
                     if history.is_ok() || is_late || self.at_work.stop.load(Ordering::SeqCst) {
                         break;
                     }
@@ -582,14 +666,19 @@ impl Worker {
             Task::WriteStatus(snapshot, history) => self.write_status(snapshot, history, path),
             Task::ReadVoters(cluster) => {
                 let git = self.config.status_branch()?;
-                match self.ask("voters", &git.remote, Job::Voters(Voters { branch: git.branch.clone(), path, cluster }))
-                {
+                match self.ask(
+                    "voters",
+                    &git.remote,
+                    Job::Voters(Voters { branch: git.branch.clone(), path, cluster }),
+                ) {
                     Answer::Voters(text) => Outcome::Voters(Ok(text)),
                     other => Outcome::Voters(Err(unexpected(other))),
                 }
             }
             Task::Ticket(cluster, request) => {
-                let found = self.ask_ticket(&cluster, &request).map_err(|problem| shorten(problem.to_string()));
+                let found = self
+                    .ask_ticket(&cluster, &request)
+                    .map_err(|problem| shorten(problem.to_string()));
                 Outcome::Ticket(News::Answer(*request, found))
             }
             Task::Way => match self.ask("way", &self.config.status_branch()?.remote, Job::Way) {
@@ -606,7 +695,12 @@ impl Worker {
     }
 
     fn ask_ticket(&self, cluster: &ClusterName, request: &TicketRequest) -> Result<Found, Problem> {
-        let missing = || Problem::new(Code::Unsupported, "the node configuration has no `status.git` for the ticket");
+        let missing = || {
+            Problem::new(
+                Code::Unsupported,
+                "the node configuration has no `status.git` for the ticket",
+            )
+        };
         let git = self.config.status_branch().ok_or_else(missing)?;
         let job = TicketJob {
             branch: ticket::branch(&git.branch, cluster),
@@ -633,7 +727,12 @@ impl Worker {
             Answer::Proofs(proofs) => Seen::Proofs(proofs),
             other => {
                 let why = unexpected(other).to_string();
-                Seen::Proofs(after.into_iter().map(|cluster| (cluster, Proof::Unreadable(why.clone()))).collect())
+                Seen::Proofs(
+                    after
+                        .into_iter()
+                        .map(|cluster| (cluster, Proof::Unreadable(why.clone())))
+                        .collect(),
+                )
             }
         }
     }
@@ -645,7 +744,14 @@ impl Worker {
                 let job = Job::Write { directory: directory.clone(), snapshot, history };
                 self.ask("status", &Remote::default(), job)
             }
-            Some(StatusTarget::Git(GitStatus { remote, branch, author, message_prefix, signing_key_file, .. })) => {
+            Some(StatusTarget::Git(GitStatus {
+                remote,
+                branch,
+                author,
+                message_prefix,
+                signing_key_file,
+                ..
+            })) => {
                 let job = Commit {
                     branch: branch.clone(),
                     source: self.config.source.as_ref().map(|source| mirrored(&source.reference())),
@@ -660,12 +766,16 @@ impl Worker {
             }
         };
         match answer {
-            Answer::Committed(_) | Answer::Wrote => Outcome::StatusWritten(Written::Committed, None),
+            Answer::Committed(_) | Answer::Wrote => {
+                Outcome::StatusWritten(Written::Committed, None)
+            }
             Answer::Same => Outcome::StatusWritten(Written::Unchanged, None),
             Answer::Paced(wait) => Outcome::StatusWritten(Written::Paced(wait), None),
             Answer::Lost => {
-                let problem =
-                    Problem::new(Code::PushFailed, "other nodes pushed to the status branch first, in every try");
+                let problem = Problem::new(
+                    Code::PushFailed,
+                    "other nodes pushed to the status branch first, in every try",
+                );
                 Outcome::StatusWritten(Written::Failed, Some(problem))
             }
             other => Outcome::StatusWritten(Written::Failed, Some(unexpected(other))),
@@ -714,25 +824,34 @@ impl Worker {
         self.at_work.kill();
         self.at_work.reap();
         let result = result.map_err(|problem| match problem.code {
-            Code::TimedOut if is_local => Problem::new(Code::StateUnusable, "the mirror cannot be read in time"),
+            Code::TimedOut if is_local => {
+                Problem::new(Code::StateUnusable, "the mirror cannot be read in time")
+            }
             _ => problem,
         });
         let answer = result.unwrap_or_else(Answer::Failed);
         self.is_checked.set(!matches!(answer, Answer::Failed(_)));
         if let Some(start) = renewing {
             let has_helped = !matches!(answer, Answer::Failed(_));
-            self.renewed.set(Renewed { has_helped, pause_until: Instant::now() + start.elapsed() * RENEWAL_PAUSE });
+            self.renewed.set(Renewed {
+                has_helped,
+                pause_until: Instant::now() + start.elapsed() * RENEWAL_PAUSE,
+            });
             if has_helped {
-                tracing::warn!("the local copy of the repository was damaged; the node fetched it again");
+                tracing::warn!(
+                    "the local copy of the repository was damaged; the node fetched it again"
+                );
             }
-        } else if matches!(&answer, Answer::Failed(problem) if problem.code == Code::StateUnusable) {
+        } else if matches!(&answer, Answer::Failed(problem) if problem.code == Code::StateUnusable)
+        {
             self.mirror.is_damaged.store(true, Ordering::SeqCst);
         }
         answer
     }
 
-    /// The lane of the source replaces a damaged mirror. Without a repository as the source, the lane of the status does. The lanes of
-    /// the voters and of the ticket replace their own repositories.
+    /// The lane of the source replaces a damaged mirror. Without a repository as the source, the
+    /// lane of the status does. The lanes of the voters and of the ticket replace their own
+    /// repositories.
     fn renewal(&self, job: &Job) -> Renewal {
         let is_responsible = match job {
             Job::Pull(_) | Job::Voters(_) | Job::Ticket(_) => true,
@@ -752,15 +871,23 @@ impl Worker {
 
     fn start(&self, home_of: &str) -> Result<(OwnedFd, OwnedFd), Problem> {
         let mut command = Command::new(&self.config.program);
-        command.arg(protocol::COMMAND).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        // The child changes its directory itself. With `current_dir`, a static build forks, which copies the daemon's page tables.
+        command
+            .arg(protocol::COMMAND)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
+        // The child changes its directory itself. With `current_dir`, a static build forks, which
+        // copies the daemon's page tables.
         command.env_clear().env("HOME", home(&self.config, home_of));
         command.env("PATH", std::env::var_os("PATH").unwrap_or_else(|| PROGRAMS.into()));
-        for name in ["https_proxy", "http_proxy", "no_proxy", "HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY"] {
+        for name in
+            ["https_proxy", "http_proxy", "no_proxy", "HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY"]
+        {
             command.envs(std::env::var_os(name).map(|value| (name, value)));
         }
         let mut held = self.at_work.child.lock().unwrap_or_else(PoisonError::into_inner);
-        // Checked under the lock, because dropping the port sets the flag before it kills the child.
+        // Checked under the lock, because dropping the port sets the flag before it kills the
+        // child.
         if self.at_work.stop.load(Ordering::SeqCst) {
             return Err(Problem::new(Code::HelperFailed, "the daemon ends"));
         }
@@ -774,7 +901,8 @@ impl Worker {
         Ok((input.into(), output.into()))
     }
 
-    /// Writes the request and reads until the answer. `input` stays open meanwhile, because closing it ends the child.
+    /// Writes the request and reads until the answer. `input` stays open meanwhile, because closing
+    /// it ends the child.
     fn converse(
         &self,
         remote: &Remote,
@@ -789,7 +917,10 @@ impl Worker {
             let what = if now >= end { "was not done" } else { "did not answer" };
             Problem::new(
                 Code::TimedOut,
-                format!("{} {what} within {seconds} s", agent_file::without_credentials(&remote.url)),
+                format!(
+                    "{} {what} within {seconds} s",
+                    agent_file::without_credentials(&remote.url)
+                ),
             )
         };
         let mut written = 0;
@@ -806,7 +937,8 @@ impl Worker {
             if written < request.len() {
                 waits.push(PollFd::new(input.as_fd(), PollFlags::POLLOUT));
             }
-            let wait = PollTimeout::try_from(until - now + Duration::from_millis(1)).unwrap_or(PollTimeout::MAX);
+            let wait = PollTimeout::try_from(until - now + Duration::from_millis(1))
+                .unwrap_or(PollTimeout::MAX);
             match poll(&mut waits, wait) {
                 Ok(_) | Err(Errno::EINTR) => {}
                 Err(error) => return Err(helper(&error)),
@@ -822,7 +954,10 @@ impl Worker {
                 Ok(0) => return Err(helper(&"it ended without an answer")),
                 Ok(count) => count,
                 Err(error)
-                    if matches!(error.kind(), std::io::ErrorKind::WouldBlock | std::io::ErrorKind::Interrupted) =>
+                    if matches!(
+                        error.kind(),
+                        std::io::ErrorKind::WouldBlock | std::io::ErrorKind::Interrupted
+                    ) =>
                 {
                     continue;
                 }
@@ -858,7 +993,8 @@ fn mirrored(reference: &str) -> String {
 /// Whether the mirror has so many packs or loose objects that reads become slow.
 fn is_cluttered(mirror: &Path) -> bool {
     let files = |folder: &str, ending: &str| {
-        let entries = std::fs::read_dir(mirror.join("objects").join(folder)).into_iter().flatten().flatten();
+        let entries =
+            std::fs::read_dir(mirror.join("objects").join(folder)).into_iter().flatten().flatten();
         entries.filter(|entry| entry.file_name().to_string_lossy().ends_with(ending)).count()
     };
     // Hashes are distributed evenly, so one folder is enough for an estimate.
@@ -894,10 +1030,14 @@ impl FromIterator<TreeFile> for Listing {
         let mut listing = Self::default();
         for TreeFile { path, content } in files {
             match content {
-                Content::Text(text) => listing.files.push(SourceFile { path, text: text.into_bytes() }),
+                Content::Text(text) => {
+                    listing.files.push(SourceFile { path, text: text.into_bytes() })
+                }
                 Content::Bytes(text) => listing.files.push(SourceFile { path, text }),
                 // The reader recognises a file that is too large by its length alone.
-                Content::TooLong => listing.files.push(SourceFile { path, text: vec![b' '; MAX_FILE_BYTES + 1] }),
+                Content::TooLong => {
+                    listing.files.push(SourceFile { path, text: vec![b' '; MAX_FILE_BYTES + 1] })
+                }
                 Content::Refused(refusal) => listing.diagnostics.push(refusal.at(&path)),
             }
         }
@@ -905,18 +1045,24 @@ impl FromIterator<TreeFile> for Listing {
     }
 }
 
-/// The desired state in the files, or the first problems as text: `file:line:col: error[RVnnnn]: …`.
+/// The desired state in the files, or the first problems as text:
+/// `file:line:col: error[RVnnnn]: …`.
 pub fn judge(loaded: Loaded) -> Result<Arc<Desired>, Problem> {
     for warning in loaded.diagnostics.iter().filter(|it| it.code == diagnostic::Code::PassedOver) {
         tracing::warn!(%warning, "a file that looks like a manifest has no effect");
     }
-    let errors: Vec<_> = loaded.diagnostics.iter().filter(|diagnostic| diagnostic.is_error()).collect();
+    let errors: Vec<_> =
+        loaded.diagnostics.iter().filter(|diagnostic| diagnostic.is_error()).collect();
     match loaded.desired {
         Some(desired) if errors.is_empty() => Ok(Arc::new(desired)),
         _ => {
-            let mut lines: Vec<String> = errors.iter().take(SHOWN).map(ToString::to_string).collect();
+            let mut lines: Vec<String> =
+                errors.iter().take(SHOWN).map(ToString::to_string).collect();
             if errors.len() > SHOWN {
-                lines.push(format!("and {} more: `rendezvip validate` shows them all", errors.len() - SHOWN));
+                lines.push(format!(
+                    "and {} more: `rendezvip validate` shows them all",
+                    errors.len() - SHOWN
+                ));
             }
             Err(Problem::new(Code::InvalidManifests, lines.join("; ")))
         }

@@ -1,7 +1,8 @@
-//! Chooses this node's cluster if the source declares several: the one that declares a Node of its name.
+//! Chooses this node's cluster if the source declares several: the one that declares a Node of its
+//! name.
 //!
-//! In: all manifests of the source. Out: those of the cluster, or the reason why it is unclear. Not here: which folder is a cluster
-//! (`manifest::sites`).
+//! In: all manifests of the source. Out: those of the cluster, or the reason why it is unclear. Not
+//! here: which folder is a cluster (`manifest::sites`).
 
 use std::sync::Arc;
 
@@ -31,7 +32,11 @@ pub struct OwnCluster {
 impl OwnCluster {
     /// For a node, and the state that it ran before.
     pub fn new(me: NodeName, last: Option<&Desired>) -> Self {
-        Self { me, last: last.map(|desired| desired.cluster.name.to_string()), had_neighbours: false }
+        Self {
+            me,
+            last: last.map(|desired| desired.cluster.name.to_string()),
+            had_neighbours: false,
+        }
     }
 
     /// The declared state of this node's cluster.
@@ -39,7 +44,8 @@ impl OwnCluster {
         let sites = sites::find(&listing.files);
         let listing = match &sites[..] {
             [_, _, ..] => self.choose(listing, &sites)?,
-            // All files belong to the only cluster, so this one may have swallowed what a deleted one left.
+            // All files belong to the only cluster, so this one may have swallowed what a deleted
+            // one left.
             [only] if self.had_neighbours && self.last.as_ref() != Some(&only.name) => {
                 return Err(self.undeclared(&sites));
             }
@@ -53,10 +59,17 @@ impl OwnCluster {
 
     fn choose(&self, listing: Listing, sites: &[Site]) -> Result<Listing, Problem> {
         let me = self.me.as_str();
-        let declares_me = |text: &[u8]| tree::decode(text).0.contains(me) && declared::read(text).nodes.contains(me);
-        let files: Vec<&str> =
-            listing.files.iter().filter(|file| declares_me(&file.text)).map(|file| file.path.as_str()).collect();
-        let candidates: Vec<&Site> = sites.iter().filter(|site| files.iter().any(|file| site.has(file))).collect();
+        let declares_me = |text: &[u8]| {
+            tree::decode(text).0.contains(me) && declared::read(text).nodes.contains(me)
+        };
+        let files: Vec<&str> = listing
+            .files
+            .iter()
+            .filter(|file| declares_me(&file.text))
+            .map(|file| file.path.as_str())
+            .collect();
+        let candidates: Vec<&Site> =
+            sites.iter().filter(|site| files.iter().any(|file| site.has(file))).collect();
         let own = match &candidates[..] {
             [own] => *own,
             [] => {
@@ -64,9 +77,9 @@ impl OwnCluster {
                 last.ok_or_else(|| self.unclear(&listing, sites))?
             }
             several => {
-                let message = format!("the clusters {} declare a Node {me}", names(several.iter().copied()));
-                let help =
-                    "give one of these nodes another name, or set `source.git.path` to the directory of its cluster";
+                let message =
+                    format!("the clusters {} declare a Node {me}", names(several.iter().copied()));
+                let help = "give one of these nodes another name, or set `source.git.path` to the directory of its cluster";
                 return Err(Problem::new(Code::ClusterUnclear, format!("{message}: {help}")));
             }
         };
@@ -75,7 +88,11 @@ impl OwnCluster {
         }
         Ok(Listing {
             files: listing.files.into_iter().filter(|file| own.has(&file.path)).collect(),
-            diagnostics: listing.diagnostics.into_iter().filter(|it| own.has(&it.place.file)).collect(),
+            diagnostics: listing
+                .diagnostics
+                .into_iter()
+                .filter(|it| own.has(&it.place.file))
+                .collect(),
         })
     }
 
@@ -86,7 +103,9 @@ impl OwnCluster {
         if diagnostics.is_empty() {
             return self.undeclared(sites);
         }
-        judge(Loaded { diagnostics, ..Loaded::default() }).err().unwrap_or_else(|| self.undeclared(sites))
+        judge(Loaded { diagnostics, ..Loaded::default() })
+            .err()
+            .unwrap_or_else(|| self.undeclared(sites))
     }
 
     fn undeclared(&self, sites: &[Site]) -> Problem {
@@ -114,9 +133,14 @@ mod tests {
     }
 
     fn load(own: &mut OwnCluster, files: &[(&str, &str)]) -> Result<String, String> {
-        let file = |(path, text): &(&str, &str)| SourceFile { path: (*path).to_owned(), text: text.as_bytes().into() };
+        let file = |(path, text): &(&str, &str)| SourceFile {
+            path: (*path).to_owned(),
+            text: text.as_bytes().into(),
+        };
         let listing = Listing { files: files.iter().map(file).collect(), diagnostics: Vec::new() };
-        own.load(listing).map(|desired| desired.cluster.name.to_string()).map_err(|problem| problem.to_string())
+        own.load(listing)
+            .map(|desired| desired.cluster.name.to_string())
+            .map_err(|problem| problem.to_string())
     }
 
     #[test]
@@ -127,18 +151,30 @@ mod tests {
         let mut own = new();
         assert_eq!(load(&mut own, &both), Ok("berlin".to_owned()));
         // It moves with its cluster, and stays with it when it is no longer declared.
-        assert_eq!(load(&mut own, &[("sites/b/all.yaml", &berlin), both[1]]), Ok("berlin".to_owned()));
+        assert_eq!(
+            load(&mut own, &[("sites/b/all.yaml", &berlin), both[1]]),
+            Ok("berlin".to_owned())
+        );
         let without = cluster("berlin", "edge-c");
-        assert_eq!(load(&mut own, &[("berlin/all.yaml", &without), both[1]]), Ok("berlin".to_owned()));
+        assert_eq!(
+            load(&mut own, &[("berlin/all.yaml", &without), both[1]]),
+            Ok("berlin".to_owned())
+        );
         // The remaining cluster is another one.
         let gone = "RV0416: no cluster of this repository declares a Node edge-a: paris";
         assert_eq!(load(&mut own, &both[1..]), Err(gone.to_owned()));
 
         let nobody = load(&mut new(), &[("berlin/all.yaml", &without), both[1]]).unwrap_err();
-        assert_eq!(nobody, "RV0416: no cluster of this repository declares a Node edge-a: berlin, paris");
+        assert_eq!(
+            nobody,
+            "RV0416: no cluster of this repository declares a Node edge-a: berlin, paris"
+        );
         let rome = cluster("rome", "edge-a");
         let twice = load(&mut new(), &[both[0], both[1], ("rome/all.yaml", &rome)]).unwrap_err();
-        assert!(twice.starts_with("RV0416: the clusters berlin, rome declare a Node edge-a: "), "{twice}");
+        assert!(
+            twice.starts_with("RV0416: the clusters berlin, rome declare a Node edge-a: "),
+            "{twice}"
+        );
         // A single cluster has all files, as ever.
         assert_eq!(load(&mut new(), &both[1..]), Ok("paris".to_owned()));
     }
@@ -148,7 +184,8 @@ mod tests {
         let mut own = OwnCluster::new(NodeName::new("edge-a").unwrap(), None);
         let broken = format!("a: [\n{}", cluster("berlin", "edge-a"));
         let (paris, rome) = (cluster("paris", "edge-b"), cluster("rome", "edge-c"));
-        let files = [("berlin/all.yaml", &*broken), ("paris/all.yaml", &*paris), ("rome/all.yaml", &*rome)];
+        let files =
+            [("berlin/all.yaml", &*broken), ("paris/all.yaml", &*paris), ("rome/all.yaml", &*rome)];
         let problem = load(&mut own, &files).unwrap_err();
         assert!(problem.starts_with("RV0410: berlin/all.yaml:"), "{problem}");
     }

@@ -1,8 +1,8 @@
 //! The state of a directory of manifests, without reading its files.
 //!
-//! In: a path, possibly a symbolic link that another program replaces. Out: [`Scan`], which stays equal as long as
-//! nothing changes, and the names whose change may redirect the path. Not here: reading the files
-//! ([`super::directory`]), waiting for changes ([`super::watch`]).
+//! In: a path, possibly a symbolic link that another program replaces. Out: [`Scan`], which stays
+//! equal as long as nothing changes, and the names whose change may redirect the path. Not here:
+//! reading the files ([`super::directory`]), waiting for changes ([`super::watch`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Metadata};
@@ -95,8 +95,8 @@ pub fn scan(path: &Path, included: &BTreeSet<PathBuf>) -> Result<Scan, Problem> 
     Ok(scan)
 }
 
-/// The names whose change may redirect `path`, grouped by folder: links on the way, the last name itself, or the first
-/// that is missing.
+/// The names whose change may redirect `path`, grouped by folder: links on the way, the last name
+/// itself, or the first that is missing.
 pub fn turnings(path: &Path) -> BTreeMap<PathBuf, BTreeSet<PathBuf>> {
     let mut turnings = BTreeMap::new();
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
@@ -170,7 +170,12 @@ mod tests {
             format!("RV0431: {} does not exist", nowhere.display())
         );
         fs::write(&nowhere, "").unwrap();
-        assert!(scan(&nowhere, &BTreeSet::new()).unwrap_err().to_string().ends_with("is not a directory"));
+        assert!(
+            scan(&nowhere, &BTreeSet::new())
+                .unwrap_err()
+                .to_string()
+                .ends_with("is not a directory")
+        );
     }
 
     #[test]
@@ -180,10 +185,12 @@ mod tests {
         fs::create_dir_all(dir.join("trees/1/lab")).unwrap();
         symlink("trees/1", dir.join("next")).unwrap();
         symlink("next", dir.join("current")).unwrap();
-        let names: BTreeSet<PathBuf> = turnings(&dir.join("current/lab")).into_values().flatten().collect();
+        let names: BTreeSet<PathBuf> =
+            turnings(&dir.join("current/lab")).into_values().flatten().collect();
         let right = ["current", "next", "trees/1", "trees/1/lab"].map(|name| dir.join(name));
         assert_eq!(names, right.into());
-        let names: BTreeSet<PathBuf> = turnings(&dir.join("current/gone/x")).into_values().flatten().collect();
+        let names: BTreeSet<PathBuf> =
+            turnings(&dir.join("current/gone/x")).into_values().flatten().collect();
         assert!(names.contains(&dir.join("trees/1/gone")), "{names:?}");
         symlink("loop", dir.join("loop")).unwrap();
         turnings(&dir.join("loop"));

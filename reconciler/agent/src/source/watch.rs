@@ -1,13 +1,14 @@
 //! Watches a directory of manifests and reads it again after each change.
 //!
-//! In: a path, notifications of the kernel (inotify). Out: [`Seen`], for the function given to [`Watch::new`]. Not here:
-//! reading the files ([`super::directory`]), the choice of the revision (`source`).
+//! In: a path, notifications of the kernel (inotify). Out: [`Seen`], for the function given to
+//! [`Watch::new`]. Not here: reading the files ([`super::directory`]), the choice of the revision
+//! (`source`).
 //!
-//! A read never mixes two versions: the root link is resolved once, and the directory's metadata is compared before and
-//! after the read. If it has changed, the directory is read again.
+//! A read never mixes two versions: the root link is resolved once, and the directory's metadata is
+//! compared before and after the read. If it has changed, the directory is read again.
 //!
-//! Notifications only start a read. A slow poll finds changes without one: events can be lost, and a link can lead to a
-//! file system that does not send any.
+//! Notifications only start a read. A slow poll finds changes without one: events can be lost, and
+//! a link can lead to a file system that does not send any.
 
 #![expect(clippy::disallowed_methods, reason = "the shell reads clocks")]
 
@@ -28,7 +29,8 @@ use rendezvip_core::revision::Revision;
 use rendezvip_core::source::problem::{Code, Problem};
 use rendezvip_core::source::{Lineage, Seen};
 
-/// The directory is read once it has not changed for this time: programs write the files one by one.
+/// The directory is read once it has not changed for this time: programs write the files one by
+/// one.
 const SETTLE_TIME: Duration = Duration::from_millis(50);
 
 /// Maximum delay of a read after the first change. A change has to be live within 500 ms.
@@ -72,14 +74,22 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Starts to watch `path`. A thread calls `deliver`, first with the current content. If there are several clusters, only this node's own
-    /// counts.
-    pub fn new(path: &Path, own_cluster: OwnCluster, deliver: impl Fn(Seen) + Send + 'static) -> Result<Self, Problem> {
+    /// Starts to watch `path`. A thread calls `deliver`, first with the current content. If there
+    /// are several clusters, only this node's own counts.
+    pub fn new(
+        path: &Path,
+        own_cluster: OwnCluster,
+        deliver: impl Fn(Seen) + Send + 'static,
+    ) -> Result<Self, Problem> {
         let path = path.to_owned();
         let (wake, woken) = channel();
         let events = wake.clone();
-        let thread = Joined::start("directory", move || Watcher::new(path, own_cluster, events).run(&woken, &deliver))
-            .map_err(|error| Problem::new(Code::HelperFailed, format!("cannot start a thread: {error}")))?;
+        let thread = Joined::start("directory", move || {
+            Watcher::new(path, own_cluster, events).run(&woken, &deliver)
+        })
+        .map_err(|error| {
+            Problem::new(Code::HelperFailed, format!("cannot start a thread: {error}"))
+        })?;
         Ok(Self { wake, _thread: thread })
     }
 
@@ -122,7 +132,8 @@ impl Watcher {
             let relevant = shared.lock().unwrap_or_else(PoisonError::into_inner);
             let is_relevant = event.as_ref().map_or(true, |event| {
                 let named = |path: &PathBuf| {
-                    relevant.names.contains(path) || path.ancestors().any(|above| relevant.folders.contains(above))
+                    relevant.names.contains(path)
+                        || path.ancestors().any(|above| relevant.folders.contains(above))
                 };
                 event.need_rescan() || !event.kind.is_access() && event.paths.iter().any(named)
             });
@@ -148,7 +159,11 @@ impl Watcher {
     fn run(mut self, woken: &Receiver<Wake>, deliver: &dyn Fn(Seen)) {
         self.update(Duration::ZERO, deliver);
         loop {
-            let pause = if self.missing.is_some() || self.incomplete { RETRY_INTERVAL } else { POLL_INTERVAL };
+            let pause = if self.missing.is_some() || self.incomplete {
+                RETRY_INTERVAL
+            } else {
+                POLL_INTERVAL
+            };
             let quiet = match woken.recv_timeout(pause) {
                 Ok(Wake::Stop) | Err(RecvTimeoutError::Disconnected) => return,
                 Ok(Wake::Changed) if !settle(woken) => return,
@@ -164,13 +179,15 @@ impl Watcher {
         }
     }
 
-    /// Reads the directory and delivers its content if it has changed, and then stays the same for the time `quiet`.
+    /// Reads the directory and delivers its content if it has changed, and then stays the same for
+    /// the time `quiet`.
     fn update(&mut self, quiet: Duration, deliver: &dyn Fn(Seen)) {
         match self.read(quiet) {
             Ok(None) => {}
             Ok(Some(listing)) => {
                 let digest = content_digest(&listing);
-                let was_reported_missing = self.missing.take().is_some_and(|(_, reported)| reported);
+                let was_reported_missing =
+                    self.missing.take().is_some_and(|(_, reported)| reported);
                 if self.delivered != Some(digest) {
                     self.delivered = Some(digest);
                     deliver(revision(listing, digest, &mut self.own_cluster));
@@ -189,8 +206,8 @@ impl Watcher {
         }
     }
 
-    /// The content, or `None` if the metadata has not changed since the last read. The watches are set before the read, so
-    /// that a change during it is noticed.
+    /// The content, or `None` if the metadata has not changed since the last read. The watches are
+    /// set before the read, so that a change during it is noticed.
     fn read(&mut self, quiet: Duration) -> Result<Option<Listing>, Problem> {
         for attempt in 0..READ_ATTEMPTS {
             if attempt > 0 {
@@ -282,8 +299,8 @@ fn content_digest(listing: &Listing) -> Digest {
     Digest::of(&postcard::to_allocvec(&(files, findings)).expect("names and digests serialize"))
 }
 
-/// The directory's content as a revision. Its name is the digest of the declared state, so that equal states have equal
-/// names on all nodes. An invalid directory is named by its content.
+/// The directory's content as a revision. Its name is the digest of the declared state, so that
+/// equal states have equal names on all nodes. An invalid directory is named by its content.
 fn revision(listing: Listing, digest: Digest, own_cluster: &mut OwnCluster) -> Seen {
     let parsed = own_cluster.load(listing);
     let digest = parsed.as_ref().map_or(digest, |desired| desired.digest);

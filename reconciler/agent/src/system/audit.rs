@@ -1,5 +1,5 @@
-//! Collects the results of the audit for the log, the status and the metrics. Each thread compares the parts of the host
-//! that it sets up. `drift` in the core decides when a comparison is due.
+//! Collects the results of the audit for the log, the status and the metrics. Each thread compares
+//! the parts of the host that it sets up. `drift` in the core decides when a comparison is due.
 //!
 //! | part | compared by |
 //! | --- | --- |
@@ -22,8 +22,8 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Runs a comparison if the part is due. `compare` also repairs what it finds, and the next comparison verifies that. Call
-    /// this about once a second.
+    /// Runs a comparison if the part is due. `compare` also repairs what it finds, and the next
+    /// comparison verifies that. Call this about once a second.
     pub fn check(&self, part: Part, compare: impl FnOnce() -> Comparison) {
         if self.is_due(part) {
             let (comparison, cost) = clock::cpu_time_of(compare);
@@ -43,7 +43,11 @@ impl Audit {
         let difference = comparison.err();
         match change {
             Some(Change::Found) => {
-                tracing::warn!(part, difference, "the host differs from what this node set up; repairing it");
+                tracing::warn!(
+                    part,
+                    difference,
+                    "the host differs from what this node set up; repairing it"
+                );
             }
             Some(Change::Lasts) => {
                 tracing::error!(

@@ -1,7 +1,7 @@
 //! Why the daemon cannot start.
 //!
-//! In: errors of the host, of git, and of the node's files. Out: [`CannotRun`], as lines with a code and a remedy. Not here: the
-//! errors themselves.
+//! In: errors of the host, of git, and of the node's files. Out: [`CannotRun`], as lines with a
+//! code and a remedy. Not here: the errors themselves.
 
 use thiserror::Error;
 
@@ -38,6 +38,8 @@ pub enum CannotRun {
 
 /// Diagnostics with their remedies, each in lines of its own.
 fn report(diagnostics: &[Diagnostic]) -> String {
-    let help = |it: &Diagnostic| it.help.as_ref().map_or_else(String::new, |help| format!("  = help: {help}\n"));
+    let help = |it: &Diagnostic| {
+        it.help.as_ref().map_or_else(String::new, |help| format!("  = help: {help}\n"))
+    };
     diagnostics.iter().map(|it| format!("{it}\n{}", help(it))).collect()
 }

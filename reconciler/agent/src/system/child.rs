@@ -1,7 +1,7 @@
 //! Runs a child process with a time limit.
 //!
-//! In: a command, its input, a limit. Out: its output, or the reason why it failed. Not here: the jobs of git, whose limit depends on
-//! their progress (`source::git`).
+//! In: a command, its input, a limit. Out: its output, or the reason why it failed. Not here: the
+//! jobs of git, whose limit depends on their progress (`source::git`).
 
 use std::io::{self, Read, Write as _};
 use std::os::fd::AsFd;
@@ -22,7 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum number of bytes that are kept from the end of standard output, and of standard error.
 const MAX_OUTPUT: usize = 16 << 20;
 const MAX_ERRORS: usize = 512;
-/// Maximum number of bytes read at once, so that a child that writes without end still meets its limit. A pipe holds fewer (pipe(7)).
+/// Maximum number of bytes read at once, so that a child that writes without end still meets its
+/// limit. A pipe holds fewer (pipe(7)).
 const MAX_READ: u64 = 1 << 20;
 
 /// How to run a child.
@@ -39,30 +40,41 @@ pub struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Waits for the command. Returns its standard output if the command pipes it. An error names the program, and ends with the last
-    /// line of its standard error.
+    /// Waits for the command. Returns its standard output if the command pipes it. An error names
+    /// the program, and ends with the last line of its standard error.
     pub fn output(self, command: &mut Command) -> Result<Vec<u8>, String> {
         let program = command.get_program().to_string_lossy().into_owned();
         let failed = |error: io::Error| format!("{program}: {error}");
-        let mut child =
-            command.stdin(Stdio::piped()).stderr(Stdio::piped()).process_group(0).spawn().map_err(failed)?;
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stderr(Stdio::piped())
+            .process_group(0)
+            .spawn()
+            .map_err(failed)?;
         let group = Pid::from_raw(child.id().cast_signed());
-        let (mut stdin, mut input) = (child.stdin.take().filter(|pipe| set_flags(pipe, OFlag::O_NONBLOCK)), self.input);
+        let (mut stdin, mut input) =
+            (child.stdin.take().filter(|pipe| set_flags(pipe, OFlag::O_NONBLOCK)), self.input);
         let (mut output, mut errors) =
             (Tail::of(child.stdout.take(), MAX_OUTPUT), Tail::of(child.stderr.take(), MAX_ERRORS));
         let deadline = clock::now() + self.limit;
         let is_late = loop {
             // The child may ignore its input.
-            input = &input[stdin.as_mut().and_then(|pipe| pipe.write(input).ok()).unwrap_or_default()..];
+            input = &input
+                [stdin.as_mut().and_then(|pipe| pipe.write(input).ok()).unwrap_or_default()..];
             stdin = stdin.filter(|_| !input.is_empty());
             // WNOWAIT keeps the process id reserved, so that killpg cannot hit another group.
-            let state = waitid(Id::Pid(group), WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT);
+            let state = waitid(
+                Id::Pid(group),
+                WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT,
+            );
             output.read();
             errors.read();
             if !matches!(state, Ok(WaitStatus::StillAlive)) {
                 break false;
             }
-            if clock::now() >= deadline || self.cancelled.is_some_and(|it| it.load(Ordering::Relaxed)) {
+            if clock::now() >= deadline
+                || self.cancelled.is_some_and(|it| it.load(Ordering::Relaxed))
+            {
                 break true;
             }
             std::thread::sleep(POLL_INTERVAL);
@@ -97,13 +109,21 @@ struct Tail<P> {
 
 impl<P: Read + AsFd + Send + 'static> Tail<P> {
     fn of(pipe: Option<P>, max: usize) -> Self {
-        Self { pipe: pipe.filter(|pipe| set_flags(pipe, OFlag::O_NONBLOCK)), bytes: Vec::new(), max }
+        Self {
+            pipe: pipe.filter(|pipe| set_flags(pipe, OFlag::O_NONBLOCK)),
+            bytes: Vec::new(),
+            max,
+        }
     }
 
     /// Empties the pipe. A child with a full pipe would wait.
     fn read(&mut self) {
         let Some(pipe) = &mut self.pipe else { return };
-        if pipe.take(MAX_READ).read_to_end(&mut self.bytes).is_ok_and(|count| (count as u64) < MAX_READ) {
+        if pipe
+            .take(MAX_READ)
+            .read_to_end(&mut self.bytes)
+            .is_ok_and(|count| (count as u64) < MAX_READ)
+        {
             self.pipe = None;
         }
         self.bytes.drain(..self.bytes.len().saturating_sub(self.max));
@@ -146,15 +166,20 @@ mod tests {
 
     #[test]
     fn endless_output_meets_the_limit() {
-        let result = Run { limit: Duration::from_millis(100), ..Run::default() }.output(&mut shell("yes >&2"));
-        assert!(result.as_ref().is_err_and(|reason| reason.starts_with("sh did not end within 100 ms")), "{result:?}");
+        let result = Run { limit: Duration::from_millis(100), ..Run::default() }
+            .output(&mut shell("yes >&2"));
+        assert!(
+            result.as_ref().is_err_and(|reason| reason.starts_with("sh did not end within 100 ms")),
+            "{result:?}"
+        );
     }
 
     /// A hook may start a service, which writes to the standard error that it inherited.
     #[test]
     fn spared_process_can_still_write() {
         let directory = tempfile::tempdir().unwrap();
-        let mut command = shell("(while [ ! -e go ]; do sleep 0.02; done; echo up >&2; touch done) >/dev/null &");
+        let mut command =
+            shell("(while [ ! -e go ]; do sleep 0.02; done; echo up >&2; touch done) >/dev/null &");
         let run = Run { limit: LIMIT, spares_background: true, ..Run::default() };
         assert_eq!(run.output(command.current_dir(&directory)), Ok(Vec::new()));
         std::fs::write(directory.path().join("go"), "").unwrap();

@@ -1,11 +1,11 @@
 //! The clocks: the time for the engine, and the ends of leases for the kernel.
 //!
-//! In: CLOCK_BOOTTIME, CLOCK_REALTIME. Out: [`Instant`], ends of leases, and a file descriptor that reports when the
-//! wall clock was set. Not here: deadlines (`engine`).
+//! In: CLOCK_BOOTTIME, CLOCK_REALTIME. Out: [`Instant`], ends of leases, and a file descriptor that
+//! reports when the wall clock was set. Not here: deadlines (`engine`).
 //!
-//! Leases run on CLOCK_BOOTTIME, which counts suspend. The kernel compares with CLOCK_REALTIME, so each end is
-//! converted by reading both clocks together. A step of the wall clock can end the answers at once, or delay the
-//! absolute end. So [`WallClock`] requests a renewal after each step.
+//! Leases run on CLOCK_BOOTTIME, which counts suspend. The kernel compares with CLOCK_REALTIME, so
+//! each end is converted by reading both clocks together. A step of the wall clock can end the
+//! answers at once, or delay the absolute end. So [`WallClock`] requests a renewal after each step.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::time::TimeSpec;
-use nix::sys::timerfd::{ClockId as TimerClock, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
+use nix::sys::timerfd::{
+    ClockId as TimerClock, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags,
+};
 use nix::time::{ClockId, clock_getres, clock_gettime};
 
 use super::error::HostError;
@@ -30,7 +32,8 @@ pub struct LeaseEnd {
 }
 
 fn read(clock: ClockId) -> Duration {
-    // Both clocks exist on every kernel that passes `nft::Fence::open`, so a failure would be a bug.
+    // Both clocks exist on every kernel that passes `nft::Fence::open`, so a failure would be a
+    // bug.
     clock_gettime(clock).map(Duration::from).expect("CLOCK_BOOTTIME and CLOCK_REALTIME can be read")
 }
 
@@ -45,19 +48,25 @@ pub fn now() -> Instant {
 
 /// Does some work, and measures the CPU time that it takes on this thread.
 pub fn cpu_time_of<T>(work: impl FnOnce() -> T) -> (T, Duration) {
-    let used = || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default();
+    let used =
+        || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default();
     let before = used();
     (work(), used().saturating_sub(before))
 }
 
-/// Converts an instant to CLOCK_REALTIME in nanoseconds, by the current readings of both clocks. The result is never
-/// too late.
+/// Converts an instant to CLOCK_REALTIME in nanoseconds, by the current readings of both clocks.
+/// The result is never too late.
 pub fn realtime_ns(instant: Instant) -> u64 {
-    // Read the wall clock first. A pause between the readings then makes the result early, never late.
+    // Read the wall clock first. A pause between the readings then makes the result early, never
+    // late.
     let wall = nanos(read(ClockId::CLOCK_REALTIME));
     let boot = nanos(read(ClockId::CLOCK_BOOTTIME));
     let instant = instant.as_micros().saturating_mul(1_000);
-    if instant >= boot { wall.saturating_add(instant - boot) } else { wall.saturating_sub(boot - instant) }
+    if instant >= boot {
+        wall.saturating_add(instant - boot)
+    } else {
+        wall.saturating_sub(boot - instant)
+    }
 }
 
 /// The current time of the wall clock, for people and files.
@@ -82,7 +91,8 @@ pub(crate) fn tick() -> Duration {
 pub struct Discipline {
     /// Whether a time server synchronises the wall clock.
     pub synchronised: bool,
-    /// How much faster the clocks run than at their own rate, in parts per million. Negative if slower.
+    /// How much faster the clocks run than at their own rate, in parts per million. Negative if
+    /// slower.
     pub rate_ppm: i64,
 }
 
@@ -99,7 +109,10 @@ pub fn discipline() -> io::Result<Discipline> {
     if answer < 0 {
         return Err(io::Error::last_os_error());
     }
-    Ok(Discipline { synchronised: status & libc::STA_UNSYNC == 0, rate_ppm: (tick - TICK) * (1_000_000 / TICK) })
+    Ok(Discipline {
+        synchronised: status & libc::STA_UNSYNC == 0,
+        rate_ppm: (tick - TICK) * (1_000_000 / TICK),
+    })
 }
 
 /// Becomes readable when the wall clock is set.
@@ -120,8 +133,8 @@ impl WallClock {
             .map_err(|error| HostError::admin("watch", "the wall clock", error as i32))
     }
 
-    /// Whether the clock was set since the last call. Values derived from it are then invalid, so the lease must be
-    /// renewed.
+    /// Whether the clock was set since the last call. Values derived from it are then invalid, so
+    /// the lease must be renewed.
     pub fn stepped(&self) -> bool {
         let mut count = [0; 8];
         let stepped = matches!(nix::unistd::read(&self.timer, &mut count), Err(Errno::ECANCELED));
@@ -133,10 +146,15 @@ impl WallClock {
     }
 }
 
-/// Arms the timer for a time that never comes. Only a step of the clock cancels it (TFD_TIMER_CANCEL_ON_SET).
+/// Arms the timer for a time that never comes. Only a step of the clock cancels it
+/// (TFD_TIMER_CANCEL_ON_SET).
 fn arm(timer: &TimerFd) -> Result<(), Errno> {
-    let never = Expiration::OneShot(TimeSpec::from_duration(Duration::from_secs(u64::from(u32::MAX) * 4)));
-    timer.set(never, TimerSetTimeFlags::TFD_TIMER_ABSTIME | TimerSetTimeFlags::TFD_TIMER_CANCEL_ON_SET)
+    let never =
+        Expiration::OneShot(TimeSpec::from_duration(Duration::from_secs(u64::from(u32::MAX) * 4)));
+    timer.set(
+        never,
+        TimerSetTimeFlags::TFD_TIMER_ABSTIME | TimerSetTimeFlags::TFD_TIMER_CANCEL_ON_SET,
+    )
 }
 
 impl AsFd for WallClock {

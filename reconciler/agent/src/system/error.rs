@@ -1,7 +1,7 @@
 //! Errors of the host: the kernel refuses an operation.
 //!
-//! In: an operation, its object, the errno. Out: [`HostError`] with a stable code and a remedy. Not here: the reaction of
-//! the node (`engine`), the checks of a host before a start (`doctor`).
+//! In: an operation, its object, the errno. Out: [`HostError`] with a stable code and a remedy. Not
+//! here: the reaction of the node (`engine`), the checks of a host before a start (`doctor`).
 
 use std::io;
 
@@ -105,7 +105,12 @@ pub struct HostError {
 
 impl HostError {
     /// An error with this code.
-    pub fn new(code: HostCode, operation: &'static str, object: impl Into<String>, errno: Option<i32>) -> Self {
+    pub fn new(
+        code: HostCode,
+        operation: &'static str,
+        object: impl Into<String>,
+        errno: Option<i32>,
+    ) -> Self {
         Self { code, operation, object: object.into(), errno }
     }
 
@@ -166,11 +171,13 @@ pub(crate) fn errno(error: &io::Error) -> i32 {
 mod tests {
     use super::*;
 
-    /// The messages of the other codes come from real kernels (`tests/lab/netns/operation/errors.rs`).
+    /// The messages of the other codes come from real kernels
+    /// (`tests/lab/netns/operation/errors.rs`).
     #[test]
     fn missing_fence_is_in_the_manual() {
         let manual = include_str!("../../../../docs/errors.md");
-        let object = "this kernel: its nftables have neither egress hooks nor all that replaces them";
+        let object =
+            "this kernel: its nftables have neither egress hooks nor all that replaces them";
         for error in [
             HostError::new(HostCode::NoNfTables, "open", "the fence", Some(libc::EOPNOTSUPP)),
             HostError::new(HostCode::NoFence, "silence a hung node on", object, None),

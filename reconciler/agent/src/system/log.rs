@@ -1,9 +1,10 @@
 //! The daemon's log: a thread writes it to stderr, so that no other thread waits for the reader.
 //!
-//! In: log lines. Out: the same on stderr. Not here: their format and level (`run.rs` of the `cli`).
+//! In: log lines. Out: the same on stderr. Not here: their format and level (`run.rs` of the
+//! `cli`).
 //!
-//! journald stops reading when its disk hangs. An event loop that wrote to stderr itself would block then, and lose its
-//! lease.
+//! journald stops reading when its disk hangs. An event loop that wrote to stderr itself would
+//! block then, and lose its lease.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -66,7 +67,9 @@ fn run(requests: &Receiver<Request>, dropped: &AtomicU64, mut output: impl Write
         }
         match dropped.swap(0, Ordering::Relaxed) {
             0 => {}
-            count => drop(writeln!(output, "{count} log lines were dropped because stderr was blocked")),
+            count => {
+                drop(writeln!(output, "{count} log lines were dropped because stderr was blocked"))
+            }
         }
     }
 }
@@ -110,6 +113,10 @@ mod tests {
         log.finish(Duration::from_secs(20));
         drop(log);
         let text = read.join().unwrap();
-        assert!(text.ends_with("later\n") && text.contains("log lines were dropped"), "{}", text.len());
+        assert!(
+            text.ends_with("later\n") && text.contains("log lines were dropped"),
+            "{}",
+            text.len()
+        );
     }
 }

@@ -29,9 +29,14 @@ pub fn bind(socket: &Socket, index: u32, protocol: u16) -> io::Result<()> {
     address.sll_family = libc::AF_PACKET as libc::c_ushort;
     address.sll_protocol = protocol.to_be();
     address.sll_ifindex = index.cast_signed();
-    // SAFETY: the pointer is to a sockaddr_ll that lives through the call, and the length is its own.
+    // SAFETY: the pointer is to a sockaddr_ll that lives through the call, and the length is its
+    // own.
     let answer = unsafe {
-        libc::bind(socket.as_raw_fd(), (&raw const address).cast(), mem::size_of_val(&address) as libc::socklen_t)
+        libc::bind(
+            socket.as_raw_fd(),
+            (&raw const address).cast(),
+            mem::size_of_val(&address) as libc::socklen_t,
+        )
     };
     if answer == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -1,9 +1,11 @@
 //! Waits until a descriptor is ready or a deadline has passed.
 //!
-//! In: descriptors, a deadline. Out: those that are [`Ready`]. Not here: reading them (`event_loop`).
+//! In: descriptors, a deadline. Out: those that are [`Ready`]. Not here: reading them
+//! (`event_loop`).
 //!
-//! The kernel keeps the descriptors and the deadline from one wait to the next, so most waits are one system call. `ppoll` would visit
-//! each descriptor three times in each wait, and start a timer.
+//! The kernel keeps the descriptors and the deadline from one wait to the next, so most waits are
+//! one system call. `ppoll` would visit each descriptor three times in each wait, and start a
+//! timer.
 
 use std::os::fd::{AsFd, AsRawFd as _, RawFd};
 use std::time::Duration;
@@ -53,11 +55,13 @@ impl Poller {
             epoll.add(&timer, EpollEvent::new(EpollFlags::EPOLLIN, place_of(&timer) as u64))?;
             Ok(Self { epoll, timer, deadline: None, watched: Vec::new(), refused: Vec::new() })
         };
-        open().map_err(|error: nix::Error| HostError::admin("make", "an epoll instance", error as i32))
+        open().map_err(|error: nix::Error| {
+            HostError::admin("make", "an epoll instance", error as i32)
+        })
     }
 
-    /// Waits for these events of a descriptor from now on, and for its errors. Call [`Self::forget`] before it is closed, because the
-    /// next descriptor gets its number.
+    /// Waits for these events of a descriptor from now on, and for its errors. Call
+    /// [`Self::forget`] before it is closed, because the next descriptor gets its number.
     pub fn watch(&mut self, descriptor: &impl AsFd, events: EpollFlags) {
         let place = place_of(descriptor);
         if self.watched.len() <= place {
@@ -77,7 +81,11 @@ impl Poller {
 
     /// Waits for input on a descriptor, or for nothing.
     pub fn watch_if(&mut self, is_wanted: bool, descriptor: &impl AsFd) {
-        if is_wanted { self.watch(descriptor, EpollFlags::EPOLLIN) } else { self.forget(descriptor) }
+        if is_wanted {
+            self.watch(descriptor, EpollFlags::EPOLLIN)
+        } else {
+            self.forget(descriptor)
+        }
     }
 
     /// Stops watching a descriptor.
@@ -91,13 +99,19 @@ impl Poller {
     pub fn wait(&mut self, now: Instant, until: Instant) -> Ready {
         if until > now && self.deadline != Some(until) {
             let end = Expiration::OneShot(Duration::from_micros(until.as_micros()).into());
-            self.deadline = self.timer.set(end, TimerSetTimeFlags::TFD_TIMER_ABSTIME).ok().map(|()| until);
+            self.deadline =
+                self.timer.set(end, TimerSetTimeFlags::TFD_TIMER_ABSTIME).ok().map(|()| until);
         }
         // An expired timer stays readable until it is set again.
-        let timeout = if until > now && self.deadline.is_some() { EpollTimeout::NONE } else { EpollTimeout::ZERO };
+        let timeout = if until > now && self.deadline.is_some() {
+            EpollTimeout::NONE
+        } else {
+            EpollTimeout::ZERO
+        };
         let mut events = [EpollEvent::empty(); AT_ONCE];
         let count = self.epoll.wait(&mut events, timeout).unwrap_or(0);
-        let reported = events[..count].iter().filter_map(|event| RawFd::try_from(event.data()).ok());
+        let reported =
+            events[..count].iter().filter_map(|event| RawFd::try_from(event.data()).ok());
         Ready(reported.chain(self.refused.drain(..)).collect())
     }
 }
@@ -117,7 +131,8 @@ mod tests {
 
     #[test]
     fn only_watched_input_ends_a_wait() {
-        let (mut poller, (ours, mut theirs)) = (Poller::new().unwrap(), UnixStream::pair().unwrap());
+        let (mut poller, (ours, mut theirs)) =
+            (Poller::new().unwrap(), UnixStream::pair().unwrap());
         poller.watch_if(true, &ours);
         for _ in 0..2 {
             let (ready, is_over) = wait(&mut poller, 3);

@@ -1,7 +1,7 @@
 //! The event loop's priority: real time where permitted, and memory that is never swapped out.
 //!
-//! In: nothing. Out: a thread with that priority, or the kernel's refusal. Not here: the code that runs at that priority
-//! (`event_loop`).
+//! In: nothing. Out: a thread with that priority, or the kernel's refusal. Not here: the code that
+//! runs at that priority (`event_loop`).
 
 use std::io;
 
@@ -10,8 +10,8 @@ use nix::sys::mman::{MlockAllFlags, mlockall};
 /// Below the kernel's own threads, above all ordinary ones.
 const PRIORITY: i32 = 10;
 
-/// Keeps the program in memory, and everything that it uses later. Call this before the first thread starts: the stack of each would
-/// take 2 MiB, most of which no thread touches.
+/// Keeps the program in memory, and everything that it uses later. Call this before the first
+/// thread starts: the stack of each would take 2 MiB, most of which no thread touches.
 pub fn lock_memory() {
     let later = MlockAllFlags::MCL_FUTURE | MlockAllFlags::from_bits_retain(libc::MCL_ONFAULT);
     if let Err(error) = mlockall(MlockAllFlags::MCL_CURRENT).and_then(|()| mlockall(later)) {
@@ -22,10 +22,16 @@ pub fn lock_memory() {
 /// Raises the priority of the calling thread to real time.
 pub fn raise() -> io::Result<()> {
     let parameters = libc::sched_param { sched_priority: PRIORITY };
-    // SAFETY: the structure lives through the call, which only reads it. PID 0 is the calling thread.
+    // SAFETY: the structure lives through the call, which only reads it. PID 0 is the calling
+    // thread.
     #[expect(unsafe_code, reason = "neither std nor nix set a thread's scheduling policy")]
-    let refused =
-        unsafe { libc::sched_setscheduler(0, libc::SCHED_RR | libc::SCHED_RESET_ON_FORK, &raw const parameters) };
+    let refused = unsafe {
+        libc::sched_setscheduler(
+            0,
+            libc::SCHED_RR | libc::SCHED_RESET_ON_FORK,
+            &raw const parameters,
+        )
+    };
     if refused == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
@@ -38,7 +44,8 @@ mod tests {
         let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
         let has = |line: &str| {
             let range = line.split_once(' ').and_then(|(range, _)| range.split_once('-'));
-            let ends = range.map(|(from, to)| (usize::from_str_radix(from, 16), usize::from_str_radix(to, 16)));
+            let ends = range
+                .map(|(from, to)| (usize::from_str_radix(from, 16), usize::from_str_radix(to, 16)));
             matches!(ends, Some((Ok(from), Ok(to))) if (from..to).contains(&address))
         };
         let mut fields = maps.lines().skip_while(|line| !has(line));

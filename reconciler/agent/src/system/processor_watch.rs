@@ -1,13 +1,16 @@
 //! Moves the event loop to another processor if a system call blocks the one that it waits for.
 //!
-//! In: the waits of the event loop. Out: the processors that it may use. Not here: its priority (`priority`).
+//! In: the waits of the event loop. Out: the processors that it may use. Not here: its priority
+//! (`priority`).
 //!
-//! With `preempt=none` or `preempt=voluntary`, a system call keeps its processor until it ends, also from real-time threads. Loading a
-//! ruleset with 300,000 networks takes most of a second, and a lease may survive only 40 ms. The kernel wakes a thread on the processor where it
-//! ran last, and leaves it there.
+//! With `preempt=none` or `preempt=voluntary`, a system call keeps its processor until it ends,
+//! also from real-time threads. Loading a ruleset with 300,000 networks takes most of a second, and
+//! a lease may survive only 40 ms. The kernel wakes a thread on the processor where it ran last,
+//! and leaves it there.
 //!
-//! The watchers sleep until a wait of the event loop outlasts its deadline, so they do not wake at rest. Timers still expire on a blocked
-//! processor. A datagram that arrives earlier waits for that deadline, a heartbeat at most.
+//! The watchers sleep until a wait of the event loop outlasts its deadline, so they do not wake at
+//! rest. Timers still expire on a blocked processor. A datagram that arrives earlier waits for that
+//! deadline, a heartbeat at most.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -32,7 +35,8 @@ const STAT: usize = 2_048;
 /// Longer than a thread takes to wake up.
 const WAKES_UP: Duration = Duration::from_millis(1);
 
-/// The event loop's side of the watch. It is inactive before its start, and on a host with one processor.
+/// The event loop's side of the watch. It is inactive before its start, and on a host with one
+/// processor.
 #[derive(Debug, Default)]
 pub struct ProcessorWatch {
     waiting: Option<Arc<Waiting>>,
@@ -65,8 +69,8 @@ impl Seen {
 }
 
 impl ProcessorWatch {
-    /// Watches the calling thread for as long as it runs, from two other threads. One system call blocks one processor, and no
-    /// processor serves both watchers.
+    /// Watches the calling thread for as long as it runs, from two other threads. One system call
+    /// blocks one processor, and no processor serves both watchers.
     pub fn start(&mut self) -> std::io::Result<()> {
         let event_loop = nix::unistd::gettid();
         let all = processors(&sched_getaffinity(event_loop)?);
@@ -74,7 +78,8 @@ impl ProcessorWatch {
             return Ok(());
         }
         let overdue = TimerFd::new(ClockId::CLOCK_BOOTTIME, TimerFlags::TFD_CLOEXEC)?;
-        let waiting = self.waiting.insert(Arc::new(Waiting { waits: AtomicBool::new(false), overdue }));
+        let waiting =
+            self.waiting.insert(Arc::new(Waiting { waits: AtomicBool::new(false), overdue }));
         for half in [0, 1] {
             let own = set_of(all.iter().copied().skip(half).step_by(2));
             let (all, waiting) = (all.clone(), waiting.clone());

@@ -1,6 +1,7 @@
 //! `rendezvip doctor`: whether this host is fit, what must be fixed, and which heartbeat suits it.
 //!
-//! In: the node configuration, the host. Out: findings for people or as JSON; exit code 1 if something must be fixed.
+//! In: the node configuration, the host. Out: findings for people or as JSON; exit code 1 if
+//! something must be fixed.
 //! Not here: collecting facts and judging them (`agent::doctor`).
 
 use std::fmt::Write as _;
@@ -29,10 +30,10 @@ use rendezvip_core::phrase::count as counted;
 
 /// Check this host for problems, and recommend a heartbeat interval
 ///
-/// Checks the kernel, the packet filter, interfaces, permissions, limits, files, clocks and peers, and measures how late
-/// the host wakes up a thread. Runs the health checks and asks the git server as the service does. Changes nothing, but
-/// for a trial ticket with `tieBreaker: git`. Without root rights it names the checks that it had to skip. Exits with 1 if
-/// there is a problem to fix.
+/// Checks the kernel, the packet filter, interfaces, permissions, limits, files, clocks and peers,
+/// and measures how late the host wakes up a thread. Runs the health checks and asks the git server
+/// as the service does. Changes nothing, but for a trial ticket with `tieBreaker: git`. Without
+/// root rights it names the checks that it had to skip. Exits with 1 if there is a problem to fix.
 #[derive(Debug, Args)]
 pub struct Doctor {
     /// The node configuration
@@ -50,23 +51,31 @@ pub struct Doctor {
 pub fn run(args: &Doctor) -> Exit {
     let mut refused = Vec::new();
     let file = node_file(&args.config).map_err(|error| refused.push(error)).ok();
-    let name = file.as_ref().and_then(|file| node_name(file).map_err(|error| refused.push(error)).ok());
+    let name =
+        file.as_ref().and_then(|file| node_name(file).map_err(|error| refused.push(error)).ok());
     let refused = refused.iter().flat_map(Refusal::all);
-    let mut findings: Vec<Finding> = refused.map(|refusal| Finding::refused("file", refusal)).collect();
+    let mut findings: Vec<Finding> =
+        refused.map(|refusal| Finding::refused("file", refusal)).collect();
     let daemon = file.as_ref().and_then(host::daemon);
     let timing = match file.as_ref().map(|file| NodeClient::of(file).loop_timing()) {
         Some(Ok(timing)) => Some(timing),
         Some(Err(Failure { code, message, help })) if daemon.is_some() => {
-            findings.push(Finding::refused("daemon", Refusal { code: code.to_owned(), message, help: Some(help) }));
+            findings.push(Finding::refused(
+                "daemon",
+                Refusal { code: code.to_owned(), message, help: Some(help) },
+            ));
             None
         }
         _ => None,
     };
     let desired = file.as_ref().and_then(host::desired);
-    let declared = host::declared(timing.as_ref(), desired.as_ref().map(|desired| desired.cluster.failover));
-    if let Some((file, _)) = file.as_ref().zip(desired.as_ref().filter(|it| it.cluster.tie_breaker == TieBreaker::Git))
+    let declared =
+        host::declared(timing.as_ref(), desired.as_ref().map(|desired| desired.cluster.failover));
+    if let Some((file, _)) =
+        file.as_ref().zip(desired.as_ref().filter(|it| it.cluster.tie_breaker == TieBreaker::Git))
     {
-        // The daemon pushes a trial ticket during the measurement. Without the right to ask, its last trial counts.
+        // The daemon pushes a trial ticket during the measurement. Without the right to ask, its
+        // last trial counts.
         let _ = NodeClient::of(file).send(&ControlCommand::Reconcile { accept_history: None });
     }
     let service = match &file {
@@ -76,7 +85,15 @@ pub fn run(args: &Doctor) -> Exit {
         },
         None => Seen::Not("the node configuration has errors".to_owned()),
     };
-    let mut facts = host::look(service, file.as_ref(), name.as_ref(), desired.as_ref(), args.span, daemon, timing);
+    let mut facts = host::look(
+        service,
+        file.as_ref(),
+        name.as_ref(),
+        desired.as_ref(),
+        args.span,
+        daemon,
+        timing,
+    );
     if let (Some(file), Peers::Daemon { .. }) = (&file, &facts.peers) {
         let status = NodeClient::of(file).status().map(|(status, _)| status).ok();
         facts.displaced = status.as_ref().map(host::displaced).unwrap_or_default();
@@ -86,7 +103,10 @@ pub fn run(args: &Doctor) -> Exit {
     let fits = judge::fits(&facts, declared);
     let name = name.as_ref().map(NodeName::as_str);
     findings.extend(judge::judge(&facts, &fits));
-    findings.extend(host::links::findings(&facts, desired.as_ref().map(|desired| desired.cluster.failover)));
+    findings.extend(host::links::findings(
+        &facts,
+        desired.as_ref().map(|desired| desired.cluster.failover),
+    ));
     let text = match args.format {
         Format::Human => human(name, &facts, &findings, &fits, Paint(terminal::colour())),
         Format::Json => json(name, &facts, &findings, &fits),
@@ -137,7 +157,13 @@ fn json(node: Option<&str>, facts: &Facts, findings: &[Finding], fits: &Fits) ->
     serde_json::to_string(&report).unwrap_or_default() + "\n"
 }
 
-fn human(node: Option<&str>, facts: &Facts, findings: &[Finding], fits: &Fits, paint: Paint) -> String {
+fn human(
+    node: Option<&str>,
+    facts: &Facts,
+    findings: &[Finding],
+    fits: &Fits,
+    paint: Paint,
+) -> String {
     let mut text = String::new();
     let who = node.map_or_else(|| "this host".to_owned(), str::to_owned);
     let _ = writeln!(text, "{}\n", paint.strong(&format!("{who}, Linux {}", facts.kernel)));
@@ -195,7 +221,15 @@ mod tests {
 
     fn trip(node: &str, p50: u64, lost: usize) -> RoundTripStats {
         let node = NodeName::new(node).unwrap();
-        RoundTripStats { node, p50, p99: p50 * 3, max: p50 * 9, jitter: p50 / 4, samples: 512 - lost, lost }
+        RoundTripStats {
+            node,
+            p50,
+            p99: p50 * 3,
+            max: p50 * 9,
+            jitter: p50 / 4,
+            samples: 512 - lost,
+            lost,
+        }
     }
 
     /// An interface without any problem.
@@ -215,7 +249,13 @@ mod tests {
     fn attempts() -> Attempts {
         Attempts {
             user: "rendezvip".to_owned(),
-            rights: Rights { of: Whose::Service, capabilities: 3 << 12, memlock: None, rtprio: 10, real_time: true },
+            rights: Rights {
+                of: Whose::Service,
+                capabilities: 3 << 12,
+                memlock: None,
+                rtprio: 10,
+                real_time: true,
+            },
             closed: Default::default(),
             checks: [("https".parse().unwrap(), Ok(()))].into(),
             pass_outside: Default::default(),
@@ -293,7 +333,11 @@ mod tests {
                 secret: true,
                 mode: Mode::Is(0o600),
             }],
-            state: Some(StateFolder { path: "/var/lib/rendezvip".to_owned(), volatile: false, full: false }),
+            state: Some(StateFolder {
+                path: "/var/lib/rendezvip".to_owned(),
+                volatile: false,
+                full: false,
+            }),
             ports: None,
             programs: Vec::new(),
             peers: Peers::Daemon {
@@ -373,11 +417,24 @@ mod tests {
             displaced: BTreeMap::new(),
             files: vec![
                 kept("source.git.credentialsFile", Mode::Is(0o644)),
-                kept("source.git.sshKeyFile", Mode::Missing("No such file or directory (os error 2)".to_owned())),
-                KeptFile { path: "/etc/rendezvip/gossip.key".to_owned(), ..kept("gossip.keyFile", Mode::Is(0o600)) },
+                kept(
+                    "source.git.sshKeyFile",
+                    Mode::Missing("No such file or directory (os error 2)".to_owned()),
+                ),
+                KeptFile {
+                    path: "/etc/rendezvip/gossip.key".to_owned(),
+                    ..kept("gossip.keyFile", Mode::Is(0o600))
+                },
             ],
-            state: Some(StateFolder { path: "/run/rendezvip".to_owned(), volatile: true, full: true }),
-            ports: Some(vec![Refusal::from(&HostError::bind("UDP 0.0.0.0:7847 (gossip.bind)", &in_use))]),
+            state: Some(StateFolder {
+                path: "/run/rendezvip".to_owned(),
+                volatile: true,
+                full: true,
+            }),
+            ports: Some(vec![Refusal::from(&HostError::bind(
+                "UDP 0.0.0.0:7847 (gossip.bind)",
+                &in_use,
+            ))]),
             programs: Vec::new(),
             peers: Peers::Daemon {
                 silent: Default::default(),
@@ -414,13 +471,15 @@ mod tests {
     fn every_problem_has_a_remedy() {
         insta::assert_snapshot!(shown(&unfit(), Some(DECLARED)));
         let findings = judge::judge(&unfit(), &judge::fits(&unfit(), None));
-        let bare =
-            |finding: &&Finding| finding.state == State::Mend && (finding.code.is_none() || finding.help.is_none());
+        let bare = |finding: &&Finding| {
+            finding.state == State::Mend && (finding.code.is_none() || finding.help.is_none())
+        };
         assert_eq!(findings.iter().find(bare), None);
     }
 
-    /// Checks examples in the manual that no test can take from a real host: its clock would have to be set back by years, its event
-    /// loop blocked at real-time priority, its kernel stripped of modules, or its network card a real one.
+    /// Checks examples in the manual that no test can take from a real host: its clock would have
+    /// to be set back by years, its event loop blocked at real-time priority, its kernel stripped
+    /// of modules, or its network card a real one.
     #[test]
     fn manual_shows_findings_of_other_hosts() {
         let unset = Facts { clock: Clock { realtime: 0, ..fit().clock }, ..fit() };
@@ -432,8 +491,10 @@ mod tests {
         interfaces[0].merges_packets = true;
         let merging = Facts { interfaces: Seen::So(interfaces), ..fit() };
         let sandboxed = Facts { service: unfit().service, ..fit() };
-        let missing =
-            MissingAddress { declared: "10.99.0.10".parse().unwrap(), here: vec!["10.99.0.77".parse().unwrap()] };
+        let missing = MissingAddress {
+            declared: "10.99.0.10".parse().unwrap(),
+            here: vec!["10.99.0.77".parse().unwrap()],
+        };
         let moved = Facts { missing_address: Some(missing), ..fit() };
         let hosts = [
             ("RV0350", moved),
@@ -446,8 +507,13 @@ mod tests {
         ];
         for (code, facts) in hosts {
             let shown = shown(&facts, Some(DECLARED));
-            let excerpt: Vec<&str> = shown.lines().skip_while(|line| !line.contains(code)).take(2).collect();
-            assert!(manual.contains(&format!("```text\n{}\n```", excerpt.join("\n"))), "{}", excerpt.join("\n"));
+            let excerpt: Vec<&str> =
+                shown.lines().skip_while(|line| !line.contains(code)).take(2).collect();
+            assert!(
+                manual.contains(&format!("```text\n{}\n```", excerpt.join("\n"))),
+                "{}",
+                excerpt.join("\n")
+            );
         }
     }
 
@@ -460,13 +526,18 @@ mod tests {
             latest_us: 0,
             probed: Vec::new(),
         };
-        let missing =
-            MissingAddress { declared: "10.99.0.12".parse().unwrap(), here: vec!["10.99.0.77".parse().unwrap()] };
+        let missing = MissingAddress {
+            declared: "10.99.0.12".parse().unwrap(),
+            here: vec!["10.99.0.77".parse().unwrap()],
+        };
         let note = format!("{}: {missing}", MissingAddress::CODE);
         let facts = Facts { peers, displaced: [("edge-c".parse().unwrap(), note)].into(), ..fit() };
         let shown = shown(&facts, Some(DECLARED));
         let line = shown.lines().find(|line| line.contains("edge-c")).unwrap();
-        assert!(line.contains("RV0350: edge-c: the host lacks 10.99.0.12, the address of its Node"), "{line}");
+        assert!(
+            line.contains("RV0350: edge-c: the host lacks 10.99.0.12, the address of its Node"),
+            "{line}"
+        );
     }
 
     fn lateness(facts: &Facts) -> (State, String) {
@@ -520,7 +591,10 @@ mod tests {
         let facts = Facts { unlimited_chrony: true, ..fit() };
         let findings = judge::judge(&facts, &judge::fits(&facts, Some(DECLARED)));
         let found: Vec<_> = findings.iter().filter(|it| it.state != State::Fine).collect();
-        assert_eq!(found.iter().map(|it| (it.check.as_str(), it.state)).collect::<Vec<_>>(), [("clock", State::Note)]);
+        assert_eq!(
+            found.iter().map(|it| (it.check.as_str(), it.state)).collect::<Vec<_>>(),
+            [("clock", State::Note)]
+        );
         assert!(found[0].help.as_ref().unwrap().contains("maxslewrate 5000"), "{found:?}");
     }
 
@@ -543,12 +617,19 @@ mod tests {
 
     #[test]
     fn all_saved_tables_are_deleted_at_once() {
-        let saved =
-            SavedTables { path: "/etc/nftables.conf".to_owned(), lines: vec![(1, 9), (12, 40)], unloadable: false };
+        let saved = SavedTables {
+            path: "/etc/nftables.conf".to_owned(),
+            lines: vec![(1, 9), (12, 40)],
+            unloadable: false,
+        };
         let facts = Facts { saved_tables: vec![saved], ..fit() };
         let findings = judge::judge(&facts, &judge::fits(&facts, None));
         let found = findings.iter().find(|it| it.code.as_deref() == Some("RV0329")).unwrap();
-        assert!(found.message.contains("refuses the whole file while the daemon runs"), "{}", found.message);
+        assert!(
+            found.message.contains("refuses the whole file while the daemon runs"),
+            "{}",
+            found.message
+        );
         assert!(
             found.help.as_ref().unwrap().starts_with("sed -i '1,9d;12,40d' /etc/nftables.conf"),
             "{:?}",
@@ -560,7 +641,13 @@ mod tests {
     fn unused_interface_needs_no_fix() {
         let facts = |wanted| {
             let subnets = vec!["10.96.0.0/16".parse().unwrap()];
-            let one = Interface { name: "dummy0".to_owned(), wanted, subnets, multicast: false, ..plain() };
+            let one = Interface {
+                name: "dummy0".to_owned(),
+                wanted,
+                subnets,
+                multicast: false,
+                ..plain()
+            };
             Facts { interfaces: Seen::So(vec![one]), ..fit() }
         };
         let states = |facts: &Facts| {
@@ -575,10 +662,22 @@ mod tests {
     #[test]
     fn unknown_facts_are_no_fault() {
         let facts = Facts {
-            fence: Seen::Not("this user cannot create a network namespace for the trial; use sudo".to_owned()),
-            rights: Rights { of: Whose::Caller, capabilities: 0, memlock: Some(8 << 20), rtprio: 0, real_time: false },
-            service: Seen::Not("only root can run commands in the service's environment; use sudo".to_owned()),
-            interfaces: Seen::Not("cannot open a netlink socket: Permission denied (EACCES)".to_owned()),
+            fence: Seen::Not(
+                "this user cannot create a network namespace for the trial; use sudo".to_owned(),
+            ),
+            rights: Rights {
+                of: Whose::Caller,
+                capabilities: 0,
+                memlock: Some(8 << 20),
+                rtprio: 0,
+                real_time: false,
+            },
+            service: Seen::Not(
+                "only root can run commands in the service's environment; use sudo".to_owned(),
+            ),
+            interfaces: Seen::Not(
+                "cannot open a netlink socket: Permission denied (EACCES)".to_owned(),
+            ),
             peers: Peers::Unknown("no daemon answers".to_owned()),
             files: vec![KeptFile { mode: Mode::Unseen, ..fit().files.remove(0) }],
             ..fit()

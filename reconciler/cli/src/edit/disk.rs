@@ -24,9 +24,16 @@ pub fn write(dir: &Path, files: &Files) -> Result<(), Failure> {
             step(&dir.join(path), bytes.as_deref()).map_err(|error| uneditable(path, &error))
         })
     };
-    let result = each(&mut |path, bytes| prepare(path, bytes.unwrap_or_default(), &mut drafts)).and_then(|()| {
-        each(&mut |path, bytes| if bytes.is_some() { fs::rename(draft_of(path), path) } else { fs::remove_file(path) })
-    });
+    let result = each(&mut |path, bytes| prepare(path, bytes.unwrap_or_default(), &mut drafts))
+        .and_then(|()| {
+            each(&mut |path, bytes| {
+                if bytes.is_some() {
+                    fs::rename(draft_of(path), path)
+                } else {
+                    fs::remove_file(path)
+                }
+            })
+        });
     for draft in drafts {
         let _ = fs::remove_file(draft);
     }
@@ -47,10 +54,18 @@ fn prepare(path: &Path, bytes: &[u8], drafts: &mut Vec<PathBuf>) -> io::Result<(
 
 /// Nodes do not read a name that starts with a dot.
 fn draft_of(path: &Path) -> PathBuf {
-    path.with_file_name(format!(".{}.{}", path.file_name().unwrap_or_default().display(), std::process::id()))
+    path.with_file_name(format!(
+        ".{}.{}",
+        path.file_name().unwrap_or_default().display(),
+        std::process::id()
+    ))
 }
 
 /// The error for a file that the command cannot change.
 pub fn uneditable(path: &str, why: &dyn Display) -> Failure {
-    Failure::new("RV0686", format!("cannot edit {path}: {why}"), "fix that, or make the change by hand")
+    Failure::new(
+        "RV0686",
+        format!("cannot edit {path}: {why}"),
+        "fix that, or make the change by hand",
+    )
 }

@@ -1,6 +1,7 @@
 //! The commands that bring a change to the cluster.
 //!
-//! In: the directory, the changed files, the work on the hosts. Out: lines for a shell. Not here: running them.
+//! In: the directory, the changed files, the work on the hosts. Out: lines for a shell. Not here:
+//! running them.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -34,7 +35,8 @@ pub struct Commit<'a> {
 impl Commit<'_> {
     fn command(&self) -> String {
         let paths: Vec<String> = self.paths.iter().map(|path| quoted(path)).collect();
-        let trailer = self.trailer.map(|trailer| format!(" -m {}", quoted(trailer))).unwrap_or_default();
+        let trailer =
+            self.trailer.map(|trailer| format!(" -m {}", quoted(trailer))).unwrap_or_default();
         format!("git add -- {} && git commit -m {}{trailer}", paths.join(" "), quoted(self.subject))
     }
 
@@ -48,12 +50,19 @@ impl Commit<'_> {
         Forge::of(repository)?;
         let head = repository.head().ok()?;
         let current = String::from_utf8_lossy(head.shorthand_bytes());
-        let is_pushed = |branch: &&str| repository.find_reference(&format!("refs/remotes/origin/{branch}")).is_ok();
-        let target = self.followed.into_iter().chain(["main", "master", &current]).find(is_pushed)?;
+        let is_pushed = |branch: &&str| {
+            repository.find_reference(&format!("refs/remotes/origin/{branch}")).is_ok()
+        };
+        let target =
+            self.followed.into_iter().chain(["main", "master", &current]).find(is_pushed)?;
         let mut steps = Vec::new();
         if current == target || !head.is_branch() {
             // The hash tells this branch from that of an earlier, equal change.
-            steps.push(format!("git switch -c {}-{}", self.branch(), &head.target()?.to_string()[..7]));
+            steps.push(format!(
+                "git switch -c {}-{}",
+                self.branch(),
+                &head.target()?.to_string()[..7]
+            ));
         }
         steps.push(format!("{} && git push -u origin HEAD", self.command()));
         steps.push("# Open a pull request, and merge it.".to_owned());
@@ -63,26 +72,40 @@ impl Commit<'_> {
 }
 
 /// The end of the output.
-pub fn steps(dir: &Path, commit: &Commit<'_>, work: &HostWork, cluster: &ClusterName, has_several: bool) -> String {
+pub fn steps(
+    dir: &Path,
+    commit: &Commit<'_>,
+    work: &HostWork,
+    cluster: &ClusterName,
+    has_several: bool,
+) -> String {
     let playbook = std::fs::read_to_string(dir.join(PLAYBOOK)).ok();
     let on_host = match (work, &playbook) {
         (HostWork::None, _) => None,
-        (HostWork::Install(node), Some(_)) => Some(format!("ansible-playbook {PLAYBOOK} --limit {node}")),
-        (HostWork::Install(node), None) => Some(format!("# Install and start {node}, with the same gossip key.")),
+        (HostWork::Install(node), Some(_)) => {
+            Some(format!("ansible-playbook {PLAYBOOK} --limit {node}"))
+        }
+        (HostWork::Install(node), None) => {
+            Some(format!("# Install and start {node}, with the same gossip key."))
+        }
         (HostWork::Uninstall(node, address), Some(_)) => {
             let removed = quoted(&format!("{cluster}/{node}/{address}"));
-            Some(format!("{REMOVED}={removed} ansible-playbook rendezvip.rendezvip.uninstall --limit {node}"))
+            Some(format!(
+                "{REMOVED}={removed} ansible-playbook rendezvip.rendezvip.uninstall --limit {node}"
+            ))
         }
         (HostWork::Uninstall(node, _), None) => Some(format!("# Stop and uninstall {node}.")),
     };
-    let (install, uninstall) = if matches!(work, HostWork::Install(_)) { (on_host, None) } else { (None, on_host) };
+    let (install, uninstall) =
+        if matches!(work, HostWork::Install(_)) { (on_host, None) } else { (None, on_host) };
     let mut steps = Vec::new();
     let mut advice = String::new();
     if dir != Path::new(".") {
         steps.push(format!("cd {}", quoted(&dir.to_string_lossy())));
     }
     if playbook.is_some_and(|text| text.contains("node_source.directory")) {
-        // The playbook copies the manifests only to declared nodes, so a removed one has to leave first.
+        // The playbook copies the manifests only to declared nodes, so a removed one has to leave
+        // first.
         steps.extend(uninstall);
         steps.push(format!("ansible-playbook {PLAYBOOK}"));
     } else if revision::repository(dir).is_ok() || revision::has_unreadable_format(dir) {

@@ -81,9 +81,21 @@ fn key_of(pool: &Document, path: &[&str], vip: Vip) -> Option<usize> {
 /// The entries for the rest of a range.
 fn without(range: Range, address: IpAddr) -> Vec<String> {
     let beside = |step: i8| match address {
-        IpAddr::V4(v4) => IpAddr::V4(Ipv4Addr::from_bits(v4.to_bits().saturating_add_signed(step.into()))),
-        IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits().saturating_add_signed(step.into()))),
+        IpAddr::V4(v4) => {
+            IpAddr::V4(Ipv4Addr::from_bits(v4.to_bits().saturating_add_signed(step.into())))
+        }
+        IpAddr::V6(v6) => {
+            IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits().saturating_add_signed(step.into())))
+        }
     };
-    let parts = [(range.first, beside(-1)), (beside(1), range.last)].into_iter().filter(|(first, last)| first <= last);
-    parts.map(|(first, last)| if first == last { first.to_string() } else { format!("{first}-{last}") }).collect()
+    let parts = [(range.first, beside(-1)), (beside(1), range.last)]
+        .into_iter()
+        .filter(|(first, last)| first <= last);
+    parts
+        .map(
+            |(first, last)| {
+                if first == last { first.to_string() } else { format!("{first}-{last}") }
+            },
+        )
+        .collect()
 }

@@ -1,7 +1,8 @@
-//! Changes one document in the text of a YAML file, and keeps all other bytes: comments, quotes, block or flow style.
+//! Changes one document in the text of a YAML file, and keeps all other bytes: comments, quotes,
+//! block or flow style.
 //!
-//! In: a text, paths of keys, new values. Out: the new text; `None` for a layout that is not supported. Not here: the check that
-//! the result means what was intended (`edit`).
+//! In: a text, paths of keys, new values. Out: the new text; `None` for a layout that is not
+//! supported. Not here: the check that the result means what was intended (`edit`).
 //!
 //! Lines end with LF, also the last one.
 
@@ -29,7 +30,9 @@ impl Document {
     /// The scalars of a list, or the keys of a mapping.
     pub fn names(&self, path: &[&str]) -> Vec<String> {
         match self.get(path).map(|node| node.value) {
-            Some(Value::List(items)) => items.iter().map(|item| text_of(item).unwrap_or_default().to_owned()).collect(),
+            Some(Value::List(items)) => {
+                items.iter().map(|item| text_of(item).unwrap_or_default().to_owned()).collect()
+            }
             Some(Value::Mapping(entries)) => entries.into_iter().map(|(key, _)| key.text).collect(),
             _ => Vec::new(),
         }
@@ -104,26 +107,34 @@ impl Document {
 
     /// Replaces an item of a list by these scalars, in the same quotes.
     pub fn replace(&mut self, path: &[&str], at: usize, values: &[String]) -> Option<()> {
-        let Some((last, others)) = values.split_last() else { return self.remove(path, at..at + 1) };
+        let Some((last, others)) = values.split_last() else {
+            return self.remove(path, at..at + 1);
+        };
         let item = self.items(&self.get(path)?)?.get(at)?.clone();
         self.text.replace_range(item.clone(), &self.quoted_like(&item, last));
         others.iter().rev().try_for_each(|value| self.insert(path, at, value))
     }
 
-    /// Makes a scalar the first item of a list. If it has a line of its own, its comment moves with it.
+    /// Makes a scalar the first item of a list. If it has a line of its own, its comment moves with
+    /// it.
     pub fn put_first(&mut self, path: &[&str], value: &str) -> Option<()> {
         let names = self.names(path);
         if names.is_empty() {
             return self.set(path, &format!("[{}]", scalar(value)));
         }
-        let Some(at) = names.iter().position(|name| name == value) else { return self.insert(path, 0, value) };
+        let Some(at) = names.iter().position(|name| name == value) else {
+            return self.insert(path, 0, value);
+        };
         let list = self.get(path)?;
         let items = self.items(&list)?;
         if at > 0 && self.is_flow(&list) {
             self.remove(path, at..at + 1)?;
             self.insert(path, 0, value)?;
         } else if at > 0 {
-            let line: String = self.text.drain(self.line(items[at].start)..self.next_line(items[at].end)).collect();
+            let line: String = self
+                .text
+                .drain(self.line(items[at].start)..self.next_line(items[at].end))
+                .collect();
             self.text.insert_str(self.line(items[0].start), &line);
         }
         Some(())
@@ -139,14 +150,20 @@ impl Document {
         if is_flow && !(has_comma && self.has_own_lines(&last)) {
             self.text.insert_str(last.end, &format!(", {value}"));
         } else {
-            let line = format!("{}{value}{}\n", self.before(last.start), if is_flow { "," } else { "" });
+            let line =
+                format!("{}{value}{}\n", self.before(last.start), if is_flow { "," } else { "" });
             self.text.insert_str(self.next_line(last.end), &line);
         }
         Some(())
     }
 
-    /// Edits the documents with these numbers. Each edit sees only its own part of the file, which keeps the time linear.
-    pub fn change_each(&mut self, numbers: &BTreeSet<usize>, change: impl Fn(&mut Self) -> Option<()>) -> Option<()> {
+    /// Edits the documents with these numbers. Each edit sees only its own part of the file, which
+    /// keeps the time linear.
+    pub fn change_each(
+        &mut self,
+        numbers: &BTreeSet<usize>,
+        change: impl Fn(&mut Self) -> Option<()>,
+    ) -> Option<()> {
         let offsets = Offsets::new(&self.text);
         let documents = tree::read(&"".into(), &self.text).documents;
         let mut text = String::new();
@@ -170,8 +187,13 @@ impl Document {
         let list = self.get(path)?;
         let item = self.items(&list)?.get(at)?.clone();
         let comma = if self.is_flow(&list) { "," } else { "" };
-        let gap = if self.has_own_lines(&item) { format!("\n{}", self.before(item.start)) } else { " ".to_owned() };
-        self.text.insert_str(item.start, &format!("{}{comma}{gap}", self.quoted_like(&item, value)));
+        let gap = if self.has_own_lines(&item) {
+            format!("\n{}", self.before(item.start))
+        } else {
+            " ".to_owned()
+        };
+        self.text
+            .insert_str(item.start, &format!("{}{comma}{gap}", self.quoted_like(&item, value)));
         Some(())
     }
 
@@ -190,8 +212,13 @@ impl Document {
     pub fn delete(&mut self) -> Option<()> {
         let Range { start, end } = self.lines()?;
         let above = &self.text[..start];
-        let marker = above.rfind("\n---").map(|at| at + 1).or(above.starts_with("---").then_some(0));
-        let next_marker = if marker.is_none() && self.text[end..].starts_with("---\n") { "---\n".len() } else { 0 };
+        let marker =
+            above.rfind("\n---").map(|at| at + 1).or(above.starts_with("---").then_some(0));
+        let next_marker = if marker.is_none() && self.text[end..].starts_with("---\n") {
+            "---\n".len()
+        } else {
+            0
+        };
         self.text.replace_range(marker.unwrap_or(start)..end + next_marker, "");
         Some(())
     }
@@ -211,12 +238,14 @@ impl Document {
         let offsets = Offsets::new(&self.text);
         let start = |position: Position| offsets.of(position);
         match &collection.value {
-            Value::List(items) => {
-                items.iter().map(|it| Some(start(it.span.start)?..self.end_in(&offsets, it)?)).collect()
-            }
-            Value::Mapping(entries) => {
-                entries.iter().map(|(key, it)| Some(start(key.span.start)?..self.end_in(&offsets, it)?)).collect()
-            }
+            Value::List(items) => items
+                .iter()
+                .map(|it| Some(start(it.span.start)?..self.end_in(&offsets, it)?))
+                .collect(),
+            Value::Mapping(entries) => entries
+                .iter()
+                .map(|(key, it)| Some(start(key.span.start)?..self.end_in(&offsets, it)?))
+                .collect(),
             Value::Scalar { .. } => None,
         }
     }
@@ -229,7 +258,8 @@ impl Document {
         self.end_in(&Offsets::new(&self.text), node)
     }
 
-    /// The byte after a value. The parser's span may also cover the spaces and the comment that follow.
+    /// The byte after a value. The parser's span may also cover the spaces and the comment that
+    /// follow.
     fn end_in(&self, offsets: &Offsets, node: &Node) -> Option<usize> {
         let start = offsets.of(node.span.start)?;
         let last = match &node.value {
@@ -238,7 +268,9 @@ impl Document {
             Value::Scalar { plain: false, .. } if self.text[start..].starts_with(['"', '\'']) => {
                 return closing_quote(&self.text[start..]).map(|at| start + at + 1);
             }
-            Value::Scalar { .. } => return Some(self.text[..offsets.of(node.span.end)?].trim_end().len()),
+            Value::Scalar { .. } => {
+                return Some(self.text[..offsets.of(node.span.end)?].trim_end().len());
+            }
         };
         let mut end = last.map_or(Some(start + 1), |last| self.end_in(offsets, last))?;
         if !self.is_bracket(node, start) {
@@ -259,13 +291,18 @@ impl Document {
 
     /// The span of a list without indentation starts after its first dash.
     fn is_bracket(&self, collection: &Node, start: usize) -> bool {
-        self.text[start..].starts_with(if matches!(collection.value, Value::List(_)) { '[' } else { '{' })
+        self.text[start..].starts_with(if matches!(collection.value, Value::List(_)) {
+            '['
+        } else {
+            '{'
+        })
     }
 
     /// Whether only a dash, a comma and a comment share the lines of these bytes.
     fn has_own_lines(&self, range: &Range<usize>) -> bool {
         let rest = self.after(range.end).trim_start_matches([' ', ',']);
-        matches!(self.before(range.start).trim(), "" | "-") && (rest.is_empty() || rest.starts_with('#'))
+        matches!(self.before(range.start).trim(), "" | "-")
+            && (rest.is_empty() || rest.starts_with('#'))
     }
 
     /// `value` is a name or an address, so it needs no escapes.
@@ -357,8 +394,14 @@ mod tests {
             ("s:\n    a: 1 # é\n# z\nt: 2\n", "s:\n    a: 1 # é\n    k: v\n# z\nt: 2\n"),
             ("s: {é: 'it''s' } # }\n", "s: {é: 'it''s', k: v } # }\n"),
             ("s: {a: \"\\\"\" # x\n  }\n", "s: {a: \"\\\"\", k: v # x\n  }\n"),
-            ("s:\n  a: >\n    x\n    # y\n\nt: 2\n", "s:\n  a: >\n    x\n    # y\n  k: v\n\nt: 2\n"),
-            ("s:\n  a:\n  - {b: 1}\n  - c: 2\nt: 2\n", "s:\n  a:\n  - {b: 1}\n  - c: 2\n  k: v\nt: 2\n"),
+            (
+                "s:\n  a: >\n    x\n    # y\n\nt: 2\n",
+                "s:\n  a: >\n    x\n    # y\n  k: v\n\nt: 2\n",
+            ),
+            (
+                "s:\n  a:\n  - {b: 1}\n  - c: 2\nt: 2\n",
+                "s:\n  a:\n  - {b: 1}\n  - c: 2\n  k: v\nt: 2\n",
+            ),
             ("s:\n  a:\n  - {b: 1}\n  - x\n", "s:\n  a:\n  - {b: 1}\n  - x\n  k: v\n"),
             ("s:\n  a: [\n    1, # ]\n   ]\n", "s:\n  a: [\n    1, # ]\n   ]\n  k: v\n"),
         ] {
@@ -396,8 +439,14 @@ mod tests {
     #[test]
     fn other_documents_stay() {
         let text = "# top\na: 1\n---\n# about b\nb: 2\n# next\n--- {c: 3}\n";
-        assert_eq!(changed(text, 0, Document::delete), "# top\n# about b\nb: 2\n# next\n--- {c: 3}\n");
+        assert_eq!(
+            changed(text, 0, Document::delete),
+            "# top\n# about b\nb: 2\n# next\n--- {c: 3}\n"
+        );
         assert_eq!(changed(text, 1, Document::delete), "# top\na: 1\n# next\n--- {c: 3}\n");
-        assert_eq!(changed(text, 2, Document::delete), "# top\na: 1\n---\n# about b\nb: 2\n# next\n");
+        assert_eq!(
+            changed(text, 2, Document::delete),
+            "# top\na: 1\n---\n# about b\nb: 2\n# next\n"
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! The nodes as an inventory for Ansible, so that they are declared only once.
 //!
-//! In: the desired state of each cluster. Out: the JSON of an inventory script, with a group for each cluster. Not here: the
-//! variables that all nodes share (`group_vars`).
+//! In: the desired state of each cluster. Out: the JSON of an inventory script, with a group for
+//! each cluster. Not here: the variables that all nodes share (`group_vars`).
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -15,12 +15,15 @@ use rendezvip_core::name::NodeName;
 /// The port of the role's default for `node_gossip_bind`, which is IPv4.
 const DEFAULT_PORT: u16 = 7847;
 
-/// The variable that adds a node which is no longer declared, so that a playbook can uninstall it with its usual variables.
+/// The variable that adds a node which is no longer declared, so that a playbook can uninstall it
+/// with its usual variables.
 pub const REMOVED: &str = "RENDEZVIP_REMOVED";
 
 /// The cluster, the name and the address in [`REMOVED`].
 fn removed(clusters: &[Desired]) -> Result<Option<(String, NodeName, SocketAddr)>, Failure> {
-    let Some(text) = std::env::var_os(REMOVED).filter(|text| !text.is_empty()) else { return Ok(None) };
+    let Some(text) = std::env::var_os(REMOVED).filter(|text| !text.is_empty()) else {
+        return Ok(None);
+    };
     let parse = |text: &str| {
         let [cluster, name, address] = text.split('/').collect::<Vec<_>>()[..] else { return None };
         clusters.iter().find(|it| it.cluster.name.as_str() == cluster)?;
@@ -37,13 +40,19 @@ pub fn inventory(clusters: &[Desired]) -> Result<String, Failure> {
     let (mut groups, mut hosts) = (Map::new(), Map::new());
     let removed = removed(clusters)?;
     for desired in clusters {
-        let removed = removed.iter().filter(|(cluster, ..)| cluster == desired.cluster.name.as_str());
+        let removed =
+            removed.iter().filter(|(cluster, ..)| cluster == desired.cluster.name.as_str());
         let declared = desired.nodes.iter().map(|(name, node)| (name, node.address));
-        let nodes: BTreeMap<_, _> = removed.map(|(_, name, address)| (name, *address)).chain(declared).collect();
+        let nodes: BTreeMap<_, _> =
+            removed.map(|(_, name, address)| (name, *address)).chain(declared).collect();
         for (name, address) in &nodes {
             let mut variables = json!({"ansible_host": address.ip(), "node_name": name});
             if address.is_ipv6() || address.port() != DEFAULT_PORT {
-                let any = if address.is_ipv6() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+                let any = if address.is_ipv6() {
+                    Ipv6Addr::UNSPECIFIED.into()
+                } else {
+                    Ipv4Addr::UNSPECIFIED.into()
+                };
                 variables["node_gossip_bind"] = json!(SocketAddr::new(any, address.port()));
             }
             if hosts.insert(name.to_string(), variables).is_some() {

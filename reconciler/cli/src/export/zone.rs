@@ -1,6 +1,8 @@
-//! Resource records for the names of VIPs: A and AAAA for each name, PTR for the first one (RFC 1035, RFC 3596).
+//! Resource records for the names of VIPs: A and AAAA for each name, PTR for the first one (RFC
+//! 1035, RFC 3596).
 //!
-//! In: VIPs with names. Out: lines of a zone file, with complete names. Not here: SOA and NS, which belong to the zone itself.
+//! In: VIPs with names. Out: lines of a zone file, with complete names. Not here: SOA and NS, which
+//! belong to the zone itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,7 +13,8 @@ use rendezvip_core::manifest::diagnostic::quoted;
 use rendezvip_core::phrase::some;
 use rendezvip_core::vip::Vip;
 
-/// The records, ordered by name. With a zone, only those in it: a server ignores others and warns of them.
+/// The records, ordered by name. With a zone, only those in it: a server ignores others and warns
+/// of them.
 pub fn records(entries: &[Entry<'_>], zone: Option<&str>) -> Result<String, Failure> {
     let zone = zone.map(|zone| zone.trim_end_matches('.').to_lowercase());
     let is_in = |name: &str| {
@@ -22,8 +25,10 @@ pub fn records(entries: &[Entry<'_>], zone: Option<&str>) -> Result<String, Fail
     let mut records: BTreeMap<(String, &str, String), String> = BTreeMap::new();
     for entry in entries {
         let kind = if entry.vip.is_ipv4() { "A" } else { "AAAA" };
-        let forward = entry.names.iter().map(|name| (name.to_string(), kind, entry.vip.to_string()));
-        let reverse = entry.names.first().map(|name| (reverse(entry.vip), "PTR", format!("{name}.")));
+        let forward =
+            entry.names.iter().map(|name| (name.to_string(), kind, entry.vip.to_string()));
+        let reverse =
+            entry.names.first().map(|name| (reverse(entry.vip), "PTR", format!("{name}.")));
         for record in forward.chain(reverse).filter(|(name, ..)| is_in(name)) {
             records.entry(record).or_insert_with(|| comment(entry));
         }
@@ -37,7 +42,8 @@ pub fn records(entries: &[Entry<'_>], zone: Option<&str>) -> Result<String, Fail
     Ok(records.iter().map(line).collect())
 }
 
-/// The failure for a zone that no record is in. An empty file would take all names of the VIPs out of DNS.
+/// The failure for a zone that no record is in. An empty file would take all names of the VIPs out
+/// of DNS.
 fn without_records(entries: &[Entry<'_>], zone: &str) -> Failure {
     /// Maximum number of zones that the remedy names.
     const NAMED: usize = 5;
@@ -47,7 +53,8 @@ fn without_records(entries: &[Entry<'_>], zone: &str) -> Failure {
     } else {
         named.flat_map(|entry| entry.names).map(ToString::to_string).collect()
     };
-    let zones: BTreeSet<&str> = names.iter().filter_map(|name| Some(name.split_once('.')?.1)).collect();
+    let zones: BTreeSet<&str> =
+        names.iter().filter_map(|name| Some(name.split_once('.')?.1)).collect();
     let help = if zones.is_empty() {
         "no pool has `names`: give the VIPs names first".to_owned()
     } else {

@@ -1,6 +1,7 @@
 //! Findings as annotations for GitHub Actions.
 //!
-//! In: a report. Out: a `::error …::` or `::warning …::` each. Not here: other formats, escapes (`annotation`).
+//! In: a report. Out: a `::error …::` or `::warning …::` each. Not here: other formats, escapes
+//! (`annotation`).
 
 use super::super::annotation::Annotation;
 use super::Report;

@@ -11,7 +11,8 @@ use super::Report;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::manifest::diagnostic::Severity;
 
-/// An object each. The fingerprint leaves the line out, so that a finding that moves stays the same one.
+/// An object each. The fingerprint leaves the line out, so that a finding that moves stays the same
+/// one.
 pub(super) fn render(report: &Report<'_>) -> String {
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     let findings: Vec<_> = report

@@ -12,7 +12,8 @@ use rendezvip_core::manifest::tree::{decode, lines};
 
 /// Maximum number of characters shown of a line.
 const WIDEST: usize = 120;
-/// Maximum number of findings that are shown with their line, so that a broken file is not printed whole.
+/// Maximum number of findings that are shown with their line, so that a broken file is not printed
+/// whole.
 const SHOWN: usize = 200;
 
 /// One paragraph per finding, and a summary at the end.
@@ -27,12 +28,22 @@ pub(super) fn render(report: &Report<'_>, colour: bool) -> String {
             let (path, bytes) = report.files[index];
             split.entry(path).or_insert_with(|| {
                 let (text, bad) = decode(bytes);
-                if bad.is_some() { Vec::new() } else { lines(&text).into_iter().map(str::to_owned).collect() }
+                if bad.is_some() {
+                    Vec::new()
+                } else {
+                    lines(&text).into_iter().map(str::to_owned).collect()
+                }
             })
         });
         let span = diagnostic.place.span;
-        let line = source.and_then(|lines| lines.get(span.start.line as usize - 1).map(String::as_str));
-        one(&mut text, paint, diagnostic, line.filter(|line| !line.trim().is_empty() && span.start != span.end));
+        let line =
+            source.and_then(|lines| lines.get(span.start.line as usize - 1).map(String::as_str));
+        one(
+            &mut text,
+            paint,
+            diagnostic,
+            line.filter(|line| !line.trim().is_empty() && span.start != span.end),
+        );
         text.push('\n');
     }
     if report.diagnostics.len() > SHOWN {
@@ -56,14 +67,32 @@ fn one(text: &mut String, paint: Paint, diagnostic: &Diagnostic, line: Option<&s
     let gutter = " ".repeat(number.len());
     if let Some(line) = line {
         let (shown, before, width) = window(line, diagnostic.place.span);
-        let _ = writeln!(text, "{} {}", paint.quiet(&format!(" {number} |")), printable(&shown.replace('\t', " ")));
+        let _ = writeln!(
+            text,
+            "{} {}",
+            paint.quiet(&format!(" {number} |")),
+            printable(&shown.replace('\t', " "))
+        );
         let carets = paint.severity(diagnostic.severity, &"^".repeat(width));
-        let label = diagnostic.label.as_deref().map(|label| paint.severity(diagnostic.severity, &format!(" {label}")));
+        let label = diagnostic
+            .label
+            .as_deref()
+            .map(|label| paint.severity(diagnostic.severity, &format!(" {label}")));
         let pad = " ".repeat(before);
-        let _ = writeln!(text, "{} {pad}{carets}{}", paint.quiet(&format!(" {gutter} |")), label.unwrap_or_default());
+        let _ = writeln!(
+            text,
+            "{} {pad}{carets}{}",
+            paint.quiet(&format!(" {gutter} |")),
+            label.unwrap_or_default()
+        );
     }
     if let Some(help) = &diagnostic.help {
-        let _ = writeln!(text, "{} {}", paint.quiet(&format!(" {gutter} =")), paint.strong("help:") + " " + help);
+        let _ = writeln!(
+            text,
+            "{} {}",
+            paint.quiet(&format!(" {gutter} =")),
+            paint.strong("help:") + " " + help
+        );
     }
 }
 
@@ -78,7 +107,8 @@ fn window(line: &str, span: Span) -> (String, usize, usize) {
     }
     let from = start.saturating_sub(WIDEST / 3);
     let piece: String = line.chars().skip(from).take(WIDEST).collect();
-    let (head, tail) = (if from > 0 { "…" } else { "" }, if from + WIDEST < total { "…" } else { "" });
+    let (head, tail) =
+        (if from > 0 { "…" } else { "" }, if from + WIDEST < total { "…" } else { "" });
     let width = end.min(from + WIDEST) - start;
     (format!("{head}{piece}{tail}"), start - from + usize::from(from > 0), width.max(1))
 }

@@ -14,9 +14,15 @@ pub(super) fn render(report: &Report<'_>) -> Markdown {
     }
     for d in report.diagnostics {
         let (place, message) = (Markdown::code(&d.place), Markdown::sentence(&d.full_message()));
-        let help =
-            d.help.as_deref().map(|help| Markdown::new("; {}", &[&Markdown::sentence(help)])).unwrap_or_default();
-        page.add("- {} {} **{}**: {}{}\n", &[&place, &d.severity.as_str(), &d.code, &message, &help]);
+        let help = d
+            .help
+            .as_deref()
+            .map(|help| Markdown::new("; {}", &[&Markdown::sentence(help)]))
+            .unwrap_or_default();
+        page.add(
+            "- {} {} **{}**: {}{}\n",
+            &[&place, &d.severity.as_str(), &d.code, &message, &help],
+        );
     }
     page
 }

@@ -43,14 +43,17 @@ fn without_links(markdown: &str) -> String {
 
 /// The `Cause` or the `Remedy` in a code's section of the manual.
 fn explanation(code: Code, part: &str) -> String {
-    let section = MANUAL.split("\n## ").find(|section| section.starts_with(code.as_str())).unwrap_or_default();
+    let section = MANUAL
+        .split("\n## ")
+        .find(|section| section.starts_with(code.as_str()))
+        .unwrap_or_default();
     let (_, text) = section.split_once(&format!("**{part}:** ")).unwrap_or_default();
     let paragraph = text.split("\n\n").next().unwrap_or_default();
     without_links(&paragraph.replace('\n', " "))
 }
 
-/// Lists only the rules that occur. GitHub requires a full description and a help text for each. Columns count
-/// characters (3.14.17).
+/// Lists only the rules that occur. GitHub requires a full description and a help text for each.
+/// Columns count characters (3.14.17).
 pub(super) fn render(report: &Report<'_>) -> String {
     let codes: BTreeSet<Code> = report.diagnostics.iter().map(|d| d.code).collect();
     let rules: Vec<_> = codes
@@ -113,7 +116,10 @@ mod tests {
     fn every_rule_has_cause_and_remedy() {
         for code in Code::ALL {
             for part in ["Cause", "Remedy"] {
-                assert!(!explanation(*code, part).is_empty(), "docs/errors.md has no {part} for {code}");
+                assert!(
+                    !explanation(*code, part).is_empty(),
+                    "docs/errors.md has no {part} for {code}"
+                );
             }
         }
     }

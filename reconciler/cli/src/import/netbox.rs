@@ -1,6 +1,8 @@
-//! `rendezvip import netbox`: writes the VIPs of an export of NetBox as pools into one file of a repository.
+//! `rendezvip import netbox`: writes the VIPs of an export of NetBox as pools into one file of a
+//! repository.
 //!
-//! In: JSON or CSV. Out: the file, and a report of what it leaves out. Not here: reading NetBox's formats (`rendezvip_import::netbox`).
+//! In: JSON or CSV. Out: the file, and a report of what it leaves out. Not here: reading NetBox's
+//! formats (`rendezvip_import::netbox`).
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -29,10 +31,12 @@ const CLUSTER: &str = "{apiVersion: rendezvip/v1, kind: Cluster, metadata: {name
 /// The arguments of `import netbox`.
 #[derive(Debug, Args)]
 pub struct Netbox {
-    /// The answer of `GET /api/ipam/ip-addresses/?limit=0`, or the CSV that NetBox's list of IP addresses exports. Name all pages
+    /// The answer of `GET /api/ipam/ip-addresses/?limit=0`, or the CSV that NetBox's list of IP
+    /// addresses exports. Name all pages
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// The manifest to write, such as pools/netbox.yaml. It is replaced if an earlier import wrote it
+    /// The manifest to write, such as pools/netbox.yaml. It is replaced if an earlier import wrote
+    /// it
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
     /// The roles of the addresses to import: vip, vrrp, carp, hsrp, glbp, anycast
@@ -65,12 +69,17 @@ fn write(args: &Netbox) -> Result<Imported, Failure> {
         };
         Ok((path.display().to_string(), fs::read(path).map_err(unreadable)?))
     };
-    let files: Vec<(String, Vec<u8>)> = args.files.iter().map(read).collect::<Result<_, Failure>>()?;
+    let files: Vec<(String, Vec<u8>)> =
+        args.files.iter().map(read).collect::<Result<_, Failure>>()?;
     let lower = |words: &[String]| words.iter().map(|word| word.trim().to_lowercase()).collect();
-    let imported = import(&files, &Choice { roles: lower(&args.role), statuses: lower(&args.status) })?;
+    let imported =
+        import(&files, &Choice { roles: lower(&args.role), statuses: lower(&args.status) })?;
     // An empty file would take all VIPs out of the cluster.
     if imported.vips == 0 {
-        let message = format!("these files declare no address that rendezvip can take over{}", left_out(&imported));
+        let message = format!(
+            "these files declare no address that rendezvip can take over{}",
+            left_out(&imported)
+        );
         return Err(Failure::new(
             "RV0653",
             message,
@@ -86,7 +95,11 @@ fn write(args: &Netbox) -> Result<Imported, Failure> {
         Ok(before) if before == imported.text.as_bytes() => return Ok(imported),
         Ok(before) if !before.starts_with(TITLE.as_bytes()) && !before.is_empty() => {
             let message = format!("{} was not written by this import", args.out.display());
-            return Err(Failure::new("RV0652", message, "name another file with --out, so that nobody's work is lost"));
+            return Err(Failure::new(
+                "RV0652",
+                message,
+                "name another file with --out, so that nobody's work is lost",
+            ));
         }
         _ => {}
     }
@@ -97,14 +110,24 @@ fn write(args: &Netbox) -> Result<Imported, Failure> {
 /// Loads the pools as a node would, apart from the rest of the repository.
 fn check(imported: &Imported, out: &Path) -> Result<(), Failure> {
     let file = |path: String, text: &str| SourceFile { path, text: text.as_bytes().to_vec() };
-    let loaded = load(&[file("cluster.yaml".to_owned(), CLUSTER), file(out.display().to_string(), &imported.text)]);
-    let errors: Vec<String> =
-        loaded.diagnostics.iter().filter(|it| it.is_error()).map(|error: &Diagnostic| format!("\n  {error}")).collect();
+    let loaded = load(&[
+        file("cluster.yaml".to_owned(), CLUSTER),
+        file(out.display().to_string(), &imported.text),
+    ]);
+    let errors: Vec<String> = loaded
+        .diagnostics
+        .iter()
+        .filter(|it| it.is_error())
+        .map(|error: &Diagnostic| format!("\n  {error}"))
+        .collect();
     if errors.is_empty() {
         return Ok(());
     }
-    let message =
-        format!("the pools for {} would not be valid, so nothing was written{}", out.display(), errors.concat());
+    let message = format!(
+        "the pools for {} would not be valid, so nothing was written{}",
+        out.display(),
+        errors.concat()
+    );
     Err(Failure::new("RV0654", message, "correct the addresses in NetBox"))
 }
 
@@ -122,7 +145,10 @@ fn report(args: &Netbox, imported: &Imported) -> String {
     match args.format {
         Format::Json => {
             let Imported { pools, vips, left_out, .. } = imported;
-            format!("{}\n", json!({ "file": out, "pools": pools, "vips": vips, "leftOut": left_out }))
+            format!(
+                "{}\n",
+                json!({ "file": out, "pools": pools, "vips": vips, "leftOut": left_out })
+            )
         }
         Format::Human => {
             let pools = count(imported.pools, "pool");

@@ -1,6 +1,7 @@
 //! The report of an import: files, notes, and the owner of each VIP before and after.
 //!
-//! In: a [`Draft`], the planned owners. Out: text or JSON. Not here: the import (`rendezvip_import`), the plan (`plan`).
+//! In: a [`Draft`], the planned owners. Out: text or JSON. Not here: the import
+//! (`rendezvip_import`), the plan (`plan`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,8 @@ use rendezvip_core::vip;
 use rendezvip_core::vip::Vip;
 use rendezvip_import::draft::{Draft, Fate, Note};
 
-/// With more VIPs than this, the report lists only those that do not stay, and with more files in a folder only their number.
+/// With more VIPs than this, the report lists only those that do not stay, and with more files in a
+/// folder only their number.
 const MAX_LISTED: usize = 20;
 
 /// Maximum number of places, and of subjects, that a line names.
@@ -42,8 +44,8 @@ pub fn owners<'a>(draft: &'a Draft, forecast: &'a Forecast) -> Vec<Owner<'a>> {
     forecast.ranking.vips().iter().enumerate().map(row).collect()
 }
 
-/// A line for each kind of note, the rare ones first. Notes are of one kind if they say the same of several subjects, as in
-/// `web: no check`.
+/// A line for each kind of note, the rare ones first. Notes are of one kind if they say the same of
+/// several subjects, as in `web: no check`.
 fn notes<'a>(all: impl Iterator<Item = &'a Note>) -> String {
     let mut kinds: Vec<(&str, Vec<&Note>)> = Vec::new();
     let mut known: BTreeMap<&str, usize> = BTreeMap::new();
@@ -57,10 +59,13 @@ fn notes<'a>(all: impl Iterator<Item = &'a Note>) -> String {
     }
     kinds.sort_by_key(|(_, notes)| notes.len());
     let line = |(said, notes): (&str, Vec<&Note>)| {
-        let mut places: Vec<String> = notes.iter().map(|note| format!("{}:{}", note.file, note.line)).collect();
+        let mut places: Vec<String> =
+            notes.iter().map(|note| format!("{}:{}", note.file, note.line)).collect();
         places.dedup();
-        let subjects: BTreeSet<&str> = notes.iter().filter_map(|note| note.message.strip_suffix(said)).collect();
-        let subjects: Vec<String> = subjects.iter().map(|it| it.trim_end_matches(": ").to_owned()).collect();
+        let subjects: BTreeSet<&str> =
+            notes.iter().filter_map(|note| note.message.strip_suffix(said)).collect();
+        let subjects: Vec<String> =
+            subjects.iter().map(|it| it.trim_end_matches(": ").to_owned()).collect();
         let parts = [some(&places, NAMED), some(&subjects, NAMED), said.to_owned()];
         let parts: Vec<String> = parts.into_iter().filter(|part| !part.is_empty()).collect();
         format!("  {}\n", printable(&parts.join(": ")))
@@ -69,7 +74,13 @@ fn notes<'a>(all: impl Iterator<Item = &'a Note>) -> String {
 }
 
 /// The report as text. `before` is the heading of the column with today's owners.
-pub fn human(draft: &Draft, files: &[String], out: &str, before: &str, owners: &[Owner<'_>]) -> String {
+pub fn human(
+    draft: &Draft,
+    files: &[String],
+    out: &str,
+    before: &str,
+    owners: &[Owner<'_>],
+) -> String {
     let mut text = format!("wrote {} files to {out}\n", files.len());
     let folder = |file: &String| file.split_once('/').map(|(folder, _)| folder.to_owned());
     for files in files.chunk_by(|one, other| folder(one) == folder(other)) {
@@ -78,7 +89,9 @@ pub fn human(draft: &Draft, files: &[String], out: &str, before: &str, owners: &
             _ => files.iter().map(|file| format!("  {file}\n")).collect(),
         };
     }
-    for (fate, title) in [(Fate::Lost, "Not carried over"), (Fate::Differs, "Carried over, but works differently")] {
+    for (fate, title) in
+        [(Fate::Lost, "Not carried over"), (Fate::Differs, "Carried over, but works differently")]
+    {
         let lines = notes(draft.notes.iter().filter(|note| note.fate == fate));
         if !lines.is_empty() {
             text += &format!("\n{title}\n{lines}");
@@ -99,7 +112,13 @@ pub fn human(draft: &Draft, files: &[String], out: &str, before: &str, owners: &
                 before if before == owner.after => "stays",
                 Some(_) => "MOVES",
             };
-            [owner.vip.to_string(), owner.pool.to_string(), name(owner.before), name(owner.after), same.to_owned()]
+            [
+                owner.vip.to_string(),
+                owner.pool.to_string(),
+                name(owner.before),
+                name(owner.after),
+                same.to_owned(),
+            ]
         })
         .collect();
     if !rows.is_empty() {
@@ -109,7 +128,8 @@ pub fn human(draft: &Draft, files: &[String], out: &str, before: &str, owners: &
     if unknown > 0 {
         text += &format!("\nno file says who owns {} today\n", vip::count(unknown));
     }
-    let moved = owners.iter().filter(|owner| owner.before.is_some() && owner.before != owner.after).count();
+    let moved =
+        owners.iter().filter(|owner| owner.before.is_some() && owner.before != owner.after).count();
     text += &match moved {
         0 if unknown > 0 => String::new(),
         0 if owners.len() == 1 => "\nthe VIP stays on its node\n".to_owned(),
@@ -154,5 +174,6 @@ pub fn json<'a>(
     };
     let notes = draft.notes.iter().map(note).collect();
     // Names, addresses and text always serialize.
-    serde_json::to_string_pretty(&Json { files, notes, owners, plan, trial }).unwrap_or_default() + "\n"
+    serde_json::to_string_pretty(&Json { files, notes, owners, plan, trial }).unwrap_or_default()
+        + "\n"
 }

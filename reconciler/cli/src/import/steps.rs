@@ -1,10 +1,10 @@
 //! The plan of action after an import: from the written files to the last pool, and the way back.
 //!
-//! In: a [`Draft`], the planned owners. Out: [`Plan`], as text or JSON. Not here: how the present program releases its addresses
-//! (`rendezvip_import`).
+//! In: a [`Draft`], the planned owners. Out: [`Plan`], as text or JSON. Not here: how the present
+//! program releases its addresses (`rendezvip_import`).
 //!
-//! A pool is published just before its move. Published earlier, its VIPs would be free for the nodes whenever the present program
-//! fails over, and two hosts could take them.
+//! A pool is published just before its move. Published earlier, its VIPs would be free for the
+//! nodes whenever the present program fails over, and two hosts could take them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -64,21 +64,34 @@ fn task(task: impl Into<String>, commands: impl IntoIterator<Item = String>) -> 
     Task { node: None, task: task.into(), commands: commands.into_iter().collect() }
 }
 
-/// Plans the move. `out` is the directory of the manifests, and `is_repository` whether it is a git repository already.
+/// Plans the move. `out` is the directory of the manifests, and `is_repository` whether it is a git
+/// repository already.
 pub fn plan(draft: &Draft, forecast: &Forecast, out: &str, is_repository: bool) -> Plan {
-    let mut steps =
-        vec![complete(draft, out), check(draft), publish(draft, is_repository), install(draft), start(draft)];
+    let mut steps = vec![
+        complete(draft, out),
+        check(draft),
+        publish(draft, is_repository),
+        install(draft),
+        start(draft),
+    ];
     if !draft.decisions.is_empty() {
         let tasks = draft.decisions.iter().map(Task::from).collect();
         steps.insert(1, Step { title: "Decide for your network".to_owned(), tasks });
     }
     steps.extend(draft.releases.iter().map(take));
-    steps.extend(draft.end.as_ref().map(|end| Step { title: "Clean up".to_owned(), tasks: vec![end.into()] }));
-    let back = draft.releases.iter().enumerate().rev().map(|(at, release)| give_back(release, at == 0));
+    steps.extend(
+        draft
+            .end
+            .as_ref()
+            .map(|end| Step { title: "Clean up".to_owned(), tasks: vec![end.into()] }),
+    );
+    let back =
+        draft.releases.iter().enumerate().rev().map(|(at, release)| give_back(release, at == 0));
     Plan { open: open(draft, forecast), steps, back: back.collect() }
 }
 
-/// Addresses that no manifest has, pools that only one node can own, and those whose hooks need root.
+/// Addresses that no manifest has, pools that only one node can own, and those whose hooks need
+/// root.
 fn open(draft: &Draft, forecast: &Forecast) -> Vec<Open> {
     let left_out = draft.left_out.iter().map(|(address, reason)| Open {
         addresses: vec![address.clone()],
@@ -104,8 +117,17 @@ fn open(draft: &Draft, forecast: &Forecast) -> Vec<Open> {
         } else {
             continue;
         };
-        let reason = if draft.examples { "the files in nodes/ are examples".to_owned() } else { alone(draft, pool) };
-        open.push(Open { addresses: pool.addresses.clone(), pool: Some(name.clone()), lacks, reason });
+        let reason = if draft.examples {
+            "the files in nodes/ are examples".to_owned()
+        } else {
+            alone(draft, pool)
+        };
+        open.push(Open {
+            addresses: pool.addresses.clone(),
+            pool: Some(name.clone()),
+            lacks,
+            reason,
+        });
     }
     let without_root = draft.without_root.iter().filter_map(|(name, commands)| {
         let commands: Vec<String> = commands.iter().cloned().collect();
@@ -124,18 +146,24 @@ pub fn alone(draft: &Draft, pool: &PoolDraft) -> String {
     let selected = draft.nodes.iter().filter(|(_, node)| pool.selects(node));
     let selected: Vec<&str> = selected.map(|(name, _)| name.as_str()).collect();
     match (&selected[..], draft.nodes.len()) {
-        ([only], 1) => format!("{only} is the only node; import the files of the other hosts too, or add a Node"),
-        ([only], _) => format!("the pool's nodeSelector matches {only} alone; give another Node the same label"),
+        ([only], 1) => format!(
+            "{only} is the only node; import the files of the other hosts too, or add a Node"
+        ),
+        ([only], _) => format!(
+            "the pool's nodeSelector matches {only} alone; give another Node the same label"
+        ),
         _ => "no other node may own the pool".to_owned(),
     }
 }
 
 /// Replaces the placeholders.
 fn complete(draft: &Draft, out: &str) -> Step {
-    let mut tasks = vec![task("All commands without a host run in this directory.", [format!("cd {}", quoted(out))])];
+    let mut tasks = vec![task(
+        "All commands without a host run in this directory.",
+        [format!("cd {}", quoted(out))],
+    )];
     if draft.examples {
-        let text =
-            "Replace the example nodes: one file in nodes/ and one in hosts/ for each host, with its name and address.";
+        let text = "Replace the example nodes: one file in nodes/ and one in hosts/ for each host, with its name and address.";
         tasks.push(task(text, []));
     } else {
         let missing = draft.nodes.iter().filter(|(_, node)| node.stand_in);
@@ -148,14 +176,16 @@ fn complete(draft: &Draft, out: &str) -> Step {
             tasks.push(task("Enter the addresses that no file has.", commands));
         }
     }
-    let moved: Vec<String> = hosts(draft).flat_map(|(name, host)| unhide(draft, name, &host)).collect();
+    let moved: Vec<String> =
+        hosts(draft).flat_map(|(name, host)| unhide(draft, name, &host)).collect();
     if !moved.is_empty() {
         let text = "The service sees no files in /home, /root, /tmp and /var/tmp. Copy the scripts of checks and hooks, and enter their new paths.";
         tasks.push(task(text, moved));
     }
     let url = format!("sed -i 's|{URL} .*|URL|' hosts/*.yaml");
     if draft.url.is_none() {
-        tasks.push(task("Create an empty git repository on your server, and enter its URL.", [url]));
+        tasks
+            .push(task("Create an empty git repository on your server, and enter its URL.", [url]));
     }
     Step { title: "Replace the placeholders".to_owned(), tasks }
 }
@@ -176,14 +206,21 @@ fn unhide(draft: &Draft, name: &NodeName, host: &str) -> Vec<String> {
 }
 
 fn check(draft: &Draft) -> Step {
-    let own = draft.nodes.keys().map(|name| format!("rendezvip validate --agent hosts/{name}.yaml"));
-    let commands = ["rendezvip validate .".to_owned()].into_iter().chain(own).chain(["rendezvip plan .".to_owned()]);
+    let own =
+        draft.nodes.keys().map(|name| format!("rendezvip validate --agent hosts/{name}.yaml"));
+    let commands = ["rendezvip validate .".to_owned()]
+        .into_iter()
+        .chain(own)
+        .chain(["rendezvip plan .".to_owned()]);
     let text = "No error and no placeholder may be left. `plan` shows the owner and the successors of each VIP.";
     Step { title: "Check the files".to_owned(), tasks: vec![task(text, commands)] }
 }
 
 fn publish(draft: &Draft, is_repository: bool) -> Step {
-    let remote = format!("git remote add origin {}", draft.url.as_deref().map_or_else(|| "URL".to_owned(), quoted));
+    let remote = format!(
+        "git remote add origin {}",
+        draft.url.as_deref().map_or_else(|| "URL".to_owned(), quoted)
+    );
     let new = ["git init -b main", &remote];
     let new = new.iter().filter(|_| !is_repository);
     let rest = ["git add cluster.yaml nodes", "git commit -m 'Import the cluster'", PUSH];
@@ -212,17 +249,20 @@ fn install(draft: &Draft) -> Step {
             format!("scp ../gossip.key ../id_ed25519 ../known_hosts root@{host}:/etc/rendezvip/"),
             format!("scp hosts/{name}.yaml root@{host}:/etc/rendezvip/node.yaml"),
         ];
-        let hooks = draft.hosts.get(name).into_iter().flat_map(HostDraft::scripts).flat_map(move |(hook, _)| {
-            let to = format!("/etc/rendezvip/{hook}");
-            [
-                format!("scp hosts/{name}.{hook} root@{host}:{to}"),
-                format!("ssh root@{} chmod 755 {to}", host.trim_matches(['[', ']'])),
-            ]
-        });
+        let hooks = draft.hosts.get(name).into_iter().flat_map(HostDraft::scripts).flat_map(
+            move |(hook, _)| {
+                let to = format!("/etc/rendezvip/{hook}");
+                [
+                    format!("scp hosts/{name}.{hook} root@{host}:{to}"),
+                    format!("ssh root@{} chmod 755 {to}", host.trim_matches(['[', ']'])),
+                ]
+            },
+        );
         own.into_iter().chain(hooks).collect::<Vec<_>>()
     });
     let own = "chown rendezvip: /etc/rendezvip/gossip.key /etc/rendezvip/id_ed25519";
-    let own = hosts(draft).map(|(_, host)| format!("ssh root@{} {own}", host.trim_matches(['[', ']'])));
+    let own =
+        hosts(draft).map(|(_, host)| format!("ssh root@{} {own}", host.trim_matches(['[', ']'])));
     let tasks = vec![
         task("Install the package on every host, see docs/install.md.", []),
         task("Create the keys, which do not belong in the repository.", keys.map(str::to_owned)),
@@ -234,7 +274,9 @@ fn install(draft: &Draft) -> Step {
 
 fn start(draft: &Draft) -> Step {
     let on = |command: &str| -> Vec<String> {
-        hosts(draft).map(|(_, host)| format!("ssh root@{} {command}", host.trim_matches(['[', ']']))).collect()
+        hosts(draft)
+            .map(|(_, host)| format!("ssh root@{} {command}", host.trim_matches(['[', ']'])))
+            .collect()
     };
     let mut text = "Repair what `doctor` reports.".to_owned();
     if draft.hosts.values().any(|own| !own.checks.is_empty()) {
@@ -290,7 +332,8 @@ fn take(release: &Release) -> Step {
 
 fn give_back(release: &Release, is_last: bool) -> Step {
     let names = names(release);
-    // The nodes refuse a commit that takes away every VIP, unless the Cluster allows it. `spec` is the last key of the file.
+    // The nodes refuse a commit that takes away every VIP, unless the Cluster allows it. `spec` is
+    // the last key of the file.
     let empty = is_last.then(|| "echo '  allowEmpty: true' >> cluster.yaml".to_owned());
     let push = [
         format!("git rm {}", files(release)),
@@ -298,7 +341,8 @@ fn give_back(release: &Release, is_last: bool) -> Step {
         PUSH.to_owned(),
         WAIT.to_owned(),
     ];
-    let text = "Remove the pool first: the other software does not check whether its addresses are free.";
+    let text =
+        "Remove the pool first: the other software does not check whether its addresses are free.";
     let mut tasks = vec![task(text, empty.into_iter().chain(push))];
     tasks.extend(release.reverse.iter().map(Task::from));
     Step { title: format!("Return {names}"), tasks }
@@ -318,10 +362,16 @@ impl Plan {
             alike.entry((open.lacks, &open.reason)).or_default().push(open);
         }
         for ((lacks, reason), all) in alike {
-            let addresses: Vec<String> = all.iter().flat_map(|open| open.addresses.iter().cloned()).collect();
+            let addresses: Vec<String> =
+                all.iter().flat_map(|open| open.addresses.iter().cloned()).collect();
             let names: Vec<PoolName> = all.iter().filter_map(|open| open.pool.clone()).collect();
-            let names = if names.is_empty() { String::new() } else { format!(" ({})", pools(&names)) };
-            text += &format!("  {}{names}: no {lacks}: {}\n", printable(&some(&addresses, NAMED)), printable(reason));
+            let names =
+                if names.is_empty() { String::new() } else { format!(" ({})", pools(&names)) };
+            text += &format!(
+                "  {}{names}: no {lacks}: {}\n",
+                printable(&some(&addresses, NAMED)),
+                printable(reason)
+            );
         }
         text += "\nNext steps\n";
         for (number, step) in (1..).zip(&self.steps) {

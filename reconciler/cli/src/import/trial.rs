@@ -1,7 +1,7 @@
 //! `rendezvip import --try`: the imported cluster in namespaces, where each host fails once.
 //!
-//! In: a [`Draft`]. Out: who served each VIP before and after each failure, and what the trial replaced. Not here: the namespaces and
-//! the failures (`lab::trial`), the import itself.
+//! In: a [`Draft`]. Out: who served each VIP before and after each failure, and what the trial
+//! replaced. Not here: the namespaces and the failures (`lab::trial`), the import itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -80,7 +80,8 @@ pub fn fits(draft: Draft) -> Result<Draft, Failure> {
     if draft.nodes.len() <= MAX_HOSTS {
         return Ok(draft);
     }
-    let message = format!("a trial has at most {MAX_HOSTS} hosts, and this import has {}", draft.nodes.len());
+    let message =
+        format!("a trial has at most {MAX_HOSTS} hosts, and this import has {}", draft.nodes.len());
     let help = "import without --try, and run `rendezvip plan` on the result: it shows the owner and the successors of each VIP";
     Err(Failure::new("RV0655", message, help))
 }
@@ -95,13 +96,17 @@ fn attempt(draft: &mut Draft, from: &str, format: Format) -> Result<bool, String
     let expected = |dead: Option<&str>| -> BTreeMap<IpAddr, String> {
         let forecast = Forecast::new(desired.clone(), Some(&alive(dead)));
         let vips = forecast.ranking.vips().iter().enumerate();
-        vips.filter_map(|(at, ranked)| Some((ranked.vip.address(), forecast.placement.owner(at)?.to_string())))
-            .collect()
+        vips.filter_map(|(at, ranked)| {
+            Some((ranked.vip.address(), forecast.placement.owner(at)?.to_string()))
+        })
+        .collect()
     };
     let pools: BTreeMap<IpAddr, PoolName> = desired
         .pools
         .iter()
-        .flat_map(|(name, pool)| pool.addresses.iter().map(move |vip| (vip.address(), name.clone())))
+        .flat_map(|(name, pool)| {
+            pool.addresses.iter().map(move |vip| (vip.address(), name.clone()))
+        })
         .collect();
     let rows = |round: &Round| -> Vec<Row> {
         let expected = expected(round.dead.as_deref());
@@ -112,7 +117,14 @@ fn attempt(draft: &mut Draft, from: &str, format: Format) -> Result<bool, String
                 note => note.cloned(),
             };
             let reason = if after.is_none() { reason() } else { None };
-            Row { vip: *vip, pool: pool.clone(), before: round.before.get(vip).cloned(), after, reason, expected }
+            Row {
+                vip: *vip,
+                pool: pool.clone(),
+                before: round.before.get(vip).cloned(),
+                after,
+                reason,
+                expected,
+            }
         };
         pools.iter().map(row).collect()
     };
@@ -138,15 +150,19 @@ fn attempt(draft: &mut Draft, from: &str, format: Format) -> Result<bool, String
     if human {
         let verdict = match (passed, explained.is_empty()) {
             (true, true) => "\nEvery VIP was served at the start and after each failure.\n",
-            (true, false) => "\nEvery VIP was served whenever a host was left for it. The reasons are above.\n",
+            (true, false) => {
+                "\nEvery VIP was served whenever a host was left for it. The reasons are above.\n"
+            }
             (false, _) => {
                 "\nSome VIPs were not served although a host was left for them. Look at the reasons above before you move.\n"
             }
         };
-        let replaced: String = replaced.iter().map(|one| format!("  {}\n", printable(one))).collect();
+        let replaced: String =
+            replaced.iter().map(|one| format!("  {}\n", printable(one))).collect();
         terminal::print(&format!("{verdict}\nIn the trial\n{replaced}"));
     } else {
-        let json = serde_json::to_string_pretty(&Json { rounds: &rounds, replaced: &replaced, passed });
+        let json =
+            serde_json::to_string_pretty(&Json { rounds: &rounds, replaced: &replaced, passed });
         // Names, addresses and text always serialize.
         terminal::print(&(json.unwrap_or_default() + "\n"));
     }
@@ -155,39 +171,55 @@ fn attempt(draft: &mut Draft, from: &str, format: Format) -> Result<bool, String
 
 /// Replaces what a trial cannot have, and describes it.
 fn replace(draft: &mut Draft, from: &str) -> Result<Vec<String>, String> {
-    let mut replaced =
-        vec!["The nodes reach each other over a network of their own, not at the addresses in nodes/.".to_owned()];
+    let mut replaced = vec![
+        "The nodes reach each other over a network of their own, not at the addresses in nodes/."
+            .to_owned(),
+    ];
     let names = draft.pools.values().flat_map(|pool| &pool.interfaces).map(ToString::to_string);
     let names: BTreeSet<String> = names.collect();
-    let names = if names.is_empty() { INTERFACE.to_owned() } else { names.into_iter().collect::<Vec<_>>().join(", ") };
+    let names = if names.is_empty() {
+        INTERFACE.to_owned()
+    } else {
+        names.into_iter().collect::<Vec<_>>().join(", ")
+    };
     replaced.push(format!(
         "Interfaces ({names}) are plain links with an address next to each VIP. There are no VLANs, bonds or routers."
     ));
     let checks: BTreeSet<String> =
         draft.hosts.values().flat_map(|host| host.checks.keys()).map(ToString::to_string).collect();
     if !checks.is_empty() {
-        replaced
-            .push(format!("Health checks count as passing: {}.", checks.into_iter().collect::<Vec<_>>().join(", ")));
+        replaced.push(format!(
+            "Health checks count as passing: {}.",
+            checks.into_iter().collect::<Vec<_>>().join(", ")
+        ));
     }
     if draft.hosts.values().any(|host| !(host.acquired.is_empty() && host.released.is_empty())) {
         replaced.push("Hooks do not run.".to_owned());
     }
     if std::mem::take(&mut draft.has_tie_breaker) {
         draft.pools.values_mut().for_each(|pool| pool.available = true);
-        replaced.push("There is no git server, so `partition: available` stands in for `tieBreaker: git`.".to_owned());
+        replaced.push(
+            "There is no git server, so `partition: available` stands in for `tieBreaker: git`."
+                .to_owned(),
+        );
     }
     replaced.push("VIPs return 1 s after their host, whatever `failback` says.".to_owned());
     let whole = desired(draft, from)?;
     let most = MAX_VIPS.0.min(MAX_VIPS.1 / whole.pools.len().max(1)).max(1);
     for (name, pool) in &mut draft.pools {
         pool.failback = Some(FailbackDraft::After(FAILBACK));
-        let Some(declared) = whole.pools.get(name).filter(|declared| declared.addresses.len() > most) else { continue };
+        let Some(declared) =
+            whole.pools.get(name).filter(|declared| declared.addresses.len() > most)
+        else {
+            continue;
+        };
         let count = declared.addresses.len();
         let some = declared.addresses.iter().step_by(count.div_ceil(most));
         pool.addresses = some.map(ToString::to_string).collect();
         replaced.push(format!("Pool {name} has {} of its {count} VIPs.", pool.addresses.len()));
     }
-    let vips = whole.pools.values().flat_map(|pool| &pool.addresses).map(|vip| vip.address()).collect();
+    let vips =
+        whole.pools.values().flat_map(|pool| &pool.addresses).map(|vip| vip.address()).collect();
     let hosts: Vec<String> = draft.nodes.keys().map(ToString::to_string).collect();
     let peers = peers(hosts.iter().map(String::as_str), &vips);
     for (name, node) in &mut draft.nodes {
@@ -204,10 +236,13 @@ fn manifests(draft: &Draft, from: &str) -> BTreeMap<String, String> {
 }
 
 pub fn desired(draft: &Draft, from: &str) -> Result<Desired, String> {
-    let files = manifests(draft, from).into_iter().map(|(path, text)| SourceFile { path, text: text.into_bytes() });
+    let files = manifests(draft, from)
+        .into_iter()
+        .map(|(path, text)| SourceFile { path, text: text.into_bytes() });
     let loaded = load(&files.collect::<Vec<_>>());
     loaded.desired.ok_or_else(|| {
-        let found: Vec<String> = loaded.diagnostics.iter().map(|diagnostic| format!("\n  {diagnostic}")).collect();
+        let found: Vec<String> =
+            loaded.diagnostics.iter().map(|diagnostic| format!("\n  {diagnostic}")).collect();
         let message = format!("the import gives manifests that are not valid{}", found.concat());
         Failure::new("RV0654", message, "import without --try, and correct the files").to_string()
     })
@@ -216,22 +251,31 @@ pub fn desired(draft: &Draft, from: &str) -> Result<Desired, String> {
 fn setup(draft: &Draft, from: &str, desired: &Desired) -> Setup {
     let mut carried = Vec::new();
     for (name, pool) in &draft.pools {
-        let selected: Vec<&NodeName> =
-            draft.nodes.iter().filter(|(_, node)| pool.selects(node)).map(|(name, _)| name).collect();
-        let mut by_interfaces: BTreeMap<BTreeMap<String, String>, BTreeSet<IpAddr>> = BTreeMap::new();
+        let selected: Vec<&NodeName> = draft
+            .nodes
+            .iter()
+            .filter(|(_, node)| pool.selects(node))
+            .map(|(name, _)| name)
+            .collect();
+        let mut by_interfaces: BTreeMap<BTreeMap<String, String>, BTreeSet<IpAddr>> =
+            BTreeMap::new();
         for vip in desired.pools.get(name).into_iter().flat_map(|pool| &pool.addresses) {
             let known = pool.carriers.get(vip);
             let interface = |node: &&NodeName| {
                 // A peer without a file probably has the same name for it.
-                let interface = known.and_then(|known| known.get(*node).or_else(|| known.values().next()));
+                let interface =
+                    known.and_then(|known| known.get(*node).or_else(|| known.values().next()));
                 interface
                     .or_else(|| pool.interfaces.iter().next())
                     .map_or_else(|| INTERFACE.to_owned(), ToString::to_string)
             };
-            let interfaces = selected.iter().map(|node| (node.to_string(), interface(node))).collect();
+            let interfaces =
+                selected.iter().map(|node| (node.to_string(), interface(node))).collect();
             by_interfaces.entry(interfaces).or_default().insert(vip.address());
         }
-        carried.extend(by_interfaces.into_iter().map(|(interfaces, vips)| Carried { vips, interfaces }));
+        carried.extend(
+            by_interfaces.into_iter().map(|(interfaces, vips)| Carried { vips, interfaces }),
+        );
     }
     let checks = |name: &NodeName| {
         let own = draft.hosts.get(name).into_iter().flat_map(|host| host.checks.keys());
@@ -254,16 +298,29 @@ fn table(round: &Shown) -> String {
     };
     match &round.dead {
         None => {
-            let rows =
-                round.vips.iter().map(|row| [row.vip.to_string(), row.pool.to_string(), name(&row.after), reason(row)]);
-            format!("\nAt the start\n{}", columns("  ", ["VIP", "POOL", "SERVED BY", ""], &rows.collect::<Vec<_>>()))
+            let rows = round.vips.iter().map(|row| {
+                [row.vip.to_string(), row.pool.to_string(), name(&row.after), reason(row)]
+            });
+            format!(
+                "\nAt the start\n{}",
+                columns("  ", ["VIP", "POOL", "SERVED BY", ""], &rows.collect::<Vec<_>>())
+            )
         }
         Some(dead) => {
             let row = |row: &Row| {
-                [row.vip.to_string(), row.pool.to_string(), name(&row.before), name(&row.after), reason(row)]
+                [
+                    row.vip.to_string(),
+                    row.pool.to_string(),
+                    name(&row.before),
+                    name(&row.after),
+                    reason(row),
+                ]
             };
             let rows: Vec<_> = round.vips.iter().map(row).collect();
-            format!("\n{dead} fails\n{}", columns("  ", ["VIP", "POOL", "BEFORE", "AFTER", ""], &rows))
+            format!(
+                "\n{dead} fails\n{}",
+                columns("  ", ["VIP", "POOL", "BEFORE", "AFTER", ""], &rows)
+            )
         }
     }
 }

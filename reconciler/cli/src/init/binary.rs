@@ -1,7 +1,8 @@
 //! The binary for the pipeline, stored in the git repository itself.
 //!
-//! Every runner can read the repository, so it needs no other server and no other token. The binary's ref is neither a
-//! branch nor a tag, so clones and nodes do not fetch it. `pipelines/job.py` fetches it and compares its checksum.
+//! Every runner can read the repository, so it needs no other server and no other token. The
+//! binary's ref is neither a branch nor a tag, so clones and nodes do not fetch it.
+//! `pipelines/job.py` fetches it and compares its checksum.
 
 use std::fs;
 use std::path::Path;
@@ -33,7 +34,11 @@ impl Binary {
         let path = path.unwrap_or(Path::new("/proc/self/exe"));
         let unusable = |reason: &str| {
             let message = format!("cannot use {} for the pipeline: {reason}", path.display());
-            Failure::new("RV0680", message, "name bin/rendezvip from the release's archive with --runner-binary")
+            Failure::new(
+                "RV0680",
+                message,
+                "name bin/rendezvip from the release's archive with --runner-binary",
+            )
         };
         let content = fs::read(path).map_err(|error| unusable(&error.to_string()))?;
         if !content.starts_with(b"\x7fELF") {
@@ -57,14 +62,25 @@ impl Binary {
     pub fn store(&self, repository: &Repository) -> Result<(), git2::Error> {
         let mut tree = repository.treebuilder(None)?;
         for (number, part) in self.content.chunks(PART_BYTES).enumerate() {
-            tree.insert(format!("rendezvip.{number:03}"), repository.blob(part)?, FileMode::Blob.into())?;
+            tree.insert(
+                format!("rendezvip.{number:03}"),
+                repository.blob(part)?,
+                FileMode::Blob.into(),
+            )?;
         }
         let tree = repository.find_tree(tree.write()?)?;
-        // With a fixed author and time, every operator creates the same commit, and a second push is no conflict.
-        let author = Signature::new("rendezvip", "rendezvip@localhost", &Time::new(1_000_000_000, 0))?;
+        // With a fixed author and time, every operator creates the same commit, and a second push
+        // is no conflict.
+        let author =
+            Signature::new("rendezvip", "rendezvip@localhost", &Time::new(1_000_000_000, 0))?;
         let message = "Store the binary for the pipeline [skip ci]\n";
         let commit = repository.commit(None, &author, &author, message, &tree, &[])?;
-        repository.reference(&format!("refs/rendezvip/{}", self.checksum), commit, true, "rendezvip init")?;
+        repository.reference(
+            &format!("refs/rendezvip/{}", self.checksum),
+            commit,
+            true,
+            "rendezvip init",
+        )?;
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! `rendezvip init --bundle`: all manifests as one file, which the playbook copies to nodes that follow no repository.
+//! `rendezvip init --bundle`: all manifests as one file, which the playbook copies to nodes that
+//! follow no repository.
 
 use std::path::Path;
 
@@ -6,7 +7,8 @@ use rendezvip_agent::source::directory;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::{self, SourceFile};
 
-/// Joins the documents that a node would read from `dir`. Those of other programs stay out, as they may have secrets.
+/// Joins the documents that a node would read from `dir`. Those of other programs stay out, as they
+/// may have secrets.
 pub fn of(dir: &Path) -> Result<String, Failure> {
     let listing = directory::read(dir);
     let Some(desired) = listing.load().desired else {
@@ -22,12 +24,14 @@ pub fn of(dir: &Path) -> Result<String, Failure> {
             }
         }
     }
-    let joined = SourceFile { path: "manifests.yaml".to_owned(), text: bundle.clone().into_bytes() };
+    let joined =
+        SourceFile { path: "manifests.yaml".to_owned(), text: bundle.clone().into_bytes() };
     let loaded = manifest::load(&[joined]);
     if loaded.desired != Some(desired) {
         let error = loaded.diagnostics.iter().find(|it| it.is_error());
         let reason = error.map_or("they would declare something else", |it| it.message.as_str());
-        let message = format!("cannot join the manifests of {} into one file: {reason}", dir.display());
+        let message =
+            format!("cannot join the manifests of {} into one file: {reason}", dir.display());
         return Err(Failure::new("RV0680", message, "let the nodes follow a git repository"));
     }
     Ok(bundle)

@@ -36,7 +36,8 @@ impl Creation {
 
     /// Creates a directory and its missing parents. Existing ones keep their mode.
     pub fn directory(&mut self, path: &Path, mode: u32) -> Result<(), Failure> {
-        let missing: Vec<&Path> = path.ancestors().take_while(|it| *it != Path::new("") && !it.is_dir()).collect();
+        let missing: Vec<&Path> =
+            path.ancestors().take_while(|it| *it != Path::new("") && !it.is_dir()).collect();
         for path in missing.into_iter().rev() {
             DirBuilder::new().mode(mode).create(path).map_err(|error| unwritable(path, &error))?;
             self.directories.push(path.to_owned());
@@ -76,7 +77,11 @@ impl Drop for Creation {
 /// The error for a path that `init` would overwrite.
 pub fn exists(path: &Path) -> Failure {
     let message = format!("{} already exists, and `init` overwrites nothing", path.display());
-    Failure::new("RV0681", message, "choose another directory for the repository, or for the keys with --keys")
+    Failure::new(
+        "RV0681",
+        message,
+        "choose another directory for the repository, or for the keys with --keys",
+    )
 }
 
 /// The error for a path that cannot be created.

@@ -1,4 +1,5 @@
-//! Converts the files that `init` of version 0.2.0 wrote. Each function leaves a converted file as it is.
+//! Converts the files that `init` of version 0.2.0 wrote. Each function leaves a converted file as
+//! it is.
 
 use super::files;
 use rendezvip_core::digest::Digest;
@@ -42,7 +43,8 @@ pub fn workflow(old: &str, current: &str) -> String {
         }
     }
     // The condition of the last job names the branch that the nodes follow.
-    if let (Some(default), Some(condition)) = (last_job_condition(current), last_job_condition(old)) {
+    if let (Some(default), Some(condition)) = (last_job_condition(current), last_job_condition(old))
+    {
         text = text.replace(default, condition);
     }
     text

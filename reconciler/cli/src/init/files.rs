@@ -1,6 +1,7 @@
 //! The text of the files in a new repository: the manifests and Ansible's files.
 //!
-//! In: the settings. Out: paths and texts. Not here: writing them (`init::creation`), secrets (`init::keys`).
+//! In: the settings. Out: paths and texts. Not here: writing them (`init::creation`), secrets
+//! (`init::keys`).
 
 use std::path::Path;
 
@@ -43,21 +44,35 @@ fn literal(text: &str) -> String {
 
 /// A path that also works for a colleague with another home directory.
 pub fn portable(path: &Path) -> String {
-    let home = std::env::home_dir().and_then(|home| home.canonicalize().ok()).filter(|home| home.parent().is_some());
+    let home = std::env::home_dir()
+        .and_then(|home| home.canonicalize().ok())
+        .filter(|home| home.parent().is_some());
     let below = home.and_then(|home| path.strip_prefix(home).ok());
-    literal(&below.map_or_else(|| path.to_owned(), |below| Path::new("~").join(below)).to_string_lossy())
+    literal(
+        &below
+            .map_or_else(|| path.to_owned(), |below| Path::new("~").join(below))
+            .to_string_lossy(),
+    )
 }
 
-/// Two nodes get the git server as their tie-breaker if it is a third machine, and otherwise an `available` pool.
+/// Two nodes get the git server as their tie-breaker if it is a third machine, and otherwise an
+/// `available` pool.
 pub fn manifests(settings: &Settings) -> Vec<File> {
     let plain = manifests_with(settings, "", "");
-    let source = |file: &File| SourceFile { path: file.path.clone(), text: file.text.clone().into_bytes() };
-    let pair = load(&plain.iter().map(source).collect::<Vec<_>>()).desired.filter(|desired| desired.nodes.len() == 2);
-    match pair.map(|desired| settings.remote.as_ref().is_some_and(|remote| remote.is_third_machine(&desired))) {
+    let source =
+        |file: &File| SourceFile { path: file.path.clone(), text: file.text.clone().into_bytes() };
+    let pair = load(&plain.iter().map(source).collect::<Vec<_>>())
+        .desired
+        .filter(|desired| desired.nodes.len() == 2);
+    match pair.map(|desired| {
+        settings.remote.as_ref().is_some_and(|remote| remote.is_third_machine(&desired))
+    }) {
         None => plain,
-        Some(true) => {
-            manifests_with(settings, "spec:\n  tieBreaker: git # either of the two nodes can continue alone\n", "")
-        }
+        Some(true) => manifests_with(
+            settings,
+            "spec:\n  tieBreaker: git # either of the two nodes can continue alone\n",
+            "",
+        ),
         Some(false) => manifests_with(
             settings,
             "",
@@ -70,21 +85,42 @@ pub fn manifests(settings: &Settings) -> Vec<File> {
 fn manifests_with(settings: &Settings, cluster: &str, pool: &str) -> Vec<File> {
     let mut files = vec![manifest("cluster.yaml", "Cluster", settings.cluster.as_str(), cluster)];
     for node in &settings.nodes {
-        let address = if node.address.is_ipv6() { format!("\"[{}]\"", node.address) } else { node.address.to_string() };
-        let weight = if node.is_witness { "  weight: 0 # a witness: votes and owns no VIP\n" } else { "" };
+        let address = if node.address.is_ipv6() {
+            format!("\"[{}]\"", node.address)
+        } else {
+            node.address.to_string()
+        };
+        let weight =
+            if node.is_witness { "  weight: 0 # a witness: votes and owns no VIP\n" } else { "" };
         let spec = format!("spec:\n  address: {address}\n{weight}");
-        files.push(manifest(&format!("nodes/{}.yaml", node.name), "Node", node.name.as_str(), &spec));
+        files.push(manifest(
+            &format!("nodes/{}.yaml", node.name),
+            "Node",
+            node.name.as_str(),
+            &spec,
+        ));
     }
-    let addresses: String = settings.vips.iter().map(|vips| format!("    - {}\n", string(vips))).collect();
+    let addresses: String =
+        settings.vips.iter().map(|vips| format!("    - {}\n", string(vips))).collect();
     let spec = format!("spec:\n  addresses:\n{addresses}{pool}");
-    files.push(manifest(&format!("pools/{}.yaml", settings.pool), "VipPool", settings.pool.as_str(), &spec));
+    files.push(manifest(
+        &format!("pools/{}.yaml", settings.pool),
+        "VipPool",
+        settings.pool.as_str(),
+        &spec,
+    ));
     files
 }
 
 fn manifest(path: &str, kind: &str, name: &str, spec: &str) -> File {
     let schema = schema_comment(path, &format!("{}.json", kind.to_lowercase()));
     let name = string(name);
-    file(path, format!("{schema}\napiVersion: rendezvip/v1\nkind: {kind}\nmetadata: {{name: {name}}}\n{spec}"))
+    file(
+        path,
+        format!(
+            "{schema}\napiVersion: rendezvip/v1\nkind: {kind}\nmetadata: {{name: {name}}}\n{spec}"
+        ),
+    )
 }
 
 /// The comment that leads an editor from the manifest at `path` to a schema in the repository.
@@ -95,8 +131,7 @@ pub fn schema_comment(path: &str, schema: &str) -> String {
 
 pub fn ansible(settings: &Settings, known_hosts: Option<&str>) -> Vec<File> {
     let copy = if settings.remote.is_none() { include_str!("copy-manifests.yml") } else { "" };
-    let install =
-        "- name: Install and start the nodes\n  ansible.builtin.import_playbook: rendezvip.rendezvip.install\n";
+    let install = "- name: Install and start the nodes\n  ansible.builtin.import_playbook: rendezvip.rendezvip.install\n";
     let inventory = "#!/bin/sh\n# The hosts are the Node documents of this repository.\n\
                      exec rendezvip export ansible \"$(dirname \"$0\")/..\"\n";
     let mut files = vec![
@@ -114,7 +149,9 @@ fn variables(settings: &Settings) -> String {
     let read = |variable: &str, folder: &str, name: &str| {
         format!("{variable}: \"{{{{ lookup('ansible.builtin.file', {folder} ~ '/{name}') }}}}\"\n")
     };
-    let mut text = "---\n# `ansible-doc -t role rendezvip.rendezvip.node` explains all variables.\n".to_owned();
+    let mut text =
+        "---\n# `ansible-doc -t role rendezvip.rendezvip.node` explains all variables.\n"
+            .to_owned();
     text += &match &settings.software {
         Software::Package(path) => format!("node_package_src: {}\n", portable(path)),
         Software::Binary(path) => format!("node_binary_src: {}\n", portable(path)),

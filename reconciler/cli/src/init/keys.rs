@@ -1,7 +1,7 @@
 //! The secrets of a new cluster, and the host keys of its git server.
 //!
-//! In: the settings. Out: files that only the user can read, in a directory outside the repository. Not here: how they reach the
-//! nodes (the Ansible role).
+//! In: the settings. Out: files that only the user can read, in a directory outside the repository.
+//! Not here: how they reach the nodes (the Ansible role).
 
 use std::fs;
 use std::path::Path;
@@ -23,7 +23,11 @@ pub fn create(settings: &Settings, creation: &mut Creation) -> Result<Option<Str
     creation.directory(keys, 0o700)?;
     creation.file(&keys.join(GOSSIP_KEY), &format!("{}\n", keygen::new_line()?), 0o600)?;
     // Some people keep their home directory in git.
-    creation.file(&keys.join(".gitignore"), &format!("/{GOSSIP_KEY}\n/{DEPLOY_KEY}\n/{TOKEN}\n"), 0o600)?;
+    creation.file(
+        &keys.join(".gitignore"),
+        &format!("/{GOSSIP_KEY}\n/{DEPLOY_KEY}\n/{TOKEN}\n"),
+        0o600,
+    )?;
     match settings.remote.as_ref().map(|remote| &remote.transport) {
         Some(Transport::Ssh { .. }) => deploy_key(settings, creation).map(Some),
         Some(Transport::Https) => creation.file(&keys.join(TOKEN), "", 0o600).map(|()| None),
@@ -41,15 +45,30 @@ fn deploy_key(settings: &Settings, creation: &mut Creation) -> Result<String, Fa
         creation.adopt(path.clone());
     }
     let mut keygen = Command::new("ssh-keygen");
-    keygen.args(["-q", "-t", "ed25519", "-N", "", "-C", &format!("rendezvip-{}", settings.cluster), "-f"]).arg(private);
-    output(&mut keygen).map_err(|why| ssh_failure("cannot create the deploy key", &why, "install openssh-client"))?;
+    keygen
+        .args([
+            "-q",
+            "-t",
+            "ed25519",
+            "-N",
+            "",
+            "-C",
+            &format!("rendezvip-{}", settings.cluster),
+            "-f",
+        ])
+        .arg(private);
+    output(&mut keygen).map_err(|why| {
+        ssh_failure("cannot create the deploy key", &why, "install openssh-client")
+    })?;
     let key = fs::read_to_string(&public).map_err(|error| creation::unwritable(&public, &error))?;
     Ok(key.trim_end().to_owned())
 }
 
 /// The host keys of the git server, if the nodes fetch over ssh.
 pub fn known_hosts(settings: &Settings) -> Result<Option<String>, Failure> {
-    let Some(Transport::Ssh { host, port }) = settings.remote.as_ref().map(|remote| &remote.transport) else {
+    let Some(Transport::Ssh { host, port }) =
+        settings.remote.as_ref().map(|remote| &remote.transport)
+    else {
         return Ok(None);
     };
     let found = match &settings.known_hosts {
@@ -60,9 +79,12 @@ pub fn known_hosts(settings: &Settings) -> Result<Option<String>, Failure> {
         }
         None => output(Command::new("ssh-keyscan").args(["-p", &port.to_string(), "--", host])),
     };
-    let keys = found.map(|text| text.split_inclusive('\n').filter(|line| !line.starts_with('#')).collect());
+    let keys = found
+        .map(|text| text.split_inclusive('\n').filter(|line| !line.starts_with('#')).collect());
     let help = "check the URL, or name a file with the server's host keys: --known-hosts FILE";
-    keys.map(Some).map_err(|why| ssh_failure(&format!("cannot get the host keys of {host}, port {port}"), &why, help))
+    keys.map(Some).map_err(|why| {
+        ssh_failure(&format!("cannot get the host keys of {host}, port {port}"), &why, help)
+    })
 }
 
 /// One line for each key of a known_hosts file.
@@ -75,7 +97,10 @@ pub fn fingerprints(known_hosts: &Path) -> Result<String, Failure> {
 /// The command's stdout, or the reason why it failed.
 fn output(command: &mut Command) -> Result<String, String> {
     let program = command.get_program().to_string_lossy().into_owned();
-    let output = command.stdin(Stdio::null()).output().map_err(|error| format!("cannot run {program}: {error}"))?;
+    let output = command
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| format!("cannot run {program}: {error}"))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }

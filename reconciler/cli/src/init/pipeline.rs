@@ -10,13 +10,18 @@ use super::remote::Forge;
 /// The file with the jobs. It has the user's settings, and calls `.rendezvip/job.py`.
 pub fn workflow(forge: Forge) -> Option<File> {
     let (path, text) = match forge {
-        Forge::Github => {
-            (".github/workflows/rendezvip.yaml", include_str!("../../../../pipelines/github/workflow.yaml"))
-        }
-        Forge::Gitea => (".gitea/workflows/rendezvip.yaml", include_str!("../../../../pipelines/gitea/workflow.yaml")),
-        Forge::Gitlab => {
-            (".gitlab/rendezvip.yml", include_str!("../../../../pipelines/gitlab/templates/rendezvip/template.yml"))
-        }
+        Forge::Github => (
+            ".github/workflows/rendezvip.yaml",
+            include_str!("../../../../pipelines/github/workflow.yaml"),
+        ),
+        Forge::Gitea => (
+            ".gitea/workflows/rendezvip.yaml",
+            include_str!("../../../../pipelines/gitea/workflow.yaml"),
+        ),
+        Forge::Gitlab => (
+            ".gitlab/rendezvip.yml",
+            include_str!("../../../../pipelines/gitlab/templates/rendezvip/template.yml"),
+        ),
         Forge::None => return None,
     };
     Some(file(path, text))
@@ -81,7 +86,8 @@ fn package_version(package: &Path) -> Option<String> {
     } else {
         ("dpkg-deb", ["--show", "--showformat=${Version}"])
     };
-    let output = Command::new(program).args(options).arg(package).stdin(Stdio::null()).output().ok()?;
+    let output =
+        Command::new(program).args(options).arg(package).stdin(Stdio::null()).output().ok()?;
     if !output.status.success() {
         return None;
     }

@@ -3,10 +3,13 @@
 use super::files::{File, file};
 use super::remote::{Forge, Remote};
 
-/// The text for a repository on this forge. Without `has_git`, the playbook copies the manifests to the nodes.
+/// The text for a repository on this forge. Without `has_git`, the playbook copies the manifests to
+/// the nodes.
 pub fn of(forge: Forge, remote: Option<&Remote>, has_git: bool) -> File {
     let link = match status_page(forge, remote) {
-        Some(page) if has_git => format!("[Current status]({page}): owners, problems and incidents.\n"),
+        Some(page) if has_git => {
+            format!("[Current status]({page}): owners, problems and incidents.\n")
+        }
         _ => String::new(),
     };
     let usage = if has_git {
@@ -16,10 +19,17 @@ pub fn of(forge: Forge, remote: Option<&Remote>, has_git: bool) -> File {
         "`rendezvip status` on a node shows the status.\n\n\
          Edit `pools/` or `nodes/`, then run `ansible-playbook ansible/site.yml`."
     };
-    file("README.md", format!("# Virtual IP addresses\n\n{link}{usage}\n\n{}", include_str!("readme-operators.txt")))
+    file(
+        "README.md",
+        format!(
+            "# Virtual IP addresses\n\n{link}{usage}\n\n{}",
+            include_str!("readme-operators.txt")
+        ),
+    )
 }
 
-/// The link to the status. The web pages may have another port than git, so it is relative where the forge allows that.
+/// The link to the status. The web pages may have another port than git, so it is relative where
+/// the forge allows that.
 fn status_page(forge: Forge, remote: Option<&Remote>) -> Option<String> {
     let branches = match forge {
         Forge::Github => "../../tree".to_owned(),

@@ -38,14 +38,19 @@ pub enum Forge {
 impl Remote {
     /// Parses a URL. The error never repeats it, because it may contain a password.
     pub fn parse(url: &str) -> Result<Self, &'static str> {
-        const FORMS: &str = "write ssh://user@host/path, user@host:path, https://host/path or an absolute path";
-        const PASSWORD: &str = "the URL would be committed, so remove the password or token from it";
-        let file = json!({"apiVersion": "rendezvip/v1", "kind": "Agent", "source": {"git": {"url": url}}});
+        const FORMS: &str =
+            "write ssh://user@host/path, user@host:path, https://host/path or an absolute path";
+        const PASSWORD: &str =
+            "the URL would be committed, so remove the password or token from it";
+        let file =
+            json!({"apiVersion": "rendezvip/v1", "kind": "Agent", "source": {"git": {"url": url}}});
         let (host, transport) = match url.split_once("://") {
             Some(("https", rest)) if rest.contains('@') => return Err(PASSWORD),
             // Forges also take a token as a parameter.
             _ if !url.starts_with('/') && url.contains(['?', '#']) => return Err(PASSWORD),
-            Some(("ssh", rest)) if rest.rsplit_once('@').is_some_and(|(user, _)| user.contains(':')) => {
+            Some(("ssh", rest))
+                if rest.rsplit_once('@').is_some_and(|(user, _)| user.contains(':')) =>
+            {
                 return Err(PASSWORD);
             }
             _ if parse_agent(file.to_string().as_bytes(), "").is_err() => return Err(FORMS),
@@ -65,38 +70,50 @@ impl Remote {
         Ok(Self { url: url.to_owned(), transport, forge: Forge::of_host(host) })
     }
 
-    /// The usual address of the repository's page on a forge. `None` if a link to it would need escaping.
+    /// The usual address of the repository's page on a forge. `None` if a link to it would need
+    /// escaping.
     pub fn web_page(&self) -> Option<String> {
         let page = match (&self.transport, self.url.strip_prefix("ssh://")) {
             (Transport::Path, _) => return None,
             (Transport::Https, _) => self.url.clone(),
-            (Transport::Ssh { host, .. }, Some(rest)) => format!("https://{host}/{}", rest.split_once('/')?.1),
-            (Transport::Ssh { host, .. }, None) => format!("https://{host}/{}", self.url.rsplit_once(':')?.1),
+            (Transport::Ssh { host, .. }, Some(rest)) => {
+                format!("https://{host}/{}", rest.split_once('/')?.1)
+            }
+            (Transport::Ssh { host, .. }, None) => {
+                format!("https://{host}/{}", self.url.rsplit_once(':')?.1)
+            }
         };
         let is_plain = page.chars().all(|it| it.is_ascii_alphanumeric() || "-._~:/".contains(it));
         is_plain.then(|| page.trim_end_matches('/').trim_end_matches(".git").to_owned())
     }
 
-    /// Whether the server is a third machine: it has neither the name of one of these nodes nor one of their addresses or VIPs. A
-    /// name that does not resolve here counts as another machine. The nodes check the whole way themselves.
+    /// Whether the server is a third machine: it has neither the name of one of these nodes nor one
+    /// of their addresses or VIPs. A name that does not resolve here counts as another machine. The
+    /// nodes check the whole way themselves.
     pub fn is_third_machine(&self, desired: &Desired) -> bool {
-        let (host, _) = host_and_rest(self.url.split_once("://").map_or(&self.url, |(_, rest)| rest));
+        let (host, _) =
+            host_and_rest(self.url.split_once("://").map_or(&self.url, |(_, rest)| rest));
         let first_label = |name: &str| name.split('.').next().map(str::to_lowercase);
-        let is_node = desired.nodes.keys().any(|name| first_label(name.as_str()) == first_label(host));
+        let is_node =
+            desired.nodes.keys().any(|name| first_label(name.as_str()) == first_label(host));
         let is_ours = |address: IpAddr| {
             let mut vips = desired.pools.values().flat_map(|pool| &pool.addresses);
             address.is_loopback()
                 || desired.nodes.values().flat_map(Node::addresses).any(|own| own == address)
                 || vips.any(|vip| vip.address() == address)
         };
-        let is_inside = || (host, 0).to_socket_addrs().into_iter().flatten().any(|place| is_ours(place.ip()));
+        let is_inside =
+            || (host, 0).to_socket_addrs().into_iter().flatten().any(|place| is_ours(place.ip()));
         self.transport != Transport::Path && !is_node && !is_inside()
     }
 }
 
 /// Splits `user@host:rest`, `host/rest` or `[::1]:rest` after the host.
 fn host_and_rest(text: &str) -> (&str, &str) {
-    let text = text.split_once('@').filter(|(user, _)| !user.contains(['/', ':'])).map_or(text, |(_, rest)| rest);
+    let text = text
+        .split_once('@')
+        .filter(|(user, _)| !user.contains(['/', ':']))
+        .map_or(text, |(_, rest)| rest);
     let bracketed = text.strip_prefix('[').and_then(|rest| rest.split_once(']'));
     bracketed.unwrap_or_else(|| text.split_at(text.find([':', '/']).unwrap_or(text.len())))
 }
@@ -124,7 +141,11 @@ mod tests {
         let ssh = |host: &str, port| Transport::Ssh { host: host.to_owned(), port };
         for (url, transport, forge) in [
             ("git@github.com:ops/vips.git", ssh("github.com", 22), Forge::Github),
-            ("ssh://git@gitlab.example:2222/ops/vips.git", ssh("gitlab.example", 2222), Forge::Gitlab),
+            (
+                "ssh://git@gitlab.example:2222/ops/vips.git",
+                ssh("gitlab.example", 2222),
+                Forge::Gitlab,
+            ),
             ("ssh://git@[fd99::1]:2222/github.git", ssh("fd99::1", 2222), Forge::None),
             ("git.example:ops/vips.git", ssh("git.example", 22), Forge::None),
             ("https://codeberg.org/ops/vips", Transport::Https, Forge::Gitea),
@@ -133,9 +154,13 @@ mod tests {
         ] {
             assert_eq!(Remote::parse(url), Ok(Remote { url: url.to_owned(), transport, forge }));
         }
-        for url in
-            ["vips", "http://git.example/vips", "ssh://git.example:x/vips", "https://a:b/c@git.example/v", "a:b@c/v"]
-        {
+        for url in [
+            "vips",
+            "http://git.example/vips",
+            "ssh://git.example:x/vips",
+            "https://a:b/c@git.example/v",
+            "a:b@c/v",
+        ] {
             assert!(Remote::parse(url).is_err(), "{url}");
         }
     }

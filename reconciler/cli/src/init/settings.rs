@@ -1,6 +1,7 @@
 //! The settings of `rendezvip init`, from its flags or from prompts on the terminal.
 //!
-//! In: flags, answers, DNS. Out: [`Settings`]. Not here: whether nodes and VIPs fit together (`manifest`).
+//! In: flags, answers, DNS. Out: [`Settings`]. Not here: whether nodes and VIPs fit together
+//! (`manifest`).
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::net::{IpAddr, ToSocketAddrs as _};
@@ -15,11 +16,12 @@ use rendezvip_core::name::{ClusterName, NodeName, PoolName};
 
 /// Create the repository, an Ansible inventory and the keys for a new cluster
 ///
-/// On a terminal, asks for the nodes, the VIPs, the git URL and the forge unless --nodes and --vips are given. Overwrites nothing, changes no
-/// host, and ends with the commands that start the cluster.
+/// On a terminal, asks for the nodes, the VIPs, the git URL and the forge unless --nodes and --vips
+/// are given. Overwrites nothing, changes no host, and ends with the commands that start the
+/// cluster.
 ///
-/// The repository gets its own copy of the Ansible collection, the schemas, and the pipeline with this binary. After an upgrade,
-/// --update refreshes them.
+/// The repository gets its own copy of the Ansible collection, the schemas, and the pipeline with
+/// this binary. After an upgrade, --update refreshes them.
 #[derive(Debug, Args)]
 #[command(group(
     ArgGroup::new("existing")
@@ -29,7 +31,8 @@ use rendezvip_core::name::{ClusterName, NodeName, PoolName};
 pub struct Init {
     /// The directory for the repository [default: vips, or . with --update and --bundle]
     dir: Option<PathBuf>,
-    /// Bring an existing repository to this version, and keep its settings. With --forge, add a pipeline
+    /// Bring an existing repository to this version, and keep its settings. With --forge, add a
+    /// pipeline
     #[arg(long)]
     pub(super) update: bool,
     /// Only print the manifests as one file, which the playbook copies to nodes without git
@@ -44,7 +47,8 @@ pub struct Init {
     /// The VIPs: addresses, ranges or CIDRs
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', value_parser = vips)]
     vips: Vec<String>,
-    /// The git repository that the nodes follow. Without it, the playbook copies the manifests to the nodes
+    /// The git repository that the nodes follow. Without it, the playbook copies the manifests to
+    /// the nodes
     #[arg(long, value_name = "URL")]
     url: Option<String>,
     /// Add the pipeline for this forge [default: guessed from the URL]
@@ -116,7 +120,10 @@ impl Init {
     /// A required flag that is missing and cannot be asked for.
     pub(super) fn missing_flag(&self) -> Option<&'static str> {
         let flags = [("--nodes", self.nodes.is_empty()), ("--vips", self.vips.is_empty())];
-        flags.into_iter().find(|(_, is_missing)| *is_missing && !io::stdin().is_terminal()).map(|(flag, _)| flag)
+        flags
+            .into_iter()
+            .find(|(_, is_missing)| *is_missing && !io::stdin().is_terminal())
+            .map(|(flag, _)| flag)
     }
 }
 
@@ -124,8 +131,12 @@ impl Settings {
     pub fn of(args: &Init) -> Result<Self, Failure> {
         let is_asking = args.nodes.is_empty() || args.vips.is_empty();
         let mut nodes = match &args.nodes[..] {
-            [] => ask("Nodes, as host names or NAME=ADDRESS", |line| list(line, |word| host(word)?.resolve()))?,
-            given => given.iter().map(Host::resolve).collect::<Result<_, _>>().map_err(unusable_node)?,
+            [] => ask("Nodes, as host names or NAME=ADDRESS", |line| {
+                list(line, |word| host(word)?.resolve())
+            })?,
+            given => {
+                given.iter().map(Host::resolve).collect::<Result<_, _>>().map_err(unusable_node)?
+            }
         };
         if let Some(witness) = &args.witness {
             nodes.push(Node { is_witness: true, ..witness.resolve().map_err(unusable_node)? });
@@ -135,15 +146,24 @@ impl Settings {
             given => given.to_vec(),
         };
         let remote = match &args.url {
-            Some(url) => Some(Remote::parse(url).map_err(|help| unusable("the nodes cannot follow this URL", help))?),
-            None if is_asking => ask("URL of an empty git repository, or nothing to start without git", |line| {
-                Ok(Some(line).filter(|url| !url.is_empty()).map(Remote::parse).transpose()?)
-            })?,
+            Some(url) => Some(
+                Remote::parse(url)
+                    .map_err(|help| unusable("the nodes cannot follow this URL", help))?,
+            ),
+            None if is_asking => {
+                ask("URL of an empty git repository, or nothing to start without git", |line| {
+                    Ok(Some(line).filter(|url| !url.is_empty()).map(Remote::parse).transpose()?)
+                })?
+            }
             None => None,
         };
         let forge = match (args.forge, &remote) {
             (Some(forge), _) => forge,
-            (None, Some(remote)) if is_asking && remote.forge == Forge::None && remote.transport != Transport::Path => {
+            (None, Some(remote))
+                if is_asking
+                    && remote.forge == Forge::None
+                    && remote.transport != Transport::Path =>
+            {
                 ask("Forge, for the pipeline: github, gitlab, gitea, forgejo or none", |line| {
                     Forge::from_str(line, true).map_err(|_| "name one of these".to_owned())
                 })?
@@ -152,8 +172,10 @@ impl Settings {
             (None, None) => Forge::None,
         };
         let real_dir = real(&args.dir())?;
-        let named = real_dir.file_name().and_then(|name| name.to_str()?.to_lowercase().parse().ok());
-        let nameless = || unusable("the directory's name is not a valid cluster name", "add --cluster NAME");
+        let named =
+            real_dir.file_name().and_then(|name| name.to_str()?.to_lowercase().parse().ok());
+        let nameless =
+            || unusable("the directory's name is not a valid cluster name", "add --cluster NAME");
         let cluster: ClusterName = args.cluster.clone().or(named).ok_or_else(nameless)?;
         let keys = real(&args.keys.clone().map_or_else(|| default_keys(&cluster), Ok)?)?;
         if keys.starts_with(&real_dir) {
@@ -161,7 +183,18 @@ impl Settings {
             return Err(unusable(&message, "name a directory outside of it with --keys"));
         }
         let (dir, pool, known_hosts) = (args.dir(), args.pool.clone(), args.known_hosts.clone());
-        Ok(Self { dir, keys, cluster, nodes, pool, vips, remote, forge, known_hosts, software: software(args)? })
+        Ok(Self {
+            dir,
+            keys,
+            cluster,
+            nodes,
+            pool,
+            vips,
+            remote,
+            forge,
+            known_hosts,
+            software: software(args)?,
+        })
     }
 }
 
@@ -174,28 +207,40 @@ impl Host {
             all.filter(|address| !address.is_loopback()).min_by_key(IpAddr::is_ipv6)
         };
         let unknown = || format!("cannot find an address of `{name}` that other nodes can reach");
-        Ok(Node { address: self.address.or_else(found).ok_or_else(unknown)?, name, is_witness: false })
+        Ok(Node {
+            address: self.address.or_else(found).ok_or_else(unknown)?,
+            name,
+            is_witness: false,
+        })
     }
 }
 
 /// Parses a host name, or NAME=ADDRESS.
 pub fn host(text: &str) -> Result<Host, String> {
-    let (name, address) = text.split_once('=').map_or((text, None), |(name, address)| (name, Some(address)));
+    let (name, address) =
+        text.split_once('=').map_or((text, None), |(name, address)| (name, Some(address)));
     if name.parse::<IpAddr>().is_ok() {
         return Err(format!("a node needs a name, as in edge-a={name}"));
     }
     let name = name.to_lowercase().parse().map_err(|error| format!("{error}"))?;
-    let parse =
-        |text: &str| text.trim_matches(['[', ']']).parse().map_err(|_| format!("`{text}` is not an IP address"));
+    let parse = |text: &str| {
+        text.trim_matches(['[', ']']).parse().map_err(|_| format!("`{text}` is not an IP address"))
+    };
     Ok(Host { name, address: address.map(parse).transpose()? })
 }
 
 fn vips(text: &str) -> Result<String, String> {
-    addresses::parse(text).map(|_| text.to_owned()).map_err(|fault| format!("{}; {}", fault.message, fault.help))
+    addresses::parse(text)
+        .map(|_| text.to_owned())
+        .map_err(|fault| format!("{}; {}", fault.message, fault.help))
 }
 
 fn list<T>(line: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, String> {
-    let items: Vec<T> = line.split([',', ' ']).filter(|word| !word.is_empty()).map(parse).collect::<Result<_, _>>()?;
+    let items: Vec<T> = line
+        .split([',', ' '])
+        .filter(|word| !word.is_empty())
+        .map(parse)
+        .collect::<Result<_, _>>()?;
     if items.is_empty() { Err("name at least one".to_owned()) } else { Ok(items) }
 }
 
@@ -221,7 +266,10 @@ fn ask<T>(question: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<T
 /// The absolute path of the file of `--package`.
 pub fn package(path: &Path) -> Result<PathBuf, Failure> {
     if !path.is_file() {
-        return Err(unusable(&format!("{} is not a file", path.display()), "name the .deb or .rpm with --package"));
+        return Err(unusable(
+            &format!("{} is not a file", path.display()),
+            "name the .deb or .rpm with --package",
+        ));
     }
     real(path)
 }
@@ -238,15 +286,19 @@ fn software(args: &Init) -> Result<Software, Failure> {
 
 /// The directory that the XDG Base Directory Specification gives to configuration.
 fn default_keys(cluster: &ClusterName) -> Result<PathBuf, Failure> {
-    let variable = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let variable =
+        |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let config = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
-    let config = config.ok_or_else(|| unusable("HOME is not set", "name a directory for the keys with --keys"))?;
+    let config = config
+        .ok_or_else(|| unusable("HOME is not set", "name a directory for the keys with --keys"))?;
     Ok(config.join("rendezvip").join(cluster.as_str()))
 }
 
 /// The absolute path without `..` and symbolic links. Its end need not exist.
 fn real(path: &Path) -> Result<PathBuf, Failure> {
-    let failed = |error| unusable(&format!("cannot use the path `{}`: {error}", path.display()), "name another one");
+    let failed = |error| {
+        unusable(&format!("cannot use the path `{}`: {error}", path.display()), "name another one")
+    };
     let mut real = PathBuf::new();
     for part in std::path::absolute(path).map_err(failed)?.components() {
         if part == Component::ParentDir {

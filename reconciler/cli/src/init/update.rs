@@ -1,6 +1,7 @@
 //! `rendezvip init --update`: brings an existing repository to the version of this binary.
 //!
-//! The command computes all changes before it writes the first one. After a failed write, it can run again.
+//! The command computes all changes before it writes the first one. After a failed write, it can
+//! run again.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -45,13 +46,15 @@ pub fn run(args: &Init) -> Result<String, Failure> {
     if let Err(error) = &repository
         && (!forges.is_empty() || !dir.join(files::VARIABLES).exists())
     {
-        let message = format!("cannot open {} as a git repository: {}", dir.display(), error.message());
+        let message =
+            format!("cannot open {} as a git repository: {}", dir.display(), error.message());
         return Err(unusable(&message, "name the top directory of a clone"));
     }
     let package = args.package.as_deref().map(settings::package).transpose()?;
     // The user may have renamed the workflow, which still needs its scripts.
     let has_pipeline = !forges.is_empty() || dir.join(".rendezvip/job.py").exists();
-    let binary = if has_pipeline { Some(Binary::read(args.runner_binary.as_deref())?) } else { None };
+    let binary =
+        if has_pipeline { Some(Binary::read(args.runner_binary.as_deref())?) } else { None };
 
     let mut update = Update { dir, changes: BTreeMap::new(), notes: Vec::new() };
     update.vendored_files(binary.as_ref())?;
@@ -64,7 +67,9 @@ pub fn run(args: &Init) -> Result<String, Failure> {
     update.refuse_links()?;
 
     if let (Some(binary), Ok(repository)) = (&binary, &repository) {
-        binary.store(repository).map_err(|error| creation::unwritable(repository.path(), &error.message()))?;
+        binary
+            .store(repository)
+            .map_err(|error| creation::unwritable(repository.path(), &error.message()))?;
         update.notes.extend(pipeline::warnings(binary, package.as_deref()));
     }
     update.write()?;
@@ -73,7 +78,8 @@ pub fn run(args: &Init) -> Result<String, Failure> {
 
 /// The forges whose workflow is in the repository, and the one to add.
 fn forges(dir: &Path, added: Option<Forge>) -> Vec<Forge> {
-    let has_workflow = |forge| pipeline::workflow(forge).is_some_and(|file| dir.join(file.path).exists());
+    let has_workflow =
+        |forge| pipeline::workflow(forge).is_some_and(|file| dir.join(file.path).exists());
     let all = [Forge::Github, Forge::Gitlab, Forge::Gitea];
     all.into_iter().filter(|forge| added == Some(*forge) || has_workflow(*forge)).collect()
 }
@@ -133,7 +139,10 @@ impl Update {
         for file in &manifests.files {
             let Ok(text) = std::str::from_utf8(&file.text) else { continue };
             let converted = earlier::manifest(&file.path, text);
-            if converted != text && !file.path.starts_with("../") && self.link_in(&file.path).is_none() {
+            if converted != text
+                && !file.path.starts_with("../")
+                && self.link_in(&file.path).is_none()
+            {
                 self.set(&file.path, converted)?;
             }
         }
@@ -144,7 +153,10 @@ impl Update {
         if let Some(config) = self.read("ansible.cfg")? {
             let config = earlier::ansible_config(&config);
             if !config.contains(files::COLLECTIONS) {
-                self.notes.push(format!("Put {} first in `collections_path` of ansible.cfg.", files::COLLECTIONS));
+                self.notes.push(format!(
+                    "Put {} first in `collections_path` of ansible.cfg.",
+                    files::COLLECTIONS
+                ));
             }
             self.set("ansible.cfg", config)?;
         }
@@ -154,11 +166,17 @@ impl Update {
 
         let mut variables = self.read(files::VARIABLES)?.unwrap_or_default();
         if let Some(package) = package {
-            let Some(line) = variables.lines().find(|line| line.starts_with("node_package_src: ")) else {
-                let message = format!("{} names no package that --package could replace", files::VARIABLES);
-                return Err(unusable(&message, "leave out --package, and set `node_binary_src` to the new binary"));
+            let Some(line) = variables.lines().find(|line| line.starts_with("node_package_src: "))
+            else {
+                let message =
+                    format!("{} names no package that --package could replace", files::VARIABLES);
+                return Err(unusable(
+                    &message,
+                    "leave out --package, and set `node_binary_src` to the new binary",
+                ));
             };
-            variables = variables.replace(line, &format!("node_package_src: {}", files::portable(package)));
+            variables =
+                variables.replace(line, &format!("node_package_src: {}", files::portable(package)));
             self.set(files::VARIABLES, variables.clone())?;
         }
         for key in ["node_binary_src", "node_package_src"] {
@@ -181,9 +199,13 @@ impl Update {
         let Some(playbook) = self.read(files::PLAYBOOK)? else { return Ok(()) };
         let has_git = !playbook.contains("node_source.directory");
         let variables = self.read(files::VARIABLES)?.unwrap_or_default();
-        let remote = earlier::value_of(&variables, "url").and_then(|url| Remote::parse(url.trim_matches('"')).ok());
+        let remote = earlier::value_of(&variables, "url")
+            .and_then(|url| Remote::parse(url.trim_matches('"')).ok());
         let readme = readme::of(forge, remote.as_ref(), has_git);
-        if self.read(&readme.path)?.is_none_or(|text| text == readme::of(Forge::None, None, has_git).text) {
+        if self
+            .read(&readme.path)?
+            .is_none_or(|text| text == readme::of(Forge::None, None, has_git).text)
+        {
             self.set(&readme.path, readme.text)?;
         }
         Ok(())
@@ -208,22 +230,34 @@ impl Update {
         match self.read(&entry_point.path)? {
             None => self.set(&entry_point.path, entry_point.text)?,
             Some(own) if own.contains(&shipped.path) => {}
-            Some(_) => {
-                self.notes.push(format!("Add `- local: {}` to `include` in {}.", shipped.path, entry_point.path))
-            }
+            Some(_) => self.notes.push(format!(
+                "Add `- local: {}` to `include` in {}.",
+                shipped.path, entry_point.path
+            )),
         }
         Ok(())
     }
 
-    /// Returns the replacement for a workflow of 0.2.0. The runner and the image stay, as they may be the only ones.
-    fn convert_workflow(&mut self, forge: Forge, old: String, shipped: &File) -> Result<String, Failure> {
+    /// Returns the replacement for a workflow of 0.2.0. The runner and the image stay, as they may
+    /// be the only ones.
+    fn convert_workflow(
+        &mut self,
+        forge: Forge,
+        old: String,
+        shipped: &File,
+    ) -> Result<String, Failure> {
         let path = &shipped.path;
         let text = earlier::workflow(&old, &shipped.text);
         if text.contains("runs-on: rendezvip\n") {
-            self.notes.push(format!("If no runner has the label rendezvip, set `runs-on: ubuntu-latest` in {path}."));
+            self.notes.push(format!(
+                "If no runner has the label rendezvip, set `runs-on: ubuntu-latest` in {path}."
+            ));
         }
         if forge == Forge::Gitlab {
-            self.notes.push("The jobs need no special image: you can remove `image` from .gitlab-ci.yml.".to_owned());
+            self.notes.push(
+                "The jobs need no special image: you can remove `image` from .gitlab-ci.yml."
+                    .to_owned(),
+            );
             self.notes.push(pipeline::setup(forge).to_owned());
         }
         if self.read(earlier::GITEA_SCRIPT)?.is_some_and(|script| earlier::is_unedited(&script)) {
@@ -231,8 +265,9 @@ impl Update {
         }
         if !earlier::is_unedited(&old) {
             self.set(&format!("{path}.old"), old)?;
-            self.notes
-                .push(format!("Your edited workflow is now {path}.old. Check that the new one has all you need."));
+            self.notes.push(format!(
+                "Your edited workflow is now {path}.old. Check that the new one has all you need."
+            ));
         }
         Ok(text)
     }
@@ -246,7 +281,10 @@ impl Update {
     /// A commit can contain a link, which must not lead the update to files outside the repository.
     fn refuse_links(&self) -> Result<(), Failure> {
         match self.changes.keys().find_map(|path| self.link_in(path)) {
-            Some(link) => Err(unusable(&format!("{} is a symbolic link", link.display()), "replace it with a copy")),
+            Some(link) => Err(unusable(
+                &format!("{} is a symbolic link", link.display()),
+                "replace it with a copy",
+            )),
             None => Ok(()),
         }
     }
@@ -284,7 +322,10 @@ impl Update {
             let paths: Vec<String> = paths.iter().map(|path| quoted(path)).collect();
             steps.push(format!("git add -- {}", paths.join(" ")));
             steps.push(format!("git commit -m 'Update the files of rendezvip to {version}'"));
-            steps.push("git push origin HEAD    # or open a pull request, if the branch is protected".to_owned());
+            steps.push(
+                "git push origin HEAD    # or open a pull request, if the branch is protected"
+                    .to_owned(),
+            );
         }
         if !steps.is_empty() {
             if self.dir != Path::new(".") {
@@ -311,5 +352,8 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> Failure {
-    unusable(&format!("cannot read {}: {error}", path.display()), "check its permissions, and that it is UTF-8")
+    unusable(
+        &format!("cannot read {}: {error}", path.display()),
+        "check its permissions, and that it is UTF-8",
+    )
 }

@@ -1,4 +1,5 @@
-//! The files that the binary carries for a repository: the Ansible collection, the schemas and the pipeline's scripts.
+//! The files that the binary carries for a repository: the Ansible collection, the schemas and the
+//! pipeline's scripts.
 //!
 //! They are all in one directory, which `init --update` replaces.
 
@@ -59,10 +60,15 @@ const COLLECTION: &[(&str, &str)] = collection![
 /// The content of [`DIRECTORY`]. Only a repository with a pipeline has a `binary`.
 pub fn files(binary: Option<&Binary>) -> Vec<File> {
     let version = env!("CARGO_PKG_VERSION");
-    let notice = format!("Files of rendezvip {version}. Do not edit them: `rendezvip init --update` replaces them.\n");
+    let notice = format!(
+        "Files of rendezvip {version}. Do not edit them: `rendezvip init --update` replaces them.\n"
+    );
     let mut files = vec![file("README.md", notice)];
     for (path, text) in COLLECTION {
-        files.push(file(format!("collections/ansible_collections/rendezvip/rendezvip/{path}"), *text));
+        files.push(file(
+            format!("collections/ansible_collections/rendezvip/rendezvip/{path}"),
+            *text,
+        ));
     }
     for (name, schema) in schema::files() {
         files.push(file(format!("schemas/{name}"), format!("{schema:#}\n")));
@@ -80,7 +86,8 @@ pub fn files(binary: Option<&Binary>) -> Vec<File> {
 
 /// A list of paths for the user, with [`DIRECTORY`] in place of the files in it.
 pub fn shortened<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
-    let shorten = |path: &'a str| if Path::new(path).starts_with(DIRECTORY) { DIRECTORY } else { path };
+    let shorten =
+        |path: &'a str| if Path::new(path).starts_with(DIRECTORY) { DIRECTORY } else { path };
     let mut paths: Vec<&str> = paths.map(shorten).collect();
     paths.dedup();
     paths

@@ -1,4 +1,5 @@
-//! Risks that the author of a change accepts, by a trailer in a commit message: `Accept-Risk: KIND [POOL|VIP]...`.
+//! Risks that the author of a change accepts, by a trailer in a commit message:
+//! `Accept-Risk: KIND [POOL|VIP]...`.
 //!
 //! Only the commits of the change count, so a trailer has no effect on later pull requests.
 
@@ -20,7 +21,8 @@ struct Acceptance {
     subjects: Vec<String>,
 }
 
-/// Marks the risks that the commits after `base` up to `head` accept. Without a readable history, none is accepted.
+/// Marks the risks that the commits after `base` up to `head` accept. Without a readable history,
+/// none is accepted.
 pub fn apply(risks: &mut [Risk], dir: &Path, base: &str, head: &str) {
     if !risks.iter().any(Risk::blocks) {
         return;
@@ -63,14 +65,16 @@ fn parse(line: &str) -> Option<Acceptance> {
     if !key.eq_ignore_ascii_case(TRAILER) {
         return None;
     }
-    let mut words = value.split([' ', '\t', ',']).filter(|word| !word.is_empty()).map(str::to_lowercase);
+    let mut words =
+        value.split([' ', '\t', ',']).filter(|word| !word.is_empty()).map(str::to_lowercase);
     Some(Acceptance { kind: words.next()?, subjects: words.collect() })
 }
 
 fn is_accepted(risk: &Risk, trailers: &[Acceptance]) -> bool {
     let mut vips = std::collections::BTreeSet::new();
     for trailer in trailers.iter().filter(|trailer| trailer.kind == risk.kind.name()) {
-        let names_pool = risk.pool.as_ref().is_some_and(|pool| trailer.subjects.contains(&pool.to_string()));
+        let names_pool =
+            risk.pool.as_ref().is_some_and(|pool| trailer.subjects.contains(&pool.to_string()));
         if trailer.subjects.is_empty() || names_pool {
             return true;
         }

@@ -1,6 +1,7 @@
 //! The desired state that a plan compares with, in a directory or a revision.
 //!
-//! In: the name of a base, a cluster after the change. Out: that cluster in the base. Not here: the running cluster (`status_branch`).
+//! In: the name of a base, a cluster after the change. Out: that cluster in the base. Not here: the
+//! running cluster (`status_branch`).
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,7 +15,8 @@ use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::desired::Desired;
 use rendezvip_core::name::ClusterName;
 
-/// The clusters of each revision or directory that a plan compares with. All clusters compare with the same few.
+/// The clusters of each revision or directory that a plan compares with. All clusters compare with
+/// the same few.
 pub struct Bases<'a> {
     dir: &'a Path,
     /// The clusters after the change.
@@ -33,13 +35,18 @@ impl<'a> Bases<'a> {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
                 let path = Path::new(base);
-                let listing = if path.is_dir() { directory::read(path) } else { revision::read(self.dir, base)? };
+                let listing = if path.is_dir() {
+                    directory::read(path)
+                } else {
+                    revision::read(self.dir, base)?
+                };
                 new.insert(clusters::divide(&listing, None)?.each)
             }
         })
     }
 
-    /// Whether the cluster is known to have the same manifests as in the base. No other cluster waits for it then.
+    /// Whether the cluster is known to have the same manifests as in the base. No other cluster
+    /// waits for it then.
     pub fn is_unchanged(&mut self, base: &str, cluster: &ClusterName) -> bool {
         let texts = |clusters: &[ClusterListing]| -> Option<Vec<Vec<u8>>> {
             let found = clusters.iter().find(|it| it.name == cluster.as_str())?;
@@ -50,12 +57,21 @@ impl<'a> Bases<'a> {
     }
 
     /// The desired state of a cluster. A base without manifests declares nothing.
-    fn declared(&mut self, base: &str, after: &Desired) -> Result<Result<Desired, Failure>, Failure> {
+    fn declared(
+        &mut self,
+        base: &str,
+        after: &Desired,
+    ) -> Result<Result<Desired, Failure>, Failure> {
         let name = after.cluster.name.as_str();
-        let others: Vec<String> = self.after.iter().map(|it| it.name.clone()).filter(|other| other != name).collect();
-        // The only cluster of the base may have a new name now, or new clusters beside it. Nodes go by their own names.
+        let others: Vec<String> =
+            self.after.iter().map(|it| it.name.clone()).filter(|other| other != name).collect();
+        // The only cluster of the base may have a new name now, or new clusters beside it. Nodes go
+        // by their own names.
         let has_same_node = |only: &ClusterListing| {
-            only.listing.load().desired.is_some_and(|it| it.nodes.keys().any(|node| after.nodes.contains_key(node)))
+            only.listing
+                .load()
+                .desired
+                .is_some_and(|it| it.nodes.keys().any(|node| after.nodes.contains_key(node)))
         };
         let listing = match self.clusters(base)? {
             [only] if only.name != name && !others.is_empty() => {
@@ -82,15 +98,20 @@ impl<'a> Bases<'a> {
                 more => format!(" (and {more} more)"),
             };
             let message = format!("the base `{base}` is not valid{first}{more}");
-            let help = "compare with a revision that is, such as the one that runs: `rendezvip status`";
+            let help =
+                "compare with a revision that is, such as the one that runs: `rendezvip status`";
             Failure::new("RV0643", message, help)
         }))
     }
 }
 
-/// The desired state of the base, and its name. No node runs an invalid revision, so the last valid one before it takes its place. This
-/// makes it possible to plan a fix of the branch.
-pub fn base(bases: &mut Bases<'_>, base: &str, after: &Desired) -> Result<(Desired, String), Failure> {
+/// The desired state of the base, and its name. No node runs an invalid revision, so the last valid
+/// one before it takes its place. This makes it possible to plan a fix of the branch.
+pub fn base(
+    bases: &mut Bases<'_>,
+    base: &str,
+    after: &Desired,
+) -> Result<(Desired, String), Failure> {
     let invalid = match bases.declared(base, after)? {
         Ok(declared) => return Ok((declared, base.to_owned())),
         Err(invalid) if Path::new(base).is_dir() => return Err(invalid),

@@ -1,6 +1,7 @@
 //! Known abilities of the nodes: their subnets, and the checks that they pass.
 //!
-//! In: the status of the running cluster, and with `--try-checks` the services themselves. Out: results for the forecast and for people.
+//! In: the status of the running cluster, and with `--try-checks` the services themselves. Out:
+//! results for the forecast and for people.
 //! Not here: the effect on owners (`placement`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +52,11 @@ pub struct CheckRow<'a> {
 
 /// The nodes that may own a pool.
 fn candidates<'a>(desired: &'a Desired, pool: &Pool) -> impl Iterator<Item = &'a NodeName> {
-    desired.nodes.iter().filter(|(_, node)| node.weight > 0 && pool.selects(node)).map(|(name, _)| name)
+    desired
+        .nodes
+        .iter()
+        .filter(|(_, node)| node.weight > 0 && pool.selects(node))
+        .map(|(name, _)| name)
 }
 
 impl Results {
@@ -75,7 +80,8 @@ impl Results {
         self.hosts.values().flat_map(|host| host.subnets.values().flatten()).copied().collect()
     }
 
-    /// Whether this node has published no subnets, although others have. Earlier builds publish none.
+    /// Whether this node has published no subnets, although others have. Earlier builds publish
+    /// none.
     pub fn lacks_subnets(&self, node: &NodeName) -> bool {
         self.hosts.get(node).is_none_or(|host| host.subnets.is_empty())
             && self.hosts.values().any(|host| !host.subnets.is_empty())
@@ -89,8 +95,12 @@ impl Results {
     /// The results of the checks that run in a cluster.
     pub fn of_running(runs: &Desired, snapshot: &Snapshot) -> Self {
         let hosts = snapshot.members.iter().map(|member| (member.node.clone(), member.clone()));
-        let served = snapshot.vips.iter().map(|it| (it.vip, it.actual.is_some() || it.state == VipState::Moving));
-        let mut results = Self { hosts: hosts.collect(), served: Arc::new(served.collect()), ..Self::default() };
+        let served = snapshot
+            .vips
+            .iter()
+            .map(|it| (it.vip, it.actual.is_some() || it.state == VipState::Moving));
+        let mut results =
+            Self { hosts: hosts.collect(), served: Arc::new(served.collect()), ..Self::default() };
         let mut runners: BTreeMap<&CheckName, BTreeSet<&NodeName>> = BTreeMap::new();
         for pool in runs.pools.values() {
             for check in &pool.health {
@@ -122,7 +132,8 @@ impl Results {
 
     /// Whether any node that may own the pool has published the checks that it defines.
     pub fn knows_checks(&self, desired: &Desired, pool: &Pool) -> bool {
-        candidates(desired, pool).any(|node| self.hosts.get(node).is_some_and(|host| host.defined_checks.is_some()))
+        candidates(desired, pool)
+            .any(|node| self.hosts.get(node).is_some_and(|host| host.defined_checks.is_some()))
     }
 
     /// The feature level of a node, if it has published its version.
@@ -139,7 +150,10 @@ impl Results {
 
     /// The last owners of VIPs that have none now.
     pub fn last_owners(&self) -> BTreeMap<Vip, &NodeName> {
-        self.hosts.iter().flat_map(|(node, host)| host.last_owner_of.iter().map(move |vip| (*vip, node))).collect()
+        self.hosts
+            .iter()
+            .flat_map(|(node, host)| host.last_owner_of.iter().map(move |vip| (*vip, node)))
+            .collect()
     }
 
     /// The addresses that the subnets of the nodes need for themselves.
@@ -147,7 +161,8 @@ impl Results {
         self.subnets().iter().flat_map(subnet::reserved).collect()
     }
 
-    /// Connects to the nodes for checks that they do not run yet. Those of `localhost` work only on the nodes.
+    /// Connects to the nodes for checks that they do not run yet. Those of `localhost` work only on
+    /// the nodes.
     pub fn try_new(&mut self, desired: &Desired) {
         let mut seen = BTreeSet::new();
         let mut tries: Vec<(&CheckName, &NodeName, Check)> = Vec::new();
@@ -155,7 +170,11 @@ impl Results {
             for (name, check) in pool.checks.iter().filter(|(_, check)| check.is_for_node()) {
                 for node in candidates(desired, pool) {
                     if self.passes(name, node).is_none() && seen.insert((name, node)) {
-                        tries.push((name, node, check.clone().on(desired.nodes[node].address.ip())));
+                        tries.push((
+                            name,
+                            node,
+                            check.clone().on(desired.nodes[node].address.ip()),
+                        ));
                     }
                 }
             }
@@ -164,11 +183,16 @@ impl Results {
         const AT_ONCE: usize = 64;
         for tries in tries.chunks(AT_ONCE) {
             let passed: Vec<bool> = thread::scope(|scope| {
-                let running: Vec<_> =
-                    tries.iter().map(|(.., check)| scope.spawn(|| run_once(check, next_hop::ask).is_ok())).collect();
+                let running: Vec<_> = tries
+                    .iter()
+                    .map(|(.., check)| scope.spawn(|| run_once(check, next_hop::ask).is_ok()))
+                    .collect();
                 running.into_iter().map(|one| one.join().unwrap_or(false)).collect()
             });
-            tries.iter().zip(passed).for_each(|((name, node, _), passes)| self.add(name, node, passes));
+            tries
+                .iter()
+                .zip(passed)
+                .for_each(|((name, node, _), passes)| self.add(name, node, passes));
         }
     }
 
@@ -238,14 +262,23 @@ mod tests {
             )
         };
         let text = cluster + &node("edge-a", 10) + &node("edge-b", 11);
-        let mut desired = load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into_bytes() }]).desired.unwrap();
+        let mut desired =
+            load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into_bytes() }])
+                .desired
+                .unwrap();
         for (name, address) in [("edge-a", "127.0.0.1:7847"), ("edge-b", "127.0.0.2:7847")] {
             desired.nodes.get_mut(name).unwrap().address = address.parse().unwrap();
         }
         let mut results = Results::default();
         results.try_new(&desired);
         let rows = serde_json::to_value(results.rows(&desired)).unwrap();
-        assert_eq!((&rows[0]["check"], rows[0]["unknown"].as_array().unwrap().len()), (&"ready".into(), 2));
-        assert_eq!((&rows[1]["passes"], &rows[1]["fails"]), (&["edge-a"][..].into(), &["edge-b"][..].into()));
+        assert_eq!(
+            (&rows[0]["check"], rows[0]["unknown"].as_array().unwrap().len()),
+            (&"ready".into(), 2)
+        );
+        assert_eq!(
+            (&rows[1]["passes"], &rows[1]["fails"]),
+            (&["edge-a"][..].into(), &["edge-b"][..].into())
+        );
     }
 }

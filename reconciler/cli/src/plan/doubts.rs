@@ -1,7 +1,7 @@
 //! Rules for changes whose effect depends on the hosts, the network or the services.
 //!
-//! Each rule returns a sentence if neither the repository nor the status shows that a served VIP survives the change.
-//! `hazards` assigns the rules to the fields.
+//! Each rule returns a sentence if neither the repository nor the status shows that a served VIP
+//! survives the change. `hazards` assigns the rules to the fields.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +13,17 @@ use super::waits::carriers;
 use crate::routers;
 use rendezvip_core::duration::written;
 use rendezvip_core::manifest::check::Check;
-use rendezvip_core::manifest::desired::{Attach, Desired, IfAllFail, Partition, Pool, Profile, Spread};
+use rendezvip_core::manifest::desired::{
+    Attach, Desired, IfAllFail, Partition, Pool, Profile, Spread,
+};
 use rendezvip_core::name::{CheckName, InterfaceName, NodeName, PoolName};
 use rendezvip_core::phrase::some;
 use rendezvip_core::placement::{Eligibility, eligibility, interface_for};
 use rendezvip_core::vip::Vip;
 
 /// The advice for a shorter failover time.
-const MEASURE: &str = "a host that stalls loses its lease, so compare with `rendezvip doctor` on each node";
+const MEASURE: &str =
+    "a host that stalls loses its lease, so compare with `rendezvip doctor` on each node";
 
 /// The two sides of a plan.
 pub struct Change<'a> {
@@ -46,7 +49,8 @@ impl<'a> Change<'a> {
     pub fn of(plan: &'a Plan) -> Option<Self> {
         let (before, _) = plan.base.as_ref()?;
         let after = &plan.after;
-        let tried_both = &declared_checks(&before.desired, true) - &declared_checks(&before.desired, false);
+        let tried_both =
+            &declared_checks(&before.desired, true) - &declared_checks(&before.desired, false);
         let narrowed_checks = &tried_both & &declared_checks(&after.desired, false);
         Some(Self { before, after, lacks_status: plan.not_running.is_some(), narrowed_checks })
     }
@@ -89,7 +93,10 @@ impl PoolChange<'_> {
     fn candidates(&self, vip: Vip) -> impl Iterator<Item = &NodeName> {
         let after = self.change.after;
         after.desired.nodes.keys().filter(move |node| {
-            !matches!(eligibility(&after.desired, after.member(node), node, self.name, vip), Eligibility::No(_))
+            !matches!(
+                eligibility(&after.desired, after.member(node), node, self.name, vip),
+                Eligibility::No(_)
+            )
         })
     }
 
@@ -103,10 +110,13 @@ impl PoolChange<'_> {
             return true;
         }
         if results.has_status() {
-            return self.earlier_form(check).is_some_and(|earlier| results.passes(earlier, node) == Some(true));
+            return self
+                .earlier_form(check)
+                .is_some_and(|earlier| results.passes(earlier, node) == Some(true));
         }
         // A comparison of files assumes that the checks pass on which the VIP has already depended.
-        let becomes_vital = self.new.if_all_fail == IfAllFail::Release && self.old.if_all_fail != IfAllFail::Release;
+        let becomes_vital = self.new.if_all_fail == IfAllFail::Release
+            && self.old.if_all_fail != IfAllFail::Release;
         !becomes_vital && (self.old.health.contains(check) || self.earlier_form(check).is_some())
     }
 
@@ -114,7 +124,9 @@ impl PoolChange<'_> {
     fn earlier_form(&self, check: &CheckName) -> Option<&CheckName> {
         let new = self.new.checks.get(check)?;
         let (name, _) = self.old.checks.iter().find(|(_, old)| {
-            old.probe == new.probe && old.is_localhost == new.is_localhost && old.timeout <= new.timeout
+            old.probe == new.probe
+                && old.is_localhost == new.is_localhost
+                && old.timeout <= new.timeout
         })?;
         Some(name)
     }
@@ -122,7 +134,9 @@ impl PoolChange<'_> {
 
 /// The ticket of a pair belongs to the cluster's name.
 pub fn cluster_name(change: &Change<'_>) -> Option<String> {
-    if change.before.desired.cluster.name == change.after.desired.cluster.name || change.has_majority() {
+    if change.before.desired.cluster.name == change.after.desired.cluster.name
+        || change.has_majority()
+    {
         return None;
     }
     Some("the cluster gets another name while no majority of its nodes is known to run".to_owned())
@@ -141,8 +155,13 @@ pub fn heartbeat(change: &Change<'_>) -> Option<String> {
 
 /// The profile `fast` tolerates shorter stalls.
 pub fn profile(change: &Change<'_>) -> Option<String> {
-    match (change.before.desired.cluster.failover.profile, change.after.desired.cluster.failover.profile) {
-        (Profile::Default, Profile::Fast) => Some(format!("`profile: fast` shortens the failover time; {MEASURE}")),
+    match (
+        change.before.desired.cluster.failover.profile,
+        change.after.desired.cluster.failover.profile,
+    ) {
+        (Profile::Default, Profile::Fast) => {
+            Some(format!("`profile: fast` shortens the failover time; {MEASURE}"))
+        }
         _ => None,
     }
 }
@@ -153,12 +172,17 @@ pub fn patience(change: &Change<'_>) -> Option<String> {
     if new >= change.before.desired.cluster.failover.patience || !change.needs_longer_than(new) {
         return None;
     }
-    Some(format!("a node has chosen a longer failover time than the new patience of {}; {MEASURE}", written(new)))
+    Some(format!(
+        "a node has chosen a longer failover time than the new patience of {}; {MEASURE}",
+        written(new)
+    ))
 }
 
 /// Without a majority, the tie-breaker decides at once whether a node serves.
 pub fn tie_breaker(change: &Change<'_>) -> Option<String> {
-    if change.before.desired.cluster.tie_breaker == change.after.desired.cluster.tie_breaker || change.has_majority() {
+    if change.before.desired.cluster.tie_breaker == change.after.desired.cluster.tie_breaker
+        || change.has_majority()
+    {
         return None;
     }
     Some("`tieBreaker` changes while no majority of the nodes is known to run".to_owned())
@@ -172,7 +196,9 @@ pub fn node_names(change: &Change<'_>) -> Option<String> {
     let mut renamed = Vec::new();
     for (name, node) in old.iter().filter(|(name, _)| !new.contains_key(*name)) {
         removed.push(name);
-        if !change.before.down.contains(name) && new.values().any(|other| other.address == node.address) {
+        if !change.before.down.contains(name)
+            && new.values().any(|other| other.address == node.address)
+        {
             renamed.push(name);
         }
     }
@@ -188,7 +214,10 @@ pub fn node_names(change: &Change<'_>) -> Option<String> {
     // A quorum that is lost for certain is a risk of its own kind.
     let expects_quorum = new.len() - change.after.down.len() >= change.after.desired.quorum();
     if !removed.is_empty() && expects_quorum && (change.lacks_status || !change.keeps_majority()) {
-        return Some(format!("without {}, no majority of the nodes is known to run", some(removed, NAMED)));
+        return Some(format!(
+            "without {}, no majority of the nodes is known to run",
+            some(removed, NAMED)
+        ));
     }
     None
 }
@@ -198,14 +227,16 @@ pub fn node_addresses(change: &Change<'_>) -> Option<String> {
     let before = change.before;
     let known = before.results.subnets();
     let addresses = before.desired.nodes.values().map(|node| node.address.ip());
-    let subnets: BTreeSet<IpNet> = addresses.map(|address| routers::subnet_of(address, &known)).collect();
+    let subnets: BTreeSet<IpNet> =
+        addresses.map(|address| routers::subnet_of(address, &known)).collect();
     let mut doubtful = Vec::new();
     for (name, node) in &change.after.desired.nodes {
         let is_near = subnets.iter().any(|subnet| subnet.contains(&node.address.ip()));
         let is_doubtful = match before.desired.nodes.get(name) {
             Some(old) if old.address == node.address => false,
             Some(_) if !before.down.contains(name) => true,
-            // No VIP depends on a node that is new or down, but another subnet is a likely typing error.
+            // No VIP depends on a node that is new or down, but another subnet is a likely typing
+            // error.
             _ => !is_near,
         };
         if is_doubtful {
@@ -216,7 +247,10 @@ pub fn node_addresses(change: &Change<'_>) -> Option<String> {
         return None;
     }
     let doubtful = some(doubtful, NAMED);
-    Some(format!("no node has reached {doubtful} yet, and the nodes are now in {}", some(subnets, NAMED)))
+    Some(format!(
+        "no node has reached {doubtful} yet, and the nodes are now in {}",
+        some(subnets, NAMED)
+    ))
 }
 
 /// A further path may be the only one that works.
@@ -224,7 +258,9 @@ pub fn other_addresses(change: &Change<'_>) -> Option<String> {
     for (name, old) in &change.before.desired.nodes {
         let Some(new) = change.after.desired.nodes.get(name) else { continue };
         if let Some(lost) = old.others.iter().find(|address| !new.others.contains(address)) {
-            return Some(format!("{name} loses the path over `{lost}`, which may be the only one that works"));
+            return Some(format!(
+                "{name} loses the path over `{lost}`, which may be the only one that works"
+            ));
         }
     }
     None
@@ -244,14 +280,21 @@ pub fn unknown_owner(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     if before.owner_of(vip) == Some(owner) {
         return None;
     }
-    if pool.candidates(vip).any(|node| before.desired.nodes.contains_key(node) && !after.results.lacks_subnets(node)) {
+    if pool
+        .candidates(vip)
+        .any(|node| before.desired.nodes.contains_key(node) && !after.results.lacks_subnets(node))
+    {
         return None;
     }
     Some(format!("no status shows that {} can take over", some(pool.candidates(vip), NAMED)))
 }
 
 /// The owner's interface for a VIP, and whether a subnet of that interface contains the VIP.
-fn carrying_interface<'a>(side: &'a Forecast, pool: &Pool, vip: Vip) -> Option<(&'a InterfaceName, bool)> {
+fn carrying_interface<'a>(
+    side: &'a Forecast,
+    pool: &Pool,
+    vip: Vip,
+) -> Option<(&'a InterfaceName, bool)> {
     let owner = side.member(side.owner_of(vip)?)?;
     let name = interface_for(pool, owner, vip)?;
     // The forecast gives the prefix /0 to a node without a status.
@@ -265,12 +308,16 @@ pub fn interface(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
         return None;
     }
     let (new, has_subnet) = carrying_interface(pool.change.after, pool.new, vip)?;
-    let is_same = carrying_interface(pool.change.before, pool.old, vip).is_some_and(|(old, _)| old == new);
+    let is_same =
+        carrying_interface(pool.change.before, pool.old, vip).is_some_and(|(old, _)| old == new);
     let is_dropped = pool.old.interfaces.iter().any(|name| !pool.new.interfaces.contains(name));
     if has_subnet || (is_same && (pool.change.after.results.has_status() || !is_dropped)) {
         return None;
     }
-    Some("`interfaces` changes, and no status shows the subnet of the VIPs on the new interface".to_owned())
+    Some(
+        "`interfaces` changes, and no status shows the subnet of the VIPs on the new interface"
+            .to_owned(),
+    )
 }
 
 /// Only the provider knows the right subnets and gateways.
@@ -278,8 +325,10 @@ pub fn uplink(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let is_kept = match (pool.old.uplink_of(vip), pool.new.uplink_of(vip)) {
         (None, None) => true,
         (Some(old), Some(new)) => {
-            let mut around = (0..=128).filter_map(|length| Some(IpNet::new(vip.address(), length).ok()?.trunc()));
-            let keeps_subnet = around.all(|net| old.subnets.contains(&net) == new.subnets.contains(&net));
+            let mut around = (0..=128)
+                .filter_map(|length| Some(IpNet::new(vip.address(), length).ok()?.trunc()));
+            let keeps_subnet =
+                around.all(|net| old.subnets.contains(&net) == new.subnets.contains(&net));
             old.interface == new.interface && old.gateways.is_subset(&new.gateways) && keeps_subnet
         }
         _ => false,
@@ -315,7 +364,9 @@ pub fn spread(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
     if pool.new.spread == Spread::None || pool.old.spread != Spread::None {
         return None;
     }
-    Some("`spread` needs the service and the kernel modules for forwarding on every node".to_owned())
+    Some(
+        "`spread` needs the service and the kernel modules for forwarding on every node".to_owned(),
+    )
 }
 
 /// A node that serves alone may be unable to win the ticket.
@@ -334,11 +385,15 @@ pub fn checks(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let owner = pool.change.after.owner_of(vip)?;
     let survives_failure = match pool.new.if_all_fail {
         IfAllFail::TakeOver => true,
-        IfAllFail::Keep => pool.candidates(vip).any(|node| Some(node) == pool.change.before.owner_of(vip)),
+        IfAllFail::Keep => {
+            pool.candidates(vip).any(|node| Some(node) == pool.change.before.owner_of(vip))
+        }
         IfAllFail::Release => false,
     };
     let health = &pool.new.health;
-    if survives_failure || pool.candidates(vip).any(|node| health.iter().all(|check| pool.is_tried(check, node))) {
+    if survives_failure
+        || pool.candidates(vip).any(|node| health.iter().all(|check| pool.is_tried(check, node)))
+    {
         return None;
     }
     let name = health.iter().find(|check| !pool.is_tried(check, owner))?;
@@ -349,5 +404,7 @@ pub fn checks(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
         "`plan --try-checks` reaches only checks of the host `node`, so first merge this one alone, with `ifAllFail: keep`"
     };
     let text = declared.map_or_else(|| name.to_string(), Check::text);
-    Some(format!("no node has run the check `{text}` yet, and the pool stops if it fails; {advice}"))
+    Some(format!(
+        "no node has run the check `{text}` yet, and the pool stops if it fails; {advice}"
+    ))
 }

@@ -3,7 +3,8 @@
 //! In: `Desired`, the names of the live nodes. Out: [`Forecast`], and a [`Plan`] that compares two.
 //! Not here: reading a repository (`plan`), the output (`human`, `json`, `markdown`).
 //!
-//! A live node counts as eligible for everything, unless the running cluster says otherwise (`checks`).
+//! A live node counts as eligible for everything, unless the running cluster says otherwise
+//! (`checks`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,7 +21,9 @@ use super::risks::{self, Risk};
 use super::settings::{self, Setting};
 use super::waits;
 use rendezvip_core::engine::stay::is_frozen;
-use rendezvip_core::manifest::desired::{About, Desired, Failover, IfAllFail, Partition, Pool, Profile, Spread};
+use rendezvip_core::manifest::desired::{
+    About, Desired, Failover, IfAllFail, Partition, Pool, Profile, Spread,
+};
 use rendezvip_core::name::{ClusterName, HostName, NodeName, PoolName};
 use rendezvip_core::phrase::{self, some};
 use rendezvip_core::placement::node_eligibility::NodeEligibility;
@@ -59,15 +62,30 @@ impl Forecast {
     }
 
     /// Like [`Self::new`], with the results of checks that a running cluster reports.
-    pub fn with_results(desired: Desired, live: Option<&BTreeSet<NodeName>>, checks: &Results) -> Self {
+    pub fn with_results(
+        desired: Desired,
+        live: Option<&BTreeSet<NodeName>>,
+        checks: &Results,
+    ) -> Self {
         let ideal = NodeEligibility::ideal(&desired);
-        let alive = desired.nodes.keys().filter(|node| live.is_none_or(|live| live.contains(*node)));
+        let alive =
+            desired.nodes.keys().filter(|node| live.is_none_or(|live| live.contains(*node)));
         let eligible = |name| Arc::new(checks.apply(name, ideal.clone()));
         let members: BTreeMap<_, _> = alive.map(|node| (node.clone(), eligible(node))).collect();
         let ranking = Ranking::new(&desired);
         let placement = place(&desired, &ranking, &members);
-        let down = desired.nodes.keys().filter(|node| !members.contains_key(*node)).cloned().collect();
-        Self { desired, ranking, placement, down, members, is_minority: false, spares: None, results: checks.clone() }
+        let down =
+            desired.nodes.keys().filter(|node| !members.contains_key(*node)).cloned().collect();
+        Self {
+            desired,
+            ranking,
+            placement,
+            down,
+            members,
+            is_minority: false,
+            spares: None,
+            results: checks.clone(),
+        }
     }
 
     /// All nodes but the live ones are dead.
@@ -86,19 +104,22 @@ impl Forecast {
     }
 
     fn is_without_majority(&self, pool: &PoolName) -> bool {
-        self.is_minority && self.desired.pools.get(pool).is_some_and(|pool| pool.partition == Partition::Strict)
+        self.is_minority
+            && self.desired.pools.get(pool).is_some_and(|pool| pool.partition == Partition::Strict)
     }
 
     /// The number of VIPs of each node, also of those that own none.
     pub fn spread(&self) -> BTreeMap<&NodeName, usize> {
-        let mut spread: BTreeMap<&NodeName, usize> = self.desired.nodes.keys().map(|node| (node, 0)).collect();
+        let mut spread: BTreeMap<&NodeName, usize> =
+            self.desired.nodes.keys().map(|node| (node, 0)).collect();
         for owner in (0..self.placement.len()).filter_map(|vip| self.placement.owner(vip)) {
             *spread.entry(owner).or_default() += 1;
         }
         spread
     }
 
-    /// The pools whose clients several nodes serve: the owners of their VIPs, and the share of each node.
+    /// The pools whose clients several nodes serve: the owners of their VIPs, and the share of each
+    /// node.
     pub fn shares(&self) -> BTreeMap<&PoolName, (BTreeSet<&NodeName>, Shares)> {
         let mut shares = BTreeMap::new();
         let pools = self.desired.pools.iter().filter(|(_, pool)| pool.spread != Spread::None);
@@ -108,7 +129,13 @@ impl Forecast {
             let owner = |vip: &Vip| self.placement.owner(self.ranking.index_of(*vip)?);
             let owners: BTreeSet<&NodeName> = pool.addresses.iter().filter_map(owner).collect();
             let eligibility = |node: &NodeName| self.members.get(node).map(|member| &**member);
-            let service = Service::new(&self.desired, Some(&*buckets), name, owners.first().copied(), eligibility);
+            let service = Service::new(
+                &self.desired,
+                Some(&*buckets),
+                name,
+                owners.first().copied(),
+                eligibility,
+            );
             shares.insert(name, (owners, service.shares()));
         }
         shares
@@ -123,11 +150,14 @@ impl Forecast {
     pub fn senders(&self) -> Vec<Sender<'_>> {
         let owner = |vip: Vip| self.placement.owner(self.ranking.index_of(vip)?);
         let mut senders = Vec::new();
-        for (name, pool) in self.desired.pools.iter().filter(|(_, pool)| !pool.sends_to.is_empty()) {
-            let owners: BTreeSet<&NodeName> = pool.addresses.iter().filter_map(|vip| owner(*vip)).collect();
+        for (name, pool) in self.desired.pools.iter().filter(|(_, pool)| !pool.sends_to.is_empty())
+        {
+            let owners: BTreeSet<&NodeName> =
+                pool.addresses.iter().filter_map(|vip| owner(*vip)).collect();
             for node in owners {
                 let has = |vip| owner(vip) == Some(node);
-                let sender = |vip| Sender { pool: name, node, vip, to: destinations(pool, vip, has) };
+                let sender =
+                    |vip| Sender { pool: name, node, vip, to: destinations(pool, vip, has) };
                 senders.extend(sending(pool, has).into_iter().map(sender));
             }
         }
@@ -159,14 +189,24 @@ impl Forecast {
         let mut reasons: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
         for node in self.desired.nodes.keys() {
             let member = self.members.get(node).map(|member| &**member);
-            reasons.entry(eligibility(&self.desired, member, node, pool, vip).to_string()).or_default().push(node);
+            reasons
+                .entry(eligibility(&self.desired, member, node, pool, vip).to_string())
+                .or_default()
+                .push(node);
         }
-        some(reasons.iter().map(|(reason, nodes)| format!("{reason} ({})", some(nodes, NAMED))), NAMED)
+        some(
+            reasons.iter().map(|(reason, nodes)| format!("{reason} ({})", some(nodes, NAMED))),
+            NAMED,
+        )
     }
 
     /// The cluster that runs `desired`, with its actual owners.
     pub fn running(desired: Desired, results: &Results, snapshot: &Snapshot) -> Self {
-        let live = snapshot.members.iter().filter(|member| member.takes_vips()).map(|member| member.node.clone());
+        let live = snapshot
+            .members
+            .iter()
+            .filter(|member| member.takes_vips())
+            .map(|member| member.node.clone());
         let mut running = Self::with_results(desired, Some(&live.collect()), results);
         running.count_as_up(snapshot);
         for host in snapshot.members.iter().filter(|member| !member.kept_pools.is_empty()) {
@@ -175,7 +215,9 @@ impl Forecast {
             }
         }
         // A VIP without an owner does not start by itself, unless it is on its way to one.
-        for vip in snapshot.vips.iter().filter(|vip| vip.actual.is_some() || vip.state == VipState::Moving) {
+        for vip in
+            snapshot.vips.iter().filter(|vip| vip.actual.is_some() || vip.state == VipState::Moving)
+        {
             let Some(index) = running.ranking.index_of(vip.vip) else { continue };
             let Some(owner) = &vip.actual else {
                 running.placement.vacate(index);
@@ -183,7 +225,11 @@ impl Forecast {
             };
             running.placement.keep(index, owner);
             // Earlier builds do not publish the pools that they keep.
-            let pool = running.desired.pools.get(&vip.pool).filter(|pool| pool.if_all_fail != IfAllFail::Release);
+            let pool = running
+                .desired
+                .pools
+                .get(&vip.pool)
+                .filter(|pool| pool.if_all_fail != IfAllFail::Release);
             if let Some((member, pool)) = running.members.get_mut(owner).zip(pool)
                 && claims::failing(pool, member) > 0
             {
@@ -196,22 +242,29 @@ impl Forecast {
 
     /// A node that takes no VIPs may still vote.
     pub fn count_as_up(&mut self, snapshot: &Snapshot) {
-        for member in snapshot.members.iter().filter(|it| matches!(it.state, MemberState::Alive | MemberState::Suspect))
+        for member in snapshot
+            .members
+            .iter()
+            .filter(|it| matches!(it.state, MemberState::Alive | MemberState::Suspect))
         {
             self.down.remove(&member.node);
         }
     }
 
-    /// The pools that nodes wait for. The status names only waits without an end, and none if an earlier build wrote it. The others
-    /// show in the owners: a node is due to get VIPs of the pool and has none yet.
+    /// The pools that nodes wait for. The status names only waits without an end, and none if an
+    /// earlier build wrote it. The others show in the owners: a node is due to get VIPs of the pool
+    /// and has none yet.
     fn spares_in(&self, snapshot: &Snapshot) -> Spares {
-        let mut spares: Spares = snapshot.members.iter().map(|it| (it.node.clone(), it.spare_for.clone())).collect();
+        let mut spares: Spares =
+            snapshot.members.iter().map(|it| (it.node.clone(), it.spare_for.clone())).collect();
         let publishing = snapshot.members.iter().filter(|member| member.defined_checks.is_some());
         let publishing: BTreeSet<&NodeName> = publishing.map(|member| &member.node).collect();
-        let is_published =
-            |pool, node| publishing.contains(node) && self.desired.pools.get(pool).is_some_and(is_frozen);
+        let is_published = |pool, node| {
+            publishing.contains(node) && self.desired.pools.get(pool).is_some_and(is_frozen)
+        };
         let vips = || self.ranking.vips().iter().enumerate();
-        let has: BTreeSet<_> = vips().filter_map(|(at, it)| Some((&it.pool, self.placement.owner(at)?))).collect();
+        let has: BTreeSet<_> =
+            vips().filter_map(|(at, it)| Some((&it.pool, self.placement.owner(at)?))).collect();
         loop {
             let mut members = self.members.clone();
             for (node, member) in &mut members {
@@ -219,9 +272,14 @@ impl Forecast {
             }
             let (due, mut is_complete) = (place(&self.desired, &self.ranking, &members), true);
             for (at, ranked) in vips().filter(|(at, _)| self.placement.owner(*at).is_some()) {
-                let Some((node, _)) = due.owner(at).and_then(|node| self.members.get_key_value(node)) else { continue };
+                let Some((node, _)) =
+                    due.owner(at).and_then(|node| self.members.get_key_value(node))
+                else {
+                    continue;
+                };
                 if !has.contains(&(&ranked.pool, node)) && !is_published(&ranked.pool, node) {
-                    is_complete &= !spares.entry(node.clone()).or_default().insert(ranked.pool.clone());
+                    is_complete &=
+                        !spares.entry(node.clone()).or_default().insert(ranked.pool.clone());
                 }
             }
             if is_complete {
@@ -231,17 +289,38 @@ impl Forecast {
     }
 
     fn state(&self) -> State<'_> {
-        State { desired: &self.desired, ranking: &self.ranking, members: &self.members, placement: &self.placement }
+        State {
+            desired: &self.desired,
+            ranking: &self.ranking,
+            members: &self.members,
+            placement: &self.placement,
+        }
     }
 
     /// The VIPs that are new since `before` and get no owner, as moves from nobody to nobody.
     fn new_without_owner<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = Move> + 'a {
-        let vips = self.ranking.vips().iter().enumerate().filter(|(at, _)| self.placement.owner(*at).is_none());
-        vips.filter(|(_, ranked)| before.ranking.index_of(ranked.vip).is_none()).map(|(_, ranked)| {
-            let cause =
-                if before.desired.pools.contains_key(&ranked.pool) { Cause::AddressAdded } else { Cause::PoolAdded };
-            Move { vip: ranked.vip, pool: ranked.pool.clone(), from: None, to: None, cause: cause(ranked.pool.clone()) }
-        })
+        let vips = self
+            .ranking
+            .vips()
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| self.placement.owner(*at).is_none());
+        vips.filter(|(_, ranked)| before.ranking.index_of(ranked.vip).is_none()).map(
+            |(_, ranked)| {
+                let cause = if before.desired.pools.contains_key(&ranked.pool) {
+                    Cause::AddressAdded
+                } else {
+                    Cause::PoolAdded
+                };
+                Move {
+                    vip: ranked.vip,
+                    pool: ranked.pool.clone(),
+                    from: None,
+                    to: None,
+                    cause: cause(ranked.pool.clone()),
+                }
+            },
+        )
     }
 
     /// The report of a node that takes VIPs.
@@ -251,7 +330,12 @@ impl Forecast {
 
     /// All declared nodes as candidates for a VIP.
     pub fn candidates(&self, vip: Vip) -> Vec<Candidate> {
-        explain(&self.desired, &self.ranking, &self.members, self.ranking.index_of(vip).unwrap_or(usize::MAX))
+        explain(
+            &self.desired,
+            &self.ranking,
+            &self.members,
+            self.ranking.index_of(vip).unwrap_or(usize::MAX),
+        )
     }
 
     /// The owners that a running cluster comes to by itself.
@@ -323,7 +407,8 @@ impl Plan {
             Some((before, _)) => {
                 // Both settle claims, which takes most of the time for many pools on many nodes.
                 let unchanged = thread::scope(|scope| {
-                    let unchanged = before.spares.is_some().then(|| scope.spawn(|| before.without_change()));
+                    let unchanged =
+                        before.spares.is_some().then(|| scope.spawn(|| before.without_change()));
                     after.settle(before);
                     unchanged.map(|it| it.join().expect("a forecast does not panic"))
                 });
@@ -334,7 +419,9 @@ impl Plan {
                     if one.to.is_none() && after.is_without_majority(&one.pool) {
                         one.cause = Cause::NoMajority;
                     }
-                    let due = unchanged.as_ref().and_then(|it| it.placement.owner(it.ranking.index_of(one.vip)?));
+                    let due = unchanged
+                        .as_ref()
+                        .and_then(|it| it.placement.owner(it.ranking.index_of(one.vip)?));
                     if due.is_some() && due == one.to.as_ref() {
                         one.cause = Cause::Due(one.to.clone().expect("an owner"));
                     }
@@ -343,7 +430,10 @@ impl Plan {
             }
             None => Vec::new(),
         };
-        let settings = base.iter().flat_map(|(base, _)| settings::changed(&base.desired, &after.desired)).collect();
+        let settings = base
+            .iter()
+            .flat_map(|(base, _)| settings::changed(&base.desired, &after.desired))
+            .collect();
         let awaited = after.desired.cluster.rollout.after.clone();
         let mut plan = Self {
             after,
@@ -369,12 +459,19 @@ impl Plan {
     /// The VIPs that the base serves, and that remain declared.
     pub fn served_vips(&self) -> Vec<Vip> {
         let Some((base, _)) = &self.base else { return Vec::new() };
-        self.after.ranking.vips().iter().map(|ranked| ranked.vip).filter(|vip| base.serves(*vip)).collect()
+        self.after
+            .ranking
+            .vips()
+            .iter()
+            .map(|ranked| ranked.vip)
+            .filter(|vip| base.serves(*vip))
+            .collect()
     }
 
     /// Whether the desired state differs from the base, or a VIP moves.
     pub fn has_changes(&self) -> bool {
-        let differs = self.base.as_ref().is_some_and(|(base, _)| base.desired != self.after.desired);
+        let differs =
+            self.base.as_ref().is_some_and(|(base, _)| base.desired != self.after.desired);
         differs || !self.moves.is_empty()
     }
 
@@ -383,14 +480,17 @@ impl Plan {
         let Some((base, _)) = &self.base else { return Vec::new() };
         let is_other = |(name, pool): &(&PoolName, &Pool)| {
             let before = base.desired.pools.get(*name);
-            before.is_some_and(|before| (&before.about, &before.names) != (&pool.about, &pool.names))
+            before
+                .is_some_and(|before| (&before.about, &before.names) != (&pool.about, &pool.names))
         };
         self.after.desired.pools.iter().filter(is_other).map(|(name, _)| name).collect()
     }
 
     /// The names of a VIP, which may be declared in the base alone.
     pub fn names(&self, vip: Vip) -> &[HostName] {
-        for side in [Some(&self.after), self.base.as_ref().map(|(base, _)| base)].into_iter().flatten() {
+        for side in
+            [Some(&self.after), self.base.as_ref().map(|(base, _)| base)].into_iter().flatten()
+        {
             let pool = side.ranking.declaring(vip).and_then(|pool| side.desired.pools.get(pool));
             if let Some(names) = pool.and_then(|pool| pool.names.get(&vip)) {
                 return names;
@@ -401,9 +501,11 @@ impl Plan {
 
     /// The descriptions and annotations of pools whose VIPs move.
     pub fn described(&self) -> BTreeMap<&PoolName, &About> {
-        let sides = || [Some(&self.after), self.base.as_ref().map(|(base, _)| base)].into_iter().flatten();
+        let sides =
+            || [Some(&self.after), self.base.as_ref().map(|(base, _)| base)].into_iter().flatten();
         let about = |one: &Move| {
-            let (name, pool) = sides().find_map(|side| side.desired.pools.get_key_value(&one.pool))?;
+            let (name, pool) =
+                sides().find_map(|side| side.desired.pools.get_key_value(&one.pool))?;
             (!pool.about.is_empty()).then_some((name, &pool.about))
         };
         self.moves.iter().filter_map(about).collect()
@@ -414,11 +516,14 @@ impl Plan {
         match (&one.from, &one.to) {
             (None, None) => Interruption::Unserved,
             (None, _) => Interruption::Begins,
-            (Some(_), None) if self.after.ranking.index_of(one.vip).is_some() => Interruption::Unserved,
+            (Some(_), None) if self.after.ranking.index_of(one.vip).is_some() => {
+                Interruption::Unserved
+            }
             (Some(_), None) => Interruption::Ends,
             (Some(from), _) if !one.is_planned() => {
                 let desired = &self.after.desired;
-                let wait = desired.pools.get(&one.pool).map_or(Duration::ZERO, |pool| desired.wait(pool));
+                let wait =
+                    desired.pools.get(&one.pool).map_or(Duration::ZERO, |pool| desired.wait(pool));
                 Interruption::takeover(desired, self.after.results.failover_time(from), wait)
             }
             _ if self.replaces_all_owners(one) => Interruption::Replaced,
@@ -427,40 +532,56 @@ impl Plan {
         }
     }
 
-    /// Does no node that could own the VIP remain? Then the old nodes leave together when the commit takes effect.
+    /// Does no node that could own the VIP remain? Then the old nodes leave together when the
+    /// commit takes effect.
     fn replaces_all_owners(&self, one: &Move) -> bool {
         let Some((before, _)) = &self.base else { return false };
-        let pool = before.ranking.declaring(one.vip).and_then(|pool| before.desired.pools.get(pool));
+        let pool =
+            before.ranking.declaring(one.vip).and_then(|pool| before.desired.pools.get(pool));
         pool.is_some_and(|pool| {
-            let mut able = before.desired.nodes.iter().filter(|(_, node)| node.weight > 0 && pool.selects(node));
+            let mut able = before
+                .desired
+                .nodes
+                .iter()
+                .filter(|(_, node)| node.weight > 0 && pool.selects(node));
             able.all(|(name, _)| !self.after.desired.nodes.contains_key(name))
         })
     }
 
     /// A node that is removed ends its connections, and a pool may keep none.
     fn ends_connections(&self, one: &Move) -> bool {
-        let lingers = self.after.desired.pools.get(&one.pool).is_none_or(|pool| !pool.linger().is_zero());
-        !lingers || one.from.as_ref().is_some_and(|from| !self.after.desired.nodes.contains_key(from))
+        let lingers =
+            self.after.desired.pools.get(&one.pool).is_none_or(|pool| !pool.linger().is_zero());
+        !lingers
+            || one.from.as_ref().is_some_and(|from| !self.after.desired.nodes.contains_key(from))
     }
 
     /// Facts that a reader needs to judge the moves.
     pub fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
-        if self.after.unowned() > 0 && self.risks.iter().all(|risk| risk.kind != risks::Kind::Unserved) {
+        if self.after.unowned() > 0
+            && self.risks.iter().all(|risk| risk.kind != risks::Kind::Unserved)
+        {
             notes.push(format!("no node serves {}, as before", vip::count(self.after.unowned())));
         }
         notes.extend(self.not_running.iter().map(|why| {
             format!("this plan compares only files, and assumes that every node can serve every VIP: {why}")
         }));
         if !self.changed_variables.is_empty() {
-            let files = some(self.changed_variables.iter().map(|path| format!("`{path}`")), risks::NAMED);
-            notes.push(format!("changes to {files} reach the nodes only when you run the playbook"));
+            let files =
+                some(self.changed_variables.iter().map(|path| format!("`{path}`")), risks::NAMED);
+            notes
+                .push(format!("changes to {files} reach the nodes only when you run the playbook"));
         }
         // In git, nobody knows where the VIPs of such a pool were when it was suspended.
         let base = self.base.as_ref().map(|(base, _)| base).filter(|base| base.spares.is_none());
-        for (name, pool) in base.iter().flat_map(|base| &base.desired.pools).filter(|(_, pool)| pool.suspend) {
+        for (name, pool) in
+            base.iter().flat_map(|base| &base.desired.pools).filter(|(_, pool)| pool.suspend)
+        {
             let now = pool.addresses.iter().find_map(|vip| self.after.ranking.declaring(*vip));
-            let resumes = now.and_then(|now| self.after.desired.pools.get(now)).is_some_and(|now| !now.suspend);
+            let resumes = now
+                .and_then(|now| self.after.desired.pools.get(now))
+                .is_some_and(|now| !now.suspend);
             if resumes {
                 notes.push(format!(
                     "pool {name} was suspended, and more of its VIPs may move than shown here: `--running` compares with \
@@ -471,8 +592,8 @@ impl Plan {
         notes
     }
 
-    /// The pools whose clients several nodes serve, or did in the base: the owners, and who serves the clients now and
-    /// before, if that differs.
+    /// The pools whose clients several nodes serve, or did in the base: the owners, and who serves
+    /// the clients now and before, if that differs.
     pub fn clients(&self) -> Vec<Clients<'_>> {
         let before = self.base.as_ref().map(|(base, _)| base.shares()).unwrap_or_default();
         let mut after = self.after.shares();
@@ -480,8 +601,9 @@ impl Plan {
         for pool in before.keys().copied().filter(|pool| known(pool)) {
             after.entry(pool).or_default();
         }
-        let was_there =
-            |pool: &PoolName| self.base.as_ref().is_some_and(|(base, _)| base.desired.pools.contains_key(pool));
+        let was_there = |pool: &PoolName| {
+            self.base.as_ref().is_some_and(|(base, _)| base.desired.pools.contains_key(pool))
+        };
         let clients = after.into_iter().map(|(pool, (owners, shares))| {
             let was = before.get(pool).map(|(_, shares)| shares.clone()).unwrap_or_default();
             let before = (was_there(pool) && was != shares).then_some(was);
@@ -520,18 +642,28 @@ impl Plan {
             }
         };
         let settings = match self.settings.len() {
-            changed @ 1.. if parts.is_empty() => format!(", {}", phrase::count(changed, "changed setting")),
+            changed @ 1.. if parts.is_empty() => {
+                format!(", {}", phrase::count(changed, "changed setting"))
+            }
             _ => String::new(),
         };
         let waits = self.waits();
-        let wait = if waits.is_empty() { String::new() } else { format!(", once {}", waits.join(", and ")) };
+        let wait = if waits.is_empty() {
+            String::new()
+        } else {
+            format!(", once {}", waits.join(", and "))
+        };
         format!("{vips}{settings}{wait}")
     }
 
     /// The conditions under which the nodes activate the change.
     pub fn waits(&self) -> Vec<String> {
         let before = self.base.as_ref().map(|(base, _)| base.state());
-        if self.has_changes() { waits::of(before, self.after.state(), &self.awaited, self.is_held) } else { Vec::new() }
+        if self.has_changes() {
+            waits::of(before, self.after.state(), &self.awaited, self.is_held)
+        } else {
+            Vec::new()
+        }
     }
 }
 
@@ -550,7 +682,11 @@ impl Clients<'_> {
     /// The share of each node, and the shares in the base if they differ.
     pub fn serves(&self) -> String {
         let text = |shares: &Shares| {
-            if shares.is_empty() { "each VIP's owner all clients".to_owned() } else { shares.to_string() }
+            if shares.is_empty() {
+                "each VIP's owner all clients".to_owned()
+            } else {
+                shares.to_string()
+            }
         };
         match &self.before {
             Some(before) => format!("{}; before: {}", text(&self.shares), text(before)),
@@ -582,15 +718,20 @@ pub enum Interruption {
 const PUSH: Duration = Duration::from_millis(150);
 
 impl Interruption {
-    /// The measured median and 99th percentile of the manual, scaled to this heartbeat. `tuned`: the failover time that the dead node
-    /// reported. `wait`: for how long the pool stays with a silent owner.
+    /// The measured median and 99th percentile of the manual, scaled to this heartbeat. `tuned`:
+    /// the failover time that the dead node reported. `wait`: for how long the pool stays with a
+    /// silent owner.
     fn takeover(desired: &Desired, tuned: Option<Duration>, wait: Duration) -> Self {
         let Failover { heartbeat, profile, adapts, .. } = desired.cluster.failover;
         let is_tied = desired.quorum() * 2 == desired.nodes.len();
         let (typical, most) = match (profile, tuned.filter(|_| adapts || is_tied)) {
             (_, None) if is_tied => (heartbeat * 6 + PUSH, heartbeat * 7 + PUSH * 2),
-            (Profile::Fast, Some(time)) if is_tied => (time.saturating_sub(heartbeat / 4), time + heartbeat / 2),
-            (Profile::Default, Some(time)) => (time.saturating_sub(heartbeat / 4), time + heartbeat / 2),
+            (Profile::Fast, Some(time)) if is_tied => {
+                (time.saturating_sub(heartbeat / 4), time + heartbeat / 2)
+            }
+            (Profile::Default, Some(time)) => {
+                (time.saturating_sub(heartbeat / 4), time + heartbeat / 2)
+            }
             (Profile::Default, None) => (heartbeat * 14 / 10, heartbeat * 22 / 10),
             (Profile::Fast, _) => (heartbeat, heartbeat * 17 / 10),
         };

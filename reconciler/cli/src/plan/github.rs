@@ -11,14 +11,16 @@ const NOTICES: usize = 9;
 
 /// The plan as workflow commands.
 pub fn github(title: &str, plan: &Plan) -> String {
-    let line =
-        |level, title: &str, message: &str| Annotation { level, properties: &[("title", &title)], message }.to_string();
+    let line = |level, title: &str, message: &str| {
+        Annotation { level, properties: &[("title", &title)], message }.to_string()
+    };
     let mut text = line("notice", title, &plan.headline());
     text.extend(plan.risks.iter().take(NOTICES).map(|risk| line("warning", title, &risk.message)));
     text.extend(plan.notes().iter().map(|note| line("warning", title, note)));
     for one in plan.moves.iter().take(NOTICES) {
         let (from, to) = (name_or_nobody(one.from.as_ref()), name_or_nobody(one.to.as_ref()));
-        let message = format!("{from} to {to}: {} (interruption: {})", one.cause, plan.interruption(one));
+        let message =
+            format!("{from} to {to}: {} (interruption: {})", one.cause, plan.interruption(one));
         text += &line("notice", &format!("{} of pool {}", one.vip, one.pool), &message);
     }
     text

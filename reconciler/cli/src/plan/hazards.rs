@@ -96,7 +96,8 @@ pub fn add_untried(plan: &mut Plan) {
     let Some(change) = Change::of(plan) else { return };
     let served = plan.served_vips();
     let mut risks = routers_as_vips(&change);
-    // All fields that choose owners share one doubt: the forecast may rest on a node of which nothing is known.
+    // All fields that choose owners share one doubt: the forecast may rest on a node of which
+    // nothing is known.
     let mut pool_rules: Vec<PoolRule> = vec![doubts::unknown_owner];
     for (_, hazard) in CLUSTER.iter().chain(NODE).chain(POOL) {
         match hazard {

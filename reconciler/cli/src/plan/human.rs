@@ -32,10 +32,16 @@ pub fn human(plan: &Plan, owners: bool) -> String {
     match &plan.rewritten()[..] {
         [] => {}
         pools => {
-            text += &format!("texts about these pools change, which moves nothing: {}\n", some(pools, SHOWN_POOLS))
+            text += &format!(
+                "texts about these pools change, which moves nothing: {}\n",
+                some(pools, SHOWN_POOLS)
+            )
         }
     }
-    let settings = plan.settings.iter().map(|it| [it.of.clone(), it.field.to_owned(), it.old.clone(), it.new.clone()]);
+    let settings = plan
+        .settings
+        .iter()
+        .map(|it| [it.of.clone(), it.field.to_owned(), it.old.clone(), it.new.clone()]);
     text += &section("Settings", ["OF", "FIELD", "OLD", "NEW"], settings);
     if !plan.moves.is_empty() {
         let rows = plan.moves.iter().map(|one| {
@@ -49,9 +55,11 @@ pub fn human(plan: &Plan, owners: bool) -> String {
                 names(plan.names(one.vip)),
             ]
         });
-        text += &section("Moves", ["VIP", "POOL", "FROM", "TO", "CAUSE", "INTERRUPTION", "NAME"], rows);
+        text +=
+            &section("Moves", ["VIP", "POOL", "FROM", "TO", "CAUSE", "INTERRUPTION", "NAME"], rows);
     }
-    let about = plan.described().into_iter().map(|(pool, about)| [pool.to_string(), described(about)]);
+    let about =
+        plan.described().into_iter().map(|(pool, about)| [pool.to_string(), described(about)]);
     text += &section("Pools with moves", ["POOL", "DESCRIPTION"], about);
     text += &spread(plan);
     let clients = plan.clients();
@@ -59,7 +67,12 @@ pub fn human(plan: &Plan, owners: bool) -> String {
         text += "\nClients\n";
     }
     for one in clients {
-        text += &format!("  {}: answers: {}; serves: {}\n", one.pool, joined(one.owners.iter().copied()), one.serves());
+        text += &format!(
+            "  {}: answers: {}; serves: {}\n",
+            one.pool,
+            joined(one.owners.iter().copied()),
+            one.serves()
+        );
     }
     let checks = plan.after.checks().into_iter().map(|one| {
         let [passes, fails, unknown] =
@@ -67,11 +80,9 @@ pub fn human(plan: &Plan, owners: bool) -> String {
         [one.pool.to_string(), one.check, passes, fails, unknown]
     });
     text += &section("Checks", ["POOL", "CHECK", "PASSES ON", "FAILS ON", "UNKNOWN ON"], checks);
-    let senders = plan
-        .after
-        .senders()
-        .into_iter()
-        .map(|one| [one.pool.to_string(), one.node.to_string(), one.vip.to_string(), in_words(&one.to)]);
+    let senders = plan.after.senders().into_iter().map(|one| {
+        [one.pool.to_string(), one.node.to_string(), one.vip.to_string(), in_words(&one.to)]
+    });
     text += &section("Senders", ["POOL", "NODE", "SENDS FROM", "TO"], senders);
     if !owners {
         return text;
@@ -99,7 +110,11 @@ fn spread(plan: &Plan) -> String {
     }
 }
 
-fn section<const N: usize>(title: &str, header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+fn section<const N: usize>(
+    title: &str,
+    header: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+) -> String {
     let rows: Vec<[String; N]> = rows.collect();
     if rows.is_empty() {
         return String::new();

@@ -1,4 +1,5 @@
-//! A plan for programs: a stable JSON format with one VIP or move per line, so that `diff` can compare two plans.
+//! A plan for programs: a stable JSON format with one VIP or move per line, so that `diff` can
+//! compare two plans.
 //!
 //! In: [`Plan`]. Out: text. Not here: computing it (`forecast`).
 
@@ -65,9 +66,11 @@ pub fn json(plan: &Plan) -> String {
         cause: one.cause.to_string(),
         names: plan.names(one.vip),
     });
-    let shares = plan.after.shares().into_iter().map(|(pool, (_, serves))| ShareRow { pool, serves });
+    let shares =
+        plan.after.shares().into_iter().map(|(pool, (_, serves))| ShareRow { pool, serves });
     let pools = plan.after.desired.pools.iter().filter(|(_, pool)| !pool.about.is_empty());
-    let quorum = plan.risks.iter().filter(|risk| risk.kind == Kind::Quorum).map(|risk| risk.message.clone());
+    let quorum =
+        plan.risks.iter().filter(|risk| risk.kind == Kind::Quorum).map(|risk| risk.message.clone());
     let optional = [
         ("shares", lines(shares)),
         ("senders", lines(plan.after.senders().into_iter())),

@@ -1,6 +1,8 @@
-//! `placement.lock.yaml`: one line per VIP with its owner and first backup, so that a diff of the file shows the moves.
+//! `placement.lock.yaml`: one line per VIP with its owner and first backup, so that a diff of the
+//! file shows the moves.
 //!
-//! In: [`Forecast`]. Out: the file's text, and the differences to an older one. Not here: files (`render`).
+//! In: [`Forecast`]. Out: the file's text, and the differences to an older one. Not here: files
+//! (`render`).
 //!
 //! The file has no digest of the generation, as that changes also with commits that move nothing.
 
@@ -29,7 +31,11 @@ pub fn lock(forecast: &Forecast) -> String {
         if pool.replace(&ranked.pool) != Some(&ranked.pool) {
             text += &format!("  # pool {}\n", ranked.pool);
         }
-        let key = if ranked.vip.is_ipv4() { ranked.vip.to_string() } else { format!("\"{}\"", ranked.vip) };
+        let key = if ranked.vip.is_ipv4() {
+            ranked.vip.to_string()
+        } else {
+            format!("\"{}\"", ranked.vip)
+        };
         let owner = quoted(forecast.placement.owner(at).map(|node| node.as_str()));
         let backup = quoted(forecast.placement.backups(at).next().map(|node| node.as_str()));
         text += &format!("  {key}: {{owner: {owner}, backup: {backup}}}\n");
@@ -42,7 +48,9 @@ fn quoted(name: Option<&str>) -> String {
     const WORDS: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
     match name {
         None => "null".to_owned(),
-        Some(name) if name.starts_with(|sign: char| sign.is_ascii_digit()) || WORDS.contains(&name) => {
+        Some(name)
+            if name.starts_with(|sign: char| sign.is_ascii_digit()) || WORDS.contains(&name) =>
+        {
             format!("\"{name}\"")
         }
         Some(name) => name.to_owned(),
@@ -60,20 +68,22 @@ pub struct Difference {
     pub wanted: Option<String>,
 }
 
-/// The differences between an older text and the current one; `None` if it is up to date. Line ends of a checkout on Windows do
-/// not count.
+/// The differences between an older text and the current one; `None` if it is up to date. Line ends
+/// of a checkout on Windows do not count.
 pub fn differences(found: &str, wanted: &str) -> Option<Vec<Difference>> {
     let found = found.replace("\r\n", "\n");
     if found == wanted {
         return None;
     }
     let (found, wanted) = (entries(&found), entries(wanted));
-    let keys: std::collections::BTreeSet<&str> = found.keys().chain(wanted.keys()).copied().collect();
-    let differs = keys.into_iter().filter(|key| found.get(key) != wanted.get(key)).map(|key| Difference {
-        vip: key.trim_matches('"').to_owned(),
-        found: found.get(key).map(|entry| (*entry).to_owned()),
-        wanted: wanted.get(key).map(|entry| (*entry).to_owned()),
-    });
+    let keys: std::collections::BTreeSet<&str> =
+        found.keys().chain(wanted.keys()).copied().collect();
+    let differs =
+        keys.into_iter().filter(|key| found.get(key) != wanted.get(key)).map(|key| Difference {
+            vip: key.trim_matches('"').to_owned(),
+            found: found.get(key).map(|entry| (*entry).to_owned()),
+            wanted: wanted.get(key).map(|entry| (*entry).to_owned()),
+        });
     let mut differs: Vec<Difference> = differs.collect();
     differs.sort_by_cached_key(|one| (one.vip.parse::<IpAddr>().ok(), one.vip.clone()));
     Some(differs)

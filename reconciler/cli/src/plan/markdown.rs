@@ -2,8 +2,8 @@
 //!
 //! In: [`Plan`]. Out: GitHub-flavoured Markdown. Not here: computing it (`forecast`).
 //!
-//! A comment on GitHub holds 65,536 characters. So a long list of moves is grouped, and the owners of a large repository are
-//! left out.
+//! A comment on GitHub holds 65,536 characters. So a long list of moves is grouped, and the owners
+//! of a large repository are left out.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -37,7 +37,10 @@ pub fn risks(page: &mut Markdown, plans: &[(String, Plan)]) {
     }
     for (name, risk) in risks.iter().take(RISKS) {
         let cluster = if plans.len() > 1 { format!(" in {name}") } else { String::new() };
-        page.add("- **{}{}:** {}.\n", &[&risk.label(), &cluster, &Markdown::sentence(&risk.message)]);
+        page.add(
+            "- **{}{}:** {}.\n",
+            &[&risk.label(), &cluster, &Markdown::sentence(&risk.message)],
+        );
     }
     if risks.len() > RISKS {
         page.add("- and {} more: `rendezvip plan` shows all.\n", &[&(risks.len() - RISKS)]);
@@ -46,7 +49,8 @@ pub fn risks(page: &mut Markdown, plans: &[(String, Plan)]) {
 
 /// Adds the plan without its heading and risks; `with_owners` adds the owner of each VIP.
 pub fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Markdown {
-    let (vips, nodes) = (vip::count(plan.after.placement.len()), count(plan.after.desired.nodes.len(), "node"));
+    let (vips, nodes) =
+        (vip::count(plan.after.placement.len()), count(plan.after.desired.nodes.len(), "node"));
     page.add("\n{} on {}, digest `{}`", &[&vips, &nodes, &plan.after.desired.digest.short()]);
     if let Some((_, base)) = &plan.base {
         let (name, rest) = base.split_at(base.find(", ").unwrap_or(base.len()));
@@ -59,7 +63,10 @@ pub fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Markdown 
     settings(&mut page, plan);
     match &plan.rewritten()[..] {
         [] => {}
-        pools => page.add("\nTexts about these pools change, which moves nothing: {}.\n", &[&some(pools, SHOWN_POOLS)]),
+        pools => page.add(
+            "\nTexts about these pools change, which moves nothing: {}.\n",
+            &[&some(pools, SHOWN_POOLS)],
+        ),
     }
     if !plan.moves.is_empty() {
         moves(&mut page, plan);
@@ -78,7 +85,10 @@ pub fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Markdown 
         page.add("\n| Pool | Answers | Serves its clients |\n| --- | --- | --- |\n", &[]);
     }
     for one in clients {
-        page.add("| {} | {} | {} |\n", &[&one.pool, &joined(one.owners.iter().copied()), &one.serves()]);
+        page.add(
+            "| {} | {} | {} |\n",
+            &[&one.pool, &joined(one.owners.iter().copied()), &one.serves()],
+        );
     }
     let checks = plan.after.checks();
     if !checks.is_empty() {
@@ -87,7 +97,10 @@ pub fn markdown(mut page: Markdown, plan: &Plan, with_owners: bool) -> Markdown 
     for one in checks.iter().take(GROUPS) {
         let [passes, fails, unknown] =
             [&one.passes, &one.fails, &one.unknown].map(|nodes| joined(nodes.iter().copied()));
-        page.add("| {} | {} | {} | {} | {} |\n", &[&one.pool, &one.check, &passes, &fails, &unknown]);
+        page.add(
+            "| {} | {} | {} | {} | {} |\n",
+            &[&one.pool, &one.check, &passes, &fails, &unknown],
+        );
     }
     let senders = plan.after.senders();
     if !senders.is_empty() {
@@ -108,10 +121,16 @@ pub fn settings(page: &mut Markdown, plan: &Plan) {
         page.add("\n| Setting | Of | Old | New |\n| --- | --- | --- | --- |\n", &[]);
     }
     for one in plan.settings.iter().take(GROUPS) {
-        page.add("| {} | {} | {} | {} |\n", &[&Markdown::code(one.field), &one.of, &one.old, &one.new]);
+        page.add(
+            "| {} | {} | {} | {} |\n",
+            &[&Markdown::code(one.field), &one.of, &one.old, &one.new],
+        );
     }
     if plan.settings.len() > GROUPS {
-        page.add("\nand {} more settings: `rendezvip plan` shows all.\n", &[&(plan.settings.len() - GROUPS)]);
+        page.add(
+            "\nand {} more settings: `rendezvip plan` shows all.\n",
+            &[&(plan.settings.len() - GROUPS)],
+        );
     }
 }
 
@@ -121,10 +140,16 @@ fn moves(page: &mut Markdown, plan: &Plan) {
         let emphasis = if interruption == Interruption::Unserved { "**{}**" } else { "{}" };
         let interruption = Markdown::new(emphasis, &[&interruption]);
         let (from, to) = (name_or_nobody(one.from.as_ref()), name_or_nobody(one.to.as_ref()));
-        page.add("| {} | {} | {} | {} | {} | {} |\n", &[&vips, &one.pool, &from, &to, &one.cause, &interruption]);
+        page.add(
+            "| {} | {} | {} | {} | {} | {} |\n",
+            &[&vips, &one.pool, &from, &to, &one.cause, &interruption],
+        );
     };
     if plan.moves.len() <= SINGLE {
-        return plan.moves.iter().for_each(|one| row(named(plan, one.vip), one, plan.interruption(one)));
+        return plan
+            .moves
+            .iter()
+            .for_each(|one| row(named(plan, one.vip), one, plan.interruption(one)));
     }
     let mut groups: BTreeMap<_, Vec<&Move>> = BTreeMap::new();
     for one in &plan.moves {
@@ -138,24 +163,33 @@ fn moves(page: &mut Markdown, plan: &Plan) {
     }
     if more > 0 {
         let hidden: usize = groups.values().skip(GROUPS).map(Vec::len).sum();
-        page.add("\nand {} in {} more rows: `rendezvip plan` shows all.\n", &[&vip::count(hidden), &more]);
+        page.add(
+            "\nand {} in {} more rows: `rendezvip plan` shows all.\n",
+            &[&vip::count(hidden), &more],
+        );
     }
 }
 
 fn notes(page: &mut Markdown, plan: &Plan) {
-    let interruptions: BTreeSet<Interruption> = plan.moves.iter().map(|one| plan.interruption(one)).collect();
+    let interruptions: BTreeSet<Interruption> =
+        plan.moves.iter().map(|one| plan.interruption(one)).collect();
     if interruptions.contains(&Interruption::None) {
         page.add("\n*none*: handed over, make before break; connections stay open on the old owner for the pool's `handover.linger`.\n", &[]);
     }
     if interruptions.iter().any(|what| matches!(what, Interruption::Takeover(..))) {
-        page.add("\nThese times apply if the node fails. Draining it first avoids the interruption.\n", &[]);
+        page.add(
+            "\nThese times apply if the node fails. Draining it first avoids the interruption.\n",
+            &[],
+        );
     }
 }
 
 fn spread(page: &mut Markdown, plan: &Plan) {
     let rows = spread_rows(plan);
     match plan.base {
-        Some(_) => page.add("\n| Node | Weight | Before | After |\n| --- | ---: | ---: | ---: |\n", &[]),
+        Some(_) => {
+            page.add("\n| Node | Weight | Before | After |\n| --- | ---: | ---: | ---: |\n", &[])
+        }
         None => page.add("\n| Node | Weight | VIPs |\n| --- | ---: | ---: |\n", &[]),
     }
     let more = rows.len().saturating_sub(NODES);
@@ -171,12 +205,20 @@ fn spread(page: &mut Markdown, plan: &Plan) {
 }
 
 fn owners(page: &mut Markdown, plan: &Plan) {
-    page.add("\n<details><summary>Owners of {}</summary>\n\n", &[&vip::count(plan.after.placement.len())]);
+    page.add(
+        "\n<details><summary>Owners of {}</summary>\n\n",
+        &[&vip::count(plan.after.placement.len())],
+    );
     page.add("| VIP | Pool | Owner | Backups |\n| --- | --- | --- | --- |\n", &[]);
     for (at, ranked) in plan.after.ranking.vips().iter().enumerate() {
-        let (owner, backups) =
-            (name_or_nobody(plan.after.placement.owner(at)), joined(plan.after.placement.backups(at)));
-        page.add("| {} | {} | {} | {} |\n", &[&named(plan, ranked.vip), &ranked.pool, &owner, &backups]);
+        let (owner, backups) = (
+            name_or_nobody(plan.after.placement.owner(at)),
+            joined(plan.after.placement.backups(at)),
+        );
+        page.add(
+            "| {} | {} | {} | {} |\n",
+            &[&named(plan, ranked.vip), &ranked.pool, &owner, &backups],
+        );
     }
     page.add("\n</details>\n", &[]);
 }

@@ -1,6 +1,7 @@
 //! `rendezvip plan`: the owners of all VIPs, and the moves against a base.
 //!
-//! In: a directory, a base. Out: a report on stdout. Not here: choosing owners (`placement`), reading files (`revision`).
+//! In: a directory, a base. Out: a report on stdout. Not here: choosing owners (`placement`),
+//! reading files (`revision`).
 
 mod acceptance;
 mod bases;
@@ -59,24 +60,25 @@ use rendezvip_core::status::snapshot::Snapshot;
 
 /// Show the owner of each VIP, and the moves that a change causes
 ///
-/// The plan assumes that every declared node is alive and can serve all VIPs. With --live it assumes that only the named
-/// nodes are alive; without a base to compare with, it then shows the moves that the death of the others causes.
+/// The plan assumes that every declared node is alive and can serve all VIPs. With --live it
+/// assumes that only the named nodes are alive; without a base to compare with, it then shows the
+/// moves that the death of the others causes.
 #[derive(Debug, Default, Args)]
 #[command(group(ArgGroup::new("status").args(["running", "merge_into"]).conflicts_with("base")))]
 pub struct PlanArgs {
     /// The directory with the manifests
     #[arg(default_value = ".")]
     dir: PathBuf,
-    /// Compare with another directory, or with a revision such as origin/main. A range (A..B or A...B, as in git)
-    /// compares two revisions instead of the files on disk
+    /// Compare with another directory, or with a revision such as origin/main. A range (A..B or
+    /// A...B, as in git) compares two revisions instead of the files on disk
     #[arg(long, value_name = "DIR|REV|RANGE")]
     base: Option<String>,
-    /// Compare with the running cluster: the live nodes and the current owners, from the status branch in the
-    /// repository of DIR
+    /// Compare with the running cluster: the live nodes and the current owners, from the status
+    /// branch in the repository of DIR
     #[arg(long)]
     running: bool,
-    /// Plan a pull request: the merge of HEAD into this branch, against the running cluster. If the status branch cannot be
-    /// read, compare with this branch and say so
+    /// Plan a pull request: the merge of HEAD into this branch, against the running cluster. If the
+    /// status branch cannot be read, compare with this branch and say so
     #[arg(long, value_name = "BRANCH")]
     merge_into: Option<String>,
     /// The name of the status branch. The branch of origin has priority over a local one
@@ -85,21 +87,23 @@ pub struct PlanArgs {
     /// Read DIR from this revision instead of the disk
     #[arg(long, value_name = "REV")]
     revision: Option<String>,
-    /// Put this path in front of the paths in findings, for annotations in a forge: usually the path of DIR in the
-    /// repository
+    /// Put this path in front of the paths in findings, for annotations in a forge: usually the
+    /// path of DIR in the repository
     #[arg(long, value_name = "PATH")]
     prefix: Option<String>,
     /// Assume that only these nodes are alive, before and after the change
     #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
     live: Option<Vec<NodeName>>,
-    /// Fetch the status branch first: from the remote `rendezvip-status` if the clone has one, or else from origin
+    /// Fetch the status branch first: from the remote `rendezvip-status` if the clone has one, or
+    /// else from origin
     #[arg(long, requires = "status")]
     fetch: bool,
-    /// Try the checks that no node runs yet, by connecting to the nodes from here. Not for changes by strangers, who
-    /// choose the addresses
+    /// Try the checks that no node runs yet, by connecting to the nodes from here. Not for changes
+    /// by strangers, who choose the addresses
     #[arg(long, requires = "status")]
     try_checks: bool,
-    /// Show only the moves and the number of VIPs per node, not the owner of every VIP (human, markdown)
+    /// Show only the moves and the number of VIPs per node, not the owner of every VIP (human,
+    /// markdown)
     #[arg(long)]
     moves_only: bool,
     /// Plan only the cluster with this name, if DIR has several
@@ -108,8 +112,8 @@ pub struct PlanArgs {
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: findings::Format,
-    /// Exit with 1 if the plan has a risk of one of these kinds. For `risk`, a commit of the change can accept one with the
-    /// trailer `Accept-Risk: KIND [POOL|VIP]...`
+    /// Exit with 1 if the plan has a risk of one of these kinds. For `risk`, a commit of the change
+    /// can accept one with the trailer `Accept-Risk: KIND [POOL|VIP]...`
     #[arg(long, value_name = "KIND,…", value_parser = FailOn::parser(), value_delimiter = ',')]
     fail_on: Vec<FailOn>,
     /// Exit with 2 if something changed, even if no VIP moves; 0 without a change, 1 on an error
@@ -128,15 +132,25 @@ struct Sides {
 /// Runs the command.
 pub fn run(args: &PlanArgs) -> Exit {
     let head = args.revision.as_deref().unwrap_or("HEAD");
-    let merged = args.merge_into.as_deref().map(|target| PullRequest::merge(&args.dir, head, target)).transpose();
+    let merged = args
+        .merge_into
+        .as_deref()
+        .map(|target| PullRequest::merge(&args.dir, head, target))
+        .transpose();
     let planned = merged.clone().and_then(|merged| plan_all(args, &sides(args, merged.as_ref())?));
     // A pipeline posts the output, and without any an outdated comment would stay.
     if let (Err(failure), findings::Format::Markdown) = (&planned, args.format) {
-        let [message, help] = [&failure.message, &failure.help].map(|text| Markdown::sentence(text));
-        let page = Markdown::new("### rendezvip plan failed\n\n**{}**: {}; {}\n", &[&failure.code, &message, &help]);
+        let [message, help] =
+            [&failure.message, &failure.help].map(|text| Markdown::sentence(text));
+        let page = Markdown::new(
+            "### rendezvip plan failed\n\n**{}**: {}; {}\n",
+            &[&failure.code, &message, &help],
+        );
         terminal::print(&page.into_string());
     }
-    if let (Ok(Some(merged)), Some(target), findings::Format::Markdown) = (&merged, &args.merge_into, args.format) {
+    if let (Ok(Some(merged)), Some(target), findings::Format::Markdown) =
+        (&merged, &args.merge_into, args.format)
+    {
         terminal::print(&merged.footer(target).into_string());
         if let Ok(branch) = StatusBranch::open(&args.dir, &args.status_branch, None) {
             terminal::print(&branch.link().into_string());
@@ -147,7 +161,10 @@ pub fn run(args: &PlanArgs) -> Exit {
 
 fn sides(args: &PlanArgs, merged: Option<&PullRequest>) -> Result<Sides, Failure> {
     if let Some((merged, target)) = merged.zip(args.merge_into.clone()) {
-        return Ok(Sides { base: Some((merged.base.clone(), target)), revision: Some(merged.merged.clone()) });
+        return Ok(Sides {
+            base: Some((merged.base.clone(), target)),
+            revision: Some(merged.merged.clone()),
+        });
     }
     let range = match &args.base {
         Some(base) if !Path::new(base).is_dir() => revision::range(&args.dir, base)?,
@@ -160,8 +177,10 @@ fn sides(args: &PlanArgs, merged: Option<&PullRequest>) -> Result<Sides, Failure
 
 fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
     let listing = revision::listing(&args.dir, sides.revision.as_deref(), args.prefix.as_deref())?;
-    let Clusters { each, findings: mut diagnostics } = clusters::divide(&listing, args.cluster.as_deref())?;
-    let all = if args.cluster.is_some() { clusters::divide(&listing, None)?.each } else { each.clone() };
+    let Clusters { each, findings: mut diagnostics } =
+        clusters::divide(&listing, args.cluster.as_deref())?;
+    let all =
+        if args.cluster.is_some() { clusters::divide(&listing, None)?.each } else { each.clone() };
     let (mut declared, mut shared) = (Vec::new(), BTreeSet::new());
     // Each warning appears once, at the first cluster that has it.
     let (count, mut warned) = (each.len(), BTreeSet::new());
@@ -169,11 +188,16 @@ fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
         let mut loaded = cluster.listing.load();
         revision::check_loss(&mut loaded, &args.dir, sides.revision.as_deref());
         diagnostics.extend(loaded.diagnostics);
-        let warnings = diagnostics.iter().map(|it| format!("`{}`: {} ({})", it.place, it.full_message(), it.code));
-        let warnings: Vec<String> = warnings.filter(|warning| warned.insert(warning.clone())).collect();
+        let warnings = diagnostics
+            .iter()
+            .map(|it| format!("`{}`: {} ({})", it.place, it.full_message(), it.code));
+        let warnings: Vec<String> =
+            warnings.filter(|warning| warned.insert(warning.clone())).collect();
         let pools = loaded.desired.iter().flat_map(|desired| &desired.pools);
         shared.extend(
-            pools.filter(|(name, _)| loaded.shared.contains(*name)).flat_map(|(_, pool)| pool.addresses.clone()),
+            pools
+                .filter(|(name, _)| loaded.shared.contains(*name))
+                .flat_map(|(_, pool)| pool.addresses.clone()),
         );
         declared.extend(loaded.desired.map(|desired| (cluster.name, desired, warnings)));
     }
@@ -192,16 +216,22 @@ fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
     let is_one_of_several = all.len() > 1;
     let (mut plans, mut bases) = (Vec::new(), Bases::new(&args.dir, all));
     // One fetch serves all clusters.
-    let fetched = args.fetch.then(|| StatusBranch::open(&args.dir, &args.status_branch, None)?.fetch(FETCH_LIMIT));
+    let fetched = args
+        .fetch
+        .then(|| StatusBranch::open(&args.dir, &args.status_branch, None)?.fetch(FETCH_LIMIT));
     for (name, desired, warnings) in declared {
         let running = (args.running || args.merge_into.is_some()).then(|| {
             fetched.clone().transpose()?;
-            let branch =
-                StatusBranch::open(&args.dir, &args.status_branch, is_one_of_several.then_some(name.as_str()))?;
+            let branch = StatusBranch::open(
+                &args.dir,
+                &args.status_branch,
+                is_one_of_several.then_some(name.as_str()),
+            )?;
             Ok((branch.running()?, branch.is_held()?))
         });
         let mut plan = plan(args, sides, &mut bases, desired, running)?;
-        plan.risks.extend(warnings.into_iter().map(|message| Risk::new(risks::Kind::Warnings, message)));
+        plan.risks
+            .extend(warnings.into_iter().map(|message| Risk::new(risks::Kind::Warnings, message)));
         plans.push((name, plan));
     }
     match args.format {
@@ -212,7 +242,8 @@ fn plan_all(args: &PlanArgs, sides: &Sides) -> Result<Exit, Failure> {
         format => terminal::print(&several::report(&plans, &shared, format, !args.moves_only)),
     }
     let risks = plans.iter().flat_map(|(_, plan)| &plan.risks);
-    let refused: Vec<&Risk> = risks.filter(|risk| args.fail_on.iter().any(|it| it.applies_to(risk))).collect();
+    let refused: Vec<&Risk> =
+        risks.filter(|risk| args.fail_on.iter().any(|it| it.applies_to(risk))).collect();
     print_refusals(args, &refused);
     let has_changes = plans.iter().any(|(_, plan)| plan.has_changes());
     Ok(match refused[..] {
@@ -229,7 +260,9 @@ fn print_refusals(args: &PlanArgs, refused: &[&Risk]) {
         eprintln!("error: --fail-on: {}", risk.message);
         if !args.fail_on.contains(&FailOn::Kind(risk.kind)) {
             let trailer = trailer_for(risk);
-            eprintln!("  = help: correct the change, or accept the risk with this line in a commit message: {trailer}");
+            eprintln!(
+                "  = help: correct the change, or accept the risk with this line in a commit message: {trailer}"
+            );
             trailers.insert(trailer);
         }
     }
@@ -240,12 +273,14 @@ fn print_refusals(args: &PlanArgs, refused: &[&Risk]) {
 
 /// Prints the findings as `validate` does.
 pub fn print_findings(listing: &Listing, loaded: &Loaded, format: findings::Format, success: &str) {
-    let files: Vec<(&str, &[u8])> = listing.files.iter().map(|file| (file.path.as_str(), &file.text[..])).collect();
+    let files: Vec<(&str, &[u8])> =
+        listing.files.iter().map(|file| (file.path.as_str(), &file.text[..])).collect();
     let report = Report { diagnostics: &loaded.diagnostics, files: &files, success };
     terminal::print(&report.render(format, terminal::colour()));
 }
 
-/// The declared state and the status of the running cluster, and whether an operator holds new commits.
+/// The declared state and the status of the running cluster, and whether an operator holds new
+/// commits.
 type Running = ((Desired, Snapshot), bool);
 
 /// `running` is the state of the running cluster, if the plan is to compare with it.
@@ -264,11 +299,13 @@ fn plan(
         Some(Err(failure)) if args.running => return Err(failure),
         unread => {
             let mut plan = against_files(args, sides, bases, desired)?;
-            plan.not_running = unread.and_then(Result::err).map(|failure| status_branch::why_unread(&failure));
+            plan.not_running =
+                unread.and_then(Result::err).map(|failure| status_branch::why_unread(&failure));
             (plan, sides.base.as_ref().map(|(base, _)| base.clone()))
         }
     };
-    plan.awaited.retain(|cluster| base.as_ref().is_none_or(|base| !bases.is_unchanged(base, cluster)));
+    plan.awaited
+        .retain(|cluster| base.as_ref().is_none_or(|base| !bases.is_unchanged(base, cluster)));
     add_untried(&mut plan);
     // A pull request begins at its target branch, even if the cluster still runs an earlier commit.
     if let Some(start) = sides.base.as_ref().map(|(start, _)| start).or(base.as_ref())
@@ -281,7 +318,12 @@ fn plan(
     Ok(plan)
 }
 
-fn against_files(args: &PlanArgs, sides: &Sides, bases: &mut Bases<'_>, desired: Desired) -> Result<Plan, Failure> {
+fn against_files(
+    args: &PlanArgs,
+    sides: &Sides,
+    bases: &mut Bases<'_>,
+    desired: Desired,
+) -> Result<Plan, Failure> {
     let live = live(args);
     let base = match &sides.base {
         Some((from, name)) => {
@@ -306,18 +348,26 @@ fn against_files(args: &PlanArgs, sides: &Sides, bases: &mut Bases<'_>, desired:
 }
 
 /// The moves against the running cluster.
-fn against_running(args: &PlanArgs, desired: Desired, runs: Desired, snapshot: &Snapshot) -> Result<Plan, Failure> {
+fn against_running(
+    args: &PlanArgs,
+    desired: Desired,
+    runs: Desired,
+    snapshot: &Snapshot,
+) -> Result<Plan, Failure> {
     check_loss(&runs, &desired)?;
     // For a moment, a node that is no longer declared may still be a member.
-    let counts = |name: &NodeName| desired.nodes.contains_key(name) || runs.nodes.contains_key(name);
+    let counts =
+        |name: &NodeName| desired.nodes.contains_key(name) || runs.nodes.contains_key(name);
     let alive = snapshot.members.iter().filter(|it| it.takes_vips() && counts(&it.node));
     let alive: BTreeSet<NodeName> = alive.map(|it| it.node.clone()).collect();
     // Newly declared nodes count as alive.
     let new = desired.nodes.keys().filter(|node| !runs.nodes.contains_key(*node));
     let live = live(args).unwrap_or_else(|| alive.iter().chain(new).cloned().collect());
     check_live(Some(&live), &desired, Some(&runs))?;
-    let revision =
-        snapshot.revision.as_ref().map_or_else(|| "what runs".to_owned(), |it| format!("{}, which runs", it.short()));
+    let revision = snapshot
+        .revision
+        .as_ref()
+        .map_or_else(|| "what runs".to_owned(), |it| format!("{}, which runs", it.short()));
     let mut checks = Results::of_running(&runs, snapshot);
     let before = Forecast::running(runs, &checks, snapshot);
     checks.fail_undefined(&desired);
@@ -333,7 +383,11 @@ fn against_running(args: &PlanArgs, desired: Desired, runs: Desired, snapshot: &
 }
 
 /// The plan of `--running` without other options, against any status of the cluster.
-pub fn against_status(desired: Desired, runs: Desired, snapshot: &Snapshot) -> Result<Plan, Failure> {
+pub fn against_status(
+    desired: Desired,
+    runs: Desired,
+    snapshot: &Snapshot,
+) -> Result<Plan, Failure> {
     against_running(&PlanArgs::default(), desired, runs, snapshot)
 }
 
@@ -352,10 +406,17 @@ fn live(args: &PlanArgs) -> Option<BTreeSet<NodeName>> {
     args.live.as_ref().map(|live| live.iter().cloned().collect())
 }
 
-fn check_live(live: Option<&BTreeSet<NodeName>>, desired: &Desired, base: Option<&Desired>) -> Result<(), Failure> {
-    let declared =
-        |node: &&NodeName| desired.nodes.contains_key(*node) || base.is_some_and(|base| base.nodes.contains_key(*node));
-    let Some(stranger) = live.and_then(|live| live.iter().find(|node| !declared(node))) else { return Ok(()) };
+fn check_live(
+    live: Option<&BTreeSet<NodeName>>,
+    desired: &Desired,
+    base: Option<&Desired>,
+) -> Result<(), Failure> {
+    let declared = |node: &&NodeName| {
+        desired.nodes.contains_key(*node) || base.is_some_and(|base| base.nodes.contains_key(*node))
+    };
+    let Some(stranger) = live.and_then(|live| live.iter().find(|node| !declared(node))) else {
+        return Ok(());
+    };
     let known: Vec<&str> = desired.nodes.keys().map(NodeName::as_str).take(20).collect();
     let message = format!("--live names {stranger}, which is no declared node");
     Err(Failure::new("RV0640", message, format!("declared: {}", known.join(", "))))
@@ -430,7 +491,8 @@ mod tests {
             "{head} Cluster\n{head} Node\nspec: {{address: 10.99.0.10}}\n\
              {head} VipPool\nspec: {{addresses: [10.99.0.100], {pool}}}\n"
         );
-        let mut desired = load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into() }]).desired.unwrap();
+        let mut desired =
+            load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into() }]).desired.unwrap();
         for node in desired.nodes.values_mut() {
             node.address.set_ip(Ipv4Addr::LOCALHOST.into());
         }
@@ -438,11 +500,11 @@ mod tests {
     }
 
     fn risks_of_check(port: u16, try_checks: bool) -> Vec<risks::Kind> {
-        let node =
-            "{apiVersion: rendezvip/v1, kind: NodeStatus, metadata: {name: a}, status: {conditions: [], state: alive}}";
+        let node = "{apiVersion: rendezvip/v1, kind: NodeStatus, metadata: {name: a}, status: {conditions: [], state: alive}}";
         let status = [("nodes/a.yaml".to_owned(), node.to_owned())].into();
         let snapshot = files::parse(&status, "a".parse().unwrap(), WallTime::default()).unwrap();
-        let next = desired(&format!("ifAllFail: release, health: [{{tcp: 'node:{port}', timeout: 30s}}]"));
+        let next =
+            desired(&format!("ifAllFail: release, health: [{{tcp: 'node:{port}', timeout: 30s}}]"));
         let args = PlanArgs { try_checks, ..PlanArgs::default() };
         let mut plan = against_running(&args, next, desired(""), &snapshot).unwrap();
         add_untried(&mut plan);

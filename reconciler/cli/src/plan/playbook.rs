@@ -1,4 +1,5 @@
-//! Changes to the Ansible variables beside the manifests. They reach the nodes only when an operator runs the playbook.
+//! Changes to the Ansible variables beside the manifests. They reach the nodes only when an
+//! operator runs the playbook.
 
 use std::path::Path;
 
@@ -21,7 +22,8 @@ struct ChangedFile {
     new: Value,
 }
 
-/// Adds the files that differ between `base` and `head`, and their risks. Without `head`, the work tree counts.
+/// Adds the files that differ between `base` and `head`, and their risks. Without `head`, the work
+/// tree counts.
 pub fn add_changes(plan: &mut Plan, dir: &Path, base: &str, head: Option<&str>) {
     for ChangedFile { path, old, new } in changed_files(dir, base, head).unwrap_or_default() {
         for key in ["prefixes", "interfaces", "checkPorts"] {
@@ -31,11 +33,14 @@ pub fn add_changes(plan: &mut Plan, dir: &Path, base: &str, head: Option<&str>) 
             let mut vips = plan.served_vips();
             if key == "prefixes" {
                 // A template counts as a list that allows nothing.
-                let prefixes: Vec<IpNet> = serde_yaml::from_value(new[key].clone()).unwrap_or_default();
+                let prefixes: Vec<IpNet> =
+                    serde_yaml::from_value(new[key].clone()).unwrap_or_default();
                 vips.retain(|vip| !prefixes.iter().any(|prefix| prefix.contains(&vip.address())));
             }
             if !vips.is_empty() {
-                let doubt = format!("`{path}` restricts `node_allow.{key}`, which applies once the playbook runs");
+                let doubt = format!(
+                    "`{path}` restricts `node_allow.{key}`, which applies once the playbook runs"
+                );
                 plan.add_risks([Risk::untried(&doubt, None, vips)]);
             }
         }
@@ -66,7 +71,9 @@ fn changed_files(dir: &Path, base: &str, head: Option<&str>) -> Option<Vec<Chang
     };
     let base = tree(base)?;
     let diff = match head {
-        Some(head) => repository.diff_tree_to_tree(Some(&base), Some(&tree(head)?), Some(&mut options)).ok()?,
+        Some(head) => repository
+            .diff_tree_to_tree(Some(&base), Some(&tree(head)?), Some(&mut options))
+            .ok()?,
         None => repository.diff_tree_to_workdir(Some(&base), Some(&mut options)).ok()?,
     };
     let mut files = Vec::new();

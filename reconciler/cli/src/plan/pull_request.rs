@@ -1,8 +1,10 @@
 //! The commits that a pull request's plan compares: the result of its merge, and the target branch.
 //!
-//! In: the head of the pull request, its target. Out: revisions for `plan`. Not here: reading them (`revision`).
+//! In: the head of the pull request, its target. Out: revisions for `plan`. Not here: reading them
+//! (`revision`).
 //!
-//! The head itself lacks whatever the target gained since the branch began, which would look like a revert.
+//! The head itself lacks whatever the target gained since the branch began, which would look like a
+//! revert.
 
 use std::path::Path;
 
@@ -21,7 +23,8 @@ pub struct PullRequest {
     pub merged: String,
     /// The commit to compare it with.
     pub base: String,
-    /// The merge has conflicts. `merged` is the head then, and `base` the commit at which it branched off.
+    /// The merge has conflicts. `merged` is the head then, and `base` the commit at which it
+    /// branched off.
     has_conflicts: bool,
 }
 
@@ -36,10 +39,17 @@ impl PullRequest {
         let (head, into) = (commit(head)?, commit(target)?);
         let failed = |error| revision::unknown(&repository, target, &error);
         let fork = repository.merge_base(into.id(), head.id()).map_err(failed)?;
-        let merged =
-            if fork == into.id() { Some(head.id()) } else { merge(&repository, &into, &head).map_err(failed)? };
+        let merged = if fork == into.id() {
+            Some(head.id())
+        } else {
+            merge(&repository, &into, &head).map_err(failed)?
+        };
         // GitHub checks out a merge commit of its own, which the pull request does not show.
-        let shown = head.parent_id(1).ok().filter(|_| head.parent_id(0) == Ok(into.id())).unwrap_or(head.id());
+        let shown = head
+            .parent_id(1)
+            .ok()
+            .filter(|_| head.parent_id(0) == Ok(into.id()))
+            .unwrap_or(head.id());
         Ok(Self {
             head: shown.to_string()[..12].to_owned(),
             merged: merged.unwrap_or(head.id()).to_string(),
@@ -52,7 +62,9 @@ impl PullRequest {
     pub fn footer(&self, target: &str) -> Markdown {
         let parts = [Markdown::code(&self.head), Markdown::code(target)];
         let template = match self.has_conflicts {
-            true => "\nFor commit {} alone: **it conflicts with {}**, whose later changes are missing here.\n",
+            true => {
+                "\nFor commit {} alone: **it conflicts with {}**, whose later changes are missing here.\n"
+            }
             false => "\nFor commit {}, as if merged into {}.\n",
         };
         Markdown::new(template, &[&parts[0], &parts[1]])
@@ -60,13 +72,21 @@ impl PullRequest {
 }
 
 /// The merge commit, or None if there are conflicts.
-fn merge(repository: &Repository, into: &Commit<'_>, head: &Commit<'_>) -> Result<Option<Oid>, git2::Error> {
+fn merge(
+    repository: &Repository,
+    into: &Commit<'_>,
+    head: &Commit<'_>,
+) -> Result<Option<Oid>, git2::Error> {
     let mut index = repository.merge_commits(into, head, None)?;
     if index.has_conflicts() {
         return Ok(None);
     }
     let tree = repository.find_tree(index.write_tree_to(repository)?)?;
     // The same merge gives the same object, so repeated plans do not fill the repository.
-    let author = Signature::new("rendezvip", "plan@rendezvip.invalid", &Time::new(head.time().seconds(), 0))?;
+    let author = Signature::new(
+        "rendezvip",
+        "plan@rendezvip.invalid",
+        &Time::new(head.time().seconds(), 0),
+    )?;
     repository.commit(None, &author, &author, "Merge for a plan", &tree, &[into, head]).map(Some)
 }

@@ -1,6 +1,7 @@
 //! The consequences of a change that a reviewer must not miss.
 //!
-//! In: a [`Plan`]. Out: [`Risk`]s, the gravest kind first. Not here: their layout (`human`, `markdown`, `json`, `github`).
+//! In: a [`Plan`]. Out: [`Risk`]s, the gravest kind first. Not here: their layout (`human`,
+//! `markdown`, `json`, `github`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,7 +65,8 @@ impl FailOn {
         let help = "Any of quorum, upgrade, removed, unserved, untried and unknown-check that no commit accepts";
         let mut values = vec![PossibleValue::new("risk").help(help)];
         values.extend(Kind::value_variants().iter().filter_map(Kind::to_possible_value));
-        PossibleValuesParser::new(values).map(|word| Kind::from_str(&word, false).map_or(Self::Risk, Self::Kind))
+        PossibleValuesParser::new(values)
+            .map(|word| Kind::from_str(&word, false).map_or(Self::Risk, Self::Kind))
     }
 
     /// Whether this risk makes the command fail.
@@ -109,9 +111,12 @@ impl Risk {
     /// A risk of the whole cluster.
     pub fn new(kind: Kind, message: String) -> Self {
         let verdict = match kind {
-            Kind::Quorum | Kind::Upgrade | Kind::Removed | Kind::Unserved | Kind::Untried | Kind::UnknownCheck => {
-                Verdict::Blocks
-            }
+            Kind::Quorum
+            | Kind::Upgrade
+            | Kind::Removed
+            | Kind::Unserved
+            | Kind::Untried
+            | Kind::UnknownCheck => Verdict::Blocks,
             Kind::Connections | Kind::NoSuccessor | Kind::Warnings => Verdict::Informs,
         };
         Self { kind, message, verdict, pool: None, vips: Vec::new() }
@@ -166,7 +171,9 @@ fn these_vips(pool: Option<&PoolName>, vips: &[Vip]) -> String {
 pub fn of(plan: &Plan) -> Vec<Risk> {
     let mut risks = of_vips(plan);
     risks.extend(quorum(plan).map(|message| Risk::new(Kind::Quorum, message)));
-    risks.extend(unknown_checks(plan).into_iter().map(|message| Risk::new(Kind::UnknownCheck, message)));
+    risks.extend(
+        unknown_checks(plan).into_iter().map(|message| Risk::new(Kind::UnknownCheck, message)),
+    );
     risks.extend(upgrades(plan).map(|message| Risk::new(Kind::Upgrade, message)));
     risks.sort_by_key(|risk| risk.kind);
     risks
@@ -192,7 +199,9 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
         let Some(kind) = lack(after, at) else { continue };
         let is_new = match base {
             Some(base) if kind == Kind::Unserved && base.serves(ranked.vip) => true,
-            Some(base) => base.ranking.index_of(ranked.vip).is_none_or(|at| lack(base, at) != Some(kind)),
+            Some(base) => {
+                base.ranking.index_of(ranked.vip).is_none_or(|at| lack(base, at) != Some(kind))
+            }
             None => kind == Kind::Unserved,
         };
         if is_new {
@@ -207,13 +216,18 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
             Kind::Connections => format!("open connections to {these} end"),
             Kind::NoSuccessor => format!("no other node can take over {these} if the owner fails"),
             _ => {
-                let why = what.map_or_else(|| after.why_unowned(pool, vips[0]), |what| format!("it is {what}"));
+                let why = what.map_or_else(
+                    || after.why_unowned(pool, vips[0]),
+                    |what| format!("it is {what}"),
+                );
                 format!("no node will serve {these}: {why}")
             }
         };
         let mut risk = Risk { pool: Some(pool.clone()), vips, ..Risk::new(kind, message) };
         // The revert of a mistaken addition stops nothing.
-        if kind == Kind::Removed && base.is_some_and(|base| !risk.vips.iter().any(|vip| base.serves(*vip))) {
+        if kind == Kind::Removed
+            && base.is_some_and(|base| !risk.vips.iter().any(|vip| base.serves(*vip)))
+        {
             risk.verdict = Verdict::Informs;
         }
         risk
@@ -229,8 +243,12 @@ fn lack(forecast: &Forecast, vip: usize) -> Option<Kind> {
     }
 }
 
-/// The declared nodes that are down, and the number of further failures that the others survive. None without a quorum.
-fn margin<'a>(desired: &'a Desired, down: &BTreeSet<NodeName>) -> (Vec<&'a NodeName>, Option<usize>) {
+/// The declared nodes that are down, and the number of further failures that the others survive.
+/// None without a quorum.
+fn margin<'a>(
+    desired: &'a Desired,
+    down: &BTreeSet<NodeName>,
+) -> (Vec<&'a NodeName>, Option<usize>) {
     let down: Vec<&NodeName> = desired.nodes.keys().filter(|node| down.contains(*node)).collect();
     let margin = (desired.nodes.len() - down.len()).checked_sub(desired.quorum());
     (down, margin)
@@ -240,15 +258,16 @@ fn quorum(plan: &Plan) -> Option<String> {
     let after = &plan.after.desired;
     let (down, left) = margin(after, &plan.after.down);
     let (all, live) = (after.nodes.len(), after.nodes.len() - down.len());
-    let down = if down.is_empty() { String::new() } else { format!(" (down: {})", some(down, NAMED)) };
+    let down =
+        if down.is_empty() { String::new() } else { format!(" (down: {})", some(down, NAMED)) };
     let nodes = format!("{live} of {all} nodes{down}");
     let has_strict = after.pools.values().any(|pool| pool.partition == Partition::Strict);
     let had = plan.base.as_ref().and_then(|(base, _)| margin(&base.desired, &base.down).1);
     match left {
         None if has_strict => Some(format!("{nodes} are no quorum, and `strict` pools need one")),
-        Some(0) if has_strict && had > Some(0) => {
-            Some(format!("with {nodes} alive, the next failure costs the quorum and stops all `strict` pools"))
-        }
+        Some(0) if has_strict && had > Some(0) => Some(format!(
+            "with {nodes} alive, the next failure costs the quorum and stops all `strict` pools"
+        )),
         _ => None,
     }
 }
@@ -262,21 +281,34 @@ fn upgrades(plan: &Plan) -> impl Iterator<Item = String> {
         let older: Vec<&NodeName> = desired.nodes.keys().filter(is_older).collect();
         let part = part.map(|part| format!("{part} in ")).unwrap_or_default();
         (!older.is_empty()).then(|| {
-            format!("upgrade {} first: {part}`{}` needs version {}", some(older, NAMED), field.path, level.version())
+            format!(
+                "upgrade {} first: {part}`{}` needs version {}",
+                some(older, NAMED),
+                field.path,
+                level.version()
+            )
         })
     })
 }
 
-/// Checks that nodes do not define, unless that was so before. Where no node has published its checks, a name that no pool used before
-/// may be misspelt.
+/// Checks that nodes do not define, unless that was so before. Where no node has published its
+/// checks, a name that no pool used before may be misspelt.
 fn unknown_checks(plan: &Plan) -> Vec<String> {
     let (after, Some((base, _))) = (&plan.after, &plan.base) else { return Vec::new() };
     let before = base.results.undefined(&base.desired);
-    let undefined = after.results.undefined(&after.desired).into_iter().filter(|it| !before.contains(it));
+    let undefined =
+        after.results.undefined(&after.desired).into_iter().filter(|it| !before.contains(it));
     let known: BTreeSet<_> = base.desired.pools.values().flat_map(|pool| &pool.health).collect();
-    let pools = after.desired.pools.iter().filter(|(_, pool)| !after.results.knows_checks(&after.desired, pool));
+    let pools = after
+        .desired
+        .pools
+        .iter()
+        .filter(|(_, pool)| !after.results.knows_checks(&after.desired, pool));
     let named = pools.flat_map(|(name, pool)| {
-        pool.health.iter().filter(|check| !pool.checks.contains_key(*check)).map(move |check| (name, check))
+        pool.health
+            .iter()
+            .filter(|check| !pool.checks.contains_key(*check))
+            .map(move |check| (name, check))
     });
     let unused = named.filter(|(_, check)| !known.contains(check)).map(|(pool, check)| {
         format!(

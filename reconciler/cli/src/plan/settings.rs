@@ -1,8 +1,10 @@
 //! The settings that a change sets to another value.
 //!
-//! In: two desired states. Out: a [`Setting`] for each field that differs. Not here: addresses, which are moves (`forecast`).
+//! In: two desired states. Out: a [`Setting`] for each field that differs. Not here: addresses,
+//! which are moves (`forecast`).
 //!
-//! The digest does not tell: it leaves out `rollout`, and a declared value that once was the default.
+//! The digest does not tell: it leaves out `rollout`, and a declared value that once was the
+//! default.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -11,7 +13,9 @@ use std::time::Duration;
 use serde::Serialize;
 
 use rendezvip_core::duration::written;
-use rendezvip_core::manifest::desired::{Cluster, Desired, Failback, Failover, Node, Pool, Rollout};
+use rendezvip_core::manifest::desired::{
+    Cluster, Desired, Failback, Failover, Node, Pool, Rollout,
+};
 use rendezvip_core::manifest::field::Word;
 use rendezvip_core::manifest::kinds::vip_pool::LINGER;
 
@@ -31,7 +35,8 @@ pub struct Setting {
     pub new: String,
 }
 
-/// The fields of a document with their values. The patterns below name every field, so that the compiler reports a new one.
+/// The fields of a document with their values. The patterns below name every field, so that the
+/// compiler reports a new one.
 type Fields = Vec<(&'static str, String)>;
 
 /// The changed settings. For a new pool they are those that differ from the defaults.
@@ -39,7 +44,12 @@ pub fn changed(before: &Desired, after: &Desired) -> Vec<Setting> {
     let mut settings = Vec::new();
     let mut compare = |of: String, old: Fields, new: Fields| {
         let differing = old.into_iter().zip(new).filter(|(old, new)| old != new);
-        settings.extend(differing.map(|((field, old), (_, new))| Setting { of: of.clone(), field, old, new }));
+        settings.extend(differing.map(|((field, old), (_, new))| Setting {
+            of: of.clone(),
+            field,
+            old,
+            new,
+        }));
     };
     compare("cluster".to_owned(), of_cluster(&before.cluster), of_cluster(&after.cluster));
     let removed = before.nodes.keys().filter(|name| !after.nodes.contains_key(*name));
@@ -48,21 +58,32 @@ pub fn changed(before: &Desired, after: &Desired) -> Vec<Setting> {
         match [before, after].map(|side| side.nodes.get(name)) {
             [Some(old), Some(new)] => compare(of, of_node(old), of_node(new)),
             sides => {
-                let [old, new] = sides.map(|node| vec![("address", list(node.map(|node| node.address)))]);
+                let [old, new] =
+                    sides.map(|node| vec![("address", list(node.map(|node| node.address)))]);
                 compare(of, old, new);
             }
         }
     }
     let default = Pool::default();
     for (name, pool) in &after.pools {
-        compare(format!("pool {name}"), of_pool(before.pools.get(name).unwrap_or(&default)), of_pool(pool));
+        compare(
+            format!("pool {name}"),
+            of_pool(before.pools.get(name).unwrap_or(&default)),
+            of_pool(pool),
+        );
     }
     settings
 }
 
 fn of_cluster(cluster: &Cluster) -> Fields {
-    let Cluster { name, placement, failover, tie_breaker, allow_empty, rollout: Rollout { after, soak, hold } } =
-        cluster;
+    let Cluster {
+        name,
+        placement,
+        failover,
+        tie_breaker,
+        allow_empty,
+        rollout: Rollout { after, soak, hold },
+    } = cluster;
     let Failover { heartbeat, profile, adapts, patience } = failover;
     vec![
         ("name", name.to_string()),
@@ -120,7 +141,9 @@ fn of_pool(pool: &Pool) -> Fields {
         Failback::After(delay) => format!("after {}", written(*delay)),
         Failback::Manual => "manual".to_owned(),
     };
-    let health = health.iter().map(|name| checks.get(name).map_or_else(|| name.to_string(), |check| check.text()));
+    let health = health
+        .iter()
+        .map(|name| checks.get(name).map_or_else(|| name.to_string(), |check| check.text()));
     vec![
         ("interfaces", list(interfaces)),
         ("uplink.interface", list(uplink.iter().map(|it| &it.interface))),

@@ -1,7 +1,7 @@
 //! The plans of several clusters in one report.
 //!
-//! In: a [`Plan`] for each cluster. Out: text in a format for people or programs. Not here: the plan of one cluster (`human`, `markdown`,
-//! `json`, `github`).
+//! In: a [`Plan`] for each cluster. Out: text in a format for people or programs. Not here: the
+//! plan of one cluster (`human`, `markdown`, `json`, `github`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -19,25 +19,37 @@ const TITLE: &str = "rendezvip plan";
 /// Maximum number of VIPs that are named one by one.
 const NAMED: usize = 3;
 
-/// The report. A single plan is printed as it is. `shared` has the VIPs of pools that clusters share.
-pub fn report(plans: &[(String, Plan)], shared: &BTreeSet<Vip>, format: Format, owners: bool) -> String {
-    let sections =
-        || plans.iter().filter(|(_, plan)| plan.base.is_none() || plan.has_changes() || !plan.risks.is_empty());
+/// The report. A single plan is printed as it is. `shared` has the VIPs of pools that clusters
+/// share.
+pub fn report(
+    plans: &[(String, Plan)],
+    shared: &BTreeSet<Vip>,
+    format: Format,
+    owners: bool,
+) -> String {
+    let sections = || {
+        plans
+            .iter()
+            .filter(|(_, plan)| plan.base.is_none() || plan.has_changes() || !plan.risks.is_empty())
+    };
     match (format, plans) {
         (Format::Json, [(_, plan)]) => json(plan),
         (Format::Github, [(_, plan)]) => github(TITLE, plan),
         (Format::Human | Format::Gitlab | Format::Sarif, [(_, plan)]) => human(plan, owners),
         (Format::Json, _) => {
-            let clusters: Vec<String> = plans.iter().map(|(name, plan)| format!("\"{name}\":{}", json(plan))).collect();
+            let clusters: Vec<String> =
+                plans.iter().map(|(name, plan)| format!("\"{name}\":{}", json(plan))).collect();
             format!("{{\"clusters\":{{\n{}}}}}\n", clusters.join(","))
         }
         (Format::Markdown, _) => {
-            let mut page = Markdown::new("### {}: {}{}\n", &[&TITLE, &gravest_risk(plans), &headline(plans)]);
+            let mut page =
+                Markdown::new("### {}: {}{}\n", &[&TITLE, &gravest_risk(plans), &headline(plans)]);
             risks(&mut page, plans);
             if let [(_, plan)] = plans {
                 return markdown(page, plan, owners).into_string();
             }
-            repeated(plans, shared).for_each(|note| page.add("\n{}.\n", &[&Markdown::sentence(&note)]));
+            repeated(plans, shared)
+                .for_each(|note| page.add("\n{}.\n", &[&Markdown::sentence(&note)]));
             // A comment has room for the moves of many clusters, not for all owners.
             for (name, plan) in sections() {
                 page.add("\n#### {}: {}\n", &[name, &plan.headline()]);
@@ -45,11 +57,17 @@ pub fn report(plans: &[(String, Plan)], shared: &BTreeSet<Vip>, format: Format, 
             }
             page.into_string()
         }
-        (Format::Github, _) => plans.iter().map(|(name, plan)| github(&format!("{TITLE} of {name}"), plan)).collect(),
+        (Format::Github, _) => {
+            plans.iter().map(|(name, plan)| github(&format!("{TITLE} of {name}"), plan)).collect()
+        }
         (Format::Human | Format::Gitlab | Format::Sarif, _) => {
             let mut text = headlines(plans).join("\n") + "\n";
-            text.extend(repeated(plans, shared).map(|note| format!("note: {}\n", note.replace('`', ""))));
-            text.extend(sections().map(|(name, plan)| format!("\n== {name} ==\n{}", human(plan, owners))));
+            text.extend(
+                repeated(plans, shared).map(|note| format!("note: {}\n", note.replace('`', ""))),
+            );
+            text.extend(
+                sections().map(|(name, plan)| format!("\n== {name} ==\n{}", human(plan, owners))),
+            );
             text
         }
     }
@@ -58,7 +76,9 @@ pub fn report(plans: &[(String, Plan)], shared: &BTreeSet<Vip>, format: Format, 
 /// The start of the title, if a plan has more than routine risks.
 fn gravest_risk(plans: &[(String, Plan)]) -> String {
     let risks = plans.iter().flat_map(|(_, plan)| &plan.risks);
-    let Some(risk) = risks.min_by_key(|risk| (risk.verdict, risk.kind)) else { return String::new() };
+    let Some(risk) = risks.min_by_key(|risk| (risk.verdict, risk.kind)) else {
+        return String::new();
+    };
     match risk.title() {
         Some(title) if risk.blocks() => format!("⚠️ {title}; "),
         Some(title) => format!("{title} (accepted); "),
@@ -83,16 +103,20 @@ fn headlines(plans: &[(String, Plan)]) -> Vec<String> {
     plans.iter().map(line).collect()
 }
 
-/// Warnings about addresses and node names that two clusters declare. The first is right on different networks. Nodes with such a name
-/// cannot find their cluster by themselves. Shared pools are left out, as they are declared twice on purpose.
+/// Warnings about addresses and node names that two clusters declare. The first is right on
+/// different networks. Nodes with such a name cannot find their cluster by themselves. Shared pools
+/// are left out, as they are declared twice on purpose.
 fn repeated(plans: &[(String, Plan)], shared: &BTreeSet<Vip>) -> impl Iterator<Item = String> {
     let vips = twice(plans, |plan| {
         let ranked = plan.after.ranking.vips().iter().map(|ranked| ranked.vip);
         ranked.filter(|vip| !shared.contains(vip)).collect()
     });
     let nodes = twice(plans, |plan| plan.after.desired.nodes.keys().collect());
-    let vips =
-        vips.map(|vips| format!("{vips}: more than one cluster declares this, which works only on separate networks"));
+    let vips = vips.map(|vips| {
+        format!(
+            "{vips}: more than one cluster declares this, which works only on separate networks"
+        )
+    });
     let nodes = nodes.map(|nodes| {
         format!("{nodes}: more than one cluster declares a node of this name, which works only with `source.git.path` in its node configuration")
     });
@@ -100,7 +124,10 @@ fn repeated(plans: &[(String, Plan)], shared: &BTreeSet<Vip>) -> impl Iterator<I
 }
 
 /// Names those things that more than one cluster has.
-fn twice<'p, T: Ord + Display>(plans: &'p [(String, Plan)], things: impl Fn(&'p Plan) -> Vec<T>) -> Option<String> {
+fn twice<'p, T: Ord + Display>(
+    plans: &'p [(String, Plan)],
+    things: impl Fn(&'p Plan) -> Vec<T>,
+) -> Option<String> {
     let mut clusters: BTreeMap<T, Vec<&str>> = BTreeMap::new();
     for (name, plan) in plans {
         things(plan).into_iter().for_each(|thing| clusters.entry(thing).or_default().push(name));

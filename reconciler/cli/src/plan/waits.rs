@@ -1,6 +1,7 @@
 //! The conditions under which the nodes activate a change.
 //!
-//! In: both sides of a plan, and what it knows of holds and soaks. Out: clauses that follow "once". Not here: the rule for holds and soaks, which is the nodes' own (`source::rollout`).
+//! In: both sides of a plan, and what it knows of holds and soaks. Out: clauses that follow "once".
+//! Not here: the rule for holds and soaks, which is the nodes' own (`source::rollout`).
 
 use std::collections::BTreeSet;
 
@@ -16,11 +17,19 @@ use rendezvip_core::vip::Vip;
 /// Maximum number of pools that a clause names.
 const NAMED: usize = 3;
 
-/// The conditions that delay the change. Empty if it takes effect at once. `awaited` are the clusters of `rollout.after` that it changes too.
-pub fn of(before: Option<State<'_>>, after: State<'_>, awaited: &[ClusterName], is_held: bool) -> Vec<String> {
+/// The conditions that delay the change. Empty if it takes effect at once. `awaited` are the
+/// clusters of `rollout.after` that it changes too.
+pub fn of(
+    before: Option<State<'_>>,
+    after: State<'_>,
+    awaited: &[ClusterName],
+    is_held: bool,
+) -> Vec<String> {
     let mut waits: Vec<String> = rollout(after.desired, awaited, is_held).into_iter().collect();
     let pools = before.map(|before| without_successor(before, after)).unwrap_or_default();
-    waits.extend((!pools.is_empty()).then(|| format!("a node can serve pool {}", some(pools, NAMED))));
+    waits.extend(
+        (!pools.is_empty()).then(|| format!("a node can serve pool {}", some(pools, NAMED))),
+    );
     waits
 }
 
@@ -30,18 +39,21 @@ fn rollout(desired: &Desired, awaited: &[ClusterName], is_held: bool) -> Option<
     let proofs = unchanged.map(|cluster| (cluster.clone(), Proof::Unchanged)).collect();
     let order = is_held.then(|| Order::Hold(String::new()));
     let waiting = waiting(&Revision::Directory(digest), rollout, order.as_ref(), &proofs)?;
-    let names: Vec<&str> = waiting.clusters.iter().map(|awaited| awaited.cluster.as_str()).collect();
+    let names: Vec<&str> =
+        waiting.clusters.iter().map(|awaited| awaited.cluster.as_str()).collect();
     Some(match names[..] {
         [] if is_held => "an operator ends the hold with `rendezvip rollout pass`".to_owned(),
         [] => "`rollout.hold` is removed".to_owned(),
         _ => {
-            let (verb, soak) = (if names.len() == 1 { "has" } else { "have" }, in_words(rollout.soak.as_secs()));
+            let (verb, soak) =
+                (if names.len() == 1 { "has" } else { "have" }, in_words(rollout.soak.as_secs()));
             format!("{} {verb} run it for {soak} without an incident", names.join(" and "))
         }
     })
 }
 
-/// The pools that hold back a change of the nodes: it takes a possible owner from each, and leaves none that can serve it.
+/// The pools that hold back a change of the nodes: it takes a possible owner from each, and leaves
+/// none that can serve it.
 fn without_successor<'a>(before: State<'_>, after: State<'a>) -> Vec<&'a PoolName> {
     if before.desired.nodes.keys().eq(after.desired.nodes.keys()) {
         return Vec::new();
@@ -53,14 +65,20 @@ fn without_successor<'a>(before: State<'_>, after: State<'a>) -> Vec<&'a PoolNam
             before.members.get(node).is_some_and(|member| member.despite.contains(*name))
                 || pool.addresses.iter().any(|vip| owner(vip) == Some(node))
         };
-        let mut able = after.members.iter().filter(|(node, member)| is_able(after.desired, member, node, name));
+        let mut able = after
+            .members
+            .iter()
+            .filter(|(node, member)| is_able(after.desired, member, node, name));
         if able.any(|(node, member)| !member.despite.contains(*name) || had_it(node)) {
             return false;
         }
         let next = carriers(after.desired, pool);
-        let earlier: BTreeSet<_> = pool.addresses.iter().filter_map(|vip| before.ranking.declaring(*vip)).collect();
-        let loses_one = |old: &PoolName| !carriers(before.desired, &before.desired.pools[old]).is_subset(&next);
-        !next.is_empty() && earlier.into_iter().any(|old| has_able_node(before, old) && loses_one(old))
+        let earlier: BTreeSet<_> =
+            pool.addresses.iter().filter_map(|vip| before.ranking.declaring(*vip)).collect();
+        let loses_one =
+            |old: &PoolName| !carriers(before.desired, &before.desired.pools[old]).is_subset(&next);
+        !next.is_empty()
+            && earlier.into_iter().any(|old| has_able_node(before, old) && loses_one(old))
     };
     after.desired.pools.iter().filter(lacks).map(|(name, _)| name).collect()
 }

@@ -1,8 +1,10 @@
 //! Finds the reports of a cluster before and after a commit, in the history of the status branch.
 //!
-//! In: a merged commit, the branch. Out: a [`Course`]. Not here: what the reports mean (`site`), reading one (`status_branch`).
+//! In: a merged commit, the branch. Out: a [`Course`]. Not here: what the reports mean (`site`),
+//! reading one (`status_branch`).
 //!
-//! The report that counts is the one shortly after the commit. So a node that fails next week does not turn the commit red.
+//! The report that counts is the one shortly after the commit. So a node that fails next week does
+//! not turn the commit red.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,8 +24,8 @@ use rendezvip_core::status::{AddressBook, message};
 
 /// Maximum number of status commits that are searched.
 const MAX_COMMITS: usize = 100_000;
-/// Maximum number of status commits before the start of a commit that are searched for its soak, or for the
-/// status at its review.
+/// Maximum number of status commits before the start of a commit that are searched for its soak, or
+/// for the status at its review.
 const MAX_EARLIER: usize = 16;
 /// Maximum number of VIPs that are read from one event: as many as a cluster can declare.
 const MAX_VIPS: usize = 65_536;
@@ -36,7 +38,9 @@ const MOVE_LIMIT: Duration = Duration::from_secs(300);
 
 /// The time that is `duration` after another one.
 pub fn after(time: WallTime, duration: Duration) -> WallTime {
-    WallTime::from_millis(time.as_millis().saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)))
+    WallTime::from_millis(
+        time.as_millis().saturating_add(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)),
+    )
 }
 
 /// The commit that a report is about.
@@ -67,7 +71,12 @@ pub struct Reported {
 
 impl Reported {
     fn serving_nodes(&self) -> Vec<&NodeName> {
-        self.snapshot.members.iter().filter(|member| member.takes_vips()).map(|member| &member.node).collect()
+        self.snapshot
+            .members
+            .iter()
+            .filter(|member| member.takes_vips())
+            .map(|member| &member.node)
+            .collect()
     }
 }
 
@@ -85,7 +94,8 @@ pub enum Course {
 pub struct Run {
     /// The last one without the commit. A new cluster has none.
     pub before: Option<Reported>,
-    /// The last report with the manifests of `before` in which other nodes took VIPs. Reviewers may have seen its plan.
+    /// The last report with the manifests of `before` in which other nodes took VIPs. Reviewers may
+    /// have seen its plan.
     pub with_other_nodes: Option<Reported>,
     /// The one that counts.
     pub after: Reported,
@@ -122,7 +132,8 @@ impl Merged {
 
     /// The command that reverts the commit.
     pub fn revert_command(&self) -> String {
-        let is_merge = self.repository.find_commit(self.id).is_ok_and(|commit| commit.parent_count() > 1);
+        let is_merge =
+            self.repository.find_commit(self.id).is_ok_and(|commit| commit.parent_count() > 1);
         format!("git revert {}{}", if is_merge { "-m 1 " } else { "" }, &self.hash()[..12])
     }
 
@@ -134,24 +145,30 @@ impl Merged {
     /// Whether the revision is this commit or a descendant of it.
     pub fn is_in(&self, revision: &Revision) -> bool {
         let id = revision.commit().and_then(|commit| Oid::from_bytes(&commit.0).ok());
-        id.is_some_and(|id| id == self.id || self.repository.graph_descendant_of(id, self.id).unwrap_or(false))
+        id.is_some_and(|id| {
+            id == self.id || self.repository.graph_descendant_of(id, self.id).unwrap_or(false)
+        })
     }
 
     /// The commits of the status branch, newest first, back to one that is older than this commit.
     pub fn status_commits(&self, branch: &StatusBranch) -> Vec<StatusCommit> {
         let tip = branch.tip().and_then(|tip| self.repository.find_commit(tip).ok());
-        let earlier =
-            |commit: &Commit<'_>| commit.parent_id(0).ok().filter(|_| after(time(commit), CLOCK_ERROR) >= self.at);
-        let line = std::iter::successors(tip, |commit| self.repository.find_commit(earlier(commit)?).ok());
+        let earlier = |commit: &Commit<'_>| {
+            commit.parent_id(0).ok().filter(|_| after(time(commit), CLOCK_ERROR) >= self.at)
+        };
+        let line =
+            std::iter::successors(tip, |commit| self.repository.find_commit(earlier(commit)?).ok());
         let brief = |commit: Commit<'_>| StatusCommit {
             id: commit.id(),
             at: time(&commit),
-            cluster: message::cluster_of(&String::from_utf8_lossy(commit.message_bytes())).map(|it| it.to_string()),
+            cluster: message::cluster_of(&String::from_utf8_lossy(commit.message_bytes()))
+                .map(|it| it.to_string()),
         };
         line.take(MAX_COMMITS).map(brief).collect()
     }
 
-    /// The course of the commit in one cluster. One that `is_alone` in the repository may have had another name.
+    /// The course of the commit in one cluster. One that `is_alone` in the repository may have had
+    /// another name.
     pub fn course(
         &self,
         branch: &StatusBranch,
@@ -172,14 +189,17 @@ impl Merged {
                 read(Some(cluster))
             }
         };
-        let read = |at: usize| commits.get(at).and_then(|_| open(at).ok()).map(|(_, report)| report);
-        let runs = |report: &Reported| report.snapshot.revision.as_ref().is_some_and(|it| self.is_in(it));
+        let read =
+            |at: usize| commits.get(at).and_then(|_| open(at).ok()).map(|(_, report)| report);
+        let runs =
+            |report: &Reported| report.snapshot.revision.as_ref().is_some_and(|it| self.is_in(it));
         let (newest, latest) = match open(0) {
             Ok((newest, latest)) if runs(&latest) => (newest, latest),
             Ok((_, latest)) => return Course::Behind(Box::new(latest)),
             Err(failure) => return Course::Unknown(failure),
         };
-        // Each revision descends from the one before, so the reports with the commit are the newest ones.
+        // Each revision descends from the one before, so the reports with the commit are the newest
+        // ones.
         let places: Vec<usize> = (0..commits.len()).collect();
         let count = places.partition_point(|at| read(*at).is_some_and(|report| runs(&report)));
         let first = count.saturating_sub(1);
@@ -192,10 +212,12 @@ impl Merged {
             (waiting.held.is_none() && self.is(&waiting.revision)).then_some(rollout.soak_seconds)
         };
         // The last report before the commit may already show the end of the wait.
-        let earlier = (count..commits.len()).take_while(|at| commits[*at].at >= self.at).take(MAX_EARLIER);
+        let earlier =
+            (count..commits.len()).take_while(|at| commits[*at].at >= self.at).take(MAX_EARLIER);
         let soak_seconds = earlier.filter_map(read).find_map(soaks);
 
-        let is_same = before.as_ref().is_some_and(|it| it.desired.is_some() && it.desired == judged.desired);
+        let is_same =
+            before.as_ref().is_some_and(|it| it.desired.is_some() && it.desired == judged.desired);
         let with_other_nodes = before.as_ref().and_then(|before| {
             let reports = (count + 1..commits.len()).take(MAX_EARLIER).filter_map(read);
             reports
@@ -208,13 +230,19 @@ impl Merged {
             if is_moving { after(settled_at, MOVE_LIMIT) } else { settled_at }
         };
         let mut successor = None;
-        let is_own = |at: &usize| is_alone || commits[*at].cluster.as_ref().is_none_or(|name| name == cluster);
+        let is_own = |at: &usize| {
+            is_alone || commits[*at].cluster.as_ref().is_none_or(|name| name == cluster)
+        };
         for at in (0..first).rev().filter(is_own) {
             if is_same || commits[at].at > end(&judged) {
                 break;
             }
             match read(at) {
-                Some(next) if successor.is_none() && next.snapshot.digest == judged.snapshot.digest => judged = next,
+                Some(next)
+                    if successor.is_none() && next.snapshot.digest == judged.snapshot.digest =>
+                {
+                    judged = next
+                }
                 next => successor = next.or(successor),
             }
         }
@@ -222,11 +250,13 @@ impl Merged {
 
         let journal = newest.journal().unwrap_or_default();
         let label = revision.as_ref().map(ToString::to_string).unwrap_or_default();
-        let activated = journal.newest().filter(|it| it.kind == Kind::Activated && it.revision == label);
+        let activated =
+            journal.newest().filter(|it| it.kind == Kind::Activated && it.revision == label);
         let loaded_at = activated.map(|record| record.at).fold(reported_at, WallTime::min);
         let until = after(settled_at.max(judged.snapshot.at), SKEW);
         let filter = Filter { kind: Some(Kind::Moved), until: Some(until), ..Filter::default() };
-        let since = WallTime::from_millis(loaded_at.as_millis().saturating_sub(SKEW.as_secs() * 1_000));
+        let since =
+            WallTime::from_millis(loaded_at.as_millis().saturating_sub(SKEW.as_secs() * 1_000));
         let filter = Filter { since: Some(since), vips: Some(MAX_VIPS), ..filter };
         let moves = Timeline::new(&journal, &filter, until, None, &AddressBook::default()).events;
         Course::Loaded(Box::new(Run {

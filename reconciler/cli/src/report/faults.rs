@@ -1,6 +1,7 @@
 //! A cluster's problems, according to its status.
 //!
-//! In: a declared state and a status. Out: [`Fault`]s, and sentences about them. Not here: which of them a commit caused (`site`).
+//! In: a declared state and a status. Out: [`Fault`]s, and sentences about them. Not here: which of
+//! them a commit caused (`site`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +48,11 @@ impl Trouble {
             VipState::Unowned | VipState::Refused => Some(Self::Unserved),
             VipState::Conflict => Some(Self::Claimed),
             VipState::Moving => Some(Self::Moving),
-            VipState::Held => vip.note.as_ref().filter(|it| it.reason == Reason::Unresolved).map(|_| Self::Unanswered),
+            VipState::Held => vip
+                .note
+                .as_ref()
+                .filter(|it| it.reason == Reason::Unresolved)
+                .map(|_| Self::Unanswered),
         }
     }
 }
@@ -63,10 +68,15 @@ pub struct Detail {
 /// Faults with their details.
 pub type Faults = BTreeMap<Fault, Detail>;
 
-/// A sentence if too few of the declared nodes are alive. Nodes that the status does not have yet count as alive.
+/// A sentence if too few of the declared nodes are alive. Nodes that the status does not have yet
+/// count as alive.
 pub fn lost_quorum(desired: &Desired, snapshot: &Snapshot) -> Option<String> {
-    let down = snapshot.members.iter().filter(|it| matches!(it.state, MemberState::Dead | MemberState::Left));
-    let down: BTreeSet<&NodeName> = down.map(|it| &it.node).filter(|node| desired.nodes.contains_key(*node)).collect();
+    let down = snapshot
+        .members
+        .iter()
+        .filter(|it| matches!(it.state, MemberState::Dead | MemberState::Left));
+    let down: BTreeSet<&NodeName> =
+        down.map(|it| &it.node).filter(|node| desired.nodes.contains_key(*node)).collect();
     let (all, live) = (desired.nodes.len(), desired.nodes.len() - down.len());
     let is_needed = desired.pools.values().any(|pool| pool.partition == Partition::Strict);
     (is_needed && live < desired.quorum()).then(|| {
@@ -79,25 +89,43 @@ pub fn lost_quorum(desired: &Desired, snapshot: &Snapshot) -> Option<String> {
 }
 
 /// The faults of a cluster. `why_unowned` explains a VIP for which the status has no reason.
-pub fn find(desired: &Desired, snapshot: &Snapshot, why_unowned: &dyn Fn(&VipStatus) -> Option<String>) -> Faults {
+pub fn find(
+    desired: &Desired,
+    snapshot: &Snapshot,
+    why_unowned: &dyn Fn(&VipStatus) -> Option<String>,
+) -> Faults {
     let mut faults = Faults::new();
-    let mut add = |fault, why, pool: Option<&PoolName>| faults.insert(fault, Detail { why, pool: pool.cloned() });
+    let mut add = |fault, why, pool: Option<&PoolName>| {
+        faults.insert(fault, Detail { why, pool: pool.cloned() })
+    };
     if let Some(why) = lost_quorum(desired, snapshot) {
         add(Fault::Quorum, why, None);
     }
     for vip in snapshot.vips.iter() {
         let Some(trouble) = Trouble::of(vip) else { continue };
         let why = why_unowned(vip).filter(|_| vip.note.is_none() && trouble == Trouble::Unserved);
-        add(Fault::Vip(trouble, vip.vip), why.unwrap_or_else(|| crate::status::note(vip)), Some(&vip.pool));
+        add(
+            Fault::Vip(trouble, vip.vip),
+            why.unwrap_or_else(|| crate::status::note(vip)),
+            Some(&vip.pool),
+        );
     }
     for (name, pool) in &desired.pools {
-        let may_serve = |node: &NodeName| desired.nodes.get(node).is_some_and(|it| it.weight > 0 && pool.selects(it));
-        let able: Vec<_> = snapshot.members.iter().filter(|it| it.takes_vips() && may_serve(&it.node)).collect();
-        let fails = |check: &&CheckName| !able.is_empty() && able.iter().all(|it| it.failing_checks.contains(*check));
+        let may_serve = |node: &NodeName| {
+            desired.nodes.get(node).is_some_and(|it| it.weight > 0 && pool.selects(it))
+        };
+        let able: Vec<_> =
+            snapshot.members.iter().filter(|it| it.takes_vips() && may_serve(&it.node)).collect();
+        let fails = |check: &&CheckName| {
+            !able.is_empty() && able.iter().all(|it| it.failing_checks.contains(*check))
+        };
         for check in pool.health.iter().filter(fails) {
             let why = match pool.checks.get(check) {
                 Some(declared) => {
-                    format!("the check `{}` fails on every node, so pool {name} has no failover", declared.text())
+                    format!(
+                        "the check `{}` fails on every node, so pool {name} has no failover",
+                        declared.text()
+                    )
                 }
                 None => format!(
                     "the check `{check}` fails on every node, so pool {name} has no failover; either its service is down \
@@ -111,7 +139,9 @@ pub fn find(desired: &Desired, snapshot: &Snapshot, why_unowned: &dyn Fn(&VipSta
         let grave = [Reason::HostDrift, Reason::AddressMissing, Reason::Behind, Reason::NameShared];
         let why = match member.notes().find(|note| grave.contains(&note.reason)) {
             Some(note) => format!("node {}: {}", member.node, note.message),
-            None if member.state == MemberState::Dead => format!("node {} sends no heartbeats", member.node),
+            None if member.state == MemberState::Dead => {
+                format!("node {} sends no heartbeats", member.node)
+            }
             None => continue,
         };
         add(Fault::Node(member.node.clone()), why, None);
@@ -125,14 +155,17 @@ pub fn sentences(faults: &Faults) -> Vec<String> {
     let (mut first, mut last) = (Vec::new(), Vec::new());
     for (fault, Detail { why, pool }) in faults {
         match (fault, pool) {
-            (Fault::Vip(trouble, vip), Some(pool)) => groups.entry((*trouble, pool)).or_default().push((*vip, why)),
+            (Fault::Vip(trouble, vip), Some(pool)) => {
+                groups.entry((*trouble, pool)).or_default().push((*vip, why))
+            }
             (Fault::Quorum, _) => first.push(why.clone()),
             _ => last.push(why.clone()),
         }
     }
     let of_vips = groups.into_iter().map(|((trouble, pool), vips)| {
         let named = some(vips.iter().map(|(vip, _)| format!("`{vip}`")), NAMED);
-        let (these, why) = (format!("{} of pool {pool} ({named})", vip::count(vips.len())), reasons(&vips));
+        let (these, why) =
+            (format!("{} of pool {pool} ({named})", vip::count(vips.len())), reasons(&vips));
         match trouble {
             Trouble::Unserved => format!("no node serves {these}: {why}"),
             Trouble::Claimed => format!("a foreign host also answers for {these}: {why}"),
@@ -143,12 +176,14 @@ pub fn sentences(faults: &Faults) -> Vec<String> {
     first.into_iter().chain(of_vips).chain(last).collect()
 }
 
-/// The reasons of several VIPs, the most frequent first. Reasons that differ only in the address are one.
+/// The reasons of several VIPs, the most frequent first. Reasons that differ only in the address
+/// are one.
 fn reasons(vips: &[(Vip, &str)]) -> String {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for (vip, why) in vips {
         let address = vip.to_string();
-        let words: Vec<&str> = why.split(' ').map(|word| if word == address { "the VIP" } else { word }).collect();
+        let words: Vec<&str> =
+            why.split(' ').map(|word| if word == address { "the VIP" } else { word }).collect();
         *counts.entry(words.join(" ")).or_default() += 1;
     }
     let mut counts: Vec<(String, usize)> = counts.into_iter().collect();
@@ -156,6 +191,7 @@ fn reasons(vips: &[(Vip, &str)]) -> String {
     if let [(only, _)] = &counts[..] {
         return only.clone();
     }
-    let named: Vec<String> = counts.iter().take(NAMED).map(|(why, count)| format!("for {count}, {why}")).collect();
+    let named: Vec<String> =
+        counts.iter().take(NAMED).map(|(why, count)| format!("for {count}, {why}")).collect();
     named.join("; ") + if counts.len() > NAMED { "; and other reasons" } else { "" }
 }

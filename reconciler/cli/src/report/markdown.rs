@@ -1,8 +1,10 @@
 //! A report for the pull request of a merged commit.
 //!
-//! In: the result of each cluster. Out: GitHub-flavoured Markdown. Not here: finding the results (`site`).
+//! In: the result of each cluster. Out: GitHub-flavoured Markdown. Not here: finding the results
+//! (`site`).
 //!
-//! Any node's key can write the status branch, so all its texts pass through [`Markdown`], and long ones are cut.
+//! Any node's key can write the status branch, so all its texts pass through [`Markdown`], and long
+//! ones are cut.
 
 use std::collections::BTreeMap;
 
@@ -24,13 +26,17 @@ const LONGEST: usize = 600;
 
 /// The whole comment.
 pub fn page(merged: &Merged, state: State, summary: &str, sites: &[Site]) -> Markdown {
-    let mut page = Markdown::new("### {} rendezvip report: {}\n", &[&sign(state), &sentence(summary)]);
+    let mut page =
+        Markdown::new("### {} rendezvip report: {}\n", &[&sign(state), &sentence(summary)]);
     let label = |site: &Site| if site.state == State::Red { "Problem" } else { "Problem so far" };
     list(&mut page, sites, &label, |site| &site.problems);
     list(&mut page, sites, &|_| "Warning", |site| &site.warnings);
     if state == State::Red {
         let revert = Markdown::code(merged.revert_command());
-        page.add("\n**Next:** fix the problem, or take the change back with {} in a new pull request.\n", &[&revert]);
+        page.add(
+            "\n**Next:** fix the problem, or take the change back with {} in a new pull request.\n",
+            &[&revert],
+        );
     }
     page.add("\n| Cluster | Result | Commit in force since |\n| --- | --- | --- |\n", &[]);
     for site in sites {
@@ -83,8 +89,14 @@ fn sentence(text: &str) -> Markdown {
 }
 
 /// Adds one kind of sentences of all clusters. Each names its cluster if there are several.
-fn list(page: &mut Markdown, sites: &[Site], label: &dyn Fn(&Site) -> &'static str, of: fn(&Site) -> &Vec<String>) {
-    let all: Vec<(&Site, &String)> = sites.iter().flat_map(|site| of(site).iter().map(move |it| (site, it))).collect();
+fn list(
+    page: &mut Markdown,
+    sites: &[Site],
+    label: &dyn Fn(&Site) -> &'static str,
+    of: fn(&Site) -> &Vec<String>,
+) {
+    let all: Vec<(&Site, &String)> =
+        sites.iter().flat_map(|site| of(site).iter().map(move |it| (site, it))).collect();
     if !all.is_empty() {
         page.add("\n", &[]);
     }
@@ -93,14 +105,22 @@ fn list(page: &mut Markdown, sites: &[Site], label: &dyn Fn(&Site) -> &'static s
         page.add("- **{}{}:** {}.\n", &[&label(site), &cluster, &sentence(text)]);
     }
     if all.len() > SENTENCES {
-        page.add("- and {} more: `rendezvip report --format json` shows all.\n", &[&(all.len() - SENTENCES)]);
+        page.add(
+            "- and {} more: `rendezvip report --format json` shows all.\n",
+            &[&(all.len() - SENTENCES)],
+        );
     }
 }
 
 fn loaded(site: &Site) -> String {
     let Some(at) = site.loaded_at else { return "not loaded".to_owned() };
-    let delay = site.loaded_after_ms.map(|millis| format!(", {} after the commit", roughly(millis)));
-    format!("{}{}", at.whole_second().to_string().replace('T', " ").replace('Z', " UTC"), delay.unwrap_or_default())
+    let delay =
+        site.loaded_after_ms.map(|millis| format!(", {} after the commit", roughly(millis)));
+    format!(
+        "{}{}",
+        at.whole_second().to_string().replace('T', " ").replace('Z', " UTC"),
+        delay.unwrap_or_default()
+    )
 }
 
 /// Adds the table of VIPs, those with a problem first.
@@ -110,10 +130,17 @@ fn vips(page: &mut Markdown, site: &Site) {
     }
     let mut groups: BTreeMap<_, (&Row, Vec<Vip>)> = BTreeMap::new();
     for row in &site.vips {
-        let is_fine = row.outcome != Outcome::Unserved && row.probes != Some(Probes::Failed) && !row.differs();
+        let is_fine = row.outcome != Outcome::Unserved
+            && row.probes != Some(Probes::Failed)
+            && !row.differs();
         let single = (site.vips.len() <= ROWS).then_some(row.vip);
-        let facts = (&row.before, &row.planned, &row.actual, row.outcome, row.interruption_ms, row.probes);
-        groups.entry((is_fine, &row.pool, single, facts)).or_insert((row, Vec::new())).1.push(row.vip);
+        let facts =
+            (&row.before, &row.planned, &row.actual, row.outcome, row.interruption_ms, row.probes);
+        groups
+            .entry((is_fine, &row.pool, single, facts))
+            .or_insert((row, Vec::new()))
+            .1
+            .push(row.vip);
     }
     page.add("\n| VIP | Pool | Before | Planned | Actual | Interruption | On the wire |\n", &[]);
     page.add("| --- | --- | --- | --- | --- | --- | --- |\n", &[]);
@@ -122,7 +149,8 @@ fn vips(page: &mut Markdown, site: &Site) {
             ([only], Some(plan)) => plan::named(plan, *only),
             _ => Markdown::sentence(&some(vips.iter().map(|vip| format!("`{vip}`")), 3)),
         };
-        let is_declared = site.plan.as_ref().is_some_and(|plan| plan.after.ranking.index_of(row.vip).is_some());
+        let is_declared =
+            site.plan.as_ref().is_some_and(|plan| plan.after.ranking.index_of(row.vip).is_some());
         let planned = match &row.planned {
             Some(node) => node.as_str(),
             None if is_declared => "no owner",
@@ -136,7 +164,10 @@ fn vips(page: &mut Markdown, site: &Site) {
     }
     let hidden: usize = groups.values().skip(ROWS).map(|(_, vips)| vips.len()).sum();
     if hidden > 0 {
-        page.add("\nand {} more: `rendezvip report --format json` shows all.\n", &[&vip::count(hidden)]);
+        page.add(
+            "\nand {} more: `rendezvip report --format json` shows all.\n",
+            &[&vip::count(hidden)],
+        );
     }
 }
 
@@ -146,8 +177,12 @@ fn actual(row: &Row) -> Markdown {
         Outcome::Moving => Markdown::new("moving", &[]),
         Outcome::Removed => Markdown::new("removed", &[]),
         Outcome::Unserved => Markdown::new("**no owner**", &[]),
-        _ if row.awaits_new_node => Markdown::new("{} (until the new node takes over)", &[&name(row.actual.as_ref())]),
-        _ if row.differs() => Markdown::new("**{}** (not as planned)", &[&name(row.actual.as_ref())]),
+        _ if row.awaits_new_node => {
+            Markdown::new("{} (until the new node takes over)", &[&name(row.actual.as_ref())])
+        }
+        _ if row.differs() => {
+            Markdown::new("**{}** (not as planned)", &[&name(row.actual.as_ref())])
+        }
         _ => Markdown::new("{}", &[&name(row.actual.as_ref())]),
     }
 }

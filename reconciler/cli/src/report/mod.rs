@@ -1,7 +1,7 @@
 //! `rendezvip report`: what a merged commit did in each cluster, compared with its plan.
 //!
-//! In: a directory in a clone, a commit. Out: Markdown or JSON; exit code 1 if the result is red. Not here: the result of one
-//! cluster (`site`), posting it to a forge (`pipelines/comment.py`).
+//! In: a directory in a clone, a commit. Out: Markdown or JSON; exit code 1 if the result is red.
+//! Not here: the result of one cluster (`site`), posting it to a forge (`pipelines/comment.py`).
 
 mod course;
 mod faults;
@@ -32,8 +32,8 @@ use rendezvip_core::phrase::and_more;
 
 /// Show what a merged commit did: planned and actual owners, interruptions and problems
 ///
-/// The result is green, red, or pending while a cluster has not finished. The command reads only git: the commit, and the
-/// history of the status branch.
+/// The result is green, red, or pending while a cluster has not finished. The command reads only
+/// git: the commit, and the history of the status branch.
 #[derive(Debug, Args)]
 pub struct ReportArgs {
     /// The directory with the manifests, in a clone
@@ -42,13 +42,16 @@ pub struct ReportArgs {
     /// The merged commit
     #[arg(long, value_name = "REV", default_value = "HEAD")]
     revision: String,
-    /// Fetch the status branch first: from the remote `rendezvip-status` if the clone has one, or else from origin
+    /// Fetch the status branch first: from the remote `rendezvip-status` if the clone has one, or
+    /// else from origin
     #[arg(long)]
     fetch: bool,
-    /// After a push: fetch and wait up to this long while the result is pending. A hold or a longer soak time ends the wait
+    /// After a push: fetch and wait up to this long while the result is pending. A hold or a longer
+    /// soak time ends the wait
     #[arg(long, value_name = "TIME", value_parser = time_limit)]
     wait: Option<Duration>,
-    /// Judge a cluster this long after it first reported the commit. Checks, probes and the next report need that time
+    /// Judge a cluster this long after it first reported the commit. Checks, probes and the next
+    /// report need that time
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time_limit)]
     settle: Duration,
     /// Report only the cluster with this name, if DIR has several
@@ -100,7 +103,8 @@ pub fn run(args: &ReportArgs) -> Exit {
         Ok(sites) => sites,
         Err(failure) => return terminal::fail(&failure),
     };
-    let (commit, state) = (merged.hash(), sites.iter().map(|site| site.state).max().unwrap_or(State::Green));
+    let (commit, state) =
+        (merged.hash(), sites.iter().map(|site| site.state).max().unwrap_or(State::Green));
     let summary = summary(&sites);
     let mut markdown = markdown::page(&merged, state, &summary, &sites).into_string();
     if let Ok(branch) = StatusBranch::open(&args.dir, &args.status_branch, None) {
@@ -109,7 +113,8 @@ pub fn run(args: &ReportArgs) -> Exit {
     terminal::print(&match args.format {
         Format::Markdown => markdown,
         Format::Json => {
-            serde_json::to_string(&Report { commit, state, summary, clusters: &sites, markdown }).unwrap_or_default()
+            serde_json::to_string(&Report { commit, state, summary, clusters: &sites, markdown })
+                .unwrap_or_default()
                 + "\n"
         }
     });
@@ -166,6 +171,7 @@ fn summary(sites: &[Site]) -> String {
     }
     let mut sites: Vec<&Site> = sites.iter().collect();
     sites.sort_by_key(|site| std::cmp::Reverse(site.state));
-    let named: Vec<String> = sites.iter().take(NAMED).map(|site| format!("{}: {}", site.name, site.summary)).collect();
+    let named: Vec<String> =
+        sites.iter().take(NAMED).map(|site| format!("{}: {}", site.name, site.summary)).collect();
     named.join("; ") + &and_more(sites.len() - named.len())
 }

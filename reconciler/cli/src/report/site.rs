@@ -1,7 +1,8 @@
-//! The result of a commit in one cluster: its state, its problems, and the plan beside the facts for each VIP.
+//! The result of a commit in one cluster: its state, its problems, and the plan beside the facts
+//! for each VIP.
 //!
-//! In: the cluster's manifests and its [`Course`]. Out: a [`Site`]. Its JSON keys are an interface. Not here: the plan (`plan`), the
-//! layout (`markdown`).
+//! In: the cluster's manifests and its [`Course`]. Out: a [`Site`]. Its JSON keys are an interface.
+//! Not here: the plan (`plan`), the layout (`markdown`).
 //!
 //! Only a problem that the cluster did not have before the commit makes the result red.
 
@@ -28,7 +29,8 @@ use rendezvip_core::status::snapshot::{Snapshot, VipStatus};
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::vip::{self, Vip};
 
-/// A cluster that has neither loaded a commit after this time nor given a reason is down or cut off.
+/// A cluster that has neither loaded a commit after this time nor given a reason is down or cut
+/// off.
 const OVERDUE: Duration = Duration::from_secs(900);
 
 const NO_QUORUM: &str = "too few declared nodes are alive for a quorum";
@@ -137,12 +139,23 @@ pub enum Probes {
 
 impl Site {
     /// The result of the cluster `name`, whose manifests in the commit are `loaded`.
-    pub fn new(name: &str, loaded: &Loaded, merged: &Merged, course: Course, now: WallTime) -> Result<Self, Failure> {
+    pub fn new(
+        name: &str,
+        loaded: &Loaded,
+        merged: &Merged,
+        course: Course,
+        now: WallTime,
+    ) -> Result<Self, Failure> {
         let sentences = |errors: bool| {
             let found = loaded.diagnostics.iter().filter(|it| it.is_error() == errors);
-            found.map(|it: &Diagnostic| format!("`{}`: {} ({})", it.place, it.full_message(), it.code)).collect()
+            found
+                .map(|it: &Diagnostic| {
+                    format!("`{}`: {} ({})", it.place, it.full_message(), it.code)
+                })
+                .collect()
         };
-        let mut site = Self { name: name.to_owned(), warnings: sentences(false), ..Self::default() };
+        let mut site =
+            Self { name: name.to_owned(), warnings: sentences(false), ..Self::default() };
         let Some(desired) = loaded.desired.clone() else {
             (site.state, site.problems) = (State::Red, sentences(true));
             "the commit is invalid, so the nodes refuse it".clone_into(&mut site.summary);
@@ -164,7 +177,8 @@ impl Site {
         self.problems.push(problem);
     }
 
-    /// The nodes should load the commit at any moment, and have given no sign of life after `since`.
+    /// The nodes should load the commit at any moment, and have given no sign of life after
+    /// `since`.
     fn expect(&mut self, summary: &str, since: WallTime, now: WallTime) {
         (self.summary, self.due_within) = (summary.to_owned(), Some(Duration::ZERO));
         if now >= after(since, OVERDUE) {
@@ -202,10 +216,11 @@ impl Site {
         let attempted = snapshot.attempted.as_ref().filter(|it| merged.is_in(it));
         let condition = |kind| snapshot.conditions.iter().find(|it| it.kind == kind && it.is_bad());
         // A refused VIP also sets Stalled.
-        let refusal =
-            condition(ConditionType::Stalled).filter(|it| Code::ALL.iter().any(|code| code.reason() == it.reason));
+        let refusal = condition(ConditionType::Stalled)
+            .filter(|it| Code::ALL.iter().any(|code| code.reason() == it.reason));
         let rollout = snapshot.rollout.as_ref();
-        let waiting = rollout.and_then(|it| it.waiting.as_ref()).filter(|it| merged.is_in(&it.revision));
+        let waiting =
+            rollout.and_then(|it| it.waiting.as_ref()).filter(|it| merged.is_in(&it.revision));
         if let Some((attempted, refusal)) = attempted.zip(refusal) {
             let summary = match merged.is(attempted) {
                 true => "the nodes refuse the commit",
@@ -214,18 +229,31 @@ impl Site {
             self.fail(summary, refusal.message.trim_end().to_owned());
         } else if let Some((rollout, waiting)) = rollout.zip(waiting) {
             self.summary = format!("the commit {}", rollout.sentence(None).unwrap_or_default());
-            self.due_within = waiting.held.is_none().then(|| Duration::from_secs(rollout.soak_seconds));
+            self.due_within =
+                waiting.held.is_none().then(|| Duration::from_secs(rollout.soak_seconds));
         } else if let Some(problem) = lost_quorum {
             self.fail(NO_QUORUM, problem);
         } else {
-            self.notes.extend(condition(ConditionType::Reconciling).map(|it| it.message.trim_end().to_owned()));
-            let since = if attempted.is_some() { merged.pushed_at.max(snapshot.at) } else { merged.pushed_at };
+            self.notes.extend(
+                condition(ConditionType::Reconciling).map(|it| it.message.trim_end().to_owned()),
+            );
+            let since = if attempted.is_some() {
+                merged.pushed_at.max(snapshot.at)
+            } else {
+                merged.pushed_at
+            };
             self.expect("the nodes have not loaded the commit yet", since, now);
         }
     }
 
     /// The cluster has run the commit.
-    fn loaded(&mut self, desired: Desired, merged: &Merged, run: &Run, now: WallTime) -> Result<(), Failure> {
+    fn loaded(
+        &mut self,
+        desired: Desired,
+        merged: &Merged,
+        run: &Run,
+        now: WallTime,
+    ) -> Result<(), Failure> {
         self.loaded_at = Some(run.loaded_at);
         self.loaded_after_ms = run.loaded_at.as_millis().checked_sub(merged.at.as_millis());
         let later = run.revision.as_ref().filter(|revision| !merged.is(revision));
@@ -235,8 +263,9 @@ impl Site {
                 "the nodes loaded this commit together with later ones, up to `{later}`; this report covers all of them"
             ));
         }
-        if let Some(soak) =
-            run.soak_seconds.filter(|soak| self.loaded_after_ms.is_some_and(|millis| millis / 1_000 < *soak))
+        if let Some(soak) = run
+            .soak_seconds
+            .filter(|soak| self.loaded_after_ms.is_some_and(|millis| millis / 1_000 < *soak))
         {
             let soak = in_words(soak);
             self.notes
@@ -259,7 +288,8 @@ impl Site {
         self.summary = if run.is_same { "nothing changed".to_owned() } else { self.changes(&plan) };
         self.plan = Some(plan);
         if !is_final {
-            self.summary = format!("the commit runs, and checks are in progress ({})", self.summary);
+            self.summary =
+                format!("the commit runs, and checks are in progress ({})", self.summary);
             self.due_within = Some(Duration::ZERO);
         } else if let Some(summary) = worst(&new) {
             (self.state, self.summary) = (State::Red, summary);
@@ -269,7 +299,8 @@ impl Site {
         Ok(())
     }
 
-    /// If a node left or returned before the merge, the owners may follow the plan that reviewers saw until then.
+    /// If a node left or returned before the merge, the owners may follow the plan that reviewers
+    /// saw until then.
     fn compare_with_earlier_plan(&mut self, plan: &Plan, run: &Run, is_final: bool) {
         let Some(report) = &run.with_other_nodes else { return };
         if !self.vips.iter().any(Row::differs) {
@@ -280,7 +311,9 @@ impl Site {
         if !rows.iter().any(Row::differs) {
             self.vips = rows;
             let at = report.snapshot.at.whole_second();
-            self.notes.push(format!("a node left or returned before the merge; the owners follow the plan as of {at}"));
+            self.notes.push(format!(
+                "a node left or returned before the merge; the owners follow the plan as of {at}"
+            ));
         }
     }
 
@@ -296,12 +329,15 @@ impl Site {
         ] {
             let number = self.vips.iter().filter(|row| row.outcome == outcome).count();
             let these = if parts.is_empty() { vip::count(number) } else { number.to_string() };
-            parts.extend((number > 0).then(|| format!("{these} {}", if number == 1 { one } else { many })));
+            parts.extend(
+                (number > 0).then(|| format!("{these} {}", if number == 1 { one } else { many })),
+            );
         }
         if parts.is_empty() {
             parts.push("no VIP moved".to_owned());
             parts.extend(
-                (!plan.settings.is_empty()).then(|| format!("{} changed", count(plan.settings.len(), "setting"))),
+                (!plan.settings.is_empty())
+                    .then(|| format!("{} changed", count(plan.settings.len(), "setting"))),
             );
         }
         let waiting = self.vips.iter().filter(|row| row.awaits_new_node).count();
@@ -330,7 +366,10 @@ fn planned(desired: Desired, before: Option<&Reported>) -> Result<Plan, Failure>
         return plan::against_status(desired, runs.clone(), snapshot);
     }
     let nothing = Desired { nodes: BTreeMap::new(), pools: BTreeMap::new(), ..desired.clone() };
-    let plan = Plan::new(Forecast::new(desired, None), Some((Forecast::new(nothing, None), String::new())));
+    let plan = Plan::new(
+        Forecast::new(desired, None),
+        Some((Forecast::new(nothing, None), String::new())),
+    );
     Ok(Plan { settings: Vec::new(), ..plan })
 }
 
@@ -338,23 +377,34 @@ fn planned(desired: Desired, before: Option<&Reported>) -> Result<Plan, Failure>
 fn faults_since(plan: &Plan, run: &Run) -> (Faults, Faults) {
     let why_unowned = |status: &VipStatus| {
         let index = plan.after.ranking.index_of(status.vip)?;
-        plan.after.placement.owner(index).is_none().then(|| plan.after.why_unowned(&status.pool, status.vip))
+        plan.after
+            .placement
+            .owner(index)
+            .is_none()
+            .then(|| plan.after.why_unowned(&status.pool, status.vip))
     };
     let before = run.before.as_ref().and_then(|it| Some((it.desired.as_ref()?, &it.snapshot)));
-    let known = before.map(|(desired, snapshot)| faults::find(desired, snapshot, &|_| None)).unwrap_or_default();
+    let known = before
+        .map(|(desired, snapshot)| faults::find(desired, snapshot, &|_| None))
+        .unwrap_or_default();
     // A node is declared first, and installed afterwards.
-    let is_added = |node: &NodeName| before.is_none_or(|(desired, _)| !desired.nodes.contains_key(node));
+    let is_added =
+        |node: &NodeName| before.is_none_or(|(desired, _)| !desired.nodes.contains_key(node));
     let mut all = faults::find(&plan.after.desired, &run.after.snapshot, &why_unowned);
-    // A service may still have been starting. Its fault counts if it lasts, or if the next change touches the pool, as a revert does.
+    // A service may still have been starting. Its fault counts if it lasts, or if the next change
+    // touches the pool, as a revert does.
     if let Some(Reported { desired: Some(next), snapshot }) = &run.successor {
         let lasting = faults::find(next, snapshot, &|_| None);
-        let is_touched = |pool: &PoolName| next.pools.get(pool) != plan.after.desired.pools.get(pool);
+        let is_touched =
+            |pool: &PoolName| next.pools.get(pool) != plan.after.desired.pools.get(pool);
         all.retain(|fault, detail| match fault {
             Fault::Vip(Trouble::Moving, _) => false,
             _ => lasting.contains_key(fault) || detail.pool.as_ref().is_none_or(is_touched),
         });
     }
-    let is_old = |fault: &Fault| known.contains_key(fault) || matches!(fault, Fault::Node(node) if is_added(node));
+    let is_old = |fault: &Fault| {
+        known.contains_key(fault) || matches!(fault, Fault::Node(node) if is_added(node))
+    };
     all.into_iter().partition(|(fault, _)| !run.is_same && !is_old(fault))
 }
 
@@ -363,7 +413,8 @@ fn worst(faults: &Faults) -> Option<String> {
     Some(match faults.keys().next()? {
         Fault::Quorum => NO_QUORUM.to_owned(),
         Fault::Vip(trouble, _) => {
-            let is_same = |fault: &&Fault| matches!(fault, Fault::Vip(other, _) if other == trouble);
+            let is_same =
+                |fault: &&Fault| matches!(fault, Fault::Vip(other, _) if other == trouble);
             let vips = vip::count(faults.keys().filter(is_same).count());
             match trouble {
                 Trouble::Unserved => format!("no node serves {vips}"),
@@ -379,20 +430,31 @@ fn worst(faults: &Faults) -> Option<String> {
 
 /// A VIP that is on its way to an owner is not new afterwards.
 fn owner_before(status: &VipStatus) -> Option<&NodeName> {
-    status.actual.as_ref().or(status.desired.as_ref().filter(|_| Trouble::of(status) == Some(Trouble::Moving)))
+    status
+        .actual
+        .as_ref()
+        .or(status.desired.as_ref().filter(|_| Trouble::of(status) == Some(Trouble::Moving)))
 }
 
 fn by_address(snapshot: Option<&Snapshot>) -> BTreeMap<Vip, &VipStatus> {
-    snapshot.iter().flat_map(|snapshot| snapshot.vips.iter()).map(|status| (status.vip, status)).collect()
+    snapshot
+        .iter()
+        .flat_map(|snapshot| snapshot.vips.iter())
+        .map(|status| (status.vip, status))
+        .collect()
 }
 
 /// The VIPs that the plan moves, and those that are new, are gone or have another owner.
 fn rows(plan: &Plan, run: &Run, is_final: bool) -> Vec<Row> {
     let before = by_address(run.before.as_ref().map(|before| &before.snapshot));
     let now = by_address(Some(&run.after.snapshot));
-    let owner = |side: &BTreeMap<Vip, &VipStatus>, vip: &Vip| side.get(vip).map(|status| status.actual.clone());
-    let changed = before.keys().chain(now.keys()).filter(|vip| owner(&before, vip) != owner(&now, vip));
-    let vips: BTreeSet<Vip> = changed.copied().chain(plan.moves.iter().map(|one| one.vip)).collect();
+    let owner = |side: &BTreeMap<Vip, &VipStatus>, vip: &Vip| {
+        side.get(vip).map(|status| status.actual.clone())
+    };
+    let changed =
+        before.keys().chain(now.keys()).filter(|vip| owner(&before, vip) != owner(&now, vip));
+    let vips: BTreeSet<Vip> =
+        changed.copied().chain(plan.moves.iter().map(|one| one.vip)).collect();
     let mut gaps: BTreeMap<(Vip, Option<&NodeName>), Option<u32>> = BTreeMap::new();
     for event in &run.moves {
         for vip in &event.vips {
@@ -403,14 +465,19 @@ fn rows(plan: &Plan, run: &Run, is_final: bool) -> Vec<Row> {
     // A node is declared first, and installed afterwards.
     let mut idle_new_nodes = BTreeSet::new();
     if let Some(Reported { desired: Some(old), .. }) = &run.before {
-        idle_new_nodes.extend(plan.after.desired.nodes.keys().filter(|node| !old.nodes.contains_key(*node)));
-        idle_new_nodes.retain(|node| now.values().all(|status| status.actual.as_ref() != Some(*node)));
+        idle_new_nodes
+            .extend(plan.after.desired.nodes.keys().filter(|node| !old.nodes.contains_key(*node)));
+        idle_new_nodes
+            .retain(|node| now.values().all(|status| status.actual.as_ref() != Some(*node)));
     }
     let row = |vip: Vip| {
         let (was, is) = (before.get(&vip), now.get(&vip));
-        let pool = is.or(was).map(|status| &status.pool).or(plan.after.ranking.declaring(vip))?.clone();
-        let (before, actual) = (was.and_then(|it| owner_before(it).cloned()), is.and_then(|it| it.actual.clone()));
-        let (index, trouble) = (plan.after.ranking.index_of(vip), is.and_then(|status| Trouble::of(status)));
+        let pool =
+            is.or(was).map(|status| &status.pool).or(plan.after.ranking.declaring(vip))?.clone();
+        let (before, actual) =
+            (was.and_then(|it| owner_before(it).cloned()), is.and_then(|it| it.actual.clone()));
+        let (index, trouble) =
+            (plan.after.ranking.index_of(vip), is.and_then(|status| Trouble::of(status)));
         let outcome = match (&before, &actual) {
             _ if trouble == Some(Trouble::Moving) => Outcome::Moving,
             (_, None) if index.is_none() => Outcome::Removed,
@@ -419,18 +486,33 @@ fn rows(plan: &Plan, run: &Run, is_final: bool) -> Vec<Row> {
             _ if before == actual => Outcome::Stayed,
             _ => Outcome::Moved,
         };
-        let has_backup = index.is_some_and(|index| plan.after.placement.backups(index).next().is_some());
+        let has_backup =
+            index.is_some_and(|index| plan.after.placement.backups(index).next().is_some());
         let probes = match trouble {
             Some(Trouble::Claimed | Trouble::Unanswered) => Some(Probes::Failed),
             _ if actual.is_none() => None,
             _ if run.successor.is_some() || !has_backup => Some(Probes::Unknown),
             _ => Some(if is_final { Probes::NoFailure } else { Probes::Running }),
         };
-        let interruption_ms =
-            gaps.get(&(vip, actual.as_ref())).copied().flatten().filter(|_| outcome == Outcome::Moved);
+        let interruption_ms = gaps
+            .get(&(vip, actual.as_ref()))
+            .copied()
+            .flatten()
+            .filter(|_| outcome == Outcome::Moved);
         let planned = index.and_then(|index| plan.after.placement.owner(index)).cloned();
-        let awaits_new_node = actual.is_some() && planned.as_ref().is_some_and(|node| idle_new_nodes.contains(node));
-        Some(Row { vip, pool, before, planned, actual, outcome, interruption_ms, probes, awaits_new_node })
+        let awaits_new_node =
+            actual.is_some() && planned.as_ref().is_some_and(|node| idle_new_nodes.contains(node));
+        Some(Row {
+            vip,
+            pool,
+            before,
+            planned,
+            actual,
+            outcome,
+            interruption_ms,
+            probes,
+            awaits_new_node,
+        })
     };
     vips.into_iter().filter_map(row).collect()
 }

@@ -1,4 +1,5 @@
-//! Queues frames from the node's own addresses until the rate limits of their interface, which `schedule` keeps, let them leave.
+//! Queues frames from the node's own addresses until the rate limits of their interface, which
+//! `schedule` keeps, let them leave.
 //!
 //! Decisions wait for the replies to these frames, so they leave before announcements.
 
@@ -38,7 +39,12 @@ impl Backlog {
     }
 
     /// Adds requests for an address. They replace earlier ones that are still waiting.
-    pub fn ask(&mut self, interface: &InterfaceName, address: Vip, frames: impl Iterator<Item = Frame>) {
+    pub fn ask(
+        &mut self,
+        interface: &InterfaceName,
+        address: Vip,
+        frames: impl Iterator<Item = Frame>,
+    ) {
         self.requests.retain(|(asked, ..)| *asked != address);
         self.requests.extend(frames.map(|frame| (address, interface.clone(), frame)));
     }
@@ -65,7 +71,8 @@ impl Backlog {
         for (address, interface, frame) in std::mem::take(&mut self.requests) {
             let has_room = schedule.room_on(now, &interface) > 0
                 && schedule.inspection_room_on(now, &interface) > 0
-                && self.sent_requests.room(now, schedule.lowest_limit_on(&interface).div_ceil(2)) > 0;
+                && self.sent_requests.room(now, schedule.lowest_limit_on(&interface).div_ceil(2))
+                    > 0;
             if !has_room {
                 self.requests.push_back((address, interface, frame));
                 continue;
@@ -99,7 +106,11 @@ mod tests {
         let address: Vip = "10.99.0.10".parse().unwrap();
         let mut schedule = Schedule::new(10, 15);
         let mut backlog = Backlog::default();
-        backlog.ask(&eth0, address, std::iter::repeat_n(probe(address, &LocalInterface::default()), 8));
+        backlog.ask(
+            &eth0,
+            address,
+            std::iter::repeat_n(probe(address, &LocalInterface::default()), 8),
+        );
         assert_eq!(backlog.poll(Instant::ZERO, &mut schedule).len(), 5);
         assert_eq!(schedule.room(Instant::ZERO), 5);
 

@@ -1,11 +1,14 @@
-//! Tracks foreign hosts that claim a VIP, and decides when to defend the VIP. The engine passes only claims on declared VIPs.
+//! Tracks foreign hosts that claim a VIP, and decides when to defend the VIP. The engine passes
+//! only claims on declared VIPs.
 //!
-//! A held VIP is defended by RFC 5227, section 2.4, case (c): without end, and at most once in ten seconds. The defence
-//! against a claim that comes sooner waits until the ten seconds are over, so the defender speaks last.
+//! A held VIP is defended by RFC 5227, section 2.4, case (c): without end, and at most once in ten
+//! seconds. The defence against a claim that comes sooner waits until the ten seconds are over, so
+//! the defender speaks last.
 //!
-//! Peers are not foreign hosts. In a hand-over two nodes claim a VIP one after the other, and membership decides
-//! which of them may (see also `repeats`). There is one exception: while a node asks whether a VIP is free, a peer's answer counts too. Another
-//! program on that host may have the VIP, as keepalived does during a migration.
+//! Peers are not foreign hosts. In a hand-over two nodes claim a VIP one after the other, and
+//! membership decides which of them may (see also `repeats`). There is one exception: while a node
+//! asks whether a VIP is free, a peer's answer counts too. Another program on that host may have
+//! the VIP, as keepalived does during a migration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,7 +24,8 @@ use crate::wire::ndp::Repr;
 
 /// Minimum time between two defences of a VIP (RFC 5227, section 1.1: DEFEND_INTERVAL).
 pub const DEFEND_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a claim counts. The end of a conflict must be visible within a minute; the other half of it is for the report.
+/// How long a claim counts. The end of a conflict must be visible within a minute; the other half
+/// of it is for the report.
 pub const FORGET: Duration = Duration::from_secs(30);
 
 /// The kind of frame that made a claim.
@@ -49,8 +53,8 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// The claim of a frame, if it claims an address that can be a VIP. A probe claims none (RFC 5227, section 1.1; RFC
-    /// 4862, section 5.4.2).
+    /// The claim of a frame, if it claims an address that can be a VIP. A probe claims none (RFC
+    /// 5227, section 1.1; RFC 4862, section 5.4.2).
     pub fn of(iface: &InterfaceName, frame: &Frame) -> Option<Self> {
         let (address, mac, kind) = match &frame.body {
             Body::Arp(repr) => {
@@ -61,12 +65,22 @@ impl Claim {
                 };
                 (IpAddr::V4(repr.sender_ip), repr.sender_mac, kind)
             }
-            Body::Ndp(Repr::Solicitation(solicitation)) => {
-                (IpAddr::V6(solicitation.source), solicitation.source_mac.unwrap_or(frame.source), ClaimKind::Asked)
-            }
+            Body::Ndp(Repr::Solicitation(solicitation)) => (
+                IpAddr::V6(solicitation.source),
+                solicitation.source_mac.unwrap_or(frame.source),
+                ClaimKind::Asked,
+            ),
             Body::Ndp(Repr::Advertisement(advertisement)) => {
-                let kind = if advertisement.solicited { ClaimKind::Answered } else { ClaimKind::Announced };
-                (IpAddr::V6(advertisement.target), advertisement.target_mac.unwrap_or(frame.source), kind)
+                let kind = if advertisement.solicited {
+                    ClaimKind::Answered
+                } else {
+                    ClaimKind::Announced
+                };
+                (
+                    IpAddr::V6(advertisement.target),
+                    advertisement.target_mac.unwrap_or(frame.source),
+                    kind,
+                )
             }
             Body::Echo(_) => return None,
         };
@@ -157,7 +171,8 @@ pub struct Conflicts {
 }
 
 impl Conflicts {
-    /// Starts without claims. Every host is foreign until [`set_ours`](Self::set_ours) and [`set_peers`](Self::set_peers) say otherwise.
+    /// Starts without claims. Every host is foreign until [`set_ours`](Self::set_ours) and
+    /// [`set_peers`](Self::set_peers) say otherwise.
     pub fn new() -> Self {
         Self::default()
     }
@@ -191,9 +206,9 @@ impl Conflicts {
     }
 
     fn all(&self) -> impl Iterator<Item = (Vip, &InterfaceName, &Record)> + '_ {
-        self.records
-            .iter()
-            .flat_map(|(vip, by_interface)| by_interface.iter().map(|(iface, record)| (*vip, iface, record)))
+        self.records.iter().flat_map(|(vip, by_interface)| {
+            by_interface.iter().map(|(iface, record)| (*vip, iface, record))
+        })
     }
 
     fn record(&self, at: &Key) -> Option<&Record> {
@@ -201,8 +216,10 @@ impl Conflicts {
     }
 
     fn drop_claims(&mut self, of: &BTreeSet<MacAddr>, except: &BTreeSet<Vip>) -> Vec<Verdict> {
-        let claims = self.all().filter(|(vip, _, record)| of.contains(&record.mac) && !except.contains(vip));
-        let dropped: Vec<Key> = claims.map(|(vip, iface, _)| Key { vip, iface: iface.clone() }).collect();
+        let claims =
+            self.all().filter(|(vip, _, record)| of.contains(&record.mac) && !except.contains(vip));
+        let dropped: Vec<Key> =
+            claims.map(|(vip, iface, _)| Key { vip, iface: iface.clone() }).collect();
         dropped.into_iter().map(|at| self.end(at)).collect()
     }
 
@@ -220,26 +237,44 @@ impl Conflicts {
 
     /// Changes a record, and keeps its entry in `deadlines` up to date.
     fn change(&mut self, at: &Key, change: impl FnOnce(&mut Record)) {
-        if let Some(record) = self.records.get_mut(&at.vip).and_then(|by_interface| by_interface.get_mut(&at.iface)) {
+        if let Some(record) =
+            self.records.get_mut(&at.vip).and_then(|by_interface| by_interface.get_mut(&at.iface))
+        {
             self.deadlines.remove(&(record.deadline(), at.clone()));
             change(record);
             self.deadlines.insert((record.deadline(), at.clone()));
         }
     }
 
-    /// Handles a claim on a declared VIP. `held`: this node has the VIP on that interface. `asked`: this node has sent a probe
-    /// for the VIP.
-    pub fn received(&mut self, now: Instant, claim: &Claim, held: bool, asked: bool) -> Vec<Verdict> {
+    /// Handles a claim on a declared VIP. `held`: this node has the VIP on that interface. `asked`:
+    /// this node has sent a probe for the VIP.
+    pub fn received(
+        &mut self,
+        now: Instant,
+        claim: &Claim,
+        held: bool,
+        asked: bool,
+    ) -> Vec<Verdict> {
         if self.ours.contains(&claim.mac) || (!asked && self.peers.contains(&claim.mac)) {
             return Vec::new();
         }
         let mut verdicts = Vec::new();
         let at = Key { vip: claim.vip, iface: claim.iface.clone() };
         if self.record(&at).is_none() {
-            let record = Record { mac: claim.mac, since: now, last: now, defended: None, defence_due: false };
+            let record = Record {
+                mac: claim.mac,
+                since: now,
+                last: now,
+                defended: None,
+                defence_due: false,
+            };
             self.deadlines.insert((record.deadline(), at.clone()));
             self.records.entry(claim.vip).or_default().insert(claim.iface.clone(), record);
-            verdicts.push(Verdict::Appeared { iface: claim.iface.clone(), vip: claim.vip, mac: claim.mac });
+            verdicts.push(Verdict::Appeared {
+                iface: claim.iface.clone(),
+                vip: claim.vip,
+                mac: claim.mac,
+            });
         }
         self.change(&at, |record| {
             record.mac = claim.mac;
@@ -252,7 +287,9 @@ impl Conflicts {
 
     fn defence(&mut self, now: Instant, at: &Key) -> Option<Verdict> {
         let record = self.record(at)?;
-        if !record.defence_due || record.defended.is_some_and(|defended| now < defended + DEFEND_INTERVAL) {
+        if !record.defence_due
+            || record.defended.is_some_and(|defended| now < defended + DEFEND_INTERVAL)
+        {
             return None;
         }
         self.change(at, |record| {
@@ -304,7 +341,11 @@ impl Conflicts {
 
     /// The latest foreign claim on a VIP.
     pub fn foreign_claim(&self, vip: Vip) -> Option<ForeignClaim> {
-        self.records.get(&vip)?.iter().map(|(iface, record)| record.foreign(iface)).max_by_key(|foreign| foreign.last)
+        self.records
+            .get(&vip)?
+            .iter()
+            .map(|(iface, record)| record.foreign(iface))
+            .max_by_key(|foreign| foreign.last)
     }
 
     /// All VIPs that foreign hosts claim.
@@ -356,7 +397,8 @@ mod tests {
         Verdict::Gone { iface: eth0(), vip: vip() }
     }
 
-    /// A foreign host claims the VIP once a second for a minute. Its claim is forgotten 30 s after the last one.
+    /// A foreign host claims the VIP once a second for a minute. Its claim is forgotten 30 s after
+    /// the last one.
     #[test]
     fn persistent_claim_is_defended_every_interval() {
         let mut conflicts = conflicts();
@@ -365,7 +407,10 @@ mod tests {
             let now = at(second * 1_000);
             verdicts.extend(conflicts.poll(now).into_iter().map(|verdict| (second, verdict)));
             verdicts.extend(
-                conflicts.received(now, &by(FOREIGN), true, false).into_iter().map(|verdict| (second, verdict)),
+                conflicts
+                    .received(now, &by(FOREIGN), true, false)
+                    .into_iter()
+                    .map(|verdict| (second, verdict)),
             );
         }
         let mut expected = vec![(0, appeared())];
@@ -433,9 +478,17 @@ mod tests {
     fn withdrawn_vip_has_no_conflict() {
         let mut conflicts = conflicts();
         conflicts.received(at(0), &by(FOREIGN), true, false);
-        conflicts.received(at(0), &Claim { vip: "10.99.0.101".parse().unwrap(), ..by(FOREIGN) }, true, false);
+        conflicts.received(
+            at(0),
+            &Claim { vip: "10.99.0.101".parse().unwrap(), ..by(FOREIGN) },
+            true,
+            false,
+        );
         conflicts.withdrawn(vip());
-        assert_eq!(conflicts.foreign_claims().map(|(vip, _)| vip.to_string()).collect::<Vec<_>>(), ["10.99.0.101"]);
+        assert_eq!(
+            conflicts.foreign_claims().map(|(vip, _)| vip.to_string()).collect::<Vec<_>>(),
+            ["10.99.0.101"]
+        );
     }
 
     #[test]
@@ -444,7 +497,8 @@ mod tests {
         let mut verdicts = 0;
         for n in 0..10_000_u32 {
             let [_, a, b, c] = n.to_be_bytes();
-            verdicts += conflicts.received(at(1), &by(MacAddr([0x0e, 0, 0, a, b, c])), true, false).len();
+            verdicts +=
+                conflicts.received(at(1), &by(MacAddr([0x0e, 0, 0, a, b, c])), true, false).len();
         }
         assert_eq!((verdicts, conflicts.records.len(), conflicts.deadlines.len()), (2, 1, 1));
     }
@@ -456,9 +510,13 @@ mod tests {
         use super::super::responder::answer;
         use super::super::schedule::{Announcement, Form};
 
-        let claim =
-            |frame: &Frame| Claim::of(&eth0(), frame).map(|claim| (claim.vip.to_string(), claim.mac, claim.kind));
-        let port = |own: &str| LocalInterface { own: vec![own.parse().unwrap()], ..LocalInterface::with_mac(FOREIGN) };
+        let claim = |frame: &Frame| {
+            Claim::of(&eth0(), frame).map(|claim| (claim.vip.to_string(), claim.mac, claim.kind))
+        };
+        let port = |own: &str| LocalInterface {
+            own: vec![own.parse().unwrap()],
+            ..LocalInterface::with_mac(FOREIGN)
+        };
         for (text, client) in [("10.99.0.100", "10.99.0.200"), ("fd99::100", "fd99::200")] {
             let vip: Vip = text.parse().unwrap();
             let of = |kind| Some((text.to_owned(), FOREIGN, kind));
@@ -470,11 +528,15 @@ mod tests {
             let other: Vip = client.parse().unwrap();
             assert_eq!(claim(&question(other, &port(text)).unwrap()), of(ClaimKind::Asked));
             let asked = question(vip, &LocalInterface { mac: PEER, ..port(client) }).unwrap();
-            assert_eq!(claim(&answer(&asked, &port(client), |_| true).unwrap()), of(ClaimKind::Answered));
+            assert_eq!(
+                claim(&answer(&asked, &port(client), |_| true).unwrap()),
+                of(ClaimKind::Answered)
+            );
         }
     }
 
-    /// No peer serves a VIP while this node probes for it. A claim from a peer's host then comes from another program, such as keepalived.
+    /// No peer serves a VIP while this node probes for it. A claim from a peer's host then comes
+    /// from another program, such as keepalived.
     #[test]
     fn peer_claims_count_while_asking() {
         let mut conflicts = conflicts();

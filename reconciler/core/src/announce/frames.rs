@@ -1,4 +1,5 @@
-//! Builds the ARP and neighbour discovery frames of announcements, probes and requests. `schedule` decides when they leave.
+//! Builds the ARP and neighbour discovery frames of announcements, probes and requests. `schedule`
+//! decides when they leave.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -12,7 +13,9 @@ use crate::wire::arp::{self, Operation};
 use crate::wire::echo;
 use crate::wire::ethernet::MacAddr;
 use crate::wire::frame::{Body, Frame};
-use crate::wire::ndp::{self, ALL_NODES, Advertisement, Solicitation, multicast_mac, solicited_node};
+use crate::wire::ndp::{
+    self, ALL_NODES, Advertisement, Solicitation, multicast_mac, solicited_node,
+};
 
 /// An interface of this node, as it is now.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -23,9 +26,11 @@ pub struct LocalInterface {
     pub mac: MacAddr,
     /// The subnets of the addresses in `own`.
     pub subnets: BTreeSet<IpNet>,
-    /// The node's own addresses on the interface, without VIPs. The first one of a family is the source of requests.
+    /// The node's own addresses on the interface, without VIPs. The first one of a family is the
+    /// source of requests.
     pub own: Vec<IpAddr>,
-    /// The node forwards IPv6 here. Hosts remove a router whose advertisement denies it (RFC 4861, section 7.2.5).
+    /// The node forwards IPv6 here. Hosts remove a router whose advertisement denies it (RFC 4861,
+    /// section 7.2.5).
     pub router: bool,
 }
 
@@ -60,11 +65,16 @@ impl LocalInterface {
         is_link_local(address) || self.subnets.iter().any(|subnet| subnet.contains(&address))
     }
 
-    /// One of the node's own addresses in the same subnet as `address`. Routers treat the two alike.
+    /// One of the node's own addresses in the same subnet as `address`. Routers treat the two
+    /// alike.
     pub fn own_beside(&self, address: IpAddr) -> Option<IpAddr> {
         self.own.iter().copied().find(|own| {
             let are_link_local = is_link_local(*own) && is_link_local(address);
-            are_link_local || self.subnets.iter().any(|subnet| subnet.contains(own) && subnet.contains(&address))
+            are_link_local
+                || self
+                    .subnets
+                    .iter()
+                    .any(|subnet| subnet.contains(own) && subnet.contains(&address))
         })
     }
 
@@ -82,21 +92,35 @@ impl LocalInterface {
             IpAddr::V4(address) => {
                 let (operation, target_mac) = match form {
                     Form::Request => (Operation::Request, MacAddr::ZERO),
-                    // Linux takes a reply for gratuitous only if its target MAC is the sender's (arp_is_garp,
-                    // net/ipv4/arp.c).
+                    // Linux takes a reply for gratuitous only if its target MAC is the sender's
+                    // (arp_is_garp, net/ipv4/arp.c).
                     Form::Reply => (Operation::Reply, self.mac),
                 };
                 self.arp(
                     MacAddr::BROADCAST,
-                    arp::Repr { operation, sender_mac: self.mac, sender_ip: address, target_mac, target_ip: address },
+                    arp::Repr {
+                        operation,
+                        sender_mac: self.mac,
+                        sender_ip: address,
+                        target_mac,
+                        target_ip: address,
+                    },
                 )
             }
-            IpAddr::V6(target) => self.ndp(multicast_mac(ALL_NODES), self.advertisement(target, ALL_NODES, false)),
+            IpAddr::V6(target) => {
+                self.ndp(multicast_mac(ALL_NODES), self.advertisement(target, ALL_NODES, false))
+            }
         }
     }
 
-    /// Builds a neighbour advertisement. Its source is the target itself, as in the kernel's: the node may have no other address on the segment.
-    pub(super) fn advertisement(&self, target: Ipv6Addr, destination: Ipv6Addr, solicited: bool) -> ndp::Repr {
+    /// Builds a neighbour advertisement. Its source is the target itself, as in the kernel's: the
+    /// node may have no other address on the segment.
+    pub(super) fn advertisement(
+        &self,
+        target: Ipv6Addr,
+        destination: Ipv6Addr,
+        solicited: bool,
+    ) -> ndp::Repr {
         ndp::Repr::Advertisement(Advertisement {
             source: target,
             destination,
@@ -113,14 +137,14 @@ const fn is_link_local(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local())
 }
 
-/// The frame of an announcement: a gratuitous ARP (RFC 5227, section 2.3; RFC 5944, section 4.6), or an unsolicited
-/// advertisement with override (RFC 4861, section 7.2.6).
+/// The frame of an announcement: a gratuitous ARP (RFC 5227, section 2.3; RFC 5944, section 4.6),
+/// or an unsolicited advertisement with override (RFC 4861, section 7.2.6).
 pub fn announcement(announcement: &Announcement, port: &LocalInterface) -> Frame {
     port.claim(announcement.vip.address(), announcement.form)
 }
 
-/// Asks whether a host has this address, without claiming any: an ARP probe (RFC 5227, section 2.1.1) or a solicitation
-/// from :: (RFC 4862, section 5.4.2). It changes no neighbour cache.
+/// Asks whether a host has this address, without claiming any: an ARP probe (RFC 5227, section
+/// 2.1.1) or a solicitation from :: (RFC 4862, section 5.4.2). It changes no neighbour cache.
 pub fn probe(vip: Vip, port: &LocalInterface) -> Frame {
     match vip.address() {
         IpAddr::V4(target) => ask_v4(port, Ipv4Addr::UNSPECIFIED, target),
@@ -128,8 +152,8 @@ pub fn probe(vip: Vip, port: &LocalInterface) -> Frame {
     }
 }
 
-/// Asks for an address as a client does, from the node's own address. `None` if the node has none of that family. The answer
-/// goes to this node only.
+/// Asks for an address as a client does, from the node's own address. `None` if the node has none
+/// of that family. The answer goes to this node only.
 pub fn question(vip: Vip, port: &LocalInterface) -> Option<Frame> {
     Some(match vip.address() {
         IpAddr::V4(target) => ask_v4(port, port.v4()?, target),
@@ -137,9 +161,15 @@ pub fn question(vip: Vip, port: &LocalInterface) -> Option<Frame> {
     })
 }
 
-/// An ordinary request from `source` for a neighbour, which learns the sender's MAC address from it (RFC 826; RFC 4861, section
-/// 7.2.3). It goes to `mac` alone if that is known. `None` if the addresses are of different families.
-pub fn request(source: IpAddr, neighbour: IpAddr, mac: Option<MacAddr>, port: &LocalInterface) -> Option<Frame> {
+/// An ordinary request from `source` for a neighbour, which learns the sender's MAC address from it
+/// (RFC 826; RFC 4861, section 7.2.3). It goes to `mac` alone if that is known. `None` if the
+/// addresses are of different families.
+pub fn request(
+    source: IpAddr,
+    neighbour: IpAddr,
+    mac: Option<MacAddr>,
+    port: &LocalInterface,
+) -> Option<Frame> {
     let mut frame = match (source, neighbour) {
         (IpAddr::V4(source), IpAddr::V4(target)) => ask_v4(port, source, target),
         (IpAddr::V6(source), IpAddr::V6(target)) => ask_v6(port, source, target),
@@ -154,9 +184,19 @@ pub fn request(source: IpAddr, neighbour: IpAddr, mac: Option<MacAddr>, port: &L
     Some(frame)
 }
 
-/// An echo request to a neighbour with this MAC address. `None` if the addresses are of different families.
-pub fn echo(source: IpAddr, neighbour: IpAddr, mac: MacAddr, port: &LocalInterface) -> Option<Frame> {
-    Some(Frame { destination: mac, source: port.mac, body: Body::Echo(echo::Repr::request(source, neighbour)?) })
+/// An echo request to a neighbour with this MAC address. `None` if the addresses are of different
+/// families.
+pub fn echo(
+    source: IpAddr,
+    neighbour: IpAddr,
+    mac: MacAddr,
+    port: &LocalInterface,
+) -> Option<Frame> {
+    Some(Frame {
+        destination: mac,
+        source: port.mac,
+        body: Body::Echo(echo::Repr::request(source, neighbour)?),
+    })
 }
 
 /// An ordinary request or reply of ARP or neighbour discovery: neither a probe nor an announcement.
@@ -196,7 +236,9 @@ impl Exchange {
             },
             Body::Ndp(ndp::Repr::Advertisement(_)) | Body::Echo(_) => return None,
         };
-        let is_host = !exchange.sender.is_unspecified() && !exchange.sender.is_multicast() && exchange.mac.is_unicast();
+        let is_host = !exchange.sender.is_unspecified()
+            && !exchange.sender.is_multicast()
+            && exchange.mac.is_unicast();
         if !is_host || exchange.sender == exchange.target {
             return None;
         }
@@ -204,8 +246,9 @@ impl Exchange {
     }
 }
 
-/// Announces the node's own addresses after a change of its MAC address, so that peers do not send heartbeats to the old one until
-/// their neighbour entries expire. IPv4 addresses are announced in both forms.
+/// Announces the node's own addresses after a change of its MAC address, so that peers do not send
+/// heartbeats to the old one until their neighbour entries expire. IPv4 addresses are announced in
+/// both forms.
 pub fn own_addresses(port: &LocalInterface) -> Vec<Frame> {
     let mut frames = Vec::new();
     for own in &port.own {
@@ -247,7 +290,9 @@ mod tests {
     fn port() -> LocalInterface {
         LocalInterface {
             mac: MacAddr([2, 0, 0, 0, 0, 0x0a]),
-            own: ["fe80::a", "10.99.0.10", "fd99::a", "10.99.0.11"].map(|own| own.parse().unwrap()).to_vec(),
+            own: ["fe80::a", "10.99.0.10", "fd99::a", "10.99.0.11"]
+                .map(|own| own.parse().unwrap())
+                .to_vec(),
             ..LocalInterface::default()
         }
     }

@@ -1,4 +1,5 @@
-//! Decides which ARP and neighbour discovery frames this node sends for its VIPs, and interprets the frames of other hosts.
+//! Decides which ARP and neighbour discovery frames this node sends for its VIPs, and interprets
+//! the frames of other hosts.
 
 pub mod backlog;
 pub mod conflict;

@@ -1,7 +1,9 @@
-//! Schedules the probes that show whether another host uses a VIP, and reports the VIPs that got no reply. `conflict` handles replies.
+//! Schedules the probes that show whether another host uses a VIP, and reports the VIPs that got no
+//! reply. `conflict` handles replies.
 //!
-//! RFC 5227 asks for several probes, since a single lost frame must not turn a VIP that somebody serves into a free one. Its
-//! pauses of 1 to 2 s are made for hosts that nobody waits for; on one segment an answer takes microseconds to milliseconds.
+//! RFC 5227 asks for several probes, since a single lost frame must not turn a VIP that somebody
+//! serves into a free one. Its pauses of 1 to 2 s are made for hosts that nobody waits for; on one
+//! segment an answer takes microseconds to milliseconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,14 +17,16 @@ pub const PROBES: u32 = 3;
 /// Time between two probes for one VIP, and the wait for answers after the last.
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Probes that leave together. One host may have all these VIPs and answers at once: its replies have to fit the socket's buffer.
-/// VIPs that start together are also announced together, so a batch holds the share of a node in a pool of 500 VIPs.
+/// Probes that leave together. One host may have all these VIPs and answers at once: its replies
+/// have to fit the socket's buffer. VIPs that start together are also announced together, so a
+/// batch holds the share of a node in a pool of 500 VIPs.
 const BATCH: usize = 192;
 /// Time between two batches: 1,000 VIPs are asked for within half a second.
 const BATCH_INTERVAL: Duration = Duration::from_millis(15);
 
-/// Time between two verdicts for each full thousand of VIPs that are probed together. Each start costs time for all declared VIPs, in
-/// the engine and in the kernel, so the number of starts must not grow with them.
+/// Time between two verdicts for each full thousand of VIPs that are probed together. Each start
+/// costs time for all declared VIPs, in the engine and in the kernel, so the number of starts must
+/// not grow with them.
 const VERDICT_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
@@ -50,16 +54,20 @@ pub struct Prober {
     peak: usize,
     /// No VIP counts as unanswered before this time.
     next_verdict: Instant,
-    /// All frames that arrived before this time were read. A probe waits for that, so that no earlier frame looks like a reply to it.
+    /// All frames that arrived before this time were read. A probe waits for that, so that no
+    /// earlier frame looks like a reply to it.
     read_at: Instant,
 }
 
 impl Prober {
-    /// Schedules [`PROBES`] probes for a VIP, from `due` on and `interval` apart. Does nothing if the VIP is being probed already.
+    /// Schedules [`PROBES`] probes for a VIP, from `due` on and `interval` apart. Does nothing if
+    /// the VIP is being probed already.
     pub fn ask(&mut self, due: Instant, interface: &InterfaceName, vip: Vip, interval: Duration) {
         if !self.probed.contains_key(&vip) {
-            self.peak = if self.probed.is_empty() { 1 } else { self.peak.max(self.probed.len() + 1) };
-            self.probed.insert(vip, Probing { interface: interface.clone(), left: PROBES, interval, due });
+            self.peak =
+                if self.probed.is_empty() { 1 } else { self.peak.max(self.probed.len() + 1) };
+            self.probed
+                .insert(vip, Probing { interface: interface.clone(), left: PROBES, interval, due });
             self.probes.insert((due, vip));
         }
     }
@@ -101,7 +109,8 @@ impl Prober {
         if now < self.next_batch {
             return Vec::new();
         }
-        let due = self.probes.iter().take_while(|(due, _)| *due <= self.read_at).take(room.min(BATCH));
+        let due =
+            self.probes.iter().take_while(|(due, _)| *due <= self.read_at).take(room.min(BATCH));
         let due: Vec<(Instant, Vip)> = due.copied().collect();
         if due.len() == BATCH {
             self.next_batch = now + BATCH_INTERVAL;
@@ -116,11 +125,16 @@ impl Prober {
             deadlines.insert((probing.due, vip));
             sent.push((probing.interface.clone(), vip));
         }
-        debug_assert_eq!(self.probes.len() + self.answers.len(), self.probed.len(), "each VIP has one deadline");
+        debug_assert_eq!(
+            self.probes.len() + self.answers.len(),
+            self.probed.len(),
+            "each VIP has one deadline"
+        );
         sent
     }
 
-    /// Returns the VIPs whose deadline for a reply has passed. The caller must have read all frames that had arrived by `now`.
+    /// Returns the VIPs whose deadline for a reply has passed. The caller must have read all frames
+    /// that had arrived by `now`.
     pub fn unanswered(&mut self, now: Instant) -> Vec<(InterfaceName, Vip)> {
         self.read_at = now;
         let mut over = Vec::new();
@@ -136,14 +150,16 @@ impl Prober {
             }
         }
         if !over.is_empty() {
-            self.next_verdict = now + VERDICT_INTERVAL * u32::try_from(self.peak / 1_000).unwrap_or_default();
+            self.next_verdict =
+                now + VERDICT_INTERVAL * u32::try_from(self.peak / 1_000).unwrap_or_default();
         }
         over
     }
 
     /// When to poll next, given that the rate limit allows no probe before `has_room_at`.
     pub fn next_deadline(&self, has_room_at: Instant) -> Option<Instant> {
-        let probe = self.probes.first().map(|(due, _)| (*due).max(self.next_batch).max(has_room_at));
+        let probe =
+            self.probes.first().map(|(due, _)| (*due).max(self.next_batch).max(has_room_at));
         let verdict = self.answers.first().map(|(due, _)| (*due).max(self.next_verdict));
         [probe, verdict].into_iter().flatten().min()
     }
@@ -161,7 +177,8 @@ mod tests {
         format!("10.0.{}.{}", number / 200, number % 200 + 1).parse().unwrap()
     }
 
-    /// Asks for so many VIPs at once and reads all frames at each deadline; when each probe left, and when each VIP was free.
+    /// Asks for so many VIPs at once and reads all frames at each deadline; when each probe left,
+    /// and when each VIP was free.
     fn asked(vips: usize) -> (Vec<(u64, Vip)>, BTreeMap<Vip, u64>) {
         let eth0 = InterfaceName::new("eth0").unwrap();
         let mut prober = Prober::default();

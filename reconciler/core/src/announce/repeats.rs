@@ -1,8 +1,10 @@
-//! Decides when an owner announces a VIP again, because neighbours or switches may have learnt another way to it.
+//! Decides when an owner announces a VIP again, because neighbours or switches may have learnt
+//! another way to it.
 //!
-//! A hypervisor can stop a guest with all its clocks. The woken guest believes that its lease is valid, and answers the requests that
-//! waited for it. These replies are unicast, so the new owner sees none of them. The owner therefore announces again when a silent peer
-//! returns, and when a peer claims a VIP.
+//! A hypervisor can stop a guest with all its clocks. The woken guest believes that its lease is
+//! valid, and answers the requests that waited for it. These replies are unicast, so the new owner
+//! sees none of them. The owner therefore announces again when a silent peer returns, and when a
+//! peer claims a VIP.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,13 +14,15 @@ use crate::name::NodeName;
 use crate::time::Instant;
 use crate::vip::Vip;
 
-/// The time that a woken peer gets to stop answering. One announcement after its last reply then corrects all neighbours.
+/// The time that a woken peer gets to stop answering. One announcement after its last reply then
+/// corrects all neighbours.
 const STOPPING: Duration = Duration::from_millis(50);
 
 /// How long after a handover the last frames of the former owner may still wait in the socket.
 const HANDOVER: Duration = Duration::from_millis(200);
 
-/// Minimum time between two repeats for a new switch port. The kernel reports one migration or bond failover several times.
+/// Minimum time between two repeats for a new switch port. The kernel reports one migration or bond
+/// failover several times.
 const PORT_CHANGE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The facts in a peer's heartbeat that show whether it may have answered for VIPs of this node.
@@ -43,7 +47,8 @@ struct Peer {
 #[derive(Debug)]
 struct Held {
     since: Instant,
-    /// Claims of peers cause no repeat before this time, so that two owners cannot provoke each other without end.
+    /// Claims of peers cause no repeat before this time, so that two owners cannot provoke each
+    /// other without end.
     ignores_claims_until: Instant,
 }
 
@@ -87,7 +92,12 @@ impl Repeats {
         if !(has_returned || is_reverted || has_changed) {
             return;
         }
-        let taken = self.held.iter().filter(|(_, held)| held.since >= informed_at).map(|(vip, _)| *vip).collect();
+        let taken = self
+            .held
+            .iter()
+            .filter(|(_, held)| held.since >= informed_at)
+            .map(|(vip, _)| *vip)
+            .collect();
         let due = if contact.has_outdated_lease { now + STOPPING } else { now };
         self.plan(due, taken);
     }
@@ -101,7 +111,8 @@ impl Repeats {
         }
     }
 
-    /// The host may be behind another switch port, and the switches have to learn the MAC addresses of these VIPs there.
+    /// The host may be behind another switch port, and the switches have to learn the MAC addresses
+    /// of these VIPs there.
     pub fn port_changed(&mut self, now: Instant, vips: Vec<Vip>) {
         let due = match self.port_change_at {
             Some(planned) if planned > now => planned,
@@ -176,12 +187,18 @@ mod tests {
 
     #[test]
     fn restarted_peer_repeats_nothing() {
-        assert_eq!(hear(&mut after_takeover(), 6_000, Contact { was_silent: true, view: None, ..MEMBER }), []);
+        assert_eq!(
+            hear(&mut after_takeover(), 6_000, Contact { was_silent: true, view: None, ..MEMBER }),
+            []
+        );
     }
 
     #[test]
     fn reverted_peer_repeats_all_vips() {
-        assert_eq!(hear(&mut after_takeover(), 6_000, Contact { view: Some(2), ..MEMBER }), [vip(1), vip(2)]);
+        assert_eq!(
+            hear(&mut after_takeover(), 6_000, Contact { view: Some(2), ..MEMBER }),
+            [vip(1), vip(2)]
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Keeps a queue of requests for each interface and kind of neighbour, so that the rate limit of one queue delays no other.
+//! Keeps a queue of requests for each interface and kind of neighbour, so that the rate limit of
+//! one queue delays no other.
 
 use std::collections::BTreeMap;
 
@@ -50,9 +51,14 @@ impl RequestQueues {
         }
     }
 
-    /// The next work that is due. One neighbour gets at most `rate` requests a second. `arp_room` returns the number of ARP frames
-    /// that may still leave on an interface.
-    pub fn poll(&mut self, now: Instant, rate: u32, mut arp_room: impl FnMut(&InterfaceName) -> usize) -> Option<Due> {
+    /// The next work that is due. One neighbour gets at most `rate` requests a second. `arp_room`
+    /// returns the number of ARP frames that may still leave on an interface.
+    pub fn poll(
+        &mut self,
+        now: Instant,
+        rate: u32,
+        mut arp_room: impl FnMut(&InterfaceName) -> usize,
+    ) -> Option<Due> {
         for ((audience, interface), queue) in &mut self.queues {
             let has_room = match audience {
                 Audience::Ipv4Routers => arp_room(interface) > 0,

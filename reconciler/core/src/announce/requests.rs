@@ -1,8 +1,8 @@
-//! Schedules ordinary ARP requests and neighbour solicitations with a VIP as their source. They update neighbours that ignore
-//! announcements, and are repeated until the neighbour replies.
+//! Schedules ordinary ARP requests and neighbour solicitations with a VIP as their source. They
+//! update neighbours that ignore announcements, and are repeated until the neighbour replies.
 //!
-//! Each request adds the VIP to the neighbour's table and costs a router's CPU time. So one neighbour gets a burst, and the rest
-//! at a slow pace.
+//! Each request adds the VIP to the neighbour's table and costs a router's CPU time. So one
+//! neighbour gets a burst, and the rest at a slow pace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -15,13 +15,19 @@ use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 
 /// The wait for a reply after each request. The last request follows the last announcement.
-const WAITS: [Duration; 4] =
-    [Duration::from_millis(250), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(1)];
+const WAITS: [Duration; 4] = [
+    Duration::from_millis(250),
+    Duration::from_secs(1),
+    Duration::from_secs(2),
+    Duration::from_secs(1),
+];
 
-/// Number of requests that go to the known MAC address. The others go to all hosts, as the neighbour may have another by now.
+/// Number of requests that go to the known MAC address. The others go to all hosts, as the
+/// neighbour may have another by now.
 const UNICAST: usize = 2;
 
-/// The number of requests that one neighbour gets at once. Linux keeps a new entry for 5 s and has room for 1,024.
+/// The number of requests that one neighbour gets at once. Linux keeps a new entry for 5 s and has
+/// room for 1,024.
 const BURST: u32 = 128;
 /// The time between two requests to one neighbour after the first [`BURST`].
 const GAP: Duration = Duration::from_millis(10);
@@ -49,7 +55,8 @@ pub struct Requests {
     queue: BTreeSet<(Instant, Pair)>,
     /// When each neighbour would have had all its requests at the slow pace.
     busy_until: BTreeMap<IpAddr, Instant>,
-    /// The requests that each neighbour got in the last second. Its replies count towards the limit of its own switch port.
+    /// The requests that each neighbour got in the last second. Its replies count towards the limit
+    /// of its own switch port.
     recent: BTreeMap<IpAddr, Window>,
 }
 
@@ -79,7 +86,8 @@ impl Requests {
         self.pending.insert(pair, pending);
     }
 
-    /// Handles a neighbour's reply, and returns whether a request awaited it. A reply before the first request does not count.
+    /// Handles a neighbour's reply, and returns whether a request awaited it. A reply before the
+    /// first request does not count.
     pub fn answered(&mut self, pair: Pair) -> bool {
         let is_awaited = self.pending.get(&pair).is_some_and(|pending| pending.sent > 0);
         if is_awaited {
@@ -102,7 +110,8 @@ impl Requests {
         }
     }
 
-    /// Removes the first request that is due and whose neighbour has room. The requests before it get a later turn.
+    /// Removes the first request that is due and whose neighbour has room. The requests before it
+    /// get a later turn.
     fn take_due(&mut self, now: Instant, rate: u32) -> Option<(Pair, Pending)> {
         loop {
             let (_, pair) = *self.queue.first().filter(|(due, _)| *due <= now)?;
@@ -168,8 +177,12 @@ mod tests {
         let pair = pair(1, 1);
         let mac = Some(MacAddr([2; 6]));
         requests.ask(Instant::ZERO, pair, mac);
-        let sent = [(0, mac), (250, mac), (1_250, None), (3_250, None)].map(|(at, mac)| (at, Due::Request(pair, mac)));
-        assert_eq!(run(&mut requests, false), [&sent[..], &[(4_250, Due::Unanswered(pair))]].concat());
+        let sent = [(0, mac), (250, mac), (1_250, None), (3_250, None)]
+            .map(|(at, mac)| (at, Due::Request(pair, mac)));
+        assert_eq!(
+            run(&mut requests, false),
+            [&sent[..], &[(4_250, Due::Unanswered(pair))]].concat()
+        );
     }
 
     #[test]

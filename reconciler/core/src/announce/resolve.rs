@@ -1,7 +1,9 @@
-//! Checks that the VIPs of other nodes resolve to their owners' MAC addresses, by asking for them as a client would.
+//! Checks that the VIPs of other nodes resolve to their owners' MAC addresses, by asking for them
+//! as a client would.
 //!
-//! A node asks for a VIP soon after a change and every 30 s after that, with a few requests a second for all VIPs
-//! together. One wrong answer proves nothing, because a hand-over may be in progress or a frame lost. Three in a row do.
+//! A node asks for a VIP soon after a change and every 30 s after that, with a few requests a
+//! second for all VIPs together. One wrong answer proves nothing, because a hand-over may be in
+//! progress or a frame lost. Three in a row do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -83,7 +85,8 @@ impl Resolver {
 
     /// Replaces the VIPs to check. Unchanged ones keep their state.
     pub fn set(&mut self, now: Instant, wanted: BTreeMap<Vip, Expected>) {
-        let gone: Vec<Vip> = self.watched.keys().filter(|vip| !wanted.contains_key(vip)).copied().collect();
+        let gone: Vec<Vip> =
+            self.watched.keys().filter(|vip| !wanted.contains_key(vip)).copied().collect();
         for vip in gone {
             self.forget(vip);
         }
@@ -94,8 +97,14 @@ impl Resolver {
             self.forget(vip);
             let due = now + SETTLE;
             self.requests.insert((due, vip));
-            let watch =
-                Watch { expected, due, awaiting: false, owner_answered: false, other_answered: None, misses: 0 };
+            let watch = Watch {
+                expected,
+                due,
+                awaiting: false,
+                owner_answered: false,
+                other_answered: None,
+                misses: 0,
+            };
             self.watched.insert(vip, watch);
         }
     }
@@ -116,7 +125,10 @@ impl Resolver {
     /// Handles a claim.
     pub fn received(&mut self, claim: &Claim) {
         let Some(watch) = self.watched.get_mut(&claim.vip) else { return };
-        if !watch.awaiting || claim.iface != watch.expected.iface || claim.kind != ClaimKind::Answered {
+        if !watch.awaiting
+            || claim.iface != watch.expected.iface
+            || claim.kind != ClaimKind::Answered
+        {
             return;
         }
         if watch.expected.macs.contains(&claim.mac.0) {
@@ -228,7 +240,9 @@ mod tests {
         answers: impl Fn(Vip) -> Vec<(MacAddr, ClaimKind)>,
     ) -> Vec<(u64, Vip)> {
         let mut asked = Vec::new();
-        while let Some(now) = resolver.next_deadline().filter(|at| *at <= Instant::from_micros(seconds * 1_000_000)) {
+        while let Some(now) =
+            resolver.next_deadline().filter(|at| *at <= Instant::from_micros(seconds * 1_000_000))
+        {
             for (iface, vip) in resolver.poll(now, usize::MAX) {
                 asked.push((now.as_micros() / 1_000, vip));
                 for (mac, kind) in answers(vip) {
@@ -282,7 +296,9 @@ mod tests {
     #[test]
     fn announcements_are_not_answers() {
         let mut resolver = watching([7]);
-        run(&mut resolver, 4, |_| vec![(OTHER, ClaimKind::Announced), (OWNER, ClaimKind::Announced)]);
+        run(&mut resolver, 4, |_| {
+            vec![(OTHER, ClaimKind::Announced), (OWNER, ClaimKind::Announced)]
+        });
         assert_eq!(contradictions(&resolver), [(vip(7), Contradiction::Silence)]);
     }
 
@@ -300,7 +316,8 @@ mod tests {
     #[test]
     fn small_batch_counts_for_a_whole_second() {
         let mut resolver = watching([0]);
-        resolver.set(Instant::from_micros(100_000), (0..20).map(|n| (vip(n), expected())).collect());
+        resolver
+            .set(Instant::from_micros(100_000), (0..20).map(|n| (vip(n), expected())).collect());
         let asked = run(&mut resolver, 30, |_| vec![(OWNER, ClaimKind::Answered)]);
         assert_eq!(asked.len(), 20);
         assert!(asked.windows(11).all(|some| some[10].0 - some[0].0 >= 1_000), "{asked:?}");
@@ -309,7 +326,9 @@ mod tests {
     #[test]
     fn questions_go_out_in_due_order() {
         let mut resolver = Resolver::new(1);
-        let set = |vips: &[u8]| -> BTreeMap<Vip, Expected> { vips.iter().map(|n| (vip(*n), expected())).collect() };
+        let set = |vips: &[u8]| -> BTreeMap<Vip, Expected> {
+            vips.iter().map(|n| (vip(*n), expected())).collect()
+        };
         resolver.set(Instant::ZERO, set(&[8, 9]));
         resolver.set(Instant::from_micros(500_000), set(&[7, 8, 9]));
         let asked = run(&mut resolver, 10, |_| vec![(OWNER, ClaimKind::Answered)]);
@@ -326,6 +345,9 @@ mod tests {
         let moved = Expected { macs: vec![OTHER.0], ..expected() };
         resolver.set(Instant::from_micros(5_000_000), [(vip(7), moved)].into());
         assert_eq!(contradictions(&resolver), []);
-        assert_eq!(run(&mut resolver, 30, |_| vec![(OTHER, ClaimKind::Answered)]), [(6_000, vip(7))]);
+        assert_eq!(
+            run(&mut resolver, 30, |_| vec![(OTHER, ClaimKind::Answered)]),
+            [(6_000, vip(7))]
+        );
     }
 }

@@ -1,8 +1,10 @@
-//! Replies to ARP requests and neighbour solicitations where the kernel sends none: with `attach: loopback` and `none`,
-//! and for VIPs with a virtual MAC address. This file does not check the lease, because the fence drops replies without one.
+//! Replies to ARP requests and neighbour solicitations where the kernel sends none: with
+//! `attach: loopback` and `none`, and for VIPs with a virtual MAC address. This file does not check
+//! the lease, because the fence drops replies without one.
 //!
-//! A reply goes to the host that asked and to no group, so no request can make this node send to many. The exception is
-//! duplicate address detection, whose answer goes to all nodes (RFC 4861, section 7.2.4).
+//! A reply goes to the host that asked and to no group, so no request can make this node send to
+//! many. The exception is duplicate address detection, whose answer goes to all nodes (RFC 4861,
+//! section 7.2.4).
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -16,26 +18,39 @@ use crate::wire::ndp::{self, ALL_NODES, Solicitation, multicast_mac};
 pub fn asked_for(frame: &Frame) -> Option<Vip> {
     match &frame.body {
         Body::Arp(repr) => Vip::new(repr.target_ip.into()).ok(),
-        Body::Ndp(ndp::Repr::Solicitation(solicitation)) => Vip::new(solicitation.target.into()).ok(),
+        Body::Ndp(ndp::Repr::Solicitation(solicitation)) => {
+            Vip::new(solicitation.target.into()).ok()
+        }
         Body::Ndp(ndp::Repr::Advertisement(_)) | Body::Echo(_) => None,
     }
 }
 
 /// The reply to a frame, if that asks this interface for a VIP that the node holds.
-pub fn answer(received: &Frame, port: &LocalInterface, holds: impl Fn(Vip) -> bool) -> Option<Frame> {
+pub fn answer(
+    received: &Frame,
+    port: &LocalInterface,
+    holds: impl Fn(Vip) -> bool,
+) -> Option<Frame> {
     let for_us = received.destination == port.mac || received.destination.is_multicast();
     if !for_us || received.source == port.mac {
         return None;
     }
     match &received.body {
         Body::Arp(repr) => answer_arp(repr, port, holds),
-        Body::Ndp(ndp::Repr::Solicitation(solicitation)) => answer_solicitation(received, solicitation, port, holds),
+        Body::Ndp(ndp::Repr::Solicitation(solicitation)) => {
+            answer_solicitation(received, solicitation, port, holds)
+        }
         Body::Ndp(ndp::Repr::Advertisement(_)) | Body::Echo(_) => None,
     }
 }
 
-/// RFC 826, "Packet Reception". A probe, from 0.0.0.0, gets a reply like any request (RFC 5227, section 2.4, case (a)).
-fn answer_arp(asked: &arp::Repr, port: &LocalInterface, holds: impl Fn(Vip) -> bool) -> Option<Frame> {
+/// RFC 826, "Packet Reception". A probe, from 0.0.0.0, gets a reply like any request (RFC 5227,
+/// section 2.4, case (a)).
+fn answer_arp(
+    asked: &arp::Repr,
+    port: &LocalInterface,
+    holds: impl Fn(Vip) -> bool,
+) -> Option<Frame> {
     let vip = Vip::new(IpAddr::V4(asked.target_ip)).ok()?;
     // A request from the VIP itself is a claim.
     let asks = asked.operation == Operation::Request && asked.sender_ip != asked.target_ip;
@@ -52,8 +67,9 @@ fn answer_arp(asked: &arp::Repr, port: &LocalInterface, holds: impl Fn(Vip) -> b
     Some(port.arp(asked.sender_mac, reply))
 }
 
-/// RFC 4861, section 7.2.4: a solicited advertisement to the host that asked, or an unsolicited one to all nodes if the
-/// solicitation came from ::. Override is set, as no other node has the VIP, and the link-layer address is always included.
+/// RFC 4861, section 7.2.4: a solicited advertisement to the host that asked, or an unsolicited one
+/// to all nodes if the solicitation came from ::. Override is set, as no other node has the VIP,
+/// and the link-layer address is always included.
 fn answer_solicitation(
     received: &Frame,
     asked: &Solicitation,
@@ -65,7 +81,9 @@ fn answer_solicitation(
         return None;
     }
     if asked.source == Ipv6Addr::UNSPECIFIED {
-        return Some(port.ndp(multicast_mac(ALL_NODES), port.advertisement(asked.target, ALL_NODES, false)));
+        return Some(
+            port.ndp(multicast_mac(ALL_NODES), port.advertisement(asked.target, ALL_NODES, false)),
+        );
     }
     let mac = asked.source_mac.unwrap_or(received.source);
     if !mac.is_unicast() {
@@ -113,8 +131,18 @@ mod tests {
         Frame { destination, source: CLIENT, body: Body::Arp(repr) }
     }
 
-    fn solicitation(source: &str, destination: Ipv6Addr, mac: MacAddr, source_mac: Option<MacAddr>) -> Frame {
-        let it = Solicitation { source: source.parse().unwrap(), destination, target: vip6(), source_mac };
+    fn solicitation(
+        source: &str,
+        destination: Ipv6Addr,
+        mac: MacAddr,
+        source_mac: Option<MacAddr>,
+    ) -> Frame {
+        let it = Solicitation {
+            source: source.parse().unwrap(),
+            destination,
+            target: vip6(),
+            source_mac,
+        };
         Frame { destination: mac, source: CLIENT, body: Body::Ndp(ndp::Repr::Solicitation(it)) }
     }
 
@@ -129,12 +157,22 @@ mod tests {
         let lines = [
             ("plain request", reply_to(&request(client, VIP4, MacAddr::BROADCAST))),
             ("unicast request", reply_to(&request(client, VIP4, port().mac))),
-            ("probe from 0.0.0.0", reply_to(&request(Ipv4Addr::UNSPECIFIED, VIP4, MacAddr::BROADCAST))),
-            ("solicitation", reply_to(&solicitation("fe80::c", group, multicast_mac(group), Some(CLIENT)))),
+            (
+                "probe from 0.0.0.0",
+                reply_to(&request(Ipv4Addr::UNSPECIFIED, VIP4, MacAddr::BROADCAST)),
+            ),
+            (
+                "solicitation",
+                reply_to(&solicitation("fe80::c", group, multicast_mac(group), Some(CLIENT))),
+            ),
             ("from ::", reply_to(&solicitation("::", group, multicast_mac(group), None))),
-            ("unicast from a global address", reply_to(&solicitation("fd99::c", vip6(), port().mac, None))),
+            (
+                "unicast from a global address",
+                reply_to(&solicitation("fd99::c", vip6(), port().mac, None)),
+            ),
         ];
-        let text: Vec<String> = lines.iter().map(|(name, line)| format!("{name}: {line}")).collect();
+        let text: Vec<String> =
+            lines.iter().map(|(name, line)| format!("{name}: {line}")).collect();
         insta::assert_snapshot!(text.join("\n"), @"
         plain request: 02:00:00:00:00:0a > 02:00:00:00:00:0c arp 10.99.0.100 is-at 02:00:00:00:00:0a, for 10.99.0.200
         unicast request: 02:00:00:00:00:0a > 02:00:00:00:00:0c arp 10.99.0.100 is-at 02:00:00:00:00:0a, for 10.99.0.200
@@ -162,14 +200,23 @@ mod tests {
         own.source = port().mac;
         for (why, frame) in [
             ("not held", request(client, Ipv4Addr::new(10, 99, 0, 101), MacAddr::BROADCAST)),
-            ("an address that cannot be a VIP", request(client, Ipv4Addr::BROADCAST, MacAddr::BROADCAST)),
+            (
+                "an address that cannot be a VIP",
+                request(client, Ipv4Addr::BROADCAST, MacAddr::BROADCAST),
+            ),
             ("a claim", request(VIP4, VIP4, MacAddr::BROADCAST)),
             ("flooded by a switch, meant for another", request(client, VIP4, elsewhere)),
             ("an answer", reply),
             ("a broadcast sender", broadcaster),
             ("our own frame", own),
-            ("a solicitation from the VIP", solicitation("fd99::100", group, multicast_mac(group), Some(CLIENT))),
-            ("a source that is a group", solicitation("fd99::c", vip6(), port().mac, Some(MacAddr::BROADCAST))),
+            (
+                "a solicitation from the VIP",
+                solicitation("fd99::100", group, multicast_mac(group), Some(CLIENT)),
+            ),
+            (
+                "a source that is a group",
+                solicitation("fd99::c", vip6(), port().mac, Some(MacAddr::BROADCAST)),
+            ),
         ] {
             assert_eq!(answer(&frame, &port(), held), None, "{why}");
         }

@@ -1,7 +1,7 @@
 //! Checks whether routers send the packets of a VIP to its new owner.
 //!
-//! A router sends an ARP reply to whoever asks, but an echo reply by its table. So each try has two echo requests: one from the VIP,
-//! and one from an own address in the same subnet.
+//! A router sends an ARP reply to whoever asks, but an echo reply by its table. So each try has two
+//! echo requests: one from the VIP, and one from an own address in the same subnet.
 //!
 //! | reply to the VIP | reply to the own address | result |
 //! | --- | --- | --- |
@@ -9,7 +9,8 @@
 //! | is missing | arrives | A miss. After three the router lags. |
 //! | is missing | is missing | After three such tries the answer cannot be known. |
 //!
-//! One try runs at a time, so that a router which limits its replies is not taken for one that lags.
+//! One try runs at a time, so that a router which limits its replies is not taken for one that
+//! lags.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +28,8 @@ const SETTLE: Duration = Duration::from_millis(200);
 const PAUSE: Duration = Duration::from_millis(100);
 /// How long a try waits for replies. Frames may wait 100 ms in the socket.
 const REPLY_TIMEOUT: Duration = Duration::from_millis(300);
-/// The minimum time until the next try after a miss. While a router lags, the time is a quarter of the lag so far.
+/// The minimum time until the next try after a miss. While a router lags, the time is a quarter of
+/// the lag so far.
 const MIN_RETRY: Duration = Duration::from_millis(700);
 /// The maximum time until the next try after a miss.
 const MAX_RETRY: Duration = Duration::from_secs(30);
@@ -83,14 +85,16 @@ struct Running {
 #[derive(Debug, Default)]
 pub struct RouterChecks {
     checks: BTreeMap<Pair, Check>,
-    /// Checks that have begun and await a result. They go before the thousands that may not have begun.
+    /// Checks that have begun and await a result. They go before the thousands that may not have
+    /// begun.
     urgent: BTreeSet<(Instant, Pair)>,
     /// Checks that have not begun, or whose router is known to lag.
     background: BTreeSet<(Instant, Pair)>,
     running: Option<Running>,
     /// The next try begins no earlier than this.
     free_at: Instant,
-    /// The MAC address of each router. The key is the router's address and this node's address in the same subnet.
+    /// The MAC address of each router. The key is the router's address and this node's address in
+    /// the same subnet.
     macs: BTreeMap<(IpAddr, IpAddr), MacAddr>,
     lags: BTreeMap<Pair, Lag>,
 }
@@ -124,10 +128,13 @@ impl RouterChecks {
         }
     }
 
-    /// Learns a router's MAC address from its reply to `asker`, which is a VIP or one of the node's own addresses.
+    /// Learns a router's MAC address from its reply to `asker`, which is a VIP or one of the node's
+    /// own addresses.
     pub fn resolved(&mut self, neighbour: IpAddr, mac: MacAddr, asker: IpAddr) {
         let of_vip = Vip::new(asker).ok().and_then(|vip| self.checks.get(&(vip, neighbour)));
-        if let Some(own) = of_vip.or_else(|| self.running_for(neighbour, asker)).map(|check| check.own) {
+        if let Some(own) =
+            of_vip.or_else(|| self.running_for(neighbour, asker)).map(|check| check.own)
+        {
             self.macs.insert((neighbour, own), mac);
         }
     }
@@ -192,7 +199,8 @@ impl RouterChecks {
         }
         let has_lag = check.misses >= TRIES;
         let silences = check.silences;
-        let wait = if has_lag { (now.since(since) / 4).clamp(MIN_RETRY, MAX_RETRY) } else { MIN_RETRY };
+        let wait =
+            if has_lag { (now.since(since) / 4).clamp(MIN_RETRY, MAX_RETRY) } else { MIN_RETRY };
         check.due = if is_miss { now + wait } else { now };
         let queue = if has_lag { &mut self.background } else { &mut self.urgent };
         queue.insert((check.due, pair));
@@ -201,7 +209,10 @@ impl RouterChecks {
             self.macs.remove(&(router, own));
         } else if silences > TRIES {
             // The router ignores echo requests, so its other checks cannot succeed either.
-            let of_router = self.checks.iter().filter(|((_, other), check)| *other == router && check.own == own);
+            let of_router = self
+                .checks
+                .iter()
+                .filter(|((_, other), check)| *other == router && check.own == own);
             let alike: Vec<Pair> = of_router.map(|(pair, _)| *pair).collect();
             for pair in alike {
                 self.end(pair);
@@ -253,7 +264,8 @@ mod tests {
         checks
     }
 
-    /// Runs until this second, with a router that answers echoes from the VIP and from the own address, or not. Returns the tries.
+    /// Runs until this second, with a router that answers echoes from the VIP and from the own
+    /// address, or not. Returns the tries.
     fn run(checks: &mut RouterChecks, seconds: u64, [follows, answers]: [bool; 2]) -> Vec<Try> {
         let mut tries = Vec::new();
         while checks.next_deadline() < Instant::ZERO + Duration::from_secs(seconds) {
@@ -264,7 +276,10 @@ mod tests {
                 checks.resolved(ROUTER, MacAddr([2; 6]), OWN);
                 continue;
             }
-            for (_, to) in [(follows, one.pair.0.address()), (answers, OWN)].into_iter().filter(|(sends, _)| *sends) {
+            for (_, to) in [(follows, one.pair.0.address()), (answers, OWN)]
+                .into_iter()
+                .filter(|(sends, _)| *sends)
+            {
                 checks.replied(now, ROUTER, to);
             }
         }
@@ -283,7 +298,10 @@ mod tests {
         let mut checks = checks(1);
         let tries = run(&mut checks, 4, [false, true]);
         assert!(tries.last().is_some_and(|last| last.corrects));
-        assert_eq!(checks.lags().values().collect::<Vec<_>>(), [&Lag { since: Instant::ZERO, until: None }]);
+        assert_eq!(
+            checks.lags().values().collect::<Vec<_>>(),
+            [&Lag { since: Instant::ZERO, until: None }]
+        );
         run(&mut checks, 6, [true, true]);
         assert!(checks.lags().values().all(|lag| lag.until.is_some()) && checks.lags().len() == 1);
         assert_eq!(checks.next_deadline(), Instant::NEVER);

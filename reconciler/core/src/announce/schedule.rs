@@ -1,17 +1,21 @@
 //! Decides when each VIP is announced, and keeps the rate limits of each interface.
 //!
-//! - An IPv4 VIP is announced four times: at once, and 0.1, 1.1 and 3 s later, each time as ARP request and as ARP reply.
-//! - An IPv6 VIP is announced three times, a second apart (RFC 4861, section 7.2.6: MAX_NEIGHBOR_ADVERTISEMENT and
-//!   RetransTimer).
+//! - An IPv4 VIP is announced four times: at once, and 0.1, 1.1 and 3 s later, each time as ARP
+//!   request and as ARP reply.
+//! - An IPv6 VIP is announced three times, a second apart (RFC 4861, section 7.2.6:
+//!   MAX_NEIGHBOR_ADVERTISEMENT and RetransTimer).
 //! - The first round goes out in one batch, as far as the limit allows.
 //! - Near the limit, its ARP replies wait for the probes of other VIPs.
-//! - Later rounds are evenly spaced and stay below the rate for refreshes. If many VIPs would take too long, later rounds
-//!   alternate between the two forms.
-//! - The limit counts every frame that this node sends on an interface in any second, also those of other parts
-//!   ([`Schedule::sent`]). Switches with ARP inspection shut down a port that exceeds theirs.
-//! - An interface with at most three IPv4 VIPs also has a *quiet limit* for ARP, so that it passes such a switch without any setting.
-//!   First announcements and probes never wait for the quiet limit. Two or three VIPs alternate between the two forms.
-//! - At rest, an interface sends one frame in 30 s, for each VIP in turn. It keeps the MAC address in the switches' tables.
+//! - Later rounds are evenly spaced and stay below the rate for refreshes. If many VIPs would take
+//!   too long, later rounds alternate between the two forms.
+//! - The limit counts every frame that this node sends on an interface in any second, also those of
+//!   other parts ([`Schedule::sent`]). Switches with ARP inspection shut down a port that exceeds
+//!   theirs.
+//! - An interface with at most three IPv4 VIPs also has a *quiet limit* for ARP, so that it passes
+//!   such a switch without any setting. First announcements and probes never wait for the quiet
+//!   limit. Two or three VIPs alternate between the two forms.
+//! - At rest, an interface sends one frame in 30 s, for each VIP in turn. It keeps the MAC address
+//!   in the switches' tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -43,8 +47,8 @@ pub struct Announcement {
     pub form: Form,
 }
 
-/// Longest silence of an interface. Switches forget a MAC address after 300 s by default (IEEE 802.1Q, section 8.8.3), some
-/// sooner.
+/// Longest silence of an interface. Switches forget a MAC address after 300 s by default (IEEE
+/// 802.1Q, section 8.8.3), some sooner.
 pub const REST: Duration = Duration::from_secs(30);
 
 /// If all waiting frames in both forms take longer than this, later rounds have one form.
@@ -78,9 +82,11 @@ const V4: [Step; 6] = [
     step(3_000, Form::Reply),
 ];
 /// The later rounds if there are too many VIPs for both forms.
-const V4_LEAN: [Step; 3] = [step(100, Form::Request), step(1_100, Form::Reply), step(3_000, Form::Request)];
+const V4_LEAN: [Step; 3] =
+    [step(100, Form::Request), step(1_100, Form::Reply), step(3_000, Form::Request)];
 /// The later rounds of two or three VIPs, whose first round is a request only.
-const V4_FEW: [Step; 3] = [step(100, Form::Reply), step(1_100, Form::Request), step(3_000, Form::Reply)];
+const V4_FEW: [Step; 3] =
+    [step(100, Form::Reply), step(1_100, Form::Request), step(3_000, Form::Reply)];
 const V6: [Step; 2] = [step(1_000, Form::Request), step(2_000, Form::Request)];
 
 /// Remaining rounds of a VIP.
@@ -131,19 +137,34 @@ struct Lane {
 }
 
 impl Schedule {
-    /// At most `rate` frames in any second on an interface, and fewer than `refresh` of them in later rounds.
+    /// At most `rate` frames in any second on an interface, and fewer than `refresh` of them in
+    /// later rounds.
     pub fn new(rate: u32, refresh: u32) -> Self {
-        // The quiet limit leaves room for the first announcement of each VIP. A higher `refresh` shows that the switch allows more.
+        // The quiet limit leaves room for the first announcement of each VIP. A higher `refresh`
+        // shows that the switch allows more.
         let inspection_limit = refresh.max(INSPECTION_LIMIT) as usize - 1 - FEW;
         // Later rounds leave half of the limit to first announcements.
         let refresh = refresh.min(rate / 2);
-        // 5% above even spacing, so that frames that leave some milliseconds late do not exceed the rate.
-        let spacing = Duration::from_micros(1_050_000 / u64::from(refresh.saturating_sub(1).max(1)));
-        Self { rate: rate.max(1) as usize, inspection_limit, spacing, lanes: BTreeMap::new(), begun: Vec::new() }
+        // 5% above even spacing, so that frames that leave some milliseconds late do not exceed the
+        // rate.
+        let spacing =
+            Duration::from_micros(1_050_000 / u64::from(refresh.saturating_sub(1).max(1)));
+        Self {
+            rate: rate.max(1) as usize,
+            inspection_limit,
+            spacing,
+            lanes: BTreeMap::new(),
+            begun: Vec::new(),
+        }
     }
 
     /// Schedules all rounds for VIPs that the node has acquired on this interface.
-    pub fn acquired(&mut self, now: Instant, iface: &InterfaceName, vips: impl IntoIterator<Item = Vip>) {
+    pub fn acquired(
+        &mut self,
+        now: Instant,
+        iface: &InterfaceName,
+        vips: impl IntoIterator<Item = Vip>,
+    ) {
         let lane = self.lanes.entry(iface.clone()).or_default();
         if lane.held.is_empty() {
             lane.last_sent = now;
@@ -162,12 +183,14 @@ impl Schedule {
     /// Repeats all rounds for those of these VIPs that are held, after a conflict or a partition.
     pub fn repeat(&mut self, now: Instant, vips: &[Vip]) {
         for lane in self.lanes.values_mut() {
-            let held: Vec<Vip> = vips.iter().copied().filter(|vip| lane.held.contains_key(vip)).collect();
+            let held: Vec<Vip> =
+                vips.iter().copied().filter(|vip| lane.held.contains_key(vip)).collect();
             lane.start(now, &held, self.spacing);
         }
     }
 
-    /// Repeats all rounds for all VIPs on this interface, after its link returned or its MAC address changed.
+    /// Repeats all rounds for all VIPs on this interface, after its link returned or its MAC
+    /// address changed.
     pub fn repeat_on(&mut self, now: Instant, iface: &InterfaceName) {
         if let Some(lane) = self.lanes.get_mut(iface) {
             let held: Vec<Vip> = lane.held.keys().copied().collect();
@@ -184,7 +207,8 @@ impl Schedule {
         }
     }
 
-    /// Counts another frame that this node sent on an interface. It leaves that much less room for announcements.
+    /// Counts another frame that this node sent on an interface. It leaves that much less room for
+    /// announcements.
     pub fn sent(&mut self, now: Instant, iface: &InterfaceName) {
         if !self.lanes.contains_key(iface) {
             self.lanes.insert(iface.clone(), Lane::default());
@@ -194,7 +218,8 @@ impl Schedule {
         }
     }
 
-    /// Counts a frame that is no reply. Replies do not count towards the quiet limit, or busy clients could silence the node.
+    /// Counts a frame that is no reply. Replies do not count towards the quiet limit, or busy
+    /// clients could silence the node.
     pub fn count_unsolicited(&mut self, now: Instant, iface: &InterfaceName, frame: &Frame) {
         self.sent(now, iface);
         if let (Some(lane), Body::Arp(_)) = (self.lanes.get_mut(iface), &frame.body) {
@@ -209,7 +234,10 @@ impl Schedule {
 
     /// The rate, or the interface's quiet limit if that is lower.
     pub fn lowest_limit_on(&self, iface: &InterfaceName) -> usize {
-        self.lanes.get(iface).map_or(self.inspection_limit, |lane| lane.arp_limit(self.inspection_limit)).min(self.rate)
+        self.lanes
+            .get(iface)
+            .map_or(self.inspection_limit, |lane| lane.arp_limit(self.inspection_limit))
+            .min(self.rate)
     }
 
     /// Number of frames that may still leave now on this interface.
@@ -219,7 +247,9 @@ impl Schedule {
 
     /// Number of ARP frames that the quiet limit still allows now on this interface.
     pub fn inspection_room_on(&mut self, now: Instant, iface: &InterfaceName) -> usize {
-        self.lanes.get_mut(iface).map_or(self.inspection_limit, |lane| lane.inspection_room(now, self.inspection_limit))
+        self.lanes
+            .get_mut(iface)
+            .map_or(self.inspection_limit, |lane| lane.inspection_room(now, self.inspection_limit))
     }
 
     /// Number of ARP frames that the quiet limit still allows now on each interface.
@@ -231,7 +261,8 @@ impl Schedule {
             .unwrap_or(self.inspection_limit)
     }
 
-    /// The earliest time with room below the quiet limit on each interface. A past instant means now.
+    /// The earliest time with room below the quiet limit on each interface. A past instant means
+    /// now.
     pub fn has_inspection_room_at(&self) -> Instant {
         self.lanes
             .values()
@@ -240,21 +271,27 @@ impl Schedule {
             .unwrap_or(Instant::ZERO)
     }
 
-    /// Lets probes go before ARP replies on interfaces near their limit. Call this before [`Schedule::poll`]. `are_probing` reports
-    /// whether probes delay any VIP's start.
+    /// Lets probes go before ARP replies on interfaces near their limit. Call this before
+    /// [`Schedule::poll`]. `are_probing` reports whether probes delay any VIP's start.
     pub fn yield_to_probes(&mut self, are_probing: impl Fn() -> bool) {
         for lane in self.lanes.values_mut() {
-            lane.yields = !lane.urgent.is_empty() && lane.window.frames() * 2 > self.rate && are_probing();
+            lane.yields =
+                !lane.urgent.is_empty() && lane.window.frames() * 2 > self.rate && are_probing();
         }
     }
 
     /// Number of frames that may still leave now on each interface.
     pub fn room(&mut self, now: Instant) -> usize {
-        self.lanes.values_mut().map(|lane| lane.window.room(now, self.rate)).min().unwrap_or(self.rate)
+        self.lanes
+            .values_mut()
+            .map(|lane| lane.window.room(now, self.rate))
+            .min()
+            .unwrap_or(self.rate)
     }
 
-    /// Number of frames that may leave now on each interface and delay no first announcement. Half of the limit stays free, or
-    /// more if that is too little for those of the `served` VIPs that are not acquired yet.
+    /// Number of frames that may leave now on each interface and delay no first announcement. Half
+    /// of the limit stays free, or more if that is too little for those of the `served` VIPs that
+    /// are not acquired yet.
     pub fn spare_room(&mut self, now: Instant, served: usize) -> usize {
         if self.lanes.values().any(|lane| !lane.urgent.is_empty()) {
             return 0;
@@ -270,16 +307,25 @@ impl Schedule {
 
     /// The earliest time with room on each interface. A past instant means now.
     pub fn has_room_at(&self) -> Instant {
-        self.lanes.values().map(|lane| lane.window.has_room_at(self.rate)).max().unwrap_or(Instant::ZERO)
+        self.lanes
+            .values()
+            .map(|lane| lane.window.has_room_at(self.rate))
+            .max()
+            .unwrap_or(Instant::ZERO)
     }
 
     /// Announcements that are due, first rounds first. One call returns all of them up to the rate.
     pub fn poll(&mut self, now: Instant) -> Vec<Announcement> {
         let mut due: Vec<Announcement> = Vec::new();
         for (iface, lane) in &mut self.lanes {
-            due.extend(lane.first_round(now, self.rate).into_iter().map(|(form, vip)| announcement(iface, vip, form)));
+            due.extend(
+                lane.first_round(now, self.rate)
+                    .into_iter()
+                    .map(|(form, vip)| announcement(iface, vip, form)),
+            );
         }
-        self.begun = due.iter().filter(|frame| frame.form == Form::Request).map(|frame| frame.vip).collect();
+        self.begun =
+            due.iter().filter(|frame| frame.form == Form::Request).map(|frame| frame.vip).collect();
         for (iface, lane) in &mut self.lanes {
             if lane.inspection_room(now, self.inspection_limit) == 0 {
                 continue;
@@ -300,7 +346,8 @@ fn announcement(iface: &InterfaceName, vip: Vip, form: Form) -> Announcement {
     Announcement { iface: iface.clone(), vip, form }
 }
 
-/// Whether this number of IPv4 VIPs has a quiet limit, and both forms in each round would use it up.
+/// Whether this number of IPv4 VIPs has a quiet limit, and both forms in each round would use it
+/// up.
 fn alternates(ipv4_vips: usize) -> bool {
     (2..=FEW).contains(&ipv4_vips)
 }
@@ -310,10 +357,13 @@ impl Lane {
         for &vip in vips {
             self.forget(vip);
         }
-        let both: usize = vips.iter().map(|vip| if vip.is_ipv4() { V4.len() } else { V6.len() }).sum();
-        let lean = spacing.saturating_mul(u32::try_from(self.waiting + both).unwrap_or(u32::MAX)) > MAX_BACKLOG;
+        let both: usize =
+            vips.iter().map(|vip| if vip.is_ipv4() { V4.len() } else { V6.len() }).sum();
+        let lean = spacing.saturating_mul(u32::try_from(self.waiting + both).unwrap_or(u32::MAX))
+            > MAX_BACKLOG;
         let alternated = alternates(self.held_ipv4);
-        let alternates = alternates(self.held_ipv4 + vips.iter().filter(|vip| vip.is_ipv4()).count());
+        let alternates =
+            alternates(self.held_ipv4 + vips.iter().filter(|vip| vip.is_ipv4()).count());
         if alternated && !alternates {
             // The first VIPs of a large takeover get both forms too.
             let unsent: Vec<Vip> = self.urgent.iter().map(|(_, vip)| *vip).collect();
@@ -340,7 +390,10 @@ impl Lane {
             self.held_ipv4 += usize::from(vip.is_ipv4());
             self.queue_first_round(now, vip, alternates);
         }
-        debug_assert!(self.later.len() <= self.held.len(), "each held VIP has at most one next frame");
+        debug_assert!(
+            self.later.len() <= self.held.len(),
+            "each held VIP has at most one next frame"
+        );
     }
 
     fn queue_first_round(&mut self, now: Instant, vip: Vip, alternates: bool) {
@@ -434,7 +487,9 @@ impl Lane {
         if now < self.last_sent + REST {
             return None;
         }
-        let after = self.last_keepalive.and_then(|last| self.held.range((Excluded(last), Unbounded)).next());
+        let after = self
+            .last_keepalive
+            .and_then(|last| self.held.range((Excluded(last), Unbounded)).next());
         let (vip, _) = after.or_else(|| self.held.first_key_value())?;
         self.last_keepalive = Some(*vip);
         Some((Form::Request, *vip))
@@ -442,7 +497,10 @@ impl Lane {
 
     fn deadline(&self, rate: usize, inspection_limit: usize) -> Option<Instant> {
         if self.held.is_empty() {
-            debug_assert!(self.urgent.is_empty() && self.later.is_empty(), "only held VIPs are announced");
+            debug_assert!(
+                self.urgent.is_empty() && self.later.is_empty(),
+                "only held VIPs are announced"
+            );
             return None;
         }
         let mut due = self.last_sent + REST;
@@ -474,7 +532,9 @@ mod tests {
     }
 
     fn v4(count: u32) -> Vec<Vip> {
-        (1..=count).map(|n| Vip::new(std::net::Ipv4Addr::from(0x0a63_0000 + n).into()).unwrap()).collect()
+        (1..=count)
+            .map(|n| Vip::new(std::net::Ipv4Addr::from(0x0a63_0000 + n).into()).unwrap())
+            .collect()
     }
 
     fn vip(text: &str) -> Vip {
@@ -504,8 +564,10 @@ mod tests {
     fn ipv4_vip_is_announced_four_times() {
         let mut schedule = Schedule::new(10_000, 15);
         schedule.acquired(at(0), &eth0(), v4(1));
-        let sent: Vec<_> =
-            play(&mut schedule, at(20_000)).into_iter().map(|(when, frame)| (when, frame.form)).collect();
+        let sent: Vec<_> = play(&mut schedule, at(20_000))
+            .into_iter()
+            .map(|(when, frame)| (when, frame.form))
+            .collect();
         use Form::{Reply, Request};
         assert_eq!(
             sent,
@@ -526,9 +588,13 @@ mod tests {
     fn few_vips_alternate_between_forms() {
         let mut schedule = Schedule::new(10_000, 15);
         schedule.acquired(at(0), &eth0(), v4(3));
-        let sent = play(&mut schedule, at(20_000)).into_iter().filter(|(_, frame)| frame.vip == v4(1)[0]);
+        let sent =
+            play(&mut schedule, at(20_000)).into_iter().filter(|(_, frame)| frame.vip == v4(1)[0]);
         let sent: Vec<_> = sent.map(|(when, frame)| (when, frame.form)).collect();
-        assert_eq!(sent, [(0, Form::Request), (100, Form::Reply), (1_100, Form::Request), (3_000, Form::Reply)]);
+        assert_eq!(
+            sent,
+            [(0, Form::Request), (100, Form::Reply), (1_100, Form::Request), (3_000, Form::Reply)]
+        );
     }
 
     #[test]
@@ -559,13 +625,16 @@ mod tests {
         let mut schedule = Schedule::new(100, 15);
         schedule.acquired(at(0), &eth0(), v4(120));
         let first: Vec<_> = play(&mut schedule, at(2_100));
-        let count = |from: u64, to: u64| first.iter().filter(|(when, _)| (from..to).contains(when)).count();
+        let count =
+            |from: u64, to: u64| first.iter().filter(|(when, _)| (from..to).contains(when)).count();
         assert_eq!((count(0, 1), count(1_050, 1_051), count(2_100, 2_101)), (100, 100, 40 + 1));
-        let requests = first.iter().take(100).filter(|(_, frame)| frame.form == Form::Request).count();
+        let requests =
+            first.iter().take(100).filter(|(_, frame)| frame.form == Form::Request).count();
         assert_eq!(requests, 100, "each VIP is spoken for once before any is twice");
     }
 
-    /// Switches with ARP inspection count all frames: first and later rounds, and those of other parts.
+    /// Switches with ARP inspection count all frames: first and later rounds, and those of other
+    /// parts.
     #[test]
     fn no_second_exceeds_the_limit() {
         let mut schedule = Schedule::new(10, 15);
@@ -575,7 +644,8 @@ mod tests {
         schedule.acquired(at(0), &eth0(), v4(30));
         assert_eq!(schedule.room(at(0)), 6);
         let sent = play(&mut schedule, at(60_000));
-        let times: Vec<u64> = [0; 4].into_iter().chain(sent.iter().map(|(when, _)| *when)).collect();
+        let times: Vec<u64> =
+            [0; 4].into_iter().chain(sent.iter().map(|(when, _)| *when)).collect();
         let crowded = times.windows(11).find(|eleven| eleven[10] - eleven[0] < 1_000);
         assert_eq!(crowded, None);
         let mut firsts = BTreeMap::new();
@@ -601,7 +671,8 @@ mod tests {
             let sent = play(&mut schedule, at(120_000));
             let later: Vec<u64> = sent.iter().map(|(when, _)| *when).skip(2 * 167).collect();
             for (index, from) in later.iter().enumerate() {
-                let in_a_second = later[index..].iter().take_while(|when| **when < from + 1_000).count();
+                let in_a_second =
+                    later[index..].iter().take_while(|when| **when < from + 1_000).count();
                 assert!(in_a_second < 15, "{in_a_second} from {from} on");
             }
             for vip in v4(167) {
@@ -623,7 +694,9 @@ mod tests {
         schedule.acquired(at(0), &eth0(), v4(80));
         let sent = play(&mut schedule, at(60_000));
         for vip in v4(80) {
-            let forms = |form| sent.iter().filter(|(_, frame)| frame.vip == vip && frame.form == form).count();
+            let forms = |form| {
+                sent.iter().filter(|(_, frame)| frame.vip == vip && frame.form == form).count()
+            };
             assert!(forms(Form::Request) >= 4 && forms(Form::Reply) == 4, "{vip}");
         }
     }
@@ -693,6 +766,9 @@ mod tests {
             schedule.released(vip);
         }
         let lane = &schedule.lanes[&eth0()];
-        assert_eq!((lane.waiting, lane.later.len(), lane.urgent.len(), lane.held.len()), (0, 0, 0, 0));
+        assert_eq!(
+            (lane.waiting, lane.later.len(), lane.urgent.len(), lane.held.len()),
+            (0, 0, 0, 0)
+        );
     }
 }

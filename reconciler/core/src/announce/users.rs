@@ -1,7 +1,9 @@
-//! Remembers which neighbours have asked for each VIP, so that the next owner can update them directly.
+//! Remembers which neighbours have asked for each VIP, so that the next owner can update them
+//! directly.
 //!
-//! Only the owner sees unicast requests, and on most segments IPv6 solicitations. So it tells its peers, one of which is the next
-//! owner. An entry does not expire: a client with an open connection may never ask again.
+//! Only the owner sees unicast requests, and on most segments IPv6 solicitations. So it tells its
+//! peers, one of which is the next owner. An entry does not expire: a client with an open
+//! connection may never ask again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -42,7 +44,11 @@ pub struct Users {
 impl Users {
     /// Records that a neighbour asked for a VIP. If this node owns the VIP, it tells its peers.
     pub fn saw(&mut self, now: Instant, pair: Pair, mac: MacAddr, is_owner: bool) {
-        if self.entries.get(&pair).is_some_and(|(known, at)| *known == mac && now < *at + REFRESH_INTERVAL) {
+        if self
+            .entries
+            .get(&pair)
+            .is_some_and(|(known, at)| *known == mac && now < *at + REFRESH_INTERVAL)
+        {
             return;
         }
         self.insert(now, pair, mac);
@@ -101,11 +107,19 @@ impl Users {
     }
 
     /// Reads a peer's message. Returns the entries that are new to this node.
-    pub fn receive(&mut self, now: Instant, message: &[u8], declares: impl Fn(Vip) -> bool) -> Vec<(Pair, MacAddr)> {
+    pub fn receive(
+        &mut self,
+        now: Instant,
+        message: &[u8],
+        declares: impl Fn(Vip) -> bool,
+    ) -> Vec<(Pair, MacAddr)> {
         let mut rest = message;
         let mut new = Vec::new();
         while let Ok(((pair, mac), after)) = postcard::take_from_bytes::<(Pair, MacAddr)>(rest) {
-            if declares(pair.0) && mac.is_unicast() && self.entries.get(&pair).is_none_or(|(known, _)| *known != mac) {
+            if declares(pair.0)
+                && mac.is_unicast()
+                && self.entries.get(&pair).is_none_or(|(known, _)| *known != mac)
+            {
                 self.insert(now, pair, mac);
                 new.push((pair, mac));
             }

@@ -1,4 +1,5 @@
-//! Serializes the desired state for the state directory and for recordings, in the layout that version 0.1.0 reads after a downgrade.
+//! Serializes the desired state for the state directory and for recordings, in the layout that
+//! version 0.1.0 reads after a downgrade.
 //!
 //! A field that an earlier build does not know is left out while it has its default.
 
@@ -13,13 +14,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::digest::Digest;
 use crate::manifest::check::Check;
-use crate::manifest::desired::{About, Attach, Cluster, Desired, Failback, IfAllFail, Node, Partition, Pool, Spread};
+use crate::manifest::desired::{
+    About, Attach, Cluster, Desired, Failback, IfAllFail, Node, Partition, Pool, Spread,
+};
 use crate::manifest::uplink::Uplink;
 use crate::manifest::virtual_mac::Macs;
 use crate::name::{CheckName, HostName, InterfaceName, NodeName, PoolName};
 use crate::vip::Vip;
 
-/// The stored `linger` of a pool that does not set it. A manifest cannot express the extra nanosecond, so no real value equals this.
+/// The stored `linger` of a pool that does not set it. A manifest cannot express the extra
+/// nanosecond, so no real value equals this.
 const NO_LINGER: Duration = Duration::new(10 * 3600, 1);
 
 #[derive(Serialize, Deserialize)]
@@ -48,7 +52,8 @@ impl Serialize for Desired {
 
 impl<'de> Deserialize<'de> for Desired {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let StoredDesired { cluster, nodes, pools, digest, complete_digest } = Deserialize::deserialize(deserializer)?;
+        let StoredDesired { cluster, nodes, pools, digest, complete_digest } =
+            Deserialize::deserialize(deserializer)?;
         Ok(Self {
             cluster: cluster.into_owned(),
             nodes: nodes.into_owned(),
@@ -283,13 +288,20 @@ mod tests {
              metadata: {{name: edge-a}}\nspec: {{address: 10.99.0.10}}\n---\napiVersion: rendezvip/v1\nkind: VipPool\n\
              metadata: {{name: db}}\nspec: {{addresses: [10.99.0.100], {fields}}}\n"
         );
-        load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into_bytes() }]).desired.unwrap()
+        load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into_bytes() }])
+            .desired
+            .unwrap()
     }
 
     /// Version 0.1.0 must find the digest that it computes itself.
     #[test]
     fn stored_state_has_both_digests() {
-        for fields in ["together: false", "handover: {linger: 30s}", "handover: {linger: 10h}", "spread: clients"] {
+        for fields in [
+            "together: false",
+            "handover: {linger: 30s}",
+            "handover: {linger: 10h}",
+            "spread: clients",
+        ] {
             let desired = desired(fields);
             let stored = serde_json::to_value(&desired).unwrap();
             assert_eq!(stored["digest"], desired.first_digest().to_string());

@@ -1,7 +1,8 @@
-//! Converts between today's types and the formats of earlier builds that this build still reads or writes.
+//! Converts between today's types and the formats of earlier builds that this build still reads or
+//! writes.
 //!
-//! The modules below this one have plain types. Where a type must still travel in an earlier layout, its `Serialize` and
-//! `Deserialize` are here.
+//! The modules below this one have plain types. Where a type must still travel in an earlier
+//! layout, its `Serialize` and `Deserialize` are here.
 //!
 //! | file | format | may go |
 //! | --- | --- | --- |
@@ -10,7 +11,8 @@
 //! | `notes` | notes as sentences | with `record` |
 //! | `recording` | a desired state in recordings of format 1 | never |
 //!
-//! A build works beside the level before it and the one before that. Stored data stays readable in every later build.
+//! A build works beside the level before it and the one before that. Stored data stays readable in
+//! every later build.
 
 mod desired;
 pub(crate) mod notes;

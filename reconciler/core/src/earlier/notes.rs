@@ -24,11 +24,12 @@ fn of_sentence(sentence: &str) -> Note {
     Note::new(reason.map_or(Reason::Stalled, |(_, reason)| reason), sentence)
 }
 
-/// The notes as two texts: their sentences, and the word of each with the length of its sentence. An earlier build reads the
-/// sentences alone, and takes the first one for the kind of all.
+/// The notes as two texts: their sentences, and the word of each with the length of its sentence.
+/// An earlier build reads the sentences alone, and takes the first one for the kind of all.
 pub(super) fn to_texts(notes: &[Note]) -> (String, String) {
     let sentences: Vec<&str> = notes.iter().map(|note| note.message.as_str()).collect();
-    let words: Vec<String> = notes.iter().map(|note| format!("{} {}", note.reason, note.message.len())).collect();
+    let words: Vec<String> =
+        notes.iter().map(|note| format!("{} {}", note.reason, note.message.len())).collect();
     (sentences.join(BETWEEN), words.join(" "))
 }
 
@@ -56,7 +57,11 @@ pub(crate) mod one_text {
 
     pub fn serialize<S: Serializer>(notes: &[Note], serializer: S) -> Result<S::Ok, S::Error> {
         let (sentences, words) = to_texts(notes);
-        serializer.serialize_str(&if notes.is_empty() { sentences } else { format!("{words}\n{sentences}") })
+        serializer.serialize_str(&if notes.is_empty() {
+            sentences
+        } else {
+            format!("{words}\n{sentences}")
+        })
     }
 
     pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Note>, D::Error> {
@@ -88,7 +93,10 @@ mod tests {
     #[test]
     fn sentence_of_earlier_build_has_a_reason() {
         let reason = |sentence: &str| from_texts(sentence, "").remove(0).reason;
-        assert_eq!(reason("drained by hand: it takes no VIP until `rendezvip resume`"), Reason::Drained);
+        assert_eq!(
+            reason("drained by hand: it takes no VIP until `rendezvip resume`"),
+            Reason::Drained
+        );
         assert_eq!(reason("RV0401: connection refused"), Reason::Stalled);
         assert_eq!(from_texts("", ""), []);
     }

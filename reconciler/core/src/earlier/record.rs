@@ -1,7 +1,8 @@
-//! Serializes a node's record for the fixed fields of a heartbeat, where it travels at level 1. Later levels use an extension.
+//! Serializes a node's record for the fixed fields of a heartbeat, where it travels at level 1.
+//! Later levels use an extension.
 //!
-//! The layout has one sentence for all notes. Their reasons are an entry of `contradicted`, because builds look up only declared
-//! VIPs there.
+//! The layout has one sentence for all notes. Their reasons are an entry of `contradicted`, because
+//! builds look up only declared VIPs there.
 
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
@@ -92,8 +93,10 @@ mod tests {
 
     #[test]
     fn earlier_build_reads_the_sentences() {
-        let notes =
-            vec![Note::new(Reason::Drained, "drained by hand: a"), Note::new(Reason::HostSetting, "host setting: b")];
+        let notes = vec![
+            Note::new(Reason::Drained, "drained by hand: a"),
+            Note::new(Reason::HostSetting, "host setting: b"),
+        ];
         let record = NodeRecord { version: 7, notes, ..NodeRecord::default() };
         let bytes = postcard::to_allocvec(&record).unwrap();
         let first: FirstRecord = postcard::from_bytes(&bytes).unwrap();
@@ -105,7 +108,8 @@ mod tests {
     fn sentence_of_earlier_build_is_a_note() {
         let sentence = "host setting: RV0322: arp_ignore is 8 on eth0";
         let first = FirstRecord { sentences: sentence.to_owned(), ..FirstRecord::default() };
-        let record: NodeRecord = postcard::from_bytes(&postcard::to_allocvec(&first).unwrap()).unwrap();
+        let record: NodeRecord =
+            postcard::from_bytes(&postcard::to_allocvec(&first).unwrap()).unwrap();
         assert_eq!(record.notes, [Note::new(Reason::HostSetting, sentence)]);
     }
 }

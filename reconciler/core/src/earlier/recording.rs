@@ -1,4 +1,5 @@
-//! Reads the desired state in recordings of format 1. It is not JSON there, and has only the fields of the first builds.
+//! Reads the desired state in recordings of format 1. It is not JSON there, and has only the fields
+//! of the first builds.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,7 +37,8 @@ struct FirstNode {
 
 impl From<FirstGeneration> for Generation {
     fn from(first: FirstGeneration) -> Self {
-        let FirstGeneration { name, placement, heartbeat, profile, nodes, pools, digest, revision } = first;
+        let FirstGeneration { name, placement, heartbeat, profile, nodes, pools, digest, revision } =
+            first;
         let failover = Failover::declared(heartbeat, profile);
         let cluster = Cluster {
             name,
@@ -46,9 +48,17 @@ impl From<FirstGeneration> for Generation {
             allow_empty: false,
             rollout: Default::default(),
         };
-        let node = |FirstNode { labels, address, weight, cordon }| Node { labels, weight, cordon, ..Node::at(address) };
+        let node = |FirstNode { labels, address, weight, cordon }| Node {
+            labels,
+            weight,
+            cordon,
+            ..Node::at(address)
+        };
         let nodes = nodes.into_iter().map(|(name, first)| (name, node(first))).collect();
         let pools = pools.into_iter().map(|(name, pool)| (name, pool.into())).collect();
-        Self::new(Arc::new(Desired { cluster, nodes, pools, digest, incomplete_digest: None }), revision)
+        Self::new(
+            Arc::new(Desired { cluster, nodes, pools, digest, incomplete_digest: None }),
+            revision,
+        )
     }
 }

@@ -14,8 +14,8 @@ use crate::vip::Vip;
 /// An action of a node. The agent decides nothing itself.
 #[derive(Debug, Clone)]
 pub enum Action {
-    /// Write this to disk, and report [`Event::Persisted`](super::event::Event::Persisted) once it would survive a
-    /// crash. A later value replaces an earlier one.
+    /// Write this to disk, and report [`Event::Persisted`](super::event::Event::Persisted) once it
+    /// would survive a crash. A later value replaces an earlier one.
     Persist(OnDisk),
     /// Send a datagram.
     Send(Box<Outgoing>),
@@ -29,17 +29,20 @@ pub enum Action {
     Left,
     /// Write this to the log.
     Note(Note),
-    /// The time until which each pool must not return to this node. Save it for the next run of the daemon; there is no
-    /// hurry.
+    /// The time until which each pool must not return to this node. Save it for the next run of the
+    /// daemon; there is no hurry.
     Damped(BTreeMap<PoolName, Instant>),
-    /// The last owners of the VIPs whose pools stick to them. Save them for the next run of the daemon; there is no hurry.
+    /// The last owners of the VIPs whose pools stick to them. Save them for the next run of the
+    /// daemon; there is no hurry.
     Owners(Owners),
-    /// The recent stalls and losses that determine the lease. Save them for the next run of the daemon; there is no hurry.
+    /// The recent stalls and losses that determine the lease. Save them for the next run of the
+    /// daemon; there is no hurry.
     Strains(Vec<Strain>),
-    /// Ask the git server about the ticket of this cluster, instead of any request that still runs. Report the
-    /// [`News::Answer`](crate::membership::ticket::News::Answer).
+    /// Ask the git server about the ticket of this cluster, instead of any request that still runs.
+    /// Report the [`News::Answer`](crate::membership::ticket::News::Answer).
     Ticket(ClusterName, Box<Request>),
-    /// The highest serial number of a ticket. Save it for the next run of the daemon; there is no hurry.
+    /// The highest serial number of a ticket. Save it for the next run of the daemon; there is no
+    /// hurry.
     TicketSeen(u64),
 }
 

@@ -1,4 +1,5 @@
-//! Read-only access to the three parts that decide who serves a VIP, for the code that follows from that decision.
+//! Read-only access to the three parts that decide who serves a VIP, for the code that follows from
+//! that decision.
 
 use super::cluster::Cluster;
 use super::health::Health;
@@ -16,7 +17,12 @@ pub(super) struct Context<'a> {
 }
 
 impl<'a> Context<'a> {
-    pub const fn new(now: Instant, cluster: &'a Cluster, health: &'a Health, ownership: &'a Ownership) -> Self {
+    pub const fn new(
+        now: Instant,
+        cluster: &'a Cluster,
+        health: &'a Health,
+        ownership: &'a Ownership,
+    ) -> Self {
         Self { now, cluster, health, ownership }
     }
 

@@ -19,12 +19,12 @@ use crate::placement::generation::Generation;
 use crate::time::Instant;
 use crate::vip::Vip;
 
-/// An input of the engine. `step` also gets the time at which it was noticed. Recordings identify an event by its
-/// position in this list, so add new events at the end (`recording::FORMAT`).
+/// An input of the engine. `step` also gets the time at which it was noticed. Recordings identify
+/// an event by its position in this list, so add new events at the end (`recording::FORMAT`).
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum Event {
-    /// A deadline has passed. All frames that arrived before have been processed, so a probe without an answer has
-    /// none.
+    /// A deadline has passed. All frames that arrived before have been processed, so a probe
+    /// without an answer has none.
     Tick,
     /// A datagram arrived whose seal is valid.
     Heartbeat {
@@ -79,16 +79,19 @@ pub enum Event {
     Abandon,
     /// Form a new cluster of these nodes, whatever was agreed before.
     Form(BTreeSet<NodeName>),
-    /// The time until which each pool must not return to this node, as saved by an earlier run of the daemon.
+    /// The time until which each pool must not return to this node, as saved by an earlier run of
+    /// the daemon.
     Damped(BTreeMap<PoolName, Instant>),
-    /// The host accepts traffic for VIPs that were started. The kernel has their addresses a moment later.
+    /// The host accepts traffic for VIPs that were started. The kernel has their addresses a moment
+    /// later.
     Accepts(Vec<Vip>),
     /// An [`Action::Persist`](super::action::Action::Persist) is on disk.
     Persisted(OnDisk),
-    /// VIPs that an earlier run of the daemon left on the host for their open connections, and until when they may stay.
+    /// VIPs that an earlier run of the daemon left on the host for their open connections, and
+    /// until when they may stay.
     Kept(BTreeMap<Vip, Instant>),
-    /// All VIPs with open connections on this host, as counted now. The agent counts while a VIP that moved away has
-    /// some, and before it stops.
+    /// All VIPs with open connections on this host, as counted now. The agent counts while a VIP
+    /// that moved away has some, and before it stops.
     Connected(BTreeSet<Vip>),
     /// The voters according to the status branch.
     Recorded(Recorded),
@@ -96,7 +99,8 @@ pub enum Event {
     Owners(Owners),
     /// The checks that the node's configuration defines, for its record.
     DefinedChecks(BTreeSet<CheckName>),
-    /// The recent stalls and losses that determine the lease, as saved by an earlier run of the daemon.
+    /// The recent stalls and losses that determine the lease, as saved by an earlier run of the
+    /// daemon.
     Strains(Vec<Strain>),
     /// The bytes a second that the interface of the heartbeats carries in its busier direction.
     Load(u64),
@@ -104,14 +108,23 @@ pub enum Event {
     Routers(BTreeMap<InterfaceName, BTreeSet<IpAddr>>),
     /// News about the ticket of a pair.
     Ticket(Box<News>),
-    /// The host may be behind another switch port: a bond has failed over, or the guest has migrated.
+    /// The host may be behind another switch port: a bond has failed over, or the guest has
+    /// migrated.
     PortChanged,
 }
 
 impl Event {
-    /// Whether the event may change the node's eligibility or its record directly. The other events are frequent, and matter only once a part has drawn a conclusion from them.
+    /// Whether the event may change the node's eligibility or its record directly. The other events
+    /// are frequent, and matter only once a part has drawn a conclusion from them.
     pub(super) const fn has_agent_news(&self) -> bool {
-        !matches!(self, Self::Tick | Self::Heartbeat { .. } | Self::Frame { .. } | Self::Check { .. } | Self::Load(_))
+        !matches!(
+            self,
+            Self::Tick
+                | Self::Heartbeat { .. }
+                | Self::Frame { .. }
+                | Self::Check { .. }
+                | Self::Load(_)
+        )
     }
 }
 
@@ -138,7 +151,8 @@ pub struct AgentReport {
 pub struct Limits {
     /// `allow.prefixes` of the node configuration: if set, each VIP must lie in one of these.
     pub prefixes: Option<Vec<IpNet>>,
-    /// Addresses that have another purpose on the segment: gateways, network and broadcast addresses.
+    /// Addresses that have another purpose on the segment: gateways, network and broadcast
+    /// addresses.
     pub reserved: BTreeMap<IpAddr, String>,
 }
 

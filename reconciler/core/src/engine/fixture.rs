@@ -39,10 +39,17 @@ pub fn eth0() -> InterfaceName {
 }
 
 pub fn startup() -> Startup {
-    Startup { me: me(), epoch: 1, on_disk: OnDisk::default(), at: Instant::ZERO, without: Vec::new() }
+    Startup {
+        me: me(),
+        epoch: 1,
+        on_disk: OnDisk::default(),
+        at: Instant::ZERO,
+        without: Vec::new(),
+    }
 }
 
-/// A generation with one node, and the pool `web` with these fields. The fields are also its revision.
+/// A generation with one node, and the pool `web` with these fields. The fields are also its
+/// revision.
 pub fn generation(pool: &str) -> Arc<Generation> {
     let text = format!(
         "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: lab}}\n---\n\
@@ -76,13 +83,15 @@ pub struct SingleNode {
 }
 
 impl SingleNode {
-    /// A node whose view assigns it the VIPs of a pool with these fields. It has started none of them.
+    /// A node whose view assigns it the VIPs of a pool with these fields. It has started none of
+    /// them.
     pub fn new(pool: &str) -> Self {
         let mut cluster = Cluster::new(startup(), Timing::default());
         let mut health = Health::default();
         health.set_interfaces(Instant::ZERO, &cluster, interfaces(true));
         cluster.allow_forming([me()].into(), Forming::All);
-        let mut node = Self { now: Instant::ZERO, cluster, health, ownership: Ownership::default() };
+        let mut node =
+            Self { now: Instant::ZERO, cluster, health, ownership: Ownership::default() };
         node.commit(pool);
         node
     }
@@ -90,17 +99,21 @@ impl SingleNode {
     /// The same node after it has started its VIPs.
     pub fn serving(pool: &str) -> Self {
         let mut node = Self::new(pool);
-        for start in node.ownership.plan_starts(node.now, &node.cluster, &node.health, 0).unwrap().starts {
+        for start in
+            node.ownership.plan_starts(node.now, &node.cluster, &node.health, 0).unwrap().starts
+        {
             node.ownership.start(&start);
         }
         node
     }
 
-    /// Activates a commit with other fields of the pool. Returns its effect on the VIPs that were served.
+    /// Activates a commit with other fields of the pool. Returns its effect on the VIPs that were
+    /// served.
     pub fn commit(&mut self, pool: &str) -> Vec<Change> {
         self.cluster.load(self.now, generation(pool));
         let commits = self.cluster.commits().unwrap();
-        let (eligibility, _) = self.health.eligibility(self.now, &commits, &me(), &[], |_, _, _| None);
+        let (eligibility, _) =
+            self.health.eligibility(self.now, &commits, &me(), &[], |_, _, _| None);
         self.cluster.publish_eligibility(self.now, &commits, eligibility);
         self.run_for(Duration::from_secs(5))
     }
@@ -131,6 +144,11 @@ impl SingleNode {
 
     /// The context at this number of milliseconds from now.
     pub fn context_after(&self, millis: u64) -> Context<'_> {
-        Context::new(self.now + Duration::from_millis(millis), &self.cluster, &self.health, &self.ownership)
+        Context::new(
+            self.now + Duration::from_millis(millis),
+            &self.cluster,
+            &self.health,
+            &self.ownership,
+        )
     }
 }

@@ -1,10 +1,12 @@
 //! Tells when a cached result must be computed again.
 //!
-//! A cache remembers the versions of its inputs, and compares them with the present ones. So code that changes an input need not know which caches depend on it.
+//! A cache remembers the versions of its inputs, and compares them with the present ones. So code
+//! that changes an input need not know which caches depend on it.
 
 use crate::time::Instant;
 
-/// The inputs from which a result was computed, and the time at which the result expires even if they stay the same.
+/// The inputs from which a result was computed, and the time at which the result expires even if
+/// they stay the same.
 #[derive(Debug, Default)]
 pub(super) struct Freshness<Inputs> {
     inputs: Inputs,

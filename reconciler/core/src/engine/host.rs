@@ -1,7 +1,8 @@
-//! The host as the engine wants it: one value that says what the kernel may answer, accept and pass on.
+//! The host as the engine wants it: one value that says what the kernel may answer, accept and pass
+//! on.
 //!
-//! Before a datagram leaves, the kernel allows nothing that the new state forbids. Afterwards it allows everything that the state
-//! allows.
+//! Before a datagram leaves, the kernel allows nothing that the new state forbids. Afterwards it
+//! allows everything that the state allows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,15 +18,17 @@ use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 
-/// The host as the engine wants it. Copies share what is equal, so a copy and a comparison cost little.
+/// The host as the engine wants it. Copies share what is equal, so a copy and a comparison cost
+/// little.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HostState {
     /// The end of the view's lease. The host answers for its served VIPs until this time.
     pub lease: Option<Instant>,
-    /// The end of the lease that the node gives itself. It applies only to the VIPs in `may_be_alone`.
+    /// The end of the lease that the node gives itself. It applies only to the VIPs in
+    /// `may_be_alone`.
     pub alone: Option<Instant>,
-    /// The fence covers these VIPs and no others. None before a desired state is loaded: the fence then keeps covering those of the daemon's last
-    /// run.
+    /// The fence covers these VIPs and no others. None before a desired state is loaded: the fence
+    /// then keeps covering those of the daemon's last run.
     pub guarded: Option<Arc<BTreeSet<Vip>>>,
     /// VIPs of pools with `partition: available`.
     pub may_be_alone: Arc<BTreeSet<Vip>>,
@@ -45,7 +48,8 @@ pub struct HostState {
     pub macs: Arc<VirtualMacs>,
 }
 
-/// Virtual MAC addresses on the host. Without a lease, it neither sends from one nor accepts frames for it.
+/// Virtual MAC addresses on the host. Without a lease, it neither sends from one nor accepts frames
+/// for it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct VirtualMacs {
     /// The addresses that the fence covers.
@@ -56,7 +60,8 @@ pub struct VirtualMacs {
     pub may_be_alone: BTreeSet<MacAddr>,
     /// The addresses for which each interface accepts frames.
     pub accepted: BTreeSet<(InterfaceName, MacAddr)>,
-    /// Served VIPs that have a virtual MAC address. The kernel must not answer for these, as it would name the host's own MAC address.
+    /// Served VIPs that have a virtual MAC address. The kernel must not answer for these, as it
+    /// would name the host's own MAC address.
     pub vips: BTreeSet<Vip>,
 }
 
@@ -69,7 +74,8 @@ pub struct UplinkRoute {
     pub to: IpNet,
     /// The gateway of a default route.
     pub gateway: Option<IpAddr>,
-    /// The host serves a VIP of the subnet. Otherwise it has only older connections, and any other route goes first.
+    /// The host serves a VIP of the subnet. Otherwise it has only older connections, and any other
+    /// route goes first.
     pub is_owner: bool,
 }
 
@@ -95,21 +101,25 @@ pub enum VipOnHost {
 /// Where the kernel forwards packets of VIPs that have connections on several nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct ForwardingTables {
-    /// VIPs that moved away and whose connections continue here. Report those without open connections.
+    /// VIPs that moved away and whose connections continue here. Report those without open
+    /// connections.
     pub kept: BTreeSet<Vip>,
-    /// VIPs on this host whose new clients it must not serve. It lost them with its lease, its daemon was away, or no view says yet who
-    /// owns them.
+    /// VIPs on this host whose new clients it must not serve. It lost them with its lease, its
+    /// daemon was away, or no view says yet who owns them.
     pub closed: BTreeSet<Vip>,
     /// VIPs on this host of which other nodes may have connections.
     pub known_elsewhere: BTreeSet<Vip>,
-    /// The served VIPs that have `spread` or are in `known_elsewhere`. For these, the host forwards packets that came through a peer, too.
+    /// The served VIPs that have `spread` or are in `known_elsewhere`. For these, the host forwards
+    /// packets that came through a peer, too.
     pub owned: BTreeSet<Vip>,
-    /// Nodes that get a copy of each packet for these VIPs whose connection this host does not know. The owner resets such a
-    /// connection once each of them has refused it.
+    /// Nodes that get a copy of each packet for these VIPs whose connection this host does not
+    /// know. The owner resets such a connection once each of them has refused it.
     pub holders: BTreeMap<NodeName, BTreeSet<Vip>>,
-    /// The holders that lost their VIPs without a handover. Their hosts may be dead, so they get no packet that may also begin something new.
+    /// The holders that lost their VIPs without a handover. Their hosts may be dead, so they get no
+    /// packet that may also begin something new.
     pub silent: BTreeSet<NodeName>,
-    /// Owners of VIPs on this host. They get the resets for connections that this host does not know.
+    /// Owners of VIPs on this host. They get the resets for connections that this host does not
+    /// know.
     pub owners: BTreeMap<NodeName, BTreeSet<Vip>>,
     /// VIPs of this node that other nodes serve as well.
     pub spread: Vec<Spreading>,
@@ -120,20 +130,24 @@ pub struct ForwardingTables {
 pub struct Spreading {
     /// VIPs of pools with the same servers. This node owns them and forwards packets.
     pub vips: Vec<Vip>,
-    /// TCP connections are distributed by the client's address and port, other packets by its address.
+    /// TCP connections are distributed by the client's address and port, other packets by its
+    /// address.
     pub by_port: bool,
-    /// The other nodes. The number of a bucket is the position in this list, from 1; 0 is this node.
+    /// The other nodes. The number of a bucket is the position in this list, from 1; 0 is this
+    /// node.
     pub nodes: Vec<NodeName>,
     /// The node that serves each bucket of clients.
     pub to: Vec<u16>,
-    /// Further nodes that may still have connections: each list has one for every bucket, or repeats the node in `to`.
+    /// Further nodes that may still have connections: each list has one for every bucket, or
+    /// repeats the node in `to`.
     pub before: Vec<Vec<u16>>,
 }
 
 /// Number of pages of [`VipsOnHost`]. Of 10,000 VIPs, a page has 150.
 const PAGES: usize = 64;
 
-/// The state of each VIP on the host. Copies share all pages that are equal, so a change of one VIP copies and compares only one page.
+/// The state of each VIP on the host. Copies share all pages that are equal, so a change of one VIP
+/// copies and compares only one page.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VipsOnHost(Arc<Vec<Arc<BTreeMap<Vip, VipOnHost>>>>);
 
@@ -166,7 +180,8 @@ impl VipsOnHost {
         }
     }
 
-    /// Whether the host accepts this VIP's traffic by a local route, as long as it has no address for it.
+    /// Whether the host accepts this VIP's traffic by a local route, as long as it has no address
+    /// for it.
     pub fn has_route(&self, vip: Vip) -> bool {
         match self.get(vip) {
             Some(VipOnHost::Serving { attach, .. }) => *attach == Attach::Interface,
@@ -177,13 +192,16 @@ impl VipsOnHost {
 
     /// Whether the host serves this VIP on the same interface as in `before`.
     pub fn stays(&self, vip: Vip, before: &Self) -> bool {
-        self.attachment(vip).zip(before.attachment(vip)).is_some_and(|((new, _), (old, _))| new == old)
+        self.attachment(vip)
+            .zip(before.attachment(vip))
+            .is_some_and(|((new, _), (old, _))| new == old)
     }
 
     /// All VIPs that the host serves.
     pub fn served(&self) -> impl Iterator<Item = Vip> + '_ {
         let all = self.0.iter().flat_map(|page| page.iter());
-        all.filter(|(_, standing)| matches!(standing, VipOnHost::Serving { .. })).map(|(vip, _)| *vip)
+        all.filter(|(_, standing)| matches!(standing, VipOnHost::Serving { .. }))
+            .map(|(vip, _)| *vip)
     }
 
     /// VIPs whose state differs from that in `before`, in order.
@@ -196,7 +214,9 @@ impl VipsOnHost {
             if Arc::ptr_eq(new, old) {
                 continue;
             }
-            changed.extend(new.iter().filter(|(vip, state)| old.get(vip) != Some(state)).map(|(vip, _)| *vip));
+            changed.extend(
+                new.iter().filter(|(vip, state)| old.get(vip) != Some(state)).map(|(vip, _)| *vip),
+            );
             changed.extend(old.keys().filter(|vip| !new.contains_key(vip)));
         }
         changed.sort_unstable();
@@ -222,9 +242,15 @@ mod tests {
 
     #[test]
     fn change_of_one_vip_copies_one_page() {
-        let vip = |number: u32| Vip::new(std::net::Ipv4Addr::from_bits(0x0a63_2000 + number).into()).unwrap();
+        let vip = |number: u32| {
+            Vip::new(std::net::Ipv4Addr::from_bits(0x0a63_2000 + number).into()).unwrap()
+        };
         let serving = |start| {
-            Some(VipOnHost::Serving { interface: InterfaceName::new("eth0").unwrap(), attach: Attach::None, start })
+            Some(VipOnHost::Serving {
+                interface: InterfaceName::new("eth0").unwrap(),
+                attach: Attach::None,
+                start,
+            })
         };
         let mut now = VipsOnHost::default();
         (0..10_000).for_each(|number| now.set(vip(number), serving(1)));
@@ -233,7 +259,8 @@ mod tests {
         assert!(Arc::ptr_eq(&now.0, &before.0), "nothing changed");
         now.set(vip(7), None);
         now.set(vip(64 + 7), serving(2));
-        let copied: Vec<usize> = (0..PAGES).filter(|page| !Arc::ptr_eq(&now.0[*page], &before.0[*page])).collect();
+        let copied: Vec<usize> =
+            (0..PAGES).filter(|page| !Arc::ptr_eq(&now.0[*page], &before.0[*page])).collect();
         assert_eq!(copied.len(), 1);
         assert!(now.0[copied[0]].len() < 200);
         assert_eq!(now.changed_since(&before), [vip(7), vip(64 + 7)]);

@@ -1,6 +1,7 @@
 //! Decides whether this node can stop now without an outage of any VIP.
 //!
-//! Every released daemon publishes these inputs, so a new binary can answer for the old daemon that it is about to replace.
+//! Every released daemon publishes these inputs, so a new binary can answer for the old daemon that
+//! it is about to replace.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,8 @@ use crate::status::snapshot::{MemberState, Snapshot, ViewStatus};
 use crate::vip::Vip;
 use crate::word::words;
 
-/// With more VIPs on the node, the first and the last of each pool stand for it. Each ranking costs a request.
+/// With more VIPs on the node, the first and the last of each pool stand for it. Each ranking costs
+/// a request.
 const MAX_RANKED: usize = 256;
 
 /// Maximum number of pools or nodes in a message.
@@ -54,7 +56,9 @@ pub struct Obstacle {
 pub fn vips_to_rank(snapshot: &Snapshot) -> BTreeMap<&PoolName, Vec<Vip>> {
     let me = Some(&snapshot.node);
     let mut pools: BTreeMap<&PoolName, Vec<Vip>> = BTreeMap::new();
-    for own in snapshot.vips.iter().filter(|vip| vip.actual.as_ref() == me || vip.desired.as_ref() == me) {
+    for own in
+        snapshot.vips.iter().filter(|vip| vip.actual.as_ref() == me || vip.desired.as_ref() == me)
+    {
         pools.entry(&own.pool).or_default().push(own.vip);
     }
     if pools.values().map(Vec::len).sum::<usize>() > MAX_RANKED {
@@ -65,8 +69,13 @@ pub fn vips_to_rank(snapshot: &Snapshot) -> BTreeMap<&PoolName, Vec<Vip>> {
     pools
 }
 
-/// All obstacles to a stop of the node that reports `snapshot`. Without the desired state in force, every pool counts as strict.
-pub fn obstacles(snapshot: &Snapshot, desired: Option<&Desired>, rankings: &BTreeMap<Vip, Vec<Rank>>) -> Vec<Obstacle> {
+/// All obstacles to a stop of the node that reports `snapshot`. Without the desired state in force,
+/// every pool counts as strict.
+pub fn obstacles(
+    snapshot: &Snapshot,
+    desired: Option<&Desired>,
+    rankings: &BTreeMap<Vip, Vec<Rank>>,
+) -> Vec<Obstacle> {
     let desired = desired.filter(|desired| snapshot.runs(desired));
     let quorum = snapshot.view.as_ref().and_then(|view| quorum(snapshot, view, desired));
     quorum.into_iter().chain(successors(snapshot, desired, rankings)).collect()
@@ -79,22 +88,31 @@ fn is_alive(snapshot: &Snapshot, node: &NodeName) -> bool {
 fn quorum(snapshot: &Snapshot, view: &ViewStatus, desired: Option<&Desired>) -> Option<Obstacle> {
     let me = &snapshot.node;
     let is_strict = |pool: &&PoolName| {
-        desired.and_then(|desired| desired.pools.get(*pool)).is_none_or(|pool| pool.partition == Partition::Strict)
+        desired
+            .and_then(|desired| desired.pools.get(*pool))
+            .is_none_or(|pool| pool.partition == Partition::Strict)
     };
     let pools: BTreeSet<&PoolName> = snapshot.vips.iter().map(|vip| &vip.pool).collect();
     let pools: BTreeSet<PoolName> = pools.into_iter().filter(is_strict).cloned().collect();
     // A node that the repository removed keeps its last view.
-    let has_left = snapshot.members.iter().any(|member| member.node == *me && member.state == MemberState::Left);
+    let has_left = snapshot
+        .members
+        .iter()
+        .any(|member| member.node == *me && member.state == MemberState::Left);
     if pools.is_empty() || has_left {
         return None;
     }
-    let obstacle = |reason, message, nodes| Some(Obstacle { reason, message, nodes, pools: pools.clone() });
+    let obstacle =
+        |reason, message, nodes| Some(Obstacle { reason, message, nodes, pools: pools.clone() });
 
-    // A voter with an empty disk, or without the running commit, raises the quorum but cannot help to reach it.
+    // A voter with an empty disk, or without the running commit, raises the quorum but cannot help
+    // to reach it.
     let unable = [NoVote::EmptyDisk, NoVote::LacksRunning].map(|why| why.to_string());
-    let reinstalled = view.without_vote.iter().filter(|(_, why)| unable.contains(why)).map(|(node, _)| node);
+    let reinstalled =
+        view.without_vote.iter().filter(|(_, why)| unable.contains(why)).map(|(node, _)| node);
     let reinstalled: BTreeSet<&NodeName> = reinstalled.collect();
-    let mut voters: BTreeSet<&NodeName> = view.voters.iter().chain(reinstalled.iter().copied()).collect();
+    let mut voters: BTreeSet<&NodeName> =
+        view.voters.iter().chain(reinstalled.iter().copied()).collect();
     if voters.is_empty() {
         // The first release does not list its voters.
         voters = snapshot.members.iter().map(|member| &member.node).collect();
@@ -103,14 +121,21 @@ fn quorum(snapshot: &Snapshot, view: &ViewStatus, desired: Option<&Desired>) -> 
 
     if !view.established {
         // A node that reaches no quorum is not part of one.
-        let reached = voters.iter().filter(|node| !view.missing.contains(node) && !reinstalled.contains(*node));
+        let reached = voters
+            .iter()
+            .filter(|node| !view.missing.contains(node) && !reinstalled.contains(*node));
         if reached.count() < needed {
             return None;
         }
-        return obstacle(StopReason::Unsettled, "the nodes have not agreed on a view yet".to_owned(), BTreeSet::new());
+        return obstacle(
+            StopReason::Unsettled,
+            "the nodes have not agreed on a view yet".to_owned(),
+            BTreeSet::new(),
+        );
     }
     if view.phase % 2 == 1 {
-        let down: BTreeSet<NodeName> = voters.into_iter().filter(|node| !is_alive(snapshot, node)).cloned().collect();
+        let down: BTreeSet<NodeName> =
+            voters.into_iter().filter(|node| !is_alive(snapshot, node)).cloned().collect();
         let message = format!("the voters are changing{}", states(snapshot, &down, ", and "));
         return obstacle(StopReason::Unsettled, message, down);
     }
@@ -120,10 +145,16 @@ fn quorum(snapshot: &Snapshot, view: &ViewStatus, desired: Option<&Desired>) -> 
     if left.len() >= needed {
         return None;
     }
-    let tie_of = |node: &NodeName| snapshot.members.iter().find(|member| member.node == *node)?.tie.as_ref();
+    let tie_of =
+        |node: &NodeName| snapshot.members.iter().find(|member| member.node == *node)?.tie.as_ref();
     if let ([peer], Some(_)) = (&left[..], tie_of(me)) {
-        let why = tie_of(peer).map_or(Some("it has not loaded `tieBreaker`"), |tie| tie.reason.as_deref())?;
-        return obstacle(StopReason::NoQuorum, format!("{peer} cannot win the tie: {why}"), [(*peer).clone()].into());
+        let why = tie_of(peer)
+            .map_or(Some("it has not loaded `tieBreaker`"), |tie| tie.reason.as_deref())?;
+        return obstacle(
+            StopReason::NoQuorum,
+            format!("{peer} cannot win the tie: {why}"),
+            [(*peer).clone()].into(),
+        );
     }
     let down: BTreeSet<NodeName> = down.into_iter().cloned().collect();
     let message = format!(
@@ -132,12 +163,21 @@ fn quorum(snapshot: &Snapshot, view: &ViewStatus, desired: Option<&Desired>) -> 
         phrase::count(voters.len(), "voter"),
         states(snapshot, &down, ": ")
     );
-    obstacle(if down.is_empty() { StopReason::TooFewVoters } else { StopReason::NoQuorum }, message, down)
+    obstacle(
+        if down.is_empty() { StopReason::TooFewVoters } else { StopReason::NoQuorum },
+        message,
+        down,
+    )
 }
 
 /// Why these voters do not count, after `separator`. Empty if there are none.
 fn states(snapshot: &Snapshot, down: &BTreeSet<NodeName>, separator: &str) -> String {
-    let state = |node: &NodeName| match snapshot.members.iter().find(|member| member.node == *node).map(|it| it.state) {
+    let state = |node: &NodeName| match snapshot
+        .members
+        .iter()
+        .find(|member| member.node == *node)
+        .map(|it| it.state)
+    {
         Some(MemberState::Alive) => format!("{node} has no vote yet"),
         Some(MemberState::Left) => format!("{node} is stopped"),
         Some(MemberState::Suspect) => format!("{node} is suspect"),
@@ -150,17 +190,24 @@ fn states(snapshot: &Snapshot, down: &BTreeSet<NodeName>, separator: &str) -> St
     }
 }
 
-fn successors(snapshot: &Snapshot, desired: Option<&Desired>, rankings: &BTreeMap<Vip, Vec<Rank>>) -> Vec<Obstacle> {
+fn successors(
+    snapshot: &Snapshot,
+    desired: Option<&Desired>,
+    rankings: &BTreeMap<Vip, Vec<Rank>>,
+) -> Vec<Obstacle> {
     let me = &snapshot.node;
-    let others = |vip: &Vip| rankings.get(vip).into_iter().flatten().filter(|rank| rank.node != *me);
-    let is_stranded = |vip: &&Vip| !others(vip).any(|rank| rank.eligible && is_alive(snapshot, &rank.node));
+    let others =
+        |vip: &Vip| rankings.get(vip).into_iter().flatten().filter(|rank| rank.node != *me);
+    let is_stranded =
+        |vip: &&Vip| !others(vip).any(|rank| rank.eligible && is_alive(snapshot, &rank.node));
     let mut only_here = BTreeSet::new();
     let mut stranded = BTreeSet::new();
     // The first reason of each node.
     let mut unable: BTreeMap<NodeName, &str> = BTreeMap::new();
     for (pool, vips) in vips_to_rank(snapshot) {
         let Some(vip) = vips.iter().find(is_stranded) else { continue };
-        let candidates: Vec<&Rank> = others(vip).filter(|rank| may_own(desired, &rank.node, pool)).collect();
+        let candidates: Vec<&Rank> =
+            others(vip).filter(|rank| may_own(desired, &rank.node, pool)).collect();
         let is_ranked = rankings.get(vip).is_some_and(|ranking| !ranking.is_empty());
         if is_ranked && candidates.is_empty() {
             only_here.insert(pool.clone());
@@ -174,7 +221,10 @@ fn successors(snapshot: &Snapshot, desired: Option<&Desired>, rankings: &BTreeMa
     }
     let mut found = Vec::new();
     if !stranded.is_empty() {
-        let reasons = phrase::some(unable.iter().map(|(node, reason)| format!("{node}: {reason}")), MAX_NAMED);
+        let reasons = phrase::some(
+            unable.iter().map(|(node, reason)| format!("{node}: {reason}")),
+            MAX_NAMED,
+        );
         let reasons = if unable.is_empty() { reasons } else { format!(" ({reasons})") };
         let message = format!("no other node can take {}{reasons}", named(&stranded));
         let nodes = unable.into_keys().collect();
@@ -182,7 +232,12 @@ fn successors(snapshot: &Snapshot, desired: Option<&Desired>, rankings: &BTreeMa
     }
     if !only_here.is_empty() {
         let message = format!("the repository allows no other owner for {}", named(&only_here));
-        found.push(Obstacle { reason: StopReason::OnlyOwner, message, nodes: BTreeSet::new(), pools: only_here });
+        found.push(Obstacle {
+            reason: StopReason::OnlyOwner,
+            message,
+            nodes: BTreeSet::new(),
+            pools: only_here,
+        });
     }
     found
 }
@@ -217,11 +272,14 @@ mod tests {
         ranking: Vec<Rank>,
     }
 
-    /// One letter for each node: alive (`a`), dead (`d`), suspect (`s`), a witness (`w`), or declared but never installed (`n`).
+    /// One letter for each node: alive (`a`), dead (`d`), suspect (`s`), a witness (`w`), or
+    /// declared but never installed (`n`).
     fn cluster(states: &str, pool: &str) -> Case {
         let nodes: Vec<(char, char)> = ('a'..).zip(states.chars()).collect();
         let document = |kind: &str, name: &str, spec: String| {
-            format!("---\napiVersion: rendezvip/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n")
+            format!(
+                "---\napiVersion: rendezvip/v1\nkind: {kind}\nmetadata: {{name: {name}}}\nspec: {{{spec}}}\n"
+            )
         };
         let mut text = document("Cluster", "lab", String::new());
         text += &document("VipPool", "web", format!("addresses: [10.0.0.100], {pool}"));
@@ -229,8 +287,13 @@ mod tests {
             let spec = format!("address: 10.0.0.{number}, weight: {}", u8::from(*state != 'w'));
             text += &document("Node", &name.to_string(), spec);
         }
-        let desired = manifest::load(&[SourceFile { path: "a.yaml".to_owned(), text: text.into() }]).desired.unwrap();
-        let those = |states: &str| nodes.iter().filter(|it| states.contains(it.1)).map(|it| it.0).collect::<Vec<_>>();
+        let desired =
+            manifest::load(&[SourceFile { path: "a.yaml".to_owned(), text: text.into() }])
+                .desired
+                .unwrap();
+        let those = |states: &str| {
+            nodes.iter().filter(|it| states.contains(it.1)).map(|it| it.0).collect::<Vec<_>>()
+        };
         let time = "2026-05-04T12:00:00Z";
         let member = |(name, state): &(char, char)| {
             let state = match state {
@@ -257,7 +320,11 @@ mod tests {
 
     impl Case {
         fn obstacles(&self) -> Vec<Obstacle> {
-            obstacles(&self.snapshot, Some(&self.desired), &[(self.snapshot.vips[0].vip, self.ranking.clone())].into())
+            obstacles(
+                &self.snapshot,
+                Some(&self.desired),
+                &[(self.snapshot.vips[0].vip, self.ranking.clone())].into(),
+            )
         }
 
         fn reasons(&self) -> String {
@@ -323,11 +390,15 @@ mod tests {
             let reinstalled = case.view().voters.pop().unwrap();
             case.view().without_vote.insert(reinstalled, why.to_string());
             let message = &case.obstacles()[0].message;
-            assert_eq!(message, "2 of 4 voters would be left, but a quorum needs 3: d has no vote yet");
+            assert_eq!(
+                message,
+                "2 of 4 voters would be left, but a quorum needs 3: d has no vote yet"
+            );
         }
     }
 
-    /// An operator must be able to restart the nodes of a cluster that is down, with a corrected configuration.
+    /// An operator must be able to restart the nodes of a cluster that is down, with a corrected
+    /// configuration.
     #[test]
     fn node_without_quorum_may_stop() {
         let mut case = cluster("add", "partition: strict");

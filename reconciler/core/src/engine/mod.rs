@@ -1,8 +1,10 @@
 //! One node: `step(now, Event) -> Step`.
 //!
-//! Call [`Engine::step`] with each event, and with [`Event::Tick`] at [`Engine::next_deadline`] at the latest. An early call does no harm. Time never goes backwards.
+//! Call [`Engine::step`] with each event, and with [`Event::Tick`] at [`Engine::next_deadline`] at
+//! the latest. An early call does no harm. Time never goes backwards.
 //!
-//! The engine has five parts. Each keeps its state private, and may read only the parts named in its row.
+//! The engine has five parts. Each keeps its state private, and may read only the parts named in
+//! its row.
 //!
 //! | part | decides | reads |
 //! | --- | --- | --- |
@@ -12,7 +14,8 @@
 //! | `datapath` | routes, and where packets of open connections go | the first three |
 //! | `advertiser` | ARP and neighbour discovery | the first three |
 //!
-//! No part changes another. A part returns its result, and this file passes the result on. `Engine::full_step` lists the decisions in their order.
+//! No part changes another. A part returns its result, and this file passes the result on.
+//! `Engine::full_step` lists the decisions in their order.
 
 pub mod action;
 mod advertiser;
@@ -75,7 +78,8 @@ const OVERDUE: Duration = Duration::from_millis(1);
 pub struct Step {
     /// The host as the engine wants it from now on. [`host`] says when the agent must apply it.
     pub host: HostState,
-    /// All other decisions. Frames claim VIPs, so they leave once the kernel allows everything that `host` allows.
+    /// All other decisions. Frames claim VIPs, so they leave once the kernel allows everything that
+    /// `host` allows.
     pub actions: Vec<Action>,
 }
 
@@ -151,8 +155,15 @@ impl Engine {
         Step { host: self.host(), actions }
     }
 
-    /// Handles a frame while no timer is due. A busy segment has hundreds of frames a second, so this decides nothing else.
-    fn frame_step(&mut self, now: Instant, interface: &InterfaceName, bytes: &[u8], actions: &mut Vec<Action>) {
+    /// Handles a frame while no timer is due. A busy segment has hundreds of frames a second, so
+    /// this decides nothing else.
+    fn frame_step(
+        &mut self,
+        now: Instant,
+        interface: &InterfaceName,
+        bytes: &[u8],
+        actions: &mut Vec<Action>,
+    ) {
         self.receive_frame(now, interface, bytes);
         self.send_frames(now, actions);
         self.timers.set(Timer::Health, self.health.next_deadline());
@@ -191,7 +202,13 @@ impl Engine {
     }
 
     /// Makes every decision.
-    fn full_step(&mut self, now: Instant, before: BeforeEvent, is_frame: bool, actions: &mut Vec<Action>) {
+    fn full_step(
+        &mut self,
+        now: Instant,
+        before: BeforeEvent,
+        is_frame: bool,
+        actions: &mut Vec<Action>,
+    ) {
         // Facts about this host come first, because the next view depends on them.
         if self.health.are_check_results_due(now) {
             self.apply_check_results(now);
@@ -204,7 +221,9 @@ impl Engine {
         self.announce_after_missed_view(now, before.lease_expired_at);
         self.save_state(now, actions);
 
-        self.ownership.end_lingering(now, &self.cluster, &self.health, |vip| self.datapath.keeps_connections(vip));
+        self.ownership.end_lingering(now, &self.cluster, &self.health, |vip| {
+            self.datapath.keeps_connections(vip)
+        });
         if self.ownership.is_fence_release_due(now) {
             self.update_fence(now);
         }
@@ -212,7 +231,8 @@ impl Engine {
         if !is_frame {
             self.start_assigned_vips(now, actions);
         }
-        // This comes second, so that a VIP which the view has just assigned changes its lease without stopping.
+        // This comes second, so that a VIP which the view has just assigned changes its lease
+        // without stopping.
         self.serve_without_quorum(now, actions);
 
         // The VIPs of this step are now final, and the rest follows from them.
@@ -237,14 +257,19 @@ impl Engine {
         let is_uneventful = self.protocol().is_steady_state(now)
             && !self.ownership.is_waiting()
             && actions.iter().all(Action::only_sends);
-        self.routine.end_full_step(now, is_uneventful, self.health.next_cable_judgement(&self.cluster));
+        self.routine.end_full_step(
+            now,
+            is_uneventful,
+            self.health.next_cable_judgement(&self.cluster),
+        );
     }
 
     fn arm_timers(&mut self, now: Instant) {
         self.timers.set(Timer::Protocol, self.protocol().due());
         self.timers.set(Timer::Departure, self.cluster.next_departure_deadline(now));
         self.timers.set(Timer::Health, self.health.next_deadline());
-        self.timers.set(Timer::Eligibility, self.eligibility.expires_at(&self.eligibility_inputs()));
+        self.timers
+            .set(Timer::Eligibility, self.eligibility.expires_at(&self.eligibility_inputs()));
         self.timers.set(Timer::Ownership, self.ownership.next_deadline());
         self.timers.set(Timer::Datapath, self.datapath.next_deadline());
         self.timers.set(Timer::Advertiser, self.advertiser.next_deadline());
@@ -263,13 +288,18 @@ impl Engine {
         match event {
             Event::Tick => self.judge_unanswered_probes(now),
             Event::Heartbeat { from, epoch, counter, heartbeat } => {
-                self.receive_heartbeat(now, Received { from: &from, epoch, counter, heartbeat: &heartbeat }, actions);
+                self.receive_heartbeat(
+                    now,
+                    Received { from: &from, epoch, counter, heartbeat: &heartbeat },
+                    actions,
+                );
             }
             Event::Frame { interface, bytes } => self.receive_frame(now, &interface, &bytes),
 
             // The repository.
             Event::Loaded(generation) => {
-                // The agent reports the first results of a generation's checks before the generation itself.
+                // The agent reports the first results of a generation's checks before the
+                // generation itself.
                 self.apply_check_results(now);
                 self.cluster.load(now, generation);
                 self.health.find_forbidden_vips(&self.cluster);
@@ -353,17 +383,23 @@ impl Engine {
         }
     }
 
-    /// Only a tick shows that a probe has no reply, because at any other event a reply may still wait in the socket.
+    /// Only a tick shows that a probe has no reply, because at any other event a reply may still
+    /// wait in the socket.
     fn judge_unanswered_probes(&mut self, now: Instant) {
         self.advertiser.frames_were_read(now);
         let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
-        let probes = self
-            .datapath
-            .probe_silent_hosts(context, &|host, since| self.advertiser.has_probed_host_after(host, since));
+        let probes = self.datapath.probe_silent_hosts(context, &|host, since| {
+            self.advertiser.has_probed_host_after(host, since)
+        });
         self.send_host_probes(probes);
     }
 
-    fn receive_heartbeat(&mut self, now: Instant, received: Received<'_>, actions: &mut Vec<Action>) {
+    fn receive_heartbeat(
+        &mut self,
+        now: Instant,
+        received: Received<'_>,
+        actions: &mut Vec<Action>,
+    ) {
         let Received { from, epoch, heartbeat, .. } = received;
         // Count the datagram first, because one that the protocol drops as stale was not lost.
         self.health.count_heartbeat(now, &self.cluster, received);
@@ -416,7 +452,8 @@ impl Engine {
 
     // ---- Views ----
 
-    /// Advances the protocol until it accepts no further view. A view can change this node's eligibility, which can lead to another view.
+    /// Advances the protocol until it accepts no further view. A view can change this node's
+    /// eligibility, which can lead to another view.
     fn agree_on_view(&mut self, now: Instant, mut epoch: u64, actions: &mut Vec<Action>) {
         loop {
             self.notice_new_incarnation(now, &mut epoch);
@@ -446,7 +483,8 @@ impl Engine {
         }
     }
 
-    /// Tells the cluster which VIPs this node can serve and which it claims, if that may have changed.
+    /// Tells the cluster which VIPs this node can serve and which it claims, if that may have
+    /// changed.
     fn update_eligibility(&mut self, now: Instant) {
         let inputs = self.eligibility_inputs();
         if !self.eligibility.is_stale(now, &inputs) {
@@ -456,15 +494,20 @@ impl Engine {
             self.eligibility = Freshness::new(inputs, Instant::NEVER);
             return;
         };
-        let refused: Vec<Vip> = self.ownership.vips().refused().into_iter().map(|(vip, _)| vip).collect();
-        let (facts, facts_expire) =
-            self.health.eligibility(now, &commits, self.cluster.me(), &refused, |name, pool, vip| {
-                self.ownership.failback_delay(&self.cluster, name, pool, vip)
-            });
+        let refused: Vec<Vip> =
+            self.ownership.vips().refused().into_iter().map(|(vip, _)| vip).collect();
+        let (facts, facts_expire) = self.health.eligibility(
+            now,
+            &commits,
+            self.cluster.me(),
+            &refused,
+            |name, pool, vip| self.ownership.failback_delay(&self.cluster, name, pool, vip),
+        );
         let (eligibility, claims_expire) =
             self.ownership.add_claims(now, &self.cluster, &self.health, &commits, &facts);
         let size_limit_expires = self.cluster.publish_eligibility(now, &commits, eligibility);
-        self.eligibility = Freshness::new(inputs, facts_expire.min(claims_expire).min(size_limit_expires));
+        self.eligibility =
+            Freshness::new(inputs, facts_expire.min(claims_expire).min(size_limit_expires));
     }
 
     /// Acts on the end of a split brain between two clusters, as after a mistaken `form`.
@@ -476,16 +519,21 @@ impl Engine {
                 self.ownership.forget_absences();
                 actions.push(Action::Note(Note::Yielded(peer)));
             }
-            Some(Outcome::OtherStopped) => self.advertiser.announce_again(now, &self.ownership.vips().announced()),
+            Some(Outcome::OtherStopped) => {
+                self.advertiser.announce_again(now, &self.ownership.vips().announced())
+            }
             None => {}
         }
     }
 
     fn leave_if_done(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        if self.cluster.decide_departure(now, self.ownership.vips().serves_nothing()) == Handover::Impossible {
+        if self.cluster.decide_departure(now, self.ownership.vips().serves_nothing())
+            == Handover::Impossible
+        {
             self.stop_all_vips(now);
         }
-        let holds_nothing = self.ownership.vips().holds_nothing() && !self.datapath.serves_spread_clients();
+        let holds_nothing =
+            self.ownership.vips().holds_nothing() && !self.datapath.serves_spread_clients();
         self.cluster.say_goodbye_if_done(now, holds_nothing, actions);
     }
 
@@ -522,7 +570,8 @@ impl Engine {
         self.update_fence(now);
     }
 
-    /// If the lease had expired before the view was accepted, another node may have announced this node's VIPs in between.
+    /// If the lease had expired before the view was accepted, another node may have announced this
+    /// node's VIPs in between.
     fn announce_after_missed_view(&mut self, now: Instant, lease_expired_at: Option<Instant>) {
         let Some(expired_at) = lease_expired_at else { return };
         let has_lease = self.protocol().lease().is_some_and(|end| now < end);
@@ -535,7 +584,10 @@ impl Engine {
 
     fn start_assigned_vips(&mut self, now: Instant, actions: &mut Vec<Action>) {
         let free_vips = self.advertiser.free_vips_found();
-        let Some(round) = self.ownership.plan_starts(now, &self.cluster, &self.health, free_vips) else { return };
+        let Some(round) = self.ownership.plan_starts(now, &self.cluster, &self.health, free_vips)
+        else {
+            return;
+        };
         for start in &round.starts {
             let changes = self.ownership.switch_to_view_lease(start);
             self.pass_on(now, changes);
@@ -560,9 +612,12 @@ impl Engine {
         self.ownership.renew_own_lease(now, &self.cluster);
     }
 
-    /// Starts a VIP, unless probes must first show that no other host has it. Returns whether the VIP started.
+    /// Starts a VIP, unless probes must first show that no other host has it. Returns whether the
+    /// VIP started.
     fn try_start(&mut self, now: Instant, start: &VipStart) -> bool {
-        if start.needs_probe && !self.advertiser.probe_until_free(now, &start.attachment.interface, start.vip) {
+        if start.needs_probe
+            && !self.advertiser.probe_until_free(now, &start.attachment.interface, start.vip)
+        {
             return false;
         }
         self.ownership.start(start);
@@ -586,11 +641,13 @@ impl Engine {
             self.pass_on(now, changes);
             self.update_loopback(now);
         }
-        // Safety rests on this order: the new owners start as soon as this node reports that it is clean.
+        // Safety rests on this order: the new owners start as soon as this node reports that it is
+        // clean.
         self.cluster.mark_clean();
     }
 
-    /// The protocol may begin a new incarnation by itself, for example to rejoin. `epoch` is the one that the other parts know.
+    /// The protocol may begin a new incarnation by itself, for example to rejoin. `epoch` is the
+    /// one that the other parts know.
     fn notice_new_incarnation(&mut self, now: Instant, epoch: &mut u64) {
         if *epoch != self.protocol().epoch() {
             *epoch = self.protocol().epoch();
@@ -610,7 +667,8 @@ impl Engine {
         debug_assert!(self.ownership.vips().holds_nothing());
     }
 
-    /// Stops all VIPs that need the lease of a view. Their open connections continue, because the successor forwards their packets.
+    /// Stops all VIPs that need the lease of a view. Their open connections continue, because the
+    /// successor forwards their packets.
     fn stop_leased_vips(&mut self, now: Instant) {
         let changes = self.ownership.stop_leased(&self.cluster);
         self.pass_on(now, changes);
@@ -633,7 +691,13 @@ impl Engine {
                     self.advertiser.release(stopped.vip);
                     let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
                     let has_connections = self.datapath.keep_connections(context, &stopped);
-                    self.ownership.begin_linger(now, &self.cluster, &self.health, &stopped, has_connections);
+                    self.ownership.begin_linger(
+                        now,
+                        &self.cluster,
+                        &self.health,
+                        &stopped,
+                        has_connections,
+                    );
                 }
                 Change::Contested(vips) => self.advertiser.announce_again(now, &vips),
                 Change::Reattached => {}
@@ -699,8 +763,15 @@ impl Engine {
         }
     }
 
-    /// Adds the messages of all parts to a heartbeat for one peer, or for all. A full datagram loses its last messages first.
-    fn add_extensions(&mut self, now: Instant, to: Option<&NodeName>, levels: &[u8], heartbeat: &mut Heartbeat) {
+    /// Adds the messages of all parts to a heartbeat for one peer, or for all. A full datagram
+    /// loses its last messages first.
+    fn add_extensions(
+        &mut self,
+        now: Instant,
+        to: Option<&NodeName>,
+        levels: &[u8],
+        heartbeat: &mut Heartbeat,
+    ) {
         let mut first = vec![self.health.number_heartbeat(to), levels.to_vec(), RESERVED.to_vec()];
         first.extend(self.ownership.awaiting_message(self.cluster.me(), to));
         first.extend(self.cluster.tie_message(now));
@@ -719,20 +790,24 @@ impl Engine {
     }
 
     fn send_frames(&mut self, now: Instant, actions: &mut Vec<Action>) {
-        for (interface, frame) in self.health.probe_gateways(now, &self.cluster, self.ownership.waits_for_gateway()) {
+        for (interface, frame) in
+            self.health.probe_gateways(now, &self.cluster, self.ownership.waits_for_gateway())
+        {
             self.advertiser.send_urgently(&interface, frame);
         }
         let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
         let frames = self.advertiser.poll(context);
         if !frames.is_empty() {
-            let encoded = frames.into_iter().map(|(interface, frame)| (interface, frame.to_bytes()));
+            let encoded =
+                frames.into_iter().map(|(interface, frame)| (interface, frame.to_bytes()));
             actions.push(Action::Transmit(encoded.collect()));
         }
     }
 
     // ---- Reading the state ----
 
-    /// This borrows the whole engine. To change a part meanwhile, call [`Context::new`] with the three fields.
+    /// This borrows the whole engine. To change a part meanwhile, call [`Context::new`] with the
+    /// three fields.
     const fn context(&self, now: Instant) -> Context<'_> {
         Context::new(now, &self.cluster, &self.health, &self.ownership)
     }
@@ -794,9 +869,11 @@ impl Engine {
         self.cluster.owner(vip)
     }
 
-    /// The accepted view, and a function for other threads that gives the owner of each VIP that the view declares.
+    /// The accepted view, and a function for other threads that gives the owner of each VIP that
+    /// the view declares.
     pub fn owners(&self) -> Option<(Arc<View>, impl Fn(Vip) -> Option<Owner> + Send + use<>)> {
-        let PlacedView { view, generation, placement } = self.cluster.placed(self.protocol().accepted()?)?;
+        let PlacedView { view, generation, placement } =
+            self.cluster.placed(self.protocol().accepted()?)?;
         let awaited = self.ownership.awaited().clone();
         let me = self.cluster.me().clone();
         let owner = move |vip: Vip| {
@@ -820,7 +897,8 @@ impl Engine {
         self.ownership.vips().is_announced(vip)
     }
 
-    /// Whether frames may wait until the node is stepped anyway, because the kernel answers for every VIP.
+    /// Whether frames may wait until the node is stepped anyway, because the kernel answers for
+    /// every VIP.
     pub const fn frames_may_wait(&self) -> bool {
         self.ownership.vips().kernel_answers()
     }
@@ -874,7 +952,8 @@ mod tests {
         assert!(steps < 40, "{steps} steps in a second in which nothing happens");
     }
 
-    /// The agent reports a revision after it has loaded it. Peers take an old label with a new digest for a fault (RV0403).
+    /// The agent reports a revision after it has loaded it. Peers take an old label with a new
+    /// digest for a fault (RV0403).
     #[test]
     fn record_labels_its_own_digest() {
         let first = generation("addresses: [10.99.0.100]");

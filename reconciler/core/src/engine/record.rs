@@ -1,4 +1,5 @@
-//! Compiles the record in which this node tells its peers what it serves and which problems it has. The status of the cluster consists of these records.
+//! Compiles the record in which this node tells its peers what it serves and which problems it has.
+//! The status of the cluster consists of these records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +25,8 @@ const MAX_CHECK_NAMES: usize = 4096;
 /// How long a node reports that another program removed a VIP from its host.
 const REPORT_REMOVAL_FOR: Duration = Duration::from_secs(60);
 
-/// Changes that reach the record at once. All others reach it with a full step after half a heartbeat.
+/// Changes that reach the record at once. All others reach it with a full step after half a
+/// heartbeat.
 #[derive(Debug, Default, PartialEq)]
 struct UrgentInputs {
     agent_events: u64,
@@ -34,7 +36,11 @@ struct UrgentInputs {
 
 impl UrgentInputs {
     fn new(context: Context<'_>, agent_events: u64) -> Self {
-        Self { agent_events, health: context.health.version(), has_won_tie: context.protocol().won_with().is_some() }
+        Self {
+            agent_events,
+            health: context.health.version(),
+            has_won_tie: context.protocol().won_with().is_some(),
+        }
     }
 }
 
@@ -46,7 +52,8 @@ pub(super) struct OwnRecord {
     defined_checks: Option<BTreeSet<CheckName>>,
     /// VIPs that another program removed from this host, and until when the node reports that.
     removed: BTreeMap<Vip, Instant>,
-    /// Compiling the record takes longer than the rest of a step. A stale record does not wake the node.
+    /// Compiling the record takes longer than the rest of a step. A stale record does not wake the
+    /// node.
     freshness: Freshness<UrgentInputs>,
 }
 
@@ -77,17 +84,25 @@ impl OwnRecord {
         }
     }
 
-    /// Whether the record should be compiled again. `agent_events` is the engine's count of the agent's news.
+    /// Whether the record should be compiled again. `agent_events` is the engine's count of the
+    /// agent's news.
     pub fn is_stale(&self, context: Context<'_>, agent_events: u64) -> bool {
         self.freshness.is_stale(context.now, &UrgentInputs::new(context, agent_events))
     }
 
     /// The present record, with the version number of the last one.
-    pub fn compile(&mut self, context: Context<'_>, advertiser: &Advertiser, agent_events: u64) -> NodeRecord {
+    pub fn compile(
+        &mut self,
+        context: Context<'_>,
+        advertiser: &Advertiser,
+        agent_events: u64,
+    ) -> NodeRecord {
         let Context { now, cluster, health, .. } = context;
         let protocol = cluster.protocol();
-        self.freshness =
-            Freshness::new(UrgentInputs::new(context, agent_events), now + protocol.timing().heartbeat / 2);
+        self.freshness = Freshness::new(
+            UrgentInputs::new(context, agent_events),
+            now + protocol.timing().heartbeat / 2,
+        );
         self.removed.retain(|_, until| now < *until);
         let exceptions = exceptions(context, advertiser);
         let mut record = NodeRecord {
@@ -107,7 +122,8 @@ impl OwnRecord {
             failover: None,
             tie: None,
         };
-        // Nodes of the first level cannot read these fields. Adding them later changes the record, so peers fetch it again.
+        // Nodes of the first level cannot read these fields. Adding them later changes the record,
+        // so peers fetch it again.
         if cluster.level(now) >= Level::SECOND {
             let (time, cause) = protocol.failover_time(now);
             record.defined_checks = self.defined_checks.clone();
@@ -117,7 +133,9 @@ impl OwnRecord {
         record
     }
 
-    /// The label of the newest generation; the agent's own label may still be that of the generation before. If the agent reports no label, peers must not load this generation, and the result is empty.
+    /// The label of the newest generation; the agent's own label may still be that of the
+    /// generation before. If the agent reports no label, peers must not load this generation, and
+    /// the result is empty.
     fn revision(&self, cluster: &Cluster) -> String {
         match cluster.newest() {
             Some(newest) if !self.agent.revision.is_empty() => newest.revision.clone(),
@@ -134,7 +152,8 @@ impl OwnRecord {
         notes.extend(context.health.notes(context.now, context.cluster, first_refusal));
         notes.extend(context.ownership.notes());
         if !self.removed.is_empty() {
-            let message = format!("removed from outside, and put back: {}", some(self.removed.keys(), 3));
+            let message =
+                format!("removed from outside, and put back: {}", some(self.removed.keys(), 3));
             notes.push(Note::new(Reason::RemovedFromOutside, message));
         }
         notes.sort();
@@ -142,7 +161,8 @@ impl OwnRecord {
     }
 }
 
-/// The accepted view, if each VIP that it assigns to this node is attached, waits for a peer, or is among the exceptions.
+/// The accepted view, if each VIP that it assigns to this node is attached, waits for a peer, or is
+/// among the exceptions.
 fn fully_started_view(context: Context<'_>, exceptions: &BTreeMap<Vip, String>) -> Option<ViewId> {
     let protocol = context.protocol();
     if !protocol.is_clean() || !protocol.is_member() {
@@ -154,7 +174,9 @@ fn fully_started_view(context: Context<'_>, exceptions: &BTreeMap<Vip, String>) 
             return None;
         }
     }
-    if !vips.all_attached() && vips.served().any(|(vip, serving)| !serving.attached && !exceptions.contains_key(&vip)) {
+    if !vips.all_attached()
+        && vips.served().any(|(vip, serving)| !serving.attached && !exceptions.contains_key(&vip))
+    {
         return None;
     }
     Some(protocol.accepted()?.id())
@@ -172,9 +194,11 @@ fn exceptions(context: Context<'_>, advertiser: &Advertiser) -> BTreeMap<Vip, St
         }
     }
     let mut exceptions: BTreeMap<Vip, String> = own.into_iter().take(MAX_EXCEPTIONS).collect();
-    // Peers read a full list as "none of this node's VIPs is surely served", so unowned VIPs must not fill it.
+    // Peers read a full list as "none of this node's VIPs is surely served", so unowned VIPs must
+    // not fill it.
     let room = (MAX_EXCEPTIONS - 1).saturating_sub(exceptions.len());
-    exceptions.extend(unowned.into_iter().chain(context.health.forbidden_without_owner()).take(room));
+    exceptions
+        .extend(unowned.into_iter().chain(context.health.forbidden_without_owner()).take(room));
     exceptions
 }
 

@@ -1,5 +1,5 @@
-//! A recording contains every event of one engine since its construction and the resulting decisions, so that both can
-//! be replayed.
+//! A recording contains every event of one engine since its construction and the resulting
+//! decisions, so that both can be replayed.
 //!
 //! ```text
 //!  rendezvip recording 4⏎            the format, as text
@@ -11,13 +11,15 @@
 //!  check = first half of SHA-256(check of the frame before | bytes), so that none is changed, left out or moved
 //! ```
 //!
-//! An engine reads no clock and draws no random numbers, so its decisions follow from these events alone. The file
-//! contains a description and a checksum of each decision, not the decision itself. It contains no key: datagrams are
-//! decrypted before they reach the engine, and encrypted after they leave it.
+//! An engine reads no clock and draws no random numbers, so its decisions follow from these events
+//! alone. The file contains a description and a checksum of each decision, not the decision itself.
+//! It contains no key: datagrams are decrypted before they reach the engine, and encrypted after
+//! they leave it.
 //!
-//! Format 1 differs in [`Event::Loaded`], see [`entry_of_format_1`]. Formats 1 and 2 describe the host by edits, whose order and number
-//! depended on the build, so a replay compares only the other decisions. Format 4 adds [`Event::Owners`], format 5
-//! [`Event::DefinedChecks`], [`Event::Strains`], [`Event::Load`], [`Event::Routers`] and [`Event::Ticket`]. Format 6 adds
+//! Format 1 differs in [`Event::Loaded`], see [`entry_of_format_1`]. Formats 1 and 2 describe the
+//! host by edits, whose order and number depended on the build, so a replay compares only the other
+//! decisions. Format 4 adds [`Event::Owners`], format 5 [`Event::DefinedChecks`],
+//! [`Event::Strains`], [`Event::Load`], [`Event::Routers`] and [`Event::Ticket`]. Format 6 adds
 //! [`Event::PortChanged`].
 
 use std::io::{self, Read, Write};
@@ -40,8 +42,8 @@ use crate::vip::Vip;
 
 /// The first line, up to the number of the format.
 const TITLE: &str = "rendezvip recording ";
-/// The version of the format. Increase it if the encoding of an event, a configuration or an entry changes, and keep reading the
-/// earlier ones.
+/// The version of the format. Increase it if the encoding of an event, a configuration or an entry
+/// changes, and keep reading the earlier ones.
 pub const FORMAT: u32 = 6;
 /// Maximum length of the first line.
 const MAX_TITLE: usize = 64;
@@ -124,11 +126,12 @@ impl Decided {
     }
 }
 
-/// A step in the form of a recording: changes of the host since `before`, and actions. Notes are left out, because they only describe
-/// the rest for the log.
+/// A step in the form of a recording: changes of the host since `before`, and actions. Notes are
+/// left out, because they only describe the rest for the log.
 pub fn decided(now: Instant, before: &HostState, step: &Step) -> Vec<Decided> {
     let actions = step.actions.iter();
-    let actions = actions.filter_map(|action| Some(Decided::new(describe_action(action), &content(action)?)));
+    let actions =
+        actions.filter_map(|action| Some(Decided::new(describe_action(action), &content(action)?)));
     host_changes(now, before, &step.host).into_iter().chain(actions).collect()
 }
 
@@ -136,7 +139,8 @@ fn bytes_of(value: &impl Serialize) -> Vec<u8> {
     postcard::to_allocvec(value).expect("every part of a recording serializes")
 }
 
-/// An action as bytes, after its number in formats 1 and 2, so that recordings of these can be compared. None for a note.
+/// An action as bytes, after its number in formats 1 and 2, so that recordings of these can be
+/// compared. None for a note.
 fn content(action: &Action) -> Option<Vec<u8>> {
     Some(match action {
         Action::Persist(on_disk) => bytes_of(&(1_u8, on_disk)),
@@ -160,11 +164,15 @@ fn host_changes(now: Instant, before: &HostState, host: &HostState) -> Vec<Decid
     let (started, others): (Vec<Vip>, Vec<Vip>) =
         changed.into_iter().partition(|vip| host.vips.attachment(*vip).is_some());
     let mut changes = Vec::new();
-    for (verb, vips) in [("stop", others), ("start", started)].into_iter().filter(|(_, vips)| !vips.is_empty()) {
+    for (verb, vips) in
+        [("stop", others), ("start", started)].into_iter().filter(|(_, vips)| !vips.is_empty())
+    {
         let standings: Vec<_> = vips.iter().map(|vip| (vip, host.vips.get(*vip))).collect();
         changes.push(Decided::new(format!("{verb} {}", some(&vips, 3)), &bytes_of(&standings)));
     }
-    for (lease, old, new) in [("lease", before.lease, host.lease), ("own lease", before.alone, host.alone)] {
+    for (lease, old, new) in
+        [("lease", before.lease, host.lease), ("own lease", before.alone, host.alone)]
+    {
         if old == new {
             continue;
         }
@@ -187,19 +195,32 @@ fn host_changes(now: Instant, before: &HostState, host: &HostState) -> Vec<Decid
             on_loopback.len(),
             connections.kept.len()
         );
-        changes.push(Decided::new(words, &bytes_of(&(guarded, may_be_alone, on_loopback, connections))));
+        changes.push(Decided::new(
+            words,
+            &bytes_of(&(guarded, may_be_alone, on_loopback, connections)),
+        ));
     }
     if before.senders != host.senders {
         let vips = some(host.senders.networks.values(), 3);
-        let words = if vips.is_empty() { "send from no VIP".to_owned() } else { format!("send from {vips}") };
+        let words = if vips.is_empty() {
+            "send from no VIP".to_owned()
+        } else {
+            format!("send from {vips}")
+        };
         changes.push(Decided::new(words, &bytes_of(&host.senders)));
     }
     if before.uplinks != host.uplinks {
-        changes.push(Decided::new(format!("{} routes through uplinks", host.uplinks.len()), &bytes_of(&host.uplinks)));
+        changes.push(Decided::new(
+            format!("{} routes through uplinks", host.uplinks.len()),
+            &bytes_of(&host.uplinks),
+        ));
     }
     if before.macs != host.macs {
-        let words =
-            format!("send from {} virtual MAC addresses, accept {}", host.macs.held.len(), host.macs.accepted.len());
+        let words = format!(
+            "send from {} virtual MAC addresses, accept {}",
+            host.macs.held.len(),
+            host.macs.accepted.len()
+        );
         changes.push(Decided::new(words, &bytes_of(&host.macs)));
     }
     changes
@@ -239,7 +260,8 @@ fn describe_note(note: &Note) -> String {
     }
 }
 
-/// Decisions that help to find a cause. Datagrams and renewed leases are left out, because almost every step has some.
+/// Decisions that help to find a cause. Datagrams and renewed leases are left out, because almost
+/// every step has some.
 pub fn describe_step(now: Instant, before: &HostState, step: &Step) -> String {
     let before = HostState { lease: step.host.lease.or(before.lease), ..before.clone() };
     let host = host_changes(now, &before, &step.host).into_iter().map(|change| change.words);
@@ -249,9 +271,14 @@ pub fn describe_step(now: Instant, before: &HostState, step: &Step) -> String {
 }
 
 fn describe_disk(on_disk: &OnDisk) -> String {
-    let configuration = on_disk.configuration.as_ref().map(|configuration| configuration.number.to_string());
+    let configuration =
+        on_disk.configuration.as_ref().map(|configuration| configuration.number.to_string());
     let configuration = configuration.unwrap_or_else(|| "none".to_owned());
-    format!("epoch {}, configuration {configuration} and a lease of {} ms", on_disk.epoch, on_disk.longest.as_millis())
+    format!(
+        "epoch {}, configuration {configuration} and a lease of {} ms",
+        on_disk.epoch,
+        on_disk.longest.as_millis()
+    )
 }
 
 /// Converts the steps of one engine into entries.
@@ -267,7 +294,13 @@ impl Tape {
     }
 
     /// Steps the engine, and hands the bytes of the entry to `keep` even if the engine panics.
-    pub fn step(&mut self, engine: &mut Engine, now: Instant, event: Event, keep: impl FnOnce(Vec<u8>)) -> Step {
+    pub fn step(
+        &mut self,
+        engine: &mut Engine,
+        now: Instant,
+        event: Event,
+        keep: impl FnOnce(Vec<u8>),
+    ) -> Step {
         // An `Entry::Step` piece by piece, as the engine consumes the event.
         let mut entry = bytes_of(&(0_u8, micros(now.since(self.last)), &event));
         self.last = now;
@@ -378,7 +411,10 @@ impl<R: Read> Reader<R> {
     /// Reads the configuration of the engine.
     pub fn open(mut from: R) -> Result<(Self, EngineConfig), Unreadable> {
         let title = first_line(&mut from)?;
-        let format = title.strip_prefix(TITLE).and_then(|format| format.parse().ok()).ok_or(Unreadable::NotOne)?;
+        let format = title
+            .strip_prefix(TITLE)
+            .and_then(|format| format.parse().ok())
+            .ok_or(Unreadable::NotOne)?;
         if !(1..=FORMAT).contains(&format) {
             return Err(Unreadable::Format(format));
         }
@@ -399,7 +435,9 @@ impl<R: Read> Reader<R> {
 
     /// The next entry. No byte may follow an [`Entry::End`].
     pub fn entry(&mut self) -> Result<Entry, Unreadable> {
-        let mut entry = self.frame(if self.format == 1 { entry_of_format_1 } else { whole })?.ok_or(Unreadable::Cut)?;
+        let mut entry = self
+            .frame(if self.format == 1 { entry_of_format_1 } else { whole })?
+            .ok_or(Unreadable::Cut)?;
         if let Entry::Step { decided: Some(decided), .. } = &mut entry
             && !self.has_host_states()
         {
@@ -447,7 +485,10 @@ impl<R: Read> Reader<R> {
 
 /// The value in these bytes, if they have no others.
 fn whole<T: for<'de> Deserialize<'de>>(bytes: &[u8]) -> Option<T> {
-    postcard::take_from_bytes(bytes).ok().filter(|(_, rest)| rest.is_empty()).map(|(value, _)| value)
+    postcard::take_from_bytes(bytes)
+        .ok()
+        .filter(|(_, rest)| rest.is_empty())
+        .map(|(value, _)| value)
 }
 
 /// An entry of format 1, which has another layout for a loaded desired state.
@@ -471,11 +512,16 @@ fn first_line(from: &mut impl Read) -> Result<String, Unreadable> {
     let mut byte = [0];
     while line.len() < MAX_TITLE {
         match from.read(&mut byte) {
-            Ok(0) if !line.is_empty() && TITLE.as_bytes().starts_with(&line[..line.len().min(TITLE.len())]) => {
+            Ok(0)
+                if !line.is_empty()
+                    && TITLE.as_bytes().starts_with(&line[..line.len().min(TITLE.len())]) =>
+            {
                 return Err(Unreadable::Cut);
             }
             Ok(0) => break,
-            Ok(_) if byte == *b"\n" => return String::from_utf8(line).map_err(|_| Unreadable::NotOne),
+            Ok(_) if byte == *b"\n" => {
+                return String::from_utf8(line).map_err(|_| Unreadable::NotOne);
+            }
             Ok(_) => line.push(byte[0]),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(Unreadable::Io(error)),
@@ -493,22 +539,37 @@ pub fn is_recording(begin: &[u8]) -> bool {
 pub fn describe_event(event: &Event) -> String {
     match event {
         Event::Tick => "a deadline passed".to_owned(),
-        Event::Heartbeat { from, epoch, counter, .. } => format!("heartbeat {counter} of {from}@{epoch}"),
-        Event::Loaded(generation) => format!("loaded {} as {}", generation.revision, generation.digest().short()),
-        Event::MayForm(names, forming) => format!("{} nodes may form a cluster: {forming:?}", names.len()),
+        Event::Heartbeat { from, epoch, counter, .. } => {
+            format!("heartbeat {counter} of {from}@{epoch}")
+        }
+        Event::Loaded(generation) => {
+            format!("loaded {} as {}", generation.revision, generation.digest().short())
+        }
+        Event::MayForm(names, forming) => {
+            format!("{} nodes may form a cluster: {forming:?}", names.len())
+        }
         Event::Interfaces(interfaces) => {
-            let usable = interfaces.iter().filter(|(_, interface)| interface.usable).map(|(name, _)| name.as_str());
+            let usable = interfaces
+                .iter()
+                .filter(|(_, interface)| interface.usable)
+                .map(|(name, _)| name.as_str());
             format!("usable interfaces: {}", usable.collect::<Vec<_>>().join(", "))
         }
         Event::Foreign(vips) => format!("{} foreign addresses on this host", vips.len()),
         Event::Limits(limits) => format!("limits, {} addresses reserved", limits.reserved.len()),
-        Event::Frame { interface, bytes } => format!("frame of {} bytes on {interface}", bytes.len()),
+        Event::Frame { interface, bytes } => {
+            format!("frame of {} bytes on {interface}", bytes.len())
+        }
         Event::AgentReport(report) => format!("the agent reports revision {}", report.attempted),
         Event::Attached(vips) => format!("attached {}", some(vips, 3)),
         Event::Accepts(vips) => format!("the host accepts traffic for {}", some(vips, 3)),
-        Event::Refused(vips) => format!("the kernel refused {}", some(vips.iter().map(|(vip, _)| vip), 3)),
+        Event::Refused(vips) => {
+            format!("the kernel refused {}", some(vips.iter().map(|(vip, _)| vip), 3))
+        }
         Event::Removed(vips) => format!("removed from outside: {}", some(vips, 3)),
-        Event::Check { check, passes } => format!("check {check} {}", if *passes { "passes" } else { "fails" }),
+        Event::Check { check, passes } => {
+            format!("check {check} {}", if *passes { "passes" } else { "fails" })
+        }
         Event::Drain => "drain".to_owned(),
         Event::Resume => "resume".to_owned(),
         Event::Leave => "leave".to_owned(),
@@ -516,14 +577,20 @@ pub fn describe_event(event: &Event) -> String {
         Event::Form(names) => format!("form a new cluster of {} nodes", names.len()),
         Event::Persisted(on_disk) => format!("{} are on disk", describe_disk(on_disk)),
         Event::Owners(owners) => format!("last owners of {} VIPs", owners.len()),
-        Event::DefinedChecks(checks) => format!("the node configuration defines {} checks", checks.len()),
+        Event::DefinedChecks(checks) => {
+            format!("the node configuration defines {} checks", checks.len())
+        }
         Event::Strains(_) => "the recent stalls of an earlier run".to_owned(),
         Event::Load(bytes) => format!("the interface carries {bytes} bytes a second"),
         Event::PortChanged => "the switch port may have changed".to_owned(),
-        Event::Routers(routers) => format!("default gateways: [{}]", some(routers.values().flatten(), 3)),
+        Event::Routers(routers) => {
+            format!("default gateways: [{}]", some(routers.values().flatten(), 3))
+        }
         Event::Ticket(news) => news.to_string(),
         Event::Damped(damped) => format!("failback damped for {} pools", damped.len()),
-        Event::Kept(vips) => format!("connections left by an earlier run: {}", some(vips.keys(), 3)),
+        Event::Kept(vips) => {
+            format!("connections left by an earlier run: {}", some(vips.keys(), 3))
+        }
         Event::Connected(vips) => format!("open connections of {} VIPs", vips.len()),
         Event::Recorded(Recorded::Awaited) => "the agent reads the recorded voters".to_owned(),
         Event::Recorded(Recorded::Unreadable) => "the recorded voters cannot be read".to_owned(),
@@ -564,7 +631,11 @@ mod tests {
         let me = NodeName::new("edge-a").unwrap();
         let view = ViewId { number: 7, tag: [7; 16] };
         let eligibility = NodeEligibility {
-            interfaces: [(InterfaceName::new("eth0").unwrap(), ["10.99.0.0/16".parse().unwrap()].into())].into(),
+            interfaces: [(
+                InterfaceName::new("eth0").unwrap(),
+                ["10.99.0.0/16".parse().unwrap()].into(),
+            )]
+            .into(),
             ..NodeEligibility::default()
         };
         let configuration = Configuration::first([me.clone()].into());
@@ -588,7 +659,10 @@ mod tests {
             want_eligibilities: vec![Digest::of(b"3")],
             gossip: vec![vec![1, 2, 3]],
             record_version: 1,
-            record: Some(Arc::new(NodeRecord { macs: vec![[2, 0, 0, 0, 0, 1]], ..NodeRecord::default() })),
+            record: Some(Arc::new(NodeRecord {
+                macs: vec![[2, 0, 0, 0, 0, 1]],
+                ..NodeRecord::default()
+            })),
         }
     }
 
@@ -596,8 +670,11 @@ mod tests {
     fn every_event() -> Vec<Event> {
         let me = NodeName::new("edge-a").unwrap();
         let eth0 = InterfaceName::new("eth0").unwrap();
-        let vips: Vec<Vip> = ["10.99.0.100", "fd99::100"].iter().map(|vip| vip.parse().unwrap()).collect();
-        let desired = load(&[SourceFile { path: "all.yaml".to_owned(), text: REPOSITORY.into() }]).desired.unwrap();
+        let vips: Vec<Vip> =
+            ["10.99.0.100", "fd99::100"].iter().map(|vip| vip.parse().unwrap()).collect();
+        let desired = load(&[SourceFile { path: "all.yaml".to_owned(), text: REPOSITORY.into() }])
+            .desired
+            .unwrap();
         let interface = LocalInterface {
             usable: true,
             mac: crate::wire::ethernet::MacAddr([2, 0, 0, 0, 0, 1]),
@@ -607,11 +684,19 @@ mod tests {
         };
         let limits = Limits {
             prefixes: Some(vec!["10.99.0.0/16".parse().unwrap()]),
-            reserved: BTreeMap::from([("10.99.0.1".parse().unwrap(), "the default gateway".to_owned())]),
+            reserved: BTreeMap::from([(
+                "10.99.0.1".parse().unwrap(),
+                "the default gateway".to_owned(),
+            )]),
         };
         vec![
             Event::Tick,
-            Event::Heartbeat { from: me.clone(), epoch: 1, counter: 2, heartbeat: Arc::new(heartbeat()) },
+            Event::Heartbeat {
+                from: me.clone(),
+                epoch: 1,
+                counter: 2,
+                heartbeat: Arc::new(heartbeat()),
+            },
             Event::Loaded(Arc::new(Generation::new(Arc::new(desired), "main@sha1:1".to_owned()))),
             Event::MayForm([me.clone()].into(), Forming::ByHand),
             Event::Interfaces(BTreeMap::from([(eth0.clone(), interface)])),
@@ -632,13 +717,18 @@ mod tests {
             Event::Leave,
             Event::Abandon,
             Event::Form(BTreeSet::from([me])),
-            Event::Damped(BTreeMap::from([(PoolName::new("web").unwrap(), Instant::from_micros(7))])),
+            Event::Damped(BTreeMap::from([(
+                PoolName::new("web").unwrap(),
+                Instant::from_micros(7),
+            )])),
             Event::Persisted(config().incarnation.on_disk),
             Event::Accepts(vips.clone()),
             Event::Kept(BTreeMap::from([(vips[0], Instant::from_micros(7))])),
             Event::Connected(vips.into_iter().collect()),
             Event::Recorded(Recorded::Voters(config().incarnation.on_disk.configuration)),
-            Event::Owners(Arc::new([("10.99.0.100".parse().unwrap(), config().incarnation.me)].into())),
+            Event::Owners(Arc::new(
+                [("10.99.0.100".parse().unwrap(), config().incarnation.me)].into(),
+            )),
             Event::DefinedChecks([CheckName::new("https").unwrap()].into()),
             Event::PortChanged,
         ]
@@ -646,10 +736,24 @@ mod tests {
 
     fn config() -> EngineConfig {
         let me = NodeName::new("edge-a").unwrap();
-        let on_disk = OnDisk { configuration: Some(Configuration::first([me.clone()].into())), ..OnDisk::default() };
-        let incarnation =
-            Startup { me, epoch: 7, on_disk, at: Instant::from_micros(5), without: vec![Rule::LapseIsFinal] };
-        EngineConfig { build: "0.1.0".to_owned(), wall_ms: 9, incarnation, timing: Timing::default(), rates: (10, 1) }
+        let on_disk = OnDisk {
+            configuration: Some(Configuration::first([me.clone()].into())),
+            ..OnDisk::default()
+        };
+        let incarnation = Startup {
+            me,
+            epoch: 7,
+            on_disk,
+            at: Instant::from_micros(5),
+            without: vec![Rule::LapseIsFinal],
+        };
+        EngineConfig {
+            build: "0.1.0".to_owned(),
+            wall_ms: 9,
+            incarnation,
+            timing: Timing::default(),
+            rates: (10, 1),
+        }
     }
 
     #[test]
@@ -674,7 +778,9 @@ mod tests {
             let before = engine.host();
             let step = tape.step(&mut engine, now, event, |entry| kept = Some(entry));
             let entry: Entry = postcard::from_bytes(&kept.unwrap()).unwrap();
-            let Entry::Step { after, event, decided: recorded } = entry else { panic!("a step: {entry:?}") };
+            let Entry::Step { after, event, decided: recorded } = entry else {
+                panic!("a step: {entry:?}")
+            };
             assert_eq!((after, format!("{event:?}")), (200, taken));
             assert_eq!(recorded, Some(decided(now, &before, &step)));
         }
@@ -693,13 +799,18 @@ mod tests {
         }));
         assert!(died.is_err());
         let entry: Entry = postcard::from_bytes(&kept.unwrap()).unwrap();
-        assert!(matches!(entry, Entry::Step { after: 1, event: Event::Drain, decided: None }), "{entry:?}");
+        assert!(
+            matches!(entry, Entry::Step { after: 1, event: Event::Drain, decided: None }),
+            "{entry:?}"
+        );
     }
 
     /// If these bytes change, older recordings become unreadable, and [`FORMAT`] must increase.
     #[test]
     fn bytes_of_format_6_are_stable() {
-        let line = |name: &str, bytes: &[u8]| format!("{name}: {} bytes, {}\n", bytes.len(), Digest::of(bytes).short());
+        let line = |name: &str, bytes: &[u8]| {
+            format!("{name}: {} bytes, {}\n", bytes.len(), Digest::of(bytes).short())
+        };
         let mut lines = line("EngineConfig", &bytes_of(&config()));
         for event in every_event() {
             let name = format!("{event:?}");

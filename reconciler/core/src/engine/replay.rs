@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use super::Engine;
 use super::recording::{
-    Decided, Ending, EngineConfig, Entry, Reader, Unreadable, decided, describe_event, describe_step,
+    Decided, Ending, EngineConfig, Entry, Reader, Unreadable, decided, describe_event,
+    describe_step,
 };
 use crate::time::Instant;
 
@@ -43,7 +44,8 @@ pub struct Played {
 }
 
 impl Played {
-    /// Whether this engine decides the same. A panic at the event that crashed the recorded engine counts as the same.
+    /// Whether this engine decides the same. A panic at the event that crashed the recorded engine
+    /// counts as the same.
     pub fn is_same(&self) -> bool {
         // Descriptions may differ between versions.
         let checks = |decided: &Option<Vec<Decided>>| {

@@ -23,7 +23,9 @@ use crate::placement::node_eligibility::NodeEligibility;
 use crate::placement::spread::{Service, Shares};
 use crate::placement::{self, Candidate, Eligibility, Owners, Placement, explain};
 use crate::status::condition::{Condition, NOTHING_ACTIVATED, say_not_ready};
-use crate::status::snapshot::{MemberState, MemberStatus, Snapshot, ViewStatus, VipState, VipStatus};
+use crate::status::snapshot::{
+    MemberState, MemberStatus, Snapshot, ViewStatus, VipState, VipStatus,
+};
 use crate::status::undefined_checks::{self, UndefinedCheck};
 use crate::status::voters::Voters;
 use crate::status::wall_time::WallTime;
@@ -82,8 +84,8 @@ pub struct Report {
     pub leased_generation: Option<Digest>,
     /// The newest generation loaded.
     pub newest: Option<Arc<Generation>>,
-    /// Pools that keep the newest generation from becoming active, because no running node could serve them. Contains
-    /// the nodes that could.
+    /// Pools that keep the newest generation from becoming active, because no running node could
+    /// serve them. Contains the nodes that could.
     pub waits_for: BTreeMap<PoolName, Vec<NodeName>>,
     /// Owners in the view.
     pub placement: Option<Arc<Placement>>,
@@ -111,7 +113,8 @@ pub struct Report {
     pub missing: Vec<NodeName>,
     /// Nodes with a vote.
     pub voters: Vec<NodeName>,
-    /// Later voters on the status branch that this node does not hear, and that keep it from going on without them.
+    /// Later voters on the status branch that this node does not hear, and that keep it from going
+    /// on without them.
     pub superseded_by: Vec<NodeName>,
     /// The peer with later voters for which this node has stopped, until it joins them.
     pub yielded_to: Option<NodeName>,
@@ -123,7 +126,8 @@ pub struct Report {
     pub lags: BTreeMap<Pair, Lag>,
     /// VIPs that this node cannot serve, with the reasons.
     pub refused: BTreeMap<Vip, String>,
-    /// The loss of this node's own cable in per cent, if it is bad: the larger one of both directions.
+    /// The loss of this node's own cable in per cent, if it is bad: the larger one of both
+    /// directions.
     pub cable_loss: Option<u32>,
     /// Links that go on losing datagrams: the sender, the receiver, and the loss in per cent.
     pub bad_links: Vec<(NodeName, NodeName, u32)>,
@@ -176,8 +180,10 @@ impl Report {
         let view = self.view.as_ref()?.id();
         let known = self.nodes.get(owner)?;
         let record = known.record.as_ref()?;
-        let serves = known.leased && record.started == Some(view) && !record.exceptions.contains_key(&vip);
-        (serves && matches!(known.state, MemberState::Alive | MemberState::Suspect)).then(|| owner.clone())
+        let serves =
+            known.leased && record.started == Some(view) && !record.exceptions.contains_key(&vip);
+        (serves && matches!(known.state, MemberState::Alive | MemberState::Suspect))
+            .then(|| owner.clone())
     }
 
     /// The peer that may be merely paused, and that this VIP waits for.
@@ -187,7 +193,9 @@ impl Report {
 
     /// How long a silent node may be merely paused.
     pub fn patience(&self) -> Duration {
-        self.generation.as_ref().map_or(Duration::ZERO, |generation| generation.desired.longest_patience())
+        self.generation
+            .as_ref()
+            .map_or(Duration::ZERO, |generation| generation.desired.longest_patience())
     }
 
     /// The nodes that serve the VIP without a view, if any.
@@ -198,7 +206,10 @@ impl Report {
     /// All declared nodes as candidates for a VIP.
     pub fn candidates(&self, vip: Vip) -> Vec<Candidate> {
         let alone = self.alone_for(vip);
-        let by = alone.map(|alone| &alone.generation).or(self.generation.as_ref()).or(self.newest.as_ref());
+        let by = alone
+            .map(|alone| &alone.generation)
+            .or(self.generation.as_ref())
+            .or(self.newest.as_ref());
         let Some(generation) = by else { return Vec::new() };
         let Some(index) = generation.ranking.index_of(vip) else { return Vec::new() };
         let mut eligibilities = BTreeMap::new();
@@ -220,11 +231,16 @@ impl Report {
     pub fn ranking(&self, vip: Vip) -> Vec<Rank> {
         let candidates = self.candidates(vip).into_iter();
         candidates
-            .map(|it| Rank { eligible: it.is_eligible(), reason: self.reason_of(vip, &it), node: it.node })
+            .map(|it| Rank {
+                eligible: it.is_eligible(),
+                reason: self.reason_of(vip, &it),
+                node: it.node,
+            })
             .collect()
     }
 
-    /// The reason for the place of a candidate. The record of a node is more precise than its eligibility.
+    /// The reason for the place of a candidate. The record of a node is more precise than its
+    /// eligibility.
     pub fn reason_of(&self, vip: Vip, candidate: &Candidate) -> String {
         let record = self.nodes.get(&candidate.node).and_then(|known| known.record.as_ref());
         let reported = match &candidate.eligibility {
@@ -236,9 +252,9 @@ impl Report {
                 let mut notes = record.into_iter().flat_map(|record| record.notes.iter().cloned());
                 notes.find(|note| note.reason == Reason::Drained).map(|note| note.message)
             }
-            Eligibility::Spare => {
-                self.note_of_cable(&candidate.node).map(|message| format!("{candidate}; it {message}"))
-            }
+            Eligibility::Spare => self
+                .note_of_cable(&candidate.node)
+                .map(|message| format!("{candidate}; it {message}")),
             _ => None,
         };
         reported.unwrap_or_else(|| candidate.to_string())
@@ -267,10 +283,11 @@ impl Report {
     /// The share of each node in the clients of pools with `spread`.
     fn shares(&self) -> BTreeMap<PoolName, Shares> {
         let pools = self.generation.iter().flat_map(|generation| &generation.desired.pools);
-        let shares = pools.filter(|(_, pool)| pool.spread != Spread::None).filter_map(|(name, pool)| {
-            let shares = self.service(*pool.addresses.first()?)?.shares();
-            (!shares.is_empty()).then(|| (name.clone(), shares))
-        });
+        let shares =
+            pools.filter(|(_, pool)| pool.spread != Spread::None).filter_map(|(name, pool)| {
+                let shares = self.service(*pool.addresses.first()?)?.shares();
+                (!shares.is_empty()).then(|| (name.clone(), shares))
+            });
         shares.collect()
     }
 
@@ -319,7 +336,8 @@ impl Report {
             );
             return say_not_ready(conditions, NO_QUORUM, &message);
         }
-        if let Some((name, why)) = self.without_vote.iter().find(|(_, why)| **why == NoVote::EmptyDisk)
+        if let Some((name, why)) =
+            self.without_vote.iter().find(|(_, why)| **why == NoVote::EmptyDisk)
             && !self.established
         {
             let message = format!(
@@ -338,12 +356,17 @@ impl Report {
                      is off and stays off, run `rendezvip form --nodes {}`",
                     self.node
                 ),
-                (None, Some(reason)) => format!("its peer is silent, and this node cannot win the tie: {reason}"),
-                (None, None) => "its peer is silent, and this node has not won the tie yet".to_owned(),
+                (None, Some(reason)) => {
+                    format!("its peer is silent, and this node cannot win the tie: {reason}")
+                }
+                (None, None) => {
+                    "its peer is silent, and this node has not won the tie yet".to_owned()
+                }
             };
             return say_not_ready(conditions, NO_QUORUM, &message);
         }
-        // After a restart the last good state counts as running, although the node serves nothing yet.
+        // After a restart the last good state counts as running, although the node serves nothing
+        // yet.
         if self.view.is_none() && conditions.iter().all(|it| it.reason != NOTHING_ACTIVATED) {
             let message = "this node has not joined the cluster since it started, and serves no VIP; `rendezvip doctor` checks \
                            the gossip key and the port";
@@ -357,7 +380,8 @@ impl Report {
         say_not_ready(conditions, NO_QUORUM, &message);
     }
 
-    /// The checks of the running revision that nodes do not define. A node that is down counts if its record is known.
+    /// The checks of the running revision that nodes do not define. A node that is down counts if
+    /// its record is known.
     fn undefined_checks(&self) -> Vec<UndefinedCheck<'_>> {
         let Some(generation) = &self.generation else { return Vec::new() };
         let defined = self.nodes.iter().filter_map(|(name, known)| {
@@ -421,7 +445,9 @@ impl Report {
         let Some(newest) = &self.newest else { return };
         let voters = &view.configuration().current;
         let declared = newest.names();
-        let Some(away) = voters.iter().find(|name| !view.members().contains_key(*name)) else { return };
+        let Some(away) = voters.iter().find(|name| !view.members().contains_key(*name)) else {
+            return;
+        };
         if **voters != declared {
             let names: Vec<&str> = declared.iter().map(NodeName::as_str).collect();
             let message = format!(
@@ -444,19 +470,26 @@ impl Report {
         let generation = self.generation.as_ref();
         let mut vips = generation.map_or_else(Vec::new, |generation| {
             let vips = generation.ranking.vips().iter().enumerate();
-            vips.map(|(index, ranked)| self.vip(at, index, ranked.pool.clone(), ranked.vip)).collect()
+            vips.map(|(index, ranked)| self.vip(at, index, ranked.pool.clone(), ranked.vip))
+                .collect()
         });
-        // VIPs that only the newest generation declares have no owner in a view, and may be served without one.
+        // VIPs that only the newest generation declares have no owner in a view, and may be served
+        // without one.
         if let Some(alone) = &self.alone {
             let more = alone.generation.ranking.vips().iter();
-            let more = more.filter(|ranked| generation.is_none_or(|generation| !generation.declares(ranked.vip)));
-            vips.extend(more.map(|ranked| self.vip(at, usize::MAX, ranked.pool.clone(), ranked.vip)));
+            let more = more.filter(|ranked| {
+                generation.is_none_or(|generation| !generation.declares(ranked.vip))
+            });
+            vips.extend(
+                more.map(|ranked| self.vip(at, usize::MAX, ranked.pool.clone(), ranked.vip)),
+            );
             vips.sort_by(|a, b| (&a.pool, a.vip).cmp(&(&b.pool, b.vip)));
         }
         vips
     }
 
-    /// Whether the status of each VIP is the same as by an earlier report. If nodes serve VIPs alone, this returns false.
+    /// Whether the status of each VIP is the same as by an earlier report. If nodes serve VIPs
+    /// alone, this returns false.
     pub fn has_same_vips(&self, earlier: &Self) -> bool {
         fn is_same<T>(one: &Option<Arc<T>>, other: &Option<Arc<T>>) -> bool {
             one.as_ref().map(Arc::as_ptr) == other.as_ref().map(Arc::as_ptr)
@@ -506,8 +539,9 @@ impl Report {
                 last_owned.entry(node).or_default().insert(vip.vip);
             }
         }
-        let is_lasting =
-            |pool: &&PoolName| generation.and_then(|by| by.desired.pools.get(*pool)).is_some_and(is_frozen);
+        let is_lasting = |pool: &&PoolName| {
+            generation.and_then(|by| by.desired.pools.get(*pool)).is_some_and(is_frozen)
+        };
         let members = self
             .nodes
             .iter()
@@ -529,7 +563,12 @@ impl Report {
                     subnets: latest.map(|it| it.interfaces.clone()).unwrap_or_default(),
                     allowed_prefixes: latest.and_then(|it| it.allowed.clone()),
                     defined_checks: record.and_then(|record| record.defined_checks.clone()),
-                    spare_for: latest.iter().flat_map(|it| &it.spare).filter(is_lasting).cloned().collect(),
+                    spare_for: latest
+                        .iter()
+                        .flat_map(|it| &it.spare)
+                        .filter(is_lasting)
+                        .cloned()
+                        .collect(),
                     kept_pools: latest.map(|it| it.despite.clone()).unwrap_or_default(),
                     last_owner_of: last_owned.remove(name).unwrap_or_default(),
                     refused_vips: latest.map(|it| it.refused.clone()).unwrap_or_default(),
@@ -539,11 +578,17 @@ impl Report {
                         true => Some(FailoverTime::new(self.failover.0, self.failover.1)),
                         false => record.and_then(|record| record.failover.clone()),
                     },
-                    tie: if name == &self.node { self.tie.clone() } else { record.and_then(|it| it.tie.clone()) },
+                    tie: if name == &self.node {
+                        self.tie.clone()
+                    } else {
+                        record.and_then(|it| it.tie.clone())
+                    },
                 };
-                member.add_notes(record.into_iter().flat_map(|record| record.notes.iter().cloned()));
+                member
+                    .add_notes(record.into_iter().flat_map(|record| record.notes.iter().cloned()));
                 let lacked = undefined.iter().find(|it| it.lacking.contains(&name));
-                member.add_notes(lacked.map(|it| Note::new(Reason::UndefinedCheck, it.to_string())));
+                member
+                    .add_notes(lacked.map(|it| Note::new(Reason::UndefinedCheck, it.to_string())));
                 member
             })
             .collect();
@@ -558,12 +603,20 @@ impl Report {
                 number: view.id().number,
                 phase: view.configuration().number,
                 established: self.established,
-                members: view.members().iter().map(|(name, member)| format!("{name}@{}", member.epoch)).collect(),
+                members: view
+                    .members()
+                    .iter()
+                    .map(|(name, member)| format!("{name}@{}", member.epoch))
+                    .collect(),
                 missing: self.missing.clone(),
                 level: Some(self.level),
                 to_upgrade: self.to_upgrade.clone(),
                 voters: self.voters.clone(),
-                without_vote: self.without_vote.iter().map(|(name, why)| (name.clone(), why.to_string())).collect(),
+                without_vote: self
+                    .without_vote
+                    .iter()
+                    .map(|(name, why)| (name.clone(), why.to_string()))
+                    .collect(),
             }),
             settled_voters: match &self.view {
                 Some(view) if self.established && self.settled => Voters::of(view.configuration()),
@@ -597,7 +650,8 @@ impl Report {
         .cloned();
         let actual = self.actual(index, vip);
         // Without a majority no node takes over, whatever the last view says.
-        let desired = if self.too_few.is_some() && alone.is_none() { actual.clone() } else { desired };
+        let desired =
+            if self.too_few.is_some() && alone.is_none() { actual.clone() } else { desired };
         let foreign = self.foreign.get(&vip);
         // Another node may serve a VIP that one refuses.
         let is_served = actual.is_some() && actual == desired;
@@ -607,26 +661,44 @@ impl Report {
             Some(Note::new(Reason::Unresolved, format!("{node} {reported}")))
         });
         let (state, note) = if let Some(foreign) = foreign {
-            let has = |known: &Known| known.record.as_ref().is_some_and(|record| record.macs.contains(&foreign.mac.0));
-            let whose = self.nodes.iter().find(|(_, known)| has(known)).map(|(node, _)| format!(" of {node}"));
-            let text = format!("{}{} claims it on {}", foreign.mac, whose.unwrap_or_default(), foreign.iface);
+            let has = |known: &Known| {
+                known.record.as_ref().is_some_and(|record| record.macs.contains(&foreign.mac.0))
+            };
+            let whose = self
+                .nodes
+                .iter()
+                .find(|(_, known)| has(known))
+                .map(|(node, _)| format!(" of {node}"));
+            let text = format!(
+                "{}{} claims it on {}",
+                foreign.mac,
+                whose.unwrap_or_default(),
+                foreign.iface
+            );
             (VipState::Conflict, Some(Note::new(Reason::ForeignClaim, text)))
         } else if let Some(refused) = refused {
             (VipState::Refused, Some(Note::new(Reason::Refused, refused)))
-        } else if let Some(absent) = self.awaited_peer(vip).filter(|absent| desired.as_ref() != Some(absent)) {
-            let message = format!("waits for {absent}, which may be merely paused (`failover.patience`)");
+        } else if let Some(absent) =
+            self.awaited_peer(vip).filter(|absent| desired.as_ref() != Some(absent))
+        {
+            let message =
+                format!("waits for {absent}, which may be merely paused (`failover.patience`)");
             (VipState::Moving, Some(Note::new(Reason::AwaitsOwner, message)))
         } else if desired.is_none() {
             (VipState::Unowned, None)
         } else if desired == actual {
             let message = "served alone, without quorum: two owners are possible";
-            (VipState::Held, alone.map(|_| Note::new(Reason::ServedAlone, message)).or(contradicted))
+            (
+                VipState::Held,
+                alone.map(|_| Note::new(Reason::ServedAlone, message)).or(contradicted),
+            )
         } else {
             (VipState::Moving, None)
         };
         let declared = alone.map(|alone| &alone.generation).or(self.generation.as_ref());
         let declaring = declared.and_then(|generation| generation.desired.pools.get(&pool));
-        let names = declaring.and_then(|declaring| declaring.names.get(&vip)).cloned().unwrap_or_default();
+        let names =
+            declaring.and_then(|declaring| declaring.names.get(&vip)).cloned().unwrap_or_default();
         VipStatus { vip, pool, desired, actual, state, since: at, note, names }
     }
 }

@@ -1,4 +1,5 @@
-//! Copies the state of the engine's parts into a [`Report`], which other threads turn into the status.
+//! Copies the state of the engine's parts into a [`Report`], which other threads turn into the
+//! status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -68,13 +69,19 @@ pub(super) fn compile(context: Context<'_>, advertiser: &Advertiser) -> Report {
         attached: ownership.vips().attached().clone(),
         alone: ownership.served_alone(),
         held_alone: ownership.vips().alone().clone(),
-        missing: declared.iter().filter(|name| *name != cluster.me() && !protocol.hears(now, name)).cloned().collect(),
+        missing: declared
+            .iter()
+            .filter(|name| *name != cluster.me() && !protocol.hears(now, name))
+            .cloned()
+            .collect(),
         voters: nodes
             .keys()
             .filter(|name| protocol.is_voter(name) && protocol.why_no_vote(now, name).is_none())
             .cloned()
             .collect(),
-        superseded_by: protocol.superseded_by(now).map_or_else(Vec::new, |later| later.names().into_iter().collect()),
+        superseded_by: protocol
+            .superseded_by(now)
+            .map_or_else(Vec::new, |later| later.names().into_iter().collect()),
         yielded_to: protocol.yielded_to().cloned(),
         without_vote: declared
             .iter()
@@ -102,7 +109,11 @@ fn this_node(now: Instant, cluster: &Cluster) -> Known {
     let protocol = cluster.protocol();
     let me = cluster.me();
     Known {
-        state: if protocol.said_goodbye() { MemberState::Left } else { member_state(cluster, me, true) },
+        state: if protocol.said_goodbye() {
+            MemberState::Left
+        } else {
+            member_state(cluster, me, true)
+        },
         epoch: Some(protocol.epoch()),
         leased: protocol.lease().is_some(),
         awaited: is_record_awaited(now, cluster, me),
@@ -117,14 +128,20 @@ fn peer(now: Instant, cluster: &Cluster, name: &NodeName, has_quorum: bool) -> K
     let protocol = cluster.protocol();
     let is_heard = protocol.hears(now, name);
     Known {
-        state: if protocol.has_stopped(name) { MemberState::Left } else { member_state(cluster, name, is_heard) },
+        state: if protocol.has_stopped(name) {
+            MemberState::Left
+        } else {
+            member_state(cluster, name, is_heard)
+        },
         epoch: protocol.epoch_of(name),
         // Without a quorum no view can leave out a dead node, so its last report proves nothing.
         leased: protocol.is_leased(name) && (is_heard || has_quorum),
         awaited: is_record_awaited(now, cluster, name),
         record: protocol.record_of(name).cloned(),
         eligibility: eligibility_in_view(protocol, name),
-        latest_eligibility: protocol.peer_now(name).and_then(|(_, eligibility)| eligibility.cloned()),
+        latest_eligibility: protocol
+            .peer_now(name)
+            .and_then(|(_, eligibility)| eligibility.cloned()),
         heard_at: protocol.heard_at(name),
     }
 }

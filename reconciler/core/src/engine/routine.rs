@@ -1,6 +1,8 @@
-//! Routine steps save CPU time: while heartbeats only repeat themselves, a step renews the lease, sends what is due, and decides nothing. All other steps are full steps.
+//! Routine steps save CPU time: while heartbeats only repeat themselves, a step renews the lease,
+//! sends what is due, and decides nothing. All other steps are full steps.
 //!
-//! Safety does not depend on this file. A routine step can only delay a decision, and never extends a lease further than a full step would.
+//! Safety does not depend on this file. A routine step can only delay a decision, and never extends
+//! a lease further than a full step would.
 
 use std::time::Duration;
 
@@ -9,9 +11,11 @@ use crate::membership::heartbeat::Heartbeat;
 use crate::time::Instant;
 use crate::wire::extension::{Kind, Message};
 
-/// The time after any news in which no step is routine. Most decisions follow from others within a few heartbeats.
+/// The time after any news in which no step is routine. Most decisions follow from others within a
+/// few heartbeats.
 const AFTER_NEWS: Duration = Duration::from_secs(1);
-/// Maximum time between two full steps. Some decisions have no timer, such as the notes of the record.
+/// Maximum time between two full steps. Some decisions have no timer, such as the notes of the
+/// record.
 const FULL_STEP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The period in which steps may be routine.
@@ -50,7 +54,8 @@ impl Routine {
     }
 }
 
-/// Whether an event of this kind leaves routine steps allowed. For a heartbeat, that also depends on its content.
+/// Whether an event of this kind leaves routine steps allowed. For a heartbeat, that also depends
+/// on its content.
 pub(super) const fn may_be_routine(event: &Event) -> bool {
     matches!(event, Event::Tick | Event::Heartbeat { .. } | Event::Frame { .. } | Event::Load(_))
 }
@@ -58,7 +63,10 @@ pub(super) const fn may_be_routine(event: &Event) -> bool {
 /// Whether a heartbeat has a message that a decision waits for.
 pub(super) fn has_urgent_message(heartbeat: &Heartbeat) -> bool {
     heartbeat.gossip.iter().any(|message| match Message::of(message) {
-        Message::Known(Kind::Number | Kind::Level | Kind::History | Kind::Connections | Kind::Services, _) => false,
+        Message::Known(
+            Kind::Number | Kind::Level | Kind::History | Kind::Connections | Kind::Services,
+            _,
+        ) => false,
         Message::Known(..) => true,
         Message::Gossip(_) | Message::Unknown => false,
     })

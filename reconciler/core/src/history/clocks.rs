@@ -1,7 +1,7 @@
 //! Estimates how far the wall clocks of the nodes are apart, so that the history has one order.
 //!
-//! The median clock counts, and of two clocks the earlier one. A node whose own clock differs dates its records by the median, so a clock
-//! that was never set does not disturb the history.
+//! The median clock counts, and of two clocks the earlier one. A node whose own clock differs dates
+//! its records by the median, so a clock that was never set does not disturb the history.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,7 +31,8 @@ fn signed(time: WallTime) -> i64 {
 }
 
 impl Clocks {
-    /// A message arrived from a peer that sent it at the time `theirs`. This node's clock shows `ours`.
+    /// A message arrived from a peer that sent it at the time `theirs`. This node's clock shows
+    /// `ours`.
     pub fn received(&mut self, now: Instant, from: &NodeName, theirs: WallTime, ours: WallTime) {
         let ahead = signed(theirs).saturating_sub(signed(ours));
         // A message that waited makes the clock seem to be behind.
@@ -67,12 +68,13 @@ impl Clocks {
         WallTime::from_millis(ours.as_millis().saturating_add_signed(ahead))
     }
 
-    /// Nodes whose clock differs from that of the cluster, this node, `me`, among them. Each with the milliseconds by which its
-    /// clock is ahead.
+    /// Nodes whose clock differs from that of the cluster, this node, `me`, among them. Each with
+    /// the milliseconds by which its clock is ahead.
     pub fn wrong<'a>(&'a self, me: &'a NodeName) -> impl Iterator<Item = (&'a NodeName, i64)> {
         let middle = self.middle();
         let all = self.0.iter().map(|(name, peer)| (name, peer.ahead)).chain([(me, 0)]);
-        all.map(move |(name, ahead)| (name, ahead - middle)).filter(|(_, ahead)| ahead.unsigned_abs() >= TOLERANCE_MS)
+        all.map(move |(name, ahead)| (name, ahead - middle))
+            .filter(|(_, ahead)| ahead.unsigned_abs() >= TOLERANCE_MS)
     }
 }
 
@@ -83,9 +85,11 @@ mod tests {
 
     const TEN_MINUTES: u64 = 600_000;
 
-    /// The findings of each node in a cluster whose clocks are ahead by these numbers of milliseconds.
+    /// The findings of each node in a cluster whose clocks are ahead by these numbers of
+    /// milliseconds.
     fn found(ahead: &[u64]) -> Vec<(Vec<(String, i64)>, u64)> {
-        let names: Vec<NodeName> = ["edge-a", "edge-b", "edge-c"].map(node).into_iter().take(ahead.len()).collect();
+        let names: Vec<NodeName> =
+            ["edge-a", "edge-b", "edge-c"].map(node).into_iter().take(ahead.len()).collect();
         let clock = |at: usize| WallTime::from_millis(TEN_MINUTES * 9 + ahead[at]);
         let of = |me: usize| {
             let mut clocks = Clocks::default();
@@ -95,7 +99,8 @@ mod tests {
                     clocks.received(Instant::ZERO, &names[peer], sent, clock(me));
                 }
             }
-            let mut wrong: Vec<_> = clocks.wrong(&names[me]).map(|(name, ahead)| (name.to_string(), ahead)).collect();
+            let mut wrong: Vec<_> =
+                clocks.wrong(&names[me]).map(|(name, ahead)| (name.to_string(), ahead)).collect();
             wrong.sort();
             (wrong, clocks.common(clock(me)).as_millis().abs_diff(TEN_MINUTES * 9))
         };
@@ -117,7 +122,11 @@ mod tests {
     #[test]
     fn two_nodes_agree_on_a_clock() {
         for (wrong, common) in found(&[TEN_MINUTES, 0]) {
-            assert_eq!((wrong.len(), wrong[0].0.as_str(), common < 100), (1, "edge-a", true), "{wrong:?} {common}");
+            assert_eq!(
+                (wrong.len(), wrong[0].0.as_str(), common < 100),
+                (1, "edge-a", true),
+                "{wrong:?} {common}"
+            );
         }
     }
 

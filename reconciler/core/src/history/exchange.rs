@@ -1,10 +1,12 @@
-//! Replicates the history: each node sends its new records at once, and asks a peer for the records that it lacks.
+//! Replicates the history: each node sends its new records at once, and asks a peer for the records
+//! that it lacks.
 //!
 //! The messages are an extension of heartbeats, so they cost no datagram.
 //!
-//! Every two seconds a node sends the digest of its logs. A peer with another digest answers with the extent of its own
-//! logs, and the node requests the parts that it lacks. So a lost message, a node that was away and an empty disk are the
-//! same case. The sender's wall clock follows the digest; earlier builds ignore it.
+//! Every two seconds a node sends the digest of its logs. A peer with another digest answers with
+//! the extent of its own logs, and the node requests the parts that it lacks. So a lost message, a
+//! node that was away and an empty disk are the same case. The sender's wall clock follows the
+//! digest; earlier builds ignore it.
 
 use std::time::Duration;
 
@@ -23,8 +25,8 @@ const DIGEST_INTERVAL: Duration = Duration::from_secs(2);
 const PART_BYTES: usize = 500;
 /// Maximum number of messages for one request: as many as heartbeats carry until the next digest.
 const PARTS_AT_ONCE: usize = 20;
-/// Maximum number of messages that list the logs for one digest. A cluster in which a daemon crashed for weeks has hundreds of
-/// logs, and only a few messages wait for each peer.
+/// Maximum number of messages that list the logs for one digest. A cluster in which a daemon
+/// crashed for weeks has hundreds of logs, and only a few messages wait for each peer.
 const EXTENTS_AT_ONCE: usize = 4;
 /// Maximum number of logs in one message.
 const LOGS_AT_ONCE: usize = 20;
@@ -32,7 +34,8 @@ const LOGS_AT_ONCE: usize = 20;
 const ANSWERING_PEERS: usize = 3;
 /// A node without any digest of a peer after this time has no peer that keeps a history.
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum time until a node with an empty disk has a full journal. In a busy cluster two digests are rarely the same.
+/// Maximum time until a node with an empty disk has a full journal. In a busy cluster two digests
+/// are rarely the same.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long a node waits for the peer that it asked before it asks another.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,7 +47,8 @@ pub struct Mail {
     pub to: Option<NodeName>,
     /// The message.
     pub bytes: Vec<u8>,
-    /// The kind of the message, if only the latest of that kind counts. The message then replaces an earlier one that still waits.
+    /// The kind of the message, if only the latest of that kind counts. The message then replaces
+    /// an earlier one that still waits.
     pub report: Option<Report>,
 }
 
@@ -72,7 +76,8 @@ enum Message {
 }
 
 fn mail(to: Option<&NodeName>, message: &Message) -> Mail {
-    let bytes = Kind::History.message(&postcard::to_allocvec(&(to, message)).expect("names and numbers serialize"));
+    let bytes = Kind::History
+        .message(&postcard::to_allocvec(&(to, message)).expect("names and numbers serialize"));
     let report = matches!(message, Message::Digest(_)).then_some(Report::Digest);
     Mail { to: to.cloned(), bytes, report }
 }
@@ -132,7 +137,8 @@ impl Exchange {
         mails
     }
 
-    /// Whether this node has the records of its peers, as far as it can tell. `began`: when it first looked for peers.
+    /// Whether this node has the records of its peers, as far as it can tell. `began`: when it
+    /// first looked for peers.
     pub fn has_history(&self, now: Instant, began: Instant) -> bool {
         match self.catch_up {
             CatchUp::Done => true,
@@ -141,7 +147,8 @@ impl Exchange {
         }
     }
 
-    /// Handles the message of a peer that arrived when this node's clock showed `wall`. `rank` is the position of this node among those that may answer it.
+    /// Handles the message of a peer that arrived when this node's clock showed `wall`. `rank` is
+    /// the position of this node among those that may answer it.
     pub fn receive(
         &mut self,
         (now, wall): (Instant, WallTime),
@@ -151,7 +158,9 @@ impl Exchange {
         journal: &mut Journal,
     ) -> Vec<Mail> {
         let Some(rest) = Kind::History.content(bytes) else { return Vec::new() };
-        let Ok(((to, message), rest)) = postcard::take_from_bytes::<(Option<NodeName>, Message)>(rest) else {
+        let Ok(((to, message), rest)) =
+            postcard::take_from_bytes::<(Option<NodeName>, Message)>(rest)
+        else {
             return Vec::new();
         };
         if matches!(message, Message::Digest(_))
@@ -161,7 +170,12 @@ impl Exchange {
             if !self.clocks.knows(from) {
                 self.digest_at = now;
             }
-            self.clocks.received(now, from, WallTime::from_millis(u64::from_be_bytes(theirs)), wall);
+            self.clocks.received(
+                now,
+                from,
+                WallTime::from_millis(u64::from_be_bytes(theirs)),
+                wall,
+            );
         }
         if let Message::Digest(digest) = message
             && self.catch_up != CatchUp::Done
@@ -192,7 +206,8 @@ impl Exchange {
         }
     }
 
-    /// Tells a peer the extent of this node's logs. If there are too many, the next call continues where this one stops.
+    /// Tells a peer the extent of this node's logs. If there are too many, the next call continues
+    /// where this one stops.
     fn list_logs(&mut self, to: &NodeName, journal: &Journal) -> Vec<Mail> {
         let extent = journal.extent();
         let count = extent.len().div_ceil(LOGS_AT_ONCE);
@@ -203,7 +218,8 @@ impl Exchange {
         chunks.map(|logs| mail(Some(to), &Message::Extent(logs.to_vec()))).collect()
     }
 
-    /// Asks a peer for the records of its `logs` that this node lacks, unless another peer's reply is still awaited.
+    /// Asks a peer for the records of its `logs` that this node lacks, unless another peer's reply
+    /// is still awaited.
     fn request_missing(
         &mut self,
         now: Instant,
@@ -218,7 +234,8 @@ impl Exchange {
                 wanted.push((log, ours));
             }
         }
-        let awaits_other_peer = self.asked.as_ref().is_some_and(|(asked, until)| asked != peer && now < *until);
+        let awaits_other_peer =
+            self.asked.as_ref().is_some_and(|(asked, until)| asked != peer && now < *until);
         if wanted.is_empty() || awaits_other_peer {
             return Vec::new();
         }
@@ -248,11 +265,12 @@ mod tests {
     use super::*;
     use crate::history::samples::{journal, night, node};
 
-    /// Nodes that exchange their journals. Each message is lost if `lost` says so. Returns the number of messages that arrived
-    /// in the last two seconds.
+    /// Nodes that exchange their journals. Each message is lost if `lost` says so. Returns the
+    /// number of messages that arrived in the last two seconds.
     fn converge(journals: &mut [Journal], seconds: u64, mut lost: impl FnMut() -> bool) -> usize {
         let mut nodes: Vec<Exchange> = journals.iter().map(|_| Exchange::default()).collect();
-        let names: Vec<NodeName> = journals.iter().map(|journal| journal.own().node.clone()).collect();
+        let names: Vec<NodeName> =
+            journals.iter().map(|journal| journal.own().node.clone()).collect();
         let mut sent = 0;
         for tenth in 0..seconds * 10 {
             let now = Instant::from_micros(tenth * 100_000);
@@ -261,7 +279,11 @@ mod tests {
             }
             let mut mails: Vec<(usize, Mail)> = Vec::new();
             for (at, node) in nodes.iter_mut().enumerate() {
-                mails.extend(node.poll(now, WallTime::default(), &journals[at]).into_iter().map(|mail| (at, mail)));
+                mails.extend(
+                    node.poll(now, WallTime::default(), &journals[at])
+                        .into_iter()
+                        .map(|mail| (at, mail)),
+                );
             }
             while let Some((from, mail)) = mails.pop() {
                 for to in (0..nodes.len()).filter(|to| *to != from) {
@@ -310,12 +332,36 @@ mod tests {
         for second in (0..200).step_by(2) {
             let now = Instant::from_micros(second * 1_000_000);
             let digest = mail(None, &Message::Digest(empty.digest()));
-            let mails = there.receive((now, WallTime::default()), &node("edge-c"), 0, &digest.bytes, &mut full);
+            let mails = there.receive(
+                (now, WallTime::default()),
+                &node("edge-c"),
+                0,
+                &digest.bytes,
+                &mut full,
+            );
             assert!(mails.len() <= EXTENTS_AT_ONCE);
             for extent in mails {
-                for want in here.receive((now, WallTime::default()), &node("edge-a"), 0, &extent.bytes, &mut empty) {
-                    for part in there.receive((now, WallTime::default()), &node("edge-c"), 0, &want.bytes, &mut full) {
-                        here.receive((now, WallTime::default()), &node("edge-a"), 0, &part.bytes, &mut empty);
+                for want in here.receive(
+                    (now, WallTime::default()),
+                    &node("edge-a"),
+                    0,
+                    &extent.bytes,
+                    &mut empty,
+                ) {
+                    for part in there.receive(
+                        (now, WallTime::default()),
+                        &node("edge-c"),
+                        0,
+                        &want.bytes,
+                        &mut full,
+                    ) {
+                        here.receive(
+                            (now, WallTime::default()),
+                            &node("edge-a"),
+                            0,
+                            &part.bytes,
+                            &mut empty,
+                        );
                     }
                 }
             }
@@ -323,14 +369,24 @@ mod tests {
         assert_eq!(empty.digest(), full.digest());
         assert!(!here.has_history(Instant::ZERO, Instant::ZERO));
         let digest = mail(None, &Message::Digest(full.digest()));
-        here.receive((Instant::ZERO, WallTime::default()), &node("edge-a"), 0, &digest.bytes, &mut empty);
+        here.receive(
+            (Instant::ZERO, WallTime::default()),
+            &node("edge-a"),
+            0,
+            &digest.bytes,
+            &mut empty,
+        );
         assert!(here.has_history(Instant::ZERO, Instant::ZERO));
     }
 
     #[test]
     fn released_build_drops_the_messages() {
         let journal = journal("edge-a", night());
-        let mut list = crate::membership::list::MemberList::new(&node("edge-b"), 1, Duration::from_millis(100));
+        let mut list = crate::membership::list::MemberList::new(
+            &node("edge-b"),
+            1,
+            Duration::from_millis(100),
+        );
         let mails = Exchange::default().poll(Instant::ZERO, WallTime::default(), &journal);
         assert!(mails.len() > 2 && mails.iter().all(|mail| mail.bytes.len() < 700));
         for mail in mails.iter() {
@@ -350,7 +406,8 @@ mod tests {
                 state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
                 (state >> 33) % 3 == 0
             };
-            // A record arrives after four messages in a row that nobody lost. Some seeds need more than 90 s for that.
+            // A record arrives after four messages in a row that nobody lost. Some seeds need more
+            // than 90 s for that.
             converge(&mut journals, 600, lost);
             prop_assert!(journals.iter().all(|journal| journal.digest() == journals[0].digest()));
         }

@@ -1,7 +1,8 @@
 //! Reads and writes the history on the status branch, as one file of JSON lines for each day.
 //!
-//! A commit changes the files of the days on which something happened, so a month of history costs little. The node that
-//! writes may have been reinstalled a moment ago: what others wrote before stays.
+//! A commit changes the files of the days on which something happened, so a month of history costs
+//! little. The node that writes may have been reinstalled a moment ago: what others wrote before
+//! stays.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +45,8 @@ fn path(at: WallTime) -> String {
 /// The files of a journal.
 pub fn render(journal: &Journal) -> Files {
     let shown = journal.records().filter(|(_, _, record)| record.kind != Kind::Told);
-    let mut records: Vec<_> = shown.map(|(log, number, record)| (record.at, log, number, record)).collect();
+    let mut records: Vec<_> =
+        shown.map(|(log, number, record)| (record.at, log, number, record)).collect();
     records.sort_by_key(|(at, log, number, _)| (*at, *log, *number));
     let mut files = Files::new();
     for (at, log, number, record) in records {
@@ -56,13 +58,16 @@ pub fn render(journal: &Journal) -> Files {
     files
 }
 
-/// Merges the history files of `ours` and `previous`, and drops the oldest days above the size limit.
+/// Merges the history files of `ours` and `previous`, and drops the oldest days above the size
+/// limit.
 pub fn merge(previous: &Files, ours: &Files) -> Files {
     let before = previous.iter().filter(|(path, _)| path.starts_with(FOLDER));
     let mut files: Files = before.map(|(path, text)| (path.clone(), text.clone())).collect();
     for (path, text) in ours {
         let merged = match files.get(path) {
-            Some(known) if known != text => render(&parse([known, text])).remove(path).unwrap_or_default(),
+            Some(known) if known != text => {
+                render(&parse([known, text])).remove(path).unwrap_or_default()
+            }
             _ => text.clone(),
         };
         files.insert(path.clone(), merged);
@@ -77,7 +82,9 @@ pub fn merge(previous: &Files, ours: &Files) -> Files {
 pub fn parse<'t>(texts: impl IntoIterator<Item = &'t String>) -> Journal {
     let mut logs: BTreeMap<LogId, BTreeMap<u32, Record>> = BTreeMap::new();
     for line in texts.into_iter().flat_map(|text| text.lines()) {
-        let Ok(Line { log: (node, epoch, number), record }) = serde_json::from_str(line) else { continue };
+        let Ok(Line { log: (node, epoch, number), record }) = serde_json::from_str(line) else {
+            continue;
+        };
         logs.entry(LogId { node, epoch }).or_default().insert(number, record);
     }
     let mut journal = Journal::default().unbounded();
@@ -96,7 +103,8 @@ fn latest(history: &Files, book: &AddressBook) -> Vec<Summary> {
         let oldest = some.clone().next_back().map(|(path, _)| path);
         let found = latest_incidents(&parse(some.map(|(_, text)| text)), INCIDENTS, book);
         // An incident may have begun on the day before.
-        let is_whole = found.len() == INCIDENTS && found.last().is_some_and(|last| Some(&path(last.at)) != oldest);
+        let is_whole = found.len() == INCIDENTS
+            && found.last().is_some_and(|last| Some(&path(last.at)) != oldest);
         if is_whole || days >= history.len() {
             return found;
         }
@@ -112,11 +120,18 @@ pub fn add(files: &mut Files, history: Files, book: &AddressBook) {
     files.extend(history);
 }
 
-/// The new events of a commit that changes nothing but the history, with incidents first. Empty for any other commit.
+/// The new events of a commit that changes nothing but the history, with incidents first. Empty for
+/// any other commit.
 pub fn news(previous: &Files, files: &Files, book: &AddressBook) -> Vec<String> {
-    let mut changed: Vec<&String> = files.keys().filter(|path| previous.get(*path) != files.get(*path)).collect();
+    let mut changed: Vec<&String> =
+        files.keys().filter(|path| previous.get(*path) != files.get(*path)).collect();
     let removed = previous.keys().filter(|path| !files.contains_key(*path));
-    if !changed.iter().copied().chain(removed).all(|path| path == SUMMARY || path.starts_with(FOLDER)) {
+    if !changed
+        .iter()
+        .copied()
+        .chain(removed)
+        .all(|path| path == SUMMARY || path.starts_with(FOLDER))
+    {
         return Vec::new();
     }
     changed.retain(|path| *path != SUMMARY);
@@ -127,20 +142,28 @@ pub fn news(previous: &Files, files: &Files, book: &AddressBook) -> Vec<String> 
     };
     let known: BTreeSet<(WallTime, String)> =
         events(previous).into_iter().map(|event| (event.time, event.message)).collect();
-    let new = events(files).into_iter().filter(|event| !known.contains(&(event.time, event.message.clone())));
-    let (incidents, notices): (Vec<_>, Vec<_>) = new.partition(|event| event.level == Level::Incident);
+    let new = events(files)
+        .into_iter()
+        .filter(|event| !known.contains(&(event.time, event.message.clone())));
+    let (incidents, notices): (Vec<_>, Vec<_>) =
+        new.partition(|event| event.level == Level::Incident);
     incidents.into_iter().chain(notices).map(|event| event.message).collect()
 }
 
-/// Why a VIP went from one node to another one, or to none, if that was its latest event in the files of the last days.
+/// Why a VIP went from one node to another one, or to none, if that was its latest event in the
+/// files of the last days.
 pub fn causes(files: &Files) -> impl Fn(&NodeName, Option<&NodeName>, Vip) -> Option<String> {
     let days = files.iter().rev().filter(|(path, _)| path.starts_with(FOLDER)).take(2);
     let journal = parse(days.map(|(_, text)| text));
     move |from, to, vip| {
-        let is_about =
-            |record: &&Record| matches!(record.kind, Kind::Moved | Kind::Unserved) && record.vips.contains(vip);
+        let is_about = |record: &&Record| {
+            matches!(record.kind, Kind::Moved | Kind::Unserved) && record.vips.contains(vip)
+        };
         let latest = journal.newest().find(is_about)?;
-        if latest.from.as_ref() != Some(from) || latest.node.as_ref() != to || latest.reason.is_empty() {
+        if latest.from.as_ref() != Some(from)
+            || latest.node.as_ref() != to
+            || latest.reason.is_empty()
+        {
             return None;
         }
         Some(latest.reason.clone())
@@ -165,15 +188,27 @@ mod tests {
     use crate::history::samples::{self, journal, night};
 
     fn lines(journal: &Journal) -> Vec<String> {
-        let all = Timeline::new(journal, &Filter::default(), WallTime::default(), None, &AddressBook::default());
-        all.events.into_iter().map(|event| format!("{} {} {}", event.time, event.incident, event.message)).collect()
+        let all = Timeline::new(
+            journal,
+            &Filter::default(),
+            WallTime::default(),
+            None,
+            &AddressBook::default(),
+        );
+        all.events
+            .into_iter()
+            .map(|event| format!("{} {} {}", event.time, event.incident, event.message))
+            .collect()
     }
 
     #[test]
     fn clone_shows_the_same_lines() {
         let journal = samples::cluster();
         let files = render(&journal);
-        assert_eq!(files.keys().collect::<Vec<_>>(), ["history/2026-05-04.jsonl", "history/2026-05-05.jsonl"]);
+        assert_eq!(
+            files.keys().collect::<Vec<_>>(),
+            ["history/2026-05-04.jsonl", "history/2026-05-05.jsonl"]
+        );
         assert_eq!(lines(&parse(files.values())), lines(&journal));
     }
 
@@ -188,7 +223,10 @@ mod tests {
     }
 
     fn status(summary: &str) -> Files {
-        Files::from([("pools/web.yaml".to_owned(), "a".to_owned()), (SUMMARY.to_owned(), summary.to_owned())])
+        Files::from([
+            ("pools/web.yaml".to_owned(), "a".to_owned()),
+            (SUMMARY.to_owned(), summary.to_owned()),
+        ])
     }
 
     #[test]

@@ -54,9 +54,10 @@ fn age_in_millis(text: &str) -> Option<u64> {
 fn time(text: &str, now: WallTime) -> Result<WallTime, String> {
     match age_in_millis(text) {
         Some(age) => Ok(WallTime::from_millis(now.as_millis().saturating_sub(age))),
-        None => text
-            .parse()
-            .map_err(|_| "write an age such as `12h` or `7d`, or a time such as `2026-12-21T03:00:00Z`".to_owned()),
+        None => text.parse().map_err(|_| {
+            "write an age such as `12h` or `7d`, or a time such as `2026-12-21T03:00:00Z`"
+                .to_owned()
+        }),
     }
 }
 
@@ -77,8 +78,11 @@ impl Filter {
             "vips" => self.vips = read(value)?,
             "kind" => match Kind::from(value) {
                 Kind::Unknown(_) => {
-                    let kinds: Vec<&str> =
-                        Kind::ALL.iter().filter(|kind| **kind != Kind::Told).map(Kind::as_str).collect();
+                    let kinds: Vec<&str> = Kind::ALL
+                        .iter()
+                        .filter(|kind| **kind != Kind::Told)
+                        .map(Kind::as_str)
+                        .collect();
                     return Err(format!("the kinds are {}", kinds.join(", ")));
                 }
                 kind => self.kind = Some(kind),
@@ -101,12 +105,17 @@ impl Filter {
     }
 
     /// Whether a record is about the wanted node, pool and VIP.
-    pub(super) fn subject_matches<'v>(&self, record: &Record, vips: impl Iterator<Item = &'v VipList> + Clone) -> bool {
+    pub(super) fn subject_matches<'v>(
+        &self,
+        record: &Record,
+        vips: impl Iterator<Item = &'v VipList> + Clone,
+    ) -> bool {
         if self.node.is_some() && record.node != self.node && record.from != self.node {
             return false;
         }
         if self.pool.is_some() && record.pool != self.pool {
-            let has_vip_of_pool = vips.clone().flat_map(VipList::iter).any(|vip| self.vips_of_pool.contains(&vip));
+            let has_vip_of_pool =
+                vips.clone().flat_map(VipList::iter).any(|vip| self.vips_of_pool.contains(&vip));
             if !has_vip_of_pool {
                 return false;
             }
@@ -123,9 +132,12 @@ mod tests {
     fn values_are_read_or_explained() {
         let now = WallTime::from_millis(100_000_000);
         let mut filter = Filter::default();
-        for (name, value) in
-            [("since", "12h"), ("until", "1970-01-02T00:00:00Z"), ("vip", "10.0.0.1"), ("kind", "died")]
-        {
+        for (name, value) in [
+            ("since", "12h"),
+            ("until", "1970-01-02T00:00:00Z"),
+            ("vip", "10.0.0.1"),
+            ("kind", "died"),
+        ] {
             filter.set(now, name, value).unwrap();
         }
         assert_eq!(filter.since.unwrap().as_millis(), 100_000_000 - 12 * 3_600_000);
@@ -142,7 +154,10 @@ mod tests {
             ("level", "bad"),
             ("colour", "red"),
         ] {
-            assert!(filter.set(now, name, value).is_err_and(|why| why.len() > 10), "{name}={value}");
+            assert!(
+                filter.set(now, name, value).is_err_and(|why| why.len() > 10),
+                "{name}={value}"
+            );
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Merges the records that describe one event into a [`Line`], and groups the events with one cause into an [`Incident`].
+//! Merges the records that describe one event into a [`Line`], and groups the events with one cause
+//! into an [`Incident`].
 //!
-//! The events of an incident are listed together, the cause first. Clocks of hosts differ, so otherwise a
-//! VIP could move before its owner died.
+//! The events of an incident are listed together, the cause first. Clocks of hosts differ, so
+//! otherwise a VIP could move before its owner died.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,7 +18,8 @@ use crate::vip::Vip;
 /// A record that is further from its cause than this belongs to another incident.
 const INCIDENT_PAUSE_MS: u64 = 600_000;
 
-/// Number of VIPs of a move whose last owners are looked up: a month has many records, and a move may have thousands of VIPs.
+/// Number of VIPs of a move whose last owners are looked up: a month has many records, and a move
+/// may have thousands of VIPs.
 const SOME_VIPS: usize = 8;
 
 /// The position of a record in the timeline. All nodes sort by these fields, in this order.
@@ -35,7 +37,8 @@ struct Entry<'j> {
     record: &'j Record,
 }
 
-/// For each value of [`Record::cause`], the times in milliseconds and the indices of the incidents that have it, oldest first.
+/// For each value of [`Record::cause`], the times in milliseconds and the indices of the incidents
+/// that have it, oldest first.
 type Causes<'j> = BTreeMap<&'j str, Vec<(u64, usize)>>;
 
 /// One line of the timeline, which may combine several records.
@@ -63,7 +66,10 @@ pub(super) struct Incident<'j> {
 
 /// Whether the event is a consequence, and never the cause of others.
 const fn is_consequence(kind: &Kind) -> bool {
-    matches!(kind, Kind::Moved | Kind::Unserved | Kind::Undeclared | Kind::NotFollowed | Kind::Followed)
+    matches!(
+        kind,
+        Kind::Moved | Kind::Unserved | Kind::Undeclared | Kind::NotFollowed | Kind::Followed
+    )
 }
 
 /// The id of an incident.
@@ -128,7 +134,8 @@ impl<'j> Transition<'j> {
 
 impl<'j> Line<'j> {
     fn new(record: &'j Record) -> Self {
-        let mut line = Self { record, more: Vec::new(), unanswered_ms: None, lasted_ms: None, router: None };
+        let mut line =
+            Self { record, more: Vec::new(), unanswered_ms: None, lasted_ms: None, router: None };
         match record.kind {
             // The time of a failed check is added to the moves that it causes.
             Kind::CheckFailed => {}
@@ -163,21 +170,39 @@ impl<'j> Line<'j> {
 impl<'j> Incident<'j> {
     /// An incident that begins with this record.
     fn new(Entry { position, record }: Entry<'j>) -> Self {
-        let id = if record.key.is_empty() { Id::Own(position.log, position.number) } else { Id::Shared(&record.key) };
+        let id = if record.key.is_empty() {
+            Id::Own(position.log, position.number)
+        } else {
+            Id::Shared(&record.key)
+        };
         Self { id, begins: position, lines: Vec::new() }
     }
 
-    /// Adds consequences, the oldest first. A takeover of many VIPs is in several records, and one line.
+    /// Adds consequences, the oldest first. A takeover of many VIPs is in several records, and one
+    /// line.
     fn add(&mut self, records: impl Iterator<Item = &'j Record>) {
-        // A node that was drained or stopped in order continued accepting traffic. One whose interface failed did not.
-        let was_planned = self.root().is_some_and(|root| matches!(root.kind, Kind::Drained | Kind::Left));
+        // A node that was drained or stopped in order continued accepting traffic. One whose
+        // interface failed did not.
+        let was_planned =
+            self.root().is_some_and(|root| matches!(root.kind, Kind::Drained | Kind::Left));
         // A service may have failed right after its check passed for the last time.
-        let failing = self.root().filter(|root| root.kind == Kind::CheckFailed).and_then(|root| root.unanswered_ms);
+        let failing = self
+            .root()
+            .filter(|root| root.kind == Kind::CheckFailed)
+            .and_then(|root| root.unanswered_ms);
         let mut known = BTreeMap::new();
         for record in records {
-            let unanswered_ms = if was_planned && record.lingered { Some(MARGIN_MS) } else { record.unanswered_ms };
-            let unanswered_ms = unanswered_ms.map(|millis| millis.saturating_add(failing.unwrap_or_default()));
-            let same = (&record.kind, &record.node, &record.from, &record.pool, record.unanswered_ms.is_some());
+            let unanswered_ms =
+                if was_planned && record.lingered { Some(MARGIN_MS) } else { record.unanswered_ms };
+            let unanswered_ms =
+                unanswered_ms.map(|millis| millis.saturating_add(failing.unwrap_or_default()));
+            let same = (
+                &record.kind,
+                &record.node,
+                &record.from,
+                &record.pool,
+                record.unanswered_ms.is_some(),
+            );
             let line = *known.entry(same).or_insert(self.lines.len());
             if let Some(line) = self.lines.get_mut(line) {
                 line.more.push(&record.vips);
@@ -220,8 +245,9 @@ fn entries(journal: &Journal) -> Vec<Entry<'_>> {
     }
     let mut entries = Vec::new();
     for (log, number, record) in journal.records() {
-        // To its peers, a node that lost its lease looks restarted, and a crashed daemon looks stopped because its cleanup helper says
-        // goodbye. The node's own record is right, and hides theirs.
+        // To its peers, a node that lost its lease looks restarted, and a crashed daemon looks
+        // stopped because its cleanup helper says goodbye. The node's own record is right, and
+        // hides theirs.
         let is_shown = match record.kind {
             Kind::Died | Kind::Left if paused.contains(&record.key) => false,
             Kind::Left if crashed.contains(&record.key) => false,
@@ -235,13 +261,16 @@ fn entries(journal: &Journal) -> Vec<Entry<'_>> {
     entries.sort_by_key(|entry| entry.position);
     // Several nodes may have recorded the same event. All readers choose the first record.
     let mut shared: BTreeSet<(&Kind, &str)> = BTreeSet::new();
-    entries.retain(|Entry { record, .. }| record.key.is_empty() || shared.insert((&record.kind, &record.key)));
+    entries.retain(|Entry { record, .. }| {
+        record.key.is_empty() || shared.insert((&record.kind, &record.key))
+    });
     entries
 }
 
 /// All incidents, oldest first.
 ///
-/// A month has tens of thousands of records. This reads each one once, and searches only by key and by cause.
+/// A month has tens of thousands of records. This reads each one once, and searches only by key and
+/// by cause.
 pub(super) fn incidents(journal: &Journal) -> Vec<Incident<'_>> {
     let (consequences, roots): (Vec<_>, Vec<_>) =
         entries(journal).into_iter().partition(|entry| is_consequence(&entry.record.kind));
@@ -252,7 +281,8 @@ pub(super) fn incidents(journal: &Journal) -> Vec<Incident<'_>> {
     incidents
 }
 
-/// Opens an incident for each event that can cause others. Records with the same key share an incident.
+/// Opens an incident for each event that can cause others. Records with the same key share an
+/// incident.
 fn open_incidents<'j>(roots: &[Entry<'j>]) -> (Vec<Incident<'j>>, Causes<'j>) {
     let mut incidents = Vec::new();
     let mut shared: BTreeMap<&str, usize> = BTreeMap::new();
@@ -277,7 +307,8 @@ fn open_incidents<'j>(roots: &[Entry<'j>]) -> (Vec<Incident<'j>>, Causes<'j>) {
                 began_at.insert((&record.node, state), at);
             }
             Some(Transition::Ends(state)) => {
-                line.lasted_ms = began_at.remove(&(&record.node, state)).map(|since| at.saturating_sub(since));
+                line.lasted_ms =
+                    began_at.remove(&(&record.node, state)).map(|since| at.saturating_sub(since));
             }
             None => {}
         }
@@ -287,19 +318,26 @@ fn open_incidents<'j>(roots: &[Entry<'j>]) -> (Vec<Incident<'j>>, Causes<'j>) {
     (incidents, causes)
 }
 
-/// The index of the incident that caused `record`. A node can be drained every day of one incarnation, so the nearest cause counts.
+/// The index of the incident that caused `record`. A node can be drained every day of one
+/// incarnation, so the nearest cause counts.
 fn nearest_cause(causes: &Causes<'_>, record: &Record) -> Option<usize> {
     let causes = causes.get(record.cause.as_str())?;
     // The consequence began when nobody answered any more.
-    let began = record.at.as_millis().saturating_sub(record.unanswered_ms.unwrap_or_default().into());
+    let began =
+        record.at.as_millis().saturating_sub(record.unanswered_ms.unwrap_or_default().into());
     let next = causes.partition_point(|(at, _)| *at <= began);
     let near = causes[next.saturating_sub(1)..].iter().take(2);
     let (distance, incident) = near.map(|(at, incident)| (at.abs_diff(began), *incident)).min()?;
     (distance < INCIDENT_PAUSE_MS).then_some(incident)
 }
 
-/// Adds each consequence to the incident of its cause. Consequences without a recorded cause become incidents of their own.
-fn add_consequences<'j>(incidents: &mut Vec<Incident<'j>>, causes: &Causes<'j>, consequences: &[Entry<'j>]) {
+/// Adds each consequence to the incident of its cause. Consequences without a recorded cause become
+/// incidents of their own.
+fn add_consequences<'j>(
+    incidents: &mut Vec<Incident<'j>>,
+    causes: &Causes<'j>,
+    consequences: &[Entry<'j>],
+) {
     let mut by_incident: BTreeMap<usize, Vec<&Record>> = BTreeMap::new();
     let mut orphans: BTreeMap<&str, Vec<Entry<'_>>> = BTreeMap::new();
     for &entry in consequences {
@@ -318,7 +356,8 @@ fn add_consequences<'j>(incidents: &mut Vec<Incident<'j>>, causes: &Causes<'j>, 
         incidents[incident].add(records.into_iter());
     }
     for same_cause in orphans.values() {
-        for entries in same_cause.chunk_by(|a, b| b.record.at.as_millis() - a.record.at.as_millis() < INCIDENT_PAUSE_MS)
+        for entries in same_cause
+            .chunk_by(|a, b| b.record.at.as_millis() - a.record.at.as_millis() < INCIDENT_PAUSE_MS)
         {
             let mut incident = Incident::new(entries[0]);
             incident.add(entries.iter().map(|entry| entry.record));
@@ -328,7 +367,11 @@ fn add_consequences<'j>(incidents: &mut Vec<Incident<'j>>, causes: &Causes<'j>, 
 }
 
 /// Adds to each move the lag of routers, and the time for which its VIPs had no owner.
-fn add_outages<'j>(incidents: &mut [Incident<'j>], roots: &[Entry<'j>], mut consequences: Vec<Entry<'j>>) {
+fn add_outages<'j>(
+    incidents: &mut [Incident<'j>],
+    roots: &[Entry<'j>],
+    mut consequences: Vec<Entry<'j>>,
+) {
     let mut ends: Vec<(u64, &NodeName)> = Vec::new();
     for Entry { record, .. } in roots {
         if matches!(record.kind, Kind::Died | Kind::Left | Kind::Lapsed | Kind::Paused)
@@ -337,13 +380,14 @@ fn add_outages<'j>(incidents: &mut [Incident<'j>], roots: &[Entry<'j>], mut cons
             ends.push((record.at.as_millis(), node));
         }
     }
-    let of_routers =
-        consequences.extract_if(.., |entry| matches!(entry.record.kind, Kind::NotFollowed | Kind::Followed));
+    let of_routers = consequences
+        .extract_if(.., |entry| matches!(entry.record.kind, Kind::NotFollowed | Kind::Followed));
     let lags = Lags::new(of_routers.map(|entry| entry.record));
     for line in incidents.iter_mut().flat_map(|incident| &mut incident.lines) {
         if let Some((router, lag_ms)) = lags.after(line.record, line.lists()) {
             line.router = Some(router);
-            line.unanswered_ms = line.unanswered_ms.zip(lag_ms).map(|(before, lag)| before.saturating_add(lag));
+            line.unanswered_ms =
+                line.unanswered_ms.zip(lag_ms).map(|(before, lag)| before.saturating_add(lag));
         }
         if line.record.kind == Kind::Moved && line.record.from.is_none() {
             line.lasted_ms = without_owner(line.record, &consequences, &ends);
@@ -351,15 +395,26 @@ fn add_outages<'j>(incidents: &mut [Incident<'j>], roots: &[Entry<'j>], mut cons
     }
 }
 
-/// For how long the VIPs of a move had no owner, at most. They may have had different owners, so several of them count.
-fn without_owner(taken: &Record, consequences: &[Entry<'_>], ends: &[(u64, &NodeName)]) -> Option<u64> {
+/// For how long the VIPs of a move had no owner, at most. They may have had different owners, so
+/// several of them count.
+fn without_owner(
+    taken: &Record,
+    consequences: &[Entry<'_>],
+    ends: &[(u64, &NodeName)],
+) -> Option<u64> {
     let before = &consequences[..consequences.partition_point(|entry| entry.record.at < taken.at)];
     let some = taken.vips.iter().step_by(taken.vips.len().div_ceil(SOME_VIPS).max(1));
     some.filter_map(|vip| vip_without_owner(vip, taken, before, ends)).max()
 }
 
-/// For how long one VIP had no owner. If no record says when that began, it began with the end of the last owner.
-fn vip_without_owner(vip: Vip, taken: &Record, before: &[Entry<'_>], ends: &[(u64, &NodeName)]) -> Option<u64> {
+/// For how long one VIP had no owner. If no record says when that began, it began with the end of
+/// the last owner.
+fn vip_without_owner(
+    vip: Vip,
+    taken: &Record,
+    before: &[Entry<'_>],
+    ends: &[(u64, &NodeName)],
+) -> Option<u64> {
     let last = before.iter().rev().find(|entry| entry.record.vips.contains(vip))?.record;
     let at = last.at;
     let since = match last.kind {

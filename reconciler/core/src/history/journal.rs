@@ -1,7 +1,9 @@
-//! Stores the history on one node: an append-only log for each run of each node's daemon, all within a fixed size.
+//! Stores the history on one node: an append-only log for each run of each node's daemon, all
+//! within a fixed size.
 //!
-//! A node appends to one log and never changes a record, so the number up to which it has a log says everything. When the
-//! journal is full, the records that are oldest by their own time go first, on every node the same.
+//! A node appends to one log and never changes a record, so the number up to which it has a log
+//! says everything. When the journal is full, the records that are oldest by their own time go
+//! first, on every node the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,7 +94,8 @@ impl Journal {
         self
     }
 
-    /// The journal in the bytes of an earlier incarnation. It ends where they are damaged; peers have the rest.
+    /// The journal in the bytes of an earlier incarnation. It ends where they are damaged; peers
+    /// have the rest.
     pub fn restore(own: LogId, bytes: &[u8]) -> Self {
         let mut journal = Self::new(own);
         if let Some((&FORMAT, mut rest)) = bytes.split_first() {
@@ -132,7 +135,9 @@ impl Journal {
 
     /// All records, the newest first.
     pub fn newest(&self) -> impl Iterator<Item = &Record> {
-        let record = move |(_, id, number): &(WallTime, LogId, u32)| Some(&self.logs.get(id)?.records.get(number)?.0);
+        let record = move |(_, id, number): &(WallTime, LogId, u32)| {
+            Some(&self.logs.get(id)?.records.get(number)?.0)
+        };
         self.by_time.iter().rev().filter_map(record)
     }
 
@@ -141,11 +146,14 @@ impl Journal {
         self.newest().find(|record| record.kind == *kind && record.at <= at)
     }
 
-    /// The earliest time at which a record can have been written. A node may learn of an event long after it, and then the
-    /// records just before it in the same log are later than the event.
+    /// The earliest time at which a record can have been written. A node may learn of an event long
+    /// after it, and then the records just before it in the same log are later than the event.
     pub fn written_at(&self, log: &LogId, number: u32) -> WallTime {
-        let records =
-            self.logs.get(log).into_iter().flat_map(|log| log.records.range(..=number).rev().take(NEAR_RECORDS));
+        let records = self
+            .logs
+            .get(log)
+            .into_iter()
+            .flat_map(|log| log.records.range(..=number).rev().take(NEAR_RECORDS));
         let latest = records.map(|(_, (record, _))| record.at).max().unwrap_or_default();
         latest.max(WallTime::from_millis(log.epoch))
     }
@@ -162,7 +170,8 @@ impl Journal {
         self.logs.get(log).map_or(0, |log| log.upto)
     }
 
-    /// Takes a part of a log. False if it adds nothing, or if the records before it are still missing.
+    /// Takes a part of a log. False if it adds nothing, or if the records before it are still
+    /// missing.
     pub fn take(&mut self, part: Part) -> bool {
         let Part { log: id, after, upto, records } = part;
         let log = self.logs.entry(id.clone()).or_default();
@@ -170,7 +179,9 @@ impl Journal {
             return false;
         }
         let had = std::mem::replace(&mut log.upto, upto);
-        for (number, record) in records.into_iter().filter(|(number, _)| (had + 1..=upto).contains(number)) {
+        for (number, record) in
+            records.into_iter().filter(|(number, _)| (had + 1..=upto).contains(number))
+        {
             let size = record.packed().len() + OVERHEAD;
             self.size += size;
             self.by_time.insert((record.at, id.clone(), number));
@@ -203,7 +214,8 @@ impl Journal {
     /// Every log with the number up to which this node has it, the newest first.
     pub fn extent(&self) -> Vec<(LogId, u32)> {
         let filled = self.logs.iter().filter(|(_, log)| !log.records.is_empty());
-        let mut extent: Vec<(LogId, u32)> = filled.map(|(id, log)| (id.clone(), log.upto)).collect();
+        let mut extent: Vec<(LogId, u32)> =
+            filled.map(|(id, log)| (id.clone(), log.upto)).collect();
         extent.sort_by(|(a, _), (b, _)| b.epoch.cmp(&a.epoch).then_with(|| a.node.cmp(&b.node)));
         extent
     }
@@ -215,7 +227,8 @@ impl Journal {
         u64::from_le_bytes(std::array::from_fn(|at| digest[at]))
     }
 
-    /// The part of a log that follows a number, with about `bytes` of records. `None` if nothing follows.
+    /// The part of a log that follows a number, with about `bytes` of records. `None` if nothing
+    /// follows.
     pub fn part(&self, id: &LogId, after: u32, bytes: usize) -> Option<Part> {
         let log = self.logs.get(id).filter(|log| log.upto > after)?;
         let mut size = 0;
@@ -232,9 +245,9 @@ impl Journal {
 
     /// All records with the logs that contain them and their numbers.
     pub fn records(&self) -> impl Iterator<Item = (&LogId, u32, &Record)> {
-        self.logs
-            .iter()
-            .flat_map(|(id, log)| log.records.iter().map(move |(number, (record, _))| (id, *number, record)))
+        self.logs.iter().flat_map(|(id, log)| {
+            log.records.iter().map(move |(number, (record, _))| (id, *number, record))
+        })
     }
 }
 
@@ -255,7 +268,13 @@ fn pack<'r>(
 
 impl Part {
     pub(super) fn pack(&self, bytes: &mut Vec<u8>) {
-        pack(bytes, &self.log, self.after, self.upto, self.records.iter().map(|(number, record)| (*number, record)));
+        pack(
+            bytes,
+            &self.log,
+            self.after,
+            self.upto,
+            self.records.iter().map(|(number, record)| (*number, record)),
+        );
     }
 
     /// The first part in `bytes`, and the rest.
@@ -279,7 +298,10 @@ mod tests {
     use crate::history::samples::{journal, night, node};
 
     fn texts(journal: &Journal) -> Vec<String> {
-        journal.records().map(|(id, number, record)| format!("{id:?} {number} {record:?}")).collect()
+        journal
+            .records()
+            .map(|(id, number, record)| format!("{id:?} {number} {record:?}"))
+            .collect()
     }
 
     #[test]
@@ -301,9 +323,10 @@ mod tests {
     fn parts_are_taken_in_order_and_once() {
         let from = journal("edge-b", night());
         let mut to = Journal::new(LogId { node: node("edge-a"), epoch: 7 });
-        let parts: Vec<Part> =
-            std::iter::successors(from.part(from.own(), 0, 300), |last| from.part(from.own(), last.upto, 300))
-                .collect();
+        let parts: Vec<Part> = std::iter::successors(from.part(from.own(), 0, 300), |last| {
+            from.part(from.own(), last.upto, 300)
+        })
+        .collect();
         assert!(parts.len() > 3);
         assert!(!to.take(parts[1].clone()), "the first part is missing");
         assert!(parts.iter().all(|part| to.take(part.clone())));
@@ -317,7 +340,8 @@ mod tests {
         for journal in &mut journals {
             journal.max_bytes = 1_500;
         }
-        let logs: Vec<Journal> = ["edge-a", "edge-b", "edge-c"].map(|name| journal(name, night())).into();
+        let logs: Vec<Journal> =
+            ["edge-a", "edge-b", "edge-c"].map(|name| journal(name, night())).into();
         let parts = |at: usize| logs[at].part(logs[at].own(), 0, usize::MAX).unwrap();
         for (journal, order) in journals.iter_mut().zip([[0, 1, 2], [2, 0, 1]]) {
             for at in order.iter() {
@@ -326,6 +350,9 @@ mod tests {
             assert!(journal.size <= 1_500 && journal.size > 1_000, "{}", journal.size);
         }
         assert_eq!(texts(&journals[0]), texts(&journals[1]));
-        assert!(journals[0].records().all(|(_, _, record)| record.at > night()[1].at), "the oldest went first");
+        assert!(
+            journals[0].records().all(|(_, _, record)| record.at > night()[1].at),
+            "the oldest went first"
+        );
     }
 }

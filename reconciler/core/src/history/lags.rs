@@ -13,15 +13,16 @@ pub(super) struct Lags<'j>(Vec<(u64, &'j Record)>);
 
 impl<'j> Lags<'j> {
     pub fn new(records: impl Iterator<Item = &'j Record>) -> Self {
-        let began =
-            |record: &Record| record.at.as_millis().saturating_sub(record.unanswered_ms.unwrap_or_default().into());
+        let began = |record: &Record| {
+            record.at.as_millis().saturating_sub(record.unanswered_ms.unwrap_or_default().into())
+        };
         let mut lags: Vec<_> = records.map(|record| (began(record), record)).collect();
         lags.sort_by_key(|(began, _)| *began);
         Self(lags)
     }
 
-    /// The router that kept clients from these VIPs longest after a move, and for how many milliseconds. `None` for the time if it never
-    /// followed.
+    /// The router that kept clients from these VIPs longest after a move, and for how many
+    /// milliseconds. `None` for the time if it never followed.
     pub fn after<'l>(
         &self,
         moved: &Record,
@@ -32,11 +33,15 @@ impl<'j> Lags<'j> {
         }
         let at = moved.at.as_millis();
         let first = self.0.partition_point(|(began, _)| began.saturating_add(SAME_MOVE_MS) < at);
-        let near = self.0[first..].iter().take_while(|(began, _)| *began <= at.saturating_add(SAME_MOVE_MS));
+        let near = self.0[first..]
+            .iter()
+            .take_while(|(began, _)| *began <= at.saturating_add(SAME_MOVE_MS));
         // For each router and VIP, the record that ended the lag.
         let mut ends: BTreeMap<_, Option<&Record>> = BTreeMap::new();
         for (_, record) in near.filter(|(_, record)| record.node == moved.node) {
-            let Some(vip) = record.vips.first().filter(|vip| vips.clone().any(|vips| vips.contains(*vip))) else {
+            let Some(vip) =
+                record.vips.first().filter(|vip| vips.clone().any(|vips| vips.contains(*vip)))
+            else {
                 continue;
             };
             let end = ends.entry((record.reason.as_str(), vip)).or_default();
@@ -46,7 +51,9 @@ impl<'j> Lags<'j> {
         }
         // The former owner accepted the router's packets meanwhile.
         ends.retain(|_, end| !end.is_some_and(|end| end.lingered && moved.lingered));
-        let lags = ends.into_iter().map(|((router, _), end)| (router, end.and_then(|end| end.unanswered_ms)));
+        let lags = ends
+            .into_iter()
+            .map(|((router, _), end)| (router, end.and_then(|end| end.unanswered_ms)));
         lags.max_by_key(|(_, lag)| lag.unwrap_or(u32::MAX))
     }
 }

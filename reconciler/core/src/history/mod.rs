@@ -1,7 +1,9 @@
-//! Keeps the history of a cluster. The agent writes records of what happens, and this module replicates them and builds the timeline.
+//! Keeps the history of a cluster. The agent writes records of what happens, and this module
+//! replicates them and builds the timeline.
 //!
-//! Each node writes a log of its own and keeps a copy of all others. Records never change, and the timeline follows from
-//! their set alone, so nodes with the same records show the same lines, whatever order the records arrived in.
+//! Each node writes a log of its own and keeps a copy of all others. Records never change, and the
+//! timeline follows from their set alone, so nodes with the same records show the same lines,
+//! whatever order the records arrived in.
 
 pub mod clocks;
 pub mod exchange;

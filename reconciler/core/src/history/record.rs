@@ -1,4 +1,5 @@
-//! Defines a record of the history: one event, as the node that noticed it wrote it down. `timeline` turns records into sentences.
+//! Defines a record of the history: one event, as the node that noticed it wrote it down.
+//! `timeline` turns records into sentences.
 
 use serde::{Deserialize, Serialize};
 
@@ -62,7 +63,8 @@ words! {
         ClaimOver = "claim_over",
         /// The router in `reason` sends the packets of VIPs to another host than their owner.
         NotFollowed = "not_followed",
-        /// The router in `reason` sends the packets of VIPs to their owner, but began to do so late.
+        /// The router in `reason` sends the packets of VIPs to their owner, but began to do so
+        /// late.
         Followed = "followed",
         /// A node lost its lease.
         Lapsed = "lapsed",
@@ -103,11 +105,13 @@ pub struct Record {
     pub at: WallTime,
     /// The kind of the event.
     pub kind: Kind,
-    /// Identifies an event that several nodes notice, so that the timeline shows it once. Empty if only one node can notice it.
+    /// Identifies an event that several nodes notice, so that the timeline shows it once. Empty if
+    /// only one node can notice it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
-    /// Links records with one cause, such as a death and the moves after it. It names the incarnation that ended or gave its
-    /// VIPs away, or the generation that came into force. Empty for a record of its own.
+    /// Links records with one cause, such as a death and the moves after it. It names the
+    /// incarnation that ended or gave its VIPs away, or the generation that came into force. Empty
+    /// for a record of its own.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cause: String,
     /// The node that the event is about.
@@ -128,11 +132,12 @@ pub struct Record {
     /// Why, as a part of a sentence.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// An upper bound of the time in which nobody answered for the VIPs, in milliseconds. For a check, the time since it last passed. For a pause,
-    /// its length.
+    /// An upper bound of the time in which nobody answered for the VIPs, in milliseconds. For a
+    /// check, the time since it last passed. For a pause, its length.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unanswered_ms: Option<u32>,
-    /// The former owner still accepted traffic during `unanswered_ms`, unless its interface was down.
+    /// The former owner still accepted traffic during `unanswered_ms`, unless its interface was
+    /// down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lingered: bool,
 }
@@ -150,12 +155,13 @@ struct Packed {
     lingered: bool,
 }
 
-/// Part of each bound of the time without an answer: a client notices a move with its next packet, and datagrams and frames
-/// take their time too.
+/// Part of each bound of the time without an answer: a client notices a move with its next packet,
+/// and datagrams and frames take their time too.
 pub const MARGIN_MS: u32 = 15;
 
 words! {
-    /// How an incarnation ended. The words are those that people read, as earlier builds have no others.
+    /// How an incarnation ended. The words are those that people read, as earlier builds have no
+    /// others.
     pub enum End {
         /// The peers no longer hear the node.
         Silent = "it sends no heartbeats",
@@ -165,7 +171,8 @@ words! {
         Stopped = "it was stopped",
         /// The node said goodbye while it had VIPs.
         WithoutHandover = "its daemon ended without a handover",
-        /// The daemon crashed, and its cleanup helper said goodbye. Peers cannot tell that from an orderly stop.
+        /// The daemon crashed, and its cleanup helper said goodbye. Peers cannot tell that from an
+        /// orderly stop.
         Crashed = "its daemon ended unexpectedly",
         /// The node's lease ended while its daemon kept running.
         LostLease = "it stalled, or the heartbeats of a quorum did not reach it",
@@ -200,7 +207,9 @@ impl Record {
     #[must_use]
     pub fn because(mut self, reason: &str) -> Self {
         let line = reason.lines().next().unwrap_or_default();
-        let end = (0..=line.len().min(MAX_TEXT)).rfind(|at| line.is_char_boundary(*at)).unwrap_or_default();
+        let end = (0..=line.len().min(MAX_TEXT))
+            .rfind(|at| line.is_char_boundary(*at))
+            .unwrap_or_default();
         line[..end].clone_into(&mut self.reason);
         self
     }
@@ -267,15 +276,16 @@ mod tests {
     #[test]
     fn unknown_kinds_are_kept() {
         let record: Record =
-            serde_json::from_str(r#"{"at":"2026-05-04T12:00:00Z","kind":"eclipsed","more":1}"#).unwrap();
+            serde_json::from_str(r#"{"at":"2026-05-04T12:00:00Z","kind":"eclipsed","more":1}"#)
+                .unwrap();
         assert_eq!(record.kind, Kind::Unknown("eclipsed".to_owned()));
         assert_eq!(Record::unpack(&record.packed()).unwrap().0, record);
     }
 
     #[test]
     fn long_reasons_are_cut_between_characters() {
-        let record =
-            Record::new(WallTime::default(), Kind::Refused, None).because(&format!("é{}\nmore", "ü".repeat(200)));
+        let record = Record::new(WallTime::default(), Kind::Refused, None)
+            .because(&format!("é{}\nmore", "ü".repeat(200)));
         assert_eq!(record.reason.chars().count(), 120);
     }
 }

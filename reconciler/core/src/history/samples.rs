@@ -1,4 +1,5 @@
-//! Records for tests: a night in which a node dies and returns, and the journal of three nodes after it.
+//! Records for tests: a night in which a node dies and returns, and the journal of three nodes
+//! after it.
 
 use super::journal::{Journal, LogId};
 use super::record::{Kind, Record};
@@ -33,14 +34,26 @@ pub fn night() -> Vec<Record> {
     let life = "edge-a@1777890000000".to_owned();
     let of_life = |record: Record| Record { cause: life.clone(), ..record };
     vec![
-        Record { node: None, key: revision.clone(), revision: revision.clone(), ..record(0, Kind::Activated, "x") },
+        Record {
+            node: None,
+            key: revision.clone(),
+            revision: revision.clone(),
+            ..record(0, Kind::Activated, "x")
+        },
         moved(900, "edge-b", "", &["10.99.0.100"], 0),
-        Record { key: life.clone(), ..of_life(record(hour, Kind::Died, "edge-a").because("it sent no heartbeat")) },
+        Record {
+            key: life.clone(),
+            ..of_life(record(hour, Kind::Died, "edge-a").because("it sent no heartbeat"))
+        },
         // By a clock that is behind.
         of_life(moved(hour - 70, "edge-b", "edge-a", &["10.99.0.100", "10.99.0.102"], 259)),
         of_life(moved(hour + 4, "edge-b", "edge-a", &["10.99.0.104"], 263)),
-        Record { key: "joined edge-a@2".to_owned(), ..record(2 * hour, Kind::Joined, "edge-a").because("again") },
-        moved(2 * hour + 30_000, "edge-a", "edge-b", &["10.99.0.100"], 21).because("failback to the preferred node"),
+        Record {
+            key: "joined edge-a@2".to_owned(),
+            ..record(2 * hour, Kind::Joined, "edge-a").because("again")
+        },
+        moved(2 * hour + 30_000, "edge-a", "edge-b", &["10.99.0.100"], 21)
+            .because("failback to the preferred node"),
         Record { key: "r".to_owned(), revision, ..record(3 * hour, Kind::Refused, "edge-b") }
             .because("pools/web.yaml:7:14: error[RV0214]: `10.99.0.300` is no IP address"),
         record(13 * hour, Kind::CheckFailed, "edge-b").because("nginx"),
@@ -60,7 +73,8 @@ pub fn journal(name: &str, records: Vec<Record>) -> Journal {
 pub fn cluster() -> Journal {
     let mut journal = journal("edge-b", night());
     let shared = night().into_iter().filter(|record| !record.key.is_empty());
-    let later = shared.map(|record| Record { at: WallTime::from_millis(record.at.as_millis() + 3), ..record });
+    let later = shared
+        .map(|record| Record { at: WallTime::from_millis(record.at.as_millis() + 3), ..record });
     let own = [moved(3_600_000 + 1, "edge-c", "edge-a", &["10.99.0.103"], 261)]
         .map(|record| Record { cause: "edge-a@1777890000000".to_owned(), ..record });
     let other = super::samples::journal("edge-c", later.chain(own).collect());

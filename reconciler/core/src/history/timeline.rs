@@ -1,5 +1,5 @@
-//! Turns the records of a journal into a [`Timeline`] of events, each with a sentence. Its JSON is the output of
-//! `rendezvip history --format json`, so the field names are an interface.
+//! Turns the records of a journal into a [`Timeline`] of events, each with a sentence. Its JSON is
+//! the output of `rendezvip history --format json`, so the field names are an interface.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +56,8 @@ pub struct Event {
     /// An upper bound of the time in which nobody answered, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unanswered_ms: Option<u32>,
-    /// Duration of the state that this event ends, such as a drain or a failed check, in milliseconds.
+    /// Duration of the state that this event ends, such as a drain or a failed check, in
+    /// milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lasted_ms: Option<u64>,
 }
@@ -99,7 +100,9 @@ fn at_most(millis: u32) -> String {
 fn outage(line: &Line<'_>) -> Option<String> {
     match (line.router, line.unanswered_ms.map(at_most)) {
         (None, time) => Some(format!("nobody answered for at most {}", time?)),
-        (Some(router), Some(time)) => Some(format!("clients behind {router} had no answer for at most {time}")),
+        (Some(router), Some(time)) => {
+            Some(format!("clients behind {router} had no answer for at most {time}"))
+        }
         (Some(router), None) => Some(format!("the router {router} did not follow")),
     }
 }
@@ -109,7 +112,8 @@ fn move_in_words(line: &Line<'_>, name: &str, says_why: bool, book: &AddressBook
     let Record { node, from, reason, .. } = line.record;
     let vips = vips_in_words(line, book);
     let Some(from) = from else {
-        let how_long = line.lasted_ms.map_or_else(String::new, |millis| format!(" for {}", roughly(millis)));
+        let how_long =
+            line.lasted_ms.map_or_else(String::new, |millis| format!(" for {}", roughly(millis)));
         return format!("{name} took {vips}, which had no owner{how_long}");
     };
     // The sentence already names the former owner.
@@ -119,27 +123,36 @@ fn move_in_words(line: &Line<'_>, name: &str, says_why: bool, book: &AddressBook
         details.push(reason.to_owned());
     }
     details.extend(outage(line));
-    let details = if details.is_empty() { String::new() } else { format!(": {}", details.join("; ")) };
+    let details =
+        if details.is_empty() { String::new() } else { format!(": {}", details.join("; ")) };
     if node.as_ref() == Some(from) {
         return format!("{name} serves {vips} again{details}");
     }
     format!("{name} took {vips} from {from}{details}")
 }
 
-/// The event as a sentence without a full stop. `says_why` is set if no other event of the incident names the cause.
+/// The event as a sentence without a full stop. `says_why` is set if no other event of the incident
+/// names the cause.
 fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
     let Record { kind, node, revision, reason, .. } = line.record;
     let name = node.as_ref().map_or("a node", NodeName::as_str);
     let vips = || vips_in_words(line, book);
-    let revision = || revision.parse::<Revision>().map_or_else(|_| revision.clone(), |revision| revision.short());
+    let revision = || {
+        revision.parse::<Revision>().map_or_else(|_| revision.clone(), |revision| revision.short())
+    };
     let why = || if reason.is_empty() { String::new() } else { format!(": {reason}") };
-    let after = || line.lasted_ms.map_or_else(String::new, |millis| format!(", after {}", roughly(millis)));
+    let after =
+        || line.lasted_ms.map_or_else(String::new, |millis| format!(", after {}", roughly(millis)));
     match kind {
-        Kind::Died if line.record.end() == End::LostLease => format!("{name} lost its lease{}", why()),
+        Kind::Died if line.record.end() == End::LostLease => {
+            format!("{name} lost its lease{}", why())
+        }
         Kind::Died => format!("{name} died{}", why()),
         Kind::Left => format!("{name} left{}", why()),
         Kind::Joined if line.lasted_ms.is_some() => format!("{name} is a member again{}", after()),
-        Kind::Joined => format!("{name} is a member{}{reason}", if reason.is_empty() { "" } else { " " }),
+        Kind::Joined => {
+            format!("{name} is a member{}{reason}", if reason.is_empty() { "" } else { " " })
+        }
         Kind::Moved => move_in_words(line, name, says_why, book),
         Kind::Unserved => format!("no node serves {}{}", vips(), why()),
         Kind::Undeclared => format!("no longer declared: {}", vips()),
@@ -159,8 +172,9 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
         Kind::ClaimOver => format!("no foreign host claims {} any more{}", vips(), after()),
         Kind::NotFollowed => format!("the router {reason} does not send to {name} for {}", vips()),
         Kind::Followed => {
-            let late =
-                line.unanswered_ms.map_or_else(String::new, |millis| format!(", at most {} late", at_most(millis)));
+            let late = line
+                .unanswered_ms
+                .map_or_else(String::new, |millis| format!(", at most {} late", at_most(millis)));
             format!("the router {reason} sends to {name} for {}{late}", vips())
         }
         Kind::Lapsed => format!("{name} lost its lease{}", why()),
@@ -211,7 +225,13 @@ impl Event {
 
 impl Timeline {
     /// The events of a journal that pass the filter, with the names in the address book.
-    pub fn new(journal: &Journal, filter: &Filter, time: WallTime, node: Option<NodeName>, book: &AddressBook) -> Self {
+    pub fn new(
+        journal: &Journal,
+        filter: &Filter,
+        time: WallTime,
+        node: Option<NodeName>,
+        book: &AddressBook,
+    ) -> Self {
         let incidents = incidents(journal);
         let mut passed: Vec<(&Incident<'_>, &Line<'_>)> = Vec::new();
         for incident in &incidents {
@@ -222,7 +242,8 @@ impl Timeline {
             let any = incident.lines.iter().any(matches);
             for line in &incident.lines {
                 // The cause belongs to what happened to the VIP, the pool or the node.
-                let is_cause = any && incident.root().is_some_and(|root| std::ptr::eq(root, line.record));
+                let is_cause =
+                    any && incident.root().is_some_and(|root| std::ptr::eq(root, line.record));
                 let is_serious = filter.level.is_none_or(|least| level(incident, line) >= least);
                 if is_serious && (is_cause || matches(line)) && filter.matches(line.record) {
                     passed.push((incident, line));
@@ -231,16 +252,24 @@ impl Timeline {
         }
         let omitted = passed.len().saturating_sub(filter.limit.unwrap_or(usize::MAX));
         let shown = &passed[omitted..];
-        let records: BTreeSet<*const Record> = shown.iter().map(|(_, line)| std::ptr::from_ref(line.record)).collect();
+        let records: BTreeSet<*const Record> =
+            shown.iter().map(|(_, line)| std::ptr::from_ref(line.record)).collect();
         let events = shown.iter().map(|(incident, line)| {
-            let says_why = incident.root().is_none_or(|root| !records.contains(&std::ptr::from_ref(root)));
+            let says_why =
+                incident.root().is_none_or(|root| !records.contains(&std::ptr::from_ref(root)));
             Event::new(incident, line, filter.vips, says_why, book)
         });
         Self::of(events.collect(), omitted, time, node, book)
     }
 
     /// These events, with what the address book has about them.
-    pub fn of(events: Vec<Event>, omitted: usize, time: WallTime, node: Option<NodeName>, book: &AddressBook) -> Self {
+    pub fn of(
+        events: Vec<Event>,
+        omitted: usize,
+        time: WallTime,
+        node: Option<NodeName>,
+        book: &AddressBook,
+    ) -> Self {
         let vips = events.iter().flat_map(|event| &event.vips);
         let book = book.about(vips, events.iter().filter_map(|event| event.pool.as_ref()));
         Self { time, node, omitted, events, book }
@@ -262,7 +291,8 @@ pub struct Summary {
     pub id: String,
     /// When the incident began.
     pub at: WallTime,
-    /// The earliest time at which a node can have recorded the incident. After a total outage, that is much later than `at`.
+    /// The earliest time at which a node can have recorded the incident. After a total outage, that
+    /// is much later than `at`.
     pub noticed: WallTime,
     /// The event, and the time for which nobody answered.
     pub text: String,
@@ -271,17 +301,23 @@ pub struct Summary {
 impl Summary {
     /// Sums up an incident. `None` if nobody has to act on it.
     fn new(journal: &Journal, incident: &Incident<'_>, book: &AddressBook) -> Option<Self> {
-        let worst = incident.lines.iter().find(|line| line.record.kind.level() == Level::Incident)?;
+        let worst =
+            incident.lines.iter().find(|line| line.record.kind.level() == Level::Incident)?;
         // The VIPs of all pools are one incident.
-        let unserved: usize =
-            incident.lines.iter().filter(|line| line.record.kind == Kind::Unserved).map(Line::count).sum();
+        let unserved: usize = incident
+            .lines
+            .iter()
+            .filter(|line| line.record.kind == Kind::Unserved)
+            .map(Line::count)
+            .sum();
         let mut text = if worst.record.kind == Kind::Unserved && unserved > worst.count() {
             format!("no node serves {}: {}", crate::vip::count(unserved), worst.record.reason)
         } else {
             words(worst, true, book)
         };
         let moves = || incident.lines.iter().filter(|line| line.record.kind == Kind::Moved);
-        let moved: usize = moves().filter(|line| line.record.from != line.record.node).map(Line::count).sum();
+        let moved: usize =
+            moves().filter(|line| line.record.from != line.record.node).map(Line::count).sum();
         if moved > 0 {
             text += &format!("; {} moved", crate::vip::count(moved));
         }
@@ -290,16 +326,28 @@ impl Summary {
         if let Some(longest) = moves().max_by_key(length).and_then(outage) {
             text += &format!(", {longest}");
         }
-        Some(Self { id: incident.id.to_string(), at: incident.at(), noticed: incident.noticed(journal), text })
+        Some(Self {
+            id: incident.id.to_string(),
+            at: incident.at(),
+            noticed: incident.noticed(journal),
+            text,
+        })
     }
 }
 
-/// The latest `count` incidents that somebody may have to act on, newest first. Planned changes are none.
+/// The latest `count` incidents that somebody may have to act on, newest first. Planned changes are
+/// none.
 pub fn latest_incidents(journal: &Journal, count: usize, book: &AddressBook) -> Vec<Summary> {
-    incidents(journal).iter().rev().filter_map(|incident| Summary::new(journal, incident, book)).take(count).collect()
+    incidents(journal)
+        .iter()
+        .rev()
+        .filter_map(|incident| Summary::new(journal, incident, book))
+        .take(count)
+        .collect()
 }
 
-/// The incidents from `since` on that somebody may have to act on, oldest first. Each of their events lists up to `max_vips` addresses.
+/// The incidents from `since` on that somebody may have to act on, oldest first. Each of their
+/// events lists up to `max_vips` addresses.
 pub fn incidents_since(
     journal: &Journal,
     since: WallTime,
@@ -316,7 +364,10 @@ pub fn incidents_since(
     for incident in &incidents[first..] {
         let Some(summary) = Summary::new(journal, incident, book) else { continue };
         let says_why = incident.root().is_none();
-        let events = incident.lines.iter().map(|line| Event::new(incident, line, Some(max_vips), says_why, book));
+        let events = incident
+            .lines
+            .iter()
+            .map(|line| Event::new(incident, line, Some(max_vips), says_why, book));
         found.push((summary, events.collect()));
     }
     found
@@ -354,13 +405,19 @@ mod tests {
         )
         .unwrap();
         let journal = journal("edge-b", night());
-        let timeline = Timeline::new(&journal, &Filter::default(), WallTime::default(), None, &book);
+        let timeline =
+            Timeline::new(&journal, &Filter::default(), WallTime::default(), None, &book);
         let lines = messages(&timeline.events);
-        for name in ["10.99.0.100 (shop.example.com) of web", "(10.99.0.100 shop.example.com and 2 more)"] {
+        for name in
+            ["10.99.0.100 (shop.example.com) of web", "(10.99.0.100 shop.example.com and 2 more)"]
+        {
             assert!(lines.contains(name), "{lines}");
         }
         let json: serde_json::Value = serde_json::from_str(&timeline.to_json()).unwrap();
-        assert_eq!(json["names"], serde_json::json!({"10.99.0.100": ["shop.example.com", "www.example.com"]}));
+        assert_eq!(
+            json["names"],
+            serde_json::json!({"10.99.0.100": ["shop.example.com", "www.example.com"]})
+        );
         assert_eq!(json["pools"], serde_json::json!({"web": {"annotations": {"team": "shop"}}}));
     }
 
@@ -393,7 +450,10 @@ mod tests {
         let newest = show(&journal, &[("limit", "1"), ("vips", "0")]);
         assert_eq!((newest.len(), newest[0].kind.clone()), (1, Kind::CheckFailed));
         let serious = show(&journal, &[("level", "incident")]);
-        assert!(serious.iter().all(|event| event.level == Level::Incident) && (1..9).contains(&serious.len()));
+        assert!(
+            serious.iter().all(|event| event.level == Level::Incident)
+                && (1..9).contains(&serious.len())
+        );
         // Without the line above it, a move says why.
         let reason = |event: &Event| event.message.contains(&event.reason);
         assert!(show(&journal, &[("kind", "moved")]).iter().all(reason));
@@ -415,31 +475,53 @@ mod tests {
     fn renamed_pool_keeps_its_past() {
         // Another pool has the first VIP now.
         let vips_of_pool = ["10.99.0.101".parse().unwrap()].into();
-        let filter = Filter { pool: Some("shop".parse().unwrap()), vips_of_pool, ..Filter::default() };
-        let journal = journal("edge-b", vec![moved(0, "edge-b", "edge-a", &["10.99.0.100", "10.99.0.101"], 18)]);
-        assert_eq!(Timeline::new(&journal, &filter, WallTime::from_millis(0), None, &nobody()).events.len(), 1);
+        let filter =
+            Filter { pool: Some("shop".parse().unwrap()), vips_of_pool, ..Filter::default() };
+        let journal = journal(
+            "edge-b",
+            vec![moved(0, "edge-b", "edge-a", &["10.99.0.100", "10.99.0.101"], 18)],
+        );
+        assert_eq!(
+            Timeline::new(&journal, &filter, WallTime::from_millis(0), None, &nobody())
+                .events
+                .len(),
+            1
+        );
     }
 
     /// nginx hangs, and its check fails after two more runs.
     #[test]
     fn moves_include_the_time_until_a_check_fails() {
         let of_life = |record: Record| Record { cause: "edge-a@1".to_owned(), ..record };
-        let failed =
-            Record { unanswered_ms: Some(2_400), ..record(5_000, Kind::CheckFailed, "edge-a").because("nginx") };
-        let events = vec![of_life(failed), of_life(moved(5_100, "edge-b", "edge-a", &["10.99.0.100"], 90))];
+        let failed = Record {
+            unanswered_ms: Some(2_400),
+            ..record(5_000, Kind::CheckFailed, "edge-a").because("nginx")
+        };
+        let events =
+            vec![of_life(failed), of_life(moved(5_100, "edge-b", "edge-a", &["10.99.0.100"], 90))];
         let journal = journal("edge-b", events);
-        let bounds: Vec<Option<u32>> = show(&journal, &[]).iter().map(|event| event.unanswered_ms).collect();
+        let bounds: Vec<Option<u32>> =
+            show(&journal, &[]).iter().map(|event| event.unanswered_ms).collect();
         assert_eq!(bounds, [None, Some(2_490)]);
         let text = latest_incidents(&journal, 1, &nobody()).remove(0).text;
-        assert_eq!(text, "the check nginx fails on edge-a; 1 VIP moved, nobody answered for at most 2490 ms");
+        assert_eq!(
+            text,
+            "the check nginx fails on edge-a; 1 VIP moved, nobody answered for at most 2490 ms"
+        );
     }
 
     /// To its peers, a standby whose daemon crashes looks like one that was stopped.
     #[test]
     fn crash_replaces_the_stop_that_peers_recorded() {
-        let of_life = |record: Record| Record { key: "edge-a@1".to_owned(), cause: "edge-a@1".to_owned(), ..record };
+        let of_life = |record: Record| Record {
+            key: "edge-a@1".to_owned(),
+            cause: "edge-a@1".to_owned(),
+            ..record
+        };
         let left = of_life(record(0, Kind::Left, "edge-a").because("it was stopped"));
-        let died = of_life(record(0, Kind::Died, "edge-a").because(crate::history::record::End::Crashed.as_str()));
+        let died = of_life(
+            record(0, Kind::Died, "edge-a").because(crate::history::record::End::Crashed.as_str()),
+        );
         let events = show(&journal("edge-b", vec![left, died]), &[]);
         let messages: Vec<&str> = events.iter().map(|event| &*event.message).collect();
         assert_eq!(messages, ["edge-a died: its daemon ended unexpectedly"]);
@@ -448,20 +530,33 @@ mod tests {
     /// All nodes lost their power, and nobody saw it.
     #[test]
     fn time_without_an_owner_is_named() {
-        let taken =
-            |at| Record { from: None, unanswered_ms: None, ..moved(at, "edge-b", "edge-a", &["10.99.0.100"], 0) };
+        let taken = |at| Record {
+            from: None,
+            unanswered_ms: None,
+            ..moved(at, "edge-b", "edge-a", &["10.99.0.100"], 0)
+        };
         let owner = moved(0, "edge-a", "edge-b", &["10.99.0.100"], 18);
         let died = record(3_600_000, Kind::Died, "edge-a");
         let unserved = Record { node: None, kind: Kind::Unserved, ..taken(9_000_000) };
         let events = vec![owner, died, taken(6_000_000), unserved, taken(9_030_000)];
         let events = show(&journal("edge-b", events), &[("kind", "moved")]);
-        let words: Vec<&str> =
-            events.iter().filter_map(|event| event.message.split_once("had no owner")).map(|it| it.1).collect();
+        let words: Vec<&str> = events
+            .iter()
+            .filter_map(|event| event.message.split_once("had no owner"))
+            .map(|it| it.1)
+            .collect();
         assert_eq!(words, [" for 40 min", " for 30 s"]);
 
         // The last owner of the first VIP is unknown.
-        let both = Record { vips: moved(0, "x", "", &["10.99.0.99", "10.99.0.100"], 0).vips, ..taken(6_000_000) };
-        let events = vec![moved(0, "edge-a", "", &["10.99.0.100"], 0), record(3_600_000, Kind::Died, "edge-a"), both];
+        let both = Record {
+            vips: moved(0, "x", "", &["10.99.0.99", "10.99.0.100"], 0).vips,
+            ..taken(6_000_000)
+        };
+        let events = vec![
+            moved(0, "edge-a", "", &["10.99.0.100"], 0),
+            record(3_600_000, Kind::Died, "edge-a"),
+            both,
+        ];
         let lasted = show(&journal("edge-b", events), &[]).last().unwrap().lasted_ms;
         assert_eq!(lasted, Some(2_400_000));
     }
@@ -479,16 +574,22 @@ mod tests {
     #[test]
     fn repeated_causes_are_separate_incidents() {
         let day = 86_400_000;
-        let drained = |at| Record { cause: "edge-a@1".to_owned(), ..record(at, Kind::Drained, "edge-a") };
+        let drained =
+            |at| Record { cause: "edge-a@1".to_owned(), ..record(at, Kind::Drained, "edge-a") };
         let moved = |at| Record {
             lingered: true,
             cause: "edge-a@1".to_owned(),
             ..moved(at, "edge-b", "edge-a", &["10.99.0.100"], 18)
         };
-        let events = show(&journal("edge-a", vec![drained(0), drained(day), moved(90), moved(day + 90)]), &[]);
+        let events = show(
+            &journal("edge-a", vec![drained(0), drained(day), moved(90), moved(day + 90)]),
+            &[],
+        );
         let kinds: Vec<&str> = events.iter().map(|event| event.kind.as_str()).collect();
         assert_eq!(kinds, ["drained", "moved", "drained", "moved"]);
-        assert!(events[0].incident == events[1].incident && events[1].incident != events[2].incident);
+        assert!(
+            events[0].incident == events[1].incident && events[1].incident != events[2].incident
+        );
         // The bound of 18 ms would hold if the interface had failed.
         assert_eq!(events[1].unanswered_ms, Some(MARGIN_MS));
     }
@@ -496,14 +597,24 @@ mod tests {
     /// A switch restarts: for 40 s no node hears another.
     #[test]
     fn interruptions_name_their_duration() {
-        let of_life = |record: Record| Record { key: "edge-b@1".to_owned(), cause: "edge-b@1".to_owned(), ..record };
-        let claim =
-            |at, kind| Record { vips: moved(0, "x", "", &["10.99.0.107"], 0).vips, ..record(at, kind, "edge-b") };
-        let again =
-            Record { cause: "edge-b@1".to_owned(), ..moved(41_500, "edge-b", "edge-b", &["10.99.0.100"], 41_400) };
+        let of_life = |record: Record| Record {
+            key: "edge-b@1".to_owned(),
+            cause: "edge-b@1".to_owned(),
+            ..record
+        };
+        let claim = |at, kind| Record {
+            vips: moved(0, "x", "", &["10.99.0.107"], 0).vips,
+            ..record(at, kind, "edge-b")
+        };
+        let again = Record {
+            cause: "edge-b@1".to_owned(),
+            ..moved(41_500, "edge-b", "edge-b", &["10.99.0.100"], 41_400)
+        };
         let events = vec![
             of_life(record(0, Kind::Lapsed, "edge-b")),
-            of_life(record(1_000, Kind::NoMajority, "edge-b").because("1 of 3 nodes, itself included")),
+            of_life(
+                record(1_000, Kind::NoMajority, "edge-b").because("1 of 3 nodes, itself included"),
+            ),
             record(41_000, Kind::Majority, "edge-b"),
             record(41_200, Kind::Joined, "edge-b"),
             again,
@@ -540,37 +651,60 @@ mod tests {
     fn recent_incidents_have_their_events() {
         let journal = cluster();
         let hour = 3_600_000;
-        let since = |millis| incidents_since(&journal, record(millis, Kind::Died, "x").at, 1, &nobody());
+        let since =
+            |millis| incidents_since(&journal, record(millis, Kind::Died, "x").at, 1, &nobody());
         // The death and the moves after it, the refused commit, the failed check.
-        let sizes = |millis| -> Vec<usize> { since(millis).iter().map(|(_, events)| events.len()).collect() };
-        assert_eq!((sizes(0), sizes(2 * hour), sizes(14 * hour)), (vec![3, 1, 1], vec![1, 1], Vec::new()));
+        let sizes = |millis| -> Vec<usize> {
+            since(millis).iter().map(|(_, events)| events.len()).collect()
+        };
+        assert_eq!(
+            (sizes(0), sizes(2 * hour), sizes(14 * hour)),
+            (vec![3, 1, 1], vec![1, 1], Vec::new())
+        );
         let (death, events) = since(0).remove(0);
-        assert!(death.text.starts_with("edge-a died") && events.iter().all(|event| event.incident == death.id));
+        assert!(
+            death.text.starts_with("edge-a died")
+                && events.iter().all(|event| event.incident == death.id)
+        );
         assert_eq!((events[1].count, events[1].vips.len()), (Some(3), 1));
     }
 
-    /// 900 events and a death on each of 30 days. The dead node had a third of 10,000 VIPs. A check fails and passes all the time,
-    /// and a VIP moves each time.
+    /// 900 events and a death on each of 30 days. The dead node had a third of 10,000 VIPs. A check
+    /// fails and passes all the time, and a VIP moves each time.
     #[test]
     fn busy_month_is_kept_whole() {
-        let vips =
-            |day: u32| (0..10_000_u32).filter(move |at| at.wrapping_mul(2_654_435_761).wrapping_add(day) % 3 == 0);
-        let address = |at: u32| Vip::new(std::net::Ipv4Addr::from(0x0a63_0001 + at).into()).unwrap();
+        let vips = |day: u32| {
+            (0..10_000_u32)
+                .filter(move |at| at.wrapping_mul(2_654_435_761).wrapping_add(day) % 3 == 0)
+        };
+        let address =
+            |at: u32| Vip::new(std::net::Ipv4Addr::from(0x0a63_0001 + at).into()).unwrap();
         let mut records = Vec::new();
         for day in 0..30 {
             let start = u64::from(day) * 86_400_000;
             let of_check = |record: Record| Record { cause: "b@1".to_owned(), ..record };
             records.extend((0..300).flat_map(|number| {
                 let at = start + number * 280_000;
-                let moved = Record { lingered: true, ..moved(at + 50, "edge-c", "edge-b", &["10.98.0.1"], 30) };
-                [record(at, Kind::CheckFailed, "edge-b"), moved, record(at + 99_000, Kind::CheckPassed, "edge-b")]
-                    .map(of_check)
+                let moved = Record {
+                    lingered: true,
+                    ..moved(at + 50, "edge-c", "edge-b", &["10.98.0.1"], 30)
+                };
+                [
+                    record(at, Kind::CheckFailed, "edge-b"),
+                    moved,
+                    record(at + 99_000, Kind::CheckPassed, "edge-b"),
+                ]
+                .map(of_check)
             }));
             let life = format!("edge-a@{day}");
             let died = record(start, Kind::Died, "edge-a");
             records.push(Record { key: life.clone(), cause: life.clone(), ..died });
             let all: VipList = vips(day).map(address).collect();
-            let part = |vips| Record { vips, cause: life.clone(), ..moved(start + 200, "edge-b", "edge-a", &[], 259) };
+            let part = |vips| Record {
+                vips,
+                cause: life.clone(),
+                ..moved(start + 200, "edge-b", "edge-a", &[], 259)
+            };
             records.extend(all.split(300).into_iter().map(part));
         }
         let count = records.len();
@@ -579,18 +713,24 @@ mod tests {
         let moves = show(&journal, &[("vip", "10.99.3.7"), ("kind", "moved"), ("vips", "1")]);
         assert_eq!(
             moves.len(),
-            (0..30).filter(|day| vips(*day).any(|at| address(at).to_string() == "10.99.3.7")).count()
+            (0..30)
+                .filter(|day| vips(*day).any(|at| address(at).to_string() == "10.99.3.7"))
+                .count()
         );
         assert!(moves.len() > 5 && moves.iter().all(|event| event.count > Some(3_000)));
         // Each failure is followed by its own move.
         let events = show(&journal, &[("vip", "10.98.0.1"), ("vips", "0")]);
-        assert!(events.len() == 30 * 600 && events.chunks(2).all(|pair| pair[0].incident == pair[1].incident));
+        assert!(
+            events.len() == 30 * 600
+                && events.chunks(2).all(|pair| pair[0].incident == pair[1].incident)
+        );
     }
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
-        /// The records of three nodes arrive in any order, in parts of any size, on nodes that also write their own.
+        /// The records of three nodes arrive in any order, in parts of any size, on nodes that also
+        /// write their own.
         #[test]
         fn order_of_arrival_does_not_matter(order in Just(vec![0, 1, 2]).prop_shuffle(), size in 60..600_usize) {
             let logs = ["edge-a", "edge-b", "edge-c"].map(|name| journal(name, night()));
@@ -615,18 +755,30 @@ mod tests {
             Record { kind, unanswered_ms: lag, lingered, cause: "a move".to_owned(), ..record }
         };
         let line = |lingered: bool, more: &[Record]| {
-            let took = Record { lingered, ..moved(1_000, "edge-b", "edge-a", &["10.99.0.100"], 200) };
-            let event = show(&journal("edge-b", [&[took], more].concat()), &[("kind", "moved")]).remove(0);
+            let took =
+                Record { lingered, ..moved(1_000, "edge-b", "edge-a", &["10.99.0.100"], 200) };
+            let event =
+                show(&journal("edge-b", [&[took], more].concat()), &[("kind", "moved")]).remove(0);
             (event.unanswered_ms, event.message.split_once(": ").unwrap().1.to_owned())
         };
         let lags = about_router(1_001, Kind::NotFollowed, None, false);
-        assert_eq!(line(false, std::slice::from_ref(&lags)), (None, "the router 10.99.0.1 did not follow".to_owned()));
+        assert_eq!(
+            line(false, std::slice::from_ref(&lags)),
+            (None, "the router 10.99.0.1 did not follow".to_owned())
+        );
         let late = [lags, about_router(6_001, Kind::Followed, Some(5_000), true)];
         assert_eq!(
             line(false, &late),
             (Some(5_200), "clients behind 10.99.0.1 had no answer for at most 5200 ms".to_owned())
         );
-        assert_eq!(line(true, &late).0, Some(200), "the former owner accepted the router's packets");
-        assert_eq!(line(false, &[about_router(60_000, Kind::NotFollowed, None, false)]).0, Some(200));
+        assert_eq!(
+            line(true, &late).0,
+            Some(200),
+            "the former owner accepted the router's packets"
+        );
+        assert_eq!(
+            line(false, &[about_router(60_000, Kind::NotFollowed, None, false)]).0,
+            Some(200)
+        );
     }
 }

@@ -1,7 +1,8 @@
-//! Compresses lists of VIPs, because a takeover may name thousands and each node keeps them for a month. A pool that several nodes share
-//! takes about 1.5 bytes for each VIP.
+//! Compresses lists of VIPs, because a takeover may name thousands and each node keeps them for a
+//! month. A pool that several nodes share takes about 1.5 bytes for each VIP.
 //!
-//! The bytes hold runs of consecutive addresses: the gap since the last run and the length, each as LEB128.
+//! The bytes hold runs of consecutive addresses: the gap since the last run and the length, each as
+//! LEB128.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -129,7 +130,9 @@ impl VipList {
     /// Whether the VIP is in the list.
     pub fn contains(&self, vip: Vip) -> bool {
         let wanted = number(vip);
-        runs(&self.runs).take_while(|(first, _)| *first <= wanted).any(|(first, length)| wanted - first < length)
+        runs(&self.runs)
+            .take_while(|(first, _)| *first <= wanted)
+            .any(|(first, length)| wanted - first < length)
     }
 
     /// Splits the list into lists of at most `size` bytes. A single run is never split.
@@ -138,7 +141,8 @@ impl VipList {
         let mut part = Vec::new();
         for (first, length) in runs(&self.runs) {
             part.push((first, length));
-            // A first run takes up to 19 bytes for its address, and each one up to 3 for its length.
+            // A first run takes up to 19 bytes for its address, and each one up to 3 for its
+            // length.
             if part.len() > 1 && encoded(&part).len() > size {
                 let last = part.pop();
                 parts.push(Self::of_runs(&part));
@@ -174,7 +178,8 @@ impl FromIterator<Vip> for VipList {
         let mut numbers: Vec<u128> = vips.into_iter().map(number).collect();
         numbers.sort_unstable();
         numbers.dedup();
-        // The last IPv4 address and the first IPv6 address are no VIPs, so no run contains both families.
+        // The last IPv4 address and the first IPv6 address are no VIPs, so no run contains both
+        // families.
         let runs: Vec<(u128, u128)> =
             numbers.chunk_by(|a, b| *b == a + 1).map(|run| (run[0], run.len() as u128)).collect();
         Self::of_runs(&runs)
@@ -212,7 +217,10 @@ impl<'de> Deserialize<'de> for VipList {
             let (from, to) = text.split_once('-').unwrap_or((&text, &text));
             let from = number(from.parse().map_err(|_| invalid())?);
             let to = number(to.parse().map_err(|_| invalid())?);
-            if to < from || to - from >= MAX_VIPS || found.last().is_some_and(|(first, length)| first + length > from) {
+            if to < from
+                || to - from >= MAX_VIPS
+                || found.last().is_some_and(|(first, length)| first + length > from)
+            {
                 return Err(invalid());
             }
             found.push((from, to - from + 1));
@@ -230,8 +238,10 @@ mod tests {
     use super::*;
 
     fn any_vips() -> impl Strategy<Value = BTreeSet<Vip>> {
-        let v4 = (0..2000_u32).prop_map(|at| Vip::new(IpAddr::from(Ipv4Addr::from(0x0a63_0000 + at))).unwrap());
-        let v6 = (1..99_u128).prop_map(|at| Vip::new(IpAddr::from(Ipv6Addr::from((0xfd99 << 112) + at))).unwrap());
+        let v4 = (0..2000_u32)
+            .prop_map(|at| Vip::new(IpAddr::from(Ipv4Addr::from(0x0a63_0000 + at))).unwrap());
+        let v6 = (1..99_u128)
+            .prop_map(|at| Vip::new(IpAddr::from(Ipv6Addr::from((0xfd99 << 112) + at))).unwrap());
         proptest::collection::btree_set(prop_oneof![3 => v4, 1 => v6], 0..300)
     }
 
@@ -266,8 +276,14 @@ mod tests {
     fn shared_pool_takes_little_space() {
         // Three nodes share a pool, and no rule says which VIP is whose.
         let mine = (0..9_999_u32).filter(|at| (at.wrapping_mul(2_654_435_761) >> 16) & 0xff < 85);
-        let list: VipList = mine.map(|at| Vip::new(Ipv4Addr::from(0x0a63_0000 + at).into()).unwrap()).collect();
-        assert!(list.len() > 3_000 && list.size() < list.len() * 2, "{} VIPs in {} bytes", list.len(), list.size());
+        let list: VipList =
+            mine.map(|at| Vip::new(Ipv4Addr::from(0x0a63_0000 + at).into()).unwrap()).collect();
+        assert!(
+            list.len() > 3_000 && list.size() < list.len() * 2,
+            "{} VIPs in {} bytes",
+            list.len(),
+            list.size()
+        );
     }
 
     #[test]

@@ -1,8 +1,9 @@
 //! Finds the node with a bad cable, from the packet loss that all nodes report.
 //!
-//! Whatever a node sends or receives passes its own cable and port. If these are bad, all its links lose datagrams, while the others
-//! hear each other well. One good link acquits a node: then the fault is further away, such as between two switches. Of two nodes,
-//! nobody can tell which one is at fault.
+//! Whatever a node sends or receives passes its own cable and port. If these are bad, all its links
+//! lose datagrams, while the others hear each other well. One good link acquits a node: then the
+//! fault is further away, such as between two switches. Of two nodes, nobody can tell which one is
+//! at fault.
 
 use std::collections::BTreeMap;
 
@@ -33,8 +34,14 @@ pub struct LossReport {
 
 impl LossReport {
     /// A report of these losses, as far as they fit.
-    pub fn new(node: NodeName, version: (u64, u64), is_at_fault: bool, losses: &BTreeMap<NodeName, Loss>) -> Self {
-        let mut links: Vec<(&NodeName, &Loss)> = losses.iter().filter(|(_, loss)| loss.is_noticed()).collect();
+    pub fn new(
+        node: NodeName,
+        version: (u64, u64),
+        is_at_fault: bool,
+        losses: &BTreeMap<NodeName, Loss>,
+    ) -> Self {
+        let mut links: Vec<(&NodeName, &Loss)> =
+            losses.iter().filter(|(_, loss)| loss.is_noticed()).collect();
         links.sort_by_key(|(_, loss)| std::cmp::Reverse(loss.lost));
         let mut bytes = 0;
         let mut fitting = BTreeMap::new();
@@ -58,9 +65,13 @@ pub struct Fault {
     pub received: u32,
 }
 
-/// The fault of `node`, if its cable is to blame. `others` are the nodes whose links count, and `loss` returns the loss from its first
-/// argument to its second.
-pub fn fault_of(node: &NodeName, others: &[&NodeName], loss: impl Fn(&NodeName, &NodeName) -> Loss) -> Option<Fault> {
+/// The fault of `node`, if its cable is to blame. `others` are the nodes whose links count, and
+/// `loss` returns the loss from its first argument to its second.
+pub fn fault_of(
+    node: &NodeName,
+    others: &[&NodeName],
+    loss: impl Fn(&NodeName, &NodeName) -> Loss,
+) -> Option<Fault> {
     if others.len() < 2 {
         return None;
     }
@@ -81,7 +92,8 @@ pub fn fault_of(node: &NodeName, others: &[&NodeName], loss: impl Fn(&NodeName, 
     }
     let others_per_mille = between_others.iter().sum::<u64>() / between_others.len() as u64;
     let own_per_mille = u64::from(fault.sent.max(fault.received)) * 10;
-    // If all links lose something, one node is always the worst for a moment. So it has to be far worse than the others.
+    // If all links lose something, one node is always the worst for a moment. So it has to be far
+    // worse than the others.
     if own_per_mille >= others_per_mille * 16 { Some(fault) } else { None }
 }
 
@@ -96,8 +108,11 @@ mod tests {
 
     /// Who is at fault if these links, by the names of sender and receiver, lose a third.
     fn at_fault(nodes: &str, links: &[&str]) -> String {
-        let names: Vec<NodeName> = nodes.chars().map(|name| NodeName::new(&name.to_string()).unwrap()).collect();
-        let loss = |from: &NodeName, to: &NodeName| match links.contains(&format!("{from}{to}").as_str()) {
+        let names: Vec<NodeName> =
+            nodes.chars().map(|name| NodeName::new(&name.to_string()).unwrap()).collect();
+        let loss = |from: &NodeName, to: &NodeName| match links
+            .contains(&format!("{from}{to}").as_str())
+        {
             true => Loss { lost: 16, sent: 50, spans: 7, usual: 30 },
             false => Loss { lost: 0, sent: 50, spans: 0, usual: 0 },
         };
@@ -131,9 +146,15 @@ mod tests {
     #[test]
     fn long_report_keeps_worst_links() {
         let name = |at: u32| NodeName::new(&format!("{at:0>60}")).unwrap();
-        let losses = (1..40).map(|at| (name(at), Loss { lost: at, sent: 50, spans: 1, usual: 10 })).collect();
+        let losses = (1..40)
+            .map(|at| (name(at), Loss { lost: at, sent: 50, spans: 1, usual: 10 }))
+            .collect();
         let report = LossReport::new(name(0), (1, 1), false, &losses);
-        assert!(report.links.len() > 5 && report.links.contains_key(&name(39)) && !report.links.contains_key(&name(1)));
+        assert!(
+            report.links.len() > 5
+                && report.links.contains_key(&name(39))
+                && !report.links.contains_key(&name(1))
+        );
         assert!(postcard::to_allocvec(&report).unwrap().len() < 750);
     }
 }

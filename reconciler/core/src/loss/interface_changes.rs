@@ -1,5 +1,5 @@
-//! Notices when a node's interfaces change, as when its address moves to a bridge. Such a change interrupts multicast for a moment,
-//! which says nothing about the switch.
+//! Notices when a node's interfaces change, as when its address moves to a bridge. Such a change
+//! interrupts multicast for a moment, which says nothing about the switch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +19,8 @@ pub struct InterfaceChanges {
 }
 
 impl InterfaceChanges {
-    /// Records the interfaces that a node reports. An empty report is no change, because a drained node sends one too.
+    /// Records the interfaces that a node reports. An empty report is no change, because a drained
+    /// node sends one too.
     pub fn observe(&mut self, now: Instant, node: &NodeName, interfaces: &Interfaces) {
         if interfaces.is_empty() || self.known.get(node) == Some(interfaces) {
             return;

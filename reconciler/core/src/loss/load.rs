@@ -1,5 +1,5 @@
-//! Decides whether congestion explains packet loss. A full port drops packets although its cable is sound, and moving the VIPs would only
-//! fill the next port.
+//! Decides whether congestion explains packet loss. A full port drops packets although its cable is
+//! sound, and moving the VIPs would only fill the next port.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use crate::time::Instant;
 
 /// Traffic below this rate, in bytes a second, fills no port.
 const LIGHT: u64 = 125_000;
-/// How long a link must carry a load without loss to prove its capacity. Congestion also excuses losses for this long.
+/// How long a link must carry a load without loss to prove its capacity. Congestion also excuses
+/// losses for this long.
 const STEADY: Duration = Duration::from_secs(10);
 /// How long a proven capacity is remembered.
 const REMEMBERED: Duration = Duration::from_secs(600);
@@ -33,7 +34,8 @@ pub struct Load {
 }
 
 impl Load {
-    /// Records whether this node's links lose anything, and whether the loss is bad. Returns whether the load explains the loss.
+    /// Records whether this node's links lose anything, and whether the loss is bad. Returns
+    /// whether the load explains the loss.
     pub fn explains(&mut self, now: Instant, loses: bool, is_bad: bool) -> bool {
         let before = self.recent;
         self.recent = before - before / 4 + self.now / 4;
@@ -41,7 +43,8 @@ impl Load {
             self.clean_since = now;
         } else if now >= self.clean_since + STEADY {
             self.clean_since = now;
-            // The loss that a new load causes is counted a moment later, so the figure from before this window counts too.
+            // The loss that a new load causes is counted a moment later, so the figure from before
+            // this window counts too.
             let carried = self.carried.min(before);
             self.carried = before;
             if carried >= self.proven || now >= self.proven_at + REMEMBERED {

@@ -1,8 +1,10 @@
-//! Counts the heartbeats that get lost on each link to this node. `blame` locates a bad cable from these counts.
+//! Counts the heartbeats that get lost on each link to this node. `blame` locates a bad cable from
+//! these counts.
 //!
-//! The counter of the seal grows with each datagram, whoever gets it, so no receiver can tell which ones it missed. So each heartbeat
-//! carries a second number, which grows with the datagrams to its receiver. Multicast ones have a series of their own, because a switch
-//! may drop them alone: their loss counts only beside a loss of unicast. The number is an extension of the heartbeat.
+//! The counter of the seal grows with each datagram, whoever gets it, so no receiver can tell which
+//! ones it missed. So each heartbeat carries a second number, which grows with the datagrams to its
+//! receiver. Multicast ones have a series of their own, because a switch may drop them alone: their
+//! loss counts only beside a loss of unicast. The number is an extension of the heartbeat.
 
 pub mod blame;
 pub mod interface_changes;
@@ -218,7 +220,9 @@ impl LossCounts {
             }
             self.links.insert(from.clone(), Link::default());
         }
-        let Some(link) = self.links.get_mut(from).filter(|link| link.epoch <= epoch) else { return };
+        let Some(link) = self.links.get_mut(from).filter(|link| link.epoch <= epoch) else {
+            return;
+        };
         if link.epoch < epoch {
             link.epoch = epoch;
             link.unicast = None;
@@ -227,7 +231,9 @@ impl LossCounts {
         let series = if is_multicast { &mut link.multicast } else { &mut link.unicast };
         let arrival = match series {
             // A full datagram has no room for its number, but the sender has counted it.
-            Some(series) => series.record(now, span, number.unwrap_or(series.last.saturating_add(1))),
+            Some(series) => {
+                series.record(now, span, number.unwrap_or(series.last.saturating_add(1)))
+            }
             None => {
                 let Some(number) = number else { return };
                 *series = Some(Series::new(number, now));
@@ -238,7 +244,11 @@ impl LossCounts {
             return;
         }
         if link.spans.back().is_none_or(|last| now.since(last.began) >= span) {
-            link.spans.push_back(Span { began: now, unicast: Counts::default(), multicast: Counts::default() });
+            link.spans.push_back(Span {
+                began: now,
+                unicast: Counts::default(),
+                multicast: Counts::default(),
+            });
             link.spans.retain(|counted| now.since(counted.began) < span * USUAL_SPANS);
         }
         let Some(current) = link.spans.back_mut() else { return };
@@ -259,7 +269,8 @@ impl LossCounts {
             if all.sent == 0 {
                 continue;
             }
-            // Lost multicast counts only if unicast confirms it, with two lost datagrams and half the rate of a bad link.
+            // Lost multicast counts only if unicast confirms it, with two lost datagrams and half
+            // the rate of a bad link.
             let unicast = link.loss(now, span, &[Transport::Unicast]);
             let is_confirmed = unicast.lost >= 2 && unicast.lost >= unicast.sent / 40;
             let loss = if is_confirmed { all } else { Loss { usual: all.usual, ..unicast } };
@@ -269,7 +280,11 @@ impl LossCounts {
     }
 
     /// Peers whose multicast gets lost again and again.
-    pub fn losing_multicast(&self, now: Instant, span: Duration) -> impl Iterator<Item = &NodeName> {
+    pub fn losing_multicast(
+        &self,
+        now: Instant,
+        span: Duration,
+    ) -> impl Iterator<Item = &NodeName> {
         let loses = move |link: &Link| {
             let loss = link.loss(now, span, &[Transport::Multicast]);
             loss.spans >= 2 && loss.lost >= 3
@@ -318,7 +333,10 @@ mod tests {
     #[test]
     fn receiver_counts_missing_datagrams() {
         let every_fifth = loss(|number| number % 5 > 0).unwrap();
-        assert!((19..=21).contains(&every_fifth.percent()) && every_fifth.is_bad(), "{every_fifth:?}");
+        assert!(
+            (19..=21).contains(&every_fifth.percent()) && every_fifth.is_bad(),
+            "{every_fifth:?}"
+        );
         let none = loss(|_| true).unwrap();
         assert!(none.lost == 0 && none.sent >= 90, "{none:?}");
         assert_eq!(loss(|_| false), None);
@@ -328,7 +346,11 @@ mod tests {
     fn outage_is_no_bad_link() {
         let short = loss(|number| !(160..168).contains(&number)).unwrap();
         assert_eq!((short.lost, short.spans, short.is_bad()), (8, 1, false));
-        assert_eq!(loss(|number| !(140..160).contains(&number)).unwrap().lost, 0, "its peers took it for dead");
+        assert_eq!(
+            loss(|number| !(140..160).contains(&number)).unwrap().lost,
+            0,
+            "its peers took it for dead"
+        );
     }
 
     #[test]
@@ -337,7 +359,8 @@ mod tests {
         let peer = NodeName::new("b").unwrap();
         let mut here = LossCounts::default();
         let mut there = LossCounts::default();
-        let messages: Vec<Vec<u8>> = std::iter::repeat_with(|| there.number(Some(&me))).take(6).collect();
+        let messages: Vec<Vec<u8>> =
+            std::iter::repeat_with(|| there.number(Some(&me))).take(6).collect();
         for number in [0, 2, 1, 1, 5, 5, 3] {
             here.receive(at(1), SPAN, (&peer, 1), false, &messages[number..=number]);
         }
@@ -349,9 +372,12 @@ mod tests {
     fn any_number_is_harmless() {
         let peer = NodeName::new("b").unwrap();
         let mut here = LossCounts::default();
-        for bytes in
-            [&[0xff][..], &[0xff, 0xff], &[0xff, 5], &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1]]
-        {
+        for bytes in [
+            &[0xff][..],
+            &[0xff, 0xff],
+            &[0xff, 5],
+            &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1],
+        ] {
             for _ in 0..3 {
                 here.receive(at(1), SPAN, (&peer, 1), false, &[bytes.to_vec()]);
             }

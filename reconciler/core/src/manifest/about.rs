@@ -1,10 +1,10 @@
 //! Free-form texts about a pool and its VIPs: a description, annotations, names in DNS.
 //!
-//! In: the values of these fields. Out: [`About`], and the names of each VIP. Not here: names of other pools and addresses outside the
-//! pool (`cross`).
+//! In: the values of these fields. Out: [`About`], and the names of each VIP. Not here: names of
+//! other pools and addresses outside the pool (`cross`).
 //!
-//! No decision depends on these texts, and the digest of the desired state leaves them out: a new text moves no VIP and makes no new
-//! generation.
+//! No decision depends on these texts, and the digest of the desired state leaves them out: a new
+//! text moves no VIP and makes no new generation.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,8 @@ use super::tree::{Node, Value};
 use crate::name::HostName;
 use crate::vip::Vip;
 
-/// Maximum number of characters of a description or an annotation. Each node keeps them, and Prometheus stores them as labels.
+/// Maximum number of characters of a description or an annotation. Each node keeps them, and
+/// Prometheus stores them as labels.
 pub const MAX_TEXT: usize = 1_024;
 /// Maximum number of annotations of a pool.
 pub const MAX_ANNOTATIONS: usize = 32;
@@ -43,7 +44,8 @@ impl About {
 
     /// `Web shop (runbook: https://…, team: shop)`, with each text as `write` has it.
     pub fn in_words(&self, write: impl Fn(&str) -> String) -> String {
-        let annotations = self.annotations.iter().map(|(key, text)| format!("{}: {}", write(key), write(text)));
+        let annotations =
+            self.annotations.iter().map(|(key, text)| format!("{}: {}", write(key), write(text)));
         let annotations = annotations.collect::<Vec<_>>().join(", ");
         match (self.description.as_str(), annotations.is_empty()) {
             (description, true) => write(description),
@@ -61,7 +63,8 @@ pub(super) struct Named {
     pub names: Vec<(HostName, Location)>,
 }
 
-/// A text in one line. White space around it is dropped: a folded text of YAML ends with a line break.
+/// A text in one line. White space around it is dropped: a folded text of YAML ends with a line
+/// break.
 pub(super) fn line(r: &mut Reader<'_>, node: &Node, what: &str) -> Option<String> {
     let text = r.text(node, what)?.trim();
     let length = text.chars().count();
@@ -71,8 +74,14 @@ pub(super) fn line(r: &mut Reader<'_>, node: &Node, what: &str) -> Option<String
         return None;
     }
     if printable(text) != text {
-        let message = format!("{what} is {}, with a line break or another control character", quoted(text));
-        r.error(Code::BadText, node.span, message, "write it in one line: after `description: >-`, YAML joins lines");
+        let message =
+            format!("{what} is {}, with a line break or another control character", quoted(text));
+        r.error(
+            Code::BadText,
+            node.span,
+            message,
+            "write it in one line: after `description: >-`, YAML joins lines",
+        );
         return None;
     }
     Some(text.to_owned())
@@ -81,19 +90,28 @@ pub(super) fn line(r: &mut Reader<'_>, node: &Node, what: &str) -> Option<String
 /// `metadata.annotations`.
 pub(super) fn annotations(r: &mut Reader<'_>, node: &Node) -> BTreeMap<String, String> {
     let mut annotations = BTreeMap::new();
-    let Some(fields) = r.open_mapping(node, "annotations", "texts such as `team: shop`") else { return annotations };
+    let Some(fields) = r.open_mapping(node, "annotations", "texts such as `team: shop`") else {
+        return annotations;
+    };
     for (key, value) in fields.entries() {
         if !is_label_key(&key.text) {
             let message = format!("{} cannot be an annotation's key", quoted(&key.text));
-            let rule = "at most 63 letters, digits, `-`, `_` and `.`, a letter or digit first and last";
+            let rule =
+                "at most 63 letters, digits, `-`, `_` and `.`, a letter or digit first and last";
             r.error(Code::BadLabel, key.span, message, rule);
         } else if let Some(text) = line(r, value, &format!("annotation {}", quoted(&key.text))) {
             annotations.insert(key.text.clone(), text);
         }
     }
     if let Some((key, _)) = fields.entries().get(MAX_ANNOTATIONS) {
-        let message = format!("a pool has at most {MAX_ANNOTATIONS} annotations, and this is one more");
-        r.error(Code::OutOfRange, key.span, message, "leave some out, or link to a page with the rest");
+        let message =
+            format!("a pool has at most {MAX_ANNOTATIONS} annotations, and this is one more");
+        r.error(
+            Code::OutOfRange,
+            key.span,
+            message,
+            "leave some out, or link to a page with the rest",
+        );
     }
     annotations
 }
@@ -101,7 +119,9 @@ pub(super) fn annotations(r: &mut Reader<'_>, node: &Node) -> BTreeMap<String, S
 /// `spec.names`: a name or a list of names for each address.
 pub(super) fn names(r: &mut Reader<'_>, node: &Node) -> Vec<Named> {
     let mut all: Vec<Named> = Vec::new();
-    let Some(fields) = r.open_mapping(node, "names", "addresses such as `10.99.0.100: shop.example.com`") else {
+    let Some(fields) =
+        r.open_mapping(node, "names", "addresses such as `10.99.0.100: shop.example.com`")
+    else {
         return all;
     };
     let mut lines = BTreeMap::new();
@@ -116,14 +136,25 @@ pub(super) fn names(r: &mut Reader<'_>, node: &Node) -> Vec<Named> {
         };
         if let Some(line) = lines.get(&vip) {
             let message = format!("`{vip}` is twice in names");
-            r.error(Code::TwiceInList, key.span, message, format!("add the name to the list in line {line}"));
+            r.error(
+                Code::TwiceInList,
+                key.span,
+                message,
+                format!("add the name to the list in line {line}"),
+            );
             continue;
         }
         let names: Vec<(HostName, Span)> = match &value.value {
             Value::List(items) => {
                 if let Some(item) = items.get(MAX_NAMES) {
-                    let message = format!("a VIP has at most {MAX_NAMES} names, and this is one more");
-                    r.error(Code::OutOfRange, item.span, message, "keep the names that people and certificates use");
+                    let message =
+                        format!("a VIP has at most {MAX_NAMES} names, and this is one more");
+                    r.error(
+                        Code::OutOfRange,
+                        item.span,
+                        message,
+                        "keep the names that people and certificates use",
+                    );
                 }
                 r.names(value, "names", "a host name")
             }
@@ -177,7 +208,10 @@ mod tests {
             "{10.99.0.100: [shop.example.com, www.example.com], fd99::1: [shop.example.com]}"
         );
         // A node keeps them over a restart.
-        assert_eq!(&serde_json::from_str::<Pool>(&serde_json::to_string(pool).unwrap()).unwrap(), pool);
+        assert_eq!(
+            &serde_json::from_str::<Pool>(&serde_json::to_string(pool).unwrap()).unwrap(),
+            pool
+        );
     }
 
     #[test]
@@ -192,14 +226,44 @@ mod tests {
             ("", format!(", description: {long}"), Code::BadText, "shorten it"),
             ("", ", description: 5".to_owned(), Code::WrongType, "quotes"),
             (", annotations: {\"a b\": c}", String::new(), Code::BadLabel, "at most 63"),
-            (&format!(", annotations: {{{many}}}"), String::new(), Code::OutOfRange, "leave some out"),
-            ("", ", names: {10.99.0.100: Shop.example.com}".to_owned(), Code::BadName, "write `shop.example.com`"),
+            (
+                &format!(", annotations: {{{many}}}"),
+                String::new(),
+                Code::OutOfRange,
+                "leave some out",
+            ),
+            (
+                "",
+                ", names: {10.99.0.100: Shop.example.com}".to_owned(),
+                Code::BadName,
+                "write `shop.example.com`",
+            ),
             ("", ", names: {10.99.0.100: b\u{fc}cher.example}".to_owned(), Code::BadName, "xn--"),
             ("", ", names: {10.99.0.100: shop}".to_owned(), Code::BadName, "with its domain"),
-            ("", format!(", names: {{10.99.0.100: [{names}]}}"), Code::OutOfRange, "keep the names"),
-            ("", ", names: {10.99.0.100-10.99.0.101: a.example}".to_owned(), Code::BadAddress, "a single address"),
-            ("", ", names: {10.99.0.101: a.example}".to_owned(), Code::NamesOther, "add it to `addresses`"),
-            ("", ", names: {fd99::1: a.example, FD99::1: b.example}".to_owned(), Code::TwiceInList, "list in line"),
+            (
+                "",
+                format!(", names: {{10.99.0.100: [{names}]}}"),
+                Code::OutOfRange,
+                "keep the names",
+            ),
+            (
+                "",
+                ", names: {10.99.0.100-10.99.0.101: a.example}".to_owned(),
+                Code::BadAddress,
+                "a single address",
+            ),
+            (
+                "",
+                ", names: {10.99.0.101: a.example}".to_owned(),
+                Code::NamesOther,
+                "add it to `addresses`",
+            ),
+            (
+                "",
+                ", names: {fd99::1: a.example, FD99::1: b.example}".to_owned(),
+                Code::TwiceInList,
+                "list in line",
+            ),
         ] {
             let found = read(metadata, &spec).diagnostics;
             let [problem] = &found[..] else { panic!("{metadata}{spec}: {found:?}") };
@@ -218,11 +282,17 @@ mod tests {
             )
         };
         let found = |other: &str| {
-            let text = BASE.trim_end_matches("---\n").to_owned() + &pool("a", "10.99.0.100") + &pool("b", other);
+            let text = BASE.trim_end_matches("---\n").to_owned()
+                + &pool("a", "10.99.0.100")
+                + &pool("b", other);
             let loaded = load(&[SourceFile { path: "all.yaml".into(), text: text.into() }]);
             assert!(loaded.desired.is_some());
-            let codes: Vec<Code> =
-                loaded.diagnostics.iter().map(|it| it.code).filter(|it| *it != Code::OneOwner).collect();
+            let codes: Vec<Code> = loaded
+                .diagnostics
+                .iter()
+                .map(|it| it.code)
+                .filter(|it| *it != Code::OneOwner)
+                .collect();
             codes
         };
         assert_eq!(found("fd99::1"), []);

@@ -72,7 +72,11 @@ impl Range {
             } else {
                 IpAddr::V6(Ipv6Addr::from_bits(bits))
             };
-            if avoid_buggy && confuses_buggy_firmware(address) { None } else { Vip::new(address).ok() }
+            if avoid_buggy && confuses_buggy_firmware(address) {
+                None
+            } else {
+                Vip::new(address).ok()
+            }
         })
     }
 }
@@ -89,8 +93,8 @@ pub(super) fn runs(addresses: &[Vip]) -> Vec<(Vip, Vip)> {
     runs
 }
 
-/// IPv4 addresses that end in .0 or .255. Some old equipment takes them for network or broadcast addresses (MetalLB:
-/// `ipConfusesBuggyFirmwares`).
+/// IPv4 addresses that end in .0 or .255. Some old equipment takes them for network or broadcast
+/// addresses (MetalLB: `ipConfusesBuggyFirmwares`).
 pub(super) fn confuses_buggy_firmware(address: IpAddr) -> bool {
     matches!(address, IpAddr::V4(v4) if matches!(v4.octets()[3], 0 | 255))
 }
@@ -115,7 +119,8 @@ pub fn parse(text: &str) -> Result<Range, Fault> {
                     }
                     _ => first,
                 };
-                fault.help = format!("write both ends of the range in full, as in `{first}-{full}`");
+                fault.help =
+                    format!("write both ends of the range in full, as in `{first}-{full}`");
             }
             fault
         })?;
@@ -134,13 +139,18 @@ pub fn parse(text: &str) -> Result<Range, Fault> {
     };
     if range.size() > 2 * MAX_VIPS as u128 {
         let message = format!("{} has more than {MAX_VIPS} addresses", quoted(text));
-        return Err(fault(Code::TooManyVips, message, format!("a repository holds at most {MAX_VIPS} VIPs")));
+        return Err(fault(
+            Code::TooManyVips,
+            message,
+            format!("a repository holds at most {MAX_VIPS} VIPs"),
+        ));
     }
     unicast(text, range)?;
     Ok(range)
 }
 
-/// The fault of an entry that was copied from a word processor or a wiki. Their dashes, spaces and quotes look like those of ASCII.
+/// The fault of an entry that was copied from a word processor or a wiki. Their dashes, spaces and
+/// quotes look like those of ASCII.
 fn typeset(text: &str) -> Option<Fault> {
     let is_dash = |sign: char| matches!(sign, '\u{2010}'..='\u{2015}' | '\u{2212}');
     let sign = text.chars().find(|sign| !sign.is_ascii())?;
@@ -151,8 +161,16 @@ fn typeset(text: &str) -> Option<Fault> {
         _ => "a character that no address has",
     };
     let plain: String = text.replace(is_dash, "-").chars().filter(char::is_ascii).collect();
-    let help = if parse(&plain).is_ok() { format!("write `{plain}`") } else { "type the entry again".to_owned() };
-    Some(fault(Code::BadAddress, format!("{} has {what} (U+{:04X})", quoted(text), u32::from(sign)), help))
+    let help = if parse(&plain).is_ok() {
+        format!("write `{plain}`")
+    } else {
+        "type the entry again".to_owned()
+    };
+    Some(fault(
+        Code::BadAddress,
+        format!("{} has {what} (U+{:04X})", quoted(text), u32::from(sign)),
+        help,
+    ))
 }
 
 fn address(text: &str) -> Result<IpAddr, Fault> {
@@ -189,7 +207,8 @@ fn octets(text: &str) -> Option<[u64; 4]> {
 /// The remedy for an IPv4 address whose only fault is leading zeros.
 pub(super) fn leading_zeros(text: &str) -> Option<String> {
     let better: Ipv4Addr = octets(text)?.map(|octet| octet.to_string()).join(".").parse().ok()?;
-    (better.to_string() != text).then(|| format!("leading zeros mean octal to some readers: write `{better}`"))
+    (better.to_string() != text)
+        .then(|| format!("leading zeros mean octal to some readers: write `{better}`"))
 }
 
 fn cidr(text: &str, base: &str, length: &str) -> Result<Range, Fault> {
@@ -197,10 +216,16 @@ fn cidr(text: &str, base: &str, length: &str) -> Result<Range, Fault> {
     let bits = if base.is_ipv4() { 32 } else { 128 };
     let plain = !length.is_empty() && length.bytes().all(|b| b.is_ascii_digit());
     let length = match length.parse::<u32>() {
-        Ok(number) if plain && number <= bits && (length == "0" || !length.starts_with('0')) => number,
+        Ok(number) if plain && number <= bits && (length == "0" || !length.starts_with('0')) => {
+            number
+        }
         _ => {
             let message = format!("{} has no prefix length", quoted(text));
-            return Err(fault(Code::BadAddress, message, format!("write /0 to /{bits}, without leading zeros")));
+            return Err(fault(
+                Code::BadAddress,
+                message,
+                format!("write /0 to /{bits}, without leading zeros"),
+            ));
         }
     };
     let host = if base.is_ipv4() {
@@ -214,22 +239,31 @@ fn cidr(text: &str, base: &str, length: &str) -> Result<Range, Fault> {
     };
     let first = make(number(base) & !host);
     if first != base {
-        let message = format!("{} has host bits: it is not the first address of its network", quoted(text));
-        let help = format!("write `{first}/{length}` for the network, or `{base}` for the one address");
+        let message =
+            format!("{} has host bits: it is not the first address of its network", quoted(text));
+        let help =
+            format!("write `{first}/{length}` for the network, or `{base}` for the one address");
         return Err(fault(Code::HostBits, message, help));
     }
     Ok(Range { first, last: make(number(base) | host) })
 }
 
-/// The blocks that [`Vip::new`] refuses, so that a range can be checked without looking at each address.
-const REFUSED_V4: [(u32, u32); 4] =
-    [(0, 0x00ff_ffff), (0x7f00_0000, 0x7fff_ffff), (0xa9fe_0000, 0xa9fe_ffff), (0xe000_0000, 0xffff_ffff)];
-const REFUSED_V6: [(u128, u128); 3] = [(0, 1), (0xffff_0000_0000, 0xffff_ffff_ffff), (0xff00 << 112, u128::MAX)];
+/// The blocks that [`Vip::new`] refuses, so that a range can be checked without looking at each
+/// address.
+const REFUSED_V4: [(u32, u32); 4] = [
+    (0, 0x00ff_ffff),
+    (0x7f00_0000, 0x7fff_ffff),
+    (0xa9fe_0000, 0xa9fe_ffff),
+    (0xe000_0000, 0xffff_ffff),
+];
+const REFUSED_V6: [(u128, u128); 3] =
+    [(0, 1), (0xffff_0000_0000, 0xffff_ffff_ffff), (0xff00 << 112, u128::MAX)];
 
 fn unicast(text: &str, range: Range) -> Result<(), Fault> {
     let first = number(range.first);
     let last = number(range.last);
-    let meets = |(low, high): (u128, u128)| (first <= high && low <= last).then_some(first.max(low));
+    let meets =
+        |(low, high): (u128, u128)| (first <= high && low <= last).then_some(first.max(low));
     let address: Option<IpAddr> = if range.first.is_ipv4() {
         let mut blocks = REFUSED_V4.iter().map(|(low, high)| (u128::from(*low), u128::from(*high)));
         blocks.find_map(meets).map(|bits| Ipv4Addr::from_bits(bits as u32).into())

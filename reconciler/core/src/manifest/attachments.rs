@@ -1,6 +1,7 @@
 //! Finds pools whose VIPs cannot be attached as declared.
 //!
-//! In: the drafts of all pools and nodes, the addresses of each pool. Out: problems. Not here: a single field (`kinds`).
+//! In: the drafts of all pools and nodes, the addresses of each pool. Out: problems. Not here: a
+//! single field (`kinds`).
 
 use super::check::{NextHop, Probe};
 use super::diagnostic::{Code, Diagnostic, Location, quoted};
@@ -20,15 +21,32 @@ pub(super) fn check(pool: &Draft, vips: &[Vip], nodes: &[NodeDraft], out: &mut V
     if let Some(vip) = vips.iter().find(|vip| vip.is_link_local()) {
         if fields.interfaces.is_empty() {
             let message = format!("`{vip}` is link-local, and pool {name} names no interface");
-            report(&pool.addresses_place, message, "add `interfaces`: the first one carries link-local VIPs");
+            report(
+                &pool.addresses_place,
+                message,
+                "add `interfaces`: the first one carries link-local VIPs",
+            );
         } else if !is_on_interface {
-            report(&pool.addresses_place, format!("`{vip}` is link-local, so it must be on an interface"), help);
+            report(
+                &pool.addresses_place,
+                format!("`{vip}` is link-local, so it must be on an interface"),
+                help,
+            );
         }
     }
-    let Some((uplink, place)) = fields.uplink.as_ref().zip(pool.uplink_place.as_ref()) else { return };
-    let nodes = nodes.iter().filter(|node| node.address_place.is_some()).map(|node| node.fields.address.ip());
+    let Some((uplink, place)) = fields.uplink.as_ref().zip(pool.uplink_place.as_ref()) else {
+        return;
+    };
+    let nodes = nodes
+        .iter()
+        .filter(|node| node.address_place.is_some())
+        .map(|node| node.fields.address.ip());
     if !is_on_interface {
-        report(place, format!("pool {name} has an uplink, so its VIPs must be on an interface"), help);
+        report(
+            place,
+            format!("pool {name} has an uplink, so its VIPs must be on an interface"),
+            help,
+        );
     } else if let Some((message, help)) = uplink.mistake(vips, nodes) {
         report(place, message, help);
     } else {
@@ -42,12 +60,19 @@ fn warn_of_next_hops(pool: &Draft, place: &Location, out: &mut Vec<Diagnostic>) 
     for check in pool.fields.checks.values() {
         let Probe::NextHop(NextHop::On(address, interface)) = &check.probe else { continue };
         // A link-local gateway such as fe80::1 may also exist on the pool's other interfaces.
-        let is_gateway = uplink.gateways.contains(address) && !pool.fields.interfaces.contains(interface);
+        let is_gateway =
+            uplink.gateways.contains(address) && !pool.fields.interfaces.contains(interface);
         if *interface != uplink.interface && (uplink.holds(*address) || is_gateway) {
-            let message =
-                format!("a check asks `{address}` on `{interface}`, but the uplink is `{}`", uplink.interface);
-            let help = format!("write `nextHop: {address}%{}`, or correct the uplink", uplink.interface);
-            out.push(Diagnostic::new(Code::CheckBesideUplink, &place.file, place.span, message).help(help));
+            let message = format!(
+                "a check asks `{address}` on `{interface}`, but the uplink is `{}`",
+                uplink.interface
+            );
+            let help =
+                format!("write `nextHop: {address}%{}`, or correct the uplink", uplink.interface);
+            out.push(
+                Diagnostic::new(Code::CheckBesideUplink, &place.file, place.span, message)
+                    .help(help),
+            );
         }
     }
 }

@@ -1,10 +1,11 @@
 //! The digest of a desired state: the same for every spelling, layout and order of files and keys.
 //!
-//! In: checked values. Out: a [`Digest`] over their canonical form. Each field's line is in the table of its kind
-//! (`kinds`). Not here: checking. Nobody reads the text, and its bytes never change: nodes of different builds compare digests.
+//! In: checked values. Out: a [`Digest`] over their canonical form. Each field's line is in the
+//! table of its kind (`kinds`). Not here: checking. Nobody reads the text, and its bytes never
+//! change: nodes of different builds compare digests.
 //!
-//! Level 1 left out a few values that change the behaviour ([`Lines::add_omitted`]). A desired state without them has the same
-//! digest at every level.
+//! Level 1 left out a few values that change the behaviour ([`Lines::add_omitted`]). A desired
+//! state without them has the same digest at every level.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,11 @@ use crate::name::{NodeName, PoolName};
 
 impl Desired {
     /// A desired state of checked values, with its digests.
-    pub(crate) fn new(cluster: Cluster, nodes: BTreeMap<NodeName, Node>, pools: BTreeMap<PoolName, Pool>) -> Self {
+    pub(crate) fn new(
+        cluster: Cluster,
+        nodes: BTreeMap<NodeName, Node>,
+        pools: BTreeMap<PoolName, Pool>,
+    ) -> Self {
         let (digest, incomplete_digest) = digests(&cluster, &nodes, &pools);
         Self { cluster, nodes, pools, digest, incomplete_digest }
     }
@@ -55,8 +60,8 @@ fn digests(
 mod tests {
     use crate::manifest::{SourceFile, load};
 
-    /// Nodes of different builds go over to a generation together only if they name it alike. The first release
-    /// computed these digests: `rendezvip plan DIR --format json`.
+    /// Nodes of different builds go over to a generation together only if they name it alike. The
+    /// first release computed these digests: `rendezvip plan DIR --format json`.
     #[test]
     fn digests_of_first_release_stay() {
         for (text, digest) in [

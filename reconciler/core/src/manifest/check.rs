@@ -1,10 +1,10 @@
 //! Health checks: a probe, and how often and how patiently it is made.
 //!
-//! In: a mapping of the node configuration, or an entry of `health` in a pool. Out: a [`Check`]. Not here: running it (`agent`), the effect
-//! of a failing one (`engine`).
+//! In: a mapping of the node configuration, or an entry of `health` in a pool. Out: a [`Check`].
+//! Not here: running it (`agent`), the effect of a failing one (`engine`).
 //!
-//! A check of the repository connects only to the node itself or asks its next hop, and names no program. Whoever can push must not
-//! reach further than that.
+//! A check of the repository connects only to the node itself or asks its next hop, and names no
+//! program. Whoever can push must not reach further than that.
 
 use std::fmt::{self, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -23,7 +23,8 @@ use crate::digest::Digest;
 use crate::name::{CheckName, InterfaceName};
 use crate::vip::{NotAVip, Vip};
 
-/// Maximum number of different checks that the pools of a cluster declare. A node may have to run all of them.
+/// Maximum number of different checks that the pools of a cluster declare. A node may have to run
+/// all of them.
 pub const MAX_DECLARED: usize = 2_000;
 
 /// A health check.
@@ -39,8 +40,8 @@ pub struct Check {
     pub fall: u32,
     /// Number of successes in a row after which the check passes; default 3.
     pub rise: u32,
-    /// The host is `localhost`, so the service may listen on `::1` instead of `127.0.0.1`. The text and the name of a `tcp` check do
-    /// not show this, because all builds have to agree on them.
+    /// The host is `localhost`, so the service may listen on `::1` instead of `127.0.0.1`. The text
+    /// and the name of a `tcp` check do not show this, because all builds have to agree on them.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub is_localhost: bool,
 }
@@ -87,11 +88,15 @@ pub enum NextHop {
 
 impl NextHop {
     fn parse(text: &str) -> Option<Self> {
-        let host = |text: &str| text.parse().ok().filter(|it| matches!(Vip::new(*it), Ok(_) | Err(NotAVip::LinkLocal)));
+        let host = |text: &str| {
+            text.parse().ok().filter(|it| matches!(Vip::new(*it), Ok(_) | Err(NotAVip::LinkLocal)))
+        };
         match text.split_once('%') {
             Some((address, interface)) => Some(Self::On(host(address)?, interface.parse().ok()?)),
             None if text == "default" => Some(Self::Default),
-            None => host(text).filter(|it| !Vip::new(*it).is_ok_and(Vip::is_link_local)).map(Self::Towards),
+            None => host(text)
+                .filter(|it| !Vip::new(*it).is_ok_and(Vip::is_link_local))
+                .map(Self::Towards),
         }
     }
 }
@@ -115,25 +120,37 @@ type Hosts = &'static [(&'static str, Ipv4Addr)];
 /// The host names that a check in a node configuration may use.
 pub(super) const IN_FILE: Hosts = &[("localhost", Ipv4Addr::LOCALHOST)];
 
-/// The host names that a check in the repository may use. Each node replaces `node` with its own address.
+/// The host names that a check in the repository may use. Each node replaces `node` with its own
+/// address.
 const IN_REPOSITORY: Hosts = &[("localhost", Ipv4Addr::LOCALHOST), ("node", Ipv4Addr::UNSPECIFIED)];
 
 /// Reads a check that may have these keys and hosts.
 pub(super) fn read(r: &mut Reader<'_>, node: &Node, known: &[&str], hosts: Hosts) -> Option<Check> {
     let fields = r.mapping(node, "a check", known)?;
     let probes: Vec<&str> = PROBES.into_iter().filter(|key| known.contains(key)).collect();
-    let given: Vec<(&str, &Node)> = probes.iter().filter_map(|key| fields.get(key).map(|node| (*key, node))).collect();
+    let given: Vec<(&str, &Node)> =
+        probes.iter().filter_map(|key| fields.get(key).map(|node| (*key, node))).collect();
     let probe = match given.as_slice() {
         [(key, node)] => probe(r, key, node, hosts),
         _ => {
-            let message =
-                if given.is_empty() { "a check looks at nothing" } else { "a check looks at more than one thing" };
-            r.error(Code::BadCheck, node.span, message, format!("give it exactly one of {}", one_of(&probes)));
+            let message = if given.is_empty() {
+                "a check looks at nothing"
+            } else {
+                "a check looks at more than one thing"
+            };
+            r.error(
+                Code::BadCheck,
+                node.span,
+                message,
+                format!("give it exactly one of {}", one_of(&probes)),
+            );
             None
         }
     };
     let mut time = |key: &str, low: u64, high: u64, default: Duration| match fields.get(key) {
-        Some(node) => r.duration_within(node, key, Duration::from_millis(low), Duration::from_millis(high)),
+        Some(node) => {
+            r.duration_within(node, key, Duration::from_millis(low), Duration::from_millis(high))
+        }
         None => Some(default),
     };
     let interval = time("interval", 50, 3_600_000, DEFAULT_INTERVAL);
@@ -150,7 +167,14 @@ pub(super) fn read(r: &mut Reader<'_>, node: &Node, known: &[&str], hosts: Hosts
         Probe::Http { host, .. } => host.starts_with("localhost"),
         Probe::Exec(_) | Probe::File(_) | Probe::Process(_) | Probe::NextHop(_) => false,
     };
-    Some(Check { probe, interval: interval?, timeout: timeout?, fall: fall?, rise: rise?, is_localhost })
+    Some(Check {
+        probe,
+        interval: interval?,
+        timeout: timeout?,
+        fall: fall?,
+        rise: rise?,
+        is_localhost,
+    })
 }
 
 fn probe(r: &mut Reader<'_>, key: &str, node: &Node, hosts: Hosts) -> Option<Probe> {
@@ -160,15 +184,22 @@ fn probe(r: &mut Reader<'_>, key: &str, node: &Node, hosts: Hosts) -> Option<Pro
             let address = socket_address(text, None, hosts);
             if address.is_none() {
                 let message = format!("tcp cannot be {}", quoted(text));
-                r.error(Code::BadCheck, node.span, message, "write IP:port or localhost:port; names are not looked up");
+                r.error(
+                    Code::BadCheck,
+                    node.span,
+                    message,
+                    "write IP:port or localhost:port; names are not looked up",
+                );
             }
             address.map(Probe::Tcp)
         }
         "http" => http_probe(r, node, hosts),
         "exec" => {
             let items = r.list(node, "exec")?;
-            let words: Vec<String> =
-                items.iter().filter_map(|item| r.text(item, "an argument").map(str::to_owned)).collect();
+            let words: Vec<String> = items
+                .iter()
+                .filter_map(|item| r.text(item, "an argument").map(str::to_owned))
+                .collect();
             if words.len() != items.len() {
                 return None;
             }
@@ -187,9 +218,13 @@ fn probe(r: &mut Reader<'_>, key: &str, node: &Node, hosts: Hosts) -> Option<Pro
             let text = r.text(node, "nextHop")?;
             let hop = NextHop::parse(text);
             if hop.is_none() {
-                let help =
-                    "write `default`, an address, or ADDRESS%INTERFACE; a link-local address needs the interface";
-                r.error(Code::BadCheck, node.span, format!("nextHop cannot be {}", quoted(text)), help);
+                let help = "write `default`, an address, or ADDRESS%INTERFACE; a link-local address needs the interface";
+                r.error(
+                    Code::BadCheck,
+                    node.span,
+                    format!("nextHop cannot be {}", quoted(text)),
+                    help,
+                );
             }
             hop.map(Probe::NextHop)
         }
@@ -198,7 +233,12 @@ fn probe(r: &mut Reader<'_>, key: &str, node: &Node, hosts: Hosts) -> Option<Pro
             let text = r.text(node, "process")?;
             if text.is_empty() || text.contains('/') || text.len() > 15 {
                 let help = "write the name as in /proc/PID/comm: at most 15 bytes, no path";
-                r.error(Code::BadCheck, node.span, format!("process cannot be {}", quoted(text)), help);
+                r.error(
+                    Code::BadCheck,
+                    node.span,
+                    format!("process cannot be {}", quoted(text)),
+                    help,
+                );
                 return None;
             }
             Some(Probe::Process(text.to_owned()))
@@ -210,10 +250,13 @@ fn probe(r: &mut Reader<'_>, key: &str, node: &Node, hosts: Hosts) -> Option<Pro
 fn socket_address(authority: &str, default_port: Option<u16>, hosts: Hosts) -> Option<SocketAddr> {
     let (host, port) = authority.split_at(authority.find(':').unwrap_or(authority.len()));
     let known = hosts.iter().find(|(name, _)| *name == host);
-    let authority = known.map_or_else(|| authority.to_owned(), |(_, address)| format!("{address}{port}"));
+    let authority =
+        known.map_or_else(|| authority.to_owned(), |(_, address)| format!("{address}{port}"));
     let bare = authority.strip_prefix('[').and_then(|t| t.strip_suffix(']')).unwrap_or(&authority);
-    let address =
-        authority.parse::<SocketAddr>().ok().or_else(|| Some(SocketAddr::new(bare.parse().ok()?, default_port?)))?;
+    let address = authority
+        .parse::<SocketAddr>()
+        .ok()
+        .or_else(|| Some(SocketAddr::new(bare.parse().ok()?, default_port?)))?;
     (address.port() != 0).then_some(address)
 }
 
@@ -250,17 +293,21 @@ fn http(url: &str, hosts: Hosts) -> Option<Probe> {
 }
 
 /// Keys of a check in the repository.
-pub const OF_REPOSITORY: [&str; 7] = ["tcp", "http", "nextHop", "interval", "timeout", "fall", "rise"];
+pub const OF_REPOSITORY: [&str; 7] =
+    ["tcp", "http", "nextHop", "interval", "timeout", "fall", "rise"];
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
 const DEFAULT_TIMEOUT: Duration = Duration::from_millis(500);
 const DEFAULT_FALL: u32 = 2;
 const DEFAULT_RISE: u32 = 3;
 
-/// An entry of `health` that is a check itself: its name, which follows from its content, and the check.
+/// An entry of `health` that is a check itself: its name, which follows from its content, and the
+/// check.
 pub(super) fn read_declared(r: &mut Reader<'_>, node: &Node) -> Option<(CheckName, Check)> {
     let mut check = read(r, node, &OF_REPOSITORY, IN_REPOSITORY)?;
-    let is_here = check.address().is_none_or(|address| address.ip().is_loopback() || address.ip().is_unspecified());
+    let is_here = check
+        .address()
+        .is_none_or(|address| address.ip().is_loopback() || address.ip().is_unspecified());
     if !is_here {
         let message = "a check of the repository connects to another host";
         r.error(
@@ -335,20 +382,27 @@ impl Check {
     /// A check of the repository in one line, without defaults. Equal checks have equal texts.
     pub fn text(&self) -> String {
         let mut text = match &self.probe {
-            Probe::Tcp(address) if address.ip().is_unspecified() => format!("tcp://node:{}", address.port()),
+            Probe::Tcp(address) if address.ip().is_unspecified() => {
+                format!("tcp://node:{}", address.port())
+            }
             Probe::Tcp(address) => format!("tcp://{address}"),
-            Probe::Http { host, path, tls, .. } => format!("{}://{host}{path}", if *tls { "https" } else { "http" }),
+            Probe::Http { host, path, tls, .. } => {
+                format!("{}://{host}{path}", if *tls { "https" } else { "http" })
+            }
             Probe::NextHop(hop) => format!("nexthop://{hop}"),
             Probe::Exec(_) | Probe::File(_) | Probe::Process(_) => String::new(),
         };
-        for (key, value, default) in
-            [("interval", self.interval, DEFAULT_INTERVAL), ("timeout", self.timeout, DEFAULT_TIMEOUT)]
-        {
+        for (key, value, default) in [
+            ("interval", self.interval, DEFAULT_INTERVAL),
+            ("timeout", self.timeout, DEFAULT_TIMEOUT),
+        ] {
             if value != default {
                 let _ = write!(text, " {key}={}", value.as_millis());
             }
         }
-        for (key, value, default) in [("fall", self.fall, DEFAULT_FALL), ("rise", self.rise, DEFAULT_RISE)] {
+        for (key, value, default) in
+            [("fall", self.fall, DEFAULT_FALL), ("rise", self.rise, DEFAULT_RISE)]
+        {
             if value != default {
                 let _ = write!(text, " {key}={value}");
             }
@@ -356,12 +410,14 @@ impl Check {
         text
     }
 
-    /// The name of a check of the repository, such as `http-node-8008-primary`. Equal checks have one name, others never share one: a
-    /// text that the name cannot show whole adds its digest.
+    /// The name of a check of the repository, such as `http-node-8008-primary`. Equal checks have
+    /// one name, others never share one: a text that the name cannot show whole adds its digest.
     pub fn name(&self) -> CheckName {
         let text = self.text();
         let bare = text.strip_suffix('/').unwrap_or(&text).replacen("://", "-", 1);
-        let is_plain = bare.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-.:/".contains(&b));
+        let is_plain = bare
+            .bytes()
+            .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-.:/".contains(&b));
         let is_unambiguous = bare.matches('-').count() == 1;
         if is_plain
             && is_unambiguous
@@ -388,13 +444,14 @@ mod tests {
              spec: {{addresses: [10.99.0.100], {pool}}}\n"
         );
         let loaded = load(&[SourceFile { path: "all.yaml".to_owned(), text: text.into_bytes() }]);
-        loaded.desired.ok_or_else(|| loaded.diagnostics.iter().map(|it| it.message.clone()).collect())
+        loaded
+            .desired
+            .ok_or_else(|| loaded.diagnostics.iter().map(|it| it.message.clone()).collect())
     }
 
     #[test]
     fn declared_check_keeps_its_name_and_form() {
-        let health =
-            "health: [https, {http: \"http://node:8008/primary\"}, {tcp: \"localhost:5432\", fall: 3, interval: 2s}]";
+        let health = "health: [https, {http: \"http://node:8008/primary\"}, {tcp: \"localhost:5432\", fall: 3, interval: 2s}]";
         let desired = repository(health).unwrap();
         let pool = desired.pools.values().next().unwrap();
         let names: Vec<&str> = pool.health.iter().map(CheckName::as_str).collect();
@@ -404,19 +461,28 @@ mod tests {
             .values()
             .map(|it| format!("{:?}", it.probe))
             .collect();
-        assert!(here[0].contains("10.99.0.10:8008") && here[1].contains("127.0.0.1:5432"), "{here:?}");
+        assert!(
+            here[0].contains("10.99.0.10:8008") && here[1].contains("127.0.0.1:5432"),
+            "{here:?}"
+        );
     }
 
     /// Nodes of earlier builds read both spellings as one check.
     #[test]
     fn localhost_keeps_the_first_digest() {
-        let [named, numbered] =
-            ["localhost", "127.0.0.1"].map(|host| repository(&format!("health: [{{tcp: \"{host}:80\"}}]")).unwrap());
+        let [named, numbered] = ["localhost", "127.0.0.1"]
+            .map(|host| repository(&format!("health: [{{tcp: \"{host}:80\"}}]")).unwrap());
         assert_eq!(named.first_digest(), numbered.digest);
         let fallback = |desired: &Desired| {
-            desired.checks_on(&"edge-a".parse().unwrap(), |_| true).values().find_map(Check::fallback)
+            desired
+                .checks_on(&"edge-a".parse().unwrap(), |_| true)
+                .values()
+                .find_map(Check::fallback)
         };
-        assert_eq!((fallback(&named), fallback(&numbered)), (Some("[::1]:80".parse().unwrap()), None));
+        assert_eq!(
+            (fallback(&named), fallback(&numbered)),
+            (Some("[::1]:80".parse().unwrap()), None)
+        );
     }
 
     #[test]
@@ -424,8 +490,14 @@ mod tests {
         let fields = "health: [a, {http: \"https://localhost:1/x\", fall: 9}], ifAllFail: takeOver, gateway: true";
         let desired = repository(fields).unwrap();
         let pool = desired.pools.values().next().unwrap();
-        assert_eq!((pool.if_all_fail, pool.checks.len(), pool.gateway), (IfAllFail::TakeOver, 1, true));
-        assert_eq!(&serde_json::from_str::<Pool>(&serde_json::to_string(pool).unwrap()).unwrap(), pool);
+        assert_eq!(
+            (pool.if_all_fail, pool.checks.len(), pool.gateway),
+            (IfAllFail::TakeOver, 1, true)
+        );
+        assert_eq!(
+            &serde_json::from_str::<Pool>(&serde_json::to_string(pool).unwrap()).unwrap(),
+            pool
+        );
     }
 
     #[test]

@@ -23,14 +23,17 @@ use crate::name::{HostName, InterfaceName, NodeName};
 use crate::vip::Vip;
 use crate::wire::seal::MAX_PAYLOAD;
 
-/// Number of IPv6 addresses on an interface above which multicast listening (MLD) makes adding more slow.
+/// Number of IPv6 addresses on an interface above which multicast listening (MLD) makes adding more
+/// slow.
 const MANY_IPV6: usize = 1_000;
 
-/// Number of neighbours per family that a Linux host remembers by default (gc_thresh3 in arp(7)). Other systems are similar.
+/// Number of neighbours per family that a Linux host remembers by default (gc_thresh3 in arp(7)).
+/// Other systems are similar.
 const NEIGHBOURS: usize = 1_024;
 
-/// Number of VIPs that have run with the default heartbeat, and the heartbeat that each VIP of a larger cluster needs. The source is
-/// `cargo bench --bench scale`: 65,536 VIPs start with 1 s, hardly with 250 ms, and never with the default.
+/// Number of VIPs that have run with the default heartbeat, and the heartbeat that each VIP of a
+/// larger cluster needs. The source is `cargo bench --bench scale`: 65,536 VIPs start with 1 s,
+/// hardly with 250 ms, and never with the default.
 const MANY_VIPS: usize = 10_000;
 const HEARTBEAT_MICROS_PER_VIP: u64 = 15;
 
@@ -41,12 +44,17 @@ fn at(code: Code, place: &Location, message: impl Into<String>) -> Diagnostic {
 /// Checks the documents, and makes `Desired` if there is no error.
 ///
 /// `allowed`: the prefixes that the node configurations allow, if known.
-pub(super) fn check(draft: Draft, allowed: Option<&[IpNet]>, out: &mut Vec<Diagnostic>) -> Option<Desired> {
+pub(super) fn check(
+    draft: Draft,
+    allowed: Option<&[IpNet]>,
+    out: &mut Vec<Diagnostic>,
+) -> Option<Desired> {
     let cluster = cluster(&draft, out);
     let vips = vips(&draft, out);
     nodes(&draft, &vips, out);
     pool_names(&draft, out);
-    let nodes: BTreeMap<&NodeName, &NodeDraft> = draft.nodes.iter().rev().map(|node| (&node.name, node)).collect();
+    let nodes: BTreeMap<&NodeName, &NodeDraft> =
+        draft.nodes.iter().rev().map(|node| (&node.name, node)).collect();
     for pool in &draft.pools {
         references(pool, &nodes, &draft, out);
     }
@@ -100,7 +108,8 @@ fn cluster(draft: &Draft, out: &mut Vec<Diagnostic>) -> Option<Cluster> {
         if !draft.incomplete {
             let file: Arc<str> = ".".into();
             let found = draft.nodes.len() + draft.pools.len();
-            let message = if found == 0 { "no manifests were found" } else { "no Cluster is declared" };
+            let message =
+                if found == 0 { "no manifests were found" } else { "no Cluster is declared" };
             let help = "add a file with `apiVersion: rendezvip/v1`, `kind: Cluster` and `metadata: {name: …}`; \
                         only *.yaml and *.yml count";
             out.push(Diagnostic::new(Code::NoCluster, &file, Span::FIRST, message).help(help));
@@ -110,11 +119,14 @@ fn cluster(draft: &Draft, out: &mut Vec<Diagnostic>) -> Option<Cluster> {
     for (place, _) in &draft.clusters[1..] {
         let second = at(Code::SecondCluster, place, "a second Cluster is declared");
         out.push(
-            second.label(format!("the first is at {first}")).help("a repository describes one cluster: remove one"),
+            second
+                .label(format!("the first is at {first}"))
+                .help("a repository describes one cluster: remove one"),
         );
     }
     if draft.nodes.is_empty() && !draft.incomplete {
-        let help = "add a `kind: Node` for each machine, with the address that its peers reach it by";
+        let help =
+            "add a `kind: Node` for each machine, with the address that its peers reach it by";
         out.push(at(Code::NoNodes, first, "no Node is declared").help(help));
     }
     let made = cluster.cluster()?;
@@ -151,8 +163,9 @@ fn vips(draft: &Draft, out: &mut Vec<Diagnostic>) -> Vec<Declaration> {
                 claims.truncate(MAX_VIPS);
                 full = true;
                 let message = format!("the repository has more than {MAX_VIPS} VIPs from here on");
-                let help =
-                    format!("a repository holds at most {MAX_VIPS} VIPs: make ranges smaller, or split the cluster");
+                let help = format!(
+                    "a repository holds at most {MAX_VIPS} VIPs: make ranges smaller, or split the cluster"
+                );
                 out.push(at(Code::TooManyVips, &entry.place, message).help(help));
             }
         }
@@ -160,7 +173,10 @@ fn vips(draft: &Draft, out: &mut Vec<Diagnostic>) -> Vec<Declaration> {
             let message = if pool.entries.is_empty() {
                 format!("pool {} has no addresses", quoted(&pool.written_name))
             } else {
-                format!("pool {} has no addresses but those that avoidBuggyIPs skips", quoted(&pool.written_name))
+                format!(
+                    "pool {} has no addresses but those that avoidBuggyIPs skips",
+                    quoted(&pool.written_name)
+                )
             };
             let help = "give it an address, a range or a CIDR, or remove the pool";
             out.push(at(Code::NoAddresses, &pool.addresses_place, message).help(help));
@@ -180,14 +196,26 @@ fn vips(draft: &Draft, out: &mut Vec<Diagnostic>) -> Vec<Declaration> {
             let earlier_entry = &earlier_pool.entries[earlier.entry];
             let later_entry = &draft.pools[later.pool].entries[later.entry];
             let is_same_pool = earlier.pool == later.pool;
-            out.push(clash(later.vip, is_same_pool, &earlier_pool.written_name, earlier_entry, later_entry));
+            out.push(clash(
+                later.vip,
+                is_same_pool,
+                &earlier_pool.written_name,
+                earlier_entry,
+                later_entry,
+            ));
         }
     }
     claims.dedup_by_key(|claim| claim.vip);
     claims
 }
 
-fn clash(vip: Vip, same_pool: bool, other_pool: &str, earlier: &Entry, later: &Entry) -> Diagnostic {
+fn clash(
+    vip: Vip,
+    same_pool: bool,
+    other_pool: &str,
+    earlier: &Entry,
+    later: &Entry,
+) -> Diagnostic {
     let message = if same_pool {
         format!("`{vip}` is in pool {} twice", quoted(other_pool))
     } else {
@@ -195,8 +223,12 @@ fn clash(vip: Vip, same_pool: bool, other_pool: &str, earlier: &Entry, later: &E
     };
     let mine = later.range;
     let theirs = earlier.range;
-    let rest_after = (mine.first >= theirs.first && mine.last > theirs.last).then(|| step(theirs.last, 1)).flatten();
-    let rest_before = (mine.last <= theirs.last && mine.first < theirs.first).then(|| step(theirs.first, -1)).flatten();
+    let rest_after = (mine.first >= theirs.first && mine.last > theirs.last)
+        .then(|| step(theirs.last, 1))
+        .flatten();
+    let rest_before = (mine.last <= theirs.last && mine.first < theirs.first)
+        .then(|| step(theirs.first, -1))
+        .flatten();
     let help = match (rest_after, rest_before) {
         (Some(start), _) if start == mine.last => format!("write `{start}` alone"),
         (Some(start), _) => format!("start this range at {start}"),
@@ -209,7 +241,8 @@ fn clash(vip: Vip, same_pool: bool, other_pool: &str, earlier: &Entry, later: &E
         .help(help)
 }
 
-/// Size of one node in a heartbeat: its name five times, and numbers. A test of `membership::heartbeat` checks it.
+/// Size of one node in a heartbeat: its name five times, and numbers. A test of
+/// `membership::heartbeat` checks it.
 const fn bytes_of_node(name: usize) -> usize {
     5 * name + 64
 }
@@ -217,7 +250,8 @@ const fn bytes_of_node(name: usize) -> usize {
 /// Room for nodes in a heartbeat.
 const ROOM_FOR_NODES: usize = MAX_PAYLOAD - 4_096;
 
-/// Maximum number of nodes with names of this length. A node whose heartbeat is too long would lose its lease.
+/// Maximum number of nodes with names of this length. A node whose heartbeat is too long would lose
+/// its lease.
 #[cfg(test)]
 pub fn nodes_that_fit(name: usize) -> usize {
     ROOM_FOR_NODES / bytes_of_node(name)
@@ -230,8 +264,11 @@ fn too_many_nodes(draft: &Draft, out: &mut Vec<Diagnostic>) {
         bytes > ROOM_FOR_NODES
     });
     if let Some(most) = beyond {
-        let message = format!("a heartbeat has room for {most} nodes with names like these, and this is one more");
-        let help = "split the cluster, or give the nodes shorter names: each heartbeat names them all";
+        let message = format!(
+            "a heartbeat has room for {most} nodes with names like these, and this is one more"
+        );
+        let help =
+            "split the cluster, or give the nodes shorter names: each heartbeat names them all";
         out.push(at(Code::TooManyNodes, &draft.nodes[most].place, message).help(help));
     }
 }
@@ -243,8 +280,9 @@ fn too_many_checks(draft: &Draft, out: &mut Vec<Diagnostic>) {
         checks.len() > MAX_DECLARED
     });
     if let Some(pool) = beyond {
-        let message =
-            format!("the pools of a cluster declare at most {MAX_DECLARED} different checks, and this pool adds more");
+        let message = format!(
+            "the pools of a cluster declare at most {MAX_DECLARED} different checks, and this pool adds more"
+        );
         let help = "give pools of one service the same check, or split the cluster";
         out.push(at(Code::OutOfRange, &pool.place, message).help(help));
     }
@@ -256,8 +294,13 @@ fn nodes(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
     let mut addresses: BTreeMap<IpAddr, (&NodeDraft, &Location)> = BTreeMap::new();
     for node in &draft.nodes {
         if let Some(first) = names.get(&node.name) {
-            let twice = at(Code::NodeTwice, &node.place, format!("node `{}` is declared twice", node.name));
-            out.push(twice.label(format!("first at {first}")).help("remove one, or give it another name"));
+            let twice =
+                at(Code::NodeTwice, &node.place, format!("node `{}` is declared twice", node.name));
+            out.push(
+                twice
+                    .label(format!("first at {first}"))
+                    .help("remove one, or give it another name"),
+            );
         } else {
             names.insert(&node.name, &node.place);
         }
@@ -269,29 +312,47 @@ fn nodes(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
     });
     for (node, ip, place) in all {
         if ip.is_ipv4() != node.fields.address.is_ipv4() {
-            let message = format!("`{ip}` is of another family than the address of node `{}`", node.name);
+            let message =
+                format!("`{ip}` is of another family than the address of node `{}`", node.name);
             out.push(
-                at(Code::BadNodeAddress, place, message).help("a node has one socket: use IPv4 or IPv6 for all paths"),
+                at(Code::BadNodeAddress, place, message)
+                    .help("a node has one socket: use IPv4 or IPv6 for all paths"),
             );
         }
-        let is_twice = |(other, _): &&(&NodeDraft, &Location)| other.name != node.name || std::ptr::eq(*other, node);
+        let is_twice = |(other, _): &&(&NodeDraft, &Location)| {
+            other.name != node.name || std::ptr::eq(*other, node)
+        };
         if let Some((other, first)) = addresses.get(&ip).filter(is_twice) {
             let message = format!("node `{}` has the address of node `{}`", node.name, other.name);
             let twice = at(Code::NodeAddressTwice, place, message);
-            out.push(twice.label(format!("`{ip}` is at {first} too")).help("each node has an address of its own"));
+            out.push(
+                twice
+                    .label(format!("`{ip}` is at {first} too"))
+                    .help("each node has an address of its own"),
+            );
         } else {
             addresses.entry(ip).or_insert((node, place));
         }
-        let Ok(index) = vips.binary_search_by(|claim| claim.vip.address().cmp(&ip)) else { continue };
+        let Ok(index) = vips.binary_search_by(|claim| claim.vip.address().cmp(&ip)) else {
+            continue;
+        };
         let pool = &draft.pools[vips[index].pool];
         let entry = &pool.entries[vips[index].entry];
         let help = "a VIP moves and a node's address stays: leave it out of the pool, or give the node another";
         let diagnostic = if entry.place > *place {
-            at(Code::VipIsNode, &entry.place, format!("`{ip}` is the address of node `{}`", node.name))
-                .label(format!("declared at {place}"))
+            at(
+                Code::VipIsNode,
+                &entry.place,
+                format!("`{ip}` is the address of node `{}`", node.name),
+            )
+            .label(format!("declared at {place}"))
         } else {
-            at(Code::VipIsNode, place, format!("`{ip}` is a VIP of pool {}", quoted(&pool.written_name)))
-                .label(format!("claimed at {}", entry.place))
+            at(
+                Code::VipIsNode,
+                place,
+                format!("`{ip}` is a VIP of pool {}", quoted(&pool.written_name)),
+            )
+            .label(format!("claimed at {}", entry.place))
         };
         out.push(diagnostic.help(help));
     }
@@ -301,16 +362,24 @@ fn pool_names(draft: &Draft, out: &mut Vec<Diagnostic>) {
     let mut names: BTreeMap<&str, &PoolDraft> = BTreeMap::new();
     for pool in draft.pools.iter().filter(|pool| pool.name.is_some()) {
         if let Some(first) = names.get(pool.written_name.as_str()) {
-            let twice =
-                at(Code::PoolTwice, &pool.place, format!("pool {} is declared twice", quoted(&pool.written_name)));
-            out.push(twice.label(format!("first at {}", first.place)).help("remove one, or give it another name"));
+            let twice = at(
+                Code::PoolTwice,
+                &pool.place,
+                format!("pool {} is declared twice", quoted(&pool.written_name)),
+            );
+            out.push(
+                twice
+                    .label(format!("first at {}", first.place))
+                    .help("remove one, or give it another name"),
+            );
         } else {
             names.insert(&pool.written_name, pool);
         }
     }
 }
 
-/// Reports names of addresses that are not in the pool, and warns of a name in two pools: DNS would spread its clients over both.
+/// Reports names of addresses that are not in the pool, and warns of a name in two pools: DNS would
+/// spread its clients over both.
 fn host_names(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
     let mut first: BTreeMap<(&HostName, bool), (usize, Vip)> = BTreeMap::new();
     // After one of these errors, it is unclear which pool has an address.
@@ -318,7 +387,8 @@ fn host_names(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
     for (index, pool) in draft.pools.iter().enumerate() {
         for named in &pool.names {
             let vip = named.vip;
-            let owner = vips.binary_search_by_key(&vip, |claim| claim.vip).ok().map(|at| vips[at].pool);
+            let owner =
+                vips.binary_search_by_key(&vip, |claim| claim.vip).ok().map(|at| vips[at].pool);
             if owner != Some(index) {
                 if is_unclear || !pool.entries_complete {
                     continue;
@@ -327,8 +397,10 @@ fn host_names(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
                     Some(owner) => format!("move the line to pool {owner}, which has the address"),
                     None => "add it to `addresses`, or remove the line".to_owned(),
                 };
-                let message =
-                    format!("`{vip}` has a name here and is no address of pool {}", quoted(&pool.written_name));
+                let message = format!(
+                    "`{vip}` has a name here and is no address of pool {}",
+                    quoted(&pool.written_name)
+                );
                 out.push(at(Code::NamesOther, &named.place, message).help(help));
                 continue;
             }
@@ -336,9 +408,10 @@ fn host_names(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
             for (name, place) in &named.names {
                 let (other, address) = *first.entry((name, vip.is_ipv4())).or_insert((index, vip));
                 if other != index {
-                    let message = format!("`{name}` is a name of `{vip}`, and also of `{address}` in another pool");
-                    let help =
-                        "if clients may use either, leave it: DNS gives them both; otherwise correct one of them";
+                    let message = format!(
+                        "`{name}` is a name of `{vip}`, and also of `{address}` in another pool"
+                    );
+                    let help = "if clients may use either, leave it: DNS gives them both; otherwise correct one of them";
                     out.push(at(Code::NameShared, place, message).help(help));
                 }
             }
@@ -346,7 +419,12 @@ fn host_names(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
     }
 }
 
-fn references(pool: &PoolDraft, nodes: &BTreeMap<&NodeName, &NodeDraft>, draft: &Draft, out: &mut Vec<Diagnostic>) {
+fn references(
+    pool: &PoolDraft,
+    nodes: &BTreeMap<&NodeName, &NodeDraft>,
+    draft: &Draft,
+    out: &mut Vec<Diagnostic>,
+) {
     // The missing node may be in an unreadable document.
     if draft.hides_nodes || nodes.is_empty() {
         return;
@@ -354,49 +432,72 @@ fn references(pool: &PoolDraft, nodes: &BTreeMap<&NodeName, &NodeDraft>, draft: 
     let nameless = draft.nameless.iter().any(|node| pool.can_be_owned_by(&node.fields));
     if !nameless && !nodes.values().any(|node| pool.can_be_owned_by(&node.fields)) {
         let place = pool.selector_place.as_ref().unwrap_or(&pool.place);
-        let wanted: Vec<String> = pool.fields.selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let wanted: Vec<String> =
+            pool.fields.selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let witnesses = nodes.values().any(|node| pool.fields.selects(&node.fields));
         let message = match (pool.fields.selector.is_empty(), witnesses) {
-            (true, _) => format!("no node can own pool {}: all have weight 0", quoted(&pool.written_name)),
-            (false, true) => format!("pool {} selects witnesses alone: all have weight 0", quoted(&pool.written_name)),
+            (true, _) => {
+                format!("no node can own pool {}: all have weight 0", quoted(&pool.written_name))
+            }
+            (false, true) => format!(
+                "pool {} selects witnesses alone: all have weight 0",
+                quoted(&pool.written_name)
+            ),
             (false, false) => {
-                format!("pool {} selects no node: none has {}", quoted(&pool.written_name), quoted(&wanted.join(", ")))
+                format!(
+                    "pool {} selects no node: none has {}",
+                    quoted(&pool.written_name),
+                    quoted(&wanted.join(", "))
+                )
             }
         };
         let mut diagnostic = at(Code::SelectsNobody, place, message);
         if witnesses {
-            diagnostic = diagnostic.help("give one of them a weight above 0, or let the selector match another node");
+            diagnostic = diagnostic
+                .help("give one of them a weight above 0, or let the selector match another node");
         } else if let Some((key, _)) = pool.fields.selector.first_key_value() {
-            let mut values: Vec<&str> =
-                nodes.values().filter_map(|n| n.fields.labels.get(key)).map(String::as_str).collect();
+            let mut values: Vec<&str> = nodes
+                .values()
+                .filter_map(|n| n.fields.labels.get(key))
+                .map(String::as_str)
+                .collect();
             values.sort_unstable();
             values.dedup();
             values.truncate(5);
             diagnostic = diagnostic.help(if values.is_empty() {
                 format!("no node has a label `{key}`: give it under `metadata.labels` of the Nodes")
             } else {
-                format!("nodes have {}", values.iter().map(|v| format!("`{key}: {v}`")).collect::<Vec<_>>().join(", "))
+                format!(
+                    "nodes have {}",
+                    values.iter().map(|v| format!("`{key}: {v}`")).collect::<Vec<_>>().join(", ")
+                )
             });
         }
         out.push(diagnostic);
     }
     for (name, place) in pool.fields.prefer.iter().zip(&pool.prefer_places) {
-        let means =
-            |node: &node::Draft| node.written_name.is_empty() || meant(&node.written_name, &[name.as_str()]).is_some();
+        let means = |node: &node::Draft| {
+            node.written_name.is_empty() || meant(&node.written_name, &[name.as_str()]).is_some()
+        };
         if nodes.contains_key(name) || draft.nameless.iter().any(means) {
             continue;
         }
         let known: Vec<&str> = nodes.keys().map(|name| name.as_str()).collect();
         let help = match meant(name.as_str(), &known) {
-            Some(meant) => format!("did you mean `{meant}`? If the node was removed, remove it here, too"),
+            Some(meant) => {
+                format!("did you mean `{meant}`? If the node was removed, remove it here, too")
+            }
             None => "declare it by a `kind: Node`, or leave it out".to_owned(),
         };
-        out.push(at(Code::PreferUndeclared, place, format!("preferred node `{name}` is not declared")).help(help));
+        out.push(
+            at(Code::PreferUndeclared, place, format!("preferred node `{name}` is not declared"))
+                .help(help),
+        );
     }
 }
 
-/// Whether the address is in 192.0.2.0/24, which RFC 5737 reserves for documentation. `rendezvip import` writes such an
-/// address if none of the files has the real one.
+/// Whether the address is in 192.0.2.0/24, which RFC 5737 reserves for documentation.
+/// `rendezvip import` writes such an address if none of the files has the real one.
 fn is_placeholder(address: IpAddr) -> bool {
     matches!(address, IpAddr::V4(v4) if v4.octets()[..3] == [192, 0, 2])
 }
@@ -409,7 +510,8 @@ fn warn_of_pair(draft: &Draft, cluster: &Cluster, out: &mut Vec<Diagnostic>) {
         && is_needed
         && cluster.tie_breaker != TieBreaker::Git
     {
-        let message = "two nodes have no majority when one is gone, so strict pools stop with either of them";
+        let message =
+            "two nodes have no majority when one is gone, so strict pools stop with either of them";
         let help = "set `tieBreaker: git` in the Cluster; or declare a third machine with `weight: 0` as a witness; or let the \
                     pools be `partition: available`, which both nodes serve while the network between them is cut";
         out.push(at(Code::NoWitness, &later.place, message).help(help));
@@ -417,26 +519,38 @@ fn warn_of_pair(draft: &Draft, cluster: &Cluster, out: &mut Vec<Diagnostic>) {
 }
 
 /// Warns of settings that work, but perhaps not as intended.
-fn warn(draft: &Draft, nodes: &BTreeMap<&NodeName, &NodeDraft>, sizes: &[[usize; 2]], out: &mut Vec<Diagnostic>) {
+fn warn(
+    draft: &Draft,
+    nodes: &BTreeMap<&NodeName, &NodeDraft>,
+    sizes: &[[usize; 2]],
+    out: &mut Vec<Diagnostic>,
+) {
     for node in &draft.nodes {
         let Some(place) = &node.address_place else { continue };
         let address = node.fields.address.ip();
         if is_placeholder(address) {
-            let message = format!("`{address}` is a placeholder, not the address of node `{}`", node.name);
+            let message =
+                format!("`{address}` is a placeholder, not the address of node `{}`", node.name);
             let help = "enter the address at which the other nodes reach it; no network uses 192.0.2.0/24 (RFC 5737)";
             out.push(at(Code::Placeholder, place, message).help(help));
         }
     }
     let mut ipv6 = 0;
     for (index, pool) in draft.pools.iter().enumerate() {
-        let owners: Vec<_> = nodes.values().filter(|node| pool.can_be_owned_by(&node.fields)).collect();
+        let owners: Vec<_> =
+            nodes.values().filter(|node| pool.can_be_owned_by(&node.fields)).collect();
         if let [only] = owners.as_slice()
             && nodes.len() > 1
         {
             let place = pool.selector_place.as_ref().unwrap_or(&pool.place);
-            let message =
-                format!("node `{}` alone can own pool {}: nobody takes over", only.name, quoted(&pool.written_name));
-            out.push(at(Code::OneOwner, place, message).help("let the selector match a second node"));
+            let message = format!(
+                "node `{}` alone can own pool {}: nobody takes over",
+                only.name,
+                quoted(&pool.written_name)
+            );
+            out.push(
+                at(Code::OneOwner, place, message).help("let the selector match a second node"),
+            );
         }
         if pool.fields.if_all_fail == IfAllFail::Release && pool.fields.linger.is_none() {
             let message = format!(
@@ -448,15 +562,22 @@ fn warn(draft: &Draft, nodes: &BTreeMap<&NodeName, &NodeDraft>, sizes: &[[usize;
         }
         for (name, place) in pool.fields.prefer.iter().zip(&pool.prefer_places) {
             if owners.iter().all(|node| node.name != *name) {
-                let message = format!("preferred node `{name}` cannot own pool {}", quoted(&pool.written_name));
+                let message = format!(
+                    "preferred node `{name}` cannot own pool {}",
+                    quoted(&pool.written_name)
+                );
                 let help = "its weight is 0, or nodeSelector leaves it out";
                 out.push(at(Code::PreferIdle, place, message).help(help));
             }
         }
         for entry in pool.entries.iter().filter(|entry| entry.range.is_single()) {
             if pool.avoid_buggy && confuses_buggy_firmware(entry.range.first) {
-                let message = format!("`{}` is skipped because of avoidBuggyIPs", entry.range.first);
-                out.push(at(Code::Skipped, &entry.place, message).help("leave it out, or set `avoidBuggyIPs: false`"));
+                let message =
+                    format!("`{}` is skipped because of avoidBuggyIPs", entry.range.first);
+                out.push(
+                    at(Code::Skipped, &entry.place, message)
+                        .help("leave it out, or set `avoidBuggyIPs: false`"),
+                );
             }
         }
         if pool.fields.attach == Attach::Interface {
@@ -473,7 +594,8 @@ fn warn(draft: &Draft, nodes: &BTreeMap<&NodeName, &NodeDraft>, sizes: &[[usize;
     }
 }
 
-/// Warns of segments with more VIPs than neighbours remember. Pools that name no interface count as one segment.
+/// Warns of segments with more VIPs than neighbours remember. Pools that name no interface count as
+/// one segment.
 fn warn_of_neighbours(draft: &Draft, sizes: &[[usize; 2]], out: &mut Vec<Diagnostic>) {
     let mut counts: BTreeMap<(Option<&InterfaceName>, usize), usize> = BTreeMap::new();
     for (pool, size) in draft.pools.iter().zip(sizes) {
@@ -484,9 +606,13 @@ fn warn_of_neighbours(draft: &Draft, sizes: &[[usize; 2]], out: &mut Vec<Diagnos
             *sum += count;
             if before <= NEIGHBOURS && *sum > NEIGHBOURS {
                 let family = ["IPv4", "IPv6"][family];
-                let place = interface.map_or_else(|| "one segment".to_owned(), |it| format!("the segment of `{it}`"));
-                let message =
-                    format!("{sum} {family} VIPs on {place}: a neighbour with usual settings remembers {NEIGHBOURS}");
+                let place = interface.map_or_else(
+                    || "one segment".to_owned(),
+                    |it| format!("the segment of `{it}`"),
+                );
+                let message = format!(
+                    "{sum} {family} VIPs on {place}: a neighbour with usual settings remembers {NEIGHBOURS}"
+                );
                 let help = "on routers and hosts that talk to all of them raise net.ipv4.neigh.default.gc_thresh1 to 3 (ipv6 too), or \
                             the like; otherwise they repeat their ARP and neighbour discovery requests";
                 out.push(at(Code::ManyNeighbours, &pool.addresses_place, message).help(help));
@@ -495,23 +621,36 @@ fn warn_of_neighbours(draft: &Draft, sizes: &[[usize; 2]], out: &mut Vec<Diagnos
     }
 }
 
-/// Warns if a change of owners may keep a node busy for longer than its lease, which causes the next change.
-fn warn_of_short_heartbeat(draft: &Draft, cluster: &Cluster, sizes: &[[usize; 2]], out: &mut Vec<Diagnostic>) {
+/// Warns if a change of owners may keep a node busy for longer than its lease, which causes the
+/// next change.
+fn warn_of_short_heartbeat(
+    draft: &Draft,
+    cluster: &Cluster,
+    sizes: &[[usize; 2]],
+    out: &mut Vec<Diagnostic>,
+) {
     let vips: usize = sizes.iter().flatten().sum();
-    let needed = Duration::from_millis((vips as u64 * HEARTBEAT_MICROS_PER_VIP).div_ceil(100_000) * 100);
+    let needed =
+        Duration::from_millis((vips as u64 * HEARTBEAT_MICROS_PER_VIP).div_ceil(100_000) * 100);
     if vips <= MANY_VIPS || cluster.failover.heartbeat >= needed {
         return;
     }
     let largest = draft.pools.iter().zip(sizes).max_by_key(|(_, [v4, v6])| v4 + v6);
     if let Some((pool, _)) = largest {
-        let message =
-            format!("the heartbeat is too short for {vips} VIPs: nodes may lose their leases again and again");
+        let message = format!(
+            "the heartbeat is too short for {vips} VIPs: nodes may lose their leases again and again"
+        );
         let help = format!("set `failover: {{heartbeat: {}}}` in the Cluster", written(needed));
         out.push(at(Code::ShortHeartbeat, &pool.addresses_place, message).help(help));
     }
 }
 
-fn warn_of_disallowed_vips(draft: &Draft, allowed: &[IpNet], vips: &[Declaration], out: &mut Vec<Diagnostic>) {
+fn warn_of_disallowed_vips(
+    draft: &Draft,
+    allowed: &[IpNet],
+    vips: &[Declaration],
+    out: &mut Vec<Diagnostic>,
+) {
     // For each entry: the first address outside, and their number.
     let mut outside: BTreeMap<(usize, usize), (Vip, usize)> = BTreeMap::new();
     for claim in vips {
@@ -523,7 +662,10 @@ fn warn_of_disallowed_vips(draft: &Draft, allowed: &[IpNet], vips: &[Declaration
         let entry = &draft.pools[pool].entries[entry];
         let message = match count {
             1 => format!("`{first}` is in no prefix that a node allows, so nobody takes it"),
-            _ => format!("`{first}` and {} more are in no prefix that a node allows, so nobody takes them", count - 1),
+            _ => format!(
+                "`{first}` and {} more are in no prefix that a node allows, so nobody takes them",
+                count - 1
+            ),
         };
         let nets: Vec<String> = allowed.iter().take(8).map(|net| format!("`{net}`")).collect();
         let help = match nets.is_empty() {

@@ -3,7 +3,8 @@
 //! In: the bytes of a file of any commit. Out: [`Declared`].
 //! Not here: which commits are asked about (`agent`), whether a file is valid (`kinds`, `cross`).
 //!
-//! The file goes through the reader of manifests itself, so that no file is valid here and unreadable there.
+//! The file goes through the reader of manifests itself, so that no file is valid here and
+//! unreadable there.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +32,8 @@ pub struct Declared {
     pub nodes: BTreeSet<String>,
     /// The clusters, in the order of the file.
     pub clusters: Vec<Cluster>,
-    /// False where a part of the file cannot be read as YAML. No such file was ever part of a valid revision.
+    /// False where a part of the file cannot be read as YAML. No such file was ever part of a valid
+    /// revision.
     pub is_whole: bool,
 }
 
@@ -41,7 +43,9 @@ pub fn read(bytes: &[u8]) -> Declared {
     let Ok(text) = tree::text(&file, bytes) else { return Declared::default() };
     let tree = tree::read(&file, &text);
     let nodes = tree.documents.iter().filter(|document| is_node(&document.root));
-    let names = nodes.flat_map(|document| values(&document.root, "metadata")).flat_map(|node| values(node, "name"));
+    let names = nodes
+        .flat_map(|document| values(&document.root, "metadata"))
+        .flat_map(|node| values(node, "name"));
     let clusters = tree.documents.iter().filter_map(|document| cluster(&document.root));
     Declared {
         nodes: names.filter_map(scalar).map(str::to_owned).collect(),
@@ -52,15 +56,20 @@ pub fn read(bytes: &[u8]) -> Declared {
 
 fn cluster(root: &Node) -> Option<Cluster> {
     let kind = root.get("kind")?;
-    let is_ours = scalar(kind)? == "Cluster" && scalar(root.get("apiVersion")?)? == kinds::API_VERSION;
-    let name = root.get("metadata").and_then(|it| scalar(it.get("name")?)).unwrap_or_default().to_owned();
+    let is_ours =
+        scalar(kind)? == "Cluster" && scalar(root.get("apiVersion")?)? == kinds::API_VERSION;
+    let name =
+        root.get("metadata").and_then(|it| scalar(it.get("name")?)).unwrap_or_default().to_owned();
     let list = |keys: &[&str]| {
         let node = keys.iter().try_fold(root, |node, key| node.get(key));
         let items = match node.map(|node| &node.value) {
             Some(Value::List(items)) => items.as_slice(),
             _ => &[],
         };
-        items.iter().filter_map(|item| Some((scalar(item)?.to_owned(), item.span))).collect::<Vec<_>>()
+        items
+            .iter()
+            .filter_map(|item| Some((scalar(item)?.to_owned(), item.span)))
+            .collect::<Vec<_>>()
     };
     let include = list(&["spec", "include"]).into_iter().map(|(entry, _)| entry).collect();
     let after = list(&["spec", "rollout", "after"]);
@@ -70,7 +79,9 @@ fn cluster(root: &Node) -> Option<Cluster> {
 /// Kubernetes has a kind `Node` too.
 fn is_node(root: &Node) -> bool {
     values(root, "kind").filter_map(scalar).any(|kind| kind == "Node")
-        && values(root, "apiVersion").filter_map(scalar).any(|version| kinds::group_of(version) == kinds::GROUP)
+        && values(root, "apiVersion")
+            .filter_map(scalar)
+            .any(|version| kinds::group_of(version) == kinds::GROUP)
 }
 
 /// All values of a key. A duplicate key is an error in a manifest, but here both values count.
@@ -99,10 +110,15 @@ mod tests {
     fn valid_files_are_understood() {
         let foreign = "apiVersion: apps/v1\nkind: Thing\nspec: {number: 123456789012345678901234567890, a: 1, a: 2}\n";
         for text in [NODE.to_owned(), format!("\u{feff}{NODE}"), format!("{NODE}---\n{foreign}")] {
-            let utf16 = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let utf16 =
+                format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
             for bytes in [text.clone().into_bytes(), utf16] {
                 let declared = read(&bytes);
-                assert_eq!((declared.nodes, declared.is_whole), (["edge-a".to_owned()].into(), true), "{text}");
+                assert_eq!(
+                    (declared.nodes, declared.is_whole),
+                    (["edge-a".to_owned()].into(), true),
+                    "{text}"
+                );
             }
         }
         let kubernetes = read(b"apiVersion: v1\nkind: Node\nmetadata: {name: worker-1}\n");

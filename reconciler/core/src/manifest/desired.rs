@@ -1,4 +1,5 @@
-//! The desired state that a repository declares, once it is checked: plain values, no spans, nothing that can be wrong.
+//! The desired state that a repository declares, once it is checked: plain values, no spans,
+//! nothing that can be wrong.
 //!
 //! In: nothing; `manifest` builds these. Out: [`Desired`], the input of every decision.
 //! Not here: reading YAML, diagnostics (`manifest`), who owns what (`placement`).
@@ -25,9 +26,11 @@ pub struct Desired {
     pub nodes: BTreeMap<NodeName, Node>,
     /// Every pool, by name.
     pub pools: BTreeMap<PoolName, Pool>,
-    /// Digest of all of the above: the *generation*. Nodes behave alike in two desired states with one digest.
+    /// Digest of all of the above: the *generation*. Nodes behave alike in two desired states with
+    /// one digest.
     pub digest: Digest,
-    /// The digest that a node of level 1 computes, if that one differs: it leaves out a few values (`canonical`).
+    /// The digest that a node of level 1 computes, if that one differs: it leaves out a few values
+    /// (`canonical`).
     pub incomplete_digest: Option<Digest>,
 }
 
@@ -39,8 +42,14 @@ impl Desired {
 
     /// The fields in use that nodes of level 1 refuse.
     pub fn later_fields(&self) -> Vec<&'static Field> {
-        let of_cluster = cluster::FIELDS.iter().filter(|row| (row.is_later)(&self.cluster)).map(|row| &row.field);
-        let of_nodes = node::FIELDS.iter().filter(|row| self.nodes.values().any(row.is_later)).map(|row| &row.field);
+        let of_cluster = cluster::FIELDS
+            .iter()
+            .filter(|row| (row.is_later)(&self.cluster))
+            .map(|row| &row.field);
+        let of_nodes = node::FIELDS
+            .iter()
+            .filter(|row| self.nodes.values().any(row.is_later))
+            .map(|row| &row.field);
         let of_pools = vip_pool::FIELDS.iter().filter(|row| self.pools.values().any(row.is_later));
         of_cluster.chain(of_nodes).chain(of_pools.map(|row| &row.field)).collect()
     }
@@ -52,7 +61,10 @@ impl Desired {
 
     /// The longest patience of the cluster and its pools.
     pub fn longest_patience(&self) -> Duration {
-        self.pools.values().filter_map(|pool| pool.patience).fold(self.cluster.failover.patience, Duration::max)
+        self.pools
+            .values()
+            .filter_map(|pool| pool.patience)
+            .fold(self.cluster.failover.patience, Duration::max)
     }
 
     /// How long this pool stays with a silent owner.
@@ -62,7 +74,11 @@ impl Desired {
 
     /// The number of nodes that `strict` pools need.
     pub fn quorum(&self) -> usize {
-        if self.nodes.len() == 2 && self.cluster.tie_breaker == TieBreaker::Git { 1 } else { self.nodes.len() / 2 + 1 }
+        if self.nodes.len() == 2 && self.cluster.tie_breaker == TieBreaker::Git {
+            1
+        } else {
+            self.nodes.len() / 2 + 1
+        }
     }
 
     /// The number of VIPs in all pools.
@@ -70,14 +86,22 @@ impl Desired {
         self.pools.values().map(|pool| pool.addresses.len()).sum()
     }
 
-    /// The checks that this node has to run: those of the pools that select it and that `is_allowed` on it.
-    pub fn checks_on(&self, node: &NodeName, is_allowed: impl Fn(&Pool) -> bool) -> BTreeMap<CheckName, Check> {
+    /// The checks that this node has to run: those of the pools that select it and that
+    /// `is_allowed` on it.
+    pub fn checks_on(
+        &self,
+        node: &NodeName,
+        is_allowed: impl Fn(&Pool) -> bool,
+    ) -> BTreeMap<CheckName, Check> {
         let mut checks = BTreeMap::new();
         let Some(node) = self.nodes.get(node).filter(|node| node.weight > 0) else { return checks };
-        let pools =
-            self.pools.values().filter(|pool| !pool.checks.is_empty() && pool.selects(node) && is_allowed(pool));
+        let pools = self
+            .pools
+            .values()
+            .filter(|pool| !pool.checks.is_empty() && pool.selects(node) && is_allowed(pool));
         for (name, check) in pools.flat_map(|pool| &pool.checks) {
-            let known = checks.entry(name.clone()).or_insert_with(|| check.clone().on(node.address.ip()));
+            let known =
+                checks.entry(name.clone()).or_insert_with(|| check.clone().on(node.address.ip()));
             // `localhost:80` and `127.0.0.1:80` share a name. The stricter one counts.
             known.is_localhost &= check.is_localhost;
         }

@@ -1,7 +1,7 @@
 //! A problem in a file: its place, a message and a remedy.
 //!
-//! In: places and words. Out: [`Diagnostic`], with a stable [`Code`] and a one-line form for logs and
-//! conditions. Not here: finding problems (the rest of `manifest`), showing the line (`cli`).
+//! In: places and words. Out: [`Diagnostic`], with a stable [`Code`] and a one-line form for logs
+//! and conditions. Not here: finding problems (the rest of `manifest`), showing the line (`cli`).
 
 use std::borrow::Cow;
 use std::fmt;
@@ -29,7 +29,8 @@ pub struct Span {
 
 impl Span {
     /// The beginning of a file, for problems of the file as a whole.
-    pub const FIRST: Self = Self { start: Position { line: 1, column: 1 }, end: Position { line: 1, column: 1 } };
+    pub const FIRST: Self =
+        Self { start: Position { line: 1, column: 1 }, end: Position { line: 1, column: 1 } };
 }
 
 /// A span in a file, in the order of path, line and column.
@@ -157,7 +158,14 @@ pub fn in_order(mut diagnostics: Vec<Diagnostic>) -> Vec<Diagnostic> {
 /// `pools/db.yaml:7:15: error[RV0214]: …`, in one line.
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}[{}]: {}", self.place, self.severity.as_str(), self.code, self.full_message())
+        write!(
+            f,
+            "{}: {}[{}]: {}",
+            self.place,
+            self.severity.as_str(),
+            self.code,
+            self.full_message()
+        )
     }
 }
 
@@ -167,7 +175,8 @@ pub fn is_unprintable(c: char) -> bool {
         || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}')
 }
 
-/// Makes foreign text safe to print: replaces control characters and changes of the writing direction.
+/// Makes foreign text safe to print: replaces control characters and changes of the writing
+/// direction.
 pub fn printable(text: &str) -> Cow<'_, str> {
     if !text.contains(is_unprintable) {
         return Cow::Borrowed(text);
@@ -190,14 +199,18 @@ pub fn one_of(words: &[&str]) -> String {
         [] => String::new(),
         [one] => format!("`{one}`"),
         [init @ .., last] => {
-            format!("{} or `{last}`", init.iter().map(|w| format!("`{w}`")).collect::<Vec<_>>().join(", "))
+            format!(
+                "{} or `{last}`",
+                init.iter().map(|w| format!("`{w}`")).collect::<Vec<_>>().join(", ")
+            )
         }
     }
 }
 
 /// The known word that a misspelt one probably means.
 pub fn meant<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
-    // Up to three mistakes, but at most a third of the word. Long texts are not worth the comparison.
+    // Up to three mistakes, but at most a third of the word. Long texts are not worth the
+    // comparison.
     if word.len() > 64 {
         return None;
     }

@@ -1,7 +1,8 @@
 //! The fields of the manifests, as data: one [`Field`] for each field of each kind.
 //!
-//! In: nothing; each kind has its table (`kinds`, `agent_file`). Out: the keys that a mapping may have. The JSON schemas
-//! (`schema`) and the tables of the manual (`reference`) come from the same rows.
+//! In: nothing; each kind has its table (`kinds`, `agent_file`). Out: the keys that a mapping may
+//! have. The JSON schemas (`schema`) and the tables of the manual (`reference`) come from the same
+//! rows.
 //! Not here: reading values (`reader`).
 
 use crate::wire::level::Level;
@@ -9,7 +10,8 @@ use crate::wire::level::Level;
 /// One field of a manifest.
 #[derive(Debug)]
 pub struct Field {
-    /// Its keys from the top of the document, joined by dots. `*` stands for a name that the user chooses.
+    /// Its keys from the top of the document, joined by dots. `*` stands for a name that the user
+    /// chooses.
     pub path: &'static str,
     /// The values that it takes.
     pub form: Form,
@@ -170,12 +172,15 @@ pub fn keys<'a>(fields: impl IntoIterator<Item = &'a Field>, mapping: &str) -> V
     keys
 }
 
-/// Must a file have a value at this path? A mapping without its own row is required if one of its fields is.
+/// Must a file have a value at this path? A mapping without its own row is required if one of its
+/// fields is.
 pub fn is_required<'a>(fields: impl IntoIterator<Item = &'a Field> + Clone, path: &str) -> bool {
     let required = |field: &Field| matches!(field.absent, Absent::Required);
     match fields.clone().into_iter().find(|field| field.path == path) {
         Some(field) => required(field),
-        None => fields.into_iter().any(|field| below(field.path, path).is_some() && required(field)),
+        None => {
+            fields.into_iter().any(|field| below(field.path, path).is_some() && required(field))
+        }
     }
 }
 
@@ -199,10 +204,19 @@ mod tests {
     fn flow(pairs: &[(&str, &str)], mapping: &str) -> String {
         let mut written: Vec<String> = Vec::new();
         for (path, _) in pairs {
-            let Some(key) = below(path, mapping).and_then(|rest| rest.split('.').next()) else { continue };
+            let Some(key) = below(path, mapping).and_then(|rest| rest.split('.').next()) else {
+                continue;
+            };
             let path = join(mapping, key);
-            let value = pairs.iter().find(|(other, _)| *other == path).map(|(_, value)| (*value).to_owned());
-            let entry = format!("{}: {}", key.replace('*', "a"), value.unwrap_or_else(|| flow(pairs, &path)));
+            let value = pairs
+                .iter()
+                .find(|(other, _)| *other == path)
+                .map(|(_, value)| (*value).to_owned());
+            let entry = format!(
+                "{}: {}",
+                key.replace('*', "a"),
+                value.unwrap_or_else(|| flow(pairs, &path))
+            );
             if !written.contains(&entry) {
                 written.push(entry);
             }
@@ -216,14 +230,23 @@ mod tests {
     }
 
     /// The same with a second field.
-    fn document_with(kind: Kind, path: &str, value: Option<&str>, other: Option<(&str, &str)>) -> String {
+    fn document_with(
+        kind: Kind,
+        path: &str,
+        value: Option<&str>,
+        other: Option<(&str, &str)>,
+    ) -> String {
         let fields = kind.fields();
-        let parent = |path: &str| path.rsplit_once('.').map_or_else(String::new, |(parent, _)| parent.to_owned());
+        let parent = |path: &str| {
+            path.rsplit_once('.').map_or_else(String::new, |(parent, _)| parent.to_owned())
+        };
         let has_row = |path: &str| fields.iter().any(|field| field.path == path);
         let is_present = |mapping: &str| !has_row(mapping) || below(path, mapping).is_some();
         let mut pairs: Vec<(&str, &str)> = fields
             .iter()
-            .filter(|field| matches!(field.absent, Absent::Required) && is_present(&parent(field.path)))
+            .filter(|field| {
+                matches!(field.absent, Absent::Required) && is_present(&parent(field.path))
+            })
             .filter(|field| field.path != path && below(path, field.path).is_none())
             .map(|field| (field.path, field.example))
             .collect();
@@ -248,7 +271,8 @@ mod tests {
         ];
         let others = others.into_iter().filter(|(other, _)| *other != kind).map(|(_, text)| text);
         let text = others.chain([text]).collect::<Vec<_>>().join("\n---\n");
-        let shared = SourceFile { path: "../common/shared.yaml".into(), text: "# for `include`\n".into() };
+        let shared =
+            SourceFile { path: "../common/shared.yaml".into(), text: "# for `include`\n".into() };
         let loaded = load(&[SourceFile { path: "all.yaml".into(), text: text.into() }, shared]);
         loaded.desired.ok_or(loaded.diagnostics)
     }
@@ -269,7 +293,8 @@ mod tests {
         repository(kind, text).map(|desired| format!("{:?}", spelled_out(desired)))
     }
 
-    /// Everything that a running cluster reads. `allowEmpty` and `rollout` only decide whether a commit is loaded.
+    /// Everything that a running cluster reads. `allowEmpty` and `rollout` only decide whether a
+    /// commit is loaded.
     fn behaviour(desired: Desired) -> Desired {
         let mut desired = spelled_out(desired);
         desired.cluster.allow_empty = false;
@@ -281,25 +306,33 @@ mod tests {
         desired
     }
 
-    /// Values for a field, with the defaults of all releases. The reader refuses those that do not fit.
+    /// Values for a field, with the defaults of all releases. The reader refuses those that do not
+    /// fit.
     fn values(field: &Field) -> Vec<String> {
         let mut values: Vec<String> = match field.form {
             Form::Words(words) => words().iter().map(|(word, _)| (*word).to_owned()).collect(),
             Form::Checks => {
-                let probes = ["localhost", "127.0.0.1", "[::1]", "node"].into_iter().flat_map(|host| {
-                    [
-                        format!("tcp: \"{host}:80\""),
-                        format!("http: \"http://{host}\""),
-                        format!("http: \"https://{host}:80\""),
-                    ]
-                });
+                let probes =
+                    ["localhost", "127.0.0.1", "[::1]", "node"].into_iter().flat_map(|host| {
+                        [
+                            format!("tcp: \"{host}:80\""),
+                            format!("http: \"http://{host}\""),
+                            format!("http: \"https://{host}:80\""),
+                        ]
+                    });
                 let more = ["", ", fall: 3", ", rise: 2", ", interval: 2s", ", timeout: 2s"];
                 probes.flat_map(|probe| more.map(|more| format!("[{{{probe}{more}}}]"))).collect()
             }
-            _ => ["true", "false", "0", "1", "0s", "100ms", "10s", "30s", "10h"].map(str::to_owned).into(),
+            _ => ["true", "false", "0", "1", "0s", "100ms", "10s", "30s", "10h"]
+                .map(str::to_owned)
+                .into(),
         };
         values.push(field.example.to_owned());
-        values.extend(if let Absent::Value(text) = field.absent { Some(text.to_owned()) } else { None });
+        values.extend(if let Absent::Value(text) = field.absent {
+            Some(text.to_owned())
+        } else {
+            None
+        });
         values
     }
 
@@ -310,11 +343,16 @@ mod tests {
         let mut seen: BTreeMap<Digest, (Desired, String)> = BTreeMap::new();
         let mut equal = 0;
         for kind in [Kind::Cluster, Kind::Node, Kind::VipPool] {
-            let all = kind.fields().into_iter().flat_map(|it| values(it).into_iter().map(|value| (it.path, value)));
+            let all = kind
+                .fields()
+                .into_iter()
+                .flat_map(|it| values(it).into_iter().map(|value| (it.path, value)));
             let all: Vec<(&str, String)> = all.collect();
-            let is_valid =
-                |(path, value): &&(&str, String)| repository(kind, &document(kind, path, Some(value))).is_ok();
-            let valid: Vec<(&str, &str)> = all.iter().filter(is_valid).map(|(path, value)| (*path, &**value)).collect();
+            let is_valid = |(path, value): &&(&str, String)| {
+                repository(kind, &document(kind, path, Some(value))).is_ok()
+            };
+            let valid: Vec<(&str, &str)> =
+                all.iter().filter(is_valid).map(|(path, value)| (*path, &**value)).collect();
             let mut pick = || valid[random.next_u32() as usize % valid.len()];
             let pairs = (0..500).map(|_| (pick(), Some(pick())));
             for ((path, value), other) in valid.iter().map(|one| (*one, None)).chain(pairs) {
@@ -322,7 +360,8 @@ mod tests {
                 let Ok(desired) = repository(kind, &text) else { continue };
                 let digest = desired.digest;
                 let behaviour = behaviour(desired);
-                let (known, its_text) = seen.entry(digest).or_insert_with(|| (behaviour.clone(), text.clone()));
+                let (known, its_text) =
+                    seen.entry(digest).or_insert_with(|| (behaviour.clone(), text.clone()));
                 assert_eq!(*known, behaviour, "one digest:\n{its_text}\n{text}");
                 equal += usize::from(*its_text != text);
             }
@@ -353,7 +392,11 @@ mod tests {
                 };
                 let written = document(kind, field.path, Some(default));
                 let absent = document(kind, field.path, None);
-                assert_eq!(read(kind, &written).expect(&written), read(kind, &absent).expect(&absent), "{written}");
+                assert_eq!(
+                    read(kind, &written).expect(&written),
+                    read(kind, &absent).expect(&absent),
+                    "{written}"
+                );
                 tried += 1;
             }
         }

@@ -1,6 +1,8 @@
-//! `include` of a Cluster: directories and files beside its own directory, which several clusters of a repository can share.
+//! `include` of a Cluster: directories and files beside its own directory, which several clusters
+//! of a repository can share.
 //!
-//! In: the entries of `include`, the paths of all files. Out: the paths to which entries lead, and what is wrong with them.
+//! In: the entries of `include`, the paths of all files. Out: the paths to which entries lead, and
+//! what is wrong with them.
 //! Not here: reading these files (`agent`), which cluster has which files (`sites`).
 //!
 //! Paths are relative to the directory that is read. One beside it begins with `../`.
@@ -21,7 +23,8 @@ pub fn folder_of(file: &str) -> &str {
     file.rsplit_once('/').map_or("", |(folder, _)| folder)
 }
 
-/// Whether a path is that of this file or directory, or below it. The directory that is read has the empty path.
+/// Whether a path is that of this file or directory, or below it. The directory that is read has
+/// the empty path.
 pub fn is_in(path: &str, folder: &str) -> bool {
     if folder.is_empty() {
         return path != ".." && !path.starts_with("../");
@@ -50,8 +53,8 @@ pub fn target(folder: &str, entry: &str) -> Option<String> {
     Some(parts.join("/"))
 }
 
-/// The path in the repository of an include that leads out of the directory at `place`. `None` if it leads out of the repository, or back
-/// into the directory.
+/// The path in the repository of an include that leads out of the directory at `place`. `None` if
+/// it leads out of the repository, or back into the directory.
 pub fn in_repository(place: &str, include: &str) -> Option<String> {
     let path = target(place, include)?;
     let is_inside = !path.is_empty() && is_in(&path, "");
@@ -109,7 +112,8 @@ impl Shared {
     }
 }
 
-/// Checks the `include` of the cluster. Another Cluster in an included directory is reported there, and leaves the draft.
+/// Checks the `include` of the cluster. Another Cluster in an included directory is reported there,
+/// and leaves the draft.
 pub(super) fn check(draft: &mut Draft, files: &[SourceFile], out: &mut Vec<Diagnostic>) -> Shared {
     let mut includes = Vec::new();
     for (cluster, fields) in &draft.clusters {
@@ -134,10 +138,14 @@ pub(super) fn check(draft: &mut Draft, files: &[SourceFile], out: &mut Vec<Diagn
         out.push(Diagnostic::new(Code::BadInclude, &place.file, place.span, message).help(help));
     }
     for Include { written, target, place } in &includes {
-        let report = |message: String| Diagnostic::new(Code::BadInclude, &place.file, place.span, message);
+        let report =
+            |message: String| Diagnostic::new(Code::BadInclude, &place.file, place.span, message);
         if let Some(other) = clusters.iter().find(|other| is_in(&other.file, target)) {
-            let finding = report(format!("{written} contains another Cluster")).label(format!("at {other}"));
-            out.push(finding.help("clusters share directories without a Cluster: move the shared manifests into one"));
+            let finding =
+                report(format!("{written} contains another Cluster")).label(format!("at {other}"));
+            out.push(finding.help(
+                "clusters share directories without a Cluster: move the shared manifests into one",
+            ));
         } else if !files.iter().any(|file| is_in(&file.path, target)) {
             out.push(report(format!("this repository has no manifest at {written}")).help(HELP));
         }

@@ -1,10 +1,11 @@
 //! Finds the file to which a symbolic link among the manifests leads.
 //!
-//! In: the link, and a lookup of paths, on disk or in a commit. Out: the file's own path, or a [`Refusal`].
+//! In: the link, and a lookup of paths, on disk or in a commit. Out: the file's own path, or a
+//! [`Refusal`].
 //! Not here: which paths count (`listing`), reading anything (`agent`).
 //!
-//! A directory and its commit must declare the same, so one rule holds for both. A link counts as its target file if every
-//! step on the way stays inside the source directory.
+//! A directory and its commit must declare the same, so one rule holds for both. A link counts as
+//! its target file if every step on the way stays inside the source directory.
 
 use std::sync::Arc;
 
@@ -59,9 +60,13 @@ pub enum Filter {
 }
 
 impl Filter {
-    /// The filter that left this content in the repository (git-lfs, docs/spec.md; git-crypt, commands.cpp).
+    /// The filter that left this content in the repository (git-lfs, docs/spec.md; git-crypt,
+    /// commands.cpp).
     pub fn of(blob: &[u8]) -> Option<Self> {
-        let starts = [(Self::Lfs, &b"version https://git-lfs.github.com/spec/"[..]), (Self::Crypt, b"\0GITCRYPT\0")];
+        let starts = [
+            (Self::Lfs, &b"version https://git-lfs.github.com/spec/"[..]),
+            (Self::Crypt, b"\0GITCRYPT\0"),
+        ];
         starts.into_iter().find(|(_, start)| blob.starts_with(start)).map(|(filter, _)| filter)
     }
 
@@ -135,9 +140,13 @@ pub fn named(path: &str) -> Result<(), Refusal> {
     if path.contains(char::REPLACEMENT_CHARACTER) { Err(Refusal::Name) } else { Ok(()) }
 }
 
-/// The path of the file to which the link at `path` with this `target` leads; `None` for a directory. `look` returns the
-/// type of the entry at a path without links in its directories.
-pub fn follow(path: &str, target: &str, look: impl Fn(&str) -> Option<EntryKind>) -> Result<Option<String>, Refusal> {
+/// The path of the file to which the link at `path` with this `target` leads; `None` for a
+/// directory. `look` returns the type of the entry at a path without links in its directories.
+pub fn follow(
+    path: &str,
+    target: &str,
+    look: impl Fn(&str) -> Option<EntryKind>,
+) -> Result<Option<String>, Refusal> {
     let outside = || Refusal::Outside(target.to_owned());
     let nowhere = || Refusal::Nowhere(target.to_owned());
     // The current directory, and the remaining steps in reverse order.

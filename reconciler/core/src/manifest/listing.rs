@@ -1,6 +1,7 @@
 //! Selects the files of a tree that are manifests.
 //!
-//! In: paths relative to the source path, with `/` between the parts, from a directory or a git tree.
+//! In: paths relative to the source path, with `/` between the parts, from a directory or a git
+//! tree.
 //! Out: the paths of manifests, in order. Not here: reading them (`agent`, `cli`).
 
 use std::collections::BTreeSet;
@@ -19,8 +20,8 @@ pub fn is_input_folder(name: &str) -> bool {
 
 /// Whether a file with this path is a manifest, by the path alone.
 ///
-/// It has to end in `.yaml` or `.yml`. No part may begin with a dot, no directory may be called `status`, and `placement.lock.yaml`
-/// does not count.
+/// It has to end in `.yaml` or `.yml`. No part may begin with a dot, no directory may be called
+/// `status`, and `placement.lock.yaml` does not count.
 pub fn is_input(path: &str) -> bool {
     let (folders, name) = match path.rsplit_once('/') {
         Some((folders, name)) => (Some(folders), name),
@@ -32,8 +33,8 @@ pub fn is_input(path: &str) -> bool {
         && folders.is_none_or(|folders| folders.split('/').all(is_input_folder))
 }
 
-/// Whether people may take the file with this path for a manifest, though [`is_input`] does not. Windows hides the last extension and keeps
-/// capitals, and an extension may have a typing error.
+/// Whether people may take the file with this path for a manifest, though [`is_input`] does not.
+/// Windows hides the last extension and keeps capitals, and an extension may have a typing error.
 pub fn is_near_miss(path: &str) -> bool {
     let name = path.rsplit_once('/').map_or(path, |(_, name)| name);
     if is_input(path) || name == LOCK_FILE {
@@ -42,13 +43,15 @@ pub fn is_near_miss(path: &str) -> bool {
     let name = name.trim_end().to_ascii_lowercase();
     let name = name.strip_suffix(".txt").unwrap_or(&name);
     let Some((_, extension)) = name.rsplit_once('.') else { return false };
-    let is_misspelt = ["yaml", "yml"].iter().any(|right| strsim::osa_distance(extension, right) <= 1);
+    let is_misspelt =
+        ["yaml", "yml"].iter().any(|right| strsim::osa_distance(extension, right) <= 1);
     // An editor's backup such as `web.yaml~` is no typing error.
     let is_word = extension.bytes().all(|byte| byte.is_ascii_alphabetic());
     extension == "json" || (is_misspelt && is_word && extension != "xml")
 }
 
-/// Whether this text seems to declare something, in YAML or JSON. A file whose name is similar may be anything.
+/// Whether this text seems to declare something, in YAML or JSON. A file whose name is similar may
+/// be anything.
 pub fn is_ours(text: &str) -> bool {
     let plain = text.replace(['"', '\'', ' '], "");
     let kinds = ["kind:Cluster", "kind:Node", "kind:VipPool"];
@@ -62,7 +65,8 @@ pub fn select<'a>(paths: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
     outside_ignored(others.into_iter().filter(|path| is_input(path)), ignores)
 }
 
-/// The paths that are in no ignored directory, sorted, each once. `ignores` has the paths of all [`IGNORE_FILE`]s.
+/// The paths that are in no ignored directory, sorted, each once. `ignores` has the paths of all
+/// [`IGNORE_FILE`]s.
 pub fn outside_ignored<'a, 'b>(
     paths: impl IntoIterator<Item = &'a str>,
     ignores: impl IntoIterator<Item = &'b str>,
@@ -74,7 +78,10 @@ pub fn outside_ignored<'a, 'b>(
     }
     let ancestors = |path: &'a str| path.match_indices('/').map(|(at, _)| &path[..at]);
     let paths: BTreeSet<&str> = paths.into_iter().collect();
-    paths.into_iter().filter(|path| !ancestors(path).any(|folder| ignored.contains(folder))).collect()
+    paths
+        .into_iter()
+        .filter(|path| !ancestors(path).any(|folder| ignored.contains(folder)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -83,7 +90,14 @@ mod tests {
 
     #[test]
     fn only_visible_yaml_counts() {
-        for good in ["a.yaml", "a.yml", "pools/deep/er/a.yaml", "status.yaml", "statuses/a.yaml", "a b/ü.yaml"] {
+        for good in [
+            "a.yaml",
+            "a.yml",
+            "pools/deep/er/a.yaml",
+            "status.yaml",
+            "statuses/a.yaml",
+            "a b/ü.yaml",
+        ] {
             assert!(is_input(good), "{good}");
         }
         for bad in [
@@ -106,19 +120,44 @@ mod tests {
 
     #[test]
     fn similar_names_are_noticed() {
-        for similar in ["a.ymal", "a.YAML", "x/a.Yml", "a.yaml.txt", "a.YAML.TXT", ".a.yaml", "a.json", "a.yaml "] {
+        for similar in [
+            "a.ymal",
+            "a.YAML",
+            "x/a.Yml",
+            "a.yaml.txt",
+            "a.YAML.TXT",
+            ".a.yaml",
+            "a.json",
+            "a.yaml ",
+        ] {
             assert!(is_near_miss(similar) && !is_input(similar), "{similar}");
         }
-        for other in
-            ["a.yaml", "a.txt", "a.yaml.bak", "yaml", "a.yaml~", "a.xml", "placement.lock.yaml", "é", "._", "a.jsonl"]
-        {
+        for other in [
+            "a.yaml",
+            "a.txt",
+            "a.yaml.bak",
+            "yaml",
+            "a.yaml~",
+            "a.xml",
+            "placement.lock.yaml",
+            "é",
+            "._",
+            "a.jsonl",
+        ] {
             assert!(!is_near_miss(other), "{other}");
         }
     }
 
     #[test]
     fn ignored_folder_is_left_out() {
-        let tree = ["b/x.yaml", "a.yaml", "charts/.rendezvipignore", "charts/t/x.yaml", "charts2/x.yaml", "a.yaml"];
+        let tree = [
+            "b/x.yaml",
+            "a.yaml",
+            "charts/.rendezvipignore",
+            "charts/t/x.yaml",
+            "charts2/x.yaml",
+            "a.yaml",
+        ];
         assert_eq!(select(tree), ["a.yaml", "b/x.yaml", "charts2/x.yaml"]);
         assert!(select([".rendezvipignore", "a.yaml"]).is_empty());
     }

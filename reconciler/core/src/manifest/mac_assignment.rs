@@ -1,6 +1,7 @@
 //! Gives each VIP its virtual MAC address.
 //!
-//! In: the drafts of all pools, and their VIPs. Out: the MAC address of each VIP, or problems. Not here: the fields (`virtual_mac`).
+//! In: the drafts of all pools, and their VIPs. Out: the MAC address of each VIP, or problems. Not
+//! here: the fields (`virtual_mac`).
 
 use std::collections::BTreeMap;
 
@@ -10,15 +11,23 @@ use super::virtual_mac::{MAX_MACS, Macs, Written, derived};
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 
-/// The MAC addresses of each pool, whose VIPs are in `addresses`. Reports the first problem of each pool.
-pub(super) fn assign(pools: &[Draft], addresses: &[Vec<Vip>], out: &mut Vec<Diagnostic>) -> Vec<Macs> {
+/// The MAC addresses of each pool, whose VIPs are in `addresses`. Reports the first problem of each
+/// pool.
+pub(super) fn assign(
+    pools: &[Draft],
+    addresses: &[Vec<Vip>],
+    out: &mut Vec<Diagnostic>,
+) -> Vec<Macs> {
     let mut taken = BTreeMap::new();
     let mut assigned = Vec::new();
     for (number, (pool, vips)) in pools.iter().zip(addresses).enumerate() {
         match of_one_pool(number, pool, vips, &mut taken) {
             Ok(macs) => assigned.push(macs),
             Err((place, message, help)) => {
-                out.push(Diagnostic::new(Code::BadVirtualMac, &place.file, place.span, message).help(help));
+                out.push(
+                    Diagnostic::new(Code::BadVirtualMac, &place.file, place.span, message)
+                        .help(help),
+                );
                 assigned.push(Macs::new());
             }
         }
@@ -42,26 +51,37 @@ fn of_one_pool(
             None if pool.fields.together => vips.first().copied().map(derived),
             None => None,
         };
-        placed.extend(vips.iter().map(|vip| (*vip, (shared.unwrap_or_else(|| derived(*vip)), place))));
+        placed.extend(
+            vips.iter().map(|vip| (*vip, (shared.unwrap_or_else(|| derived(*vip)), place))),
+        );
     }
     placed.extend(of_vips.iter().map(|(vip, mac, place)| (*vip, (*mac, place))));
     for (vip, (mac, place)) in &placed {
         let is_full = taken.len() >= MAX_MACS && !taken.contains_key(mac);
         let (first_pool, first) = *taken.entry(*mac).or_insert((number, *vip));
         let (message, help) = if pool.fields.spread != Spread::None {
-            (format!("pool {name} has `spread`, so it cannot have a virtual MAC address"), "remove one of the two")
+            (
+                format!("pool {name} has `spread`, so it cannot have a virtual MAC address"),
+                "remove one of the two",
+            )
         } else if vips.binary_search(vip).is_err() {
-            (format!("`{vip}` is no address of pool {name}"), "add it to `addresses`, or remove the line")
+            (
+                format!("`{vip}` is no address of pool {name}"),
+                "add it to `addresses`, or remove the line",
+            )
         } else if first_pool != number {
             (
                 format!("`{mac}` is also the MAC address of `{first}` in another pool"),
                 "choose another, or merge the pools",
             )
         } else if first != *vip && !pool.fields.together {
-            let message = format!("`{first}` and `{vip}` share `{mac}`, but may have different owners");
+            let message =
+                format!("`{first}` and `{vip}` share `{mac}`, but may have different owners");
             (message, "set `together: true`, or write `virtualMac: auto`")
         } else if is_full {
-            let message = format!("a cluster has at most {MAX_MACS} virtual MAC addresses, and `{vip}` adds one more");
+            let message = format!(
+                "a cluster has at most {MAX_MACS} virtual MAC addresses, and `{vip}` adds one more"
+            );
             (message, "with `together: true`, all VIPs of a pool share one")
         } else {
             continue;

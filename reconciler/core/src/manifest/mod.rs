@@ -3,9 +3,11 @@
 //! In: files as bytes, chosen by [`listing`]. Out: `Desired`, or diagnostics with spans.
 //! Not here: reading directories (`agent`, `cli`), deciding owners (`placement`).
 //!
-//! `tree` turns a file into nodes with spans, `kinds` reads each document by the table of its kind, and `cross` checks the documents
-//! against each other and makes `Desired`, which `canonical` digests. `change` compares it with the state before. The node configuration goes
-//! from `tree` to `agent_file`. The JSON schemas and the manual's tables of fields come from the same tables (`field`).
+//! `tree` turns a file into nodes with spans, `kinds` reads each document by the table of its kind,
+//! and `cross` checks the documents against each other and makes `Desired`, which `canonical`
+//! digests. `change` compares it with the state before. The node configuration goes from `tree` to
+//! `agent_file`. The JSON schemas and the manual's tables of fields come from the same tables
+//! (`field`).
 
 pub mod about;
 pub mod addresses;
@@ -52,7 +54,8 @@ pub const MAX_FILES: usize = 20_000;
 /// Maximum size of all files together.
 pub const MAX_BYTES: usize = 64 << 20;
 
-/// Maximum number of problems that are reported, so that a broken repository does not fill the memory.
+/// Maximum number of problems that are reported, so that a broken repository does not fill the
+/// memory.
 pub const MAX_DIAGNOSTICS: usize = 10_000;
 
 /// A file of a repository.
@@ -80,7 +83,8 @@ pub fn load(files: &[SourceFile]) -> Loaded {
     load_within(files, None)
 }
 
-/// Like [`load`], with warnings for VIPs outside `allowed`: the prefixes that the node configurations allow.
+/// Like [`load`], with warnings for VIPs outside `allowed`: the prefixes that the node
+/// configurations allow.
 pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
     let mut diagnostics = Vec::new();
     let mut draft = kinds::Draft::default();
@@ -91,7 +95,8 @@ pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
         let file: Arc<str> = source.path.as_str().into();
         bytes += source.text.len();
         if index >= MAX_FILES || bytes > MAX_BYTES {
-            let message = format!("more than {MAX_FILES} files or {} MiB of manifests", MAX_BYTES >> 20);
+            let message =
+                format!("more than {MAX_FILES} files or {} MiB of manifests", MAX_BYTES >> 20);
             let help = "point `source.git.path` at a directory that has only manifests";
             diagnostics.push(Diagnostic::new(Code::TooBig, &file, Span::FIRST, message).help(help));
             draft.mark_unreadable();
@@ -126,7 +131,8 @@ pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
         }
         if diagnostics.len() >= MAX_DIAGNOSTICS {
             diagnostics.truncate(MAX_DIAGNOSTICS);
-            let message = format!("more than {MAX_DIAGNOSTICS} problems; files after this one were not read");
+            let message =
+                format!("more than {MAX_DIAGNOSTICS} problems; files after this one were not read");
             let help = "point `source.git.path` at a directory that has only manifests";
             diagnostics.push(Diagnostic::new(Code::TooBig, &file, Span::FIRST, message).help(help));
             draft.mark_unreadable();
@@ -144,28 +150,35 @@ pub fn load_within(files: &[SourceFile], allowed: Option<&[IpNet]>) -> Loaded {
 
 /// Warnings for paths of which a clone on Windows or macOS can have only one.
 fn same_on_other_systems(files: &[SourceFile]) -> Vec<Diagnostic> {
-    let mut paths: Vec<(String, &str)> = files.iter().map(|it| (it.path.to_lowercase(), it.path.as_str())).collect();
+    let mut paths: Vec<(String, &str)> =
+        files.iter().map(|it| (it.path.to_lowercase(), it.path.as_str())).collect();
     paths.sort_unstable();
     let mut warnings = Vec::new();
     for ((first_lower, first), (second_lower, second)) in paths.iter().zip(paths.iter().skip(1)) {
         if first_lower != second_lower || first == second {
             continue;
         }
-        let message = format!("a clone on Windows or macOS has either this file or {}", diagnostic::quoted(first));
+        let message = format!(
+            "a clone on Windows or macOS has either this file or {}",
+            diagnostic::quoted(first)
+        );
         let warning = Diagnostic::new(Code::PassedOver, &Arc::from(*second), Span::FIRST, message);
-        warnings.push(warning.help("rename one of them, or the next commit from there may lose it"));
+        warnings
+            .push(warning.help("rename one of them, or the next commit from there may lose it"));
     }
     warnings
 }
 
-/// Whether a line is a comment. A manifest that is commented out is empty on purpose, unlike a failed export.
+/// Whether a line is a comment. A manifest that is commented out is empty on purpose, unlike a
+/// failed export.
 fn has_comment(text: &str) -> bool {
     text.lines().any(|line| line.trim_start_matches('\u{feff}').trim_start().starts_with('#'))
 }
 
 /// The error for an empty file, which a failed export may have left.
 fn nothing_declared(file: &Arc<str>, text: &str) -> Diagnostic {
-    let message = if text.trim().is_empty() { "the file is empty" } else { "the file declares nothing" };
+    let message =
+        if text.trim().is_empty() { "the file is empty" } else { "the file declares nothing" };
     let help = "write its manifest again, or remove the file";
     Diagnostic::new(Code::EmptyFile, file, Span::FIRST, message).help(help)
 }
@@ -186,11 +199,15 @@ mod tests {
     }
 
     fn three_nodes() -> String {
-        (0..3).map(|n| node(&format!("edge-{n}"), &format!("address: 10.99.0.{}", 10 + n))).collect()
+        (0..3)
+            .map(|n| node(&format!("edge-{n}"), &format!("address: 10.99.0.{}", 10 + n)))
+            .collect()
     }
 
     fn pool(name: &str, spec: &str) -> String {
-        format!("apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n{spec}\n")
+        format!(
+            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n{spec}\n"
+        )
     }
 
     fn load_all(files: &[(&str, &str)]) -> Loaded {
@@ -201,7 +218,8 @@ mod tests {
         load(&files)
     }
 
-    /// The problems of `text` as `line:column-line:column code`, beside a valid cluster of three nodes.
+    /// The problems of `text` as `line:column-line:column code`, beside a valid cluster of three
+    /// nodes.
     fn problems(text: &str) -> Vec<String> {
         let base = format!("{CLUSTER}{}", three_nodes());
         let loaded = load_all(&[("base.yaml", &base), ("x.yaml", text)]);
@@ -314,7 +332,8 @@ spec:
         assert_ne!(a.desired.unwrap().digest, c.desired.unwrap().digest);
     }
 
-    /// Earlier builds take the declared heartbeat for the default, and nodes store it without saying which it is.
+    /// Earlier builds take the declared heartbeat for the default, and nodes store it without
+    /// saying which it is.
     #[test]
     fn declared_default_heartbeat_keeps_the_first_digest() {
         let desired = |spec: &str| {
@@ -335,7 +354,11 @@ spec:
     fn digest_stays_across_versions() {
         let loaded = load_all(&[(
             "a.yaml",
-            &format!("{CLUSTER}{}---\n{}", three_nodes(), pool("web", "  addresses: [10.99.0.100]")),
+            &format!(
+                "{CLUSTER}{}---\n{}",
+                three_nodes(),
+                pool("web", "  addresses: [10.99.0.100]")
+            ),
         )]);
         insta::assert_snapshot!(loaded.desired.unwrap().digest, @"sha256:c29c2d0d166950ecd14b13ef0d2b720817d7fa69831540facb684aef53665958");
     }
@@ -358,15 +381,23 @@ spec:
         for nothing in ["", "\n", "\u{feff}", "---\n", "---\n---\n", "null\n"] {
             assert_eq!(problems(nothing), ["1:1-1:1 RV0116"], "{nothing:?}");
         }
-        for commented_out in ["# kind: VipPool\n", "---\n---\n  # kind: VipPool\n", "\u{feff}# kind: VipPool\n"] {
+        for commented_out in
+            ["# kind: VipPool\n", "---\n---\n  # kind: VipPool\n", "\u{feff}# kind: VipPool\n"]
+        {
             assert_eq!(problems(commented_out), [""; 0], "{commented_out:?}");
         }
         // The lost content may be what the pool refers to.
-        let web =
-            pool("web", "  addresses: [10.99.0.100]\n  prefer: [edge-9]\n  nodeSelector: {matchLabels: {rack: r9}}");
+        let web = pool(
+            "web",
+            "  addresses: [10.99.0.100]\n  prefer: [edge-9]\n  nodeSelector: {matchLabels: {rack: r9}}",
+        );
         let base = format!("{CLUSTER}{}", three_nodes());
-        let loaded = load_all(&[("base.yaml", &base), ("nodes/edge-9.yaml", ""), ("web.yaml", &web)]);
-        assert_eq!(loaded.diagnostics.iter().map(|d| d.code).collect::<Vec<_>>(), [Code::EmptyFile]);
+        let loaded =
+            load_all(&[("base.yaml", &base), ("nodes/edge-9.yaml", ""), ("web.yaml", &web)]);
+        assert_eq!(
+            loaded.diagnostics.iter().map(|d| d.code).collect::<Vec<_>>(),
+            [Code::EmptyFile]
+        );
         assert_eq!(load_all(&[("cluster.yaml", "")]).diagnostics.len(), 1);
     }
 
@@ -425,7 +456,15 @@ spec:
         let text = format!("{CLUSTER}{}", three_nodes());
         let web = pool("web", "  addresses: [10.0.0.1]\n  interfaces: [eth1, eth0]");
         let desired = load_all(&[("base.yaml", &text), ("web.yaml", &web)]).desired.unwrap();
-        let names: Vec<&str> = desired.pools.values().next().unwrap().interfaces.iter().map(|it| it.as_str()).collect();
+        let names: Vec<&str> = desired
+            .pools
+            .values()
+            .next()
+            .unwrap()
+            .interfaces
+            .iter()
+            .map(|it| it.as_str())
+            .collect();
         assert_eq!(names, ["eth1", "eth0"]);
     }
 
@@ -566,7 +605,10 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
             assert_eq!(got.split(' ').nth(1), problem.split(' ').nth(1), "{text}{found:?}");
         }
         assert_eq!(pool_problems("  addresses: [10.99.0.100] # a\ttab in a comment"), [""; 0]);
-        assert_eq!(pool_problems("  addresses: ['# none\t']"), ["5:15-5:24 RV0210", "5:22-5:23 RV0104"]);
+        assert_eq!(
+            pool_problems("  addresses: ['# none\t']"),
+            ["5:15-5:24 RV0210", "5:22-5:23 RV0104"]
+        );
         assert!(pool_problems("  health: [\"a\tb\"]").contains(&"5:14-5:15 RV0104".to_owned()));
         // For YAML this is one text with a space, which MetalLB takes as a range.
         assert_eq!(pool_problems("  addresses:\n  - 10.99.0.100-\n    10.99.0.105"), [""; 0]);
@@ -578,7 +620,8 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
         let base = format!("{CLUSTER}{}", three_nodes());
         let web = pool("web", "  addresses: [10.99.0.100-10.99.0.105]");
         let db = pool("db", "  addresses: [10.99.0.104-10.99.0.110]");
-        let loaded = load_all(&[("base.yaml", &base), ("pools/web.yaml", &web), ("pools/xdb.yaml", &db)]);
+        let loaded =
+            load_all(&[("base.yaml", &base), ("pools/web.yaml", &web), ("pools/xdb.yaml", &db)]);
         insta::assert_snapshot!(loaded.diagnostics[0], @"pools/xdb.yaml:5:15: error[RV0214]: `10.99.0.104` is claimed by pool `web` too (overlaps 10.99.0.100-10.99.0.105 (pools/web.yaml:5:15))");
         insta::assert_snapshot!(loaded.diagnostics[0].help.as_deref().unwrap(), @"start this range at 10.99.0.106");
         let loaded = load_all(&[("z.yaml", &base), ("pools/web.yaml", &web), ("a.yaml", &db)]);
@@ -591,7 +634,10 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
         insta::assert_snapshot!(loaded.diagnostics[0], @"base.yaml:8:17: error[RV0215]: `10.99.0.10` is a VIP of pool `all` (claimed at a.yaml:5:15)");
         let again = three_nodes();
         let loaded = load_all(&[("base.yaml", &base), ("again.yaml", &again)]);
-        assert_eq!(loaded.diagnostics.iter().map(|d| d.code.as_str()).collect::<Vec<_>>(), ["RV0204"; 3]);
+        assert_eq!(
+            loaded.diagnostics.iter().map(|d| d.code.as_str()).collect::<Vec<_>>(),
+            ["RV0204"; 3]
+        );
         insta::assert_snapshot!(loaded.diagnostics[0], @"base.yaml:7:18: error[RV0204]: node `edge-0` is declared twice (first at again.yaml:4:18)");
         let other = again.replace("edge", "rack");
         let loaded = load_all(&[("base.yaml", &base), ("again.yaml", &other)]);
@@ -606,8 +652,14 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
             pool("b", "  addresses: [10.98.0.255]")
         );
         assert_eq!(problems(&text), [""; 0]);
-        assert_eq!(pool_problems("  addresses: [10.98.0.255, 10.98.0.7]\n  avoidBuggyIPs: true"), ["5:15-5:26 RV0295"]);
-        assert_eq!(pool_problems("  addresses: [10.98.0.255]\n  avoidBuggyIPs: true"), ["5:14-5:27 RV0217"]);
+        assert_eq!(
+            pool_problems("  addresses: [10.98.0.255, 10.98.0.7]\n  avoidBuggyIPs: true"),
+            ["5:15-5:26 RV0295"]
+        );
+        assert_eq!(
+            pool_problems("  addresses: [10.98.0.255]\n  avoidBuggyIPs: true"),
+            ["5:14-5:27 RV0217"]
+        );
         assert_eq!(pool_problems("  addresses: []"), ["5:14-5:16 RV0217"]);
     }
 
@@ -631,7 +683,8 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
         assert_eq!(problems(&"[".repeat(100_000))[0].split(' ').nth(1), Some("RV0103"));
         assert_eq!(problems(&"- ".repeat(100_000))[0].split(' ').nth(1), Some("RV0103"));
         assert_eq!(problems("a: b\0\n"), ["1:5-1:6 RV0102"]);
-        let loaded = load(&[SourceFile { path: "x.yaml".into(), text: b"a: b\nb: \xff\n".to_vec() }]);
+        let loaded =
+            load(&[SourceFile { path: "x.yaml".into(), text: b"a: b\nb: \xff\n".to_vec() }]);
         insta::assert_snapshot!(loaded.diagnostics[0], @"x.yaml:2:4: error[RV0102]: byte 0xff is not UTF-8: this is not a text file");
     }
 
@@ -649,19 +702,26 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
         let text = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  addresses:\n    - 10.99.1.0/28\n      - fd99::100\n";
         let loaded = load(&[SourceFile { path: "web.yaml".to_owned(), text: text.into() }]);
         let found = loaded.diagnostics.iter().find(|it| it.code == Code::BadAddress).unwrap();
-        assert_eq!(found.help.as_deref(), Some("line 7 belongs to this item: indent its `-` like the one above"));
+        assert_eq!(
+            found.help.as_deref(),
+            Some("line 7 belongs to this item: indent its `-` like the one above")
+        );
     }
 
     #[test]
     fn unreadable_document_causes_no_further_errors() {
         let text = format!(
             "{CLUSTER}---\n{}---\na: [\n",
-            pool("web", "  addresses: [10.99.0.100]\n  prefer: [edge-z]\n  nodeSelector: {matchLabels: {x: y}}")
+            pool(
+                "web",
+                "  addresses: [10.99.0.100]\n  prefer: [edge-z]\n  nodeSelector: {matchLabels: {x: y}}"
+            )
         );
         let loaded = load_all(&[("a.yaml", &text)]);
         assert_eq!(loaded.diagnostics.iter().map(|d| d.code).collect::<Vec<_>>(), [Code::Syntax]);
 
-        // References are still checked if only a name is wrong, or if the unreadable text holds no node.
+        // References are still checked if only a name is wrong, or if the unreadable text holds no
+        // node.
         let base = format!("{CLUSTER}{}", three_nodes());
         let named = |prefer: &str, rack: &str| {
             let selector = format!("  nodeSelector: {{matchLabels: {{rack: {rack}}}}}");
@@ -670,14 +730,22 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
         let odd = node("Edge_A", "address: 10.99.0.20").replace("r1", "r2");
         for (other, pool, codes) in [
             (odd.as_str(), named("edge-a", "r2"), &[Code::BadName][..]),
-            (&odd, named("other", "r3"), &[Code::BadName, Code::PreferUndeclared, Code::SelectsNobody]),
+            (
+                &odd,
+                named("other", "r3"),
+                &[Code::BadName, Code::PreferUndeclared, Code::SelectsNobody],
+            ),
             ("a: [\n", named("other", "r1"), &[Code::Syntax, Code::PreferUndeclared]),
             ("kind: Node\na: [\n", named("other", "r1"), &[Code::Syntax]),
             ("services: {}\n", named("other", "r1"), &[Code::NotAManifest, Code::PreferUndeclared]),
             ("apiVersion: rendezvip/v1\nkind: Nod\n", named("other", "r1"), &[Code::UnknownKind]),
         ] {
             let loaded = load_all(&[("a.yaml", &base), ("b.yaml", other), ("c.yaml", &pool)]);
-            assert_eq!(loaded.diagnostics.iter().map(|d| d.code).collect::<Vec<_>>(), codes, "{other}");
+            assert_eq!(
+                loaded.diagnostics.iter().map(|d| d.code).collect::<Vec<_>>(),
+                codes,
+                "{other}"
+            );
         }
     }
 
@@ -694,7 +762,11 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
 
     #[test]
     fn surprising_settings_are_warnings() {
-        let two = format!("{CLUSTER}{}{}", node("a", "address: 10.99.0.10"), node("b", "address: 10.99.0.11"));
+        let two = format!(
+            "{CLUSTER}{}{}",
+            node("a", "address: 10.99.0.10"),
+            node("b", "address: 10.99.0.11")
+        );
         let say = |text: &str| {
             let loaded = load_all(&[("x.yaml", text)]);
             assert!(loaded.desired.is_some());
@@ -702,7 +774,13 @@ spec: {placement: even, failover: {heartbeat: 5ms, profile: slow}}
         };
         insta::assert_snapshot!(say(&two), @"x.yaml:12:18: warning[RV0291]: two nodes have no majority when one is gone, so strict pools stop with either of them");
         let pool_of = |spec: &str| pool("web", spec);
-        assert_eq!(say(&format!("{two}---\n{}", pool_of("  addresses: [10.99.0.100]\n  partition: available"))), "");
+        assert_eq!(
+            say(&format!(
+                "{two}---\n{}",
+                pool_of("  addresses: [10.99.0.100]\n  partition: available")
+            )),
+            ""
+        );
         assert_eq!(say(&format!("{two}{}", node("w", "address: 10.99.0.12, weight: 0"))), "");
         let one = format!(
             "{two}{}---\n{}",

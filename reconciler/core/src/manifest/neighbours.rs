@@ -18,19 +18,31 @@ pub(super) fn hosts(r: &mut Reader<'_>, node: &Node, what: &str) -> BTreeSet<IpA
     let items = r.list(node, what).unwrap_or_default();
     if items.len() > MAX_NEIGHBOURS {
         let message = format!("{what} has more than {MAX_NEIGHBOURS} addresses");
-        r.error(Code::OutOfRange, node.span, message, "name only routers and hosts that ignore announcements");
+        r.error(
+            Code::OutOfRange,
+            node.span,
+            message,
+            "name only routers and hosts that ignore announcements",
+        );
     }
     let mut seen = BTreeMap::new();
-    let once = |item: &Node| host(r, item).and_then(|host| r.once(&mut seen, host, item.span, what));
+    let once =
+        |item: &Node| host(r, item).and_then(|host| r.once(&mut seen, host, item.span, what));
     items.iter().filter_map(once).map(|(host, _)| host).collect()
 }
 
 fn host(r: &mut Reader<'_>, node: &Node) -> Option<IpAddr> {
     let text = r.text(node, "an address")?;
-    let host = text.parse().ok().filter(|host| matches!(Vip::new(*host), Ok(_) | Err(NotAVip::LinkLocal)));
+    let host =
+        text.parse().ok().filter(|host| matches!(Vip::new(*host), Ok(_) | Err(NotAVip::LinkLocal)));
     if host.is_none() {
         let message = format!("{} is not the address of a host", quoted(text));
-        r.error(Code::BadAddress, node.span, message, "write one unicast address, such as 10.0.0.1 or \"fe80::1\"");
+        r.error(
+            Code::BadAddress,
+            node.span,
+            message,
+            "write one unicast address, such as 10.0.0.1 or \"fe80::1\"",
+        );
     }
     host
 }

@@ -1,7 +1,7 @@
 //! Reads typed values from nodes, and reports the place of each that has another type.
 //!
-//! In: [`Node`]s. Out: checked scalars, lists and mappings. The [`Reader`] collects problems, so that one mistake never hides
-//! the next. Not here: the keys of a kind (`field`).
+//! In: [`Node`]s. Out: checked scalars, lists and mappings. The [`Reader`] collects problems, so
+//! that one mistake never hides the next. Not here: the keys of a kind (`field`).
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -68,7 +68,9 @@ fn plain(text: &str) -> Plain {
         return Plain::Number;
     }
     let radix = |prefix: &str, radix: u32| {
-        unsigned.strip_prefix(prefix).is_some_and(|d| !d.is_empty() && d.chars().all(|c| c.is_digit(radix)))
+        unsigned
+            .strip_prefix(prefix)
+            .is_some_and(|d| !d.is_empty() && d.chars().all(|c| c.is_digit(radix)))
     };
     let starts = unsigned.trim_start_matches('.').starts_with(|c: char| c.is_ascii_digit());
     let decimal = starts && unsigned.bytes().all(|b| b.is_ascii_digit() || b".eE+-".contains(&b));
@@ -106,33 +108,65 @@ impl Reader<'_> {
     }
 
     /// Reports a problem with its remedy.
-    pub fn error(&mut self, code: Code, span: Span, message: impl Into<String>, help: impl Into<String>) {
+    pub fn error(
+        &mut self,
+        code: Code,
+        span: Span,
+        message: impl Into<String>,
+        help: impl Into<String>,
+    ) {
         self.out.push(Diagnostic::new(code, self.file, span, message).help(help));
     }
 
     fn wrong_type(&mut self, node: &Node, what: &str, wanted: &str, help: impl Into<String>) {
-        self.error(Code::WrongType, node.span, format!("{what} is {wanted}, not {}", found(node)), help);
+        self.error(
+            Code::WrongType,
+            node.span,
+            format!("{what} is {wanted}, not {}", found(node)),
+            help,
+        );
     }
 
     /// A mapping with no other keys than `known`.
-    pub fn mapping<'n>(&mut self, node: &'n Node, what: &str, known: &[&str]) -> Option<Fields<'n>> {
+    pub fn mapping<'n>(
+        &mut self,
+        node: &'n Node,
+        what: &str,
+        known: &[&str],
+    ) -> Option<Fields<'n>> {
         let fields = self.open_mapping(node, what, &one_of_keys(known))?;
-        for (key, _) in fields.entries.iter().filter(|(key, _)| !known.contains(&key.text.as_str())) {
+        for (key, _) in fields.entries.iter().filter(|(key, _)| !known.contains(&key.text.as_str()))
+        {
             let help = match meant(&key.text, known) {
                 Some(meant) => format!("did you mean `{meant}`?"),
                 None => format!("{what} has {}", one_of_keys(known)),
             };
-            self.error(Code::UnknownKey, key.span, format!("unknown key {} in {what}", quoted(&key.text)), help);
+            self.error(
+                Code::UnknownKey,
+                key.span,
+                format!("unknown key {} in {what}", quoted(&key.text)),
+                help,
+            );
         }
         Some(fields)
     }
 
     /// A mapping with keys that the user chooses.
-    pub fn open_mapping<'n>(&mut self, node: &'n Node, what: &str, keys: &str) -> Option<Fields<'n>> {
+    pub fn open_mapping<'n>(
+        &mut self,
+        node: &'n Node,
+        what: &str,
+        keys: &str,
+    ) -> Option<Fields<'n>> {
         match &node.value {
             Value::Mapping(entries) => Some(Fields { entries, span: node.span }),
             _ => {
-                self.wrong_type(node, what, "a mapping", format!("write it as `key: value`, with {keys}"));
+                self.wrong_type(
+                    node,
+                    what,
+                    "a mapping",
+                    format!("write it as `key: value`, with {keys}"),
+                );
                 None
             }
         }
@@ -142,7 +176,10 @@ impl Reader<'_> {
     pub fn require<'n>(&mut self, fields: &Fields<'n>, key: &str, what: &str) -> Option<&'n Node> {
         let value = fields.get(key);
         if value.is_none() {
-            let end = super::diagnostic::Position { column: fields.span.start.column + 1, ..fields.span.start };
+            let end = super::diagnostic::Position {
+                column: fields.span.start.column + 1,
+                ..fields.span.start
+            };
             let span = Span { start: fields.span.start, end };
             self.error(
                 Code::MissingKey,
@@ -159,7 +196,12 @@ impl Reader<'_> {
         match &node.value {
             Value::List(items) => Some(items),
             Value::Scalar { text, .. } if !is_null(node) => {
-                self.wrong_type(node, what, "a list", format!("write `[{}]`", printable_short(text)));
+                self.wrong_type(
+                    node,
+                    what,
+                    "a list",
+                    format!("write `[{}]`", printable_short(text)),
+                );
                 None
             }
             _ => {
@@ -180,7 +222,12 @@ impl Reader<'_> {
                     None
                 }
                 _ => {
-                    self.wrong_type(node, what, "a text", format!("put it in quotes: \"{}\"", printable_short(text)));
+                    self.wrong_type(
+                        node,
+                        what,
+                        "a text",
+                        format!("put it in quotes: \"{}\"", printable_short(text)),
+                    );
                     None
                 }
             },
@@ -196,7 +243,8 @@ impl Reader<'_> {
         }
     }
 
-    /// A text with a form of its own, such as `15/s`. A bare number passes, as its error should name the form and not the quotes.
+    /// A text with a form of its own, such as `15/s`. A bare number passes, as its error should
+    /// name the form and not the quotes.
     pub fn spelled<'n>(&mut self, node: &'n Node, what: &str) -> Option<&'n str> {
         match &node.value {
             Value::Scalar { text, plain: true } if plain(text) == Plain::Number => Some(text),
@@ -223,12 +271,19 @@ impl Reader<'_> {
     }
 
     /// A decimal integer within bounds.
-    pub fn integer(&mut self, node: &Node, what: &str, bounds: std::ops::RangeInclusive<u32>) -> Option<u32> {
+    pub fn integer(
+        &mut self,
+        node: &Node,
+        what: &str,
+        bounds: std::ops::RangeInclusive<u32>,
+    ) -> Option<u32> {
         let low = *bounds.start();
         let high = *bounds.end();
         let Value::Scalar { text, plain: true } = &node.value else {
             let help = match &node.value {
-                Value::Scalar { text, .. } if text.parse::<u32>().is_ok() => "leave the quotes out".to_owned(),
+                Value::Scalar { text, .. } if text.parse::<u32>().is_ok() => {
+                    "leave the quotes out".to_owned()
+                }
                 _ => format!("write a number from {low} to {high}"),
             };
             self.wrong_type(node, what, "an integer", help);
@@ -236,19 +291,34 @@ impl Reader<'_> {
         };
         let digits = text.strip_prefix('-').unwrap_or(text);
         if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
-            self.wrong_type(node, what, "an integer", format!("write a decimal number from {low} to {high}"));
+            self.wrong_type(
+                node,
+                what,
+                "an integer",
+                format!("write a decimal number from {low} to {high}"),
+            );
             return None;
         }
         if digits.len() > 1 && digits.starts_with('0') {
             let help = "some readers take a leading zero as octal: leave it out";
-            self.error(Code::WrongType, node.span, format!("{what} {} has a leading zero", quoted(text)), help);
+            self.error(
+                Code::WrongType,
+                node.span,
+                format!("{what} {} has a leading zero", quoted(text)),
+                help,
+            );
             return None;
         }
         match text.parse::<u32>() {
             Ok(number) if bounds.contains(&number) => Some(number),
             _ => {
                 let message = format!("{what} is {}, out of bounds", quoted(text));
-                self.error(Code::OutOfRange, node.span, message, format!("write a number from {low} to {high}"));
+                self.error(
+                    Code::OutOfRange,
+                    node.span,
+                    message,
+                    format!("write a number from {low} to {high}"),
+                );
                 None
             }
         }
@@ -261,7 +331,8 @@ impl Reader<'_> {
             Value::Scalar { text, plain: true } if plain(text) == Plain::Number => {
                 let message = format!("{what} {} has no unit", quoted(text));
                 let digits = text.bytes().all(|b| b.is_ascii_digit());
-                let help = if digits { format!("write `{text}s` or `{text}ms`") } else { help.to_owned() };
+                let help =
+                    if digits { format!("write `{text}s` or `{text}ms`") } else { help.to_owned() };
                 self.error(Code::BadDuration, node.span, message, help);
                 return None;
             }
@@ -270,14 +341,25 @@ impl Reader<'_> {
         match duration(text) {
             Ok(duration) => Some(duration),
             Err(why) => {
-                self.error(Code::BadDuration, node.span, format!("{what} {} {why}", quoted(text)), help);
+                self.error(
+                    Code::BadDuration,
+                    node.span,
+                    format!("{what} {} {why}", quoted(text)),
+                    help,
+                );
                 None
             }
         }
     }
 
     /// A duration within bounds.
-    pub fn duration_within(&mut self, node: &Node, what: &str, low: Duration, high: Duration) -> Option<Duration> {
+    pub fn duration_within(
+        &mut self,
+        node: &Node,
+        what: &str,
+        low: Duration,
+        high: Duration,
+    ) -> Option<Duration> {
         let duration = self.duration(node, what)?;
         if (low..=high).contains(&duration) {
             return Some(duration);
@@ -288,8 +370,8 @@ impl Reader<'_> {
         None
     }
 
-    /// A text of which only some values are valid. A null, a boolean or a number in quotes would be none of them, so the help
-    /// names these values.
+    /// A text of which only some values are valid. A null, a boolean or a number in quotes would be
+    /// none of them, so the help names these values.
     pub fn word_text<'n>(&mut self, node: &'n Node, what: &str, help: &str) -> Option<&'n str> {
         match &node.value {
             Value::Scalar { text, plain: true } if plain(text) != Plain::Text => {
@@ -311,7 +393,12 @@ impl Reader<'_> {
             Some(meant) => format!("did you mean `{meant}`?"),
             None => format!("write {}", one_of(&names)),
         };
-        self.error(Code::UnknownWord, node.span, format!("{what} cannot be {}", quoted(text)), help);
+        self.error(
+            Code::UnknownWord,
+            node.span,
+            format!("{what} cannot be {}", quoted(text)),
+            help,
+        );
         None
     }
 
@@ -322,9 +409,14 @@ impl Reader<'_> {
             Ok(name) => Some(name),
             Err(why) => {
                 let lower = text.to_lowercase().replace('_', "-");
-                let code = if why == NameError::NotInterface { Code::BadInterface } else { Code::BadName };
-                let diagnostic =
-                    Diagnostic::new(code, self.file, node.span, format!("{what} cannot be {}", quoted(text)));
+                let code =
+                    if why == NameError::NotInterface { Code::BadInterface } else { Code::BadName };
+                let diagnostic = Diagnostic::new(
+                    code,
+                    self.file,
+                    node.span,
+                    format!("{what} cannot be {}", quoted(text)),
+                );
                 let better = code == Code::BadName && lower.parse::<T>().is_ok();
                 let help = if better { format!("write `{lower}`; {why}") } else { why.to_string() };
                 self.report(diagnostic.help(help));
@@ -343,7 +435,9 @@ impl Reader<'_> {
         let mut names = Vec::new();
         let mut seen = BTreeMap::new();
         for node in self.list(node, what).unwrap_or_default() {
-            let name = self.name::<T>(node, item).and_then(|name| self.once(&mut seen, name, node.span, what));
+            let name = self
+                .name::<T>(node, item)
+                .and_then(|name| self.once(&mut seen, name, node.span, what));
             names.extend(name);
         }
         names
@@ -363,7 +457,11 @@ impl Reader<'_> {
         };
         let message = format!("`{item}` is twice in {what}");
         let label = format!("first at line {}, column {}", first.start.line, first.start.column);
-        self.report(Diagnostic::new(Code::TwiceInList, self.file, span, message).label(label).help("write it once"));
+        self.report(
+            Diagnostic::new(Code::TwiceInList, self.file, span, message)
+                .label(label)
+                .help("write it once"),
+        );
         None
     }
 }
@@ -411,9 +509,14 @@ mod tests {
 
     #[test]
     fn duration_is_integer_and_unit() {
-        for (text, millis) in [("0s", 0), ("100ms", 100), ("15s", 15_000), ("3m", 180_000), ("1h", 3_600_000)] {
+        for (text, millis) in
+            [("0s", 0), ("100ms", 100), ("15s", 15_000), ("3m", 180_000), ("1h", 3_600_000)]
+        {
             assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
-            assert_eq!(duration(&written(Duration::from_millis(millis))), Ok(Duration::from_millis(millis)));
+            assert_eq!(
+                duration(&written(Duration::from_millis(millis))),
+                Ok(Duration::from_millis(millis))
+            );
         }
         for bad in [
             "",
@@ -440,7 +543,20 @@ mod tests {
         for number in ["1", "-1", "010", "1.5", "1e3", "0x1f", "0o17", ".5", "-.inf", ".nan"] {
             assert_eq!(plain(number), Plain::Number, "{number}");
         }
-        for text in ["yes", "no", "on", "10.0.0.1", "2024-01-01", "1s", "nan", "inf", "0x", "e5", "1:20", "-"] {
+        for text in [
+            "yes",
+            "no",
+            "on",
+            "10.0.0.1",
+            "2024-01-01",
+            "1s",
+            "nan",
+            "inf",
+            "0x",
+            "e5",
+            "1:20",
+            "-",
+        ] {
             assert_eq!(plain(text), Plain::Text, "{text}");
         }
     }

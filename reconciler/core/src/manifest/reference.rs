@@ -1,10 +1,10 @@
 //! The tables of fields in the manual.
 //!
-//! In: the tables of fields, a page. Out: the page, with the text between its markers regenerated. Not here: reading and
-//! writing files (`cli`), the prose around the tables.
+//! In: the tables of fields, a page. Out: the page, with the text between its markers regenerated.
+//! Not here: reading and writing files (`cli`), the prose around the tables.
 //!
-//! `<!-- fields: Agent source.git -->` begins a table of all fields below `source.git`, but for those that have a table of their own
-//! on the page. `<!-- end of fields -->` ends it.
+//! `<!-- fields: Agent source.git -->` begins a table of all fields below `source.git`, but for
+//! those that have a table of their own on the page. `<!-- end of fields -->` ends it.
 
 use std::fmt::Write as _;
 
@@ -17,16 +17,22 @@ const END: &str = "<!-- end of fields -->";
 
 /// The page with its tables regenerated, or the marker that is wrong.
 pub fn page(text: &str) -> Result<String, String> {
-    let markers: Vec<(Kind, &str)> =
-        text.lines().filter_map(|line| marker(line.strip_prefix(BEGIN)?.strip_suffix(" -->")?)).collect();
+    let markers: Vec<(Kind, &str)> = text
+        .lines()
+        .filter_map(|line| marker(line.strip_prefix(BEGIN)?.strip_suffix(" -->")?))
+        .collect();
     between_markers(text, BEGIN, END, |words| {
         let (kind, section) = marker(words)?;
-        let others = markers.iter().filter(|(other, path)| *other == kind && *path != section).map(|(_, path)| *path);
+        let others = markers
+            .iter()
+            .filter(|(other, path)| *other == kind && *path != section)
+            .map(|(_, path)| *path);
         Some(table(kind, section, &others.collect::<Vec<_>>()))
     })
 }
 
-/// The page with the text between markers regenerated, or the marker that is wrong. `write` gets the words of each marker.
+/// The page with the text between markers regenerated, or the marker that is wrong. `write` gets
+/// the words of each marker.
 pub fn between_markers(
     text: &str,
     begin: &str,
@@ -52,7 +58,9 @@ fn marker(words: &str) -> Option<(Kind, &str)> {
 }
 
 fn table(kind: Kind, section: &str, others: &[&str]) -> String {
-    let mut text = String::from("\n| field | value | default | meaning | example |\n| --- | --- | --- | --- | --- |\n");
+    let mut text = String::from(
+        "\n| field | value | default | meaning | example |\n| --- | --- | --- | --- | --- |\n",
+    );
     if section.is_empty() {
         for (key, value, meaning) in [
             ("apiVersion", API_VERSION, "The version of the format."),
@@ -64,12 +72,19 @@ fn table(kind: Kind, section: &str, others: &[&str]) -> String {
     for field in kind.fields() {
         let Some(path) = below(field.path, section) else { continue };
         // A field of a section below this one.
-        if others.iter().any(|other| below(other, section).is_some() && below(field.path, other).is_some()) {
+        if others
+            .iter()
+            .any(|other| below(other, section).is_some() && below(field.path, other).is_some())
+        {
             continue;
         }
         let Field { meaning, example, since, .. } = field;
         let since = since.map_or_else(String::new, |Since { level, part }| {
-            format!(" **Since {}{}.**", level.version(), part.map(|part| format!(": {part}")).unwrap_or_default())
+            format!(
+                " **Since {}{}.**",
+                level.version(),
+                part.map(|part| format!(": {part}")).unwrap_or_default()
+            )
         });
         let _ = writeln!(
             text,
@@ -94,14 +109,18 @@ fn value(form: Form) -> String {
     match form {
         Form::Mapping | Form::OneOf(_) => "mapping".to_owned(),
         Form::Text(pattern) => pattern.one.to_owned(),
-        Form::Words(words) => words().iter().map(|(word, _)| format!("`{word}`")).collect::<Vec<_>>().join(", "),
+        Form::Words(words) => {
+            words().iter().map(|(word, _)| format!("`{word}`")).collect::<Vec<_>>().join(", ")
+        }
         Form::Boolean => "boolean".to_owned(),
         Form::Integer(low, high) => format!("{low} to {high}"),
         Form::Integers(low, high) => format!("list of {low} to {high}"),
         Form::List(pattern) | Form::Some(pattern) | Form::Set(pattern) => list(pattern),
         Form::Several(pattern) => format!("{} or {}", pattern.one, list(pattern)),
         Form::Checks => "list of names and checks".to_owned(),
-        Form::Map(pattern) | Form::MapToSeveral(pattern) => format!("mapping to {}", pattern.several),
+        Form::Map(pattern) | Form::MapToSeveral(pattern) => {
+            format!("mapping to {}", pattern.several)
+        }
     }
 }
 
@@ -123,7 +142,8 @@ mod tests {
 
     #[test]
     fn section_leaves_out_fields_of_others() {
-        let marker = |section: &str| format!("<!-- fields: Agent{section} -->\n<!-- end of fields -->\n");
+        let marker =
+            |section: &str| format!("<!-- fields: Agent{section} -->\n<!-- end of fields -->\n");
         let new = page(&(marker("") + &marker(" source.git"))).unwrap();
         assert_eq!(new.matches("`source.git.poll`").count(), 0);
         assert_eq!(new.matches("| `poll` |").count(), 1);
@@ -132,7 +152,9 @@ mod tests {
 
     #[test]
     fn wrong_marker_is_named() {
-        for wrong in ["<!-- fields: Pool -->\n<!-- end of fields -->", "<!-- fields: Node -->\nno end"] {
+        for wrong in
+            ["<!-- fields: Pool -->\n<!-- end of fields -->", "<!-- fields: Node -->\nno end"]
+        {
             assert_eq!(page(wrong).unwrap_err(), wrong.lines().next().unwrap());
         }
     }

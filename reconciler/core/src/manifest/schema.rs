@@ -1,8 +1,9 @@
 //! JSON Schemas of the files that users write, for editors and for pipelines.
 //!
 //! In: the tables of fields. Out: a schema per kind, and one that switches on `kind`.
-//! Not here: reading files (`kinds`, `agent_file`), which is stricter: a schema knows one document alone, and no
-//! arithmetic. What a schema refuses, `validate` refuses; a test holds every example against both.
+//! Not here: reading files (`kinds`, `agent_file`), which is stricter: a schema knows one document
+//! alone, and no arithmetic. What a schema refuses, `validate` refuses; a test holds every example
+//! against both.
 
 use std::collections::BTreeMap;
 
@@ -64,8 +65,10 @@ impl Kind {
 
 /// Every schema by the name of its file in `schemas/`.
 pub fn files() -> BTreeMap<String, Value> {
-    let mut files: BTreeMap<String, Value> =
-        Kind::ALL.into_iter().map(|kind| (format!("{}.json", kind.as_str().to_lowercase()), of(kind))).collect();
+    let mut files: BTreeMap<String, Value> = Kind::ALL
+        .into_iter()
+        .map(|kind| (format!("{}.json", kind.as_str().to_lowercase()), of(kind)))
+        .collect();
     files.insert("manifest.json".into(), of_any_kind());
     files
 }
@@ -77,13 +80,14 @@ pub fn of(kind: Kind) -> Value {
     schema
 }
 
-/// One schema for every kind; it looks at `kind` first, so that an editor's complaints are about that kind alone.
+/// One schema for every kind; it looks at `kind` first, so that an editor's complaints are about
+/// that kind alone.
 pub fn of_any_kind() -> Value {
-    // The schema also accepts what the reader skips: generated documents, those of other groups, and empty ones.
+    // The schema also accepts what the reader skips: generated documents, those of other groups,
+    // and empty ones.
     let generated = STATUS_KINDS.into_iter().chain(["PlacementLock"]);
     let names: Vec<&str> = Kind::ALL.into_iter().map(Kind::as_str).chain(generated).collect();
-    let branch =
-        |kind: Kind| json!({ "if": { "properties": { "kind": { "const": kind.as_str() } } }, "then": document(kind) });
+    let branch = |kind: Kind| json!({ "if": { "properties": { "kind": { "const": kind.as_str() } } }, "then": document(kind) });
     json!({
         "$schema": DIALECT,
         "title": "rendezvip",
@@ -136,7 +140,9 @@ fn mapping(fields: &[&Field], path: &str) -> Value {
 /// The value at a path.
 fn value(fields: &[&Field], path: &str) -> Value {
     let has_keys = fields.iter().any(|field| below(field.path, path).is_some());
-    let Some(field) = fields.iter().find(|field| field.path == path) else { return mapping(fields, path) };
+    let Some(field) = fields.iter().find(|field| field.path == path) else {
+        return mapping(fields, path);
+    };
     let mut schema = match field.form {
         Form::Mapping => mapping(fields, path),
         Form::OneOf(choices) => {
@@ -195,7 +201,9 @@ fn scalar(form: Form) -> Value {
         }
         Form::Boolean => json!({ "type": "boolean" }),
         Form::Integer(low, high) => json!({ "type": "integer", "minimum": low, "maximum": high }),
-        Form::Integers(low, high) => json!({ "type": "array", "items": scalar(Form::Integer(low, high)) }),
+        Form::Integers(low, high) => {
+            json!({ "type": "array", "items": scalar(Form::Integer(low, high)) })
+        }
         Form::List(pattern) => list(pattern),
         Form::Some(pattern) => {
             let mut schema = list(pattern);
@@ -222,13 +230,16 @@ fn scalar(form: Form) -> Value {
     }
 }
 
-/// The fields of a check in the repository: some of those in a node configuration, and another host.
+/// The fields of a check in the repository: some of those in a node configuration, and another
+/// host.
 fn declared_check() -> Map<String, Value> {
     let fields = Kind::Agent.fields();
     let mut properties = Map::new();
     for key in check::OF_REPOSITORY {
         let mut schema = value(&fields, &join("checks.*", key));
-        if let Some(pattern) = schema["pattern"].as_str().filter(|pattern| pattern.contains("localhost")) {
+        if let Some(pattern) =
+            schema["pattern"].as_str().filter(|pattern| pattern.contains("localhost"))
+        {
             schema["pattern"] = json!(pattern.replace("localhost", "localhost|node"));
         }
         properties.insert(key.to_owned(), schema);

@@ -1,7 +1,7 @@
 //! `spec.source` of a VipPool: the networks to which hosts send from the pool's VIPs.
 //!
-//! In: the value of `to`, all pools. Out: networks, and pools that cannot send as their authors want. Not here: which VIP a host sends
-//! from (`placement::senders`).
+//! In: the value of `to`, all pools. Out: networks, and pools that cannot send as their authors
+//! want. Not here: which VIP a host sends from (`placement::senders`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -15,7 +15,8 @@ use super::reader::Reader;
 use super::tree::{Node, Value};
 use crate::name::NodeName;
 
-/// Addresses that hosts always reach from their own: link-local ones, such as a cloud's metadata service, and groups.
+/// Addresses that hosts always reach from their own: link-local ones, such as a cloud's metadata
+/// service, and groups.
 pub const NEVER: [IpNet; 4] = [
     IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16)),
     IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 3)),
@@ -30,9 +31,15 @@ const ANY: [IpNet; 2] = [
 
 /// The value of `to`: `any`, a network, or a list of them.
 pub(super) fn networks(r: &mut Reader<'_>, node: &Node) -> Vec<(IpNet, Location)> {
-    let items = if let Value::List(items) = &node.value { items } else { std::slice::from_ref(node) };
+    let items =
+        if let Value::List(items) = &node.value { items } else { std::slice::from_ref(node) };
     if items.is_empty() {
-        r.error(Code::BadSender, node.span, "`to` names no network", "write `to: any`, or leave `source` out");
+        r.error(
+            Code::BadSender,
+            node.span,
+            "`to` names no network",
+            "write `to: any`, or leave `source` out",
+        );
     }
     let mut found = Vec::new();
     let mut seen = BTreeSet::new();
@@ -40,7 +47,12 @@ pub(super) fn networks(r: &mut Reader<'_>, node: &Node) -> Vec<(IpNet, Location)
         let place = place(r, item.span);
         for net in network(r, item) {
             if !seen.insert(net) {
-                r.error(Code::TwiceInList, item.span, format!("`{net}` is twice in to"), "leave one out");
+                r.error(
+                    Code::TwiceInList,
+                    item.span,
+                    format!("`{net}` is twice in to"),
+                    "leave one out",
+                );
                 break;
             }
             found.push((net, place.clone()));
@@ -60,27 +72,31 @@ fn network(r: &mut Reader<'_>, node: &Node) -> Vec<IpNet> {
         return Vec::new();
     };
     if net.trunc() != net {
-        let message = format!("{} has host bits: it is not the first address of its network", quoted(text));
+        let message =
+            format!("{} has host bits: it is not the first address of its network", quoted(text));
         r.error(Code::HostBits, node.span, message, format!("write `{}`", net.trunc()));
         return Vec::new();
     }
     if let Some(never) = NEVER.iter().find(|never| never.contains(&net)) {
-        let message = format!("no VIP sends to `{net}`: a host reaches {never} from its own address");
+        let message =
+            format!("no VIP sends to `{net}`: a host reaches {never} from its own address");
         r.error(Code::BadSender, node.span, message, "leave it out");
         return Vec::new();
     }
     vec![net]
 }
 
-/// Reports pools that cannot send from a VIP, and networks that two pools claim on one node. `has`: whether a pool has VIPs of IPv4 and
-/// of IPv6.
+/// Reports pools that cannot send from a VIP, and networks that two pools claim on one node. `has`:
+/// whether a pool has VIPs of IPv4 and of IPv6.
 pub(super) fn check(
     pools: &[vip_pool::Draft],
     has: &[[bool; 2]],
     nodes: &BTreeMap<&NodeName, &NodeDraft>,
     out: &mut Vec<Diagnostic>,
 ) {
-    let report = |place: &Location, message: String| Diagnostic::new(Code::BadSender, &place.file, place.span, message);
+    let report = |place: &Location, message: String| {
+        Diagnostic::new(Code::BadSender, &place.file, place.span, message)
+    };
     let mut claims: BTreeMap<IpNet, Vec<(&vip_pool::Draft, &Location)>> = BTreeMap::new();
     let mut reported = BTreeSet::new();
     for (pool, has) in pools.iter().zip(has) {
@@ -91,7 +107,8 @@ pub(super) fn check(
             _ => Some("`spread`"),
         };
         if let (Some(setting), Some((_, place))) = (elsewhere, pool.sends_to.first()) {
-            let message = format!("pool {name} has {setting}, so its owner cannot send from its VIPs");
+            let message =
+                format!("pool {name} has {setting}, so its owner cannot send from its VIPs");
             out.push(report(place, message).help("give the sender a VIP in a pool of its own"));
             continue;
         }
@@ -100,16 +117,20 @@ pub(super) fn check(
             if !has[index] {
                 // `any` means all networks that the pool's VIPs can reach.
                 if !ANY.contains(net) {
-                    let message = format!("pool {name} has no {family} address to send to `{net}` from");
-                    out.push(report(place, message).help(format!("add an {family} address, or leave the network out")));
+                    let message =
+                        format!("pool {name} has no {family} address to send to `{net}` from");
+                    out.push(
+                        report(place, message)
+                            .help(format!("add an {family} address, or leave the network out")),
+                    );
                 }
                 continue;
             }
             let earlier = claims.entry(*net).or_default();
             let shared = earlier.iter().find_map(|(other, at)| {
-                let node = nodes
-                    .values()
-                    .find(|node| pool.can_be_owned_by(&node.fields) && other.can_be_owned_by(&node.fields))?;
+                let node = nodes.values().find(|node| {
+                    pool.can_be_owned_by(&node.fields) && other.can_be_owned_by(&node.fields)
+                })?;
                 Some((other, at, &node.name))
             });
             if let Some((other, at, node)) = shared
@@ -119,8 +140,7 @@ pub(super) fn check(
                     "pool {} sends to `{net}` as well, and node `{node}` can own both pools",
                     quoted(&other.written_name)
                 );
-                let help =
-                    "name a network in one pool only; a smaller one inside it may be in another pool, and goes first";
+                let help = "name a network in one pool only; a smaller one inside it may be in another pool, and goes first";
                 out.push(report(place, message).label(format!("first at {at}")).help(help));
             }
             earlier.push((pool, place));
@@ -132,7 +152,8 @@ pub(super) fn check(
 mod tests {
     use crate::manifest::{SourceFile, load};
 
-    /// The errors for two pools with these fields. Nodes edge-a and edge-b have the labels `rack: a` and `rack: b`.
+    /// The errors for two pools with these fields. Nodes edge-a and edge-b have the labels
+    /// `rack: a` and `rack: b`.
     fn errors(first: &str, second: &str) -> Vec<String> {
         let node = |name: &str, last: u8| {
             format!(
@@ -141,7 +162,9 @@ mod tests {
             )
         };
         let pool = |name: &str, fields: &str| {
-            format!("---\napiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec: {{{fields}}}\n")
+            format!(
+                "---\napiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec: {{{fields}}}\n"
+            )
         };
         let text = format!(
             "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {{name: lab}}\n{}{}{}{}",
@@ -179,7 +202,9 @@ mod tests {
                 "source: {to: [198.51.100.0/24]}, nodeSelector: {matchLabels: {rack: b}}",
                 "source: {to: 198.51.100.0/24}"
             ),
-            ["pool `mail` sends to `198.51.100.0/24` as well, and node `edge-b` can own both pools"]
+            [
+                "pool `mail` sends to `198.51.100.0/24` as well, and node `edge-b` can own both pools"
+            ]
         );
     }
 
@@ -197,8 +222,14 @@ mod tests {
                 "source: {to: 169.254.169.254}",
                 "no VIP sends to `169.254.169.254/32`: a host reaches 169.254.0.0/16 from its own address",
             ),
-            ("source: {to: \"2001:db8::/32\"}", "pool `mail` has no IPv6 address to send to `2001:db8::/32` from"),
-            ("source: {to: any}, spread: flows", "pool `mail` has `spread`, so its owner cannot send from its VIPs"),
+            (
+                "source: {to: \"2001:db8::/32\"}",
+                "pool `mail` has no IPv6 address to send to `2001:db8::/32` from",
+            ),
+            (
+                "source: {to: any}, spread: flows",
+                "pool `mail` has `spread`, so its owner cannot send from its VIPs",
+            ),
             (
                 "source: {to: any}, attach: none",
                 "pool `mail` has `attach: none`, so its owner cannot send from its VIPs",

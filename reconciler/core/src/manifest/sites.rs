@@ -1,7 +1,8 @@
-//! Several clusters in one repository: each directory with a Cluster document is one, with all that is below it.
+//! Several clusters in one repository: each directory with a Cluster document is one, with all that
+//! is below it.
 //!
-//! In: all files. Out: a [`Site`] for each cluster. Not here: the content of its files (`manifest`), which site a command or a node
-//! reads (`cli`, `source.git.path`).
+//! In: all files. Out: a [`Site`] for each cluster. Not here: the content of its files
+//! (`manifest`), which site a command or a node reads (`cli`, `source.git.path`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +21,8 @@ const MAX_LISTED: usize = 20;
 pub struct Site {
     /// The name in its Cluster document, valid or not.
     pub name: String,
-    /// Its directory. Empty if the files declare one cluster alone, wherever the document is: all of them belong to it.
+    /// Its directory. Empty if the files declare one cluster alone, wherever the document is: all
+    /// of them belong to it.
     pub folder: String,
     /// The directories and files that it includes.
     included: Vec<String>,
@@ -55,12 +57,18 @@ impl<'a> Readers<'a> {
     /// The positions of the clusters that [have](Site::has) this path.
     pub fn of(&self, path: &str) -> BTreeSet<usize> {
         let above = path.match_indices('/').map(|(at, _)| &path[..at]).chain([path, ""]);
-        above.filter(|above| is_in(path, above)).filter_map(|above| self.0.get(above)).flatten().copied().collect()
+        above
+            .filter(|above| is_in(path, above))
+            .filter_map(|above| self.0.get(above))
+            .flatten()
+            .copied()
+            .collect()
     }
 }
 
-/// The clusters that the files declare, by directory. A Cluster document below the directory of another one makes no cluster of its own: whoever
-/// reads the upper directory finds both, and refuses the second.
+/// The clusters that the files declare, by directory. A Cluster document below the directory of
+/// another one makes no cluster of its own: whoever reads the upper directory finds both, and
+/// refuses the second.
 pub fn find(files: &[SourceFile]) -> Vec<Site> {
     arrange(files.iter().map(|file| (file.path.as_str(), declared(file))))
 }
@@ -74,7 +82,8 @@ pub fn arrange<'a>(files: impl IntoIterator<Item = (&'a str, Vec<Cluster>)>) -> 
     sites.sort_by(|a, b| (&a.folder, &a.place).cmp(&(&b.folder, &b.place)));
     let folders: BTreeSet<String> = sites.iter().map(|site| site.folder.clone()).collect();
     sites.dedup_by(|later, first| later.folder == first.folder);
-    let above = |folder: &str| folder.match_indices('/').any(|(at, _)| folders.contains(&folder[..at]));
+    let above =
+        |folder: &str| folder.match_indices('/').any(|(at, _)| folders.contains(&folder[..at]));
     sites.retain(|site| site.folder.is_empty() || !folders.contains("") && !above(&site.folder));
     if let [only] = &mut sites[..] {
         only.folder.clear();
@@ -104,7 +113,10 @@ pub fn included<'a>(file: &'a str, clusters: &'a [Cluster]) -> impl Iterator<Ite
 
 /// The paths beside the directory to which the `include`s of all its files lead.
 pub fn included_elsewhere(files: &[SourceFile]) -> BTreeSet<String> {
-    files.iter().flat_map(|file| included(&file.path, &declared(file)).collect::<Vec<_>>()).collect()
+    files
+        .iter()
+        .flat_map(|file| included(&file.path, &declared(file)).collect::<Vec<_>>())
+        .collect()
 }
 
 /// Entries of `rollout.after` that name no cluster.
@@ -122,7 +134,9 @@ fn unknown_clusters(sites: &[Site], named: &BTreeMap<&str, &Site>) -> Vec<Diagno
                 None => format!("declared: {}", some(&names, MAX_LISTED)),
             };
             let message = format!("the repository declares no cluster {}", quoted(after));
-            findings.push(Diagnostic::new(Code::BadRollout, &site.place.file, *span, message).help(help));
+            findings.push(
+                Diagnostic::new(Code::BadRollout, &site.place.file, *span, message).help(help),
+            );
         }
     }
     findings
@@ -161,7 +175,8 @@ fn cycles(named: &BTreeMap<&str, &Site>) -> Vec<Diagnostic> {
                 Some(Some(at)) if findings.len() < MAX_LISTED => {
                     let others = path[at + 1..].iter().map(|(site, _)| &site.name);
                     let names: Vec<&String> = others.chain([after]).collect();
-                    let message = format!("these clusters wait for each other: {}", some(&names, MAX_LISTED));
+                    let message =
+                        format!("these clusters wait for each other: {}", some(&names, MAX_LISTED));
                     let (_, span) = next.after[path[*at].1 - 1];
                     let cycle = Diagnostic::new(Code::BadRollout, &next.place.file, span, message);
                     findings.push(cycle.help("let one of them go first: remove its `after`"));
@@ -173,7 +188,8 @@ fn cycles(named: &BTreeMap<&str, &Site>) -> Vec<Diagnostic> {
     findings
 }
 
-/// Mistakes among several clusters: one name for two, an order that never ends, and manifests that belong to none.
+/// Mistakes among several clusters: one name for two, an order that never ends, and manifests that
+/// belong to none.
 pub fn check(sites: &[Site], files: &[SourceFile]) -> Vec<Diagnostic> {
     if sites.len() < 2 {
         return Vec::new();
@@ -184,12 +200,11 @@ pub fn check(sites: &[Site], files: &[SourceFile]) -> Vec<Diagnostic> {
         let first = *named.entry(&site.name).or_insert(site);
         if first.folder != site.folder {
             let message = format!("a second Cluster is named {}", quoted(&site.name));
-            let twice = Diagnostic::new(Code::SecondCluster, &site.place.file, site.place.span, message);
-            findings.push(
-                twice
-                    .label(format!("the first is at {}", first.place))
-                    .help("give it another name: nodes tell clusters with one key apart by their names"),
-            );
+            let twice =
+                Diagnostic::new(Code::SecondCluster, &site.place.file, site.place.span, message);
+            findings.push(twice.label(format!("the first is at {}", first.place)).help(
+                "give it another name: nodes tell clusters with one key apart by their names",
+            ));
         }
     }
     findings.extend(unknown_clusters(sites, &named));
@@ -223,8 +238,9 @@ mod tests {
     use super::*;
 
     fn files(files: &[(&str, &str)]) -> Vec<SourceFile> {
-        let text =
-            |kind: &str, name: &str| format!("apiVersion: rendezvip/v1\nkind: {kind}\nmetadata: {{name: {name}}}\n");
+        let text = |kind: &str, name: &str| {
+            format!("apiVersion: rendezvip/v1\nkind: {kind}\nmetadata: {{name: {name}}}\n")
+        };
         let file = |(path, what): &(&str, &str)| {
             let (kind, name) = what.split_once(' ').unwrap();
             SourceFile { path: (*path).to_owned(), text: text(kind, name).into_bytes() }
@@ -242,20 +258,31 @@ mod tests {
 
     #[test]
     fn every_folder_with_a_cluster_is_one() {
-        let all =
-            [("paris/c.yaml", "Cluster paris"), ("berlin/a/c.yaml", "Cluster berlin"), ("berlin/n.yaml", "Node a")];
+        let all = [
+            ("paris/c.yaml", "Cluster paris"),
+            ("berlin/a/c.yaml", "Cluster berlin"),
+            ("berlin/n.yaml", "Node a"),
+        ];
         assert_eq!(found(&all), pairs(&[("berlin", "berlin/a"), ("paris", "paris")]));
         let sites = find(&files(&all));
         let files = files(&all);
-        let findings: Vec<String> =
-            check(&sites, &files).iter().map(|it| format!("{} {}", it.place.file, it.code)).collect();
+        let findings: Vec<String> = check(&sites, &files)
+            .iter()
+            .map(|it| format!("{} {}", it.place.file, it.code))
+            .collect();
         assert_eq!(findings, ["berlin/n.yaml RV0117"]);
     }
 
     #[test]
     fn one_cluster_has_all_files() {
-        assert_eq!(found(&[("cluster/c.yaml", "Cluster lab"), ("pools/p.yaml", "VipPool web")]), pairs(&[("lab", "")]));
-        assert_eq!(found(&[("c.yaml", "Cluster lab"), ("staging/c.yaml", "Cluster staging")]), pairs(&[("lab", "")]));
+        assert_eq!(
+            found(&[("cluster/c.yaml", "Cluster lab"), ("pools/p.yaml", "VipPool web")]),
+            pairs(&[("lab", "")])
+        );
+        assert_eq!(
+            found(&[("c.yaml", "Cluster lab"), ("staging/c.yaml", "Cluster staging")]),
+            pairs(&[("lab", "")])
+        );
         assert_eq!(found(&[("n.yaml", "Node Cluster")]), pairs(&[]));
     }
 
@@ -283,7 +310,10 @@ mod tests {
             let findings = check(&find(&files), &files).into_iter();
             findings.map(|it| format!("{}: {}", it.place, it.message)).collect::<Vec<_>>()
         };
-        assert_eq!(findings([("berlin", "staging"), ("paris", "berlin, staging"), ("staging", "")]), [""; 0]);
+        assert_eq!(
+            findings([("berlin", "staging"), ("paris", "berlin, staging"), ("staging", "")]),
+            [""; 0]
+        );
         assert_eq!(
             findings([("berlin", "stagin"), ("paris", "staging"), ("staging", "staging")]),
             ["berlin/c.yaml:4:26: the repository declares no cluster `stagin`"],

@@ -1,7 +1,8 @@
 //! Reads a document by the table of its kind.
 //!
-//! In: the tree of a document and a table of [`Row`]s. Out: a draft with all values that could be read, and a problem for
-//! each that could not. Not here: the tables (a file per kind), the documents held against each other (`cross`).
+//! In: the tree of a document and a table of [`Row`]s. Out: a draft with all values that could be
+//! read, and a problem for each that could not. Not here: the tables (a file per kind), the
+//! documents held against each other (`cross`).
 
 use std::fmt::{Display, Write as _};
 
@@ -10,14 +11,17 @@ use super::reader::{Fields, Reader, is_null};
 use super::tree::{Key, Node, Value};
 use crate::wire::level::Level;
 
-/// A field of a kind: what users read about it, how its value comes into the draft `D`, and how the checked value `V` is digested.
+/// A field of a kind: what users read about it, how its value comes into the draft `D`, and how the
+/// checked value `V` is digested.
 pub struct Row<D: 'static, V: 'static> {
     /// The values that users may write.
     pub field: Field,
-    /// Takes a value into the draft, or reports a problem. For a mapping with rows of its own: called before theirs.
+    /// Takes a value into the draft, or reports a problem. For a mapping with rows of its own:
+    /// called before theirs.
     pub read: fn(&mut Reader<'_>, &Key, &Node, &mut D),
-    /// Writes the value into the canonical form, unless it is the default: so a program that knows more fields gives old
-    /// repositories the digest that they had. The order of the rows is that of the lines, and part of the digest.
+    /// Writes the value into the canonical form, unless it is the default: so a program that knows
+    /// more fields gives old repositories the digest that they had. The order of the rows is that
+    /// of the lines, and part of the digest.
     pub digest: fn(&V, &mut Lines),
     /// Whether a value uses the part that `field.since` names.
     pub is_later: fn(&V) -> bool,
@@ -26,14 +30,20 @@ pub struct Row<D: 'static, V: 'static> {
 impl<D, V> Row<D, V> {
     /// A later level added this field, or the `part` of it. `is_used` finds it in a value.
     #[must_use]
-    pub const fn since(mut self, level: Level, part: Option<&'static str>, is_used: fn(&V) -> bool) -> Self {
+    pub const fn since(
+        mut self,
+        level: Level,
+        part: Option<&'static str>,
+        is_used: fn(&V) -> bool,
+    ) -> Self {
         self.field.since = Some(Since { level, part });
         self.is_later = is_used;
         self
     }
 }
 
-/// A field that is not digested. The texts are those of the manual's columns: path, values, default, meaning, example.
+/// A field that is not digested. The texts are those of the manual's columns: path, values,
+/// default, meaning, example.
 pub const fn row<D, V>(
     path: &'static str,
     form: Form,
@@ -55,7 +65,12 @@ pub const fn digested<D, V>(
     read: fn(&mut Reader<'_>, &Key, &Node, &mut D),
     digest: fn(&V, &mut Lines),
 ) -> Row<D, V> {
-    Row { field: Field { path, form, absent, meaning, example, since: None }, read, digest, is_later: |_| false }
+    Row {
+        field: Field { path, form, absent, meaning, example, since: None },
+        read,
+        digest,
+        is_later: |_| false,
+    }
 }
 
 /// The canonical form: a line for each value that is not a default.
@@ -107,7 +122,8 @@ pub fn keep<T>(slot: &mut T, value: Option<T>) {
     }
 }
 
-/// Reads the keys of one mapping, and all that is below them. `called` is its name in messages, `path` the one in the table.
+/// Reads the keys of one mapping, and all that is below them. `called` is its name in messages,
+/// `path` the one in the table.
 pub fn read<D, V>(
     r: &mut Reader<'_>,
     mapping: &Fields<'_>,
@@ -135,7 +151,8 @@ pub fn read<D, V>(
                 let is_mapping = matches!(row.field.form, Form::Mapping | Form::OneOf(_));
                 // Keys of the user's choice are read by the mapping's own row.
                 let is_whole = keys.is_empty() || keys == ["*"];
-                let in_place = is_whole || !is_mapping && matches!(value.value, Value::Scalar { .. });
+                let in_place =
+                    is_whole || !is_mapping && matches!(value.value, Value::Scalar { .. });
                 if is_mapping || in_place {
                     (row.read)(r, written, value, draft);
                 }

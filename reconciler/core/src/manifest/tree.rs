@@ -1,9 +1,11 @@
 //! Parses a file into a tree of YAML nodes with their places.
 //!
-//! In: bytes. Out: [`Document`]s of [`Node`]s. Anchors, tags, tabs and duplicate keys become remarks of a document, as only
-//! manifests may not have them. Not here: the meaning of the nodes (`reader`).
+//! In: bytes. Out: [`Document`]s of [`Node`]s. Anchors, tags, tabs and duplicate keys become
+//! remarks of a document, as only manifests may not have them. Not here: the meaning of the nodes
+//! (`reader`).
 //!
-//! Limits apply before memory is used: the size before decoding, depth and number of nodes during parsing. Nothing recurses.
+//! Limits apply before memory is used: the size before decoding, depth and number of nodes during
+//! parsing. Nothing recurses.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +18,8 @@ use super::links::{Filter, Refusal};
 
 /// Maximum size of a file: 65,536 IPv6 addresses, one per line, take 3 MB.
 pub const MAX_FILE_BYTES: usize = 4 << 20;
-/// Maximum nesting. Manifests need 6 levels; documents of other programs are skipped, and may be deeper.
+/// Maximum nesting. Manifests need 6 levels; documents of other programs are skipped, and may be
+/// deeper.
 const MAX_DEPTH: usize = 128;
 /// Maximum number of YAML nodes in a file.
 const MAX_NODES: usize = 400_000;
@@ -90,7 +93,8 @@ type Undecodable = (usize, String);
 
 /// Decodes a file, without its byte order mark. Bytes that are not text become U+FFFD.
 ///
-/// A byte order mark tells UTF-16 from UTF-8 (YAML 1.2.2, 5.2). Windows PowerShell writes UTF-16 at `>`.
+/// A byte order mark tells UTF-16 from UTF-8 (YAML 1.2.2, 5.2). Windows PowerShell writes UTF-16 at
+/// `>`.
 pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<Undecodable>) {
     match bytes {
         [0xff, 0xfe, units @ ..] => decode_utf16(units, u16::from_le_bytes),
@@ -104,19 +108,26 @@ pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<Undecodable>) {
     }
 }
 
-fn decode_utf16(units: &[u8], unit: fn([u8; 2]) -> u16) -> (Cow<'static, str>, Option<Undecodable>) {
+fn decode_utf16(
+    units: &[u8],
+    unit: fn([u8; 2]) -> u16,
+) -> (Cow<'static, str>, Option<Undecodable>) {
     let (pairs, rest) = units.as_chunks::<2>();
     let mut text = String::with_capacity(pairs.len());
     let mut bad = None;
     for sign in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
         let sign = sign.unwrap_or_else(|error| {
-            bad.get_or_insert_with(|| (text.len(), format!("0x{:04x} is not UTF-16", error.unpaired_surrogate())));
+            bad.get_or_insert_with(|| {
+                (text.len(), format!("0x{:04x} is not UTF-16", error.unpaired_surrogate()))
+            });
             char::REPLACEMENT_CHARACTER
         });
         text.push(sign);
     }
     if let [byte] = rest {
-        bad.get_or_insert_with(|| (text.len(), format!("byte 0x{byte:02x} is half a character of UTF-16")));
+        bad.get_or_insert_with(|| {
+            (text.len(), format!("byte 0x{byte:02x} is half a character of UTF-16"))
+        });
     }
     (text.into(), bad)
 }
@@ -150,12 +161,18 @@ pub fn text_of<'a>(file: &Arc<str>, bytes: &'a [u8]) -> Result<Cow<'a, str>, Dia
     let column = before.last().map_or(0, |line| line.chars().count());
     let start = position(line, column);
     let end = Position { line: start.line, column: start.column + 1 };
-    Err(Diagnostic::new(Code::NotText, file, Span { start, end }, format!("{what}: this is not a text file"))
-        .help("save it as UTF-8, or move it into a directory with a `.rendezvipignore`"))
+    Err(Diagnostic::new(
+        Code::NotText,
+        file,
+        Span { start, end },
+        format!("{what}: this is not a text file"),
+    )
+    .help("save it as UTF-8, or move it into a directory with a `.rendezvipignore`"))
 }
 
-/// Names causes that do not show in the line of an error: an item that is indented too far, and a character that only looks like a
-/// space. Web pages, chats and word processors put such characters into copied text, and for YAML they are letters.
+/// Names causes that do not show in the line of an error: an item that is indented too far, and a
+/// character that only looks like a space. Web pages, chats and word processors put such characters
+/// into copied text, and for YAML they are letters.
 pub fn explain_layout(text: &str, diagnostics: &mut [Diagnostic]) {
     let has_false_spaces = text.contains(is_false_space);
     let spans_lines = |it: &Diagnostic| it.place.span.start.line < it.place.span.end.line;
@@ -165,11 +182,14 @@ pub fn explain_layout(text: &str, diagnostics: &mut [Diagnostic]) {
     let lines = lines(text);
     for diagnostic in diagnostics.iter_mut().filter(|diagnostic| spans_lines(diagnostic)) {
         let next = diagnostic.place.span.start.line as usize;
-        if let [Some(above), Some(below)] = [next - 1, next].map(|at| lines.get(at).and_then(|line| item_indent(line)))
+        if let [Some(above), Some(below)] =
+            [next - 1, next].map(|at| lines.get(at).and_then(|line| item_indent(line)))
             && below > above
         {
-            diagnostic.help =
-                Some(format!("line {} belongs to this item: indent its `-` like the one above", next + 1));
+            diagnostic.help = Some(format!(
+                "line {} belongs to this item: indent its `-` like the one above",
+                next + 1
+            ));
         }
     }
     if !has_false_spaces {
@@ -182,7 +202,8 @@ pub fn explain_layout(text: &str, diagnostics: &mut [Diagnostic]) {
         let found = (at.saturating_sub(before).max(1)..=at).rev().find_map(|number| {
             let line = lines.get(number as usize - 1)?;
             let code = line.split(" #").next().unwrap_or(line);
-            let (column, sign) = code.chars().enumerate().find(|(_, sign)| is_false_space(*sign))?;
+            let (column, sign) =
+                code.chars().enumerate().find(|(_, sign)| is_false_space(*sign))?;
             Some((number, column + 1, sign))
         });
         if let Some((line, column, sign)) = found {
@@ -203,7 +224,11 @@ fn item_indent(line: &str) -> Option<usize> {
 
 /// Spaces of typography, and characters without a width.
 fn is_false_space(sign: char) -> bool {
-    matches!(sign, '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{205f}' | '\u{2060}' | '\u{3000}' | '\u{feff}')
+    matches!(
+        sign,
+        '\u{a0}' | '\u{2000}'
+            ..='\u{200b}' | '\u{202f}' | '\u{205f}' | '\u{2060}' | '\u{3000}' | '\u{feff}'
+    )
 }
 
 /// The lines of a text as YAML counts them: each ends with CR LF, LF or CR (YAML 1.2.2, 5.4).
@@ -309,17 +334,27 @@ impl Builder<'_> {
             Event::DocumentStart(_) => {
                 self.first_line = span.start.line;
                 if self.documents.len() >= MAX_DOCUMENTS {
-                    return Err(self.too_big(span, format!("more than {MAX_DOCUMENTS} documents in a file")));
+                    return Err(self
+                        .too_big(span, format!("more than {MAX_DOCUMENTS} documents in a file")));
                 }
             }
             Event::DocumentEnd => {
                 if let Some(root) = self.root.take() {
                     let lines = (self.first_line, span.start.line);
-                    self.documents.push(Document { root, remarks: std::mem::take(&mut self.remarks), lines });
+                    self.documents.push(Document {
+                        root,
+                        remarks: std::mem::take(&mut self.remarks),
+                        lines,
+                    });
                 }
             }
             Event::Alias(anchor) => {
-                self.remark(Code::Anchor, span, "an alias (`*`) is not allowed", "write the value out");
+                self.remark(
+                    Code::Anchor,
+                    span,
+                    "an alias (`*`) is not allowed",
+                    "write the value out",
+                );
                 let value = self.aliased(anchor, span)?;
                 self.push(Node { value, span })?;
             }
@@ -339,7 +374,10 @@ impl Builder<'_> {
             }
             Event::MappingStart(anchor, tag) => {
                 self.decorations(anchor, tag.is_some(), span);
-                self.deeper(Open::Mapping { entries: Vec::new(), key: None, start: span.start, anchor }, span)?;
+                self.deeper(
+                    Open::Mapping { entries: Vec::new(), key: None, start: span.start, anchor },
+                    span,
+                )?;
             }
             Event::SequenceEnd | Event::MappingEnd => match self.open.pop() {
                 Some(Open::List { items, start, anchor }) => {
@@ -386,7 +424,9 @@ impl Builder<'_> {
         self.copied.nodes += size.nodes;
         self.copied.bytes += size.bytes;
         if self.copied.nodes > MAX_NODES || self.copied.bytes > MAX_FILE_BYTES {
-            let message = format!("its aliases stand for more than {MAX_NODES} values or {MAX_FILE_BYTES} bytes");
+            let message = format!(
+                "its aliases stand for more than {MAX_NODES} values or {MAX_FILE_BYTES} bytes"
+            );
             return Err(self.too_big(span, message));
         }
         Ok(())
@@ -413,10 +453,20 @@ impl Builder<'_> {
 
     fn decorations(&mut self, anchor: usize, tag: bool, span: Span) {
         if anchor > 0 {
-            self.remark(Code::Anchor, span, "an anchor (`&`) is not allowed", "write the value out where it is needed");
+            self.remark(
+                Code::Anchor,
+                span,
+                "an anchor (`&`) is not allowed",
+                "write the value out where it is needed",
+            );
         }
         if tag {
-            self.remark(Code::Tag, span, "a tag (`!`) is not allowed", "leave it out; quotes make text of a value");
+            self.remark(
+                Code::Tag,
+                span,
+                "a tag (`!`) is not allowed",
+                "leave it out; quotes make text of a value",
+            );
         }
     }
 
@@ -439,7 +489,8 @@ impl Builder<'_> {
             Some(Open::Mapping { entries, key, .. }) => match key.take() {
                 Some(key) => {
                     // The value is missing, and the scanner gives the place of the next token.
-                    if matches!(&node.value, Value::Scalar { text, plain: true } if text.is_empty()) {
+                    if matches!(&node.value, Value::Scalar { text, plain: true } if text.is_empty())
+                    {
                         node.span = key.span;
                     }
                     entries.push((key, node));
@@ -460,7 +511,12 @@ impl Builder<'_> {
                     Value::List(_) | Value::Mapping(_) => {
                         *key = Some(Key { text: String::new(), span: node.span });
                         let help = "a text with `{`, `[` or `: ` in it needs quotes";
-                        self.remark(Code::OddKey, node.span, "a list or mapping cannot be a key", help);
+                        self.remark(
+                            Code::OddKey,
+                            node.span,
+                            "a list or mapping cannot be a key",
+                            help,
+                        );
                     }
                 },
             },
@@ -480,7 +536,8 @@ impl Builder<'_> {
                     format!("key {} is there twice", quoted(&key.text)),
                 );
                 let remark = remark.label(format!("first at line {line}, column {column}"));
-                self.remarks.push(remark.help("readers differ in which of the two they take: remove one"));
+                self.remarks
+                    .push(remark.help("readers differ in which of the two they take: remove one"));
             } else {
                 seen.insert(&key.text, key.span);
             }
@@ -514,7 +571,11 @@ fn merge(entries: &mut Vec<(Key, Node)>) {
     let mut seen: BTreeSet<&str> = entries.iter().map(|(key, _)| key.text.as_str()).collect();
     let mut brought: Vec<(Key, Node)> = Vec::new();
     for (_, node) in entries.iter().filter(|(key, _)| key.text == "<<") {
-        let sources = if let Value::List(items) = &node.value { &items[..] } else { std::slice::from_ref(node) };
+        let sources = if let Value::List(items) = &node.value {
+            &items[..]
+        } else {
+            std::slice::from_ref(node)
+        };
         for source in sources {
             let Value::Mapping(inner) = &source.value else { continue };
             brought.extend(inner.iter().filter(|(key, _)| seen.insert(&key.text)).cloned());
@@ -525,8 +586,9 @@ fn merge(entries: &mut Vec<(Key, Node)>) {
 
 /// The end of a collection: its bracket in flow style, its last value in block style.
 fn end_of(event: Span, last: Option<Position>, start: Position) -> Position {
-    let bracket =
-        event.end > event.start && event.end.line == event.start.line && event.end.column == event.start.column + 1;
+    let bracket = event.end > event.start
+        && event.end.line == event.start.line
+        && event.end.column == event.start.column + 1;
     match last {
         Some(last) if !bracket || event.start < last => last,
         None if !bracket => start,
@@ -546,8 +608,13 @@ fn syntax(file: &Arc<str>, text: &str, error: &ScanError) -> Diagnostic {
             .help("write the value out; a text that begins with `*` needs quotes");
     }
     if info.contains("recursion limit") {
-        return Diagnostic::new(Code::TooBig, file, place, format!("nested more than {MAX_DEPTH} deep"))
-            .help("if this file is not a manifest, put `.rendezvipignore` into its directory");
+        return Diagnostic::new(
+            Code::TooBig,
+            file,
+            place,
+            format!("nested more than {MAX_DEPTH} deep"),
+        )
+        .help("if this file is not a manifest, put `.rendezvipignore` into its directory");
     }
     let has_marker = |line: &&str| line.starts_with("<<<<<<< ") || line.starts_with(">>>>>>> ");
     if let Some(number) = lines.iter().position(has_marker) {
@@ -561,12 +628,19 @@ fn syntax(file: &Arc<str>, text: &str, error: &ScanError) -> Diagnostic {
     if info.contains("tab") || info.contains("valid YAML whitespace") || indent.contains('\t') {
         // The scanner may stop at the end of the line before.
         let mut rest = lines.iter().enumerate().skip(start.line as usize - 1).take(2);
-        let tab = rest.find_map(|(number, line)| Some((number + 1, line.chars().position(|c| c == '\t')?)));
+        let tab = rest
+            .find_map(|(number, line)| Some((number + 1, line.chars().position(|c| c == '\t')?)));
         if let Some((number, column)) = tab {
             let start = position(number, column);
-            let place = Span { start, end: Position { line: start.line, column: start.column + 1 } };
-            return Diagnostic::new(Code::Tab, file, place, "a tab: YAML is indented by spaces alone")
-                .help("replace tabs with spaces");
+            let place =
+                Span { start, end: Position { line: start.line, column: start.column + 1 } };
+            return Diagnostic::new(
+                Code::Tab,
+                file,
+                place,
+                "a tab: YAML is indented by spaces alone",
+            )
+            .help("replace tabs with spaces");
         }
     }
     let help = if line.contains("{{") || line.contains("{%") {
@@ -581,7 +655,8 @@ fn syntax(file: &Arc<str>, text: &str, error: &ScanError) -> Diagnostic {
     Diagnostic::new(Code::Syntax, file, place, format!("not valid YAML: {info}")).help(help)
 }
 
-/// Reports tabs outside comments. YAML allows them between values and in quotes, but editors do not show them.
+/// Reports tabs outside comments. YAML allows them between values and in quotes, but editors do not
+/// show them.
 fn remark_tabs(file: &Arc<str>, text: &str, scalars: &[Span], documents: &mut [Document]) {
     let in_scalar = |here: Position| {
         let after = scalars.partition_point(|span| span.start <= here);
@@ -602,9 +677,15 @@ fn remark_tabs(file: &Arc<str>, text: &str, scalars: &[Span], documents: &mut [D
                 while document < documents.len() && documents[document].lines.1 < here.line {
                     document += 1;
                 }
-                if let Some(document) = documents.get_mut(document).filter(|d| d.lines.0 <= here.line) {
-                    let place = Span { start: here, end: Position { line: here.line, column: here.column + 1 } };
-                    let remark = Diagnostic::new(Code::Tab, file, place, "a tab is not allowed here");
+                if let Some(document) =
+                    documents.get_mut(document).filter(|d| d.lines.0 <= here.line)
+                {
+                    let place = Span {
+                        start: here,
+                        end: Position { line: here.line, column: here.column + 1 },
+                    };
+                    let remark =
+                        Diagnostic::new(Code::Tab, file, place, "a tab is not allowed here");
                     document.remarks.push(remark.help("replace tabs with spaces"));
                 }
                 break;
@@ -622,14 +703,17 @@ mod tests {
         read(&"a.yaml".into(), text)
     }
 
-    /// Each line refers to the one before ten times. Written out, the last would have ten million values.
+    /// Each line refers to the one before ten times. Written out, the last would have ten million
+    /// values.
     #[test]
     fn aliases_count_towards_limits() {
-        let line =
-            |level: usize| format!("l{level}: &l{level} [{}]\n", vec![format!("*l{}", level - 1); 10].join(", "));
+        let line = |level: usize| {
+            format!("l{level}: &l{level} [{}]\n", vec![format!("*l{}", level - 1); 10].join(", "))
+        };
         let text = "l0: &l0 x\n".to_owned() + &(1..=7).map(line).collect::<String>();
         assert_eq!(tree(&text).broken.map(|why| why.code), Some(Code::TooBig));
-        let deep = |level: usize| format!("d{level}: &d{level} [[[[[[[[[[*d{}]]]]]]]]]]\n", level - 1);
+        let deep =
+            |level: usize| format!("d{level}: &d{level} [[[[[[[[[[*d{}]]]]]]]]]]\n", level - 1);
         let text = "d0: &d0 x\n".to_owned() + &(1..=20).map(deep).collect::<String>();
         assert_eq!(tree(&text).broken.map(|why| why.code), Some(Code::TooBig));
     }
@@ -637,7 +721,8 @@ mod tests {
     /// A few hundred kilobytes would stand for gigabytes.
     #[test]
     fn aliases_of_long_texts_are_bounded() {
-        let text = format!("a: &a \"{}\"\nb: [{}]\n", "x".repeat(500_000), vec!["*a"; 100_000].join(", "));
+        let text =
+            format!("a: &a \"{}\"\nb: [{}]\n", "x".repeat(500_000), vec!["*a"; 100_000].join(", "));
         assert_eq!(tree(&text).broken.map(|why| why.code), Some(Code::TooBig));
     }
 

@@ -1,6 +1,7 @@
 //! `spec.virtualMac` and `spec.virtualMacs` of a VipPool: MAC addresses that move with the VIPs.
 //!
-//! In: the two fields. Out: their values, or problems. Not here: the address of each VIP (`mac_assignment`), using them (`engine`).
+//! In: the two fields. Out: their values, or problems. Not here: the address of each VIP
+//! (`mac_assignment`), using them (`engine`).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +14,8 @@ use crate::digest::Digest;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 
-/// Maximum number in a cluster. An owner sends from one each second, and switches forget an address after 300 s.
+/// Maximum number in a cluster. An owner sends from one each second, and switches forget an address
+/// after 300 s.
 pub const MAX_MACS: usize = 255;
 
 /// The MAC address of each VIP that has one.
@@ -27,7 +29,8 @@ pub(super) struct Written {
     pub of_vips: Vec<(Vip, MacAddr, Location)>,
 }
 
-/// The locally administered address that `auto` gives a VIP. It depends on nothing else, so it is the same in each build.
+/// The locally administered address that `auto` gives a VIP. It depends on nothing else, so it is
+/// the same in each build.
 pub fn derived(vip: Vip) -> MacAddr {
     match vip.address() {
         IpAddr::V4(v4) => {
@@ -44,7 +47,8 @@ pub fn derived(vip: Vip) -> MacAddr {
 /// The value of `virtualMac`.
 pub(super) fn of_pool(r: &mut Reader<'_>, node: &Node) -> Option<(Option<MacAddr>, Location)> {
     let help = "write `auto` or a MAC address, or leave the key out";
-    let mac = if r.word_text(node, "virtualMac", help)? == "auto" { None } else { Some(mac(r, node)?) };
+    let mac =
+        if r.word_text(node, "virtualMac", help)? == "auto" { None } else { Some(mac(r, node)?) };
     Some((mac, place(r, node.span)))
 }
 
@@ -52,15 +56,21 @@ pub(super) fn of_pool(r: &mut Reader<'_>, node: &Node) -> Option<(Option<MacAddr
 pub(super) fn of_vips(r: &mut Reader<'_>, node: &Node) -> Vec<(Vip, MacAddr, Location)> {
     let mut all = Vec::new();
     let mut seen = BTreeMap::new();
-    let fields = r.open_mapping(node, "virtualMacs", "addresses such as `10.99.0.100: \"00:00:5e:00:01:33\"`");
+    let fields = r.open_mapping(
+        node,
+        "virtualMacs",
+        "addresses such as `10.99.0.100: \"00:00:5e:00:01:33\"`",
+    );
     for (key, value) in fields.iter().flat_map(|fields| fields.entries()) {
         match key.text.parse::<Vip>() {
             Ok(vip) => {
-                let mac = r.once(&mut seen, vip, key.span, "virtualMacs").and_then(|_| mac(r, value));
+                let mac =
+                    r.once(&mut seen, vip, key.span, "virtualMacs").and_then(|_| mac(r, value));
                 all.extend(mac.map(|mac| (vip, mac, place(r, key.span))));
             }
             Err(why) => {
-                let message = format!("{} cannot have a MAC address: it is {why}", quoted(&key.text));
+                let message =
+                    format!("{} cannot have a MAC address: it is {why}", quoted(&key.text));
                 r.error(Code::BadAddress, key.span, message, "write a single address of the pool");
             }
         }
@@ -73,7 +83,12 @@ fn mac(r: &mut Reader<'_>, node: &Node) -> Option<MacAddr> {
     let mac = MacAddr::parse(text).filter(|mac| mac.is_unicast());
     if mac.is_none() {
         let message = format!("{} is not a unicast MAC address", quoted(text));
-        r.error(Code::BadVirtualMac, node.span, message, "write six pairs of digits, such as \"00:00:5e:00:01:33\"");
+        r.error(
+            Code::BadVirtualMac,
+            node.span,
+            message,
+            "write six pairs of digits, such as \"00:00:5e:00:01:33\"",
+        );
     }
     mac
 }
@@ -86,6 +101,9 @@ mod tests {
     #[test]
     fn derived_addresses_never_change() {
         let of = |vip: &str| derived(vip.parse().unwrap()).to_string();
-        assert_eq!([of("10.99.0.100"), of("fd99::100")], ["02:76:0a:63:00:64", "76:7c:e6:77:b3:ae"]);
+        assert_eq!(
+            [of("10.99.0.100"), of("fd99::100")],
+            ["02:76:0a:63:00:64", "76:7c:e6:77:b3:ae"]
+        );
     }
 }

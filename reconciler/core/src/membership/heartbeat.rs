@@ -1,4 +1,5 @@
-//! Defines the heartbeat, the datagram that carries everything one node tells another. `protocol` fills it in, and `wire::seal` encrypts it.
+//! Defines the heartbeat, the datagram that carries everything one node tells another. `protocol`
+//! fills it in, and `wire::seal` encrypts it.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -13,31 +14,36 @@ use crate::name::NodeName;
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::wire::extension::Kind;
 
-/// The content of a heartbeat. Sender, epoch and counter are in the envelope, where the seal covers them.
+/// The content of a heartbeat. Sender, epoch and counter are in the envelope, where the seal covers
+/// them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// Flags of this datagram.
     pub flags: Flags,
-    /// The sender's lease duration (L) in microseconds. An acknowledgement of this datagram is valid for L after the datagram was sent.
+    /// The sender's lease duration (L) in microseconds. An acknowledgement of this datagram is
+    /// valid for L after the datagram was sent.
     pub lease: u32,
-    /// The longest lease on the sender's disk, in microseconds. The sender's acknowledgements are valid for no longer.
+    /// The longest lease on the sender's disk, in microseconds. The sender's acknowledgements are
+    /// valid for no longer.
     pub longest: u32,
     /// Generations loaded, newest first.
     pub loaded: Vec<Digest>,
-    /// The highest configuration on disk and the tag of its voters; `None` for a node that no view ever named.
+    /// The highest configuration on disk and the tag of its voters; `None` for a node that no view
+    /// ever named.
     pub disk: Option<(u64, [u8; 8])>,
     /// The accepted view.
     pub accepted: Option<ViewId>,
     /// The view that the sender accepted before `accepted`.
     pub before: Option<ViewId>,
-    /// The view in which the sender is clean: it has stopped all VIPs that it does not own in that view.
+    /// The view in which the sender is clean: it has stopped all VIPs that it does not own in that
+    /// view.
     pub clean: Option<ViewId>,
     /// Members known to be clean in the accepted view, until it is settled.
     pub known_clean: Vec<NodeName>,
     /// Recent views known to be settled.
     pub settled: Vec<ViewId>,
-    /// Digest of the sender's eligibility. Without a lease it does not count in a view, and only says what the sender
-    /// could serve.
+    /// Digest of the sender's eligibility. Without a lease it does not count in a view, and only
+    /// says what the sender could serve.
     pub eligibility: Digest,
     /// The sender's report on each peer.
     pub peers: Vec<PeerReport>,
@@ -59,7 +65,8 @@ pub struct Heartbeat {
     pub record: Option<Arc<NodeRecord>>,
 }
 
-/// Flags of a heartbeat. A build ignores flags that it does not know, so a new flag needs no new protocol version.
+/// Flags of a heartbeat. A build ignores flags that it does not know, so a new flag needs no new
+/// protocol version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Flags(u8);
 
@@ -69,7 +76,8 @@ bitflags! {
         const ANSWER_ME = 1;
         /// The sender holds nothing, and never will again in this incarnation.
         const GOODBYE = 2;
-        /// The regular heartbeat of a pair. The receiver may align its own heartbeats with it. With `MULTICAST`, it opens a burst.
+        /// The regular heartbeat of a pair. The receiver may align its own heartbeats with it. With
+        /// `MULTICAST`, it opens a burst.
         const BEAT = 4;
         /// The sender lacks the receiver's record.
         const WANT_RECORD = 8;
@@ -79,7 +87,8 @@ bitflags! {
         const ALONE = 32;
         /// One datagram for all peers, sent by multicast.
         const MULTICAST = 64;
-        /// The next voter set on the sender's disk is final: the sender knows that a majority has written it.
+        /// The next voter set on the sender's disk is final: the sender knows that a majority has
+        /// written it.
         const CONFIGURATION_STAYS = 128;
     }
 }
@@ -109,11 +118,13 @@ bitflags! {
         const GONE = 2;
         /// The sender has heard the peer without a gap for `join`.
         const STEADY = 4;
-        /// The sender has heard the peer without a gap for 2 D, which is enough when the view has lost its majority.
+        /// The sender has heard the peer without a gap for 2 D, which is enough when the view has
+        /// lost its majority.
         const THERE = 8;
         /// The peer's multicast heartbeats arrive.
         const MULTICAST = 16;
-        /// The sender has open connections of VIPs that moved to other nodes. It says so to every peer.
+        /// The sender has open connections of VIPs that moved to other nodes. It says so to every
+        /// peer.
         const HOLDS_CONNECTIONS = 32;
         /// The sender has next voters on disk, and is writing no others. It says so to every peer.
         const NEXT_WRITTEN = 64;
@@ -123,7 +134,8 @@ bitflags! {
 }
 
 impl Heartbeat {
-    /// Whether the heartbeat carries the sender's record: as an extension, or at level 1 as a field.
+    /// Whether the heartbeat carries the sender's record: as an extension, or at level 1 as a
+    /// field.
     pub fn has_record(&self) -> bool {
         self.record.is_some() || self.record_extension().is_some()
     }
@@ -140,8 +152,8 @@ impl Heartbeat {
         self.gossip.iter().find_map(|message| Kind::Record.content(message))
     }
 
-    /// Marks a copy that arrived from one of the sender's `otherAddresses`, counted from 1. It loses its number, because only the losses
-    /// on the first path blame a cable.
+    /// Marks a copy that arrived from one of the sender's `otherAddresses`, counted from 1. It
+    /// loses its number, because only the losses on the first path blame a cable.
     pub fn mark_path(&mut self, path: u8) {
         self.gossip.retain(|message| Kind::Number.content(message).is_none());
         self.gossip.push(Kind::Path.message(&[path]));
@@ -149,7 +161,10 @@ impl Heartbeat {
 
     /// The network path on which the heartbeat arrived. The first path is 0.
     pub fn path(&self) -> u8 {
-        self.gossip.last().and_then(|message| Kind::Path.content(message)?.first().copied()).unwrap_or_default()
+        self.gossip
+            .last()
+            .and_then(|message| Kind::Path.content(message)?.first().copied())
+            .unwrap_or_default()
     }
 
     /// The bytes to be sealed.
@@ -162,9 +177,9 @@ impl Heartbeat {
         postcard::to_extend(self, Vec::with_capacity(USUAL)).expect("a heartbeat serializes")
     }
 
-    /// Encodes the heartbeat in at most `limit` bytes. If not all bodies fit, the last ones are left out, and a receiver that lacks
-    /// them asks again, for fewer. `None` if not even the rest fits: `manifest` limits the nodes of a revision, so that
-    /// their heartbeats do fit.
+    /// Encodes the heartbeat in at most `limit` bytes. If not all bodies fit, the last ones are
+    /// left out, and a receiver that lacks them asks again, for fewer. `None` if not even the rest
+    /// fits: `manifest` limits the nodes of a revision, so that their heartbeats do fit.
     pub fn to_bytes_within(&self, limit: usize) -> Option<Vec<u8>> {
         let mut bytes = self.to_bytes();
         let mut fitting = Cow::Borrowed(self);
@@ -207,14 +222,21 @@ mod tests {
     use crate::membership::view::{Member, ViewBody};
     use crate::wire::seal::MAX_PAYLOAD;
 
-    /// The longest heartbeat of a cluster: the voters are changing, it carries the whole view, and every member is
-    /// known to be clean.
+    /// The longest heartbeat of a cluster: the voters are changing, it carries the whole view, and
+    /// every member is known to be clean.
     fn longest(nodes: usize, name: usize) -> Heartbeat {
         let names: Vec<NodeName> = (0..nodes)
             .map(|node| {
                 let text = format!("{node:0>width$}", width = name.min(60));
                 // Labels have at most 63 characters, so a long name has several.
-                NodeName::new(&text.chars().chain(".aaaaaaaaa".chars().cycle()).take(name).collect::<String>()).unwrap()
+                NodeName::new(
+                    &text
+                        .chars()
+                        .chain(".aaaaaaaaa".chars().cycle())
+                        .take(name)
+                        .collect::<String>(),
+                )
+                .unwrap()
             })
             .collect();
         let epoch = 1_800_000_000_000;
@@ -223,9 +245,14 @@ mod tests {
         let configuration = configuration.towards(names.iter().cloned().collect());
         let members: BTreeMap<NodeName, Member> =
             names.iter().map(|name| (name.clone(), Member { epoch, eligibility: empty })).collect();
-        let view = View::new(ViewBody { number: 1 << 30, configuration, generation: empty, members });
-        let report =
-            |name: &NodeName| PeerReport { name: name.clone(), epoch, counter: u64::from(u32::MAX), says: Says(31) };
+        let view =
+            View::new(ViewBody { number: 1 << 30, configuration, generation: empty, members });
+        let report = |name: &NodeName| PeerReport {
+            name: name.clone(),
+            epoch,
+            counter: u64::from(u32::MAX),
+            says: Says(31),
+        };
         Heartbeat {
             peers: names.iter().map(report).collect(),
             known_clean: names.clone(),
@@ -239,23 +266,35 @@ mod tests {
         for name in [3, 12, 60, 253] {
             let nodes = crate::manifest::nodes_that_fit(name);
             let bytes = longest(nodes, name).to_bytes().len();
-            assert!(bytes <= MAX_PAYLOAD, "{nodes} nodes with names of {name} bytes: {bytes} bytes");
-            assert!(bytes > MAX_PAYLOAD * 3 / 4, "{nodes} nodes with names of {name} bytes: {bytes} bytes");
+            assert!(
+                bytes <= MAX_PAYLOAD,
+                "{nodes} nodes with names of {name} bytes: {bytes} bytes"
+            );
+            assert!(
+                bytes > MAX_PAYLOAD * 3 / 4,
+                "{nodes} nodes with names of {name} bytes: {bytes} bytes"
+            );
         }
     }
 
     #[test]
     fn oversized_heartbeat_drops_last_bodies() {
         let whole = longest(20, 12);
-        let refused = |vip: u8| [std::net::Ipv4Addr::new(10, 1, 1, vip).to_string().parse().unwrap()].into();
+        let refused =
+            |vip: u8| [std::net::Ipv4Addr::new(10, 1, 1, vip).to_string().parse().unwrap()].into();
         let eligibilities = (1..=100)
-            .map(|vip| Arc::new(NodeEligibility { refused: refused(vip), ..NodeEligibility::default() }))
+            .map(|vip| {
+                Arc::new(NodeEligibility { refused: refused(vip), ..NodeEligibility::default() })
+            })
             .collect();
         let whole = Heartbeat { eligibilities, ..whole };
         let all = whole.to_bytes().len();
         assert_eq!(whole.to_bytes_within(all), Some(whole.to_bytes()));
         let less = Heartbeat::from_bytes(&whole.to_bytes_within(all - 1).unwrap()).unwrap();
-        assert_eq!((less.eligibilities.len(), less.views.len(), &less.peers), (50, 1, &whole.peers));
+        assert_eq!(
+            (less.eligibilities.len(), less.views.len(), &less.peers),
+            (50, 1, &whole.peers)
+        );
         assert_eq!(less.eligibilities, whole.eligibilities[..50]);
         assert_eq!(whole.to_bytes_within(100), None);
     }

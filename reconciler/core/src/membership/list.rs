@@ -1,12 +1,15 @@
-//! Wraps foca (SWIM), which keeps the list of live members and gossips the packet loss of all links. Its messages travel in heartbeats.
+//! Wraps foca (SWIM), which keeps the list of live members and gossips the packet loss of all
+//! links. Its messages travel in heartbeats.
 //!
-//! The list never moves a VIP: foca declares a node down on the word of one accuser, so its verdict only shows in the status. foca is
-//! told which nodes a view excludes, so that both agree.
+//! The list never moves a VIP: foca declares a node down on the word of one accuser, so its verdict
+//! only shows in the status. foca is told which nodes a view excludes, so that both agree.
 //!
-//! foca does not find bad links: it asks a node through others if it gets no answer, and one answer ends each suspicion. So the nodes count
-//! losses themselves (`loss`), and foca takes the counts to all of them.
+//! foca does not find bad links: it asks a node through others if it gets no answer, and one answer
+//! ends each suspicion. So the nodes count losses themselves (`loss`), and foca takes the counts to
+//! all of them.
 //!
-//! foca's identities are `name@epoch.n`: name and epoch are the protocol's, n counts foca's own renewals.
+//! foca's identities are `name@epoch.n`: name and epoch are the protocol's, n counts foca's own
+//! renewals.
 
 use std::collections::BTreeMap;
 use std::num::{NonZeroU32, NonZeroUsize};
@@ -16,8 +19,8 @@ use std::time::Duration;
 use chacha20::ChaCha8Rng;
 use chacha20::rand_core::SeedableRng;
 use foca::{
-    AccumulatingRuntime, BroadcastHandler, Config, Foca, Invalidates, Member, OwnedNotification, PostcardCodec, State,
-    Timer,
+    AccumulatingRuntime, BroadcastHandler, Config, Foca, Invalidates, Member, OwnedNotification,
+    PostcardCodec, State, Timer,
 };
 use serde::{Deserialize, Serialize};
 
@@ -40,7 +43,8 @@ struct Id {
 impl foca::Identity for Id {
     type Addr = NodeName;
 
-    /// `None`, because the engine changes identities itself. So foca and the protocol agree on this node's identity.
+    /// `None`, because the engine changes identities itself. So foca and the protocol agree on this
+    /// node's identity.
     fn renew(&self) -> Option<Self> {
         None
     }
@@ -54,7 +58,8 @@ impl foca::Identity for Id {
     }
 }
 
-/// Receives the loss reports that foca spreads. foca owns this handler, so [`MemberList`] reads the reports from a shared inbox.
+/// Receives the loss reports that foca spreads. foca owns this handler, so [`MemberList`] reads the
+/// reports from a shared inbox.
 #[derive(Debug, Default)]
 struct Reports {
     /// The newest report of each node.
@@ -76,7 +81,11 @@ impl BroadcastHandler<Id> for Reports {
     type Key = ReportOf;
     type Error = postcard::Error;
 
-    fn receive_item(&mut self, data: &[u8], _: Option<&Id>) -> Result<Option<ReportOf>, postcard::Error> {
+    fn receive_item(
+        &mut self,
+        data: &[u8],
+        _: Option<&Id>,
+    ) -> Result<Option<ReportOf>, postcard::Error> {
         let report: LossReport = postcard::from_bytes(data)?;
         if self.versions.get(&report.node).is_some_and(|known| *known >= report.version) {
             return Ok(None);
@@ -115,7 +124,8 @@ impl std::fmt::Debug for MemberList {
     }
 }
 
-/// foca's times. Its messages wait for the next heartbeat, so a round trip takes up to two heartbeats.
+/// foca's times. Its messages wait for the next heartbeat, so a round trip takes up to two
+/// heartbeats.
 fn config(heartbeat: Duration) -> Config {
     let mut config = Config::new_lan(NonZeroU32::new(8).expect("eight is not zero"));
     config.probe_rtt = heartbeat * 5;
@@ -124,7 +134,8 @@ fn config(heartbeat: Duration) -> Config {
     // Long after a view has excluded the node. A node that returns has a later epoch in any case.
     config.remove_down_after = Some(Duration::from_secs(120));
     config.max_packet_size = NonZeroUsize::new(MESSAGE).expect("not zero");
-    // Probes carry foca's news, and heartbeats carry the rest. So at rest foca adds nothing but its probes.
+    // Probes carry foca's news, and heartbeats carry the rest. So at rest foca adds nothing but its
+    // probes.
     config.periodic_gossip = None;
     config
 }
@@ -137,7 +148,13 @@ impl MemberList {
         let handler = Reports::default();
         Self {
             inbox: handler.inbox.clone(),
-            foca: Foca::with_custom_broadcast(id, config(heartbeat), random, PostcardCodec, handler),
+            foca: Foca::with_custom_broadcast(
+                id,
+                config(heartbeat),
+                random,
+                PostcardCodec,
+                handler,
+            ),
             reports: BTreeMap::new(),
             heartbeat,
             spread_at: Instant::ZERO,
@@ -153,8 +170,9 @@ impl MemberList {
         self.call(now, |foca, runtime| foca.handle_data(message, runtime));
     }
 
-    /// Notes that this node hears a peer. foca asks a peer that the list lacks for the other members. A suspected peer
-    /// is alive again: it refutes a suspicion only once, and that message may have been lost.
+    /// Notes that this node hears a peer. foca asks a peer that the list lacks for the other
+    /// members. A suspected peer is alive again: it refutes a suspicion only once, and that message
+    /// may have been lost.
     pub fn meet(&mut self, now: Instant, name: &NodeName, epoch: u64) {
         let known = self.find(|member| member.id().name == *name && member.id().epoch >= epoch);
         match known {
@@ -188,8 +206,9 @@ impl MemberList {
 
     /// Marks an incarnation that a view excluded as down, whatever foca has concluded.
     pub fn exclude(&mut self, now: Instant, name: &NodeName, epoch: u64) {
-        let known = self
-            .find(|member| member.id().name == *name && member.id().epoch <= epoch && member.state() != State::Down);
+        let known = self.find(|member| {
+            member.id().name == *name && member.id().epoch <= epoch && member.state() != State::Down
+        });
         if let Some(known) = known {
             self.learn(now, Member::down(known.id().clone()));
         }
@@ -212,7 +231,8 @@ impl MemberList {
         }
     }
 
-    /// Handles the timers that are due. They wake nobody, because foca's messages wait for the next heartbeat in any case.
+    /// Handles the timers that are due. They wake nobody, because foca's messages wait for the next
+    /// heartbeat in any case.
     pub fn tick(&mut self, now: Instant) {
         while let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now) {
             let timer = entry.remove();
@@ -241,9 +261,14 @@ impl MemberList {
         self.find(|member| member.id().name == *name).map(|member| member.state())
     }
 
-    /// Calls foca, and turns its output into values. If foca has declared this node down, its foca identity is renewed, which costs
-    /// no epoch. A message or call that foca refuses changes nothing.
-    fn call(&mut self, now: Instant, call: impl FnOnce(&mut List, &mut Runtime) -> Result<(), foca::Error>) {
+    /// Calls foca, and turns its output into values. If foca has declared this node down, its foca
+    /// identity is renewed, which costs no epoch. A message or call that foca refuses changes
+    /// nothing.
+    fn call(
+        &mut self,
+        now: Instant,
+        call: impl FnOnce(&mut List, &mut Runtime) -> Result<(), foca::Error>,
+    ) {
         let _ = call(&mut self.foca, &mut self.runtime);
         let mut defunct = false;
         while let Some(notice) = self.runtime.to_notify() {
@@ -278,7 +303,8 @@ mod tests {
 
     const HEARTBEAT: Duration = Duration::from_millis(100);
 
-    /// Carries messages between lists until the given time, each within a heartbeat. `deaf` neither sends nor receives.
+    /// Carries messages between lists until the given time, each within a heartbeat. `deaf` neither
+    /// sends nor receives.
     fn carry(lists: &mut [(&str, MemberList)], from: Instant, until: Instant, deaf: &str) {
         let mut now = from;
         while now < until {
@@ -286,10 +312,16 @@ mod tests {
             let mut mail = Vec::new();
             for (who, list) in lists.iter_mut().filter(|(who, _)| *who != deaf) {
                 list.tick(now);
-                mail.extend(list.take_messages().into_iter().map(|(to, message)| (who.to_owned(), to, message)));
+                mail.extend(
+                    list.take_messages()
+                        .into_iter()
+                        .map(|(to, message)| (who.to_owned(), to, message)),
+                );
             }
             for (_, to, message) in mail {
-                if let Some((_, list)) = lists.iter_mut().find(|(who, _)| *who == to.as_str() && *who != deaf) {
+                if let Some((_, list)) =
+                    lists.iter_mut().find(|(who, _)| *who == to.as_str() && *who != deaf)
+                {
                     list.hear(now, &message);
                 }
             }
@@ -297,7 +329,10 @@ mod tests {
     }
 
     fn three() -> Vec<(&'static str, MemberList)> {
-        ["a", "b", "c"].map(|who| (who, MemberList::new(&name(who), 1, HEARTBEAT))).into_iter().collect()
+        ["a", "b", "c"]
+            .map(|who| (who, MemberList::new(&name(who), 1, HEARTBEAT)))
+            .into_iter()
+            .collect()
     }
 
     #[test]
@@ -334,7 +369,8 @@ mod tests {
         assert_eq!(lists[0].1.state(&name("b")), Some(State::Alive));
     }
 
-    /// A node refutes a suspicion only once. After that message was lost, the node stayed suspected for good.
+    /// A node refutes a suspicion only once. After that message was lost, the node stayed suspected
+    /// for good.
     #[test]
     fn heard_node_is_no_longer_suspected() {
         let mut lists = three();
@@ -372,7 +408,8 @@ mod tests {
     #[test]
     fn earlier_build_goes_on_beside_reports() {
         let id = Id { name: name("b"), epoch: 1, renewals: 0 };
-        let mut earlier = Foca::new(id, config(HEARTBEAT), ChaCha8Rng::from_seed([1; 32]), PostcardCodec);
+        let mut earlier =
+            Foca::new(id, config(HEARTBEAT), ChaCha8Rng::from_seed([1; 32]), PostcardCodec);
         let mut runtime = AccumulatingRuntime::new();
         let mut list = MemberList::new(&name("a"), 1, HEARTBEAT);
         let mut now = Instant::ZERO;
@@ -382,7 +419,9 @@ mod tests {
             let losses = [(name("b"), Loss { lost: 7, sent: 50, spans: 4, usual: 9 })].into();
             list.spread(now, &LossReport::new(name("a"), (1, number), false, &losses));
             list.tick(now);
-            assert!(earlier.handle_data(&LossCounts::default().number(None), &mut runtime).is_err());
+            assert!(
+                earlier.handle_data(&LossCounts::default().number(None), &mut runtime).is_err()
+            );
             for (_, message) in list.take_messages() {
                 // It refuses the reports, and answers the rest of the message.
                 let _ = earlier.handle_data(&message, &mut runtime);

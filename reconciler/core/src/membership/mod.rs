@@ -1,4 +1,5 @@
-//! Decides which nodes form the cluster, and whether this node may serve VIPs. [`protocol`] has the rules and defines the terms.
+//! Decides which nodes form the cluster, and whether this node may serve VIPs. [`protocol`] has the
+//! rules and defines the terms.
 
 pub mod heartbeat;
 pub mod list;

@@ -1,4 +1,5 @@
-//! Stores what this node knows about one peer: when it last heard the peer, and what the peer reported.
+//! Stores what this node knows about one peer: when it last heard the peer, and what the peer
+//! reported.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,8 +26,9 @@ pub(super) struct Peer {
     pub contact: Contact,
     /// The peer sent a goodbye in this epoch.
     pub goodbye: bool,
-    /// The epoch of an earlier incarnation that this node acknowledged and that has not said goodbye, and the end of its last possible
-    /// lease. It may still run: a clone of its machine has the same name and a later epoch.
+    /// The epoch of an earlier incarnation that this node acknowledged and that has not said
+    /// goodbye, and the end of its last possible lease. It may still run: a clone of its machine
+    /// has the same name and a later epoch.
     pub replaced: Option<(u64, Instant)>,
     /// When the peer's acknowledgement of this node expires.
     pub ack_until: Option<Instant>,
@@ -36,8 +38,9 @@ pub(super) struct Peer {
     pub echo_until: Option<Instant>,
     /// The peer has reported an empty disk since this node started.
     pub was_empty: bool,
-    /// The peer's last heartbeat, without most bodies. Two are kept: the voters on the peer's disk, which only some heartbeats contain,
-    /// and a higher view that the peer will accept once others have.
+    /// The peer's last heartbeat, without most bodies. Two are kept: the voters on the peer's disk,
+    /// which only some heartbeats contain, and a higher view that the peer will accept once others
+    /// have.
     pub reported: Heartbeat,
     /// The peer's facts for the status.
     pub record: Option<Arc<NodeRecord>>,
@@ -49,7 +52,8 @@ pub(super) struct Peer {
     pub round_trips: RoundTrips,
     /// When the peer last reported that it has a lease or serves without a quorum.
     pub serving_at: Instant,
-    /// An epoch and a deadline. The peer has only paused, so its later incarnations count as steady until the deadline.
+    /// An epoch and a deadline. The peer has only paused, so its later incarnations count as steady
+    /// until the deadline.
     pub trusted: Option<(u64, Instant)>,
     /// This node ignores the peer's multicast until this time.
     pub unicast_until: Instant,
@@ -62,7 +66,8 @@ pub(super) struct Peer {
 pub(super) struct Contact {
     /// When the last datagram arrived, not counting duplicates.
     pub heard_at: Option<Instant>,
-    /// Until this time, this node's acknowledgements may still extend the peer's lease. The peer does not count as silent earlier.
+    /// Until this time, this node's acknowledgements may still extend the peer's lease. The peer
+    /// does not count as silent earlier.
     pub counts_until: Instant,
     /// The lease duration behind `counts_until`, as the peer reported it.
     pub lease: Duration,
@@ -72,7 +77,8 @@ pub(super) struct Contact {
     pub steady_since: Option<Instant>,
     /// When the peer became silent; `None` while this node hears it.
     pub silent_since: Option<Instant>,
-    /// This node stalled after it last heard the peer, and has already granted it extra time to answer.
+    /// This node stalled after it last heard the peer, and has already granted it extra time to
+    /// answer.
     pub spared: bool,
 }
 
@@ -102,11 +108,15 @@ impl Owed {
 }
 
 /// The flags that describe a datagram, and not its sender.
-const OF_DATAGRAM: Flags = Flags::ANSWER_ME.union(Flags::BEAT).union(Flags::WANT_RECORD).union(Flags::MULTICAST);
+const OF_DATAGRAM: Flags =
+    Flags::ANSWER_ME.union(Flags::BEAT).union(Flags::WANT_RECORD).union(Flags::MULTICAST);
 
 /// Whether two reports on a peer differ at most in how far the counter has advanced.
 fn has_same_findings(old: &PeerReport, new: &PeerReport) -> bool {
-    old.name == new.name && old.epoch == new.epoch && (old.counter > 0) == (new.counter > 0) && old.says == new.says
+    old.name == new.name
+        && old.epoch == new.epoch
+        && (old.counter > 0) == (new.counter > 0)
+        && old.says == new.says
 }
 
 impl Peer {
@@ -145,7 +155,8 @@ impl Peer {
             *self = Self {
                 epoch,
                 contact: Contact { steady_since: Some(now), ..Contact::default() },
-                // A node that restarts accepts no view while this ack counts. Without the ack, its restart could end this node's lease.
+                // A node that restarts accepts no view while this ack counts. Without the ack, its
+                // restart could end this node's lease.
                 ack_until: self.ack_until,
                 acked_at: self.acked_at,
                 replaced: self.replaced,
@@ -186,7 +197,17 @@ impl Peer {
         let next_view = heartbeat.views.iter().find(|view| Some(view.id()) > heartbeat.accepted);
         let mut peers = heartbeat.peers.clone();
         peers.sort_by(|a, b| a.name.cmp(&b.name));
-        let Heartbeat { flags, longest, disk, accepted, before, clean, eligibility, record_version, .. } = *heartbeat;
+        let Heartbeat {
+            flags,
+            longest,
+            disk,
+            accepted,
+            before,
+            clean,
+            eligibility,
+            record_version,
+            ..
+        } = *heartbeat;
         self.reported = Heartbeat {
             loaded: heartbeat.loaded.clone(),
             peers,
@@ -217,8 +238,8 @@ impl Peer {
         self.reported.flags.contains(Flags::LEASED) && !self.reported.flags.contains(Flags::GOODBYE)
     }
 
-    /// Notes how long this node's answer to the last datagram may count. An earlier answer may count longer, if the
-    /// peer's lease was longer then.
+    /// Notes how long this node's answer to the last datagram may count. An earlier answer may
+    /// count longer, if the peer's lease was longer then.
     pub fn count_on(&mut self, until: Instant, lease: Duration) {
         if until >= self.contact.counts_until {
             self.contact.counts_until = until;
@@ -229,7 +250,10 @@ impl Peer {
     /// Is the peer's current record still missing here?
     pub fn lacks_record(&self) -> bool {
         self.contact.heard_at.is_some()
-            && self.record.as_ref().is_none_or(|record| record.version != self.reported.record_version)
+            && self
+                .record
+                .as_ref()
+                .is_none_or(|record| record.version != self.reported.record_version)
     }
 
     /// The peer's last report on the node `name`.
@@ -238,20 +262,24 @@ impl Peer {
         peers.binary_search_by(|report| report.name.cmp(name)).ok().map(|at| &peers[at])
     }
 
-    /// Whether the peer reports that this incarnation is gone: silent, left, or replaced by a later one.
+    /// Whether the peer reports that this incarnation is gone: silent, left, or replaced by a later
+    /// one.
     pub fn says_gone(&self, name: &NodeName, epoch: u64) -> bool {
-        self.report_of(name)
-            .is_some_and(|report| report.epoch > epoch || (report.epoch == epoch && report.says.contains(Says::GONE)))
+        self.report_of(name).is_some_and(|report| {
+            report.epoch > epoch || (report.epoch == epoch && report.says.contains(Says::GONE))
+        })
     }
 
     /// Whether the peer reports that it hears this incarnation.
     pub fn says_heard(&self, name: &NodeName, epoch: u64) -> bool {
-        self.report_of(name)
-            .is_some_and(|report| report.epoch == epoch && report.counter > 0 && !report.says.contains(Says::GONE))
+        self.report_of(name).is_some_and(|report| {
+            report.epoch == epoch && report.counter > 0 && !report.says.contains(Says::GONE)
+        })
     }
 
     /// Whether the peer's report on this incarnation has all of `flags`.
     pub fn says(&self, name: &NodeName, epoch: u64, flags: Says) -> bool {
-        self.report_of(name).is_some_and(|report| report.epoch == epoch && report.says.contains(flags))
+        self.report_of(name)
+            .is_some_and(|report| report.epoch == epoch && report.says.contains(flags))
     }
 }

@@ -1,4 +1,5 @@
-//! Defines a node's record: facts that change slowly and travel in heartbeats. Peers need them for the status, never for safety.
+//! Defines a node's record: facts that change slowly and travel in heartbeats. Peers need them for
+//! the status, never for safety.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -30,21 +31,23 @@ pub struct NodeRecord {
     pub attempted: String,
     /// The node's problems, the most important first.
     pub notes: Vec<Note>,
-    /// The MAC addresses of the node's interfaces, which distinguish its frames from those of foreign hosts.
+    /// The MAC addresses of the node's interfaces, which distinguish its frames from those of
+    /// foreign hosts.
     pub macs: Vec<[u8; 6]>,
     /// Whether the node can push the status branch.
     pub can_push: bool,
-    /// The commit whose rewritten history an operator accepted on this node, for peers that wait for the same decision.
-    /// Usually empty.
+    /// The commit whose rewritten history an operator accepted on this node, for peers that wait
+    /// for the same decision. Usually empty.
     pub accepted_history: String,
     /// The view in which the node has started all VIPs that it owns, except `exceptions`.
     pub started: Option<ViewId>,
     /// VIPs that the node owns in the view `started` but does not serve, each with the reason.
     pub exceptions: BTreeMap<Vip, String>,
-    /// Faults that the node found with VIPs on the segment, such as a reply from the wrong host. Each text continues a
-    /// sentence that begins with this node's name.
+    /// Faults that the node found with VIPs on the segment, such as a reply from the wrong host.
+    /// Each text continues a sentence that begins with this node's name.
     pub contradicted: BTreeMap<Vip, String>,
-    /// The checks that the node's configuration defines. `None` at level 1, and if they do not fit in a datagram.
+    /// The checks that the node's configuration defines. `None` at level 1, and if they do not fit
+    /// in a datagram.
     pub defined_checks: Option<BTreeSet<CheckName>>,
     /// The node's failover time. `None` at level 1.
     pub failover: Option<FailoverTime>,
@@ -78,10 +81,14 @@ pub struct FailoverTime {
 impl FailoverTime {
     /// A time with its reason.
     pub fn new(time: Duration, reason: impl Display) -> Self {
-        Self { millis: u32::try_from(time.as_millis()).unwrap_or(u32::MAX), reason: reason.to_string() }
+        Self {
+            millis: u32::try_from(time.as_millis()).unwrap_or(u32::MAX),
+            reason: reason.to_string(),
+        }
     }
 
-    /// Whether the time exceeds the default without multicast. Shorter times change too often for a status commit each time.
+    /// Whether the time exceeds the default without multicast. Shorter times change too often for a
+    /// status commit each time.
     pub fn is_long(&self) -> bool {
         Duration::from_millis(self.millis.into()) > Timing::default().silence
     }
@@ -103,7 +110,8 @@ macro_rules! numbered {
                 bytes_of(&BTreeMap::<u16, Vec<u8>>::from([$(($number, bytes_of($field))),*]))
             }
 
-            /// Decodes the output of `to_bytes`. Unknown numbers are skipped, and a missing field has its default.
+            /// Decodes the output of `to_bytes`. Unknown numbers are skipped, and a missing field
+            /// has its default.
             pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
                 let mut record = Self::default();
                 for (number, bytes) in postcard::from_bytes::<BTreeMap<u16, &[u8]>>(bytes).ok()? {
@@ -147,8 +155,16 @@ mod tests {
 
     #[test]
     fn unknown_numbers_are_skipped() {
-        let notes = vec![Note::new(Reason::Drained, "a"), Note::new(Reason::Unknown("Eclipsed".to_owned()), "b")];
-        let record = NodeRecord { version: 7, notes, defined_checks: Some(BTreeSet::new()), ..NodeRecord::default() };
+        let notes = vec![
+            Note::new(Reason::Drained, "a"),
+            Note::new(Reason::Unknown("Eclipsed".to_owned()), "b"),
+        ];
+        let record = NodeRecord {
+            version: 7,
+            notes,
+            defined_checks: Some(BTreeSet::new()),
+            ..NodeRecord::default()
+        };
         let mut fields: BTreeMap<u16, Vec<u8>> = postcard::from_bytes(&record.to_bytes()).unwrap();
         fields.insert(999, vec![0xff; 3]);
         fields.remove(&2);

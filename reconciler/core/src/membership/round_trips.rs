@@ -1,6 +1,7 @@
 //! Measures the round-trip time to one peer, so that the lease can allow for it.
 //!
-//! Only the reply to a request is a sample, because the peer sends other datagrams on its own schedule.
+//! Only the reply to a request is a sample, because the peer sends other datagrams on its own
+//! schedule.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use crate::time::Instant;
 
 /// A shorter round trip fits every lease.
 pub(super) const NEAR: Duration = Duration::from_millis(10);
-/// Interval between two samples of a peer that is far away. It is also the longest wait for an answer.
+/// Interval between two samples of a peer that is far away. It is also the longest wait for an
+/// answer.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The last round trips to a peer.
@@ -57,14 +59,15 @@ impl RoundTrips {
         }
     }
 
-    /// Whether to send an extra request, because the round trip may be longer than `near`. `multicast` is the interval of the peer's
-    /// multicast heartbeats, if they arrive.
+    /// Whether to send an extra request, because the round trip may be longer than `near`.
+    /// `multicast` is the interval of the peer's multicast heartbeats, if they arrive.
     pub fn wants_sample(&self, now: Instant, multicast: Option<Duration>, near: Duration) -> bool {
         let is_late = match self.echo_delay {
             Some(delay) => multicast.is_some_and(|interval| delay > interval + NEAR),
             None => self.echoed_counter > 0,
         };
-        let is_due = now >= self.asked_at + INTERVAL || (self.typical() <= near && self.request.is_none());
+        let is_due =
+            now >= self.asked_at + INTERVAL || (self.typical() <= near && self.request.is_none());
         (is_late || self.samples[0] > near) && is_due
     }
 }

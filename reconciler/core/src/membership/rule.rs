@@ -1,4 +1,5 @@
-//! Names the protocol's safety rules. Tests switch them off one at a time, to prove that the simulator notices. A real node keeps all.
+//! Names the protocol's safety rules. Tests switch them off one at a time, to prove that the
+//! simulator notices. A real node keeps all.
 //!
 //! L is the lease duration, and D is the time after which a peer counts as silent (see `timing`).
 
@@ -13,7 +14,8 @@ pub enum Rule {
     LeasesAreTold,
     /// A lease that has lapsed is never renewed.
     LapseIsFinal,
-    /// A start before the view is settled needs a majority that came directly from the previous view.
+    /// A start before the view is settled needs a majority that came directly from the previous
+    /// view.
     StraightAfter,
     /// A node sends a goodbye only when it holds nothing.
     GoodbyeHoldsNothing,
@@ -23,7 +25,8 @@ pub enum Rule {
     ToldOnceOnDisk,
     /// A node with an empty disk votes only once it knows that its lost disk had no later voters.
     EmptyDiskHasNoVote,
-    /// No older majority is revived while the voters that the status branch names may run out of reach.
+    /// No older majority is revived while the voters that the status branch names may run out of
+    /// reach.
     RecordedVotersGoOn,
     /// An acknowledgement counts for no longer than the longest lease on its sender's disk.
     LeasesAreOnDisk,

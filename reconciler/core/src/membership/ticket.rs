@@ -1,8 +1,9 @@
-//! Tracks the ticket of a two-node cluster: a commit on the git server that says which node has won the tie. This file decides when to
-//! contact the server, and `protocol::tie` decides which ticket to write.
+//! Tracks the ticket of a two-node cluster: a commit on the git server that says which node has won
+//! the tie. This file decides when to contact the server, and `protocol::tie` decides which ticket
+//! to write.
 //!
-//! A write names the commit that it replaces, and the server refuses it if the branch has another one. Writes and answers may be
-//! late or lost, and a read may show any earlier ticket.
+//! A write names the commit that it replaces, and the server refuses it if the branch has another
+//! one. Writes and answers may be late or lost, and a read may show any earlier ticket.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -59,7 +60,8 @@ impl Ticket {
 impl fmt::Display for Ticket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { serial, writer, purpose, voters, .. } = self;
-        let peer = voters.current.iter().find(|name| *name != writer).map_or("its peer", NodeName::as_str);
+        let peer =
+            voters.current.iter().find(|name| *name != writer).map_or("its peer", NodeName::as_str);
         write!(f, "ticket {serial}: ")?;
         match purpose {
             Purpose::PeerIsSilent => write!(f, "held by {writer}, as {peer} is silent"),
@@ -76,7 +78,8 @@ impl fmt::Display for Ticket {
 pub enum Request {
     /// Read the branch.
     Read,
-    /// Push this ticket if the branch has that commit, or is missing for `None`. Otherwise read the branch.
+    /// Push this ticket if the branch has that commit, or is missing for `None`. Otherwise read the
+    /// branch.
     Write(Ticket, Option<CommitHash>),
 }
 
@@ -112,7 +115,8 @@ pub enum Found {
 /// An input about the ticket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum News {
-    /// The branch after a request, or the reason why the request failed. A write that failed may still take effect.
+    /// The branch after a request, or the reason why the request failed. A write that failed may
+    /// still take effect.
     Answer(Request, Result<Found, String>),
     /// The highest serial number that an earlier run of the daemon saved.
     Seen(u64),
@@ -140,7 +144,8 @@ impl fmt::Display for News {
 pub struct TicketTimes {
     /// Interval between reads.
     pub look: Duration,
-    /// Interval between reads of a pair at rest. Its nodes learn of new tickets from each other's heartbeats.
+    /// Interval between reads of a pair at rest. Its nodes learn of new tickets from each other's
+    /// heartbeats.
     pub rest: Duration,
     /// The first delay before a request is retried. It doubles up to `look`.
     pub pause: Duration,
@@ -215,7 +220,8 @@ pub(super) struct Branch {
     pause: Duration,
     /// No answer has shown the branch since a claim left.
     pub may_have_claim: bool,
-    /// When the last claim left. The model check has one interval between reads, so this is no part of its states.
+    /// When the last claim left. The model check has one interval between reads, so this is no part
+    /// of its states.
     #[serde(skip)]
     claimed_at: Option<Instant>,
     /// When the next trial push is due.
@@ -246,7 +252,9 @@ impl Branch {
 
     /// Whether a request takes far longer than usual.
     pub fn is_overdue(&self, now: Instant) -> bool {
-        self.waits_since.zip(self.push).is_some_and(|(since, push)| now >= since + TicketTimes::overdue(push))
+        self.waits_since
+            .zip(self.push)
+            .is_some_and(|(since, push)| now >= since + TicketTimes::overdue(push))
     }
 
     /// The ticket has moved to another branch, which is missing as far as this node knows.
@@ -275,7 +283,8 @@ impl Branch {
         self.pause = Duration::ZERO;
     }
 
-    /// Handles the server's reply to `request`. `is_awaited` says that this node waits for the ticket to change.
+    /// Handles the server's reply to `request`. `is_awaited` says that this node waits for the
+    /// ticket to change.
     pub fn answered(
         &mut self,
         now: Instant,
@@ -284,9 +293,12 @@ impl Branch {
         times: &TicketTimes,
         is_awaited: bool,
     ) {
-        // A claim does not wait for the previous request, so this reply may belong to an earlier one.
-        let since = if self.last.as_ref() == Some(&request) { self.waits_since.take() } else { None };
-        let is_taken = matches!(&found, Ok(Found::Ticket(_, ticket)) if Some(ticket) == request.ticket());
+        // A claim does not wait for the previous request, so this reply may belong to an earlier
+        // one.
+        let since =
+            if self.last.as_ref() == Some(&request) { self.waits_since.take() } else { None };
+        let is_taken =
+            matches!(&found, Ok(Found::Ticket(_, ticket)) if Some(ticket) == request.ticket());
         let is_answered = found.is_ok();
         match found {
             Ok(found) => self.see(found),
@@ -299,12 +311,15 @@ impl Branch {
         if is_taken {
             self.refused = None;
             // A claim may have waited for a broken network.
-            if request.ticket().is_some_and(|ticket| ticket.holder().is_none()) || self.push.is_none() {
+            if request.ticket().is_some_and(|ticket| ticket.holder().is_none())
+                || self.push.is_none()
+            {
                 self.measure(now.since(since));
                 self.trial_at = now + times.trial;
             }
         }
-        let lacks_ticket = self.failure().is_some() || self.behind.is_some() || self.current().is_none();
+        let lacks_ticket =
+            self.failure().is_some() || self.behind.is_some() || self.current().is_none();
         if lacks_ticket || (is_awaited && !is_taken) {
             self.pause = (self.pause * 2).clamp(times.pause, times.look);
             self.next_at = now + self.pause;
@@ -328,7 +343,8 @@ impl Branch {
         };
     }
 
-    /// Records the duration of a push. Small changes are ignored, because each new figure is a commit on the status branch.
+    /// Records the duration of a push. Small changes are ignored, because each new figure is a
+    /// commit on the status branch.
     fn measure(&mut self, took: Duration) {
         if self.push.is_none_or(|push| took > push + push / 8 || took < push * 2 / 3) {
             self.push = Some(took);
@@ -337,7 +353,9 @@ impl Branch {
 
     /// When `wanted` is due. A new ticket is due at once, and a new claim waits for no answer.
     pub fn due(&self, wanted: &Request, times: &TicketTimes) -> Instant {
-        let new = wanted.ticket().filter(|ticket| self.last.as_ref().and_then(Request::ticket) != Some(*ticket));
+        let new = wanted
+            .ticket()
+            .filter(|ticket| self.last.as_ref().and_then(Request::ticket) != Some(*ticket));
         match (new, self.waits_since) {
             (Some(ticket), _) if ticket.holder().is_some() => Instant::ZERO,
             (_, Some(since)) => since + times.limit,
@@ -346,14 +364,19 @@ impl Branch {
         }
     }
 
-    /// When a node that neither wants nor holds the ticket reads it next. The node waits longer only if the last answer showed a free
-    /// ticket, and no claim of its own may still arrive at the server.
+    /// When a node that neither wants nor holds the ticket reads it next. The node waits longer
+    /// only if the last answer showed a free ticket, and no claim of its own may still arrive at
+    /// the server.
     pub fn read_due_at_rest(&self, times: &TicketTimes) -> Instant {
         let due = self.due(&Request::Read, times);
         let is_free = self.current().is_some_and(|(_, ticket)| ticket.holder().is_none());
         let is_routine = self.waits_since.is_none() && self.pause.is_zero() && due != Instant::ZERO;
         let has_claimed_lately = self.claimed_at.is_some_and(|at| due < at + times.rest);
-        if is_free && is_routine && !has_claimed_lately { due + times.rest.saturating_sub(times.look) } else { due }
+        if is_free && is_routine && !has_claimed_lately {
+            due + times.rest.saturating_sub(times.look)
+        } else {
+            due
+        }
     }
 
     /// Records that this request leaves now.

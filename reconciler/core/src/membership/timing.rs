@@ -1,8 +1,8 @@
-//! Derives all durations of the protocol from `spec.failover` of the Cluster. The two main ones are the lease duration (L) and the
-//! time after which a peer counts as silent (D).
+//! Derives all durations of the protocol from `spec.failover` of the Cluster. The two main ones are
+//! the lease duration (L) and the time after which a peer counts as silent (D).
 //!
-//! Safety rests on one relation: D > 1.0101 L. L runs from the holder's *send*, D from the peer's *receipt*, which is
-//! never earlier. The margin allows for clock rates that differ by 1 %.
+//! Safety rests on one relation: D > 1.0101 L. L runs from the holder's *send*, D from the peer's
+//! *receipt*, which is never earlier. The margin allows for clock rates that differ by 1 %.
 //!
 //! docs/internals/protocol.md compares what these times cost and gain.
 
@@ -17,7 +17,8 @@ use crate::manifest::desired::{Failover, Profile};
 pub struct Timing {
     /// Interval between the heartbeats of a pair.
     pub heartbeat: Duration,
-    /// L: how long an acknowledgement is valid, counted from the send of the datagram that it acknowledges.
+    /// L: how long an acknowledgement is valid, counted from the send of the datagram that it
+    /// acknowledges.
     pub lease: Duration,
     /// D: time without a datagram after which a peer is silent.
     pub silence: Duration,
@@ -33,9 +34,11 @@ pub struct Timing {
     pub join: Duration,
     /// Maximum time that a change without urgency waits for the accepted view to settle.
     pub settle: Duration,
-    /// Additional delay for each rank, so that one node proposes and the others see its proposal in time.
+    /// Additional delay for each rank, so that one node proposes and the others see its proposal in
+    /// time.
     pub rank_step: Duration,
-    /// How long a peer's higher view may stay unacceptable before this node proposes an even higher one.
+    /// How long a peer's higher view may stay unacceptable before this node proposes an even higher
+    /// one.
     pub blocked: Duration,
     /// Additional delay for each rank, on top of `blocked`.
     pub blocked_rank: Duration,
@@ -58,8 +61,9 @@ impl Timing {
             silence,
             late: percent(105),
             risk: percent(105),
-            // After a change to a longer heartbeat, the acknowledgements of peers count only for the short lease on
-            // their disks until they have written the longer one. Frequent requests keep the lease alive until then.
+            // After a change to a longer heartbeat, the acknowledgements of peers count only for
+            // the short lease on their disks until they have written the longer one. Frequent
+            // requests keep the lease alive until then.
             retry: retry.clamp(Duration::from_millis(1), Duration::from_millis(20)),
             stall: percent(20),
             join: percent(2000),
@@ -71,15 +75,16 @@ impl Timing {
         }
     }
 
-    /// The times while multicast connects all nodes, for any profile. `late` then follows the interval of the multicast.
+    /// The times while multicast connects all nodes, for any profile. `late` then follows the
+    /// interval of the multicast.
     #[must_use]
     pub fn close(&self) -> Self {
         let percent = |n: u32| self.heartbeat * n / 100;
         Self { lease: percent(107), silence: percent(110), risk: percent(80), ..*self }
     }
 
-    /// Remaining validity of an acknowledgement when this node asks for a new one. It expires L after the send, and the
-    /// node asks `risk` after the send.
+    /// Remaining validity of an acknowledgement when this node asks for a new one. It expires L
+    /// after the send, and the node asks `risk` after the send.
     pub fn slack(&self) -> Duration {
         self.lease - self.risk
     }
@@ -99,10 +104,14 @@ mod tests {
     fn silence_outlasts_lease_despite_clock_drift() {
         for profile in [Profile::Default, Profile::Fast] {
             for millis in [20, 50, 100, 1000, 10_000] {
-                let timing = Timing::new(Failover::declared(Duration::from_millis(millis), profile));
+                let timing =
+                    Timing::new(Failover::declared(Duration::from_millis(millis), profile));
                 assert!(timing.late < timing.lease, "{timing:?}");
                 for timing in [timing, timing.close()] {
-                    assert!(timing.silence.as_micros() * 10_000 > timing.lease.as_micros() * 10_101, "{timing:?}");
+                    assert!(
+                        timing.silence.as_micros() * 10_000 > timing.lease.as_micros() * 10_101,
+                        "{timing:?}"
+                    );
                     assert!(timing.risk < timing.lease, "{timing:?}");
                 }
             }

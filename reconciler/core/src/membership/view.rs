@@ -1,4 +1,5 @@
-//! Defines views. A view is what the nodes agree on: the members, the desired state that they run, and the voters that define a quorum.
+//! Defines views. A view is what the nodes agree on: the members, the desired state that they run,
+//! and the voters that define a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,10 +10,12 @@ use serde::{Deserialize, Serialize};
 use crate::digest::Digest;
 use crate::name::NodeName;
 
-/// The voters, as in Raft's joint consensus: an even configuration has one set of them, an odd one the old and the new set.
+/// The voters, as in Raft's joint consensus: an even configuration has one set of them, an odd one
+/// the old and the new set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configuration {
-    /// Grows by one when a change begins (two sets), and by one when it completes (the new set alone).
+    /// Grows by one when a change begins (two sets), and by one when it completes (the new set
+    /// alone).
     pub number: u64,
     /// The voters; in odd configurations the old ones.
     pub current: Arc<BTreeSet<NodeName>>,
@@ -26,11 +29,13 @@ impl Configuration {
         Self { number: 0, current: Arc::new(names), next: None }
     }
 
-    /// The voters of a cluster that forms at `epoch`, in milliseconds since 1970. `highest` is the highest known configuration number.
+    /// The voters of a cluster that forms at `epoch`, in milliseconds since 1970. `highest` is the
+    /// highest known configuration number.
     ///
-    /// Nodes that lost their disks may form a new cluster while a node of the old cluster still runs. The old voters must never count
-    /// as the later ones. So the number contains the time: voters change far less often than once a second. It is also well above
-    /// `highest`, so that old voters that return and change do not reach the same number.
+    /// Nodes that lost their disks may form a new cluster while a node of the old cluster still
+    /// runs. The old voters must never count as the later ones. So the number contains the time:
+    /// voters change far less often than once a second. It is also well above `highest`, so that
+    /// old voters that return and change do not reach the same number.
     pub fn formed(names: BTreeSet<NodeName>, epoch: u64, highest: Option<u64>) -> Self {
         let above = highest.map_or(0, |number| (number / 2).saturating_add(100).saturating_mul(2));
         Self { number: Self::number_at(epoch).max(above), ..Self::first(names) }
@@ -43,7 +48,11 @@ impl Configuration {
 
     /// The odd configuration that begins the change to `names`.
     pub fn towards(&self, names: BTreeSet<NodeName>) -> Self {
-        Self { number: self.number.saturating_add(1), current: self.current.clone(), next: Some(Arc::new(names)) }
+        Self {
+            number: self.number.saturating_add(1),
+            current: self.current.clone(),
+            next: Some(Arc::new(names)),
+        }
     }
 
     /// The even configuration that completes the change; `None` if no change is under way.
@@ -77,14 +86,18 @@ impl Configuration {
         self.sets().all(|set| is_majority(set, &mut holds))
     }
 
-    /// Whether no set is empty, and exactly the odd configurations have two sets. A configuration from the network may violate this.
+    /// Whether no set is empty, and exactly the odd configurations have two sets. A configuration
+    /// from the network may violate this.
     pub fn is_sound(&self) -> bool {
         self.next.is_some() == (self.number % 2 == 1) && self.sets().all(|set| !set.is_empty())
     }
 }
 
 /// Does more than half of the set satisfy `holds`?
-pub(super) fn is_majority(set: &BTreeSet<NodeName>, mut holds: impl FnMut(&NodeName) -> bool) -> bool {
+pub(super) fn is_majority(
+    set: &BTreeSet<NodeName>,
+    mut holds: impl FnMut(&NodeName) -> bool,
+) -> bool {
     set.iter().filter(|name| holds(name)).nth(set.len() / 2).is_some()
 }
 
@@ -196,7 +209,9 @@ impl<'de> Deserialize<'de> for View {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let body = ViewBody::deserialize(deserializer)?;
         if !body.configuration.is_sound() {
-            return Err(serde::de::Error::custom("the voters do not fit the number of their configuration"));
+            return Err(serde::de::Error::custom(
+                "the voters do not fit the number of their configuration",
+            ));
         }
         Ok(Self::new(body))
     }
@@ -232,7 +247,10 @@ mod tests {
             number,
             configuration: Configuration::first(names("a b")),
             generation: Digest::of(b"g"),
-            members: names("a b").into_iter().map(|n| (n, Member { epoch: 1, eligibility: Digest::of(b"") })).collect(),
+            members: names("a b")
+                .into_iter()
+                .map(|n| (n, Member { epoch: 1, eligibility: Digest::of(b"") }))
+                .collect(),
         };
         assert_eq!(View::new(body(1)).id(), View::new(body(1)).id());
         assert!(View::new(body(2)).id() > View::new(body(1)).id());

@@ -1,4 +1,5 @@
-//! Determines whether a node is eligible for a VIP, the reason if it is not, and the interface that would carry the VIP.
+//! Determines whether a node is eligible for a VIP, the reason if it is not, and the interface that
+//! would carry the VIP.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -18,14 +19,16 @@ pub enum Eligibility {
     Eligible,
     /// The node owns the VIP only while no other node is fully eligible.
     Spare,
-    /// The named check fails on the node. It owns the VIP only while the pool's checks pass nowhere (`ifAllFail: takeOver`).
+    /// The named check fails on the node. It owns the VIP only while the pool's checks pass nowhere
+    /// (`ifAllFail: takeOver`).
     LastResort(CheckName),
     /// The node cannot own the VIP.
     No(Reason),
 }
 
 impl Eligibility {
-    /// Whether the node can have the VIP, at least as a spare, and all checks of the pool pass there.
+    /// Whether the node can have the VIP, at least as a spare, and all checks of the pool pass
+    /// there.
     pub const fn is_able(&self) -> bool {
         matches!(self, Self::Eligible | Self::Spare)
     }
@@ -79,21 +82,30 @@ impl fmt::Display for Reason {
         match self {
             Self::NotDeclared => f.write_str("not declared"),
             Self::Witness => f.write_str("weight 0: a witness owns nothing"),
-            Self::NotSelected { key, wanted, has: None } => write!(f, "not selected: label {key}={wanted} wanted"),
+            Self::NotSelected { key, wanted, has: None } => {
+                write!(f, "not selected: label {key}={wanted} wanted")
+            }
             Self::NotSelected { key, wanted, has: Some(has) } => {
                 write!(f, "not selected: label {key}={wanted} wanted, it has {key}={has}")
             }
             Self::Cordoned => f.write_str("cordoned"),
             Self::NotMember => f.write_str("not a member of the view"),
-            Self::EligibleForNothing => {
-                f.write_str("eligible for nothing: it drains, has just joined, or has no usable interface")
-            }
+            Self::EligibleForNothing => f.write_str(
+                "eligible for nothing: it drains, has just joined, or has no usable interface",
+            ),
             Self::CheckFails(check) => write!(f, "check {check} fails"),
             Self::Refused(vip) => {
-                write!(f, "the node cannot have {vip}: its kernel refuses it, or another host uses it")
+                write!(
+                    f,
+                    "the node cannot have {vip}: its kernel refuses it, or another host uses it"
+                )
             }
-            Self::NotAllowed(vip) => write!(f, "{vip} is outside allow.prefixes of the node configuration"),
-            Self::LeftOut => f.write_str("takes nothing of the pool, as it cannot have many of its VIPs"),
+            Self::NotAllowed(vip) => {
+                write!(f, "{vip} is outside allow.prefixes of the node configuration")
+            }
+            Self::LeftOut => {
+                f.write_str("takes nothing of the pool, as it cannot have many of its VIPs")
+            }
             Self::NoInterface(wanted) => {
                 let wanted: Vec<&str> = wanted.iter().map(InterfaceName::as_str).collect();
                 write!(
@@ -109,7 +121,9 @@ impl fmt::Display for Reason {
                     "{interface} has no {family} subnet, so it cannot carry {vip}: add an address that is not link-local, or declare it as `uplink`"
                 )
             }
-            Self::NoSubnet(vip) => write!(f, "no usable interface has a subnet that contains {vip}"),
+            Self::NoSubnet(vip) => {
+                write!(f, "no usable interface has a subnet that contains {vip}")
+            }
         }
     }
 }
@@ -128,13 +142,16 @@ impl fmt::Display for Eligibility {
         match self {
             Self::Eligible => f.write_str("eligible"),
             Self::Spare => f.write_str("spare: only while no other node can take the pool"),
-            Self::LastResort(check) => write!(f, "check {check} fails: only while the pool's checks pass nowhere"),
+            Self::LastResort(check) => {
+                write!(f, "check {check} fails: only while the pool's checks pass nowhere")
+            }
             Self::No(reason) => reason.fmt(f),
         }
     }
 }
 
-/// Whether `node` is eligible for `vip` of `pool`. `member` is its own report, if it is a member of the view.
+/// Whether `node` is eligible for `vip` of `pool`. `member` is its own report, if it is a member of
+/// the view.
 pub fn eligibility(
     desired: &Desired,
     member: Option<&NodeEligibility>,
@@ -142,8 +159,12 @@ pub fn eligibility(
     pool: &PoolName,
     vip: Vip,
 ) -> Eligibility {
-    let Some(declared) = desired.nodes.get(node) else { return Eligibility::No(Reason::NotDeclared) };
-    let Some(declared_pool) = desired.pools.get(pool) else { return Eligibility::No(Reason::NotDeclared) };
+    let Some(declared) = desired.nodes.get(node) else {
+        return Eligibility::No(Reason::NotDeclared);
+    };
+    let Some(declared_pool) = desired.pools.get(pool) else {
+        return Eligibility::No(Reason::NotDeclared);
+    };
     if declared_pool.addresses.binary_search(&vip).is_err() {
         return Eligibility::No(Reason::NotDeclared);
     }
@@ -165,38 +186,63 @@ pub fn eligibility(
 }
 
 /// Could `node` own any VIP of `pool`, at least as a spare? All checks of the pool pass there.
-pub fn is_able(desired: &Desired, member: &NodeEligibility, node: &NodeName, pool: &PoolName) -> bool {
+pub fn is_able(
+    desired: &Desired,
+    member: &NodeEligibility,
+    node: &NodeName,
+    pool: &PoolName,
+) -> bool {
     let Some(declared) = desired.nodes.get(node) else { return false };
     let Some(declared_pool) = desired.pools.get(pool) else { return false };
     admit(declared, declared_pool, pool, Some(member)).is_ok_and(|(member, tier)| {
-        tier <= Tier::Spare && declared_pool.addresses.iter().any(|vip| carries(declared_pool, member, *vip).is_ok())
+        tier <= Tier::Spare
+            && declared_pool
+                .addresses
+                .iter()
+                .any(|vip| carries(declared_pool, member, *vip).is_ok())
     })
 }
 
-/// The number of the pool's checks that fail on `node`, whether it keeps the pool or not. `None` if it could own no VIP of the pool
-/// even with all checks passing.
-pub fn failing_count(desired: &Desired, member: &NodeEligibility, node: &NodeName, pool: &PoolName) -> Option<usize> {
+/// The number of the pool's checks that fail on `node`, whether it keeps the pool or not. `None` if
+/// it could own no VIP of the pool even with all checks passing.
+pub fn failing_count(
+    desired: &Desired,
+    member: &NodeEligibility,
+    node: &NodeName,
+    pool: &PoolName,
+) -> Option<usize> {
     let declared = desired.nodes.get(node)?;
     let declared_pool = desired.pools.get(pool)?;
-    let is_admitted = matches!(admit(declared, declared_pool, pool, Some(member)), Ok(_) | Err(Reason::CheckFails(_)));
-    if !is_admitted || declared_pool.addresses.iter().all(|vip| carries(declared_pool, member, *vip).is_err()) {
+    let is_admitted = matches!(
+        admit(declared, declared_pool, pool, Some(member)),
+        Ok(_) | Err(Reason::CheckFails(_))
+    );
+    if !is_admitted
+        || declared_pool.addresses.iter().all(|vip| carries(declared_pool, member, *vip).is_err())
+    {
         return None;
     }
     Some(declared_pool.health.iter().filter(|check| member.failing.contains(*check)).count())
 }
 
-/// Whether a node with `failing` checks displaces a last owner on which `at_owner` checks of the pool fail.
+/// Whether a node with `failing` checks displaces a last owner on which `at_owner` checks of the
+/// pool fail.
 pub fn is_healthier(pool: &Pool, failing: usize, at_owner: usize) -> bool {
     failing < at_owner && (failing == 0 || pool.if_all_fail == IfAllFail::TakeOver)
 }
 
 /// The checks of a pool that fail on a node, unless it keeps the pool nevertheless.
-fn failing<'a>(pool: &'a Pool, name: &PoolName, member: &'a NodeEligibility) -> impl Iterator<Item = &'a CheckName> {
+fn failing<'a>(
+    pool: &'a Pool,
+    name: &PoolName,
+    member: &'a NodeEligibility,
+) -> impl Iterator<Item = &'a CheckName> {
     let keeps = member.despite.contains(name);
     pool.health.iter().filter(move |check| !keeps && member.failing.contains(*check))
 }
 
-/// Tests the conditions that are the same for all VIPs of a pool. Returns the node's report, and how readily the node takes the pool.
+/// Tests the conditions that are the same for all VIPs of a pool. Returns the node's report, and
+/// how readily the node takes the pool.
 pub(super) fn admit<'a>(
     node: &Node,
     pool: &Pool,
@@ -209,7 +255,11 @@ pub(super) fn admit<'a>(
     for (key, wanted) in &pool.selector {
         let has = node.labels.get(key);
         if has != Some(wanted) {
-            return Err(Reason::NotSelected { key: key.clone(), wanted: wanted.clone(), has: has.cloned() });
+            return Err(Reason::NotSelected {
+                key: key.clone(),
+                wanted: wanted.clone(),
+                has: has.cloned(),
+            });
         }
     }
     if node.cordon {
@@ -232,7 +282,8 @@ pub(super) fn admit<'a>(
     }
 }
 
-/// Tests the conditions that differ from VIP to VIP: whether the node may have the address, and has an interface for it.
+/// Tests the conditions that differ from VIP to VIP: whether the node may have the address, and has
+/// an interface for it.
 pub(super) fn carries(pool: &Pool, member: &NodeEligibility, vip: Vip) -> Result<(), Reason> {
     if member.refused.contains(&vip) {
         return Err(Reason::Refused(vip));
@@ -268,25 +319,29 @@ fn belongs_elsewhere(pool: &Pool, member: &NodeEligibility, vip: Vip) -> bool {
 
 /// The interface that carries a VIP.
 ///
-/// If the pool names interfaces: the first usable one whose subnet holds the VIP, or else the first that has any prefix of
-/// the VIP's family. A link-local address is not enough: replies need a route. A VIP in the subnet of a named interface without a link
-/// goes to no other interface.
+/// If the pool names interfaces: the first usable one whose subnet holds the VIP, or else the first
+/// that has any prefix of the VIP's family. A link-local address is not enough: replies need a
+/// route. A VIP in the subnet of a named interface without a link goes to no other interface.
 ///
-/// If the pool names none: the interface with the longest prefix that holds the VIP, and of equals the first by name.
+/// If the pool names none: the interface with the longest prefix that holds the VIP, and of equals
+/// the first by name.
 ///
-/// A VIP of the pool's uplink goes to the uplink's interface. A link-local VIP goes to the first named interface that the node has, and
-/// never to a later one.
-pub fn interface_for<'a>(pool: &Pool, member: &'a NodeEligibility, vip: Vip) -> Option<&'a InterfaceName> {
+/// A VIP of the pool's uplink goes to the uplink's interface. A link-local VIP goes to the first
+/// named interface that the node has, and never to a later one.
+pub fn interface_for<'a>(
+    pool: &Pool,
+    member: &'a NodeEligibility,
+    vip: Vip,
+) -> Option<&'a InterfaceName> {
     let holds = |net: &IpNet| net.contains(&vip.address());
     let usable = |name: &InterfaceName| member.interfaces.get_key_value(name).map(|(name, _)| name);
     if let Some(uplink) = pool.uplink_of(vip) {
         return usable(&uplink.interface);
     }
     if vip.is_link_local() {
-        let first = pool
-            .interfaces
-            .iter()
-            .find(|name| member.interfaces.contains_key(*name) || member.down.contains_key(*name))?;
+        let first = pool.interfaces.iter().find(|name| {
+            member.interfaces.contains_key(*name) || member.down.contains_key(*name)
+        })?;
         return usable(first);
     }
     if pool.interfaces.is_empty() {
@@ -307,6 +362,7 @@ pub fn interface_for<'a>(pool: &Pool, member: &'a NodeEligibility, vip: Vip) -> 
     if belongs_elsewhere(pool, member, vip) {
         return None;
     }
-    let (name, _) = named.find(|(_, nets)| nets.iter().any(|net| net.addr().is_ipv4() == vip.is_ipv4()))?;
+    let (name, _) =
+        named.find(|(_, nets)| nets.iter().any(|net| net.addr().is_ipv4() == vip.is_ipv4()))?;
     Some(name)
 }

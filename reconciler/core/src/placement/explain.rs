@@ -1,4 +1,5 @@
-//! Explains why one node owns a VIP and not another, by listing each declared node with its rank and eligibility.
+//! Explains why one node owns a VIP and not another, by listing each declared node with its rank
+//! and eligibility.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -81,8 +82,8 @@ enum Precedence {
     Never,
 }
 
-/// All declared nodes, in the order in which they would take the VIP. Nodes that can never own it come last.
-/// Empty for an index that `ranking` does not have.
+/// All declared nodes, in the order in which they would take the VIP. Nodes that can never own it
+/// come last. Empty for an index that `ranking` does not have.
 pub fn explain(
     desired: &Desired,
     ranking: &Ranking,
@@ -94,14 +95,17 @@ pub fn explain(
     let prefer = desired.pools.get(&ranked.pool).map_or(&[][..], |pool| &pool.prefer);
     let order = ranking.order(vip);
     let base = ranking.base(vip);
-    let position_of =
-        |node: &NodeName| order.iter().position(|other| ranking.nodes().get(usize::from(*other)) == Some(node));
+    let position_of = |node: &NodeName| {
+        order.iter().position(|other| ranking.nodes().get(usize::from(*other)) == Some(node))
+    };
     let base_position = base.and_then(position_of);
     let mut candidates = Vec::new();
     for node in desired.nodes.keys() {
         let member = members.get(node).map(Arc::as_ref);
         let eligibility = eligibility(desired, member, node, &ranked.pool, ranked.vip);
-        let keeps = suspended && eligibility.is_able() && member.is_some_and(|member| member.kept.contains(ranked.vip));
+        let keeps = suspended
+            && eligibility.is_able()
+            && member.is_some_and(|member| member.kept.contains(ranked.vip));
         let standing = position_of(node).map(|position| Position {
             rank: position + 1,
             preferred: prefer.contains(node),
@@ -140,20 +144,40 @@ mod tests {
         let placement = place(&desired, &ranking, &members);
         for vip in 0..ranking.vips().len() {
             let line = explain(&desired, &ranking, &members, vip);
-            let first = line.iter().find(|candidate| candidate.is_eligible()).map(|candidate| &candidate.node);
+            let first = line
+                .iter()
+                .find(|candidate| candidate.is_eligible())
+                .map(|candidate| &candidate.node);
             assert_eq!(first, placement.owner(vip));
             assert_eq!(line.len(), 4);
         }
-        let line = explain(&desired, &ranking, &members, ranking.index_of("10.0.0.1".parse().unwrap()).unwrap());
-        let shown: Vec<String> = line.iter().map(|candidate| format!("{}: {candidate}", candidate.node)).collect();
+        let line = explain(
+            &desired,
+            &ranking,
+            &members,
+            ranking.index_of("10.0.0.1".parse().unwrap()).unwrap(),
+        );
+        let shown: Vec<String> =
+            line.iter().map(|candidate| format!("{}: {candidate}", candidate.node)).collect();
         assert_eq!(
             shown,
-            ["b: first by prefer", "a: cordoned", "c: third by rank", "w: weight 0: a witness owns nothing"]
+            [
+                "b: first by prefer",
+                "a: cordoned",
+                "c: third by rank",
+                "w: weight 0: a witness owns nothing"
+            ]
         );
         // By hashlib the order for this address is a, b, c, and a already has two of the four.
         desired.nodes.get_mut("a").unwrap().cordon = false;
-        let line = explain(&desired, &ranking, &members, ranking.index_of("10.0.3.1".parse().unwrap()).unwrap());
-        let shown: Vec<String> = line.iter().map(|candidate| format!("{}: {candidate}", candidate.node)).collect();
+        let line = explain(
+            &desired,
+            &ranking,
+            &members,
+            ranking.index_of("10.0.3.1".parse().unwrap()).unwrap(),
+        );
+        let shown: Vec<String> =
+            line.iter().map(|candidate| format!("{}: {candidate}", candidate.node)).collect();
         assert_eq!(
             shown,
             [

@@ -45,7 +45,10 @@ pub(super) fn pool(first: &str, count: u32) -> Pool {
 /// A node whose `eth0` has these subnets.
 pub(super) fn member(nets: &[&str]) -> NodeEligibility {
     let nets = nets.iter().map(|net| net.parse().unwrap()).collect();
-    NodeEligibility { interfaces: BTreeMap::from([("eth0".parse().unwrap(), nets)]), ..NodeEligibility::default() }
+    NodeEligibility {
+        interfaces: BTreeMap::from([("eth0".parse().unwrap(), nets)]),
+        ..NodeEligibility::default()
+    }
 }
 
 /// Every declared node as a member that is eligible for everything.

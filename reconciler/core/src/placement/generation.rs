@@ -75,8 +75,8 @@ fn is_carrier(pool: &Pool, node: &Node) -> bool {
     node.weight > 0 && !node.cordon && pool.selects(node)
 }
 
-/// The desired state is encoded as JSON, so that a new field needs no new format of recordings. Descriptions and DNS names are left out,
-/// because no decision depends on them.
+/// The desired state is encoded as JSON, so that a new field needs no new format of recordings.
+/// Descriptions and DNS names are left out, because no decision depends on them.
 impl Serialize for Generation {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut desired = Desired::clone(&self.desired);

@@ -1,13 +1,14 @@
 //! The number that ranks a node for a VIP, and the order with weights.
 //!
 //! h = sha256(node + "#" + address), read as a big-endian number, is what MetalLB's layer-2 mode
-//! sorts its nodes by (`speaker/layer2_controller.go`, `ShouldAnnounce`): ascending bytes, the first
-//! announces. Weights follow from drawing an exponential time with rate w for each node,
+//! sorts its nodes by (`speaker/layer2_controller.go`, `ShouldAnnounce`): ascending bytes, the
+//! first announces. Weights follow from drawing an exponential time with rate w for each node,
 //! -ln(1 - h/2^256)/w, and taking the earliest: a node wins with probability w / sum of weights.
 //!
-//! The base of the logarithm does not change the order, so it is 2. [`cost`] has 112 fractional bits, an error below 2^-111, and
-//! never falls as h grows. Two scores compare by exact cross multiplication (120 + 7 bits), then by h. So equal weights compare as h
-//! does, despite the rounding, and the order is total.
+//! The base of the logarithm does not change the order, so it is 2. [`cost`] has 112 fractional
+//! bits, an error below 2^-111, and never falls as h grows. Two scores compare by exact cross
+//! multiplication (120 + 7 bits), then by h. So equal weights compare as h does, despite the
+//! rounding, and the order is total.
 
 use std::cmp::Ordering;
 
@@ -20,7 +21,8 @@ pub(super) struct Hash(pub(super) [u64; 4]);
 impl Hash {
     /// The hash of `node` + "#" + `text`.
     pub(super) fn of(node: &str, text: &str) -> Self {
-        let bytes = Sha256::new().chain_update(node).chain_update("#").chain_update(text).finalize();
+        let bytes =
+            Sha256::new().chain_update(node).chain_update("#").chain_update(text).finalize();
         let (words, _) = bytes.as_slice().as_chunks::<8>();
         Self(std::array::from_fn(|index| u64::from_be_bytes(words[index])))
     }
@@ -92,8 +94,8 @@ impl Score {
         Self { cost: 0, weight: 1, hash }
     }
 
-    /// Whether every score of `hash` and `weight` is above this one. A cheap test that returns false when in doubt:
-    /// -log2(1 - u) >= u / ln 2 > 23/16 u.
+    /// Whether every score of `hash` and `weight` is above this one. A cheap test that returns
+    /// false when in doubt: -log2(1 - u) >= u / ln 2 > 23/16 u.
     pub(super) fn surely_below(&self, hash: Hash, weight: u8) -> bool {
         let [a, b, ..] = hash.0;
         let floor = (u128::from(a) << 48 | u128::from(b) >> 16) / 16 * 23;

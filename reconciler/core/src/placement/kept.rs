@@ -1,6 +1,8 @@
-//! Stores the VIPs of suspended pools that a node owns, as a bitmap that is small enough for a heartbeat.
+//! Stores the VIPs of suspended pools that a node owns, as a bitmap that is small enough for a
+//! heartbeat.
 //!
-//! Most addresses are neighbours, so 256 of them share an entry: the first address of their block, and one bit each.
+//! Most addresses are neighbours, so 256 of them share an entry: the first address of their block,
+//! and one bit each.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -16,19 +18,25 @@ pub struct Kept(BTreeMap<IpAddr, Vec<u8>>);
 /// The block of an address, and its bit there.
 fn place(vip: Vip) -> (IpAddr, usize) {
     match vip.address() {
-        IpAddr::V4(v4) => (Ipv4Addr::from_bits(v4.to_bits() & !0xff).into(), usize::from(v4.octets()[3])),
-        IpAddr::V6(v6) => (Ipv6Addr::from_bits(v6.to_bits() & !0xff).into(), usize::from(v6.octets()[15])),
+        IpAddr::V4(v4) => {
+            (Ipv4Addr::from_bits(v4.to_bits() & !0xff).into(), usize::from(v4.octets()[3]))
+        }
+        IpAddr::V6(v6) => {
+            (Ipv6Addr::from_bits(v6.to_bits() & !0xff).into(), usize::from(v6.octets()[15]))
+        }
     }
 }
 
 impl Kept {
-    /// Adds a VIP if there is room. Otherwise the node does not keep it, and it follows the usual order.
+    /// Adds a VIP if there is room. Otherwise the node does not keep it, and it follows the usual
+    /// order.
     pub fn insert(&mut self, vip: Vip) {
         /// Maximum size. A node's eligibility has 1 KiB.
         const BYTES: usize = 600;
         let (block, bit) = place(vip);
         // Each block has a tag, its address and a length.
-        let entry = |block: &IpAddr, bits: usize| if block.is_ipv4() { 6 + bits } else { 18 + bits };
+        let entry =
+            |block: &IpAddr, bits: usize| if block.is_ipv4() { 6 + bits } else { 18 + bits };
         let others = self.0.iter().filter(|(other, _)| **other != block);
         let others: usize = others.map(|(other, bits)| entry(other, bits.len())).sum();
         let length = self.0.get(&block).map_or(0, Vec::len).max(bit / 8 + 1);
@@ -45,14 +53,19 @@ impl Kept {
     /// Whether the set contains this VIP.
     pub fn contains(&self, vip: Vip) -> bool {
         let (block, bit) = place(vip);
-        self.0.get(&block).and_then(|bits| bits.get(bit / 8)).is_some_and(|byte| byte & (1 << (bit % 8)) != 0)
+        self.0
+            .get(&block)
+            .and_then(|bits| bits.get(bit / 8))
+            .is_some_and(|byte| byte & (1 << (bit % 8)) != 0)
     }
 
     /// Whether `other` contains every VIP of this set.
     pub fn is_subset(&self, other: &Self) -> bool {
         self.0.iter().all(|(block, bits)| {
             let theirs = other.0.get(block).map_or(&[][..], Vec::as_slice);
-            bits.iter().enumerate().all(|(index, byte)| byte & !theirs.get(index).copied().unwrap_or(0) == 0)
+            bits.iter()
+                .enumerate()
+                .all(|(index, byte)| byte & !theirs.get(index).copied().unwrap_or(0) == 0)
         })
     }
 }
@@ -101,6 +114,10 @@ mod tests {
         for number in 0..100 {
             scattered.insert(vip(number * 256 + 255));
         }
-        assert!(scattered.contains(vip(255)) && !scattered.contains(vip(99 * 256 + 255)) && size(&scattered) < 620);
+        assert!(
+            scattered.contains(vip(255))
+                && !scattered.contains(vip(99 * 256 + 255))
+                && size(&scattered) < 620
+        );
     }
 }

@@ -1,14 +1,15 @@
-//! Computes the owner of each VIP, as a pure function of the desired state and the members' eligibility. It uses only integers, so that
-//! all nodes get the same result.
+//! Computes the owner of each VIP, as a pure function of the desired state and the members'
+//! eligibility. It uses only integers, so that all nodes get the same result.
 //!
 //! ```text
 //! Desired ──▶ Ranking (once a generation) ──▶ place(members of the view) ─▶ Placement ──▶ moves
 //!              order of nodes and base          first eligible by succession
 //! ```
 //!
-//! Placement has no memory: two nodes with the same view compute the same owners. Former owners are part of the view, as claims in
-//! the eligibilities. A node is *spare* for a pool that it waits for, keeps a pool *despite* failing checks, and lists the VIPs of
-//! suspended pools that it has. The engine decides these claims.
+//! Placement has no memory: two nodes with the same view compute the same owners. Former owners are
+//! part of the view, as claims in the eligibilities. A node is *spare* for a pool that it waits
+//! for, keeps a pool *despite* failing checks, and lists the VIPs of suspended pools that it has.
+//! The engine decides these claims.
 
 mod eligibility;
 mod explain;
@@ -25,7 +26,9 @@ pub mod spread;
 #[cfg(test)]
 mod fixture;
 
-pub use eligibility::{Eligibility, Reason, eligibility, failing_count, interface_for, is_able, is_healthier};
+pub use eligibility::{
+    Eligibility, Reason, eligibility, failing_count, interface_for, is_able, is_healthier,
+};
 pub use explain::{Candidate, Position, explain};
 pub use moves::{Cause, Move, State, moves};
 pub use place::{Owners, Placement, place};
@@ -56,10 +59,15 @@ mod tests {
     }
 
     /// Owners by address, of one pool.
-    fn owners_in(desired: &Desired, pool: &str, members: &Members) -> BTreeMap<Vip, Option<NodeName>> {
+    fn owners_in(
+        desired: &Desired,
+        pool: &str,
+        members: &Members,
+    ) -> BTreeMap<Vip, Option<NodeName>> {
         let ranking = Ranking::new(desired);
         let placement = place(desired, &ranking, members);
-        let vips = ranking.vips().iter().enumerate().filter(|(_, ranked)| ranked.pool.as_str() == pool);
+        let vips =
+            ranking.vips().iter().enumerate().filter(|(_, ranked)| ranked.pool.as_str() == pool);
         vips.map(|(at, ranked)| (ranked.vip, placement.owner(at).cloned())).collect()
     }
 
@@ -249,7 +257,9 @@ mod tests {
         desired.pools.insert("web".parse().unwrap(), web);
 
         let good = member(&["10.0.0.9/24"]);
-        let reason = |member: Option<&NodeEligibility>, node: &str| eligible(&desired, member, node).to_string();
+        let reason = |member: Option<&NodeEligibility>, node: &str| {
+            eligible(&desired, member, node).to_string()
+        };
         assert_eq!(reason(Some(&good), "a"), "eligible");
         assert_eq!(reason(Some(&good), "b"), "weight 0: a witness owns nothing");
         assert_eq!(reason(Some(&good), "c"), "not selected: label rack=r1 wanted, it has rack=r2");
@@ -265,7 +275,10 @@ mod tests {
             change(&mut member);
             reason(Some(&member), "a")
         };
-        assert_eq!(with(|member| member.failing.extend(["https".parse().unwrap()])), "check https fails");
+        assert_eq!(
+            with(|member| member.failing.extend(["https".parse().unwrap()])),
+            "check https fails"
+        );
         assert_eq!(with(|member| member.failing.extend(["smtp".parse().unwrap()])), "eligible");
         assert_eq!(
             with(|member| member.refused.extend(["10.0.0.1".parse::<Vip>().unwrap()])),
@@ -284,14 +297,17 @@ mod tests {
         assert_eq!(eligible(&desired, Some(&good), "a"), Eligibility::No(Reason::Cordoned));
 
         desired.nodes.get_mut("a").unwrap().cordon = false;
-        let reason = |desired: &Desired, member: &NodeEligibility| eligible(desired, Some(member), "a").to_string();
+        let reason = |desired: &Desired, member: &NodeEligibility| {
+            eligible(desired, Some(member), "a").to_string()
+        };
         desired.pools.get_mut("web").unwrap().interfaces = vec!["eth0".parse().unwrap()];
         assert_eq!(reason(&desired, &member(&["10.1.0.9/24"])), "eligible");
         assert_eq!(
             reason(&desired, &member(&["fd00::9/64"])),
             "eth0 has no IPv4 subnet, so it cannot carry 10.0.0.1: add an address that is not link-local, or declare it as `uplink`"
         );
-        desired.pools.get_mut("web").unwrap().interfaces = vec!["eth1".parse().unwrap(), "eth2".parse().unwrap()];
+        desired.pools.get_mut("web").unwrap().interfaces =
+            vec!["eth1".parse().unwrap(), "eth2".parse().unwrap()];
         assert_eq!(
             reason(&desired, &good),
             "no usable interface: eth1 or eth2 wanted, with a link, and with a subnet or as `uplink`"
@@ -304,14 +320,19 @@ mod tests {
         let vip = pool.addresses[0];
         let mut member = NodeEligibility::default();
         let mut add = |interface: &str, net: &str| {
-            member.interfaces.entry(interface.parse().unwrap()).or_default().insert(net.parse().unwrap());
+            member
+                .interfaces
+                .entry(interface.parse().unwrap())
+                .or_default()
+                .insert(net.parse().unwrap());
         };
         add("eth0", "10.0.0.7/8");
         add("eth1", "10.0.0.8/24");
         add("eth2", "10.0.0.9/24");
         add("eth3", "192.0.2.1/24");
         assert_eq!(interface_for(&pool, &member, vip).unwrap().as_str(), "eth1");
-        pool.interfaces = vec!["eth9".parse().unwrap(), "eth3".parse().unwrap(), "eth2".parse().unwrap()];
+        pool.interfaces =
+            vec!["eth9".parse().unwrap(), "eth3".parse().unwrap(), "eth2".parse().unwrap()];
         assert_eq!(interface_for(&pool, &member, vip).unwrap().as_str(), "eth2");
         pool.interfaces.pop();
         assert_eq!(interface_for(&pool, &member, vip).unwrap().as_str(), "eth3");
@@ -330,7 +351,10 @@ mod tests {
         members.insert(name("a"), Arc::new(spare.clone()));
         let placement = place(&desired, &ranking, &members);
         assert!((0..30).all(|vip| placement.owner(vip) != Some(&name("a"))));
-        assert!((0..30).all(|vip| placement.backups(vip).nth(1) == Some(&name("a"))), "the spare one comes last");
+        assert!(
+            (0..30).all(|vip| placement.backups(vip).nth(1) == Some(&name("a"))),
+            "the spare one comes last"
+        );
         for node in ["b", "c"] {
             members.insert(name(node), Arc::new(spare.clone()));
         }
@@ -364,7 +388,8 @@ mod tests {
         }
     }
 
-    /// The owner is the first node that can carry all addresses. If there is none, it is the one that can carry most.
+    /// The owner is the first node that can carry all addresses. If there is none, it is the one
+    /// that can carry most.
     #[test]
     fn together_pool_has_one_owner() {
         let mut desired = cluster(&["a", "b", "c"]);
@@ -387,10 +412,14 @@ mod tests {
         members.insert(line[0].clone(), Arc::new(member(&["10.0.0.9/24"])));
         let placement = place(&desired, &ranking, &members);
         assert!((0..4).all(|vip| placement.owner(vip) == Some(&line[1])));
-        assert_eq!(placement.backups(0).cloned().collect::<Vec<_>>(), [line[2].clone(), line[0].clone()]);
+        assert_eq!(
+            placement.backups(0).cloned().collect::<Vec<_>>(),
+            [line[2].clone(), line[0].clone()]
+        );
         assert_eq!(placement.backups(3).cloned().collect::<Vec<_>>(), [line[2].clone()]);
 
-        // No node can carry all addresses: the one that can carry most serves these, and no other serves the rest.
+        // No node can carry all addresses: the one that can carry most serves these, and no other
+        // serves the rest.
         members.insert(line[1].clone(), Arc::new(member(&["fd00::9/64"])));
         members.insert(line[2].clone(), Arc::new(NodeEligibility::default()));
         let placement = place(&desired, &ranking, &members);
@@ -405,7 +434,8 @@ mod tests {
         desired.pools.insert("web".parse().unwrap(), pool("10.0.0.1", 2));
         desired.pools.insert("db".parse().unwrap(), pool("10.0.1.1", 2));
         let ranking = Ranking::new(&desired);
-        let listed: Vec<String> = ranking.vips().iter().map(|r| format!("{} {}", r.pool, r.vip)).collect();
+        let listed: Vec<String> =
+            ranking.vips().iter().map(|r| format!("{} {}", r.pool, r.vip)).collect();
         assert_eq!(listed, ["db 10.0.1.1", "db 10.0.1.2", "web 10.0.0.1", "web 10.0.0.2"]);
         for (at, ranked) in ranking.vips().iter().enumerate() {
             assert_eq!(ranking.index_of(ranked.vip), Some(at));
@@ -472,10 +502,12 @@ mod tests {
     /// The vectors come from an independent implementation, `tests/vectors/placement.py`.
     #[test]
     fn placement_matches_independent_implementation() {
-        let cases: Vec<Case> = serde_json::from_str(include_str!("../../../../tests/vectors/placement.json")).unwrap();
+        let cases: Vec<Case> =
+            serde_json::from_str(include_str!("../../../../tests/vectors/placement.json")).unwrap();
         assert!(cases.len() >= 13);
         for case in cases {
-            let nodes: Vec<String> = case.nodes.iter().map(|(name, weight)| format!("{name}={weight}")).collect();
+            let nodes: Vec<String> =
+                case.nodes.iter().map(|(name, weight)| format!("{name}={weight}")).collect();
             let mut desired = cluster(&nodes.iter().map(String::as_str).collect::<Vec<_>>());
             desired.cluster.placement = case.placement;
             let mut web = pool("10.0.0.1", 0);
@@ -492,7 +524,11 @@ mod tests {
                 let vip = ranking.index_of(row.vip).unwrap();
                 let found = Row {
                     vip: row.vip,
-                    order: ranking.order(vip).iter().map(|node| ranking.nodes()[usize::from(*node)].clone()).collect(),
+                    order: ranking
+                        .order(vip)
+                        .iter()
+                        .map(|node| ranking.nodes()[usize::from(*node)].clone())
+                        .collect(),
                     base: ranking.base(vip).cloned(),
                     owner: placement.owner(vip).cloned(),
                     backups: placement.backups(vip).cloned().collect(),

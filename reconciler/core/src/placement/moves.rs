@@ -1,7 +1,8 @@
 //! Finds the VIPs that move between two states, and the change that causes each move.
 //!
-//! The search for the cause begins at the two owners. Is the old one no longer eligible? Did the new one become eligible? If
-//! both were eligible all along, a changed declaration put them in another order.
+//! The search for the cause begins at the two owners. Is the old one no longer eligible? Did the
+//! new one become eligible? If both were eligible all along, a changed declaration put them in
+//! another order.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -44,8 +45,8 @@ pub struct Move {
 }
 
 impl Move {
-    /// Whether a living owner hands the VIP over. Otherwise its clients wait for a takeover, or the VIP is new or
-    /// removed.
+    /// Whether a living owner hands the VIP over. Otherwise its clients wait for a takeover, or the
+    /// VIP is new or removed.
     pub fn is_planned(&self) -> bool {
         self.from.is_some() && self.to.is_some() && !matches!(self.cause, Cause::NodeGone(_))
     }
@@ -122,18 +123,34 @@ impl fmt::Display for Cause {
             Self::NodeCame(node) => write!(f, "node {node} is there"),
             Self::Gained(node, Reason::Cordoned) => write!(f, "node {node} no longer cordoned"),
             Self::Gained(node, Reason::Witness) => write!(f, "weight of {node} is no longer 0"),
-            Self::Gained(node, Reason::NotSelected { .. }) => write!(f, "node {node} is now selected"),
-            Self::Gained(node, Reason::CheckFails(check)) => write!(f, "check {check} of {node} passes again"),
+            Self::Gained(node, Reason::NotSelected { .. }) => {
+                write!(f, "node {node} is now selected")
+            }
+            Self::Gained(node, Reason::CheckFails(check)) => {
+                write!(f, "check {check} of {node} passes again")
+            }
             Self::Gained(node, reason) => write!(f, "no longer on node {node}: {reason}"),
             Self::NoLongerSpare(node) => write!(f, "node {node} takes the pool back"),
             Self::PreferChanged(pool) => write!(f, "prefer of pool {pool} changed"),
             Self::TogetherChanged(pool, true) => write!(f, "pool {pool} is now placed together"),
-            Self::TogetherChanged(pool, false) => write!(f, "pool {pool} is no longer placed together"),
-            Self::PlacementChanged(PlacementMode::Balanced) => f.write_str("placement is now balanced"),
-            Self::PlacementChanged(PlacementMode::Rendezvous) => f.write_str("placement is now rendezvous"),
-            Self::WeightChanged(node, from, to) => write!(f, "weight of {node} changed from {from} to {to}"),
-            Self::ShareChanged(pool) => write!(f, "pool {pool} spreads over other nodes, so each has another share"),
-            Self::CapChanged(pool) => write!(f, "pool {pool} has other addresses, so each node has another cap"),
+            Self::TogetherChanged(pool, false) => {
+                write!(f, "pool {pool} is no longer placed together")
+            }
+            Self::PlacementChanged(PlacementMode::Balanced) => {
+                f.write_str("placement is now balanced")
+            }
+            Self::PlacementChanged(PlacementMode::Rendezvous) => {
+                f.write_str("placement is now rendezvous")
+            }
+            Self::WeightChanged(node, from, to) => {
+                write!(f, "weight of {node} changed from {from} to {to}")
+            }
+            Self::ShareChanged(pool) => {
+                write!(f, "pool {pool} spreads over other nodes, so each has another share")
+            }
+            Self::CapChanged(pool) => {
+                write!(f, "pool {pool} has other addresses, so each node has another cap")
+            }
             Self::Resumed(pool) => write!(f, "pool {pool} is no longer suspended"),
             Self::FailbackChanged(pool) => write!(f, "failback of pool {pool} changed"),
             Self::NoMajority => f.write_str("no majority is left"),
@@ -158,7 +175,9 @@ pub fn moves(before: State<'_>, after: State<'_>) -> Vec<Move> {
         let cause = match old {
             None if before.desired.pools.contains_key(pool) => Cause::AddressAdded(pool.clone()),
             None => Cause::PoolAdded(pool.clone()),
-            Some(old) => changed_hands(before, after, &before.ranking.vips()[old].pool, pool, vip, from, to),
+            Some(old) => {
+                changed_hands(before, after, &before.ranking.vips()[old].pool, pool, vip, from, to)
+            }
         };
         moves.push(Move { vip, pool: pool.clone(), from: from.cloned(), to: to.cloned(), cause });
     }
@@ -167,7 +186,11 @@ pub fn moves(before: State<'_>, after: State<'_>) -> Vec<Move> {
         if after.ranking.index_of(ranked.vip).is_none() {
             let pool = ranked.pool.clone();
             let still = after.desired.pools.contains_key(&pool);
-            let cause = if still { Cause::AddressRemoved(pool.clone()) } else { Cause::PoolRemoved(pool.clone()) };
+            let cause = if still {
+                Cause::AddressRemoved(pool.clone())
+            } else {
+                Cause::PoolRemoved(pool.clone())
+            };
             moves.push(Move { vip: ranked.vip, pool, from: Some(from.clone()), to: None, cause });
         }
     }
@@ -175,7 +198,8 @@ pub fn moves(before: State<'_>, after: State<'_>) -> Vec<Move> {
     moves
 }
 
-/// A node's eligibility in one state. A last resort counts as not eligible, so that the failing check becomes the cause.
+/// A node's eligibility in one state. A last resort counts as not eligible, so that the failing
+/// check becomes the cause.
 fn eligibility_in(state: State<'_>, pool: &PoolName, node: &NodeName, vip: Vip) -> Eligibility {
     let member = state.members.get(node).map(Arc::as_ref);
     match eligibility(state.desired, member, node, pool, vip) {
@@ -208,17 +232,24 @@ fn changed_hands(
     }
     if let Some(node) = to {
         match eligibility_in(before, old_pool, node, vip) {
-            Eligibility::No(_) if !before.desired.nodes.contains_key(node) => return Cause::NodeAdded(node.clone()),
-            Eligibility::No(Reason::NotMember | Reason::EligibleForNothing) => return Cause::NodeCame(node.clone()),
+            Eligibility::No(_) if !before.desired.nodes.contains_key(node) => {
+                return Cause::NodeAdded(node.clone());
+            }
+            Eligibility::No(Reason::NotMember | Reason::EligibleForNothing) => {
+                return Cause::NodeCame(node.clone());
+            }
             Eligibility::No(reason) => return Cause::Gained(node.clone(), reason),
-            Eligibility::Spare if spare_cause.is_none() => spare_cause = Some(Cause::NoLongerSpare(node.clone())),
+            Eligibility::Spare if spare_cause.is_none() => {
+                spare_cause = Some(Cause::NoLongerSpare(node.clone()))
+            }
             Eligibility::Spare | Eligibility::Eligible | Eligibility::LastResort(_) => {}
         }
     }
     if let Some(cause) = spare_cause {
         return cause;
     }
-    let is_renamed = !before.desired.pools.contains_key(pool) && !after.desired.pools.contains_key(old_pool);
+    let is_renamed =
+        !before.desired.pools.contains_key(pool) && !after.desired.pools.contains_key(old_pool);
     let changed = match (before.desired.pools.get(old_pool), after.desired.pools.get(pool)) {
         (Some(was), Some(is)) if old_pool == pool || is_renamed => {
             order_changed(before.desired, after.desired, pool, was, is, [from, to])
@@ -226,7 +257,9 @@ fn changed_hands(
         _ => Cause::OrderChanged(pool.clone()),
     };
     match changed {
-        Cause::OrderChanged(_) if old_pool != pool => Cause::PoolChanged(old_pool.clone(), pool.clone()),
+        Cause::OrderChanged(_) if old_pool != pool => {
+            Cause::PoolChanged(old_pool.clone(), pool.clone())
+        }
         cause => cause,
     }
 }
@@ -256,7 +289,9 @@ fn order_changed(
         return Cause::PlacementChanged(after.cluster.placement);
     }
     // A changed weight of the old or the new owner is the most direct cause.
-    if let Some(cause) = concerned.into_iter().flatten().find_map(|node| weight_change(before, after, node)) {
+    if let Some(cause) =
+        concerned.into_iter().flatten().find_map(|node| weight_change(before, after, node))
+    {
         return cause;
     }
     let selected = selected_nodes(after, is);
@@ -266,7 +301,11 @@ fn order_changed(
     if let Some(cause) = selected.into_iter().find_map(|node| weight_change(before, after, node)) {
         return cause;
     }
-    if was.addresses != is.addresses { Cause::CapChanged(pool.clone()) } else { Cause::OrderChanged(pool.clone()) }
+    if was.addresses != is.addresses {
+        Cause::CapChanged(pool.clone())
+    } else {
+        Cause::OrderChanged(pool.clone())
+    }
 }
 
 fn weight_change(before: &Desired, after: &Desired, node: &NodeName) -> Option<Cause> {
@@ -296,9 +335,23 @@ mod tests {
 
     fn between(before: (&Desired, &Members), after: (&Desired, &Members)) -> Vec<Move> {
         let rankings = (Ranking::new(before.0), Ranking::new(after.0));
-        let placements = (place(before.0, &rankings.0, before.1), place(after.0, &rankings.1, after.1));
-        let before = State { desired: before.0, ranking: &rankings.0, members: before.1, placement: &placements.0 };
-        moves(before, State { desired: after.0, ranking: &rankings.1, members: after.1, placement: &placements.1 })
+        let placements =
+            (place(before.0, &rankings.0, before.1), place(after.0, &rankings.1, after.1));
+        let before = State {
+            desired: before.0,
+            ranking: &rankings.0,
+            members: before.1,
+            placement: &placements.0,
+        };
+        moves(
+            before,
+            State {
+                desired: after.0,
+                ranking: &rankings.1,
+                members: after.1,
+                placement: &placements.1,
+            },
+        )
     }
 
     /// The causes of the moves that a change of the lab makes, each once, in order.
@@ -348,10 +401,15 @@ mod tests {
     #[test]
     fn every_move_names_its_cause() {
         assert_eq!(causes(|_, members| drop(members.remove("b"))), ["node b is not there"]);
-        assert_eq!(causes(|after, _| after.nodes.get_mut("b").unwrap().cordon = true), ["node b cordoned"]);
+        assert_eq!(
+            causes(|after, _| after.nodes.get_mut("b").unwrap().cordon = true),
+            ["node b cordoned"]
+        );
         assert_eq!(causes(|after, _| drop(after.pools.remove("db"))), ["pool db removed"]);
         assert_eq!(
-            causes(|after, _| drop(after.pools.insert("mail".parse().unwrap(), pool("10.0.2.1", 3)))),
+            causes(|after, _| drop(
+                after.pools.insert("mail".parse().unwrap(), pool("10.0.2.1", 3))
+            )),
             ["pool mail added"]
         );
         assert_eq!(
@@ -385,7 +443,10 @@ mod tests {
                 after.pools.get_mut("db").unwrap().selector.insert("rack".into(), "r1".into());
                 after.nodes.get_mut("a").unwrap().labels.insert("rack".into(), "r1".into());
             }),
-            ["node b: not selected: label rack=r1 wanted", "node c: not selected: label rack=r1 wanted"]
+            [
+                "node b: not selected: label rack=r1 wanted",
+                "node c: not selected: label rack=r1 wanted"
+            ]
         );
     }
 

@@ -1,4 +1,5 @@
-//! Defines a node's report of what it can serve now. Heartbeats carry the whole report, and a view refers to it by its digest.
+//! Defines a node's report of what it can serve now. Heartbeats carry the whole report, and a view
+//! refers to it by its digest.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,12 +12,14 @@ use crate::name::{CheckName, InterfaceName, PoolName};
 use crate::placement::kept::Kept;
 use crate::vip::Vip;
 
-/// The facts that decide which VIPs a node can carry. Without an interface the node is eligible for nothing.
+/// The facts that decide which VIPs a node can carry. Without an interface the node is eligible for
+/// nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeEligibility {
     /// Usable interfaces (up, with carrier, allowed) and the subnets on each.
     pub interfaces: BTreeMap<InterfaceName, BTreeSet<IpNet>>,
-    /// Interfaces that pools name and that have no link or are gone, with their subnets. No other interface carries a VIP of these.
+    /// Interfaces that pools name and that have no link or are gone, with their subnets. No other
+    /// interface carries a VIP of these.
     pub down: BTreeMap<InterfaceName, BTreeSet<IpNet>>,
     /// Prefixes that the node configuration allows; `None` allows all.
     pub allowed: Option<BTreeSet<IpNet>>,
@@ -24,7 +27,8 @@ pub struct NodeEligibility {
     pub failing: BTreeSet<CheckName>,
     /// Pools that the node keeps although a check fails, as no other node could take them.
     pub despite: BTreeSet<PoolName>,
-    /// Pools that the node takes only while no other node is fully eligible (failback, damping, suspend).
+    /// Pools that the node takes only while no other node is fully eligible (failback, damping,
+    /// suspend).
     pub spare: BTreeSet<PoolName>,
     /// VIPs that the node cannot have: a foreign host uses them, or the kernel refuses them.
     pub refused: BTreeSet<Vip>,
@@ -45,23 +49,25 @@ impl NodeEligibility {
         if self.is_empty() {
             return true;
         }
-        self.interfaces
-            .iter()
-            .all(|(name, prefixes)| other.interfaces.get(name).is_some_and(|theirs| prefixes.is_subset(theirs)))
-            && other.failing.is_subset(&self.failing)
+        self.interfaces.iter().all(|(name, prefixes)| {
+            other.interfaces.get(name).is_some_and(|theirs| prefixes.is_subset(theirs))
+        }) && other.failing.is_subset(&self.failing)
             && (self.despite.is_subset(&other.despite) || other.failing.is_empty())
             && other.refused.is_subset(&self.refused)
             && other.left_out.is_subset(&self.left_out)
-            && other.down.iter().all(|(name, subnets)| self.down.get(name).is_some_and(|ours| subnets.is_subset(ours)))
+            && other.down.iter().all(|(name, subnets)| {
+                self.down.get(name).is_some_and(|ours| subnets.is_subset(ours))
+            })
             && (other.allowed.is_none() || other.allowed == self.allowed)
             && other.spare.is_subset(&self.spare)
             && self.kept.is_subset(&other.kept)
     }
 
-    /// A node on which all works: each interface that a pool names is usable, and its subnet holds any address. For plans
-    /// without a cluster.
+    /// A node on which all works: each interface that a pool names is usable, and its subnet holds
+    /// any address. For plans without a cluster.
     pub fn ideal(desired: &Desired) -> Self {
-        let nets: BTreeSet<IpNet> = [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())].into();
+        let nets: BTreeSet<IpNet> =
+            [IpNet::V4(Ipv4Net::default()), IpNet::V6(Ipv6Net::default())].into();
         let named = desired.pools.values().flat_map(|pool| pool.named_interfaces().cloned());
         let any = InterfaceName::new("any").ok();
         let interfaces = named.chain(any).map(|name| (name, nets.clone())).collect();
@@ -70,7 +76,8 @@ impl NodeEligibility {
 
     /// The encoded size in a heartbeat, in bytes.
     pub fn size(&self) -> usize {
-        postcard::serialize_with_flavor(self, postcard::ser_flavors::Size::default()).unwrap_or(usize::MAX)
+        postcard::serialize_with_flavor(self, postcard::ser_flavors::Size::default())
+            .unwrap_or(usize::MAX)
     }
 
     /// The digest by which a view refers to this eligibility.

@@ -1,14 +1,17 @@
 //! Chooses the owner and the backups of each VIP among the members of a view.
 //!
-//! Each VIP has a succession: its base owner, then all others by rank, without a cap. The owner is the first node of the succession
-//! that is fully eligible, or else the first spare. So a node that dies loses only its own VIPs, and gets the same ones back. If the
-//! pool's checks fail everywhere, `ifAllFail: takeOver` lets the node have it on which the fewest fail.
+//! Each VIP has a succession: its base owner, then all others by rank, without a cap. The owner is
+//! the first node of the succession that is fully eligible, or else the first spare. So a node that
+//! dies loses only its own VIPs, and gets the same ones back. If the pool's checks fail everywhere,
+//! `ifAllFail: takeOver` lets the node have it on which the fewest fail.
 //!
-//! In a pool with `suspend: true` the node that has a VIP keeps it while it can carry it. The members report what they have.
+//! In a pool with `suspend: true` the node that has a VIP keeps it while it can carry it. The
+//! members report what they have.
 //!
-//! A pool with `together: true` has one owner: the first node that can carry all addresses. If there is none, for instance because a
-//! foreign host uses one of them, the owner is the node that can carry most. A spare wins only with more addresses, and of equals the
-//! first of the succession wins. Addresses that this owner cannot carry have no owner: the user ruled out a second one.
+//! A pool with `together: true` has one owner: the first node that can carry all addresses. If
+//! there is none, for instance because a foreign host uses one of them, the owner is the node that
+//! can carry most. A spare wins only with more addresses, and of equals the first of the succession
+//! wins. Addresses that this owner cannot carry have no owner: the user ruled out a second one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +33,8 @@ pub type Owners = Arc<BTreeMap<Vip, NodeName>>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placement {
     nodes: Arc<[NodeName]>,
-    /// For each VIP, the owner and the backups as indices into `nodes`. An empty slot is [`NOBODY`].
+    /// For each VIP, the owner and the backups as indices into `nodes`. An empty slot is
+    /// [`NOBODY`].
     slots: Vec<[u16; SLOTS]>,
 }
 
@@ -46,7 +50,8 @@ impl Placement {
         slots.iter().filter_map(|node| self.nodes.get(usize::from(*node)))
     }
 
-    /// Makes `node` the owner of a VIP. Plans use it for a VIP that runs on another node than the computed one.
+    /// Makes `node` the owner of a VIP. Plans use it for a VIP that runs on another node than the
+    /// computed one.
     pub fn keep(&mut self, vip: usize, node: &NodeName) {
         if let Ok(index) = self.nodes.binary_search(node)
             && let Some(slots) = self.slots.get_mut(vip)
@@ -83,7 +88,11 @@ impl Placement {
 type Admission<'a> = Option<(&'a NodeEligibility, Tier)>;
 
 /// Places every VIP of `ranking` on the members. `ranking` belongs to `desired`.
-pub fn place(desired: &Desired, ranking: &Ranking, members: &BTreeMap<NodeName, Arc<NodeEligibility>>) -> Placement {
+pub fn place(
+    desired: &Desired,
+    ranking: &Ranking,
+    members: &BTreeMap<NodeName, Arc<NodeEligibility>>,
+) -> Placement {
     let mut slots = vec![[NOBODY; SLOTS]; ranking.vips().len()];
     let members: Vec<Option<&NodeEligibility>> =
         ranking.nodes().iter().map(|node| members.get(node).map(Arc::as_ref)).collect();
@@ -113,7 +122,8 @@ pub fn place(desired: &Desired, ranking: &Ranking, members: &BTreeMap<NodeName, 
     Placement { nodes: ranking.shared_nodes(), slots }
 }
 
-/// The node that has a VIP of a suspended pool and can still carry it. After a partition two nodes may have it: the first by name counts.
+/// The node that has a VIP of a suspended pool and can still carry it. After a partition two nodes
+/// may have it: the first by name counts.
 fn current_owner(pool: &Pool, vip: Vip, admissions: &[Admission]) -> Option<u16> {
     let keeps = |admission: &Admission| {
         admission.is_some_and(|(member, tier)| {
@@ -136,7 +146,9 @@ fn place_one(pool: &Pool, ranking: &Ranking, vip: usize, admissions: &[Admission
     let mut last_resorts = Vec::new();
     let address = ranking.vips()[vip].vip;
     for node in ranking.succession(vip) {
-        let Some((member, tier)) = admissions.get(usize::from(node)).copied().flatten() else { continue };
+        let Some((member, tier)) = admissions.get(usize::from(node)).copied().flatten() else {
+            continue;
+        };
         let slots = match tier {
             Tier::Full => &mut full,
             Tier::Spare => &mut spare,
@@ -165,7 +177,8 @@ fn place_one(pool: &Pool, ranking: &Ranking, vip: usize, admissions: &[Admission
     full.nodes
 }
 
-/// A possible owner of a pool with `together: true`. The fields are compared in this order, and the lowest contender wins.
+/// A possible owner of a pool with `together: true`. The fields are compared in this order, and the
+/// lowest contender wins.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Contender {
     failing_checks: usize,
@@ -189,9 +202,12 @@ fn place_together(
     let mut contenders = Vec::new();
     let mut complete = 0;
     for (position, node) in ranking.succession(ranked.vips.start).enumerate() {
-        let Some((member, tier)) = admissions.get(usize::from(node)).copied().flatten() else { continue };
+        let Some((member, tier)) = admissions.get(usize::from(node)).copied().flatten() else {
+            continue;
+        };
         let failing = if let Tier::LastResort(failing) = tier { failing } else { 0 };
-        let lacks = pool.addresses.iter().filter(|vip| carries(pool, member, **vip).is_err()).count();
+        let lacks =
+            pool.addresses.iter().filter(|vip| carries(pool, member, **vip).is_err()).count();
         if lacks < pool.addresses.len() {
             let keeps = pool.suspend && pool.addresses.iter().any(|vip| member.kept.contains(*vip));
             contenders.push(Contender {
@@ -215,7 +231,9 @@ fn place_together(
         let can_carry = |contender: &Contender| {
             let member = admissions[usize::from(contender.node)];
             contender.missing_addresses == 0
-                || member.is_some_and(|(member, _)| carries(pool, member, ranking.vips()[vip].vip).is_ok())
+                || member.is_some_and(|(member, _)| {
+                    carries(pool, member, ranking.vips()[vip].vip).is_ok()
+                })
         };
         slots[vip][0] = if can_carry(owner) { owner.node } else { NOBODY };
         for (index, backup) in backups.iter().filter(|backup| can_carry(backup)).enumerate() {

@@ -1,10 +1,11 @@
 //! The order of the candidates for each VIP, and its base owner: computed once per generation.
 //!
-//! A pool's *candidates* are the declared nodes of weight > 0 that it selects, cordoned or not. Its ranking depends only
-//! on these and on its own addresses, `prefer` and `together`. So a change of one pool affects no other.
+//! A pool's *candidates* are the declared nodes of weight > 0 that it selects, cordoned or not. Its
+//! ranking depends only on these and on its own addresses, `prefer` and `together`. So a change of
+//! one pool affects no other.
 //!
-//! Only the first [`HEAD`] nodes of each order are sorted at first. Placement needs more only while many nodes are away; then the
-//! rest is sorted once, on demand.
+//! Only the first [`HEAD`] nodes of each order are sorted at first. Placement needs more only while
+//! many nodes are away; then the rest is sorted once, on demand.
 
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
@@ -27,7 +28,8 @@ pub struct Ranking {
     pools: Vec<RankedPool>,
     vips: Vec<RankedVip>,
     lines: Vec<Line>,
-    /// Ascending. The engine looks up every VIP several times in each view, and most pools are a few ranges.
+    /// Ascending. The engine looks up every VIP several times in each view, and most pools are a
+    /// few ranges.
     by_address: Vec<Run>,
 }
 
@@ -94,24 +96,34 @@ struct Line {
     whole: OnceLock<Box<[u16]>>,
 }
 
-/// Maximum number of a pool's VIPs that have a node as their base owner: 1.25 times its share, rounded up. `total` is the weight of
-/// all candidates.
+/// Maximum number of a pool's VIPs that have a node as their base owner: 1.25 times its share,
+/// rounded up. `total` is the weight of all candidates.
 pub fn cap(vips: usize, weight: u8, total: u64) -> u64 {
     (5 * vips as u64 * u64::from(weight)).div_ceil(4 * total.max(1))
 }
 
 impl Ranking {
-    /// Ranks every VIP. This takes a SHA-256 per VIP and candidate: up to a second for 10,000 VIPs on 100 nodes. So the
-    /// daemon does it when it loads a generation, and not in a step of the engine.
+    /// Ranks every VIP. This takes a SHA-256 per VIP and candidate: up to a second for 10,000 VIPs
+    /// on 100 nodes. So the daemon does it when it loads a generation, and not in a step of the
+    /// engine.
     pub fn new(desired: &Desired) -> Self {
         // An index has 16 bits, and one value means "no node". No segment has more nodes.
-        let nodes: Arc<[NodeName]> = desired.nodes.keys().take(usize::from(NOBODY)).cloned().collect();
-        let mut ranking =
-            Self { nodes, pools: Vec::new(), vips: Vec::new(), lines: Vec::new(), by_address: Vec::new() };
+        let nodes: Arc<[NodeName]> =
+            desired.nodes.keys().take(usize::from(NOBODY)).cloned().collect();
+        let mut ranking = Self {
+            nodes,
+            pools: Vec::new(),
+            vips: Vec::new(),
+            lines: Vec::new(),
+            by_address: Vec::new(),
+        };
         for (name, pool) in &desired.pools {
             let from = ranking.vips.len();
-            ranking.vips.extend(pool.addresses.iter().map(|vip| RankedVip { pool: name.clone(), vip: *vip }));
-            let ranked = RankedPool::new(desired, &ranking.nodes, name, pool, from..ranking.vips.len());
+            ranking.vips.extend(
+                pool.addresses.iter().map(|vip| RankedVip { pool: name.clone(), vip: *vip }),
+            );
+            let ranked =
+                RankedPool::new(desired, &ranking.nodes, name, pool, from..ranking.vips.len());
             let texts: Vec<String> = if pool.together {
                 vec![name.to_string(); usize::from(!pool.addresses.is_empty())]
             } else {
@@ -141,7 +153,8 @@ impl Ranking {
     /// The index of a VIP.
     pub fn index_of(&self, vip: Vip) -> Option<usize> {
         let number = number(vip);
-        let run = &self.by_address[self.by_address.partition_point(|run| run.first <= number).checked_sub(1)?];
+        let run = &self.by_address
+            [self.by_address.partition_point(|run| run.first <= number).checked_sub(1)?];
         run.vips.clone().nth(usize::try_from(number - run.first).ok()?)
     }
 
@@ -155,7 +168,8 @@ impl Ranking {
         self.nodes.get(usize::from(self.lines.get(vip)?.base))
     }
 
-    /// The candidates of a VIP in their order: `prefer` first, then by score. Empty for an unknown VIP.
+    /// The candidates of a VIP in their order: `prefer` first, then by score. Empty for an unknown
+    /// VIP.
     pub fn order(&self, vip: usize) -> &[u16] {
         let Some(line) = self.lines.get(vip) else { return &[] };
         let pool = self.pool_of(vip);
@@ -163,21 +177,25 @@ impl Ranking {
             return &line.head[..pool.candidates.len()];
         }
         line.whole.get_or_init(|| {
-            let text = if pool.together { pool.name.to_string() } else { self.vips[vip].vip.to_string() };
+            let text =
+                if pool.together { pool.name.to_string() } else { self.vips[vip].vip.to_string() };
             pool.order(&self.nodes, &text).into()
         })
     }
 
-    /// The candidates of a VIP in the order in which they would take it: the base owner, then by rank.
+    /// The candidates of a VIP in the order in which they would take it: the base owner, then by
+    /// rank.
     pub fn succession(&self, vip: usize) -> impl Iterator<Item = u16> + '_ {
         let line = self.lines.get(vip);
         let base = line.map(|line| line.base).filter(|base| *base != NOBODY);
         let head = line.map_or(&[][..], |line| &line.head);
         let head = &head[..head.iter().take_while(|node| **node != NOBODY).count()];
         // The whole order is sorted only if an iteration goes beyond the head.
-        let tail =
-            (HEAD..).map_while(move |at| if head.len() == HEAD { self.order(vip).get(at).copied() } else { None });
-        base.into_iter().chain(head.iter().copied().chain(tail).filter(move |node| Some(*node) != base))
+        let tail = (HEAD..).map_while(move |at| {
+            if head.len() == HEAD { self.order(vip).get(at).copied() } else { None }
+        });
+        base.into_iter()
+            .chain(head.iter().copied().chain(tail).filter(move |node| Some(*node) != base))
     }
 
     pub(super) fn pools(&self) -> &[RankedPool] {
@@ -194,7 +212,13 @@ impl Ranking {
 }
 
 impl RankedPool {
-    fn new(desired: &Desired, nodes: &[NodeName], name: &PoolName, pool: &Pool, vips: std::ops::Range<usize>) -> Self {
+    fn new(
+        desired: &Desired,
+        nodes: &[NodeName],
+        name: &PoolName,
+        pool: &Pool,
+        vips: std::ops::Range<usize>,
+    ) -> Self {
         let candidates: Vec<(u16, u8)> = (0..)
             .zip(desired.nodes.values().take(nodes.len()))
             .filter(|(_, node)| node.weight > 0 && pool.selects(node))
@@ -203,7 +227,8 @@ impl RankedPool {
         let mut prefer: Vec<u16> = Vec::new();
         for node in &pool.prefer {
             let found = nodes.binary_search(node).ok().map(|index| index as u16);
-            if let Some(index) = found.filter(|index| candidates.iter().any(|(node, _)| node == index))
+            if let Some(index) =
+                found.filter(|index| candidates.iter().any(|(node, _)| node == index))
                 && !prefer.contains(&index)
             {
                 prefer.push(index);
@@ -222,24 +247,38 @@ impl RankedPool {
         let mut scores: Vec<(Score, u16)> = self
             .candidates
             .iter()
-            .map(|(node, weight)| (self.score(Hash::of(nodes[usize::from(*node)].as_str(), text), *weight), *node))
+            .map(|(node, weight)| {
+                (self.score(Hash::of(nodes[usize::from(*node)].as_str(), text), *weight), *node)
+            })
             .collect();
         scores.sort_unstable();
-        let rest = scores.into_iter().map(|(_, node)| node).filter(|node| !self.prefer.contains(node));
+        let rest =
+            scores.into_iter().map(|(_, node)| node).filter(|node| !self.prefer.contains(node));
         self.prefer.iter().copied().chain(rest).collect()
     }
 
     /// The head of the order of the candidates, and the best score of all.
-    fn head(&self, nodes: &[NodeName], text: &str, scratch: &mut Scratch) -> ([u16; HEAD], Option<Score>) {
+    fn head(
+        &self,
+        nodes: &[NodeName],
+        text: &str,
+        scratch: &mut Scratch,
+    ) -> ([u16; HEAD], Option<Score>) {
         scratch.hashes.clear();
         for (node, weight) in &self.candidates {
-            scratch.hashes.push((Hash::of(nodes[usize::from(*node)].as_str(), text), *weight, *node));
+            scratch.hashes.push((
+                Hash::of(nodes[usize::from(*node)].as_str(), text),
+                *weight,
+                *node,
+            ));
         }
         let wanted = HEAD + self.prefer.len();
-        // With weights a score takes as long as ten hashes. A rough estimate finds the likely head first, so that the other
-        // candidates need no exact score.
+        // With weights a score takes as long as ten hashes. A rough estimate finds the likely head
+        // first, so that the other candidates need no exact score.
         if self.weighted && scratch.hashes.len() > wanted {
-            scratch.hashes.select_nth_unstable_by_key(wanted - 1, |(hash, weight, _)| hash.0[0] / u64::from(*weight));
+            scratch.hashes.select_nth_unstable_by_key(wanted - 1, |(hash, weight, _)| {
+                hash.0[0] / u64::from(*weight)
+            });
         }
         let best = &mut scratch.best;
         best.clear();
@@ -269,8 +308,10 @@ impl RankedPool {
     fn lines(&self, nodes: &[NodeName], texts: &[String], mode: PlacementMode) -> Vec<Line> {
         let mut scratch = Scratch::default();
         let heads: Vec<_> = texts.iter().map(|text| self.head(nodes, text, &mut scratch)).collect();
-        let mut lines: Vec<Line> =
-            heads.iter().map(|(head, _)| Line { base: head[0], head: *head, whole: OnceLock::new() }).collect();
+        let mut lines: Vec<Line> = heads
+            .iter()
+            .map(|(head, _)| Line { base: head[0], head: *head, whole: OnceLock::new() })
+            .collect();
         // `prefer` goes before the cap, and a pool that is `together` has no cap.
         if mode == PlacementMode::Rendezvous || !self.prefer.is_empty() || self.together {
             return lines;
@@ -288,9 +329,11 @@ impl RankedPool {
             let known = &line.head[..self.candidates.len().min(HEAD)];
             let free = |node: &&u16| room[usize::from(**node)] > 0;
             let found = match known.iter().find(free) {
-                None if self.candidates.len() > HEAD => {
-                    line.whole.get_or_init(|| self.order(nodes, &texts[at]).into()).iter().find(free)
-                }
+                None if self.candidates.len() > HEAD => line
+                    .whole
+                    .get_or_init(|| self.order(nodes, &texts[at]).into())
+                    .iter()
+                    .find(free),
                 found => found,
             };
             line.base = *found.unwrap_or(&line.base);
@@ -318,7 +361,8 @@ mod tests {
             ("d", "fd00::3"),
         ];
         for (name, addresses) in pools {
-            let pool = Pool { addresses: addresses.split(' ').map(vip).collect(), ..Pool::default() };
+            let pool =
+                Pool { addresses: addresses.split(' ').map(vip).collect(), ..Pool::default() };
             desired.pools.insert(name.parse().unwrap(), pool);
         }
         let ranking = Ranking::new(&desired);

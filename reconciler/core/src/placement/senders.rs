@@ -1,4 +1,5 @@
-//! Chooses the VIPs that a host uses as source addresses for its own outgoing connections. The agent installs the routes.
+//! Chooses the VIPs that a host uses as source addresses for its own outgoing connections. The
+//! agent installs the routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,12 +10,14 @@ use serde::Serialize;
 use crate::manifest::desired::{Desired, Pool};
 use crate::vip::Vip;
 
-/// The source addresses of a host, by destination. Everything else leaves from the host's own address.
+/// The source addresses of a host, by destination. Everything else leaves from the host's own
+/// address.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 pub struct Senders {
     /// The VIP for each network. The smallest network that contains a destination counts.
     pub networks: BTreeMap<IpNet, Vip>,
-    /// Addresses of the cluster's nodes. A host reaches them from its own address, as heartbeats have to.
+    /// Addresses of the cluster's nodes. A host reaches them from its own address, as heartbeats
+    /// have to.
     pub nodes: BTreeSet<IpAddr>,
 }
 
@@ -25,7 +28,9 @@ impl Senders {
         for pool in desired.pools.values().filter(|pool| !pool.sends_to.is_empty()) {
             let senders = sending(pool, &has);
             for network in &pool.sends_to {
-                if let Some(vip) = senders.iter().find(|vip| vip.is_ipv4() == network.addr().is_ipv4()) {
+                if let Some(vip) =
+                    senders.iter().find(|vip| vip.is_ipv4() == network.addr().is_ipv4())
+                {
                     networks.insert(*network, *vip);
                 }
             }
@@ -37,7 +42,8 @@ impl Senders {
     }
 }
 
-/// The networks for which `vip` is the source address, on a host that has the VIPs for which `has` is true.
+/// The networks for which `vip` is the source address, on a host that has the VIPs for which `has`
+/// is true.
 pub fn destinations(pool: &Pool, vip: Vip, has: impl Fn(Vip) -> bool) -> Vec<IpNet> {
     if !sending(pool, has).contains(&vip) {
         return Vec::new();
@@ -53,7 +59,8 @@ pub fn in_words(networks: &[IpNet]) -> String {
     networks.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// The VIPs that a host with these VIPs sends from, if the pool has a `source`: the lowest address of each family.
+/// The VIPs that a host with these VIPs sends from, if the pool has a `source`: the lowest address
+/// of each family.
 pub fn sending(pool: &Pool, has: impl Fn(Vip) -> bool) -> Vec<Vip> {
     let mut senders = Vec::new();
     for is_ipv4 in [true, false] {

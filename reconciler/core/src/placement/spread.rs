@@ -1,8 +1,9 @@
-//! Distributes the clients of a pool with `spread` over the nodes. Clients are hashed into 1,024 buckets, and one node serves each
-//! bucket. The VIP's owner still answers ARP.
+//! Distributes the clients of a pool with `spread` over the nodes. Clients are hashed into 1,024
+//! buckets, and one node serves each bucket. The VIP's owner still answers ARP.
 //!
-//! A node's place in the order of a bucket is its rank for the bucket's number, as for a VIP (`ranking`). So a node that dies moves only
-//! the buckets that it served, and every node computes the same table. The kernel finds the bucket by jhash (`include/linux/jhash.h`).
+//! A node's place in the order of a bucket is its rank for the bucket's number, as for a VIP
+//! (`ranking`). So a node that dies moves only the buckets that it served, and every node computes
+//! the same table. The kernel finds the bucket by jhash (`include/linux/jhash.h`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -33,7 +34,8 @@ impl Buckets {
     /// Ranks the declared nodes for each bucket. This takes a SHA-256 per bucket and node.
     pub fn new(desired: &Desired) -> Self {
         let nodes = desired.nodes.iter().zip(0..u16::MAX).filter(|((_, node), _)| node.weight > 0);
-        let nodes: Vec<(&str, u8, u16)> = nodes.map(|((name, node), at)| (name.as_str(), node.weight, at)).collect();
+        let nodes: Vec<(&str, u8, u16)> =
+            nodes.map(|((name, node), at)| (name.as_str(), node.weight, at)).collect();
         let weighted = nodes.windows(2).any(|pair| pair[0].1 != pair[1].1);
         let mut orders = Vec::with_capacity(BUCKETS);
         for bucket in 0..BUCKETS {
@@ -41,7 +43,8 @@ impl Buckets {
             let mut scores = Vec::with_capacity(nodes.len());
             for &(name, weight, index) in &nodes {
                 let hash = Hash::of(name, &text);
-                let score = if weighted { Score::new(hash, weight) } else { Score::unweighted(hash) };
+                let score =
+                    if weighted { Score::new(hash, weight) } else { Score::unweighted(hash) };
                 scores.push((score, index));
             }
             scores.sort_unstable();
@@ -56,19 +59,25 @@ impl Buckets {
     }
 
     /// The first node of each bucket's order that may serve it.
-    pub fn servers(&self, may_serve: impl Fn(&NodeName) -> bool) -> impl Iterator<Item = Option<&NodeName>> {
+    pub fn servers(
+        &self,
+        may_serve: impl Fn(&NodeName) -> bool,
+    ) -> impl Iterator<Item = Option<&NodeName>> {
         self.orders().map(move |mut names| names.find(|name| may_serve(name)))
     }
 }
 
-/// The nodes that serve clients of a pool with `spread`. `member` returns the eligibility of a member of the view.
+/// The nodes that serve clients of a pool with `spread`. `member` returns the eligibility of a
+/// member of the view.
 pub fn servers<'a>(
     desired: &Desired,
     pool: &PoolName,
     member: impl Fn(&NodeName) -> Option<&'a NodeEligibility>,
 ) -> BTreeSet<NodeName> {
     let declared = desired.pools.get(pool).filter(|pool| pool.spread != Spread::None);
-    let Some(vip) = declared.and_then(|pool| pool.addresses.first()) else { return BTreeSet::new() };
+    let Some(vip) = declared.and_then(|pool| pool.addresses.first()) else {
+        return BTreeSet::new();
+    };
     let mut eligible = BTreeSet::new();
     let mut spares = BTreeSet::new();
     let mut last_resorts = BTreeSet::new();
@@ -123,7 +132,9 @@ impl FromStr for Client {
         if let Ok(address) = text.parse::<IpAddr>() {
             return Ok(Self { address: address.to_canonical(), port: None });
         }
-        Err(format!("`{text}` is not of the form 198.51.100.7, 198.51.100.7:40312 or [2001:db8::7]:40312"))
+        Err(format!(
+            "`{text}` is not of the form 198.51.100.7, 198.51.100.7:40312 or [2001:db8::7]:40312"
+        ))
     }
 }
 
@@ -158,7 +169,8 @@ pub struct Served {
     pub client: Client,
     /// The node that serves the client; `None` while no node does.
     pub server: Option<NodeName>,
-    /// The client's TCP connections are spread by their ports, and none was named: `server` gets everything else.
+    /// The client's TCP connections are spread by their ports, and none was named: `server` gets
+    /// everything else.
     pub tcp_by_port: bool,
 }
 
@@ -172,7 +184,8 @@ pub struct Service<'a> {
 }
 
 impl<'a> Service<'a> {
-    /// The service of a VIP of this pool. `buckets` are those of `desired`, and `owner` answers ARP for the VIP.
+    /// The service of a VIP of this pool. `buckets` are those of `desired`, and `owner` answers ARP
+    /// for the VIP.
     pub fn new(
         desired: &Desired,
         buckets: Option<&'a Buckets>,
@@ -190,7 +203,9 @@ impl<'a> Service<'a> {
     /// The node of each bucket; nothing without `spread`.
     fn by_bucket(&self) -> impl Iterator<Item = Option<&NodeName>> {
         let buckets = if self.spread == Spread::None { None } else { self.buckets };
-        buckets.into_iter().flat_map(move |buckets| buckets.servers(move |node: &NodeName| self.nodes.contains(node)))
+        buckets.into_iter().flat_map(move |buckets| {
+            buckets.servers(move |node: &NodeName| self.nodes.contains(node))
+        })
     }
 
     /// The share of each node.
@@ -232,8 +247,10 @@ pub fn bucket_of(client: IpAddr, port: Option<u16>) -> usize {
 
 /// Bob Jenkins' lookup3, as the kernel has it. The length is a multiple of four.
 fn jhash(key: &[u8], seed: u32) -> u32 {
-    let word =
-        |at: usize| key.get(at..at + 4).map_or(0, |bytes| u32::from_ne_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]));
+    let word = |at: usize| {
+        key.get(at..at + 4)
+            .map_or(0, |bytes| u32::from_ne_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]))
+    };
     let begin = 0xdead_beef_u32.wrapping_add(key.len() as u32).wrapping_add(seed);
     let mut a = begin;
     let mut b = begin;
@@ -284,11 +301,17 @@ mod tests {
     #[test]
     fn buckets_match_independent_implementation() {
         let buckets = Buckets::new(&cluster(&["n1", "n2", "n3"]));
-        let owners: String = buckets.servers(|_| true).map(|node| &node.unwrap().as_str()[1..]).collect();
+        let owners: String =
+            buckets.servers(|_| true).map(|node| &node.unwrap().as_str()[1..]).collect();
         assert_eq!(owners[..20], *"11312213312331232323");
         let digest = "sha256:2fd5d73fa79d1918d72baec6923220932cfb5242a427503a6899eaafbe5796f1";
         assert_eq!(Digest::of(owners.as_bytes()).to_string(), digest);
-        let clients = [("198.51.100.7", 40312), ("10.99.0.13", 1), ("2001:db8:1::2", 65535), ("fd99::13", 443)];
+        let clients = [
+            ("198.51.100.7", 40312),
+            ("10.99.0.13", 1),
+            ("2001:db8:1::2", 65535),
+            ("fd99::13", 443),
+        ];
         let of = |(client, port): (&str, u16)| bucket_of(client.parse().unwrap(), Some(port));
         assert_eq!(clients.map(of), [146, 48, 630, 222]);
     }
@@ -297,8 +320,13 @@ mod tests {
     fn share_follows_weight_and_death_moves_only_its_buckets() {
         let buckets = Buckets::new(&cluster(&["a=1", "b=1", "c=2", "w=0"]));
         let all: Vec<_> = buckets.servers(|_| true).flatten().map(NodeName::as_str).collect();
-        let share = |node: &str| all.iter().filter(|server| **server == node).count() * 100 / BUCKETS;
-        assert!((20..=30).contains(&share("a")) && (20..=30).contains(&share("b")) && (45..=55).contains(&share("c")));
+        let share =
+            |node: &str| all.iter().filter(|server| **server == node).count() * 100 / BUCKETS;
+        assert!(
+            (20..=30).contains(&share("a"))
+                && (20..=30).contains(&share("b"))
+                && (45..=55).contains(&share("c"))
+        );
         assert_eq!(share("w"), 0, "a witness serves nobody");
         let left = buckets.servers(|node| node.as_str() != "c").flatten().map(NodeName::as_str);
         assert!(all.iter().zip(left).all(|(before, now)| *before == "c" || *before == now));
@@ -313,7 +341,9 @@ mod tests {
         let members = everybody(&desired);
         let owner = "n2".parse().unwrap();
         let service = |desired: &Desired, owner: Option<&NodeName>| {
-            let service = Service::new(desired, Some(&buckets), &web, owner, |node| members.get(node).map(|it| &**it));
+            let service = Service::new(desired, Some(&buckets), &web, owner, |node| {
+                members.get(node).map(|it| &**it)
+            });
             let served = |client: &str| {
                 let served = service.of(client.parse().unwrap());
                 (served.server.map(|node| node.to_string()).unwrap_or_default(), served.tcp_by_port)
@@ -322,14 +352,21 @@ mod tests {
             (service.shares().to_string(), clients)
         };
         let node = |name: &str, by_port| (name.to_owned(), by_port);
-        let servers: Vec<_> = buckets.servers(|_| true).flatten().map(ToString::to_string).collect();
+        let servers: Vec<_> =
+            buckets.servers(|_| true).flatten().map(ToString::to_string).collect();
         let address = bucket_of("198.51.100.7".parse().unwrap(), None);
         let (shares, clients) = service(&desired, Some(&owner));
         assert_eq!(shares.matches(" %").count(), 3, "{shares}");
-        assert_eq!(clients, [node(&servers[146], false), node(&servers[222], false), node(&servers[address], true)]);
+        assert_eq!(
+            clients,
+            [node(&servers[146], false), node(&servers[222], false), node(&servers[address], true)]
+        );
         assert_eq!(service(&desired, None).1[0].0, "", "nobody answers ARP");
         desired.pools.get_mut(&web).unwrap().spread = Spread::None;
-        assert_eq!(service(&desired, Some(&owner)), (String::new(), [(); 3].map(|()| node("n2", false))));
+        assert_eq!(
+            service(&desired, Some(&owner)),
+            (String::new(), [(); 3].map(|()| node("n2", false)))
+        );
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Names and addresses in the simulated world.
 //!
-//! In: indices of nodes, interfaces, checks and VIPs. Out: their names and addresses. Not here: what is declared (`commits`).
+//! In: indices of nodes, interfaces, checks and VIPs. Out: their names and addresses. Not here:
+//! what is declared (`commits`).
 //!
 //! Each node is on two segments. The first one has IPv6 too.
 
@@ -22,8 +23,9 @@ pub(super) const CHECKS: usize = 2;
 
 /// The name of the node at an index: a, b, c, …
 pub(super) fn name(index: usize) -> NodeName {
-    static NAMES: LazyLock<Vec<NodeName>> =
-        LazyLock::new(|| ('a'..='z').map(|it| NodeName::new(&it.to_string()).expect("a letter is a name")).collect());
+    static NAMES: LazyLock<Vec<NodeName>> = LazyLock::new(|| {
+        ('a'..='z').map(|it| NodeName::new(&it.to_string()).expect("a letter is a name")).collect()
+    });
     NAMES[index % NAMES.len()].clone()
 }
 
@@ -86,7 +88,8 @@ pub(super) fn interface(host: usize, segment: usize) -> LocalInterface {
     let number = 0xff01 + host as u16;
     let mut own = vec![v4(segment, number)];
     own.extend((segment == 0).then(|| v6(number)));
-    let subnet = |own: &IpAddr| IpNet::new_assert(*own, if own.is_ipv4() { 16 } else { 64 }).trunc();
+    let subnet =
+        |own: &IpAddr| IpNet::new_assert(*own, if own.is_ipv4() { 16 } else { 64 }).trunc();
     LocalInterface {
         usable: true,
         mac: mac(host, segment),
@@ -113,7 +116,8 @@ impl Deaf {
     /// Its interface on a segment.
     pub fn interface(self, segment: usize) -> &'static LocalInterface {
         static ALL: LazyLock<[[LocalInterface; SEGMENTS]; 3]> = LazyLock::new(|| {
-            Deaf::ALL.map(|host| std::array::from_fn(|segment| interface(200 + host as usize, segment)))
+            Deaf::ALL
+                .map(|host| std::array::from_fn(|segment| interface(200 + host as usize, segment)))
         });
         &ALL[self as usize][segment]
     }

@@ -1,10 +1,11 @@
 //! Attacks: scripted faults, most of them the counter-example to one rule of the protocol.
 //!
-//! In: random numbers, the number of nodes. Out: [`Fault`]s with the time of each. Not here: their effect
-//! (`world::injection`), their kinds and random ones (`faults`).
+//! In: random numbers, the number of nodes. Out: [`Fault`]s with the time of each. Not here: their
+//! effect (`world::injection`), their kinds and random ones (`faults`).
 //!
-//! Without its rule, two nodes would answer for one VIP under the attack. Roles and times depend on the seed. The times
-//! fit the default profile (L 165 ms, D 168 ms). With other profiles, an attack is only a series of faults.
+//! Without its rule, two nodes would answer for one VIP under the attack. Roles and times depend on
+//! the seed. The times fit the default profile (L 165 ms, D 168 ms). With other profiles, an attack
+//! is only a series of faults.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,7 +27,8 @@ pub enum Attack {
     HeardAgain,
     /// As before, and the node that went on without the peer hears it again.
     AckedFromOutside,
-    /// As before, and the peer is readmitted at once, while a third node still relies on the old report.
+    /// As before, and the peer is readmitted at once, while a third node still relies on the old
+    /// report.
     TakenBackAtOnce,
     /// Two rival changes of the voters, each begun by nodes that do not hear the others.
     TwoChanges,
@@ -34,13 +36,17 @@ pub enum Attack {
     LeftBehind,
     /// The voters shrink to one node. The others lose power before that is on their disks.
     ForgottenSets,
-    /// The voters shrink to one node, which is isolated. One of the others never heard of it, and another lost its disk.
+    /// The voters shrink to one node, which is isolated. One of the others never heard of it, and
+    /// another lost its disk.
     LostDisk,
-    /// Two changes of the voters cross, and the node that could decide loses its disk. Then the network splits again and again.
+    /// Two changes of the voters cross, and the node that could decide loses its disk. Then the
+    /// network splits again and again.
     LostVote,
-    /// A majority dies, and an operator forms the cluster without it. Then it comes back behind a cut, partly with empty disks.
+    /// A majority dies, and an operator forms the cluster without it. Then it comes back behind a
+    /// cut, partly with empty disks.
     FormedWithout,
-    /// An operator forms the cluster without a majority that runs or boots behind a cut, where it cannot read the status branch.
+    /// An operator forms the cluster without a majority that runs or boots behind a cut, where it
+    /// cannot read the status branch.
     MistakenForm,
     /// The voters grow by a majority, and the old ones do not hear that the change is complete.
     Outgrown,
@@ -52,9 +58,11 @@ pub enum Attack {
     AllReplaced,
     /// All nodes but one change to a shorter heartbeat. That one is isolated with its longer lease.
     OtherPace,
-    /// One node changes to a far longer heartbeat and is isolated. The others restart before that is on their disks.
+    /// One node changes to a far longer heartbeat and is isolated. The others restart before that
+    /// is on their disks.
     LongerPace,
-    /// All nodes change from a very long heartbeat to a short one. The first is isolated, and the others restart one by one.
+    /// All nodes change from a very long heartbeat to a short one. The first is isolated, and the
+    /// others restart one by one.
     ShorterPace,
 }
 
@@ -104,9 +112,10 @@ impl Attack {
         match self {
             Self::DeafReturn => deaf_return(&mut plan, random, roles[0]),
             Self::SkippedView => skipped_view(&mut plan, random, &roles),
-            Self::PlannedStop => {
-                plan.at(random.below(100), Fault::Leave { node: roles[0], down: Duration::from_millis(700) })
-            }
+            Self::PlannedStop => plan.at(
+                random.below(100),
+                Fault::Leave { node: roles[0], down: Duration::from_millis(700) },
+            ),
             Self::HeardAgain => heard_again(&mut plan, random, &roles),
             Self::AckedFromOutside => acked_from_outside(&mut plan, random, &roles),
             Self::TakenBackAtOnce => taken_back_at_once(&mut plan, random),
@@ -171,13 +180,20 @@ impl Plan {
         self.at(millis, Fault::Mend(links(self.nodes, |from, _| from == node)));
     }
 
-    fn declare(&mut self, millis: u64, names: &[usize], by: impl IntoIterator<Item = usize>, within: u64) {
+    fn declare(
+        &mut self,
+        millis: u64,
+        names: &[usize],
+        by: impl IntoIterator<Item = usize>,
+        within: u64,
+    ) {
         let names = names.iter().copied().collect();
         self.at(millis, Fault::Declare { names, by: by.into_iter().collect(), within });
     }
 }
 
-/// The node is isolated until its lease is over, then heard for long enough to be readmitted, and only then hears the others.
+/// The node is isolated until its lease is over, then heard for long enough to be readmitted, and
+/// only then hears the others.
 fn deaf_return(plan: &mut Plan, random: &mut Random, node: usize) {
     plan.deafen(0, node);
     plan.mute(0, node);
@@ -186,8 +202,8 @@ fn deaf_return(plan: &mut Plan, random: &mut Random, node: usize) {
     plan.hears_again(heard + random.between(2000, 5000), node);
 }
 
-/// `owner` drains, and its VIPs go to `next`. That node loses its subnets and goes deaf, and the VIPs go on to `last`, which
-/// never saw the view in between.
+/// `owner` drains, and its VIPs go to `next`. That node loses its subnets and goes deaf, and the
+/// VIPs go on to `last`, which never saw the view in between.
 fn skipped_view(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     let owner = roles[0];
     let next = roles[1];
@@ -204,8 +220,9 @@ fn skipped_view(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     plan.hears_again(second + 400, next);
 }
 
-/// The beginning of two attacks: `third` reports `owner` as silent and hears it again. Then `voter` finds `owner` silent too,
-/// and relies on that report. Returns the time in milliseconds at which `voter` proposes to go on without it.
+/// The beginning of two attacks: `third` reports `owner` as silent and hears it again. Then `voter`
+/// finds `owner` silent too, and relies on that report. Returns the time in milliseconds at which
+/// `voter` proposes to go on without it.
 fn verdict_taken_back(plan: &mut Plan, gap: u64, roles: &[usize]) -> u64 {
     let owner = roles[0];
     let voter = roles[1];
@@ -245,8 +262,9 @@ fn acked_from_outside(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     plan.at(out + random.between(60, 95), Fault::Mend(vec![(voter, third)]));
 }
 
-/// `b` and `c` go on without `a`, as `e` has also reported it as silent. `a` outbids them and is readmitted. `e`, which heard
-/// `a` in between, finds it silent again and relies on the old reports.
+/// `b` and `c` go on without `a`, as `e` has also reported it as silent. `a` outbids them and is
+/// readmitted. `e`, which heard `a` in between, finds it silent again and relies on the old
+/// reports.
 fn taken_back_at_once(plan: &mut Plan, random: &mut Random) {
     // Ordered by name: a node that is outbid waits longer the later its name comes.
     let [a, b, c, d, e] = [0, 1, 2, 3, 4];
@@ -275,17 +293,22 @@ fn taken_back_at_once(plan: &mut Plan, random: &mut Random) {
     plan.hears_again(gap + 500, e);
 }
 
-/// Only one node has the first change, and nobody hears it any more. The others begin and complete the second one. The nodes
-/// that this one removed restart and meet the first node: one that remembers the majority for the second change holds it to
-/// that.
+/// Only one node has the first change, and nobody hears it any more. The others begin and complete
+/// the second one. The nodes that this one removed restart and meet the first node: one that
+/// remembers the majority for the second change holds it to that.
 fn two_changes(plan: &mut Plan, random: &mut Random, nodes: usize) {
     let all: Vec<usize> = (0..nodes).collect();
     // The first node by name proposes first.
     let first = 0;
     let kept = 1 + random.pick(nodes - 1);
     let rest: Vec<usize> = all.iter().copied().filter(|node| *node != kept).collect();
-    let second = Fault::Declare { names: [kept].into(), by: plan.others(first).into_iter().collect(), within: 10 };
-    let mut then: Vec<Fault> = plan.others(first).into_iter().map(|other| Fault::Cut(vec![(first, other)])).collect();
+    let second = Fault::Declare {
+        names: [kept].into(),
+        by: plan.others(first).into_iter().collect(),
+        within: 10,
+    };
+    let mut then: Vec<Fault> =
+        plan.others(first).into_iter().map(|other| Fault::Cut(vec![(first, other)])).collect();
     then.extend(plan.others(first).into_iter().map(|other| Fault::Cut(vec![(other, first)])));
     then.push(second);
     plan.at(0, Fault::WhenItWrites { node: first, odd: true, then });
@@ -295,7 +318,10 @@ fn two_changes(plan: &mut Plan, random: &mut Random, nodes: usize) {
     plan.deafen(apart, kept);
     plan.declare(apart, &all, 0..nodes, 10);
     for node in rest {
-        plan.at(apart + 20, Fault::KillHost { node, down: Duration::from_millis(random.between(50, 300)) });
+        plan.at(
+            apart + 20,
+            Fault::KillHost { node, down: Duration::from_millis(random.between(50, 300)) },
+        );
         for other in plan.others(kept) {
             plan.at(apart + 20, Fault::Mend(vec![(node, other)]));
         }
@@ -304,7 +330,8 @@ fn two_changes(plan: &mut Plan, random: &mut Random, nodes: usize) {
     plan.is_heard_again(apart + 8000, kept);
 }
 
-/// The voters shrink to `kept` alone. It is isolated at `apart`, the others restart `later`, and all are declared again.
+/// The voters shrink to `kept` alone. It is isolated at `apart`, the others restart `later`, and
+/// all are declared again.
 fn left_behind(plan: &mut Plan, random: &mut Random, kept: usize, apart: u64, later: u64) {
     let all: Vec<usize> = (0..plan.nodes).collect();
     plan.declare(0, &[kept], all.clone(), 50);
@@ -319,8 +346,8 @@ fn left_behind(plan: &mut Plan, random: &mut Random, kept: usize, apart: u64, la
     plan.is_heard_again(apart + 8000, kept);
 }
 
-/// Three nodes vote, and then `kept` alone. `behind` misses the change, and `emptied` forgets it with its disk. Together they
-/// are a majority of the three.
+/// Three nodes vote, and then `kept` alone. `behind` misses the change, and `emptied` forgets it
+/// with its disk. Together they are a majority of the three.
 fn lost_disk(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     let kept = roles[0];
     let behind = roles[1];
@@ -334,7 +361,10 @@ fn lost_disk(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     let apart = missed + random.between(3000, 6000);
     plan.mute(apart, kept);
     plan.deafen(apart, kept);
-    plan.at(apart, Fault::Reinstall { node: emptied, down: Duration::from_millis(random.between(50, 500)) });
+    plan.at(
+        apart,
+        Fault::Reinstall { node: emptied, down: Duration::from_millis(random.between(50, 500)) },
+    );
     plan.declare(apart, &roles[..3], 0..plan.nodes, 50);
     for other in others {
         plan.at(apart + 1, Fault::Mend(vec![(behind, other)]));
@@ -344,7 +374,8 @@ fn lost_disk(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     plan.is_heard_again(apart + 8000, kept);
 }
 
-/// Of three voters, the first writes one change and the second another. The third may have written that one too.
+/// Of three voters, the first writes one change and the second another. The third may have written
+/// that one too.
 fn lost_vote(plan: &mut Plan, random: &mut Random) {
     let nodes = plan.nodes;
     let some = |random: &mut Random| -> BTreeSet<usize> {
@@ -353,7 +384,8 @@ fn lost_vote(plan: &mut Plan, random: &mut Random) {
     };
     plan.declare(0, &[0, 1, 2], 0..nodes, 50);
     let second = Fault::Declare { names: some(random), by: (1..nodes).collect(), within: 10 };
-    let lost = vec![Fault::Reinstall { node: 2, down: Duration::from_millis(random.between(50, 500)) }];
+    let lost =
+        vec![Fault::Reinstall { node: 2, down: Duration::from_millis(random.between(50, 500)) }];
     let lost = Fault::WhenItWrites { node: 1 + random.pick(2), odd: true, then: lost };
     let then = vec![Fault::Cut(links(nodes, |from, to| from == 0 || to == 0)), second, lost];
     plan.at(6000, Fault::WhenItWrites { node: 0, odd: true, then });
@@ -362,18 +394,27 @@ fn lost_vote(plan: &mut Plan, random: &mut Random) {
     let mut at = random.between(8500, 11_000);
     for _ in 0..3 {
         let side = some(random);
-        plan.at(at, Fault::Cut(links(nodes, |from, to| side.contains(&from) != side.contains(&to))));
+        plan.at(
+            at,
+            Fault::Cut(links(nodes, |from, to| side.contains(&from) != side.contains(&to))),
+        );
         plan.at(at, Fault::Declare { names: some(random), by: (0..nodes).collect(), within: 50 });
-        plan.at(at + random.below(500), Fault::KillHost { node: random.pick(nodes), down: Duration::from_millis(200) });
+        plan.at(
+            at + random.below(500),
+            Fault::KillHost { node: random.pick(nodes), down: Duration::from_millis(200) },
+        );
         at += random.between(1000, 6000);
         plan.at(at, Fault::Mend(links(nodes, |_, _| true)));
         at += random.below(3000);
     }
-    plan.at(at, Fault::Declare { names: (0..nodes).collect(), by: (0..nodes).collect(), within: 50 });
+    plan.at(
+        at,
+        Fault::Declare { names: (0..nodes).collect(), by: (0..nodes).collect(), within: 50 },
+    );
 }
 
-/// Four nodes join three and are a majority without them. The three do not hear the four complete the change, and still count
-/// by the old voters while the four count by the new ones.
+/// Four nodes join three and are a majority without them. The three do not hear the four complete
+/// the change, and still count by the old voters while the four count by the new ones.
 fn outgrown(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     let old = &roles[..3];
     let new = &roles[3..7];
@@ -392,8 +433,8 @@ fn outgrown(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     }
 }
 
-/// Four nodes join three and are a majority without them. Only one of the three still hears `owner`, and it is the last to
-/// load the commit, which times the change.
+/// Four nodes join three and are a majority without them. Only one of the three still hears
+/// `owner`, and it is the last to load the commit, which times the change.
 fn lease_of_the_old_set(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     // The first node by name proposes first, and the owner would propose last.
     let mut roles = roles[..7].to_vec();
@@ -404,7 +445,8 @@ fn lease_of_the_old_set(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     plan.declare(0, &[roles[0], last, owner], 0..plan.nodes, 50);
     plan.at(8000, Fault::GitAway { node: last, on: true });
     plan.declare(9000, &roles, 0..plan.nodes, 50);
-    // The change is complete before the others find the owner silent, while its lease by the old voters would still be valid.
+    // The change is complete before the others find the owner silent, while its lease by the old
+    // voters would still be valid.
     let change = 13_000 + random.below(100);
     let cut = change + random.below(30);
     plan.at(change, Fault::GitAway { node: last, on: false });
@@ -414,7 +456,8 @@ fn lease_of_the_old_set(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     }
 }
 
-/// The nodes that return are a majority of the voters that they remember, and of the declared nodes.
+/// The nodes that return are a majority of the voters that they remember, and of the declared
+/// nodes.
 fn formed_without(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     let (left, lost) = roles.split_at((roles.len() - 1) / 2);
     // Time for the person, and for the scribe.
@@ -423,7 +466,10 @@ fn formed_without(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
         let down = Duration::from_millis(back);
         let emptied = random.below(2) == 0;
         let node = *node;
-        plan.at(0, if emptied { Fault::Reinstall { node, down } } else { Fault::KillHost { node, down } });
+        plan.at(
+            0,
+            if emptied { Fault::Reinstall { node, down } } else { Fault::KillHost { node, down } },
+        );
         for other in left {
             plan.at(9_900, Fault::Cut(vec![(node, *other)]));
             plan.at(9_900, Fault::Cut(vec![(*other, node)]));
@@ -435,33 +481,51 @@ fn formed_without(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     if random.below(2) == 0 {
         return;
     }
-    // Some links across the cut work for a moment, in which a new voter loses its daemon or its disk.
+    // Some links across the cut work for a moment, in which a new voter loses its daemon or its
+    // disk.
     let across = links(plan.nodes, |from, to| left.contains(&from) != left.contains(&to));
     let mut at = back + random.between(3_000, 5_000);
     for round in 0..3 {
         let all = random.below(2) == 0;
-        plan.at(at, Fault::Mend(across.iter().copied().filter(|_| all || random.below(2) == 0).collect()));
+        plan.at(
+            at,
+            Fault::Mend(across.iter().copied().filter(|_| all || random.below(2) == 0).collect()),
+        );
         at += random.below(200);
         let node = left[random.pick(left.len())];
         let down = Duration::from_millis(random.between(20, 500));
         let loses_disk = round == 0 && left.len() > 1 && random.below(2) == 0;
-        plan.at(at, if loses_disk { Fault::Reinstall { node, down } } else { Fault::KillProcess { node, down } });
+        plan.at(
+            at,
+            if loses_disk {
+                Fault::Reinstall { node, down }
+            } else {
+                Fault::KillProcess { node, down }
+            },
+        );
         at += random.between(30, if loses_disk { 2_500 } else { 100 });
         plan.at(at, Fault::Cut(across.clone()));
         at += random.between(500, 2_500);
     }
 }
 
-/// Two clusters serve until the cut ends. A commit may remove the majority, and a second operator may form a cluster from it.
+/// Two clusters serve until the cut ends. A commit may remove the majority, and a second operator
+/// may form a cluster from it.
 fn mistaken_form(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
     let (left, lost) = roles.split_at(1 + random.pick((roles.len() - 1) / 2));
-    plan.at(0, Fault::Cut(links(plan.nodes, |from, to| left.contains(&from) != left.contains(&to))));
+    plan.at(
+        0,
+        Fault::Cut(links(plan.nodes, |from, to| left.contains(&from) != left.contains(&to))),
+    );
     let loses_power = random.below(4) > 0;
     let mended = random.between(9_000, 20_000);
     for node in lost.iter().copied() {
         plan.at(0, Fault::GitAway { node, on: true });
         if loses_power {
-            plan.at(0, Fault::KillHost { node, down: Duration::from_millis(random.between(5_000, 8_000)) });
+            plan.at(
+                0,
+                Fault::KillHost { node, down: Duration::from_millis(random.between(5_000, 8_000)) },
+            );
         }
         plan.at(mended + random.below(8_000), Fault::GitAway { node, on: false });
     }
@@ -470,9 +534,13 @@ fn mistaken_form(plan: &mut Plan, random: &mut Random, roles: &[usize]) {
         plan.declare(4_500, left, left.iter().copied(), 300);
     }
     if random.below(3) == 0 {
-        plan.at(8_500, Fault::MistakenForm { node: lost[0], names: lost.iter().copied().collect() });
+        plan.at(
+            8_500,
+            Fault::MistakenForm { node: lost[0], names: lost.iter().copied().collect() },
+        );
     }
-    // The second time keeps the episode open, so that the checker sees the healed network before any lasting fault.
+    // The second time keeps the episode open, so that the checker sees the healed network before
+    // any lasting fault.
     for at in [mended, mended + 8_000] {
         plan.at(at, Fault::Mend(links(plan.nodes, |_, _| true)));
     }
@@ -491,8 +559,8 @@ fn quick_restart(plan: &mut Plan, random: &mut Random, holder: usize) {
     plan.is_heard_again(at + 1500, holder);
 }
 
-/// The others find `holder` silent by the new timing, while its lease goes on by the old one. Some have forgotten their
-/// acknowledgements.
+/// The others find `holder` silent by the new timing, while its lease goes on by the old one. Some
+/// have forgotten their acknowledgements.
 fn other_pace(plan: &mut Plan, random: &mut Random, holder: usize) {
     let heartbeat = Duration::from_millis(random.between(20, 60));
     let by: BTreeSet<usize> = plan.others(holder).into_iter().collect();
@@ -503,14 +571,18 @@ fn other_pace(plan: &mut Plan, random: &mut Random, holder: usize) {
     plan.deafen(cut, holder);
     if random.below(2) == 0 {
         let node = plan.others(holder)[0];
-        plan.at(cut + 1, Fault::KillHost { node, down: Duration::from_millis(random.between(5, 30)) });
+        plan.at(
+            cut + 1,
+            Fault::KillHost { node, down: Duration::from_millis(random.between(5, 30)) },
+        );
     }
     plan.at(cut + 1500, Fault::GitAway { node: holder, on: false });
     plan.is_heard_again(cut + 1500, holder);
     plan.hears_again(cut + 1500, holder);
 }
 
-/// The acknowledgements of the others are valid for longer than they wait after boot, if they forget the max lease.
+/// The acknowledgements of the others are valid for longer than they wait after boot, if they
+/// forget the max lease.
 fn longer_pace(plan: &mut Plan, random: &mut Random, holder: usize) {
     let heartbeat = Duration::from_millis(random.between(2000, 4000));
     let others = plan.others(holder);
@@ -521,7 +593,10 @@ fn longer_pace(plan: &mut Plan, random: &mut Random, holder: usize) {
     plan.deafen(cut, holder);
     for node in others {
         plan.at(cut + 8000, Fault::GitAway { node, on: false });
-        plan.at(cut + 1, Fault::KillHost { node, down: Duration::from_millis(random.between(5, 30)) });
+        plan.at(
+            cut + 1,
+            Fault::KillHost { node, down: Duration::from_millis(random.between(5, 30)) },
+        );
     }
     plan.is_heard_again(cut + 8000, holder);
     plan.hears_again(cut + 8000, holder);
@@ -530,12 +605,20 @@ fn longer_pace(plan: &mut Plan, random: &mut Random, holder: usize) {
     plan.declare(cut + 8001, &all, all.clone(), 50);
 }
 
-/// The last nodes to change no longer know of a long lease, nor does the one before them after its restart. Their
-/// acknowledgements by the long lease would be valid for longer than they wait after boot.
+/// The last nodes to change no longer know of a long lease, nor does the one before them after its
+/// restart. Their acknowledgements by the long lease would be valid for longer than they wait after
+/// boot.
 fn shorter_pace(plan: &mut Plan, random: &mut Random, holder: usize) {
     let mut others = plan.others(holder);
     let all: Vec<usize> = (0..plan.nodes).collect();
-    plan.at(0, Fault::Pace { heartbeat: Duration::from_secs(5), by: all.iter().copied().collect(), within: 5 });
+    plan.at(
+        0,
+        Fault::Pace {
+            heartbeat: Duration::from_secs(5),
+            by: all.iter().copied().collect(),
+            within: 5,
+        },
+    );
     let change = random.between(8000, 13_000);
     plan.declare(change, &all, [holder], 1);
     let second = others.swap_remove(random.pick(others.len()));
@@ -553,7 +636,8 @@ fn shorter_pace(plan: &mut Plan, random: &mut Random, holder: usize) {
     plan.hears_again(cut + 8000, holder);
 }
 
-/// Half of the nodes form the cluster. Then the other half, which never heard them, is declared in their place.
+/// Half of the nodes form the cluster. Then the other half, which never heard them, is declared in
+/// their place.
 fn all_replaced(plan: &mut Plan, random: &mut Random) {
     let half = plan.nodes / 2;
     let (old, new): (Vec<usize>, Vec<usize>) = ((0..half).collect(), (half..plan.nodes).collect());

@@ -1,7 +1,8 @@
-//! The checker outside the nodes: at no instant do two nodes answer for one VIP, and none is unanswered after healing.
+//! The checker outside the nodes: at no instant do two nodes answer for one VIP, and none is
+//! unanswered after healing.
 //!
-//! In: the VIPs for which each simulated fence allows answers. Out: violations. Not here: the state of the nodes, and
-//! when two nodes may answer for a VIP of an `available` pool (`world`).
+//! In: the VIPs for which each simulated fence allows answers. Out: violations. Not here: the state
+//! of the nodes, and when two nodes may answer for a VIP of an `available` pool (`world`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -13,11 +14,13 @@ use crate::vip::Vip;
 
 /// Maximum number of moves of one VIP within a second, whatever the faults.
 const MAX_MOVES: usize = 10;
-/// Maximum number of moves of one VIP within an hour in which a single cable is bad again and again. The VIP returns after 3, 6, 12, 24
-/// and 48 minutes at the earliest (`engine::failback`), and leaves again each time.
+/// Maximum number of moves of one VIP within an hour in which a single cable is bad again and
+/// again. The VIP returns after 3, 6, 12, 24 and 48 minutes at the earliest (`engine::failback`),
+/// and leaves again each time.
 const MAX_MOVES_AN_HOUR: usize = 12;
 
-/// After a mistaken `form`, each VIP has at most one owner once all nodes have reached each other for this long.
+/// After a mistaken `form`, each VIP has at most one owner once all nodes have reached each other
+/// for this long.
 const REUNION: Duration = Duration::from_secs(3);
 
 /// The fence of one node: the VIPs for which it allows answers, and until when.
@@ -31,13 +34,15 @@ pub(super) struct Kernel {
     pub until: Instant,
     /// The end of the lease for VIPs that may be served without a view.
     pub alone_until: Instant,
-    /// Until then it may answer beside its successors, because its clocks stood still (docs/internals/protocol.md).
+    /// Until then it may answer beside its successors, because its clocks stood still
+    /// (docs/internals/protocol.md).
     pub overlaps_until: Instant,
 }
 
 impl Kernel {
     pub fn answers(&self, now: Instant, vip: Vip) -> bool {
-        let leased = now < self.until || now < self.alone_until && self.wanted.may_be_alone.contains(&vip);
+        let leased =
+            now < self.until || now < self.alone_until && self.wanted.may_be_alone.contains(&vip);
         leased && self.held.contains(&vip)
     }
 
@@ -66,11 +71,13 @@ impl Checker {
     /// `is_calm`: nothing happens but that one cable loses datagrams.
     pub fn new(is_calm: bool) -> Self {
         let hour = Duration::from_secs(3600);
-        let max_moves = if is_calm { (MAX_MOVES_AN_HOUR, hour) } else { (MAX_MOVES, Duration::from_secs(1)) };
+        let max_moves =
+            if is_calm { (MAX_MOVES_AN_HOUR, hour) } else { (MAX_MOVES, Duration::from_secs(1)) };
         Self { max_moves, ..Self::default() }
     }
 
-    /// An operator has formed a cluster beside nodes that may run. Two owners are possible until the nodes reach each other.
+    /// An operator has formed a cluster beside nodes that may run. Two owners are possible until
+    /// the nodes reach each other.
     pub const fn begin_split(&mut self, now: Instant) {
         self.apart_at = Some(now);
     }
@@ -87,10 +94,16 @@ impl Checker {
         self.apart_at = None;
     }
 
-    /// The fence of `node` has changed. Checks whether the node answers for a VIP for which another node answers too.
-    /// Two nodes answer at the same time exactly if both hold the VIP and a valid lease at such a change. `excused`:
-    /// whether two nodes may answer for this VIP now.
-    pub fn judge(&mut self, now: Instant, node: usize, kernels: &[Kernel], excused: impl Fn(Vip) -> bool) {
+    /// The fence of `node` has changed. Checks whether the node answers for a VIP for which another
+    /// node answers too. Two nodes answer at the same time exactly if both hold the VIP and a valid
+    /// lease at such a change. `excused`: whether two nodes may answer for this VIP now.
+    pub fn judge(
+        &mut self,
+        now: Instant,
+        node: usize,
+        kernels: &[Kernel],
+        excused: impl Fn(Vip) -> bool,
+    ) {
         let mine = &kernels[node];
         if mine.is_exempt(now) || self.apart_at.is_some_and(|at| now < at + REUNION) {
             return;
@@ -99,14 +112,21 @@ impl Checker {
             if other == node || kernel.is_exempt(now) {
                 continue;
             }
-            let both = |vip: &&Vip| mine.answers(now, **vip) && kernel.answers(now, **vip) && !excused(**vip);
+            let both = |vip: &&Vip| {
+                mine.answers(now, **vip) && kernel.answers(now, **vip) && !excused(**vip)
+            };
             if let Some(vip) = mine.held.intersection(&kernel.held).find(both) {
-                self.violations.push(Violation { at: now, vip: *vip, nodes: [node.min(other), node.max(other)] });
+                self.violations.push(Violation {
+                    at: now,
+                    vip: *vip,
+                    nodes: [node.min(other), node.max(other)],
+                });
             }
         }
     }
 
-    /// A node starts to serve this VIP. Returns whether the VIP has moved, and checks how often it has if it `counts`.
+    /// A node starts to serve this VIP. Returns whether the VIP has moved, and checks how often it
+    /// has if it `counts`.
     pub fn started(&mut self, now: Instant, node: usize, vip: Vip, counts: bool) -> bool {
         let (owner, moves) = self.owners.entry(vip).or_insert_with(|| (node, VecDeque::new()));
         let last = std::mem::replace(owner, node);
@@ -124,7 +144,11 @@ impl Checker {
 
     /// VIPs of `wanted` that no node answers for.
     pub fn unanswered(&self, now: Instant, wanted: &[Vip], kernels: &[Kernel]) -> Vec<Vip> {
-        wanted.iter().copied().filter(|vip| !kernels.iter().any(|kernel| kernel.answers(now, *vip))).collect()
+        wanted
+            .iter()
+            .copied()
+            .filter(|vip| !kernels.iter().any(|kernel| kernel.answers(now, *vip)))
+            .collect()
     }
 
     /// A VIP lost its owner by a crash.

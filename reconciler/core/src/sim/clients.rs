@@ -1,6 +1,8 @@
-//! Two simulated clients that are harder to keep than one which follows every announcement. Both have entries only during a trial.
+//! Two simulated clients that are harder to keep than one which follows every announcement. Both
+//! have entries only during a trial.
 //!
-//! In: claims on a segment. Out: the entries of each client. Not here: the verdict on them (`world::verdict`).
+//! In: claims on a segment. Out: the entries of each client. Not here: the verdict on them
+//! (`world::verdict`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +23,8 @@ const LOSS: Duration = Duration::from_millis(500);
 /// The time after which a later announcement must have reached the lossy client.
 const REPEATED: Duration = Duration::from_secs(4);
 
-/// A client that asks for VIPs while their owner is stopped, and follows the last reply or announcement.
+/// A client that asks for VIPs while their owner is stopped, and follows the last reply or
+/// announcement.
 #[derive(Debug, Default)]
 pub(super) struct Newcomer {
     cache: BTreeMap<Vip, MacAddr>,
@@ -51,7 +54,8 @@ impl Newcomer {
 #[derive(Debug, Default)]
 pub(super) struct LossyClient {
     cache: BTreeMap<Vip, MacAddr>,
-    /// The MAC address in the announcements that the client is losing, and the time of the first one.
+    /// The MAC address in the announcements that the client is losing, and the time of the first
+    /// one.
     losing: BTreeMap<Vip, (MacAddr, Instant)>,
 }
 

@@ -1,7 +1,7 @@
 //! Desired states for a simulated cluster.
 //!
-//! In: numbers of nodes and VIPs, random numbers. Out: [`Generation`]s. Not here: changes of pools (`pools`), when they
-//! reach a node (`world`).
+//! In: numbers of nodes and VIPs, random numbers. Out: [`Generation`]s. Not here: changes of pools
+//! (`pools`), when they reach a node (`world`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -14,8 +14,8 @@ use super::flows::LINGER;
 use super::pools::{self, Pools, pool_name};
 use super::random::Random;
 use crate::manifest::desired::{
-    Attach, Cluster, Desired, Failback, Failover, Node, Partition, PlacementMode, Pool, Profile, Rollout, Spread,
-    TieBreaker,
+    Attach, Cluster, Desired, Failback, Failover, Node, Partition, PlacementMode, Pool, Profile,
+    Rollout, Spread, TieBreaker,
 };
 use crate::name::{ClusterName, NodeName};
 use crate::placement::generation::Generation;
@@ -65,8 +65,8 @@ pub(super) struct Commit {
 }
 
 impl Commit {
-    /// All nodes declared, all VIPs. One VIP in `available` belongs to an `available` pool; 0 is none. If there are `few` nodes,
-    /// only they may own a third of the others.
+    /// All nodes declared, all VIPs. One VIP in `available` belongs to an `available` pool; 0 is
+    /// none. If there are `few` nodes, only they may own a third of the others.
     pub fn first(options: &Options, available: usize, few: BTreeSet<usize>) -> Self {
         let mut pools = Pools::new();
         for index in 0..options.vips {
@@ -75,7 +75,9 @@ impl Commit {
                 _ if available > 0 && (index + 1).is_multiple_of(available) => {
                     ("relay", Partition::Available, BTreeMap::new())
                 }
-                _ if !few.is_empty() && index.is_multiple_of(3) => ("few", Partition::Strict, pools::few()),
+                _ if !few.is_empty() && index.is_multiple_of(3) => {
+                    ("few", Partition::Strict, pools::few())
+                }
                 _ => ("web", Partition::Strict, BTreeMap::new()),
             };
             let pool = pools.entry(pool_name(name)).or_insert_with(|| Pool {
@@ -85,7 +87,11 @@ impl Commit {
                 linger: Some(LINGER),
                 health: vec![check(0)],
                 spread: options.spread,
-                attach: if options.spread == Spread::None { Attach::default() } else { Attach::Loopback },
+                attach: if options.spread == Spread::None {
+                    Attach::default()
+                } else {
+                    Attach::Loopback
+                },
                 ..Pool::default()
             });
             pool.addresses.push(vip(index));
@@ -171,7 +177,8 @@ impl Commit {
             }
             3 => {
                 let after = Failback::After(Duration::from_millis(random.below(5000)));
-                let pools = next.pools.values_mut().filter(|pool| pool.failback != Failback::Manual);
+                let pools =
+                    next.pools.values_mut().filter(|pool| pool.failback != Failback::Manual);
                 pools.for_each(|pool| pool.failback = after);
             }
             _ => next.change_set(random, nodes),
@@ -223,8 +230,15 @@ impl Commit {
             labels.insert("edition".to_owned(), self.edition.to_string());
             let node = Node {
                 labels,
-                address: SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, *index as u8 + 1)), 7847),
-                others: self.has_second_path.then(|| IpAddr::from([10, 9, 0, *index as u8 + 1])).into_iter().collect(),
+                address: SocketAddr::new(
+                    IpAddr::V4(Ipv4Addr::new(10, 0, 0, *index as u8 + 1)),
+                    7847,
+                ),
+                others: self
+                    .has_second_path
+                    .then(|| IpAddr::from([10, 9, 0, *index as u8 + 1]))
+                    .into_iter()
+                    .collect(),
                 weight: self.weights.get(index).copied().unwrap_or(1),
                 cordon: self.cordoned.contains(index),
             };
@@ -251,6 +265,9 @@ impl Commit {
             allow_empty: false,
             rollout: self.rollout.clone(),
         };
-        Arc::new(Generation::new(Arc::new(Desired::new(cluster, nodes, pools)), revision(self.edition).to_string()))
+        Arc::new(Generation::new(
+            Arc::new(Desired::new(cluster, nodes, pools)),
+            revision(self.edition).to_string(),
+        ))
     }
 }

@@ -31,7 +31,8 @@ impl Disk {
         self.writing.is_some()
     }
 
-    /// Completes a write. Returns true if another one begins now, and None if there was none, after a crash.
+    /// Completes a write. Returns true if another one begins now, and None if there was none, after
+    /// a crash.
     pub fn written(&mut self) -> Option<bool> {
         self.holds = self.writing.take()?;
         self.writing = self.waiting.take();

@@ -1,7 +1,7 @@
 //! Faults: their kinds, and how random ones are drawn for each episode.
 //!
-//! In: random numbers. Out: [`Fault`]s, and the [`FaultRates`] of an episode. Not here: scripts of faults (`attacks`), their effect
-//! (`world::injection`).
+//! In: random numbers. Out: [`Fault`]s, and the [`FaultRates`] of an episode. Not here: scripts of
+//! faults (`attacks`), their effect (`world::injection`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use super::addresses::{CHECKS, SEGMENTS};
 use super::node::Trouble;
 use super::random::Random;
 
-/// Something that happens to a machine, the LAN or the repository: at random, in an attack, or for a whole episode.
+/// Something that happens to a machine, the LAN or the repository: at random, in an attack, or for
+/// a whole episode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Fault {
     /// The daemon dies, and the kernel answers until the lease ends.
@@ -69,9 +70,11 @@ pub(super) enum Fault {
     Pace { heartbeat: Duration, by: BTreeSet<usize>, within: u64 },
     /// An operator forms the cluster again on this node, from `names`.
     Form { node: usize, names: BTreeSet<usize> },
-    /// An operator forms the cluster from `names`, without making sure that the other nodes are off and stay off.
+    /// An operator forms the cluster from `names`, without making sure that the other nodes are off
+    /// and stay off.
     MistakenForm { node: usize, names: BTreeSet<usize> },
-    /// Faults that happen when the node next has voters of an odd (or an even) configuration on disk, before it reports them.
+    /// Faults that happen when the node next has voters of an odd (or an even) configuration on
+    /// disk, before it reports them.
     WhenItWrites { node: usize, odd: bool, then: Vec<Self> },
 }
 
@@ -88,7 +91,8 @@ impl Fault {
         Self::Cut(links(nodes, |from, to| (inbound && to == node) || (outbound && from == node)))
     }
 
-    /// Draws a node and a fault that outlasts the healing, in a third of the cases. Clusters of fewer than three nodes get none.
+    /// Draws a node and a fault that outlasts the healing, in a third of the cases. Clusters of
+    /// fewer than three nodes get none.
     pub fn lasting(random: &mut Random, nodes: usize) -> Option<(usize, Self)> {
         if nodes < 3 || random.below(3) > 0 {
             return None;
@@ -118,7 +122,11 @@ impl Fault {
 
     /// How long the other nodes wait for the end of the fault.
     pub const fn patience(&self) -> Duration {
-        Duration::from_secs(if matches!(self, Self::GitAway { .. } | Self::DiskHangs(_)) { 60 } else { 0 })
+        Duration::from_secs(if matches!(self, Self::GitAway { .. } | Self::DiskHangs(_)) {
+            60
+        } else {
+            0
+        })
     }
 }
 
@@ -184,14 +192,17 @@ impl FaultRates {
             at = at.saturating_sub(*weight);
             here
         });
-        let down = Duration::from_millis([60, 180, 400, 2000, 9000][random.pick(5)] + random.below(300));
+        let down =
+            Duration::from_millis([60, 180, 400, 2000, 9000][random.pick(5)] + random.below(300));
         let coin = random.below(2) == 0;
         match kind.unwrap_or(0) {
             0 => Fault::KillProcess { node, down },
             1 => Fault::KillHost { node, down },
             2 => Fault::KillAll { down },
             3 | 4 => {
-                let span = Duration::from_millis([5, 40, 120, 170, 400, 3000][random.pick(6)] + random.below(60));
+                let span = Duration::from_millis(
+                    [5, 40, 120, 170, 400, 3000][random.pick(6)] + random.below(60),
+                );
                 Fault::Pause { node, span, in_step: coin }
             }
             5 => Fault::Cut(vec![(node, random.pick(nodes))]),
@@ -200,7 +211,9 @@ impl FaultRates {
                 // The nodes split into two groups, sometimes in one direction only.
                 let one_way = random.below(3) == 0;
                 let side: Vec<bool> = (0..nodes).map(|_| random.below(2) == 0).collect();
-                Fault::Cut(links(nodes, |from, to| side[from] != side[to] && (!one_way || side[from])))
+                Fault::Cut(links(nodes, |from, to| {
+                    side[from] != side[to] && (!one_way || side[from])
+                }))
             }
             8 => Fault::Mend(links(nodes, |_, _| true)),
             9 => Fault::Commit,
@@ -210,10 +223,15 @@ impl FaultRates {
             13 => Fault::Trouble { node, trouble: Trouble::Check(random.pick(CHECKS)), on: coin },
             14 => match random.below(8) {
                 0 | 1 => Fault::Drain { node, on: coin },
-                2 | 3 => Fault::Trouble { node, trouble: Trouble::NoLink(random.pick(SEGMENTS)), on: coin },
+                2 | 3 => Fault::Trouble {
+                    node,
+                    trouble: Trouble::NoLink(random.pick(SEGMENTS)),
+                    on: coin,
+                },
                 4 => Fault::Flush(node),
                 other => {
-                    let trouble = [Trouble::Refusing, Trouble::Limited, Trouble::Occupied][other as usize - 5];
+                    let trouble = [Trouble::Refusing, Trouble::Limited, Trouble::Occupied]
+                        [other as usize - 5];
                     Fault::Trouble { node, trouble, on: coin }
                 }
             },

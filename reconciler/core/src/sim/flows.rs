@@ -1,18 +1,20 @@
-//! The judge of flows: after a planned change each open connection still reaches the one node that accepted it, and a connection that
-//! no node knows is reset.
+//! The judge of flows: after a planned change each open connection still reaches the one node that
+//! accepted it, and a connection that no node knows is reset.
 //!
-//! In: VIPs that nodes start and stop, and where each node passes packets of open connections. Out: flows that lost their server
-//! within `handover.linger`, VIPs whose clients would hang. Not here: VIPs with two owners (`checker`), faults, after which connections
-//! may end.
+//! In: VIPs that nodes start and stop, and where each node passes packets of open connections. Out:
+//! flows that lost their server within `handover.linger`, VIPs whose clients would hang. Not here:
+//! VIPs with two owners (`checker`), faults, after which connections may end.
 //!
-//! Each node that starts a VIP accepts a flow of it. Later packets of the flow reach the owner of the VIP. That has to be the server
-//! itself, or pass them to the server, which must still have the VIP on its host.
+//! Each node that starts a VIP accepts a flow of it. Later packets of the flow reach the owner of
+//! the VIP. That has to be the server itself, or pass them to the server, which must still have the
+//! VIP on its host.
 //!
-//! At any time a server may have died whose clients send to the owner. Either the owner resets their connections itself, or each node that
-//! gets the packets refuses them towards the owner. Only for a moment after a change may they get no answer.
+//! At any time a server may have died whose clients send to the owner. Either the owner resets
+//! their connections itself, or each node that gets the packets refuses them towards the owner.
+//! Only for a moment after a change may they get no answer.
 //!
-//! If the pool has `spread`, the owner passes new clients on as well, and some buckets of them stand for all. Nodes that get packets
-//! of a flow that they do not serve must not reset it.
+//! If the pool has `spread`, the owner passes new clients on as well, and some buckets of them
+//! stand for all. Nodes that get packets of a flow that they do not serve must not reset it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,8 +33,8 @@ const BUCKETS: [usize; 4] = [0, 1, 2, 3];
 /// `handover.linger` of the pools in the first commit.
 pub(super) const LINGER: Duration = Duration::from_secs(1);
 
-/// How much earlier than `handover.linger` says a flow may end: each node counts from the time when it accepts the view, which is up to
-/// two heartbeats after the first.
+/// How much earlier than `handover.linger` says a flow may end: each node counts from the time when
+/// it accepts the view, which is up to two heartbeats after the first.
 const EARLIER: Duration = Duration::from_millis(200);
 
 /// How long no node may answer for a connection that none knows.
@@ -59,10 +61,12 @@ pub(super) struct Flows {
     /// The owner of each VIP that has one, by its latest start.
     owners: Vec<(Vip, usize)>,
     open: Vec<Flow>,
-    /// VIPs of which an unknown connection gets no reset, and since when. `NEVER` once that was reported.
+    /// VIPs of which an unknown connection gets no reset, and since when. `NEVER` once that was
+    /// reported.
     hanging: BTreeMap<Vip, Instant>,
     pub violations: Vec<Violation>,
-    /// Unknown connections hung for too long: the owner of the VIP, and the node that did not refuse them.
+    /// Unknown connections hung for too long: the owner of the VIP, and the node that did not
+    /// refuse them.
     pub hung: Vec<Violation>,
 }
 
@@ -103,7 +107,8 @@ impl Flows {
         self.owners.retain(|owner| *owner != (vip, node));
         // The node counts by its own clock, which may be 1 % fast.
         let linger = linger * 98 / 100;
-        let is_its = |flow: &&mut Flow| flow.bucket.is_none() && (flow.vip, flow.server) == (vip, node);
+        let is_its =
+            |flow: &&mut Flow| flow.bucket.is_none() && (flow.vip, flow.server) == (vip, node);
         for flow in self.open.iter_mut().filter(is_its) {
             flow.ends = now + linger;
         }
@@ -126,14 +131,19 @@ impl Flows {
         self.shared[node].spread.iter().find(|spreading| spreading.vips.contains(&vip))
     }
 
-    /// Clients of each bucket connect to the node that serves it now. Connections of the earlier one may end after a while.
+    /// Clients of each bucket connect to the node that serves it now. Connections of the earlier
+    /// one may end after a while.
     fn accept(&mut self, now: Instant) {
         for (vip, owner) in self.owners.clone() {
             let Some(spreading) = self.spreading(owner, vip) else { continue };
             let servers = BUCKETS.map(|bucket| self.node(owner, spreading, spreading.to[bucket]));
             for (bucket, server) in BUCKETS.into_iter().zip(servers) {
                 let mut is_open = false;
-                for flow in self.open.iter_mut().filter(|flow| (flow.vip, flow.bucket) == (vip, Some(bucket))) {
+                for flow in self
+                    .open
+                    .iter_mut()
+                    .filter(|flow| (flow.vip, flow.bucket) == (vip, Some(bucket)))
+                {
                     if flow.server == server {
                         is_open = true;
                         flow.ends = Instant::NEVER;
@@ -142,7 +152,12 @@ impl Flows {
                     }
                 }
                 if !is_open {
-                    self.open.push(Flow { vip, server, bucket: Some(bucket), ends: Instant::NEVER });
+                    self.open.push(Flow {
+                        vip,
+                        server,
+                        bucket: Some(bucket),
+                        ends: Instant::NEVER,
+                    });
                 }
             }
         }
@@ -150,8 +165,12 @@ impl Flows {
 
     /// The index of a node by its number in `spreading`.
     fn node(&self, owner: usize, spreading: &Spreading, number: u16) -> usize {
-        let of_name = |wanted: &NodeName| (0..self.shared.len()).find(|node| name(*node) == *wanted);
-        let other = usize::from(number).checked_sub(1).and_then(|at| spreading.nodes.get(at)).and_then(of_name);
+        let of_name =
+            |wanted: &NodeName| (0..self.shared.len()).find(|node| name(*node) == *wanted);
+        let other = usize::from(number)
+            .checked_sub(1)
+            .and_then(|at| spreading.nodes.get(at))
+            .and_then(of_name);
         other.unwrap_or(owner)
     }
 
@@ -161,7 +180,11 @@ impl Flows {
         for flow in std::mem::take(&mut self.open) {
             match self.ended_by(&flow) {
                 Some(node) => {
-                    self.violations.push(Violation { at: now, vip: flow.vip, nodes: [flow.server, node] });
+                    self.violations.push(Violation {
+                        at: now,
+                        vip: flow.vip,
+                        nodes: [flow.server, node],
+                    });
                 }
                 None => self.open.push(flow),
             }
@@ -191,13 +214,18 @@ impl Flows {
         };
         let Some(spreading) = self.spreading(owner, vip) else {
             let is_quiet = self.shared[owner].known_elsewhere.contains(&vip);
-            let mut holders = (0..self.shared.len()).filter(|node| is_quiet && holds(&self.shared[owner], *node, vip));
+            let mut holders = (0..self.shared.len())
+                .filter(|node| is_quiet && holds(&self.shared[owner], *node, vip));
             return holders.find(|node| !refuses(node));
         };
         BUCKETS.into_iter().find_map(|bucket| {
-            let numbers = std::iter::once(&spreading.to).chain(&spreading.before).map(|to| to[bucket]);
-            let receivers: BTreeSet<usize> = numbers.map(|number| self.node(owner, spreading, number)).collect();
-            let is_alone = |node: &usize| receivers.len() == 1 && !self.shared[*node].known_elsewhere.contains(&vip);
+            let numbers =
+                std::iter::once(&spreading.to).chain(&spreading.before).map(|to| to[bucket]);
+            let receivers: BTreeSet<usize> =
+                numbers.map(|number| self.node(owner, spreading, number)).collect();
+            let is_alone = |node: &usize| {
+                receivers.len() == 1 && !self.shared[*node].known_elsewhere.contains(&vip)
+            };
             receivers.iter().copied().find(|node| !refuses(node) && !is_alone(node))
         })
     }
@@ -208,17 +236,25 @@ impl Flows {
         let shared = &self.shared;
         let (_, owner) = *self.owners.iter().find(|(owned, _)| *owned == vip)?;
         let Some(bucket) = flow.bucket else {
-            let passes_on = shared[owner].known_elsewhere.contains(&vip) && holds(&shared[owner], server, vip);
-            return (owner != server && (!passes_on || !shared[server].kept.contains(&vip))).then_some(owner);
+            let passes_on =
+                shared[owner].known_elsewhere.contains(&vip) && holds(&shared[owner], server, vip);
+            return (owner != server && (!passes_on || !shared[server].kept.contains(&vip)))
+                .then_some(owner);
         };
-        let Some(spreading) = self.spreading(owner, vip) else { return (owner != server).then_some(owner) };
+        let Some(spreading) = self.spreading(owner, vip) else {
+            return (owner != server).then_some(owner);
+        };
         let numbers = std::iter::once(&spreading.to).chain(&spreading.before).map(|to| to[bucket]);
-        let receivers: BTreeSet<usize> = numbers.map(|number| self.node(owner, spreading, number)).collect();
-        let has_vip = |node: usize| shared[node].kept.contains(&vip) || self.placed[node].contains(&vip);
+        let receivers: BTreeSet<usize> =
+            numbers.map(|number| self.node(owner, spreading, number)).collect();
+        let has_vip =
+            |node: usize| shared[node].kept.contains(&vip) || self.placed[node].contains(&vip);
         if !receivers.contains(&server) || !has_vip(server) {
             return Some(owner);
         }
-        let resets = |node: &usize| *node != server && has_vip(*node) && !shared[*node].known_elsewhere.contains(&vip);
+        let resets = |node: &usize| {
+            *node != server && has_vip(*node) && !shared[*node].known_elsewhere.contains(&vip)
+        };
         receivers.into_iter().find(resets)
     }
 }
@@ -237,7 +273,8 @@ mod tests {
         Instant::from_micros(millis * 1_000)
     }
 
-    /// The VIP moves from the first node to the second. `passes_on` and `keeps` are what the two do for its connections.
+    /// The VIP moves from the first node to the second. `passes_on` and `keeps` are what the two do
+    /// for its connections.
     fn moved(passes_on: bool, keeps: bool) -> Flows {
         let (mut flows, vip) = (Flows::new(2), vip(0));
         flows.start(at(0), 0, vip);
@@ -248,13 +285,18 @@ mod tests {
         flows.share(
             at(11),
             1,
-            ForwardingTables { known_elsewhere: [vip].into(), holders, ..ForwardingTables::default() },
+            ForwardingTables {
+                known_elsewhere: [vip].into(),
+                holders,
+                ..ForwardingTables::default()
+            },
         );
         flows.start(at(11), 1, vip);
         flows
     }
 
-    /// The first node owns a spread VIP and passes a bucket's packets on to the second, or also to the third.
+    /// The first node owns a spread VIP and passes a bucket's packets on to the second, or also to
+    /// the third.
     #[test]
     fn only_the_server_answers_a_spread_flow() {
         let (mut flows, vip) = (Flows::new(3), vip(0));
@@ -267,11 +309,23 @@ mod tests {
         };
         (0..3).for_each(|node| flows.place(node, Arc::new([vip].into())));
         let to_both = spreading(vec![vec![2; BUCKETS.len()]]);
-        flows.share(at(0), 0, ForwardingTables { spread: vec![spreading(Vec::new())], ..ForwardingTables::default() });
+        flows.share(
+            at(0),
+            0,
+            ForwardingTables { spread: vec![spreading(Vec::new())], ..ForwardingTables::default() },
+        );
         flows.start(at(0), 0, vip);
         assert_eq!((flows.open.len(), flows.violations.len()), (BUCKETS.len(), 0));
-        flows.share(at(1), 2, ForwardingTables { known_elsewhere: [vip].into(), ..ForwardingTables::default() });
-        flows.share(at(1), 0, ForwardingTables { spread: vec![to_both], ..ForwardingTables::default() });
+        flows.share(
+            at(1),
+            2,
+            ForwardingTables { known_elsewhere: [vip].into(), ..ForwardingTables::default() },
+        );
+        flows.share(
+            at(1),
+            0,
+            ForwardingTables { spread: vec![to_both], ..ForwardingTables::default() },
+        );
         assert_eq!(flows.violations, [], "the third is quiet");
         flows.share(at(2), 2, ForwardingTables::default());
         assert_eq!(flows.violations.len(), BUCKETS.len(), "the third resets them");
@@ -283,7 +337,11 @@ mod tests {
         let (flows, vip) = (moved(true, true), vip(0));
         let later = |owners: BTreeMap<NodeName, BTreeSet<Vip>>| {
             let mut flows = Flows { open: Vec::new(), ..moved(true, true) };
-            flows.share(at(500), 0, ForwardingTables { kept: [vip].into(), owners, ..ForwardingTables::default() });
+            flows.share(
+                at(500),
+                0,
+                ForwardingTables { kept: [vip].into(), owners, ..ForwardingTables::default() },
+            );
             flows.judge_resets(at(1_020));
             flows.hung.len()
         };

@@ -1,10 +1,11 @@
 //! A cluster of engines on a simulated LAN and clock, with faults, and checkers outside the nodes.
 //!
-//! In: a seed and options. Out: violations, figures and a digest of the trace. Not here: the real network (`agent`, `lab`).
+//! In: a seed and options. Out: violations, figures and a digest of the trace. Not here: the real
+//! network (`agent`, `lab`).
 //!
-//! The seed determines everything, including the rates of the faults. A run is a series of episodes. An episode begins
-//! with faults, during which no two nodes may answer for one VIP. Then the faults end, and a client must reach a
-//! healthy owner of every VIP.
+//! The seed determines everything, including the rates of the faults. A run is a series of
+//! episodes. An episode begins with faults, during which no two nodes may answer for one VIP. Then
+//! the faults end, and a client must reach a healthy owner of every VIP.
 
 mod addresses;
 mod attacks;
@@ -42,23 +43,27 @@ use world::World;
 pub struct Options {
     /// Number of nodes, 1 to 16.
     pub nodes: usize,
-    /// Number of VIPs. The seventh is link-local. If there are six, some runs with all faults add it.
+    /// Number of VIPs. The seventh is link-local. If there are six, some runs with all faults add
+    /// it.
     pub vips: usize,
     /// Simulated time.
     pub span: Duration,
     /// The seed of all draws.
     pub seed: u64,
-    /// The trace covers all output of the engines, and not only views and owners. This slows the run.
+    /// The trace covers all output of the engines, and not only views and owners. This slows the
+    /// run.
     pub full_trace: bool,
     /// Loss in per mille; drawn for each episode if not set.
     pub loss: Option<u32>,
-    /// One VIP in this number belongs to a pool with `partition: available`, 0 is none; drawn if not set.
+    /// One VIP in this number belongs to a pool with `partition: available`, 0 is none; drawn if
+    /// not set.
     pub available: Option<usize>,
     /// The kinds of faults.
     pub faults: Faults,
     /// The failover that the first commit declares.
     pub failover: Failover,
-    /// The tie-breaker that the first commit declares. If not set, runs with all faults draw one, and later commits change it.
+    /// The tie-breaker that the first commit declares. If not set, runs with all faults draw one,
+    /// and later commits change it.
     pub tie_breaker: Option<TieBreaker>,
     /// How the pools distribute their clients.
     pub spread: Spread,
@@ -99,7 +104,8 @@ impl Default for Options {
 pub enum Faults {
     /// Every kind, at random times and aimed at changes of views and voters, and attacks.
     All,
-    /// The counter-examples to the protocol's rules, drawn for each episode, or always the same one.
+    /// The counter-examples to the protocol's rules, drawn for each episode, or always the same
+    /// one.
     Attacks(Option<Attack>),
     /// One node at a time crashes and comes back, to measure outages.
     Crashes,

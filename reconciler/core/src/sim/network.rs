@@ -1,6 +1,7 @@
 //! The simulated LAN: cut links, loss and delay.
 //!
-//! In: draws, cuts. Out: when a datagram arrives, if at all. Not here: nodes (`node`), when cuts are made (`faults`).
+//! In: draws, cuts. Out: when a datagram arrives, if at all. Not here: nodes (`node`), when cuts
+//! are made (`faults`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -105,7 +106,8 @@ impl Network {
         self.silent_until = Instant::ZERO;
     }
 
-    /// Draws the nodes that the switch sends multicast. This is a property of the switch, which healing does not change.
+    /// Draws the nodes that the switch sends multicast. This is a property of the switch, which
+    /// healing does not change.
     pub fn draw_multicast(&mut self, nodes: usize) {
         let per_mille = [0, 0, 300, 1000][self.switch.pick(4)];
         self.deaf = (0..nodes).filter(|_| self.switch.per_mille(per_mille)).collect();
@@ -117,7 +119,12 @@ impl Network {
     }
 
     /// The delay of each copy of a datagram that arrives.
-    pub fn carry(&mut self, now: Instant, from: usize, to: usize) -> (Option<Duration>, Option<Duration>) {
+    pub fn carry(
+        &mut self,
+        now: Instant,
+        from: usize,
+        to: usize,
+    ) -> (Option<Duration>, Option<Duration>) {
         let worn = self.worn.get(&(from, to)).copied().unwrap_or_default();
         if now < self.silent_until
             || self.is_cut(from, to)
@@ -132,13 +139,20 @@ impl Network {
     }
 
     /// The delay of the copy on the second path, if that arrives.
-    pub fn carry_on_second_path(&mut self, now: Instant, from: usize, to: usize) -> Option<Duration> {
+    pub fn carry_on_second_path(
+        &mut self,
+        now: Instant,
+        from: usize,
+        to: usize,
+    ) -> Option<Duration> {
         if self.spares_second_path { Some(self.delay()) } else { self.carry(now, from, to).0 }
     }
 
     fn delay(&mut self) -> Duration {
         if self.random.per_mille(self.late) {
-            return Duration::from_micros(self.random.between(1000, self.late_by.as_micros().max(1001) as u64));
+            return Duration::from_micros(
+                self.random.between(1000, self.late_by.as_micros().max(1001) as u64),
+            );
         }
         self.latency + Duration::from_micros(self.random.between(60, 240))
     }

@@ -144,7 +144,11 @@ impl Machine {
     pub fn reads(&self, generation: &Arc<Generation>) -> Arc<Generation> {
         match generation.desired.incomplete_digest.filter(|_| self.has_first_level) {
             Some(digest) => {
-                let desired = Desired { digest, incomplete_digest: None, ..Desired::clone(&generation.desired) };
+                let desired = Desired {
+                    digest,
+                    incomplete_digest: None,
+                    ..Desired::clone(&generation.desired)
+                };
                 Arc::new(Generation::new(Arc::new(desired), generation.revision.clone()))
             }
             None => generation.clone(),

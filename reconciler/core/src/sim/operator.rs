@@ -1,4 +1,5 @@
-//! The answers that an operator gets from a simulated node: the `Ready` condition, and `rendezvip may-stop`.
+//! The answers that an operator gets from a simulated node: the `Ready` condition, and
+//! `rendezvip may-stop`.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +11,13 @@ use crate::status::files::with_vips;
 
 /// Whether `rendezvip status` shows `Ready=True`, given that the node's source has no problem.
 pub(super) fn is_ready(report: &Report) -> bool {
-    let is_declared = report.newest.as_ref().is_some_and(|newest| newest.desired.nodes.contains_key(&report.node));
+    let is_declared = report
+        .newest
+        .as_ref()
+        .is_some_and(|newest| newest.desired.nodes.contains_key(&report.node));
     let time = WallTime::default();
-    let mut conditions = vec![Condition::new(ConditionType::Ready, is_declared.into(), "Running", "", time)];
+    let mut conditions =
+        vec![Condition::new(ConditionType::Ready, is_declared.into(), "Running", "", time)];
     // The agent's reconcile loop makes the same calls.
     report.note_served_alone(&mut conditions);
     report.note_waiting_commit(&mut conditions);

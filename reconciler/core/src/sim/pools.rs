@@ -1,7 +1,7 @@
 //! The pools of a simulated repository, and how commits change them.
 //!
-//! In: pools, random numbers. Out: pools that were renamed, split or merged, or have another rule. Not here: nodes and the
-//! `Cluster` (`commits`).
+//! In: pools, random numbers. Out: pools that were renamed, split or merged, or have another rule.
+//! Not here: nodes and the `Cluster` (`commits`).
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -52,7 +52,9 @@ pub(super) fn change(pools: &mut Pools, random: &mut Random, nodes: usize) {
             let addresses = pool.addresses.split_off(pool.addresses.len() / 2);
             pools.insert(free, Pool { addresses, ..pool.clone() });
         }
-        (2, _) if one != other => pool.addresses.extend(pools.remove(&other).into_iter().flat_map(|it| it.addresses)),
+        (2, _) if one != other => {
+            pool.addresses.extend(pools.remove(&other).into_iter().flat_map(|it| it.addresses))
+        }
         (3, _) if one != other && pool.addresses.len() > 1 => {
             let to = &mut pools.get_mut(&other).expect("a pool of this name").addresses;
             to.push(pool.addresses.remove(0));
@@ -69,7 +71,9 @@ pub(super) fn change(pools: &mut Pools, random: &mut Random, nodes: usize) {
 
 /// Gives the pool of the link-local VIP what `validate` demands of it.
 pub(super) fn fit_link_local(pools: &mut Pools) {
-    for pool in pools.values_mut().filter(|pool| pool.addresses.iter().any(|vip| vip.is_link_local())) {
+    for pool in
+        pools.values_mut().filter(|pool| pool.addresses.iter().any(|vip| vip.is_link_local()))
+    {
         pool.interfaces = (0..SEGMENTS).map(|segment| interface_name(segment).clone()).collect();
         pool.attach = Attach::Interface;
         pool.spread = Spread::None;
@@ -82,7 +86,8 @@ pub(super) fn change_harmlessly(pools: &mut Pools, random: &mut Random) {
     let free = free_name(pools);
     let mut pool = pools.remove(&one).expect("a pool of this name");
     // The name of a pool with `together` decides its owner.
-    let renamed = if free.is_some() && !pool.together && random.below(2) == 0 { free } else { None };
+    let renamed =
+        if free.is_some() && !pool.together && random.below(2) == 0 { free } else { None };
     if renamed.is_none() {
         change_host_rule(&mut pool, random);
     }
@@ -106,15 +111,23 @@ fn change_host_rule(pool: &mut Pool, random: &mut Random) {
         5 => pool.neighbours.clear(),
         6 => pool.verifies = !pool.verifies,
         7 => pool.patience = Some(patience(random)),
-        0 => pool.linger = [None, Some(0), Some(1), Some(30)][random.pick(4)].map(Duration::from_secs),
+        0 => {
+            pool.linger =
+                [None, Some(0), Some(1), Some(30)][random.pick(4)].map(Duration::from_secs)
+        }
         1 => pool.finish = Duration::from_secs(random.below(2)),
         2 => pool.gateway = !pool.gateway,
         3 if pool.spread == Spread::None && pool.attach != Attach::None => {
             // Each pool has a network of its own.
-            let net =
-                pool.addresses.first().map(|vip| format!("198.18.{}.0/24", super::addresses::index_of(*vip) % 256));
-            pool.sends_to =
-                net.filter(|_| pool.sends_to.is_empty()).and_then(|net| net.parse().ok()).into_iter().collect();
+            let net = pool
+                .addresses
+                .first()
+                .map(|vip| format!("198.18.{}.0/24", super::addresses::index_of(*vip) % 256));
+            pool.sends_to = net
+                .filter(|_| pool.sends_to.is_empty())
+                .and_then(|net| net.parse().ok())
+                .into_iter()
+                .collect();
         }
         _ if pool.spread == Spread::None && pool.sends_to.is_empty() => {
             pool.attach = [Attach::Interface, Attach::Loopback, Attach::None][random.pick(3)];
@@ -130,7 +143,8 @@ fn change_health(pool: &mut Pool, random: &mut Random) {
         let is_declared = pool.health.contains(&check(1)) && random.below(2) == 0;
         pool.checks = is_declared.then(|| (check(1), declared_check())).into_iter().collect();
     } else {
-        pool.if_all_fail = [IfAllFail::Keep, IfAllFail::Release, IfAllFail::TakeOver][random.pick(3)];
+        pool.if_all_fail =
+            [IfAllFail::Keep, IfAllFail::Release, IfAllFail::TakeOver][random.pick(3)];
     }
     if pool.health.is_empty() {
         pool.if_all_fail = IfAllFail::default();
@@ -165,14 +179,20 @@ fn change_placement(pool: &mut Pool, random: &mut Random, nodes: usize) {
         8 => pool.uplink = is_on.then(uplink),
         0 => pool.prefer = is_on.then(|| name(random.pick(nodes))).into_iter().collect(),
         1 => pool.together = is_on,
-        2 => pool.failback = if is_on { Failback::Manual } else { Failback::After(Duration::from_secs(2)) },
+        2 => {
+            pool.failback =
+                if is_on { Failback::Manual } else { Failback::After(Duration::from_secs(2)) }
+        }
         3 => pool.suspend = is_on,
         4 => pool.partition = if is_on { Partition::Available } else { Partition::Strict },
         5 => pool.selector = if is_on { few() } else { BTreeMap::new() },
-        6 if is_on => pool.interfaces = (0..SEGMENTS).map(|segment| interface_name(segment).clone()).collect(),
+        6 if is_on => {
+            pool.interfaces = (0..SEGMENTS).map(|segment| interface_name(segment).clone()).collect()
+        }
         6 => pool.interfaces.clear(),
         _ if pool.sends_to.is_empty() => {
-            pool.spread = if is_on { [Spread::Clients, Spread::Flows][random.pick(2)] } else { Spread::None };
+            pool.spread =
+                if is_on { [Spread::Clients, Spread::Flows][random.pick(2)] } else { Spread::None };
             pool.attach = if is_on { Attach::Loopback } else { Attach::Interface };
         }
         _ => {}

@@ -5,8 +5,8 @@
 use chacha20::ChaCha8Rng;
 use chacha20::rand_core::{Rng, SeedableRng};
 
-/// A stream of random numbers. Streams with different numbers are independent, so that a change to the draws of one file does not
-/// shift those of another.
+/// A stream of random numbers. Streams with different numbers are independent, so that a change to
+/// the draws of one file does not shift those of another.
 #[derive(Debug)]
 pub(super) struct Random(ChaCha8Rng);
 

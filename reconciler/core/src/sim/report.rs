@@ -25,9 +25,11 @@ pub struct Violation {
 /// A promise about an owner, a commit, a lease or the status that was broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Breach {
-    /// The client sends to another host than the owner, or a link-local VIP is on the wrong segment.
+    /// The client sends to another host than the owner, or a link-local VIP is on the wrong
+    /// segment.
     Unreached,
-    /// A check fails on the owner, although another node is healthy or the pool has `ifAllFail: release`.
+    /// A check fails on the owner, although another node is healthy or the pool has
+    /// `ifAllFail: release`.
     Unhealthy,
     /// The VIP moved without a fault, a failback or a commit that asks for it.
     Unexplained,
@@ -41,9 +43,11 @@ pub enum Breach {
     UnsafeStop,
     /// `may-stop` says no on a node that a healthy cluster can spare.
     RefusedStop,
-    /// The node stops a single-instance service within the patience, or starts one that the former owner still runs.
+    /// The node stops a single-instance service within the patience, or starts one that the former
+    /// owner still runs.
     EarlyHook,
-    /// The node lost its lease in a flawless cluster, or the cluster has lost more leases than short stalls explain.
+    /// The node lost its lease in a flawless cluster, or the cluster has lost more leases than
+    /// short stalls explain.
     LostLease,
 }
 
@@ -65,18 +69,22 @@ pub struct Report {
     pub violations: Vec<Violation>,
     /// No node answered for a VIP in time after healing, or only one with a bad cable.
     pub unanswered: Vec<Violation>,
-    /// A VIP moved back and forth between nodes more than ten times within a second, or because of one bad cable more than twelve times
-    /// within an hour.
+    /// A VIP moved back and forth between nodes more than ten times within a second, or because of
+    /// one bad cable more than twelve times within an hour.
     pub restless: Vec<Violation>,
     /// Other broken promises. Each names the node twice.
     pub breaches: Vec<(Breach, Violation)>,
-    /// The nodes did not stop accepting views after the faults had ended: when that was judged, and the number of views until then.
+    /// The nodes did not stop accepting views after the faults had ended: when that was judged, and
+    /// the number of views until then.
     pub too_many_views: Vec<(Instant, u64)>,
-    /// A planned change ended an open connection within `handover.linger`: its server, and the node that did not pass packets on.
+    /// A planned change ended an open connection within `handover.linger`: its server, and the node
+    /// that did not pass packets on.
     pub lost_flows: Vec<Violation>,
-    /// A connection that no node knew got no reset for a second: the owner of the VIP, and the node that kept it from that.
+    /// A connection that no node knew got no reset for a second: the owner of the VIP, and the node
+    /// that kept it from that.
     pub hung_flows: Vec<Violation>,
-    /// How often an operator had to form the cluster again, because the voters had lost a majority of their disks.
+    /// How often an operator had to form the cluster again, because the voters had lost a majority
+    /// of their disks.
     pub formed_by_hand: u64,
     /// Claims of a ticket that the git server took.
     pub wins: u64,
@@ -84,9 +92,11 @@ pub struct Report {
     pub approved_stops: u64,
     /// VIPs taken over from a crashed owner.
     pub takeovers: u64,
-    /// Leases that expired without a fault, or after a stall that they survive if the nodes exchange heartbeats in pairs.
+    /// Leases that expired without a fault, or after a stall that they survive if the nodes
+    /// exchange heartbeats in pairs.
     pub false_takeovers: u64,
-    /// The leases among `false_takeovers` that were below 165 ms. Leases of that length would have survived some of the causes.
+    /// The leases among `false_takeovers` that were below 165 ms. Leases of that length would have
+    /// survived some of the causes.
     pub short_leases: u64,
     /// Times from a crash to the first answer of the successor.
     pub outages: Vec<Duration>,
@@ -111,18 +121,33 @@ pub struct Report {
 impl Report {
     /// Whether no promise was broken.
     pub fn is_clean(&self) -> bool {
-        let lists = [&self.violations, &self.unanswered, &self.restless, &self.lost_flows, &self.hung_flows];
-        lists.into_iter().all(Vec::is_empty) && self.too_many_views.is_empty() && self.breaches.is_empty()
+        let lists = [
+            &self.violations,
+            &self.unanswered,
+            &self.restless,
+            &self.lost_flows,
+            &self.hung_flows,
+        ];
+        lists.into_iter().all(Vec::is_empty)
+            && self.too_many_views.is_empty()
+            && self.breaches.is_empty()
     }
 
     /// The distribution of outages.
     pub fn outage(&self) -> Outage {
-        let mut millis: Vec<u64> = self.outages.iter().map(|outage| outage.as_millis() as u64).collect();
+        let mut millis: Vec<u64> =
+            self.outages.iter().map(|outage| outage.as_millis() as u64).collect();
         millis.sort_unstable();
         let at = |per_mille: usize| {
-            millis.get((millis.len() * per_mille / 1000).min(millis.len().saturating_sub(1))).copied()
+            millis
+                .get((millis.len() * per_mille / 1000).min(millis.len().saturating_sub(1)))
+                .copied()
         };
-        Outage { p50: at(500).unwrap_or(0), p99: at(990).unwrap_or(0), max: millis.last().copied().unwrap_or(0) }
+        Outage {
+            p50: at(500).unwrap_or(0),
+            p99: at(990).unwrap_or(0),
+            max: millis.last().copied().unwrap_or(0),
+        }
     }
 
     /// Datagrams sent by a node in a second, in hundredths.

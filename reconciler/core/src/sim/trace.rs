@@ -1,4 +1,5 @@
-//! Hashes everything that an engine shows to the outside. Equal digests prove that a refactoring changed no behaviour.
+//! Hashes everything that an engine shows to the outside. Equal digests prove that a refactoring
+//! changed no behaviour.
 
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
@@ -45,7 +46,21 @@ fn add_host(trace: &mut Sha256, host: &HostState) {
         uplinks,
         macs,
     } = host;
-    add(trace, &(lease, alone, guarded, may_be_alone, on_loopback, expected_back, connections, senders, uplinks, macs));
+    add(
+        trace,
+        &(
+            lease,
+            alone,
+            guarded,
+            may_be_alone,
+            on_loopback,
+            expected_back,
+            connections,
+            senders,
+            uplinks,
+            macs,
+        ),
+    );
     for vip in vips.changed_since(&VipsOnHost::default()) {
         add(trace, &(vip, vips.get(vip)));
     }
@@ -69,7 +84,8 @@ fn add_action(trace: &mut Sha256, action: &Action) {
 }
 
 fn add_report(trace: &mut Sha256, report: &Report) {
-    let mut conditions = vec![Condition::new(ConditionType::Ready, Truth::True, "Running", "", WallTime::default())];
+    let mut conditions =
+        vec![Condition::new(ConditionType::Ready, Truth::True, "Running", "", WallTime::default())];
     report.note_served_alone(&mut conditions);
     report.note_no_quorum(&mut conditions);
     report.note_failing_checks(&mut conditions);
@@ -79,7 +95,10 @@ fn add_report(trace: &mut Sha256, report: &Report) {
     for status in snapshot.vips.iter() {
         add(trace, &report.ranking(status.vip));
     }
-    add(trace, &(&report.refused, &report.bad_links, report.cable_loss, report.unheard, report.lags.len()));
+    add(
+        trace,
+        &(&report.refused, &report.bad_links, report.cable_loss, report.unheard, report.lags.len()),
+    );
     for known in report.nodes.values() {
         add(trace, &(known.epoch, known.leased, known.awaited, known.heard_at));
     }

@@ -1,7 +1,7 @@
 //! The simulated world: machines on one LAN, and one heap of events in the order of their time.
 //!
-//! In: options. Out: a [`Report`]. Not here: which faults there are (`faults`, `attacks`), which desired states (`commits`),
-//! when two nodes may not answer (`checker`).
+//! In: options. Out: a [`Report`]. Not here: which faults there are (`faults`, `attacks`), which
+//! desired states (`commits`), when two nodes may not answer (`checker`).
 
 mod branch;
 mod deaf;
@@ -41,7 +41,9 @@ use crate::engine::Step;
 use crate::engine::action::Action;
 use crate::engine::event::Event;
 use crate::engine::host::{HostState, VipOnHost};
-use crate::engine::recording::{BUILD, Ending, EngineConfig, Tape, Writer, describe_event, describe_step};
+use crate::engine::recording::{
+    BUILD, Ending, EngineConfig, Tape, Writer, describe_event, describe_step,
+};
 use crate::membership::heartbeat::Heartbeat;
 use crate::membership::protocol::{Startup, next_epoch};
 use crate::membership::rule::Rule;
@@ -154,8 +156,8 @@ enum Occurrence {
     NextFault {
         episode: u64,
     },
-    /// A machine died while there was no other fault: the survivors serve what they may serve alone, unless another fault came
-    /// since.
+    /// A machine died while there was no other fault: the survivors serve what they may serve
+    /// alone, unless another fault came since.
     JudgeAlone {
         node: usize,
         since: Instant,
@@ -175,7 +177,8 @@ enum Occurrence {
     JudgeKernel(usize),
     /// A stopped guest has woken, and the owners have had time to win its clients back.
     JudgeNewcomer,
-    /// The change after an episode has taken effect. The VIPs at these indices had owners before it.
+    /// The change after an episode has taken effect. The VIPs at these indices had owners before
+    /// it.
     JudgeTrial {
         served: Vec<usize>,
     },
@@ -245,7 +248,8 @@ pub(super) struct World {
     /// A pause or a hiccup is no reason for these VIPs to move.
     must_wait: BTreeSet<Vip>,
     failbacks: Failbacks,
-    /// Nodes that served a VIP beside another node. An entry stays until all clients send to the VIP's only owner.
+    /// Nodes that served a VIP beside another node. An entry stays until all clients send to the
+    /// VIP's only owner.
     splits: BTreeSet<(Vip, usize)>,
     status: StatusWatch,
     hooks: HookWatch,
@@ -265,9 +269,11 @@ pub(super) struct World {
     report: Report,
     trace: Sha256,
     coded: u64,
-    /// Faults that happen when a node next writes voters of an odd (or an even) configuration to disk.
+    /// Faults that happen when a node next writes voters of an odd (or an even) configuration to
+    /// disk.
     armed: Vec<(usize, bool, Vec<Fault>)>,
-    /// Machines that an operator keeps off after forming the cluster without them, until the status branch names the new voters.
+    /// Machines that an operator keeps off after forming the cluster without them, until the status
+    /// branch names the new voters.
     kept_off: BTreeSet<usize>,
     history: History,
     recorded: Recorded,
@@ -298,14 +304,20 @@ impl Lasting {
 struct History {
     /// By revision.
     declared: BTreeMap<u64, BTreeSet<usize>>,
-    /// The first revision that declared each set of nodes. A long run has few sets and ten thousands of revisions.
+    /// The first revision that declared each set of nodes. A long run has few sets and ten
+    /// thousands of revisions.
     first_declared: BTreeMap<BTreeSet<usize>, u64>,
 }
 
 impl World {
     pub fn new(options: &Options) -> Self {
-        let has_link_local = options.faults == Faults::All && Random::new(options.seed, 21).below(4) == 0;
-        let vips = if has_link_local && options.vips == LINK_LOCAL { LINK_LOCAL + 1 } else { options.vips };
+        let has_link_local =
+            options.faults == Faults::All && Random::new(options.seed, 21).below(4) == 0;
+        let vips = if has_link_local && options.vips == LINK_LOCAL {
+            LINK_LOCAL + 1
+        } else {
+            options.vips
+        };
         let options = &Options { vips, ..options.clone() };
         let mut random = Random::new(options.seed, 1);
         // A separate stream, so that the other draws are the same with and without such pools.
@@ -317,13 +329,18 @@ impl World {
         let has_few = has(500);
         let has_branch = has(400);
         let has_other_builds = has(400);
-        let few = (changes_pools && has_few).then(|| draws.pick(options.nodes)).into_iter().collect();
+        let few =
+            (changes_pools && has_few).then(|| draws.pick(options.nodes)).into_iter().collect();
         let changes_pace = Random::new(options.seed, 4).below(3) == 0 && options.failover.adapts;
-        let mut commit =
-            Commit { changes_pools, changes_pace, ..Commit::first(options, options.available.unwrap_or(drawn), few) };
+        let mut commit = Commit {
+            changes_pools,
+            changes_pace,
+            ..Commit::first(options, options.available.unwrap_or(drawn), few)
+        };
         let mut pairs = Random::new(options.seed, 12);
         if options.faults == Faults::All && (options.nodes == 2 || pairs.below(3) == 0) {
-            commit.tie_breaker = options.tie_breaker.unwrap_or(TIE_BREAKERS[pairs.pick(TIE_BREAKERS.len())]);
+            commit.tie_breaker =
+                options.tie_breaker.unwrap_or(TIE_BREAKERS[pairs.pick(TIE_BREAKERS.len())]);
             commit.changes_tie_breaker = options.tie_breaker.is_none() && pairs.below(3) == 0;
             commit.has_second_path = pairs.below(4) == 0;
         }
@@ -333,7 +350,10 @@ impl World {
         let off_by = if options.faults == Faults::All && hosts.below(3) == 0 { DAY } else { 0 };
         let machines: Vec<Machine> = (0..options.nodes)
             .map(|_| Machine {
-                clock: Clock { offset: random.below(1 << 40), gain: random.below(10_000) as i64 - 5_000 },
+                clock: Clock {
+                    offset: random.below(1 << 40),
+                    gain: random.below(10_000) as i64 - 5_000,
+                },
                 ahead: hosts.below(off_by * 2) as i64 - off_by as i64,
                 last_good: Some(generation.clone()),
                 ..Machine::default()
@@ -358,7 +378,8 @@ impl World {
             machines,
             neighbours: Neighbours::new(options.nodes),
             checker: Checker::new(options.faults == Faults::Cables),
-            flows: matches!(options.faults, Faults::Leaves | Faults::None).then(|| Flows::new(options.nodes)),
+            flows: matches!(options.faults, Faults::Leaves | Faults::None)
+                .then(|| Flows::new(options.nodes)),
             heap: BinaryHeap::new(),
             order: 0,
             now: Instant::ZERO,
@@ -441,7 +462,9 @@ impl World {
                 | Occurrence::Fetched { node, since, .. }
                     if self.machines[node].up_since != since => {}
                 Occurrence::Report { node, event, .. } => self.step(node, event),
-                Occurrence::Frame { host, segment, frame } => self.receive_frame(host, segment, &frame),
+                Occurrence::Frame { host, segment, frame } => {
+                    self.receive_frame(host, segment, &frame)
+                }
                 Occurrence::Reconcile { node, .. } => self.reconcile(node),
                 Occurrence::Fetched { node, attempt, .. } => self.fetched(node, &attempt),
                 Occurrence::Load { node, .. } if self.branch.is_some() => self.fetch_now(node),
@@ -452,18 +475,24 @@ impl World {
                     }
                 }
                 Occurrence::ReadVoters { node, since } => self.read_voters(node, since),
-                Occurrence::Ticket { node, since, request } => self.serve_ticket(node, since, *request),
+                Occurrence::Ticket { node, since, request } => {
+                    self.serve_ticket(node, since, *request)
+                }
                 Occurrence::VotersWritten(voters) => {
                     self.kept_off.retain(|node| voters.contains(&name(*node)));
                     self.recorded.write(voters);
                 }
-                Occurrence::Tick { node, tick } if self.machines[node].tick == tick => self.step(node, Event::Tick),
+                Occurrence::Tick { node, tick } if self.machines[node].tick == tick => {
+                    self.step(node, Event::Tick)
+                }
                 Occurrence::Tick { .. } => {}
                 Occurrence::Boot { node } => self.boot(node),
                 Occurrence::WakeUp { node } => self.wake_up(node),
                 Occurrence::UnexcusedFault(fault) => self.apply(fault),
                 Occurrence::Written { node } => self.written(node),
-                Occurrence::CleanupHelper { node, epoch, words } => self.clean_up(node, epoch, &words),
+                Occurrence::CleanupHelper { node, epoch, words } => {
+                    self.clean_up(node, epoch, &words)
+                }
                 Occurrence::NextFault { episode } => self.next_fault(episode),
                 Occurrence::JudgeAlone { node, since } => self.judge_alone(node, since),
                 Occurrence::Scripted { episode, fault } => {
@@ -480,7 +509,9 @@ impl World {
                 }
                 Occurrence::Heal => {
                     if self.options.faults == Faults::All {
-                        self.lasting.faulty.extend(Fault::lasting(&mut self.lasting.draws, self.machines.len()));
+                        self.lasting
+                            .faulty
+                            .extend(Fault::lasting(&mut self.lasting.draws, self.machines.len()));
                     }
                     self.heal();
                 }
@@ -515,9 +546,15 @@ impl World {
     }
 
     fn is_clean(&self) -> bool {
-        let flows_go_on = self.flows.as_ref().is_none_or(|flows| flows.violations.is_empty() && flows.hung.is_empty());
+        let flows_go_on = self
+            .flows
+            .as_ref()
+            .is_none_or(|flows| flows.violations.is_empty() && flows.hung.is_empty());
         let checker = &self.checker;
-        checker.violations.is_empty() && checker.restless.is_empty() && self.report.is_clean() && flows_go_on
+        checker.violations.is_empty()
+            && checker.restless.is_empty()
+            && self.report.is_clean()
+            && flows_go_on
     }
 
     fn boot(&mut self, node: usize) {
@@ -540,10 +577,19 @@ impl World {
         let time = 1_700_000_000_000 + self.now.as_micros() / 1000;
         let wall = if knows_time { time.saturating_add_signed(machine.ahead) } else { 0 };
         let epoch = next_epoch(on_disk.epoch, wall, self.disks.below(1 << 32) as u32);
-        if self.options.without.contains(&Rule::ConfigurationOnDisk) && on_disk.configuration.is_some() {
-            on_disk.configuration = Some(Configuration::first((0..self.options.nodes).map(name).collect()));
+        if self.options.without.contains(&Rule::ConfigurationOnDisk)
+            && on_disk.configuration.is_some()
+        {
+            on_disk.configuration =
+                Some(Configuration::first((0..self.options.nodes).map(name).collect()));
         }
-        let incarnation = Startup { me: name(node), epoch, on_disk, at: local, without: self.options.without.clone() };
+        let incarnation = Startup {
+            me: name(node),
+            epoch,
+            on_disk,
+            at: local,
+            without: self.options.without.clone(),
+        };
         let config = EngineConfig {
             build: BUILD.to_owned(),
             wall_ms: wall,
@@ -575,7 +621,10 @@ impl World {
             self.step(node, Event::Strains(self.machines[node].strains.clone()));
             self.step(node, Event::Load(0));
             if self.machines[node].ticket_seen > 0 {
-                self.step(node, Event::Ticket(Box::new(News::Seen(self.machines[node].ticket_seen))));
+                self.step(
+                    node,
+                    Event::Ticket(Box::new(News::Seen(self.machines[node].ticket_seen))),
+                );
             }
             self.step(node, Event::DefinedChecks((0..CHECKS).map(check).collect()));
         }
@@ -589,7 +638,8 @@ impl World {
         if let Some(generation) = self.machines[node].last_good.clone() {
             self.step(node, Event::Loaded(generation));
         }
-        if let Some((_, fault)) = self.lasting.faulty.iter().find(|(at, fault)| *at == node && fault.spares_the_vote())
+        if let Some((_, fault)) =
+            self.lasting.faulty.iter().find(|(at, fault)| *at == node && fault.spares_the_vote())
         {
             self.apply(fault.clone());
         }
@@ -676,10 +726,14 @@ impl World {
         if continues {
             self.start_write(node);
         }
-        if let Some(configuration) =
-            on_disk.configuration.as_ref().filter(|configuration| Some(*configuration) != before.as_ref())
-            && let Some(at) =
-                self.armed.iter().position(|(at, odd, _)| *at == node && *odd == (configuration.number % 2 == 1))
+        if let Some(configuration) = on_disk
+            .configuration
+            .as_ref()
+            .filter(|configuration| Some(*configuration) != before.as_ref())
+            && let Some(at) = self
+                .armed
+                .iter()
+                .position(|(at, odd, _)| *at == node && *odd == (configuration.number % 2 == 1))
         {
             let (_, _, then) = self.armed.swap_remove(at);
             for fault in then {
@@ -698,7 +752,8 @@ impl World {
         for to in (0..self.machines.len()).filter(|to| *to != node) {
             if let (Some(delay), _) = self.network.carry(self.now, node, to) {
                 let heartbeat = words.clone();
-                let event = Event::Heartbeat { from: name(node), epoch, counter: u64::MAX, heartbeat };
+                let event =
+                    Event::Heartbeat { from: name(node), epoch, counter: u64::MAX, heartbeat };
                 self.after(delay, Occurrence::Event { node: to, event });
             }
         }
@@ -731,9 +786,8 @@ impl World {
         // The lease of a node that has said goodbye ends as planned.
         let has_left = engine.protocol().said_goodbye();
         let step = match self.recording.as_mut().filter(|_| self.options.record == Some(node)) {
-            Some((tape, writer)) => {
-                tape.step(engine, local, event, |entry| writer.entry(&entry).expect("memory takes it"))
-            }
+            Some((tape, writer)) => tape
+                .step(engine, local, event, |entry| writer.entry(&entry).expect("memory takes it")),
             None => engine.step(local, event),
         };
         if self.options.full_trace {
@@ -753,7 +807,11 @@ impl World {
                 self.report.false_takeovers += 1;
                 self.report.short_leases += u64::from(is_short);
                 if explains {
-                    println!("{:?} {} lost its lease for no reason; short: {is_short}", self.now, name(node));
+                    println!(
+                        "{:?} {} lost its lease for no reason; short: {is_short}",
+                        self.now,
+                        name(node)
+                    );
                 }
             }
         }
@@ -778,10 +836,14 @@ impl World {
             self.trace.update(view.number.to_le_bytes());
         }
         let Step { host, actions } = step;
-        let changed = actions.iter().any(|action| matches!(action, Action::Persist(_) | Action::Note(_)));
+        let changed =
+            actions.iter().any(|action| matches!(action, Action::Persist(_) | Action::Note(_)));
         self.at(due.max(self.now + Duration::from_micros(1)), Occurrence::Tick { node, tick });
         let actions = actions.into_iter().map(Deed::Act);
-        self.perform(node, std::iter::once(Deed::Forbid(host)).chain(actions).chain([Deed::Allow]).collect());
+        self.perform(
+            node,
+            std::iter::once(Deed::Forbid(host)).chain(actions).chain([Deed::Allow]).collect(),
+        );
         if changed && !self.healing && self.random.per_mille(self.rates.aimed) {
             self.aim(node);
         }
@@ -793,8 +855,16 @@ impl World {
 
     /// Prints the state of every node, for `--explain`.
     fn show_all(&self) {
-        println!("{:?} newest commit {:?}, digest {:?}", self.now, self.commit, self.generation.digest());
-        println!("  the client sends to {:?}, deaf hosts to {:?}", self.neighbours.cache, self.neighbours.deaf);
+        println!(
+            "{:?} newest commit {:?}, digest {:?}",
+            self.now,
+            self.commit,
+            self.generation.digest()
+        );
+        println!(
+            "  the client sends to {:?}, deaf hosts to {:?}",
+            self.neighbours.cache, self.neighbours.deaf
+        );
         for (node, machine) in self.machines.iter().enumerate() {
             let Some(engine) = &machine.engine else {
                 println!("  {} is down; disk: {:?}", name(node), machine.disk.holds);
@@ -802,7 +872,8 @@ impl World {
             };
             let protocol = engine.protocol();
             let local = machine.clock.local(self.now);
-            let heard: Vec<_> = protocol.peers().filter(|peer| protocol.hears(local, peer)).collect();
+            let heard: Vec<_> =
+                protocol.peers().filter(|peer| protocol.hears(local, peer)).collect();
             println!(
                 "  {}@{}: lease {}, said goodbye {}, hears {heard:?} of {:?}, loaded {:?}, disk {:?}",
                 name(node),
@@ -878,9 +949,12 @@ impl World {
                 flows.share(self.now, node, (*host.connections).clone());
             }
         }
-        if (host.lease, host.alone, &host.may_be_alone) != (before.lease, before.alone, &before.may_be_alone) {
+        if (host.lease, host.alone, &host.may_be_alone)
+            != (before.lease, before.alone, &before.may_be_alone)
+        {
             // The kernel has an absolute time, rounded down.
-            let end = |until: Option<Instant>| until.map_or(Instant::ZERO, |until| clock.world(until));
+            let end =
+                |until: Option<Instant>| until.map_or(Instant::ZERO, |until| clock.world(until));
             let kernel = &mut self.kernels[node];
             kernel.until = end(host.lease);
             kernel.alone_until = end(host.alone);
@@ -897,7 +971,9 @@ impl World {
             let is_new = self.kernels[node].held.insert(vip);
             self.flows.iter_mut().for_each(|flows| flows.start(self.now, node, vip));
             self.note(2, vip);
-            if self.checker.started(self.now, node, vip, !self.were_available.contains(&vip)) && is_new {
+            if self.checker.started(self.now, node, vip, !self.were_available.contains(&vip))
+                && is_new
+            {
                 self.judge_move(node, vip);
             }
             self.judge_started_service(node, vip);
@@ -919,8 +995,11 @@ impl World {
                 }
             }
             Action::Damped(damped) => self.machines[node].damped = damped,
-            // Most runs forget, or their frequent faults would leave the lower rungs of the ladder untested.
-            Action::Strains(strains) if self.options.seed.is_multiple_of(4) => self.machines[node].strains = strains,
+            // Most runs forget, or their frequent faults would leave the lower rungs of the ladder
+            // untested.
+            Action::Strains(strains) if self.options.seed.is_multiple_of(4) => {
+                self.machines[node].strains = strains
+            }
             // No safety may rest on the saved number.
             Action::TicketSeen(serial) if self.options.seed.is_multiple_of(2) => {
                 self.machines[node].ticket_seen = serial
@@ -946,7 +1025,9 @@ impl World {
                 }
             }
             Action::Fetch(digest) => {
-                if [self.generation.digest(), self.generation.desired.first_digest()].contains(&digest) {
+                if [self.generation.digest(), self.generation.desired.first_digest()]
+                    .contains(&digest)
+                {
                     self.load_after(Duration::from_millis(20), node);
                 }
             }
@@ -961,15 +1042,25 @@ impl World {
     }
 
     /// Sends a datagram, which may arrive once, twice or never.
-    fn carry(&mut self, from: usize, to: usize, epoch: u64, counter: u64, heartbeat: &Arc<Heartbeat>) {
+    fn carry(
+        &mut self,
+        from: usize,
+        to: usize,
+        epoch: u64,
+        counter: u64,
+        heartbeat: &Arc<Heartbeat>,
+    ) {
         let (first, second) = self.network.carry(self.now, from, to);
         let mut heartbeat = heartbeat.clone();
         // A build of level 1 neither sends nor reads later extensions.
         if self.machines[from].has_first_level || self.machines[to].has_first_level {
-            Arc::make_mut(&mut heartbeat).gossip.retain(|message| Message::of(message).level() == Some(Level::FIRST));
+            Arc::make_mut(&mut heartbeat)
+                .gossip
+                .retain(|message| Message::of(message).level() == Some(Level::FIRST));
         }
         for after in [second, first].into_iter().flatten() {
-            let event = Event::Heartbeat { from: name(from), epoch, counter, heartbeat: heartbeat.clone() };
+            let event =
+                Event::Heartbeat { from: name(from), epoch, counter, heartbeat: heartbeat.clone() };
             self.after(after, Occurrence::Event { node: to, event });
         }
     }
@@ -993,16 +1084,26 @@ impl World {
         }
     }
 
-    /// Two nodes may answer for a VIP of an `available` pool, but not once the cluster has been without faults for a while.
+    /// Two nodes may answer for a VIP of an `available` pool, but not once the cluster has been
+    /// without faults for a while.
     fn judge_kernel(&mut self, node: usize) {
         // A node that lacks the newest commit may know other peers than the rest, and ignore them.
         let newest = self.commit.edition;
-        let all_can_know = self.machines.iter().all(|machine| !machine.git_away && machine.edition == newest);
+        let all_can_know =
+            self.machines.iter().all(|machine| !machine.git_away && machine.edition == newest);
         // A restarted node waits for the max lease that it knows before it accepts a view.
-        let max_lease = self.machines.iter().map(|machine| machine.disk.holds.longest).max().unwrap_or_default();
+        let max_lease = self
+            .machines
+            .iter()
+            .map(|machine| machine.disk.holds.longest)
+            .max()
+            .unwrap_or_default();
         // A guest whose clocks stood still disturbs the cluster again when it wakes.
-        let disturbed_at =
-            self.kernels.iter().map(|kernel| kernel.overlaps_until).fold(self.disturbed_at, Instant::max);
+        let disturbed_at = self
+            .kernels
+            .iter()
+            .map(|kernel| kernel.overlaps_until)
+            .fold(self.disturbed_at, Instant::max);
         let calm_at = disturbed_at + TOGETHER.max(self.commit.failover.heartbeat * 3) + max_lease;
         let well = self.now >= calm_at
             && self.lasting.faulty.is_empty()
@@ -1012,7 +1113,9 @@ impl World {
         if !self.network.is_whole() || self.now < self.network.silent_until || !self.all_run() {
             self.checker.prolong_split(self.now);
         }
-        self.checker.judge(self.now, node, &self.kernels, |vip| !well && self.were_available.contains(&vip));
+        self.checker.judge(self.now, node, &self.kernels, |vip| {
+            !well && self.were_available.contains(&vip)
+        });
     }
 
     fn all_run(&self) -> bool {

@@ -1,7 +1,9 @@
-//! Chooses the revision that a node loads while an operator holds new commits: the one that its cluster runs.
+//! Chooses the revision that a node loads while an operator holds new commits: the one that its
+//! cluster runs.
 //!
-//! A node that was off or is reinstalled fetches before it learns of the order. So a peer's loaded revision proves nothing during a hold,
-//! and neither does this node's own. No view activates a generation before all members have loaded it last, so the node can still go back.
+//! A node that was off or is reinstalled fetches before it learns of the order. So a peer's loaded
+//! revision proves nothing during a hold, and neither does this node's own. No view activates a
+//! generation before all members have loaded it last, so the node can still go back.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +19,8 @@ impl Source {
         self.pending.in_force = Some(self.digest_of(name, None));
     }
 
-    /// Whether this node may load a generation because a peer has it. A node with an empty disk knows no better than its peers.
+    /// Whether this node may load a generation because a peer has it. A node with an empty disk
+    /// knows no better than its peers.
     pub(super) fn may_follow(&self, digest: Digest) -> bool {
         if !self.is_held() {
             return true;
@@ -31,21 +34,29 @@ impl Source {
     /// Whether this node has loaded a generation that the hold keeps from running.
     fn is_past_hold(&self) -> bool {
         let runs = [self.running_digest(), self.pending.in_force];
-        self.is_held() && self.loaded.as_ref().is_some_and(|(_, digest)| !runs.contains(&Some(*digest)))
+        self.is_held()
+            && self.loaded.as_ref().is_some_and(|(_, digest)| !runs.contains(&Some(*digest)))
     }
 
     /// Lets the loaded revision wait, if it is the newest one.
     fn let_loaded_wait(&mut self) {
         let proofs = BTreeMap::new();
-        let Some(load) = self.labels.front().filter(|load| self.attempted() == Some(&load.revision)).cloned() else {
+        let Some(load) =
+            self.labels.front().filter(|load| self.attempted() == Some(&load.revision)).cloned()
+        else {
             return;
         };
-        let waiting = rollout::waiting(&load.revision, &self.pending.rollout, self.pending.order.as_ref(), &proofs);
+        let waiting = rollout::waiting(
+            &load.revision,
+            &self.pending.rollout,
+            self.pending.order.as_ref(),
+            &proofs,
+        );
         self.pending.candidate = waiting.map(|waiting| Candidate { load, proofs, waiting });
     }
 
-    /// Marks the first revision of a node with an empty disk as provisional. The node has nothing to go back to, and needs that revision
-    /// to reach its peers until it has theirs.
+    /// Marks the first revision of a node with an empty disk as provisional. The node has nothing
+    /// to go back to, and needs that revision to reach its peers until it has theirs.
     pub(super) fn hold_first_revision(&mut self) {
         if self.activated.is_none() && !self.waits() && self.is_past_hold() {
             self.let_loaded_wait();
@@ -53,7 +64,8 @@ impl Source {
         }
     }
 
-    /// Loads the running revision again. A view may have activated the held one just before the order arrived: then that one runs.
+    /// Loads the running revision again. A view may have activated the held one just before the
+    /// order arrived: then that one runs.
     pub(super) fn return_to_running(&mut self) -> Option<Load> {
         if !self.is_past_hold() {
             return None;
@@ -67,10 +79,14 @@ impl Source {
     /// Gets the revision that the cluster runs, if peers name it and this node lacks it.
     pub(super) fn catch_up(&mut self, now: Instant, peers: &[(&Revision, Digest)]) -> Option<Load> {
         let peers: Vec<_> = peers.iter().filter(|(_, digest)| self.may_follow(*digest)).collect();
-        if !self.pending.is_provisional && peers.iter().any(|(_, digest)| self.loaded_digest() == Some(*digest)) {
+        if !self.pending.is_provisional
+            && peers.iter().any(|(_, digest)| self.loaded_digest() == Some(*digest))
+        {
             return None;
         }
-        let is_named = |candidate: &Candidate| peers.iter().any(|(revision, _)| **revision == candidate.load.revision);
+        let is_named = |candidate: &Candidate| {
+            peers.iter().any(|(revision, _)| **revision == candidate.load.revision)
+        };
         if self.pending.candidate.as_ref().is_some_and(is_named) {
             return self.pass_candidate();
         }

@@ -1,14 +1,17 @@
-//! Decides when to fetch, and which revision becomes the desired state. The agent does the fetching, and the engine activates what this
-//! module loads.
+//! Decides when to fetch, and which revision becomes the desired state. The agent does the
+//! fetching, and the engine activates what this module loads.
 //!
-//! Order of calls: the agent calls [`Source::poll`] at [`Source::next_deadline`], carries the returned attempt out, and reports with
-//! [`Source::observe`] under its number. It watches a directory instead, and reports each change with the number [`UNASKED`].
+//! Order of calls: the agent calls [`Source::poll`] at [`Source::next_deadline`], carries the
+//! returned attempt out, and reports with [`Source::observe`] under its number. It watches a
+//! directory instead, and reports each change with the number [`UNASKED`].
 //!
-//! I20: a loaded revision descends from the last activated one, or from one that an operator accepted.
-//! I21: a fetch that fails, hangs or brings an invalid revision changes nothing that runs.
+//! I20: a loaded revision descends from the last activated one, or from one that an operator
+//! accepted. I21: a fetch that fails, hangs or brings an invalid revision changes nothing that
+//! runs.
 //!
-//! A valid revision may have to wait for other clusters or for an operator (`rollout`). The nodes of a cluster load it together: what one
-//! of them has loaded, the others follow. During a hold they follow only what the cluster runs (`hold`).
+//! A valid revision may have to wait for other clusters or for an operator (`rollout`). The nodes
+//! of a cluster load it together: what one of them has loaded, the others follow. During a hold
+//! they follow only what the cluster runs (`hold`).
 
 mod hold;
 mod pending;
@@ -39,28 +42,30 @@ use rollout::{Order, Proof};
 /// The number of an observation that no attempt asked for.
 pub const UNASKED: u64 = 0;
 
-/// Maximum delay after a failed attempt, unless the poll interval is longer. Together with the limit of an attempt, a node follows
-/// within 30 s after the server is back.
+/// Maximum delay after a failed attempt, unless the poll interval is longer. Together with the
+/// limit of an attempt, a node follows within 30 s after the server is back.
 const MAX_BACKOFF: Duration = Duration::from_secs(15);
 
 /// Delay after the first failure.
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Clusters with more nodes than this share one rate of fetches. GitLab refuses a user more than 600 fetches a minute over ssh
-/// by default, which 140 nodes exceed if each fetches every 15 s.
+/// Clusters with more nodes than this share one rate of fetches. GitLab refuses a user more than
+/// 600 fetches a minute over ssh by default, which 140 nodes exceed if each fetches every 15 s.
 const MANY_NODES: usize = 40;
 
-/// Time between two fetches of all nodes of such a cluster together. In the minute of a new commit, which each node fetches at
-/// once, 450 nodes stay below GitLab's limit.
+/// Time between two fetches of all nodes of such a cluster together. In the minute of a new commit,
+/// which each node fetches at once, 450 nodes stay below GitLab's limit.
 const SHARED_POLL: Duration = Duration::from_millis(400);
 
 /// Number of loaded generations whose labels are kept, as they may still be activated.
 const LABELS: usize = 16;
 
-/// How long a contradiction has to last before it is reported: a peer may report a new digest a moment before its revision.
+/// How long a contradiction has to last before it is reported: a peer may report a new digest a
+/// moment before its revision.
 const MISMATCH_GRACE: Duration = Duration::from_secs(1);
 
-/// How long a server may show an older commit. Forges keep several copies of a repository, and some lag behind for seconds.
+/// How long a server may show an older commit. Forges keep several copies of a repository, and some
+/// lag behind for seconds.
 const REPLICA_LAG: Duration = Duration::from_secs(300);
 
 /// Number of revisions of peers that are kept, so that each causes only one fetch.
@@ -85,8 +90,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// A git repository that is fetched each `poll`. The agent ends an attempt that makes no progress, and any attempt after an hour.
-    /// `limit` applies only if the agent never reports.
+    /// A git repository that is fetched each `poll`. The agent ends an attempt that makes no
+    /// progress, and any attempt after an hour. `limit` applies only if the agent never reports.
     pub const fn git(poll: Duration) -> Self {
         Self { poll: Some(poll), limit: Duration::from_secs(3660) }
     }
@@ -196,18 +201,27 @@ pub struct Source {
     labels: VecDeque<Load>,
     /// Revisions of peers that have already caused a fetch.
     hints: VecDeque<Revision>,
-    /// Histories that an operator accepted, here or at a peer, the latest last. One of them may be a mistake.
+    /// Histories that an operator accepted, here or at a peer, the latest last. One of them may be
+    /// a mistake.
     accepted: VecDeque<String>,
     pending: Pending,
 }
 
 impl Source {
     /// A source that continues from `last`, the last good state on disk.
-    pub fn new(config: Config, seed: u64, last: Option<(Revision, &Desired)>, now: Instant) -> Self {
+    pub fn new(
+        config: Config,
+        seed: u64,
+        last: Option<(Revision, &Desired)>,
+        now: Instant,
+    ) -> Self {
         let vips = last.as_ref().map_or(0, |(_, desired)| desired.vips());
         let nodes = last.as_ref().map_or(0, |(_, desired)| desired.nodes.len());
-        let last =
-            last.map(|(revision, desired)| Load { revision, desired: Arc::new(desired.clone()), by_hand: false });
+        let last = last.map(|(revision, desired)| Load {
+            revision,
+            desired: Arc::new(desired.clone()),
+            by_hand: false,
+        });
         Self {
             config,
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -246,7 +260,10 @@ impl Source {
                 return None;
             }
             let limit = self.config.limit.as_secs();
-            self.failed(now, Problem::new(Code::TimedOut, format!("the source did not answer within {limit} s")));
+            self.failed(
+                now,
+                Problem::new(Code::TimedOut, format!("the source did not answer within {limit} s")),
+            );
         }
         if now < self.due || self.config.poll.is_none() {
             return None;
@@ -259,7 +276,11 @@ impl Source {
         let must_read_tree = at.is_some() || self.may_pass_on_retry();
         Some(Attempt {
             id,
-            known: if must_read_tree { None } else { self.attempted.as_ref().and_then(Revision::commit) },
+            known: if must_read_tree {
+                None
+            } else {
+                self.attempted.as_ref().and_then(Revision::commit)
+            },
             activated: self.running().and_then(Revision::commit),
             accepted: self.accepted.iter().cloned().collect(),
             at,
@@ -267,8 +288,8 @@ impl Source {
         })
     }
 
-    /// Can the same commit pass the next time? The files with the trusted keys may change, and an operator may have accepted a
-    /// rewritten history during the last attempt.
+    /// Can the same commit pass the next time? The files with the trusted keys may change, and an
+    /// operator may have accepted a rewritten history during the last attempt.
     fn may_pass_on_retry(&self) -> bool {
         self.refusal.as_ref().is_some_and(|refusal| match refusal.code {
             Code::NotVerified => true,
@@ -277,7 +298,8 @@ impl Source {
         })
     }
 
-    /// Handles the result of an attempt. `id` is its number, or [`UNASKED`]. A late answer is ignored.
+    /// Handles the result of an attempt. `id` is its number, or [`UNASKED`]. A late answer is
+    /// ignored.
     pub fn observe(&mut self, now: Instant, id: u64, seen: Seen) -> Option<Load> {
         if id != UNASKED {
             match self.under_way {
@@ -319,12 +341,17 @@ impl Source {
         }
     }
 
-    /// Loads a revision that the peers have loaded. It was decided for the whole cluster, so it need not wait.
+    /// Loads a revision that the peers have loaded. It was decided for the whole cluster, so it
+    /// need not wait.
     fn follow(&mut self, now: Instant, wanted: Revision, seen: Seen) -> Option<Load> {
         match seen {
-            Seen::Revision { revision, lineage: Lineage { activated: true, .. }, parsed: Ok(desired) }
-                if revision.commit() == wanted.commit()
-                    // The newest revision may have passed during the attempt, and no later poll would load it again.
+            Seen::Revision {
+                revision,
+                lineage: Lineage { activated: true, .. },
+                parsed: Ok(desired),
+            } if revision.commit() == wanted.commit()
+                    // The newest revision may have passed during the attempt, and no later poll
+                    // would load it again.
                     && self.lacks_newest()
                     && (self.may_follow(desired.digest) || self.may_follow(desired.first_digest()))
                     && change::refusal(self.vips, &desired).is_none() =>
@@ -338,7 +365,8 @@ impl Source {
                 self.failed(now, problem);
                 None
             }
-            // The peer has another branch, an older commit, or one that this node may not load. This node does not follow it.
+            // The peer has another branch, an older commit, or one that this node may not load.
+            // This node does not follow it.
             _ => {
                 // An operator who accepted a history waits for the newest commit to be read again.
                 self.again |= !self.accepted.is_empty();
@@ -348,10 +376,14 @@ impl Source {
         }
     }
 
-    /// Handles a server that shows an older revision than the running one. A replica may lag. If it does not catch up, the branch was reset.
+    /// Handles a server that shows an older revision than the running one. A replica may lag. If it
+    /// does not catch up, the branch was reset.
     fn handle_older(&mut self, now: Instant, revision: Revision) {
         let runs = self.running().map_or_else(String::new, Revision::short);
-        let shown = format!("the server shows {}, which is older than {runs}, which runs", revision.short());
+        let shown = format!(
+            "the server shows {}, which is older than {runs}, which runs",
+            revision.short()
+        );
         if now.since(*self.older_since.get_or_insert(now)) < REPLICA_LAG {
             self.failed(now, Problem::new(Code::OlderCommit, shown));
             return;
@@ -378,16 +410,18 @@ impl Source {
             return;
         }
         if self.waits() {
-            // The configured interval may be long because of a webhook. Each poll for a waiting commit costs two fetches.
+            // The configured interval may be long because of a webhook. Each poll for a waiting
+            // commit costs two fetches.
             interval = interval.min(PROOF_INTERVAL).max(self.shared_poll() * 2);
         }
         interval = interval.max(self.shared_poll());
-        // The poll comes up to a tenth early, so that nodes that started together do not keep fetching together.
+        // The poll comes up to a tenth early, so that nodes that started together do not keep
+        // fetching together.
         self.due = now + (interval - self.jitter(interval / 10));
     }
 
-    /// Minimum poll interval of each node in a large cluster. The cluster as a whole still finds a commit within a second,
-    /// and the node that finds it tells the others.
+    /// Minimum poll interval of each node in a large cluster. The cluster as a whole still finds a
+    /// commit within a second, and the node that finds it tells the others.
     fn shared_poll(&self) -> Duration {
         if self.nodes > MANY_NODES {
             SHARED_POLL * u32::try_from(self.nodes).unwrap_or(u32::MAX)
@@ -416,7 +450,12 @@ impl Source {
     }
 
     /// Checks a fetched revision, and loads it unless it is refused or has to wait.
-    fn judge(&mut self, revision: Revision, lineage: Lineage, parsed: Result<Arc<Desired>, Problem>) -> Option<Load> {
+    fn judge(
+        &mut self,
+        revision: Revision,
+        lineage: Lineage,
+        parsed: Result<Arc<Desired>, Problem>,
+    ) -> Option<Load> {
         self.attempted = Some(revision.clone());
         self.pending.candidate = None;
         self.pending.is_asked = false;
@@ -442,15 +481,19 @@ impl Source {
             }
         };
         // The state that an earlier build has stored has only the digest of level 1.
-        if let Some(digest) =
-            self.other_digest(&revision, desired.digest).filter(|known| *known != desired.first_digest())
+        if let Some(digest) = self
+            .other_digest(&revision, desired.digest)
+            .filter(|known| *known != desired.first_digest())
         {
             self.refusal = Some(mismatch(&revision, digest, desired.digest, "here"));
             return None;
         }
         if let Some(Diagnostic { code, message, help, .. }) = change::refusal(self.vips, &desired) {
             let help = help.map(|help| format!("; {help}")).unwrap_or_default();
-            self.refusal = Some(Problem::new(Code::InvalidManifests, format!("error[{code}]: {message}{help}")));
+            self.refusal = Some(Problem::new(
+                Code::InvalidManifests,
+                format!("error[{code}]: {message}{help}"),
+            ));
             return None;
         }
         self.refusal = None;
@@ -462,13 +505,20 @@ impl Source {
     fn consider(&mut self, load: Load, mut proofs: BTreeMap<ClusterName, Proof>) -> Option<Load> {
         if self.config.poll.is_none() {
             let unreadable = || Proof::Unreadable("this node reads a directory".to_owned());
-            proofs.extend(self.pending.rollout.after.iter().map(|cluster| (cluster.clone(), unreadable())));
+            proofs.extend(
+                self.pending.rollout.after.iter().map(|cluster| (cluster.clone(), unreadable())),
+            );
         }
         let is_loaded = self.loaded.as_ref().is_some_and(|(known, _)| *known == load.revision);
         let waiting = if is_loaded && !self.pending.is_provisional {
             None
         } else {
-            rollout::waiting(&load.revision, &self.pending.rollout, self.pending.order.as_ref(), &proofs)
+            rollout::waiting(
+                &load.revision,
+                &self.pending.rollout,
+                self.pending.order.as_ref(),
+                &proofs,
+            )
         };
         let Some(waiting) = waiting else {
             self.pending.clear();
@@ -479,7 +529,8 @@ impl Source {
         if has_desired_state || is_loaded {
             return None;
         }
-        // Without any desired state, the node has no VIPs and knows no peers. So it loads the newest one provisionally.
+        // Without any desired state, the node has no VIPs and knows no peers. So it loads the
+        // newest one provisionally.
         let load = self.accept(load);
         self.pending.is_provisional = true;
         Some(load)
@@ -523,19 +574,26 @@ impl Source {
         load
     }
 
-    /// The digest of a generation that peers call by this name. At level 1 several generations may share a name, so the
-    /// revision decides, or else the complete digest.
+    /// The digest of a generation that peers call by this name. At level 1 several generations may
+    /// share a name, so the revision decides, or else the complete digest.
     fn digest_of(&self, name: Digest, revision: Option<&Revision>) -> Digest {
-        let named = self.labels.iter().chain(&self.activated).filter(|known| known.desired.first_digest() == name);
-        let best = named.max_by_key(|known| (Some(&known.revision) == revision, known.desired.digest == name));
+        let named = self
+            .labels
+            .iter()
+            .chain(&self.activated)
+            .filter(|known| known.desired.first_digest() == name);
+        let best = named
+            .max_by_key(|known| (Some(&known.revision) == revision, known.desired.digest == name));
         best.map_or(name, |known| known.desired.digest)
     }
 
-    /// A known digest of this revision, if none is the same. An earlier build may have saved the running one with its incomplete digest.
+    /// A known digest of this revision, if none is the same. An earlier build may have saved the
+    /// running one with its incomplete digest.
     fn other_digest(&self, revision: &Revision, digest: Digest) -> Option<Digest> {
         let loaded = self.loaded.as_ref().map(|(known, digest)| (known, *digest));
         let known = loaded.into_iter().chain(self.running().zip(self.running_digest()));
-        let known: Vec<Digest> = known.filter(|(known, _)| *known == revision).map(|(_, known)| known).collect();
+        let known: Vec<Digest> =
+            known.filter(|(known, _)| *known == revision).map(|(_, known)| known).collect();
         if known.contains(&digest) {
             return None;
         }
@@ -545,14 +603,16 @@ impl Source {
     fn activate(&mut self, load: Load) {
         // An acceptance ends when another revision runs, so that it cannot allow a later rewrite.
         self.accepted.clear();
-        // A provisional revision runs only if the whole cluster had no other desired state. It then waits no longer.
+        // A provisional revision runs only if the whole cluster had no other desired state. It then
+        // waits no longer.
         if std::mem::take(&mut self.pending.is_provisional) {
             self.pending.candidate = None;
         }
         self.activated = Some(Load { by_hand: false, ..load });
     }
 
-    /// The view activated the generation `digest`. Returns its label if it is new, for the disk to keep.
+    /// The view activated the generation `digest`. Returns its label if it is new, for the disk to
+    /// keep.
     pub fn activated(&mut self, digest: Digest) -> Option<Revision> {
         // The peers have this content from an earlier revision, which this node has not read yet.
         if self.pending.is_provisional && self.pending.is_behind_peers() {
@@ -566,22 +626,25 @@ impl Source {
         self.running().cloned()
     }
 
-    /// Handles the loaded revisions and digests of all peers. An unknown revision causes one fetch at once, unless it changes no manifest
-    /// and the cluster is large. A known one with another digest is reported for as long as a peer has it. If a peer has loaded the
-    /// revision that waits here, this node loads it too.
+    /// Handles the loaded revisions and digests of all peers. An unknown revision causes one fetch
+    /// at once, unless it changes no manifest and the cluster is large. A known one with another
+    /// digest is reported for as long as a peer has it. If a peer has loaded the revision that
+    /// waits here, this node loads it too.
     pub fn handle_peer_revisions<'a>(
         &mut self,
         now: Instant,
         loaded: impl Iterator<Item = (&'a Revision, Digest)>,
     ) -> Option<Load> {
-        let loaded: Vec<(&Revision, Digest)> =
-            loaded.map(|(revision, name)| (revision, self.digest_of(name, Some(revision)))).collect();
+        let loaded: Vec<(&Revision, Digest)> = loaded
+            .map(|(revision, name)| (revision, self.digest_of(name, Some(revision))))
+            .collect();
         let mut found = None;
         let mut is_passed = false;
         for &(revision, digest) in &loaded {
             let is_same_content = self.loaded_digest() == Some(digest);
             if let Some(Candidate { load, .. }) = &self.pending.candidate {
-                is_passed |= load.revision == *revision || (!is_same_content && load.desired.digest == digest);
+                is_passed |= load.revision == *revision
+                    || (!is_same_content && load.desired.digest == digest);
             }
             match self.other_digest(revision, digest) {
                 Some(ours) => found = Some(mismatch(revision, ours, digest, "at a peer")),
@@ -635,17 +698,20 @@ impl Source {
         self.fetch_now(now);
     }
 
-    /// An operator, here or at a peer, accepts a rewritten branch whose head is `revision` or descends from it. `revision` is a hash, its first
-    /// digits, or a label with either.
+    /// An operator, here or at a peer, accepts a rewritten branch whose head is `revision` or
+    /// descends from it. `revision` is a hash, its first digits, or a label with either.
     pub fn accept_history(&mut self, now: Instant, revision: &str) -> Result<(), Problem> {
         let label = revision.strip_prefix(IN_FORCE).unwrap_or(revision);
         let hash = label.rsplit_once('@').map_or(label, |(_, hash)| hash);
         let hash = hash.strip_prefix("sha1:").unwrap_or(hash).to_ascii_lowercase();
         if !(7..=40).contains(&hash.len()) || !hash.bytes().all(|b| b.is_ascii_hexdigit()) {
-            let message = format!("`{revision}` is not a commit: give at least the first 7 digits of its hash");
+            let message = format!(
+                "`{revision}` is not a commit: give at least the first 7 digits of its hash"
+            );
             return Err(Problem::new(Code::Unsupported, message));
         }
-        let accepted = if revision.starts_with(IN_FORCE) { format!("{IN_FORCE}{hash}") } else { hash };
+        let accepted =
+            if revision.starts_with(IN_FORCE) { format!("{IN_FORCE}{hash}") } else { hash };
         self.accepted.retain(|known| *known != accepted);
         self.accepted.push_back(accepted);
         if self.accepted.len() > ACCEPTED {
@@ -681,7 +747,8 @@ impl Source {
         self.loaded.as_ref()
     }
 
-    /// The revision to report to peers as loaded. Peers load what this node reports, so a provisional revision is not reported.
+    /// The revision to report to peers as loaded. Peers load what this node reports, so a
+    /// provisional revision is not reported.
     pub fn reported(&self) -> Option<&Revision> {
         if self.pending.is_provisional {
             return None;
@@ -714,7 +781,8 @@ impl Source {
         self.attempted.as_ref().or_else(|| self.running())
     }
 
-    /// The accepted history to report to peers: the latest that did not run yet, or else the latest that did, as a peer may have missed it.
+    /// The accepted history to report to peers: the latest that did not run yet, or else the latest
+    /// that did, as a peer may have missed it.
     pub fn accepted(&self) -> Option<String> {
         if let Some(latest) = self.accepted.back() {
             return Some(latest.clone());
@@ -722,7 +790,8 @@ impl Source {
         self.rewritten_to.as_ref().map(|revision| format!("{IN_FORCE}{}", revision.hex()))
     }
 
-    /// Whether this history is already accepted here. `reported` has the form of [`Self::accepted`].
+    /// Whether this history is already accepted here. `reported` has the form of
+    /// [`Self::accepted`].
     pub fn accepts(&self, reported: &str) -> bool {
         self.accepted.iter().any(|known| known == reported)
     }
@@ -736,7 +805,8 @@ impl Source {
         self.refusal.as_ref().or(self.contradiction.as_ref())
     }
 
-    /// The conditions Ready, Reconciling and Stalled, each with `wall` as its transition time (see [`crate::status::condition::carry_over`]).
+    /// The conditions Ready, Reconciling and Stalled, each with `wall` as its transition time (see
+    /// [`crate::status::condition::carry_over`]).
     pub fn conditions(&self, wall: WallTime) -> Vec<Condition> {
         let runs = match self.running() {
             Some(revision) => format!("{revision} runs"),
@@ -747,23 +817,40 @@ impl Source {
 
     /// The condition Ready. `runs` is the sentence that names the running revision.
     fn ready(&self, runs: &str, wall: WallTime) -> Condition {
-        let ready = |status, reason, message: &str| Condition::new(ConditionType::Ready, status, reason, message, wall);
+        let ready = |status, reason, message: &str| {
+            Condition::new(ConditionType::Ready, status, reason, message, wall)
+        };
         if let Some(refusal) = self.refused_for() {
-            return ready(Truth::False, refusal.code.reason(), &format!("{runs}; {}", self.refused(refusal)));
+            return ready(
+                Truth::False,
+                refusal.code.reason(),
+                &format!("{runs}; {}", self.refused(refusal)),
+            );
         }
-        let Some(running) = self.running() else { return ready(Truth::False, NOTHING_ACTIVATED, runs) };
+        let Some(running) = self.running() else {
+            return ready(Truth::False, NOTHING_ACTIVATED, runs);
+        };
         if self.rewritten_to.as_ref() == Some(running) {
-            return ready(Truth::True, "Running", &format!("{runs}; its rewritten history was accepted by hand"));
+            return ready(
+                Truth::True,
+                "Running",
+                &format!("{runs}; its rewritten history was accepted by hand"),
+            );
         }
         ready(Truth::True, "Running", runs)
     }
 
     /// The condition Reconciling. `runs` is the sentence that names the running revision.
     fn reconciling(&self, runs: &str, wall: WallTime) -> Condition {
-        let reconciling =
-            |status, reason, message: &str| Condition::new(ConditionType::Reconciling, status, reason, message, wall);
+        let reconciling = |status, reason, message: &str| {
+            Condition::new(ConditionType::Reconciling, status, reason, message, wall)
+        };
         if let Some(trouble) = &self.trouble {
-            return reconciling(Truth::True, trouble.code.reason(), &format!("{trouble}; it is tried again"));
+            return reconciling(
+                Truth::True,
+                trouble.code.reason(),
+                &format!("{trouble}; it is tried again"),
+            );
         }
         let Some((loaded, digest)) = &self.loaded else {
             if self.refused_for().is_some() {
@@ -782,7 +869,11 @@ impl Source {
             && let Some(rollout) = self.rollout()
         {
             let waits = rollout.sentence(None).unwrap_or_default();
-            return reconciling(Truth::False, "RolloutWaits", &format!("{runs}; {} {waits}", candidate.load.revision));
+            return reconciling(
+                Truth::False,
+                "RolloutWaits",
+                &format!("{runs}; {} {waits}", candidate.load.revision),
+            );
         }
         reconciling(Truth::False, "UpToDate", runs)
     }
@@ -790,7 +881,13 @@ impl Source {
     fn stalled(&self, wall: WallTime) -> Condition {
         let kind = ConditionType::Stalled;
         match self.refused_for() {
-            Some(refusal) => Condition::new(kind, Truth::True, refusal.code.reason(), self.refused(refusal), wall),
+            Some(refusal) => Condition::new(
+                kind,
+                Truth::True,
+                refusal.code.reason(),
+                self.refused(refusal),
+                wall,
+            ),
             None => Condition::new(kind, Truth::False, "NotStalled", "nothing is refused", wall),
         }
     }
@@ -810,7 +907,10 @@ pub fn undeclared(me: &NodeName, revision: &Revision, desired: &Desired) -> Opti
         return None;
     }
     let names = some(desired.nodes.keys(), SHOWN);
-    let text = format!("{} does not declare this node, {me} (but {names}): it holds nothing", revision.short());
+    let text = format!(
+        "{} does not declare this node, {me} (but {names}): it holds nothing",
+        revision.short()
+    );
     Some(Problem::new(Code::NotDeclared, text))
 }
 
@@ -858,7 +958,13 @@ mod tests {
             rollout: Default::default(),
         };
         let digest = Digest::of(content.as_bytes());
-        Arc::new(Desired { cluster, nodes: BTreeMap::new(), pools: BTreeMap::new(), digest, incomplete_digest: None })
+        Arc::new(Desired {
+            cluster,
+            nodes: BTreeMap::new(),
+            pools: BTreeMap::new(),
+            digest,
+            incomplete_digest: None,
+        })
     }
 
     fn good(n: u8, content: &str) -> Seen {
@@ -925,8 +1031,12 @@ mod tests {
     #[test]
     fn bad_commit_keeps_running_state() {
         let mut source = running();
-        let problem = Problem::new(Code::InvalidManifests, "pools/db.yaml:7:15: error[RV0214]: claimed twice");
-        let bad = Seen::Revision { revision: commit(2), lineage: Lineage::NONE, parsed: Err(problem) };
+        let problem = Problem::new(
+            Code::InvalidManifests,
+            "pools/db.yaml:7:15: error[RV0214]: claimed twice",
+        );
+        let bad =
+            Seen::Revision { revision: commit(2), lineage: Lineage::NONE, parsed: Err(problem) };
         assert!(look(&mut source, bad).is_none());
         assert_eq!((source.running(), source.attempted()), (Some(&commit(1)), Some(&commit(2))));
         insta::assert_snapshot!(conditions(&source).join("\n"), @"
@@ -935,17 +1045,24 @@ mod tests {
         Stalled=True InvalidManifests: main@sha1:0202020202020202020202020202020202020202 is refused: RV0410: pools/db.yaml:7:15: error[RV0214]: claimed twice
         ");
         assert!(look(&mut source, Seen::Unchanged).is_none());
-        assert!(conditions(&source)[2].starts_with("Stalled=True"), "an unchanged branch does not make it good");
+        assert!(
+            conditions(&source)[2].starts_with("Stalled=True"),
+            "an unchanged branch does not make it good"
+        );
         assert!(look(&mut source, good(3, "three")).is_some());
         assert!(conditions(&source)[2].starts_with("Stalled=False"));
     }
 
-    /// The files that say who may sign belong to the node and may change while the branch stands still.
+    /// The files that say who may sign belong to the node and may change while the branch stands
+    /// still.
     #[test]
     fn unsigned_commit_is_checked_again() {
         let mut source = running();
         let unsigned = || {
-            let problem = Problem::new(Code::NotVerified, "commit 020202020202 is not trusted: it is not signed");
+            let problem = Problem::new(
+                Code::NotVerified,
+                "commit 020202020202 is not trusted: it is not signed",
+            );
             Seen::Revision { revision: commit(2), lineage: Lineage::NONE, parsed: Err(problem) }
         };
         assert!(look(&mut source, unsigned()).is_none());
@@ -964,7 +1081,11 @@ mod tests {
         let mut source = running();
         let mut held = Desired::clone(&desired("three"));
         held.cluster.rollout.hold = true;
-        let seen = Seen::Revision { revision: commit(3), lineage: Lineage::NONE, parsed: Ok(Arc::new(held)) };
+        let seen = Seen::Revision {
+            revision: commit(3),
+            lineage: Lineage::NONE,
+            parsed: Ok(Arc::new(held)),
+        };
         assert!(look(&mut source, seen).is_none());
         source.handle_peer_revisions(at(20), [(&commit(2), Digest::of(b"two"))].into_iter());
         let attempt = source.poll(at(20)).unwrap();
@@ -974,7 +1095,8 @@ mod tests {
         assert_eq!(source.loaded().map(|(revision, _)| revision), Some(&commit(3)));
     }
 
-    /// The attempt after the acceptance reads the revision of a peer, which belongs to the new history too.
+    /// The attempt after the acceptance reads the revision of a peer, which belongs to the new
+    /// history too.
     #[test]
     fn accepted_history_is_read_at_once() {
         let mut source = running();
@@ -1003,7 +1125,11 @@ mod tests {
         source.activated(Digest::of(b"rewritten"));
         let settled = format!("~{}", "09".repeat(20));
         assert_eq!(source.accepted(), Some(settled.clone()), "a peer may have been off meanwhile");
-        assert_eq!(source.poll(source.next_deadline()).unwrap().accepted, [""; 0], "it binds nobody here");
+        assert_eq!(
+            source.poll(source.next_deadline()).unwrap().accepted,
+            [""; 0],
+            "it binds nobody here"
+        );
         let mut peer = running();
         assert!(look(&mut peer, rewritten(9, false)).is_none());
         peer.accept_history(at(20), &settled).unwrap();
@@ -1012,7 +1138,8 @@ mod tests {
         assert!(conditions(&source)[0].contains("accepted by hand"), "{:?}", conditions(&source));
     }
 
-    /// A forge keeps several copies of a repository. Who accepted the older commit as a rewritten history lost the newest VIP.
+    /// A forge keeps several copies of a repository. Who accepted the older commit as a rewritten
+    /// history lost the newest VIP.
     #[test]
     fn late_replica_is_no_rewrite() {
         let older = || Seen::Older(commit(1));
@@ -1028,21 +1155,34 @@ mod tests {
         ");
         assert!(source.next_deadline() <= since + Duration::from_secs(1), "it is asked again soon");
         look(&mut source, Seen::Unchanged);
-        assert!(conditions(&source)[1].starts_with("Reconciling=False"), "{:?}", conditions(&source));
+        assert!(
+            conditions(&source)[1].starts_with("Reconciling=False"),
+            "{:?}",
+            conditions(&source)
+        );
 
         // Somebody reset the branch: no copy catches up.
         let since = source.next_deadline();
         while source.next_deadline() < since + REPLICA_LAG {
             look(&mut source, older());
-            assert!(conditions(&source)[2].starts_with("Stalled=False"), "{:?}", conditions(&source));
+            assert!(
+                conditions(&source)[2].starts_with("Stalled=False"),
+                "{:?}",
+                conditions(&source)
+            );
         }
         look(&mut source, older());
         insta::assert_snapshot!(conditions(&source)[2], @"Stalled=True OlderCommit: main@sha1:0101010101010101010101010101010101010101 is refused: RV0415: the server shows main@sha1:010101010101, which is older than main@sha1:020202020202, which runs: push the newer commits again, or run `rendezvip reconcile --accept-history 010101010101` on a node to undo them");
         source.accept_history(source.next_deadline(), "0101010").unwrap();
-        assert_eq!(source.poll(source.next_deadline()).unwrap().known, None, "a person may still want it");
+        assert_eq!(
+            source.poll(source.next_deadline()).unwrap().known,
+            None,
+            "a person may still want it"
+        );
     }
 
-    /// The first acceptance may be a typo. Peers that heard of the second must not stay with the first.
+    /// The first acceptance may be a typo. Peers that heard of the second must not stay with the
+    /// first.
     #[test]
     fn later_acceptance_does_not_replace_earlier() {
         let mut source = running();
@@ -1050,7 +1190,9 @@ mod tests {
         source.accept_history(at(20), "deadbeef").unwrap();
         source.accept_history(at(20), "0909090").unwrap();
         assert_eq!(source.accepted().as_deref(), Some("0909090"), "the last one is reported");
-        assert!(source.accepts("deadbeef") && source.accepts("0909090") && !source.accepts("0808080"));
+        assert!(
+            source.accepts("deadbeef") && source.accepts("0909090") && !source.accepts("0808080")
+        );
         assert_eq!(source.poll(at(20)).unwrap().accepted, ["deadbeef", "0909090"]);
         for n in 0..100 {
             source.accept_history(at(20), &format!("{n:07}")).unwrap();
@@ -1058,7 +1200,8 @@ mod tests {
         assert!(source.accepts("0000099") && !source.accepts("0909090"), "as many as are kept");
     }
 
-    /// An acceptance that arrives during a fetch counts for the next one. One that was not needed must not allow a later rewrite.
+    /// An acceptance that arrives during a fetch counts for the next one. One that was not needed
+    /// must not allow a later rewrite.
     #[test]
     fn acceptance_lasts_until_next_activation() {
         let mut source = running();
@@ -1091,7 +1234,11 @@ mod tests {
     fn revision_with_two_digests_is_refused() {
         let mut source = running();
         assert!(look(&mut source, good(1, "not the same")).is_none());
-        assert!(conditions(&source)[2].starts_with("Stalled=True DigestMismatch"), "{:?}", conditions(&source));
+        assert!(
+            conditions(&source)[2].starts_with("Stalled=True DigestMismatch"),
+            "{:?}",
+            conditions(&source)
+        );
         let mut source = running();
         peer_names(&mut source, at(1), 1, "not the same");
         assert!(
@@ -1100,7 +1247,11 @@ mod tests {
             conditions(&source)
         );
         peer_names(&mut source, at(2), 1, "not the same");
-        assert!(conditions(&source)[2].starts_with("Stalled=True DigestMismatch"), "{:?}", conditions(&source));
+        assert!(
+            conditions(&source)[2].starts_with("Stalled=True DigestMismatch"),
+            "{:?}",
+            conditions(&source)
+        );
         peer_names(&mut source, at(3), 1, "one");
         assert!(
             conditions(&source)[2].starts_with("Stalled=False"),
@@ -1110,7 +1261,10 @@ mod tests {
     }
 
     fn peer_names(source: &mut Source, now: Instant, number: u8, digest: &str) {
-        source.handle_peer_revisions(now, [(&commit(number), Digest::of(digest.as_bytes()))].into_iter());
+        source.handle_peer_revisions(
+            now,
+            [(&commit(number), Digest::of(digest.as_bytes()))].into_iter(),
+        );
     }
 
     #[test]
@@ -1178,7 +1332,10 @@ mod tests {
     fn recovered_server_clears_the_problem() {
         let mut source = running();
         look(&mut source, failed());
-        assert!(conditions(&source)[1].starts_with("Reconciling=True FetchFailed: RV0401: connection refused"));
+        assert!(
+            conditions(&source)[1]
+                .starts_with("Reconciling=True FetchFailed: RV0401: connection refused")
+        );
         assert!(conditions(&source)[0].starts_with("Ready=True"), "what runs goes on");
         look(&mut source, Seen::Unchanged);
         assert!(conditions(&source)[1].starts_with("Reconciling=False"));
@@ -1187,7 +1344,10 @@ mod tests {
     #[test]
     fn directory_is_never_polled() {
         let mut source = Source::new(Config::directory(), 1, None, at(0));
-        assert_eq!((source.next_deadline(), source.poll(at(100)).is_none()), (Instant::NEVER, true));
+        assert_eq!(
+            (source.next_deadline(), source.poll(at(100)).is_none()),
+            (Instant::NEVER, true)
+        );
         let revision = Revision::Directory(Digest::of(b"one"));
         let seen = Seen::Revision { revision, lineage: Lineage::NONE, parsed: Ok(desired("one")) };
         assert!(source.observe(at(1), UNASKED, seen).is_some());
@@ -1213,7 +1373,10 @@ mod tests {
             Seen::Revision { revision: commit(n), lineage: Lineage::NONE, parsed }
         };
         let mut source = Source::new(Config::git(POLL), 7, None, at(0));
-        assert!(look(&mut source, seen(1, 0, false)).is_some(), "a cluster may begin without a VIP");
+        assert!(
+            look(&mut source, seen(1, 0, false)).is_some(),
+            "a cluster may begin without a VIP"
+        );
         assert!(look(&mut source, seen(2, 6, false)).is_some());
         assert!(look(&mut source, seen(3, 0, false)).is_none());
         assert_eq!(source.loaded().map(|(revision, _)| revision), Some(&commit(2)));
@@ -1248,7 +1411,11 @@ mod tests {
         };
         assert!((10..15).contains(&per_minute(3)), "{}", per_minute(3));
         for nodes in [41, 140, 450] {
-            assert!((140..170).contains(&per_minute(nodes)), "{nodes} nodes: {}", per_minute(nodes));
+            assert!(
+                (140..170).contains(&per_minute(nodes)),
+                "{nodes} nodes: {}",
+                per_minute(nodes)
+            );
         }
     }
 
@@ -1256,12 +1423,21 @@ mod tests {
     fn careful(n: u8, content: &str) -> Seen {
         let mut desired = Desired::clone(&desired(content));
         desired.cluster.rollout.after = vec![ClusterName::new("staging").unwrap()];
-        Seen::Revision { revision: commit(n), lineage: Lineage::NONE, parsed: Ok(Arc::new(desired)) }
+        Seen::Revision {
+            revision: commit(n),
+            lineage: Lineage::NONE,
+            parsed: Ok(Arc::new(desired)),
+        }
     }
 
     /// Staging's report about the content that it runs.
     fn proof(calm_seconds: u64) -> Seen {
-        let soak = status::rollout::Soak { since: WallTime::default(), ready_since: None, calm_seconds, problem: None };
+        let soak = status::rollout::Soak {
+            since: WallTime::default(),
+            ready_since: None,
+            calm_seconds,
+            problem: None,
+        };
         let proof = Proof::Runs(status::rollout::Proven { revision: commit(2), soak });
         Seen::Proofs([(ClusterName::new("staging").unwrap(), proof)].into())
     }
@@ -1276,7 +1452,11 @@ mod tests {
         assert!(look(&mut source, careful(2, "two")).is_none());
         let now = source.next_deadline();
         let attempt = source.poll(now).unwrap();
-        assert_eq!((attempt.known, !attempt.after.is_empty()), (commit(2).commit(), true), "it asks at once");
+        assert_eq!(
+            (attempt.known, !attempt.after.is_empty()),
+            (commit(2).commit(), true),
+            "it asks at once"
+        );
         assert!(source.observe(now, attempt.id, proof(600)).is_none());
         assert!(source.next_deadline() > now, "and then with patience");
         assert_eq!((source.loaded().unwrap().0.clone(), source.problem()), (commit(1), None));
@@ -1337,7 +1517,8 @@ mod tests {
         assert_eq!((source.reported(), waits(&source).is_some()), (Some(&commit(1)), true));
     }
 
-    /// It joins while a commit waits. It needs some desired state to know its peers, and then takes theirs.
+    /// It joins while a commit waits. It needs some desired state to know its peers, and then takes
+    /// theirs.
     #[test]
     fn new_node_takes_the_commit_of_its_peers() {
         let fresh = || {
@@ -1347,14 +1528,21 @@ mod tests {
             source
         };
         let mut joins = fresh();
-        assert!(joins.handle_peer_revisions(at(1), [(&commit(1), Digest::of(b"one"))].into_iter()).is_none());
+        assert!(
+            joins
+                .handle_peer_revisions(at(1), [(&commit(1), Digest::of(b"one"))].into_iter())
+                .is_none()
+        );
         let attempt = joins.poll(at(1)).unwrap();
         assert_eq!(attempt.at, commit(1).commit());
         assert_eq!(joins.observe(at(1), attempt.id, good(1, "one")).unwrap().revision, commit(1));
         assert_eq!((joins.reported(), waits(&joins).is_some()), (Some(&commit(1)), true));
         // A new cluster has nobody to ask, and serves its VIPs.
         let mut founds = fresh();
-        assert!(look(&mut founds, careful(3, "three")).is_some(), "all of them take the newest one");
+        assert!(
+            look(&mut founds, careful(3, "three")).is_some(),
+            "all of them take the newest one"
+        );
         assert_eq!(founds.activated(Digest::of(b"three")), Some(commit(3)));
         assert_eq!((founds.reported(), waits(&founds)), (Some(&commit(3)), None));
     }
@@ -1371,8 +1559,12 @@ mod tests {
             "the peer was off, and does not know of the order"
         );
         assert_eq!(source.order(Some(Order::Pass(commit(2)))).unwrap().revision, commit(2));
-        assert!(look(&mut source, careful(3, "three")).is_none(), "the order was about the other one");
-        let mut directory = Source::new(Config::directory(), 7, Some((commit(1), &*desired("one"))), at(0));
+        assert!(
+            look(&mut source, careful(3, "three")).is_none(),
+            "the order was about the other one"
+        );
+        let mut directory =
+            Source::new(Config::directory(), 7, Some((commit(1), &*desired("one"))), at(0));
         assert!(directory.observe(at(1), UNASKED, careful(2, "two")).is_none());
         assert!(waits(&directory).unwrap().ends_with("this node reads a directory"));
     }
@@ -1383,7 +1575,8 @@ mod tests {
         Some(Order::Hold(String::new()))
     }
 
-    /// Peers name commit `named` while the branch is at `tip`, for five fetches. Returns the commits that the node loads.
+    /// Peers name commit `named` while the branch is at `tip`, for five fetches. Returns the
+    /// commits that the node loads.
     fn beside_peers(source: &mut Source, named: u8, tip: u8) -> Vec<Revision> {
         let mut loads = Vec::new();
         for _ in 0..5 {
@@ -1455,7 +1648,10 @@ mod tests {
             assert!(source.order(hold()).is_none());
             assert_eq!(source.reported(), None, "the peers must not follow it");
             assert_eq!(beside_peers(&mut source, 1, tip), [commit(1)]);
-            assert_eq!((source.reported(), waiting(&source)), (Some(&commit(1)), Some(commit(tip))));
+            assert_eq!(
+                (source.reported(), waiting(&source)),
+                (Some(&commit(1)), Some(commit(tip)))
+            );
         }
     }
 
@@ -1483,7 +1679,8 @@ mod tests {
     #[test]
     fn peer_passes_no_empty_commit() {
         let mut served = Desired::clone(&desired("one"));
-        let pool = Pool { addresses: ["10.0.0.1".parse::<Vip>().unwrap()].into(), ..Pool::default() };
+        let pool =
+            Pool { addresses: ["10.0.0.1".parse::<Vip>().unwrap()].into(), ..Pool::default() };
         served.pools.insert("web".parse().unwrap(), pool);
         let mut source = Source::new(Config::git(POLL), 7, Some((commit(1), &served)), at(0));
         assert_eq!(beside_peers(&mut source, 2, 2), []);

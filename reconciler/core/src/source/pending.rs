@@ -1,5 +1,5 @@
-//! Tracks commits that are not loaded yet: the newest one while it waits for a rollout, and earlier ones that peers have loaded. They
-//! determine what the node reads from the source next.
+//! Tracks commits that are not loaded yet: the newest one while it waits for a rollout, and earlier
+//! ones that peers have loaded. They determine what the node reads from the source next.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,11 +30,13 @@ pub struct Pending {
     /// The settings in the newest valid revision.
     pub rollout: Rollout,
     pub order: Option<Order>,
-    /// The loaded revision should still wait. The node loaded it only because it had none, and could not reach its peers without one.
+    /// The loaded revision should still wait. The node loaded it only because it had none, and
+    /// could not reach its peers without one.
     pub is_provisional: bool,
     /// The generation that the cluster runs, by the latest evidence.
     pub in_force: Option<Digest>,
-    /// Revisions of the generation `in_force` that were requested during a hold, since the last load. Each is read once.
+    /// Revisions of the generation `in_force` that were requested during a hold, since the last
+    /// load. Each is read once.
     pub wanted: Vec<Revision>,
     /// Revisions that peers have loaded, and this node has not.
     ahead: VecDeque<Revision>,
@@ -43,7 +45,8 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// Chooses what the attempt `id` reads: a revision of a peer if the newest one waits or is refused, or else the newest one.
+    /// Chooses what the attempt `id` reads: a revision of a peer if the newest one waits or is
+    /// refused, or else the newest one.
     pub fn begin(&mut self, id: u64, lacks_newest: bool) -> Option<CommitHash> {
         let ahead = if lacks_newest { self.ahead.pop_front() } else { None };
         self.is_asked |= ahead.is_none() && self.candidate.is_some();
@@ -78,7 +81,8 @@ impl Pending {
         self.wanted.clear();
     }
 
-    /// Forgets the peers' revisions and the provisional state, because the newest revision is loaded.
+    /// Forgets the peers' revisions and the provisional state, because the newest revision is
+    /// loaded.
     pub fn clear(&mut self) {
         self.forget_peers();
         self.is_provisional = false;
@@ -91,7 +95,8 @@ impl Pending {
 
     /// Whether to ask the source again at once.
     pub fn needs_fetch(&self, lacks_newest: bool) -> bool {
-        let is_open = |candidate: &Candidate| !self.is_asked && !candidate.waiting.clusters.is_empty();
+        let is_open =
+            |candidate: &Candidate| !self.is_asked && !candidate.waiting.clusters.is_empty();
         self.candidate.as_ref().is_some_and(is_open) || (lacks_newest && !self.ahead.is_empty())
     }
 

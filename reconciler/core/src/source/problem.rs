@@ -1,5 +1,5 @@
-//! Defines the errors of fetching the desired state and of pushing the status. `docs/errors.md` explains each code. Errors inside the
-//! repository's files belong to `manifest`.
+//! Defines the errors of fetching the desired state and of pushing the status. `docs/errors.md`
+//! explains each code. Errors inside the repository's files belong to `manifest`.
 
 use std::fmt;
 
@@ -88,7 +88,8 @@ impl fmt::Display for Code {
 pub struct Problem {
     /// The code.
     pub code: Code,
-    /// The sentence, without the code and without a full stop. It is the same for each attempt, so that a status does not change.
+    /// The sentence, without the code and without a full stop. It is the same for each attempt, so
+    /// that a status does not change.
     pub message: String,
 }
 
@@ -105,7 +106,9 @@ impl Problem {
             Code::StateUnusable => {
                 "`stateDir` in the node configuration must name a directory that the daemon's user can write to"
             }
-            Code::StateDamaged => "move that directory away and start again: the node then joins as a new member",
+            Code::StateDamaged => {
+                "move that directory away and start again: the node then joins as a new member"
+            }
             _ => return format!("error[{}]: {}", self.code, self.message),
         };
         format!("error[{}]: {}\n  = help: {help}", self.code, self.message)

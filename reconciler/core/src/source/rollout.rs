@@ -1,6 +1,8 @@
-//! Decides whether a valid commit may be loaded. Other clusters may have to run it first, and an operator may hold it or let it pass.
+//! Decides whether a valid commit may be loaded. Other clusters may have to run it first, and an
+//! operator may hold it or let it pass.
 //!
-//! Only a new commit waits. Whatever runs continues, and a node without any desired state takes the newest one.
+//! Only a new commit waits. Whatever runs continues, and a node without any desired state takes the
+//! newest one.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +16,8 @@ use crate::status::rollout::{Awaited, Proven, Waiting};
 /// The evidence of another cluster about a commit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Proof {
-    /// The commit changes nothing for the other cluster, compared with the commit that runs here. So there is nothing to prove.
+    /// The commit changes nothing for the other cluster, compared with the commit that runs here.
+    /// So there is nothing to prove.
     Unchanged,
     /// The other cluster runs the content of the commit.
     Runs(Proven),
@@ -57,7 +60,9 @@ pub fn waiting(
     let soak = u64::try_from(soak).unwrap_or(u64::MAX);
     let mut clusters = Vec::new();
     if held.is_none() && soak > 0 {
-        clusters.extend(rollout.after.iter().filter_map(|cluster| awaited(cluster, soak, proofs.get(cluster))));
+        clusters.extend(
+            rollout.after.iter().filter_map(|cluster| awaited(cluster, soak, proofs.get(cluster))),
+        );
     }
     if held.is_none() && clusters.is_empty() {
         return None;
@@ -71,7 +76,9 @@ fn awaited(cluster: &ClusterName, soak: u64, proof: Option<&Proof>) -> Option<Aw
         Some(Proof::Unchanged) => return None,
         Some(Proof::Runs(proven)) if proven.soak.calm_seconds >= soak => return None,
         Some(Proof::Runs(Proven { soak, .. })) => {
-            let why = |problem: &String| format!("{problem}; `rendezvip rollout pass` lets the commit pass");
+            let why = |problem: &String| {
+                format!("{problem}; `rendezvip rollout pass` lets the commit pass")
+            };
             return Some(Awaited {
                 cluster: cluster.clone(),
                 since: Some(soak.ready_since.unwrap_or(soak.since)),
@@ -79,8 +86,12 @@ fn awaited(cluster: &ClusterName, soak: u64, proof: Option<&Proof>) -> Option<Aw
             });
         }
         None | Some(Proof::Silent) => None,
-        Some(Proof::Differs(runs)) => Some(format!("it runs {}, with another content", runs.short())),
-        Some(Proof::Unknown) => Some("no cluster of this name reports on the status branch".to_owned()),
+        Some(Proof::Differs(runs)) => {
+            Some(format!("it runs {}, with another content", runs.short()))
+        }
+        Some(Proof::Unknown) => {
+            Some("no cluster of this name reports on the status branch".to_owned())
+        }
         Some(Proof::Unreadable(why)) => Some(format!("its status cannot be read: {why}")),
     };
     Some(Awaited { cluster: cluster.clone(), since: None, problem })
@@ -107,10 +118,14 @@ mod tests {
     }
 
     fn text(rollout: &Rollout, order: Option<&Order>, proofs: &[(&str, Proof)]) -> String {
-        let proofs = proofs.iter().map(|(name, proof)| (ClusterName::new(name).unwrap(), proof.clone())).collect();
+        let proofs = proofs
+            .iter()
+            .map(|(name, proof)| (ClusterName::new(name).unwrap(), proof.clone()))
+            .collect();
         let waiting = waiting(&revision(2), rollout, order, &proofs);
         let soak_seconds = rollout.soak.as_secs();
-        let report = crate::status::rollout::Rollout { after: rollout.after.clone(), soak_seconds, waiting };
+        let report =
+            crate::status::rollout::Rollout { after: rollout.after.clone(), soak_seconds, waiting };
         report.sentence(Some(WallTime::from_millis(720_000))).unwrap_or_else(|| "passes".to_owned())
     }
 
@@ -127,13 +142,26 @@ mod tests {
                 "waits for staging: edge-a died; `rendezvip rollout pass` lets the commit pass",
             ),
             (Proof::Silent, "waits for staging: 30 min without an incident"),
-            (Proof::Differs(revision(1)), "waits for staging: it runs main@sha1:010101010101, with another content"),
-            (Proof::Unknown, "waits for staging: no cluster of this name reports on the status branch"),
-            (Proof::Unreadable("RV0401".to_owned()), "waits for staging: its status cannot be read: RV0401"),
+            (
+                Proof::Differs(revision(1)),
+                "waits for staging: it runs main@sha1:010101010101, with another content",
+            ),
+            (
+                Proof::Unknown,
+                "waits for staging: no cluster of this name reports on the status branch",
+            ),
+            (
+                Proof::Unreadable("RV0401".to_owned()),
+                "waits for staging: its status cannot be read: RV0401",
+            ),
         ] {
             assert_eq!(text(&staging, None, &[("staging", proof)]), expected);
         }
-        assert_eq!(text(&staging, None, &[]), "waits for staging: 30 min without an incident", "nobody asked yet");
+        assert_eq!(
+            text(&staging, None, &[]),
+            "waits for staging: 30 min without an incident",
+            "nobody asked yet"
+        );
         let both = rollout(&["staging", "paris"], 1_800);
         let proofs = [("staging", runs(1_800, None)), ("paris", runs(0, None))];
         assert_eq!(text(&both, None, &proofs), "waits for paris: 12 of 30 min without an incident");
@@ -161,6 +189,9 @@ mod tests {
             "is held until `rendezvip rollout pass`: holidays"
         );
         assert_eq!(text(&staging, Some(&Order::Pass(revision(2))), &[]), "passes");
-        assert!(text(&staging, Some(&Order::Pass(revision(1))), &[]).starts_with("waits"), "that was another one");
+        assert!(
+            text(&staging, Some(&Order::Pass(revision(1))), &[]).starts_with("waits"),
+            "that was another one"
+        );
     }
 }

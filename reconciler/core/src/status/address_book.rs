@@ -1,4 +1,5 @@
-//! Looks up the DNS names of VIPs and the descriptions of pools, for every output that mentions a VIP.
+//! Looks up the DNS names of VIPs and the descriptions of pools, for every output that mentions a
+//! VIP.
 
 use std::collections::BTreeMap;
 
@@ -24,17 +25,27 @@ impl AddressBook {
     /// The entries of a snapshot.
     pub fn of(snapshot: &Snapshot) -> Self {
         let named = snapshot.vips.iter().filter(|vip| !vip.names.is_empty());
-        Self { names: named.map(|vip| (vip.vip, vip.names.clone())).collect(), pools: snapshot.pools.clone() }
+        Self {
+            names: named.map(|vip| (vip.vip, vip.names.clone())).collect(),
+            pools: snapshot.pools.clone(),
+        }
     }
 
     /// The entries for these VIPs and pools.
-    pub fn about<'a>(&self, vips: impl Iterator<Item = &'a Vip>, pools: impl Iterator<Item = &'a PoolName>) -> Self {
+    pub fn about<'a>(
+        &self,
+        vips: impl Iterator<Item = &'a Vip>,
+        pools: impl Iterator<Item = &'a PoolName>,
+    ) -> Self {
         let mut book = Self::default();
         if !self.names.is_empty() {
-            book.names = vips.filter_map(|vip| Some((*vip, self.names.get(vip)?.clone()))).collect();
+            book.names =
+                vips.filter_map(|vip| Some((*vip, self.names.get(vip)?.clone()))).collect();
         }
         if !self.pools.is_empty() {
-            book.pools = pools.filter_map(|pool| Some((pool.clone(), self.pools.get(pool)?.clone()))).collect();
+            book.pools = pools
+                .filter_map(|pool| Some((pool.clone(), self.pools.get(pool)?.clone())))
+                .collect();
         }
         book
     }

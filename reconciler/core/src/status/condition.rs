@@ -62,7 +62,13 @@ pub struct Condition {
 
 impl Condition {
     /// A condition whose status has changed at `since`.
-    pub fn new(kind: ConditionType, status: Truth, reason: &str, message: impl Into<String>, since: WallTime) -> Self {
+    pub fn new(
+        kind: ConditionType,
+        status: Truth,
+        reason: &str,
+        message: impl Into<String>,
+        since: WallTime,
+    ) -> Self {
         Self { kind, status, reason: reason.to_owned(), message: message.into(), since }
     }
 
@@ -86,11 +92,14 @@ pub fn say_not_ready(conditions: &mut [Condition], reason: &str, message: &str) 
     }
 }
 
-/// Copies the transition times from `previous` to the conditions in `fresh` whose status is the same, and sorts them. By the
-/// API conventions of Kubernetes, a new reason or message does not change that time.
+/// Copies the transition times from `previous` to the conditions in `fresh` whose status is the
+/// same, and sorts them. By the API conventions of Kubernetes, a new reason or message does not
+/// change that time.
 pub fn carry_over(previous: &[Condition], fresh: &mut [Condition]) {
     for condition in fresh.iter_mut() {
-        if let Some(before) = previous.iter().find(|b| b.kind == condition.kind && b.status == condition.status) {
+        if let Some(before) =
+            previous.iter().find(|b| b.kind == condition.kind && b.status == condition.status)
+        {
             condition.since = before.since;
         }
     }

@@ -1,4 +1,5 @@
-//! Defines the envelope that all YAML files of the status branch share: `apiVersion`, `kind`, `metadata` and `status`.
+//! Defines the envelope that all YAML files of the status branch share: `apiVersion`, `kind`,
+//! `metadata` and `status`.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::yaml;
 
-/// Contents by path below `status/`: `pools/POOL.yaml`, `nodes/NODE.yaml`, `cluster.yaml`, `SUMMARY.md`.
+/// Contents by path below `status/`: `pools/POOL.yaml`, `nodes/NODE.yaml`, `cluster.yaml`,
+/// `SUMMARY.md`.
 pub type Files = BTreeMap<String, String>;
 
 pub(super) const API_VERSION: &str = "rendezvip/v1";
@@ -28,6 +30,7 @@ pub(super) struct Metadata {
 
 pub(super) fn document<S: Serialize>(kind: &str, name: &str, status: S) -> String {
     let metadata = Metadata { name: name.to_owned() };
-    let document = Document { api_version: API_VERSION.to_owned(), kind: kind.to_owned(), metadata, status };
+    let document =
+        Document { api_version: API_VERSION.to_owned(), kind: kind.to_owned(), metadata, status };
     yaml::document(&document)
 }

@@ -1,10 +1,12 @@
-//! The files of the status branch: one for each pool, one for each node, the voters, and a summary for people.
+//! The files of the status branch: one for each pool, one for each node, the voters, and a summary
+//! for people.
 //!
-//! In: a [`Snapshot`] and the previous files. Out: the new files, or a snapshot parsed from files. Not here: the time to write
-//! them ([`super::scribe`]), the commit message ([`super::message`]), the summary's text (`page`), git (`agent`).
+//! In: a [`Snapshot`] and the previous files. Out: the new files, or a snapshot parsed from files.
+//! Not here: the time to write them ([`super::scribe`]), the commit message ([`super::message`]),
+//! the summary's text (`page`), git (`agent`).
 //!
-//! An unchanged status gives identical bytes, whichever node writes them. So the files contain neither the name of that node
-//! nor the number of its view nor the current time.
+//! An unchanged status gives identical bytes, whichever node writes them. So the files contain
+//! neither the name of that node nor the number of its view nor the current time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +50,8 @@ struct PoolBody {
     vips: Vec<VipLine>,
 }
 
-/// An element of `status.vips`. `state` is present only if it does not follow from `desired` and `actual`.
+/// An element of `status.vips`. `state` is present only if it does not follow from `desired` and
+/// `actual`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct VipLine {
     vip: Vip,
@@ -108,18 +111,27 @@ struct NodeBody {
 
 impl NodeBody {
     fn is_stalled(&self) -> bool {
-        self.conditions.iter().any(|it| it.kind == ConditionType::Stalled && it.status == Truth::True)
+        self.conditions
+            .iter()
+            .any(|it| it.kind == ConditionType::Stalled && it.status == Truth::True)
     }
 
     /// The node's state, also in an old file without that field.
     fn state(&self) -> MemberState {
-        let ready = self.conditions.iter().any(|it| it.kind == ConditionType::Ready && it.status == Truth::True);
+        let ready = self
+            .conditions
+            .iter()
+            .any(|it| it.kind == ConditionType::Ready && it.status == Truth::True);
         self.state.unwrap_or(if ready { MemberState::Alive } else { MemberState::Dead })
     }
 }
 
-/// The documents in `folder` by name, and the path of the first damaged one. Documents with another `apiVersion` are skipped.
-fn read<'f, S: for<'a> Deserialize<'a>>(files: &'f Files, folder: &str) -> (BTreeMap<String, S>, Option<&'f str>) {
+/// The documents in `folder` by name, and the path of the first damaged one. Documents with another
+/// `apiVersion` are skipped.
+fn read<'f, S: for<'a> Deserialize<'a>>(
+    files: &'f Files,
+    folder: &str,
+) -> (BTreeMap<String, S>, Option<&'f str>) {
     let mut documents = BTreeMap::new();
     let mut damaged = None;
     for (path, text) in files.iter().filter(|(path, _)| path.starts_with(folder)) {
@@ -149,7 +161,11 @@ fn documents<S: for<'a> Deserialize<'a>>(files: &Files, folder: &str) -> BTreeMa
 /// The owner of each VIP in the previous files, and since when.
 pub(super) fn owners(files: &Files) -> BTreeMap<Vip, (Option<NodeName>, WallTime)> {
     let pools = documents::<PoolBody>(files, "pools/");
-    pools.into_values().flat_map(|pool| pool.vips).map(|line| (line.vip, (line.actual, line.since))).collect()
+    pools
+        .into_values()
+        .flat_map(|pool| pool.vips)
+        .map(|line| (line.vip, (line.actual, line.since)))
+        .collect()
 }
 
 /// A node in the previous files.
@@ -163,19 +179,29 @@ pub(super) struct EarlierNode {
 pub(super) fn earlier_nodes(files: &Files) -> BTreeMap<String, EarlierNode> {
     let earlier = |body: NodeBody| EarlierNode {
         state: body.state(),
-        is_drained: body.note.iter().chain(&body.more_notes).any(|note| note.reason == Reason::Drained),
+        is_drained: body
+            .note
+            .iter()
+            .chain(&body.more_notes)
+            .any(|note| note.reason == Reason::Drained),
         version: body.version,
     };
-    documents::<NodeBody>(files, "nodes/").into_iter().map(|(name, body)| (name, earlier(body))).collect()
+    documents::<NodeBody>(files, "nodes/")
+        .into_iter()
+        .map(|(name, body)| (name, earlier(body)))
+        .collect()
 }
 
-/// The snapshot with what only the previous files know: a node that was stopped and has not joined since did not die. It may be
-/// starting, or the writer may have missed its goodbye.
+/// The snapshot with what only the previous files know: a node that was stopped and has not joined
+/// since did not die. It may be starting, or the writer may have missed its goodbye.
 pub(super) fn after(previous: &Files, snapshot: &Snapshot) -> Snapshot {
     let mut snapshot = snapshot.clone();
     let before = earlier_nodes(previous);
     for member in snapshot.members.iter_mut().filter(|member| member.state == MemberState::Dead) {
-        if before.get(member.node.as_str()).is_some_and(|earlier| earlier.state == MemberState::Left) {
+        if before
+            .get(member.node.as_str())
+            .is_some_and(|earlier| earlier.state == MemberState::Left)
+        {
             member.state = MemberState::Left;
         }
     }
@@ -187,7 +213,10 @@ pub(super) fn observed(files: &Files) -> Option<Revision> {
     running(&documents(files, "pools/"), &documents(files, "nodes/"))
 }
 
-fn running(pools: &BTreeMap<String, PoolBody>, nodes: &BTreeMap<String, NodeBody>) -> Option<Revision> {
+fn running(
+    pools: &BTreeMap<String, PoolBody>,
+    nodes: &BTreeMap<String, NodeBody>,
+) -> Option<Revision> {
     let mut pools = pools.values().filter_map(|pool| pool.observed_revision.clone());
     pools.next().or_else(|| nodes.values().find_map(|node| node.observed_revision.clone()))
 }
@@ -203,7 +232,8 @@ pub fn heading(page: &str) -> Option<(&str, &str)> {
     page.lines().next()?.strip_prefix("# ")?.split_once(": ")
 }
 
-/// The files for a snapshot. A time is copied from `previous` if the value that it belongs to has not changed.
+/// The files for a snapshot. A time is copied from `previous` if the value that it belongs to has
+/// not changed.
 pub fn render(snapshot: &Snapshot, previous: &Files) -> Files {
     render_with_links(snapshot, previous, None)
 }
@@ -220,8 +250,8 @@ pub fn render_with_links(snapshot: &Snapshot, previous: &Files, web: Option<&str
     render_exactly(snapshot, previous, web)
 }
 
-/// The snapshot with the push times of the previous files, and the failover times that follow from them. Returns None unless a push
-/// time has changed by less than a second.
+/// The snapshot with the push times of the previous files, and the failover times that follow from
+/// them. Returns None unless a push time has changed by less than a second.
 fn with_earlier_push_times(snapshot: &Snapshot, previous: &Files) -> Option<Snapshot> {
     const VARIATION_MILLIS: u32 = 1_000;
     snapshot.tie()?;
@@ -232,9 +262,12 @@ fn with_earlier_push_times(snapshot: &Snapshot, previous: &Files) -> Option<Snap
         let earlier = nodes.get(member.node.as_str())?;
         let earlier_push = earlier.tie.as_ref()?.push_millis?;
         let push = member.tie.as_mut()?.push_millis.as_mut()?;
-        let failover_change = member.failover.as_ref()?.millis.abs_diff(earlier.failover.as_ref()?.millis);
+        let failover_change =
+            member.failover.as_ref()?.millis.abs_diff(earlier.failover.as_ref()?.millis);
         // The failover time contains one and a half pushes.
-        if push.abs_diff(earlier_push) >= VARIATION_MILLIS || failover_change >= VARIATION_MILLIS * 2 {
+        if push.abs_diff(earlier_push) >= VARIATION_MILLIS
+            || failover_change >= VARIATION_MILLIS * 2
+        {
             return None;
         }
         has_varied |= *push != earlier_push || failover_change > 0;
@@ -260,7 +293,8 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
     for (pool, vips) in by_pool(&snapshot.vips) {
         let mut conditions = pool_conditions(&snapshot, vips, now);
         carry_over(before.get(pool.as_str()).map_or(&[], |pool| &pool.conditions), &mut conditions);
-        let About { description, annotations } = snapshot.pools.get(pool).cloned().unwrap_or_default();
+        let About { description, annotations } =
+            snapshot.pools.get(pool).cloned().unwrap_or_default();
         let body = PoolBody {
             observed_revision: snapshot.revision.clone(),
             attempted_revision: snapshot.attempted.clone(),
@@ -277,7 +311,10 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
     let holdings = holdings(&snapshot);
     for member in &snapshot.members {
         let mut conditions = node_conditions(&snapshot, member, now);
-        carry_over(before.get(member.node.as_str()).map_or(&[], |node| &node.conditions), &mut conditions);
+        carry_over(
+            before.get(member.node.as_str()).map_or(&[], |node| &node.conditions),
+            &mut conditions,
+        );
         let body = NodeBody {
             observed_revision: member.revision.clone(),
             attempted_revision: member.attempted.clone(),
@@ -300,7 +337,10 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
             tie: member.tie.clone(),
             cordoned: member.cordoned,
         };
-        files.insert(format!("nodes/{}.yaml", member.node), document("NodeStatus", member.node.as_str(), body));
+        files.insert(
+            format!("nodes/{}.yaml", member.node),
+            document("NodeStatus", member.node.as_str(), body),
+        );
     }
     if let Some(cluster) = &snapshot.cluster {
         let written = voters::render(cluster, snapshot.settled_voters.as_ref(), previous);
@@ -316,7 +356,8 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
     files
 }
 
-/// Parses files that `node` wrote at the time `at`, for `status --repo`. The error is the path of a damaged file.
+/// Parses files that `node` wrote at the time `at`, for `status --repo`. The error is the path of a
+/// damaged file.
 pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &str> {
     let (nodes, damaged_node) = read::<NodeBody>(files, "nodes/");
     let (pools, damaged_pool) = read::<PoolBody>(files, "pools/");
@@ -329,7 +370,9 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
     if let Some(pool) = first {
         conditions.clone_from(&pool.conditions);
         attempted.clone_from(&pool.attempted_revision);
-    } else if let Some(node) = nodes.values().find(|node| node.is_stalled()).or(nodes.values().next()) {
+    } else if let Some(node) =
+        nodes.values().find(|node| node.is_stalled()).or(nodes.values().next())
+    {
         // Without a pool, only the file of a node shows that the newest revision is refused.
         conditions.clone_from(&node.conditions);
         attempted.clone_from(&node.attempted_revision);
@@ -387,7 +430,9 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
         }
     }
     let count: usize = pools.values().map(|pool| pool.vips.len()).sum();
-    for ready in snapshot.conditions.iter_mut().filter(|it| it.status == Truth::True && it.reason == HELD) {
+    for ready in
+        snapshot.conditions.iter_mut().filter(|it| it.status == Truth::True && it.reason == HELD)
+    {
         ready.message = all_held(count);
     }
     let vips = Arc::make_mut(&mut snapshot.vips);
@@ -401,7 +446,8 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
             snapshot.pools.insert(pool.clone(), about);
         }
         for line in body.vips {
-            let state = line.state.unwrap_or_else(|| implied(line.desired.as_ref(), line.actual.as_ref()));
+            let state =
+                line.state.unwrap_or_else(|| implied(line.desired.as_ref(), line.actual.as_ref()));
             vips.push(VipStatus {
                 vip: line.vip,
                 pool: pool.clone(),
@@ -467,17 +513,22 @@ pub(super) fn explain(vip: &VipStatus) -> (&str, String) {
     if let Some(note) = &vip.note {
         return (note.reason.as_str(), note.message.clone());
     }
-    let name = |node: &Option<NodeName>| node.as_ref().map_or_else(|| "no owner".to_owned(), ToString::to_string);
+    let name = |node: &Option<NodeName>| {
+        node.as_ref().map_or_else(|| "no owner".to_owned(), ToString::to_string)
+    };
     match vip.state {
         VipState::Held => (HELD, format!("served by {}", name(&vip.actual))),
-        VipState::Moving => ("Moving", format!("moving from {} to {}", name(&vip.actual), name(&vip.desired))),
+        VipState::Moving => {
+            ("Moving", format!("moving from {} to {}", name(&vip.actual), name(&vip.desired)))
+        }
         VipState::Unowned => ("Unowned", "no eligible node".to_owned()),
         VipState::Conflict => ("Conflict", "a foreign host claims it".to_owned()),
         VipState::Refused => ("Refused", "its node cannot serve it".to_owned()),
     }
 }
 
-/// The reason and message for several VIPs: the explanation of the first one, and the number of others.
+/// The reason and message for several VIPs: the explanation of the first one, and the number of
+/// others.
 fn explain_all<'a>(vips: &[&'a VipStatus]) -> Option<(&'a str, String)> {
     let first = *vips.first()?;
     let (reason, text) = explain(first);
@@ -492,13 +543,14 @@ fn all_held(vips: usize) -> String {
     if vips == 1 { "the VIP is held".to_owned() } else { format!("all {vips} VIPs are held") }
 }
 
-/// The conditions of the cluster including its VIPs, as [`parse`] reads them from the files: not ready while a VIP needs
-/// attention, stalled if that does not end by itself. A condition that already reports a problem stays as it is.
-/// `troubled` has at least the VIPs that need attention.
+/// The conditions of the cluster including its VIPs, as [`parse`] reads them from the files: not
+/// ready while a VIP needs attention, stalled if that does not end by itself. A condition that
+/// already reports a problem stays as it is. `troubled` has at least the VIPs that need attention.
 pub fn with_vips(snapshot: &Snapshot, troubled: &[VipStatus]) -> Vec<Condition> {
     let of_vips = pool_conditions(snapshot, troubled, snapshot.at);
     let with = |own: &Condition| {
-        let mut worse = of_vips.iter().filter(|it| it.kind == own.kind && it.is_bad() && !own.is_bad());
+        let mut worse =
+            of_vips.iter().filter(|it| it.kind == own.kind && it.is_bad() && !own.is_bad());
         worse.next().unwrap_or(own).clone()
     };
     snapshot.conditions.iter().map(with).collect()
@@ -506,17 +558,25 @@ pub fn with_vips(snapshot: &Snapshot, troubled: &[VipStatus]) -> Vec<Condition> 
 
 fn pool_conditions(snapshot: &Snapshot, vips: &[VipStatus], now: WallTime) -> Vec<Condition> {
     let whole = |kind| cluster_condition(snapshot, kind);
-    let take = |condition: &Condition| (condition.status, condition.reason.clone(), condition.message.clone());
+    let take = |condition: &Condition| {
+        (condition.status, condition.reason.clone(), condition.message.clone())
+    };
     let mut problems: Vec<&VipStatus> = vips.iter().filter(|vip| needs_attention(vip)).collect();
     // Problems that do not end by themselves come first.
     problems.sort_by_key(|vip| std::cmp::Reverse(vip.state));
-    let stuck: Vec<&VipStatus> =
-        problems.iter().copied().filter(|vip| matches!(vip.state, VipState::Conflict | VipState::Refused)).collect();
-    let moving: Vec<&VipStatus> = problems.iter().copied().filter(|vip| vip.state == VipState::Moving).collect();
+    let stuck: Vec<&VipStatus> = problems
+        .iter()
+        .copied()
+        .filter(|vip| matches!(vip.state, VipState::Conflict | VipState::Refused))
+        .collect();
+    let moving: Vec<&VipStatus> =
+        problems.iter().copied().filter(|vip| vip.state == VipState::Moving).collect();
 
     let ready = match (explain_all(&problems), whole(ConditionType::Ready)) {
         // The check is the likely reason why no node is eligible.
-        (Some(("Unowned", _)), Some(ready)) if ready.reason == Reason::UndefinedCheck.as_str() => take(ready),
+        (Some(("Unowned", _)), Some(ready)) if ready.reason == Reason::UndefinedCheck.as_str() => {
+            take(ready)
+        }
         (Some((reason, message)), _) => (Truth::False, reason.to_owned(), message),
         (None, Some(ready)) if ready.status != Truth::True => take(ready),
         (None, _) => (Truth::True, HELD.to_owned(), all_held(vips.len())),
@@ -537,13 +597,24 @@ fn pool_conditions(snapshot: &Snapshot, vips: &[VipStatus], now: WallTime) -> Ve
 
 type Finding = (Truth, String, String);
 
-fn conditions_of(ready: Finding, reconciling: Finding, stalled: Finding, now: WallTime) -> Vec<Condition> {
+fn conditions_of(
+    ready: Finding,
+    reconciling: Finding,
+    stalled: Finding,
+    now: WallTime,
+) -> Vec<Condition> {
     let kinds = [ConditionType::Ready, ConditionType::Reconciling, ConditionType::Stalled];
     let findings = [ready, reconciling, stalled];
     kinds
         .into_iter()
         .zip(findings)
-        .map(|(kind, (status, reason, message))| Condition { kind, status, reason, message, since: now })
+        .map(|(kind, (status, reason, message))| Condition {
+            kind,
+            status,
+            reason,
+            message,
+            since: now,
+        })
         .collect()
 }
 
@@ -552,30 +623,46 @@ fn node_conditions(snapshot: &Snapshot, member: &MemberStatus, now: WallTime) ->
     let live = matches!(member.state, MemberState::Alive | MemberState::Suspect);
     let behind = live && snapshot.digest.is_some() && member.digest != snapshot.digest;
     let newer = behind && member.revision.is_some() && member.revision == snapshot.attempted;
-    let revision =
-        |revision: &Option<Revision>| revision.as_ref().map_or_else(|| "no revision".to_owned(), ToString::to_string);
-    let lag =
-        format!("it has loaded {}; the cluster runs {}", revision(&member.revision), revision(&snapshot.revision));
+    let revision = |revision: &Option<Revision>| {
+        revision.as_ref().map_or_else(|| "no revision".to_owned(), ToString::to_string)
+    };
+    let lag = format!(
+        "it has loaded {}; the cluster runs {}",
+        revision(&member.revision),
+        revision(&snapshot.revision)
+    );
     let drift = member.notes().find(|note| note.reason == Reason::HostDrift);
     let ready = match (member.state, drift.or(member.note.as_ref())) {
-        (MemberState::Dead, _) => finding(Truth::False, "Dead", "it sends no heartbeats".to_owned()),
+        (MemberState::Dead, _) => {
+            finding(Truth::False, "Dead", "it sends no heartbeats".to_owned())
+        }
         (MemberState::Left, _) => finding(Truth::False, "Left", "it was stopped".to_owned()),
-        (MemberState::Suspect, _) => finding(Truth::Unknown, "Suspect", "some heartbeats are missing".to_owned()),
+        (MemberState::Suspect, _) => {
+            finding(Truth::Unknown, "Suspect", "some heartbeats are missing".to_owned())
+        }
         (MemberState::Alive, Some(note)) => {
             finding((!behind && drift.is_none()).into(), note.reason.as_str(), note.message.clone())
         }
-        (MemberState::Alive, None) if behind && !newer => finding(Truth::False, "Behind", lag.clone()),
-        (MemberState::Alive, None) => finding(Truth::True, "Alive", "it is a member of the view".to_owned()),
+        (MemberState::Alive, None) if behind && !newer => {
+            finding(Truth::False, "Behind", lag.clone())
+        }
+        (MemberState::Alive, None) => {
+            finding(Truth::True, "Alive", "it is a member of the view".to_owned())
+        }
     };
     let reconciling = match (newer, behind) {
         (true, _) => finding(Truth::True, "Activating", lag),
         (false, true) => finding(Truth::True, "Behind", lag),
-        (false, false) => finding(Truth::False, "UpToDate", "it has loaded the running revision".to_owned()),
+        (false, false) => {
+            finding(Truth::False, "UpToDate", "it has loaded the running revision".to_owned())
+        }
     };
     // All nodes that have the same newest revision refuse it for the same reason.
     let same = live && member.attempted.is_some() && member.attempted == snapshot.attempted;
     let stalled = match cluster_condition(snapshot, ConditionType::Stalled) {
-        Some(stalled) if stalled.status == Truth::True && (same || member.node == snapshot.node) => {
+        Some(stalled)
+            if stalled.status == Truth::True && (same || member.node == snapshot.node) =>
+        {
             finding(Truth::True, &stalled.reason, stalled.message.clone())
         }
         _ => finding(Truth::False, "NotStalled", "nothing is refused".to_owned()),
@@ -629,7 +716,9 @@ mod tests {
     /// While all nodes are dead, the page still says that every VIP is held.
     #[test]
     fn summary_is_dated_by_last_change() {
-        let date = |files: &Files| files["SUMMARY.md"].lines().nth(2).unwrap().split(". ").next().unwrap().to_owned();
+        let date = |files: &Files| {
+            files["SUMMARY.md"].lines().nth(2).unwrap().split(". ").next().unwrap().to_owned()
+        };
         let first = render(&snapshot(), &Files::new());
         assert_eq!(date(&first), format!("Last changed at {}", snapshot().at.whole_second()));
         let mut later = after_a_death();
@@ -657,7 +746,8 @@ mod tests {
         for member in &mut bad.members[..2] {
             member.attempted = Some(revision(2));
         }
-        let message = "main@sha1:02 is refused: RV0410: pools/db.yaml:7:15: error[RV0214]: claimed twice";
+        let message =
+            "main@sha1:02 is refused: RV0410: pools/db.yaml:7:15: error[RV0214]: claimed twice";
         bad.conditions[2].status = Truth::True;
         bad.conditions[2].reason = "InvalidManifests".to_owned();
         bad.conditions[2].message = message.to_owned();
@@ -668,7 +758,12 @@ mod tests {
             ("nodes/edge-b.yaml", true),
             ("nodes/edge-c.yaml", false),
         ] {
-            assert_eq!(files[path].contains("pools/db.yaml:7:15"), stalled, "{path}: {}", files[path]);
+            assert_eq!(
+                files[path].contains("pools/db.yaml:7:15"),
+                stalled,
+                "{path}: {}",
+                files[path]
+            );
         }
         assert!(files["pools/web.yaml"].contains("attemptedRevision: main@sha1:0202"));
         assert!(files["pools/web.yaml"].contains("observedRevision: main@sha1:0101"));
@@ -678,11 +773,17 @@ mod tests {
     fn foreign_claim_is_a_condition_of_its_pool() {
         let mut claimed = snapshot();
         Arc::make_mut(&mut claimed.vips)[0].state = VipState::Conflict;
-        Arc::make_mut(&mut claimed.vips)[0].note =
-            Some(Note::new(crate::note::Reason::ForeignClaim, "claimed by 02:00:00:00:00:66 | as well"));
+        Arc::make_mut(&mut claimed.vips)[0].note = Some(Note::new(
+            crate::note::Reason::ForeignClaim,
+            "claimed by 02:00:00:00:00:66 | as well",
+        ));
         let files = render(&claimed, &Files::new());
         insta::assert_snapshot!(files["pools/web.yaml"]);
-        assert!(files["SUMMARY.md"].starts_with("# lab: 1 of 4 VIPs needs attention"), "{}", files["SUMMARY.md"]);
+        assert!(
+            files["SUMMARY.md"].starts_with("# lab: 1 of 4 VIPs needs attention"),
+            "{}",
+            files["SUMMARY.md"]
+        );
         assert!(files["SUMMARY.md"].contains("66 \\| as well |"));
     }
 
@@ -701,7 +802,9 @@ mod tests {
                     .collect::<Vec<_>>()
             };
             assert_eq!(owners(&back), owners(&snapshot));
-            let states = |s: &Snapshot| s.members.iter().map(|m| (m.node.clone(), m.state)).collect::<Vec<_>>();
+            let states = |s: &Snapshot| {
+                s.members.iter().map(|m| (m.node.clone(), m.state)).collect::<Vec<_>>()
+            };
             assert_eq!(states(&back), states(&snapshot));
         }
     }
@@ -720,7 +823,8 @@ mod tests {
         // A damaged status file is an error. A document with another apiVersion is not.
         let at = snapshot().at;
         assert_eq!(parse(&strange, snapshot().node, at), Err("nodes/edge-a.yaml"));
-        let foreign: Files = strange.into_iter().filter(|(path, _)| path == "pools/db.yaml").collect();
+        let foreign: Files =
+            strange.into_iter().filter(|(path, _)| path == "pools/db.yaml").collect();
         assert!(parse(&foreign, snapshot().node, at).is_ok());
     }
 
@@ -733,7 +837,8 @@ mod tests {
         let linked = page(Some("https://git.example/ops/vips"));
         assert!(linked.starts_with("# lab: all 4 VIPs are held, but edge-a is down\n"), "{linked}");
         assert!(linked.contains("| edge-b | alive, drained, cordoned | 1 |"), "{linked}");
-        let link = format!("[010101010101](<https://git.example/ops/vips/commit/{}>)", revision(1).hex());
+        let link =
+            format!("[010101010101](<https://git.example/ops/vips/commit/{}>)", revision(1).hex());
         assert!(linked.contains(&link), "{linked}");
         assert_eq!(page(Some("https://git.example/>)![x](y")), page(None));
     }
@@ -741,17 +846,25 @@ mod tests {
     #[test]
     fn many_pools_are_drawn_by_node() {
         let mut large = snapshot();
-        large.vips = Arc::new((1..=30).map(|n| vip(&format!("10.1.0.{n}"), &format!("p{n}"), "edge-a")).collect());
+        large.vips = Arc::new(
+            (1..=30).map(|n| vip(&format!("10.1.0.{n}"), &format!("p{n}"), "edge-a")).collect(),
+        );
         Arc::make_mut(&mut large.vips)[0].actual = None;
         let text = &render(&large, &Files::new())[SUMMARY];
-        assert!(text.contains("VIPs per node\n  \"edge-a\" : 29\n  \"not served\" : 1\n```"), "{text}");
+        assert!(
+            text.contains("VIPs per node\n  \"edge-a\" : 29\n  \"not served\" : 1\n```"),
+            "{text}"
+        );
     }
 
     #[test]
     fn large_pool_is_summarized() {
         let mut large = snapshot();
-        large.vips =
-            Arc::new((0..300).map(|n| vip(&format!("10.1.{}.{}", n / 100, n % 100 + 1), "large", "edge-a")).collect());
+        large.vips = Arc::new(
+            (0..300)
+                .map(|n| vip(&format!("10.1.{}.{}", n / 100, n % 100 + 1), "large", "edge-a"))
+                .collect(),
+        );
         let text = &render(&large, &Files::new())["SUMMARY.md"];
         assert!(text.contains("| edge-a | 300 | 300 |"), "{text}");
         assert!(text.lines().count() < 50);
@@ -774,8 +887,11 @@ mod tests {
             "\u{1f6d2} caf\u{e9}",
         ];
         let mut before = snapshot();
-        let annotations: BTreeMap<String, String> =
-            texts.iter().enumerate().map(|(at, text)| (format!("k{at}"), (*text).to_owned())).collect();
+        let annotations: BTreeMap<String, String> = texts
+            .iter()
+            .enumerate()
+            .map(|(at, text)| (format!("k{at}"), (*text).to_owned()))
+            .collect();
         for text in texts {
             let about = About { description: text.to_owned(), annotations: annotations.clone() };
             before.pools = [("web".parse().unwrap(), about)].into();
@@ -787,7 +903,8 @@ mod tests {
             assert_eq!((named.vip, &named.names), (before.vips[0].vip, &before.vips[0].names));
             let page = &files["SUMMARY.md"];
             assert!(
-                !page.replace("\\<", "").contains("<img") && page.contains("10.99.0.100 (shop.example.com)"),
+                !page.replace("\\<", "").contains("<img")
+                    && page.contains("10.99.0.100 (shop.example.com)"),
                 "{page}"
             );
         }

@@ -1,15 +1,19 @@
-//! Markdown in which the texts of people stay text: no HTML, image, link, mention or quick action comes from them.
+//! Markdown in which the texts of people stay text: no HTML, image, link, mention or quick action
+//! comes from them.
 //!
-//! In: templates from the source code, and values for them. Out: [`Markdown`]. Not here: the pages (`status::files`, `cli`).
+//! In: templates from the source code, and values for them. Out: [`Markdown`]. Not here: the pages
+//! (`status::files`, `cli`).
 //!
-//! Only a template has markup, and it must be a literal. Everything that can be displayed is escaped on its way in.
+//! Only a template has markup, and it must be a literal. Everything that can be displayed is
+//! escaped on its way in.
 
 use std::fmt::Display;
 
 use crate::manifest::about::About;
 use crate::manifest::diagnostic::printable;
 
-/// A space without width. Forges find mentions and issue numbers after they have removed backslashes.
+/// A space without width. Forges find mentions and issue numbers after they have removed
+/// backslashes.
 const APART: &str = "&#8203;";
 
 /// GitHub-flavoured Markdown. It does not implement `Display`, which would escape it a second time.
@@ -76,14 +80,21 @@ impl Markdown {
         page
     }
 
-    /// `Web shop (runbook: <https://…>, team: shop)`. Only a value that is a whole address of the web becomes a link.
+    /// `Web shop (runbook: <https://…>, team: shop)`. Only a value that is a whole address of the
+    /// web becomes a link.
     pub fn about(about: &About) -> Self {
-        Self(about.in_words(|value| if is_url(value) { format!("<{value}>") } else { Self::new("{}", &[&value]).0 }))
+        Self(about.in_words(|value| {
+            if is_url(value) { format!("<{value}>") } else { Self::new("{}", &[&value]).0 }
+        }))
     }
 
     /// A link, or the text alone if `url` is no address of the web.
     pub fn link(text: impl Display, url: &str) -> Self {
-        if is_url(url) { Self::new("[{}](<{}>)", &[&text, &Self(url.to_owned())]) } else { Self::new("{}", &[&text]) }
+        if is_url(url) {
+            Self::new("[{}](<{}>)", &[&text, &Self(url.to_owned())])
+        } else {
+            Self::new("{}", &[&text])
+        }
     }
 
     /// A label in a diagram, where a backslash would show. Only the characters of names remain.
@@ -124,7 +135,12 @@ impl Markdown {
                 '-' | '+' | '=' | '/' | ';' => begins_block && at == 0,
                 // A bare address becomes a link, and swallows a backslash at its end.
                 ':' => after.starts_with("//") || begins_block && at == 0,
-                '.' if before.get(at.saturating_sub(3)..).is_some_and(|end| end.eq_ignore_ascii_case("www")) => true,
+                '.' if before
+                    .get(at.saturating_sub(3)..)
+                    .is_some_and(|end| end.eq_ignore_ascii_case("www")) =>
+                {
+                    true
+                }
                 '.' | ')' => {
                     let ends_word = after.is_empty() || after.starts_with(' ');
                     begins_block && ends_word && before.bytes().all(|byte| byte.is_ascii_digit())
@@ -144,7 +160,8 @@ impl Markdown {
     }
 }
 
-/// Whether a forge takes `sign` for the start of a mention, of a link to an issue or a merge request, or of an emoji.
+/// Whether a forge takes `sign` for the start of a mention, of a link to an issue or a merge
+/// request, or of an emoji.
 fn begins_reference(before: &str, sign: char, after: &str) -> bool {
     let follows_word = before.ends_with(|sign: char| sign.is_ascii_alphanumeric());
     let precedes_digit = after.starts_with(|sign: char| sign.is_ascii_digit());
@@ -157,8 +174,8 @@ fn begins_reference(before: &str, sign: char, after: &str) -> bool {
         }
         ':' => {
             let Some((code, _)) = after.split_once(':') else { return false };
-            let is_code =
-                !code.is_empty() && code.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_+-".contains(&byte));
+            let is_code = !code.is_empty()
+                && code.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_+-".contains(&byte));
             // Addresses, times and places in files must remain fit for copying.
             let is_number = precedes_digit || code.bytes().all(|byte| byte.is_ascii_hexdigit());
             let continues_value = is_number && (follows_word || before.ends_with(':'));
@@ -183,8 +200,11 @@ mod tests {
 
     #[test]
     fn texts_stay_text_and_links_work() {
-        let annotations =
-            [("runbook", "https://wiki.example/a_b"), ("team", "<img src=x> | @all"), ("x", "https://a.example/<b>")];
+        let annotations = [
+            ("runbook", "https://wiki.example/a_b"),
+            ("team", "<img src=x> | @all"),
+            ("x", "https://a.example/<b>"),
+        ];
         let annotations = annotations.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let shown = Markdown::about(&About { description: "*Shop*\n# x".to_owned(), annotations });
         assert_eq!(
@@ -195,16 +215,22 @@ mod tests {
 
     #[test]
     fn references_and_emojis_stay_text() {
-        assert_eq!(Markdown::sentence("see GH-1 !2 :x: :+1:").0.replace(APART, "^"), "see GH-^1 !^2 :^x: :^+1:");
+        assert_eq!(
+            Markdown::sentence("see GH-1 !2 :x: :+1:").0.replace(APART, "^"),
+            "see GH-^1 !^2 :^x: :^+1:"
+        );
         let plain = "fd99:a:b::1:2 at 12:00:00Z: high-1 in a.yaml:1:2: done!";
         assert_eq!(Markdown::sentence(plain).0, plain);
     }
 
     #[test]
     fn text_begins_no_block() {
-        for (text, shown) in
-            [("~~~", r"\~\~\~"), ("    /close", r"\/close"), ("1. x", r"1\. x"), ("10.99.0.1", "10.99.0.1")]
-        {
+        for (text, shown) in [
+            ("~~~", r"\~\~\~"),
+            ("    /close", r"\/close"),
+            ("1. x", r"1\. x"),
+            ("10.99.0.1", "10.99.0.1"),
+        ] {
             assert_eq!(Markdown::new("- {}", &[&text]).0, format!("- {shown}"));
         }
     }
@@ -212,7 +238,10 @@ mod tests {
     #[test]
     fn backticks_end_no_code_span() {
         assert_eq!(Markdown::code("a`![x](y)").0, r"a\`!\[x\](y)");
-        assert_eq!(Markdown::sentence("key `a`![x](y)` in `b_c`").0, r"key `a`!\[x\](y)` in `b\_c\`");
+        assert_eq!(
+            Markdown::sentence("key `a`![x](y)` in `b_c`").0,
+            r"key `a`!\[x\](y)` in `b\_c\`"
+        );
         assert_eq!(Markdown::sentence("`a``b` at main@sha1").0, "`a`b at main@sha1");
     }
 }

@@ -1,4 +1,5 @@
-//! Writes the messages of status commits, so that `git log --first-parent` reads as a list of events, and parses their trailers.
+//! Writes the messages of status commits, so that `git log --first-parent` reads as a list of
+//! events, and parses their trailers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -38,13 +39,22 @@ type Moves = BTreeMap<(Option<NodeName>, Option<NodeName>), Vec<Vip>>;
 /// Why a VIP went from one node to another one, or to none, as far as the history tells.
 pub type Why<'a> = &'a dyn Fn(&NodeName, Option<&NodeName>, Vip) -> Option<String>;
 
-/// The message for the commit that replaces the files `previous` with those of `snapshot`. If it only adds to the history,
-/// `news` has the new events. `prefix` is the user's text in front of it.
-pub fn message(prefix: &str, previous: &Files, snapshot: &Snapshot, news: &[String], why: Why<'_>) -> String {
+/// The message for the commit that replaces the files `previous` with those of `snapshot`. If it
+/// only adds to the history, `news` has the new events. `prefix` is the user's text in front of it.
+pub fn message(
+    prefix: &str,
+    previous: &Files,
+    snapshot: &Snapshot,
+    news: &[String],
+    why: Why<'_>,
+) -> String {
     let title = if news.is_empty() { "" } else { "History: " };
-    let sentences = if news.is_empty() { sentences(previous, snapshot, why) } else { news.to_vec() };
-    // A sentence may quote an operator. With a line break it could add a trailer, and `git log` passes escape sequences on.
-    let sentences: Vec<String> = sentences.iter().map(|sentence| printable(sentence).into_owned()).collect();
+    let sentences =
+        if news.is_empty() { sentences(previous, snapshot, why) } else { news.to_vec() };
+    // A sentence may quote an operator. With a line break it could add a trailer, and `git log`
+    // passes escape sequences on.
+    let sentences: Vec<String> =
+        sentences.iter().map(|sentence| printable(sentence).into_owned()).collect();
     let first = sentences.first().map_or("Conditions changed", String::as_str);
     let space = if prefix.is_empty() { "" } else { " " };
     let mut subject = format!("{prefix}{space}{title}{first}");
@@ -81,7 +91,8 @@ pub fn scribe_of(message: &str) -> Option<NodeName> {
     message.lines().rev().find_map(|line| line.strip_prefix(SCRIBE)?.parse().ok())
 }
 
-/// The cluster that the commit with this message is about; `None` for earlier releases, and for the commit of an operator.
+/// The cluster that the commit with this message is about; `None` for earlier releases, and for the
+/// commit of an operator.
 pub fn cluster_of(message: &str) -> Option<ClusterName> {
     message.lines().rev().find_map(|line| line.strip_prefix(CLUSTER)?.parse().ok())
 }
@@ -103,7 +114,10 @@ fn sentences(previous: &Files, snapshot: &Snapshot, why: Why<'_>) -> Vec<String>
     if previous.is_empty() {
         let held = snapshot.vips.iter().filter(|vip| vip.actual.is_some()).count();
         let members = snapshot.members.iter().filter(|m| m.state == MemberState::Alive).count();
-        sentences.push(format!("First report: {held} of {} VIPs held by {members} nodes", snapshot.vips.len()));
+        sentences.push(format!(
+            "First report: {held} of {} VIPs held by {members} nodes",
+            snapshot.vips.len()
+        ));
     }
     sentences.extend(revision_sentences(previous, snapshot));
 
@@ -124,7 +138,8 @@ fn sentences(previous: &Files, snapshot: &Snapshot, why: Why<'_>) -> Vec<String>
     for ((from, to), vips) in &moves {
         let names = first_and_count(vips, &book);
         let recorded = |from: &NodeName| why(from, to.as_ref(), *vips.first()?);
-        let cause = from.as_ref().and_then(|from| recorded(from).or_else(|| end_of(snapshot, from)));
+        let cause =
+            from.as_ref().and_then(|from| recorded(from).or_else(|| end_of(snapshot, from)));
         let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
         sentences.push(match (from, to) {
             (Some(from), Some(to)) => format!("{to} took {names} from {from}{cause}"),
@@ -139,19 +154,24 @@ fn sentences(previous: &Files, snapshot: &Snapshot, why: Why<'_>) -> Vec<String>
     }
 
     // A sentence about lost VIPs already contains the state of the node.
-    let is_reported =
-        |name: &str| moves.iter().any(|((from, _), _)| from.as_ref().is_some_and(|from| from.as_str() == name));
+    let is_reported = |name: &str| {
+        moves.iter().any(|((from, _), _)| from.as_ref().is_some_and(|from| from.as_str() == name))
+    };
     let before = files::earlier_nodes(previous);
     for member in snapshot.members.iter().filter(|member| !is_reported(member.node.as_str())) {
-        let change = before.get(member.node.as_str()).and_then(|earlier| change_of(member, earlier));
+        let change =
+            before.get(member.node.as_str()).and_then(|earlier| change_of(member, earlier));
         sentences.extend(change.map(|change| format!("{} {change}", member.node)));
     }
-    let ready =
-        snapshot.conditions.iter().find(|condition| condition.kind == ConditionType::Ready && condition.is_bad());
+    let ready = snapshot
+        .conditions
+        .iter()
+        .find(|condition| condition.kind == ConditionType::Ready && condition.is_bad());
     if let Some(ready) = ready
         && previous.get(files::SUMMARY).is_none_or(|page| !page.contains(&ready.reason))
     {
-        sentences.push(format!("Not ready: {}", ready.message.split(';').next().unwrap_or_default()));
+        sentences
+            .push(format!("Not ready: {}", ready.message.split(';').next().unwrap_or_default()));
     }
     if sentences.is_empty()
         && let Some(vip) = snapshot.vips.iter().find(|vip| vip.note.is_some())
@@ -173,7 +193,8 @@ fn sentences(previous: &Files, snapshot: &Snapshot, why: Why<'_>) -> Vec<String>
     sentences
 }
 
-/// Describes the revisions that have begun to run, to be refused or to wait since the files `previous`.
+/// Describes the revisions that have begun to run, to be refused or to wait since the files
+/// `previous`.
 fn revision_sentences(previous: &Files, snapshot: &Snapshot) -> Vec<String> {
     let mut sentences = Vec::new();
     if let Some(revision) = &snapshot.revision
@@ -221,7 +242,10 @@ fn change_of(member: &MemberStatus, earlier: &EarlierNode) -> Option<String> {
 
 /// The newest revision and the reason, if the cluster is stalled.
 fn refusal_in(snapshot: &Snapshot) -> Option<(&Revision, &str)> {
-    let stalled = snapshot.conditions.iter().find(|c| c.kind == ConditionType::Stalled && c.status == Truth::True)?;
+    let stalled = snapshot
+        .conditions
+        .iter()
+        .find(|c| c.kind == ConditionType::Stalled && c.status == Truth::True)?;
     Some((snapshot.attempted.as_ref()?, &stalled.reason))
 }
 
@@ -304,7 +328,8 @@ mod tests {
             message("", &first(), snapshot, &[], &|_, _, _| None).lines().next().unwrap().to_owned()
         };
         let mut next = snapshot();
-        Arc::make_mut(&mut next.vips)[0].note = Some(Note::new(Reason::ForeignClaim, "claimed by 02:00:00:00:00:66"));
+        Arc::make_mut(&mut next.vips)[0].note =
+            Some(Note::new(Reason::ForeignClaim, "claimed by 02:00:00:00:00:66"));
         assert_eq!(subject(&next), "10.99.0.100: claimed by 02:00:00:00:00:66 [skip ci]");
         let mut next = snapshot();
         Arc::make_mut(&mut next.vips).truncate(3);
@@ -339,14 +364,18 @@ mod tests {
         };
         assert_eq!(subject(MemberState::Left, "0.1.0"), "edge-c left [skip ci]");
         assert_eq!(subject(MemberState::Dead, "0.1.0"), "Conditions changed [skip ci]");
-        assert_eq!(subject(MemberState::Alive, "0.2.0"), "edge-c is back with version 0.2.0 [skip ci]");
+        assert_eq!(
+            subject(MemberState::Alive, "0.2.0"),
+            "edge-c is back with version 0.2.0 [skip ci]"
+        );
         assert_eq!(subject(MemberState::Dead, "0.2.0"), "edge-c is dead [skip ci]");
     }
 
     /// Events reach the history a moment after the status.
     #[test]
     fn later_history_is_named() {
-        let news = ["edge-a died: it sends no heartbeats", "edge-a is a member again, after 12 s"].map(str::to_owned);
+        let news = ["edge-a died: it sends no heartbeats", "edge-a is a member again, after 12 s"]
+            .map(str::to_owned);
         insta::assert_snapshot!(message("", &first(), &snapshot(), &news, &|_, _, _| None), @"
         History: edge-a died: it sends no heartbeats [skip ci]
 
@@ -363,7 +392,10 @@ mod tests {
     fn trailers_are_parsed() {
         let text = message("", &first(), &after_a_death(), &[], &|_, _, _| None);
         assert_eq!((scribe_of(&text), revision_of(&text)), (node("edge-b"), Some(revision(1))));
-        assert_eq!((scribe_of("Fix a typo"), revision_of("Rendezvip-Revision: rubbish")), (None, None));
+        assert_eq!(
+            (scribe_of("Fix a typo"), revision_of("Rendezvip-Revision: rubbish")),
+            (None, None)
+        );
     }
 
     /// The former owner has a problem that did not move the VIP.
@@ -372,10 +404,15 @@ mod tests {
         let mut next = snapshot();
         next.members[0].note = Some(Note::new(Reason::HostSetting, "host setting: RV0322"));
         Arc::make_mut(&mut next.vips)[0].actual = node("edge-b");
-        let subject = |why: Why<'_>| message("", &first(), &next, &[], why).lines().next().unwrap().to_owned();
+        let subject = |why: Why<'_>| {
+            message("", &first(), &next, &[], why).lines().next().unwrap().to_owned()
+        };
         assert_eq!(subject(&|_, _, _| None), "edge-b took 10.99.0.100 from edge-a [skip ci]");
         let recorded: Why<'_> = &|from, to, vip| Some(format!("{from} {} {vip}", to.unwrap()));
-        assert_eq!(subject(recorded), "edge-b took 10.99.0.100 from edge-a: edge-a edge-b 10.99.0.100 [skip ci]");
+        assert_eq!(
+            subject(recorded),
+            "edge-b took 10.99.0.100 from edge-a: edge-a edge-b 10.99.0.100 [skip ci]"
+        );
     }
 
     /// Some forges refuse a commit whose message names no ticket.
@@ -397,16 +434,21 @@ mod tests {
     fn each_refused_commit_is_named_once() {
         let refusing = |number: u8| {
             let mut next = Snapshot { attempted: Some(revision(number)), ..snapshot() };
-            let stalled = next.conditions.iter_mut().find(|it| it.kind == ConditionType::Stalled).unwrap();
+            let stalled =
+                next.conditions.iter_mut().find(|it| it.kind == ConditionType::Stalled).unwrap();
             stalled.status = Truth::True;
             stalled.reason = "InvalidManifests".to_owned();
             next
         };
         let previous = files::render(&refusing(2), &first());
-        let subjects = [2, 3].map(|number| message("", &previous, &refusing(number), &[], &|_, _, _| None));
+        let subjects =
+            [2, 3].map(|number| message("", &previous, &refusing(number), &[], &|_, _, _| None));
         assert_eq!(
             subjects.each_ref().map(|message| message.lines().next().unwrap()),
-            ["Conditions changed [skip ci]", "main@sha1:030303030303 is refused: InvalidManifests [skip ci]"]
+            [
+                "Conditions changed [skip ci]",
+                "main@sha1:030303030303 is refused: InvalidManifests [skip ci]"
+            ]
         );
     }
 }

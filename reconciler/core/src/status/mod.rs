@@ -1,4 +1,5 @@
-//! Describes the status of a cluster: the [`Snapshot`], the files of the status branch, and who commits them when.
+//! Describes the status of a cluster: the [`Snapshot`], the files of the status branch, and who
+//! commits them when.
 
 pub mod address_book;
 pub mod condition;

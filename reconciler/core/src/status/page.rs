@@ -1,7 +1,8 @@
 //! The status as a page for people, which a forge shows when they open the status branch.
 //!
-//! In: a [`Snapshot`], the time of its last change, the web address of the repository. Out: Markdown. Not here: the files for
-//! programs ([`super::files`]), the latest incidents (`history`), the places of the page in the branch (`agent`).
+//! In: a [`Snapshot`], the time of its last change, the web address of the repository. Out:
+//! Markdown. Not here: the files for programs ([`super::files`]), the latest incidents (`history`),
+//! the places of the page in the branch (`agent`).
 //!
 //! The page has no relative link, so the same bytes work in any directory.
 
@@ -19,7 +20,8 @@ use crate::revision::Revision;
 /// The page lists the VIPs of a pool up to this number. The pool's own file always has all of them.
 const MAX_LISTED: usize = 256;
 
-/// Maximum number of lines and boxes in the picture, or of slices. More are unreadable, and forges limit its source.
+/// Maximum number of lines and boxes in the picture, or of slices. More are unreadable, and forges
+/// limit its source.
 const MAX_DRAWN: usize = 24;
 
 /// The page lists no further pool once it has this size. GitHub cuts a README at 500 KiB.
@@ -35,8 +37,10 @@ pub(super) fn date(page: &str) -> Option<WallTime> {
 
 /// The page. `web` is the address of the repository in a browser, if it is known.
 pub(super) fn render(snapshot: &Snapshot, changed: WallTime, web: Option<&str>) -> Markdown {
-    let problems: Vec<&VipStatus> = snapshot.vips.iter().filter(|vip| needs_attention(vip)).collect();
-    let cluster = snapshot.cluster.as_ref().map_or_else(|| "rendezvip".to_owned(), ToString::to_string);
+    let problems: Vec<&VipStatus> =
+        snapshot.vips.iter().filter(|vip| needs_attention(vip)).collect();
+    let cluster =
+        snapshot.cluster.as_ref().map_or_else(|| "rendezvip".to_owned(), ToString::to_string);
     let mut page = Markdown::new("# {}: {}\n\n", &[&cluster, &verdict(snapshot, problems.len())]);
     page.add(
         "{}{}. Nodes that crash or lose their quorum cannot update this page: `rendezvip status` on a node, or an alert, \
@@ -52,7 +56,10 @@ pub(super) fn render(snapshot: &Snapshot, changed: WallTime, web: Option<&str>) 
         page.add("\n## Conditions\n\n| condition | status | reason | message |\n| --- | --- | --- | --- |\n", &[]);
         for Condition { kind, status, reason, message, .. } in with_vips(snapshot, &snapshot.vips) {
             let message = Markdown::sentence(&message);
-            page.add("| {} | {} | {} | {} |\n", &[&format!("{kind:?}"), &status, &reason, &message]);
+            page.add(
+                "| {} | {} | {} | {} |\n",
+                &[&format!("{kind:?}"), &status, &reason, &message],
+            );
         }
     }
     let mut omitted = 0;
@@ -83,30 +90,47 @@ fn verdict(snapshot: &Snapshot, problems: usize) -> String {
         0 if total == 0 => "no VIPs are declared".to_owned(),
         0 if total == 1 => "the VIP is held".to_owned(),
         0 => format!("all {total} VIPs are held"),
-        n => format!("{n} of {} {} attention", count(total, "VIP"), if n == 1 { "needs" } else { "need" }),
+        n => format!(
+            "{n} of {} {} attention",
+            count(total, "VIP"),
+            if n == 1 { "needs" } else { "need" }
+        ),
     };
     let down = snapshot.members.iter().filter(|it| it.state != MemberState::Alive);
     let down: Vec<&NodeName> = down.map(|it| &it.node).collect();
-    let other = match (problem(snapshot, ConditionType::Stalled), problem(snapshot, ConditionType::Ready)) {
+    let other = match (
+        problem(snapshot, ConditionType::Stalled),
+        problem(snapshot, ConditionType::Ready),
+    ) {
         (Some(stalled), _) => format!("the cluster is stalled ({})", stalled.reason),
         (None, Some(ready)) => format!("the cluster is not ready ({})", ready.reason),
         (None, None) if down.is_empty() => return vips,
-        (None, None) => format!("{} {} down", some(&down, 3), if down.len() == 1 { "is" } else { "are" }),
+        (None, None) => {
+            format!("{} {} down", some(&down, 3), if down.len() == 1 { "is" } else { "are" })
+        }
     };
     format!("{vips}, {} {other}", if problems == 0 { "but" } else { "and" })
 }
 
-/// A revision that leads to its commit. Without an address, Gitea and GitLab link a bare hash themselves.
+/// A revision that leads to its commit. Without an address, Gitea and GitLab link a bare hash
+/// themselves.
 fn linked(revision: &Revision, web: Option<&str>) -> Markdown {
-    let Revision::Git { branch, commit } = revision else { return Markdown::code(revision.short()) };
+    let Revision::Git { branch, commit } = revision else {
+        return Markdown::code(revision.short());
+    };
     let hash = &commit.to_string()[..12];
     let link = web.map(|web| Markdown::link(hash, &format!("{web}/commit/{commit}")));
-    Markdown::new("{} ({})", &[&link.unwrap_or_else(|| Markdown::new("{}", &[&hash])), &Markdown::code(branch)])
+    Markdown::new(
+        "{} ({})",
+        &[&link.unwrap_or_else(|| Markdown::new("{}", &[&hash])), &Markdown::code(branch)],
+    )
 }
 
 /// Adds the table that compares the desired state with the actual one, and the cluster's problems.
 fn add_revisions(page: &mut Markdown, snapshot: &Snapshot, web: Option<&str>) {
-    let cell = |revision: Option<&Revision>| revision.map_or_else(|| Markdown::new("none", &[]), |it| linked(it, web));
+    let cell = |revision: Option<&Revision>| {
+        revision.map_or_else(|| Markdown::new("none", &[]), |it| linked(it, web))
+    };
     let newest = snapshot.attempted.as_ref().or(snapshot.revision.as_ref());
     let served = snapshot.vips.iter().filter(|vip| vip.actual.is_some()).count();
     let alive = snapshot.members.iter().filter(|it| it.state == MemberState::Alive).count();
@@ -120,7 +144,10 @@ fn add_revisions(page: &mut Markdown, snapshot: &Snapshot, web: Option<&str>) {
     if let Some(tie) = snapshot.tie() {
         page.add("\nTie-breaker: {}.\n", &[&Markdown::sentence(&tie.sentence)]);
     }
-    for condition in [ConditionType::Stalled, ConditionType::Ready].iter().filter_map(|kind| problem(snapshot, *kind)) {
+    for condition in [ConditionType::Stalled, ConditionType::Ready]
+        .iter()
+        .filter_map(|kind| problem(snapshot, *kind))
+    {
         page.add("\n**{}**: {}\n", &[&condition.reason, &Markdown::sentence(&condition.message)]);
     }
 }
@@ -131,8 +158,8 @@ fn state(member: &MemberStatus) -> String {
     format!("{}{drained}{}", member.state, if member.cordoned { ", cordoned" } else { "" })
 }
 
-/// A Mermaid diagram of pools and their owners, or for a large cluster of the VIPs of each node. It contains only names, which
-/// have no sign of Mermaid's syntax.
+/// A Mermaid diagram of pools and their owners, or for a large cluster of the VIPs of each node. It
+/// contains only names, which have no sign of Mermaid's syntax.
 fn add_picture(page: &mut Markdown, snapshot: &Snapshot) {
     let mut lines: BTreeMap<(&PoolName, Option<&NodeName>), usize> = BTreeMap::new();
     for vip in snapshot.vips.iter() {
@@ -151,12 +178,18 @@ fn add_picture(page: &mut Markdown, snapshot: &Snapshot) {
             MemberState::Alive | MemberState::Left => "idle",
             MemberState::Suspect | MemberState::Dead => "down",
         };
-        page.add("  n{}[\"{}: {}\"]:::{}\n", &[&at, &Markdown::diagram_label(&member.node), &state(member), &class]);
+        page.add(
+            "  n{}[\"{}: {}\"]:::{}\n",
+            &[&at, &Markdown::diagram_label(&member.node), &state(member), &class],
+        );
     }
     let pools: Vec<&PoolName> = by_pool(&snapshot.vips).map(|(pool, _)| pool).collect();
     for ((pool, owner), vips) in lines {
         let from = pools.iter().position(|it| *it == pool).unwrap_or_default();
-        page.add("  p{}([\"pool {}\"]) -- \"{}\" --> ", &[&from, &Markdown::diagram_label(pool), &count(vips, "VIP")]);
+        page.add(
+            "  p{}([\"pool {}\"]) -- \"{}\" --> ",
+            &[&from, &Markdown::diagram_label(pool), &count(vips, "VIP")],
+        );
         match snapshot.members.iter().position(|member| Some(&member.node) == owner) {
             Some(to) => page.add("n{}\n", &[&to]),
             None => page.add("unserved[\"not served\"]:::down\n", &[]),
@@ -181,7 +214,9 @@ fn add_pie(page: &mut Markdown, snapshot: &Snapshot) {
         ("not served".to_owned(), snapshot.vips.len() - sum(&nodes)),
     ];
     page.add("\n```mermaid\npie showData title VIPs per node\n", &[]);
-    for (name, vips) in first.iter().map(|(node, vips)| (node.to_string(), *vips)).chain(rest).filter(|it| it.1 > 0) {
+    for (name, vips) in
+        first.iter().map(|(node, vips)| (node.to_string(), *vips)).chain(rest).filter(|it| it.1 > 0)
+    {
         page.add("  \"{}\" : {}\n", &[&Markdown::diagram_label(name), &vips]);
     }
     page.add("```\n", &[]);
@@ -196,7 +231,10 @@ fn add_problems(page: &mut Markdown, problems: &[&VipStatus]) {
     if problems.is_empty() {
         return;
     }
-    page.add("\n## Needs attention\n\n| VIP | pool | state | reason |\n| --- | --- | --- | --- |\n", &[]);
+    page.add(
+        "\n## Needs attention\n\n| VIP | pool | state | reason |\n| --- | --- | --- | --- |\n",
+        &[],
+    );
     for vip in problems.iter().take(MAX_LISTED) {
         let reason = Markdown::sentence(&explain(vip).1);
         page.add("| {} | {} | {} | {} |\n", &[&named(vip), &vip.pool, &vip.state, &reason]);
@@ -214,7 +252,8 @@ fn add_nodes(page: &mut Markdown, snapshot: &Snapshot, web: Option<&str>) {
         let revision = member.revision.as_ref().map(|it| linked(it, web)).unwrap_or_default();
         let version = member.version.as_deref().unwrap_or_default();
         let vips = holdings.get(&member.node).copied().unwrap_or_default();
-        let note = member.note.as_ref().map(|note| Markdown::sentence(&note.message)).unwrap_or_default();
+        let note =
+            member.note.as_ref().map(|note| Markdown::sentence(&note.message)).unwrap_or_default();
         page.add(
             "| {} | {} | {} | {} | {} | {} |\n",
             &[&member.node, &state(member), &vips, &version, &revision, &note],
@@ -230,7 +269,8 @@ fn add_pool(page: &mut Markdown, snapshot: &Snapshot, pool: &PoolName, vips: &[V
     if let Some(shares) = snapshot.shares.get(pool) {
         page.add("Its clients are served by {}.\n\n", &[shares]);
     }
-    let name = |node: &Option<NodeName>| node.as_ref().map_or_else(|| "–".to_owned(), ToString::to_string);
+    let name =
+        |node: &Option<NodeName>| node.as_ref().map_or_else(|| "–".to_owned(), ToString::to_string);
     if vips.len() > MAX_LISTED {
         page.add("{} VIPs. `pools/{}.yaml` lists all of them.\n\n", &[&vips.len(), pool]);
         page.add("| node | actual | desired |\n| --- | ---: | ---: |\n", &[]);
@@ -246,7 +286,10 @@ fn add_pool(page: &mut Markdown, snapshot: &Snapshot, pool: &PoolName, vips: &[V
     }
     page.add("| VIP | desired | actual | since |\n| --- | --- | --- | --- |\n", &[]);
     for vip in vips {
-        page.add("| {} | {} | {} | {} |\n", &[&named(vip), &name(&vip.desired), &name(&vip.actual), &vip.since]);
+        page.add(
+            "| {} | {} | {} | {} |\n",
+            &[&named(vip), &name(&vip.desired), &name(&vip.actual), &vip.since],
+        );
     }
 }
 

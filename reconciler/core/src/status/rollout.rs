@@ -1,8 +1,9 @@
-//! Reads and writes `status/rollout.yaml`. The file names the commit that waits for other clusters. It also tells the clusters that
-//! follow this one for how long the running commit has had no incident.
+//! Reads and writes `status/rollout.yaml`. The file names the commit that waits for other clusters.
+//! It also tells the clusters that follow this one for how long the running commit has had no
+//! incident.
 //!
-//! A cluster tells its followers that a soak time is over, by its own clock. So a cluster that is switched off proves nothing, and no
-//! clocks of two sites are compared.
+//! A cluster tells its followers that a soak time is over, by its own clock. So a cluster that is
+//! switched off proves nothing, and no clocks of two sites are compared.
 
 use std::time::Duration;
 
@@ -81,7 +82,8 @@ pub struct Soak {
 pub struct Proven {
     /// The revision that the cluster runs.
     pub revision: Revision,
-    /// The soak of the revision. `calm_seconds` is the longest of the awaited times that is over, so that the file rarely changes.
+    /// The soak of the revision. `calm_seconds` is the longest of the awaited times that is over,
+    /// so that the file rarely changes.
     #[serde(flatten)]
     pub soak: Soak,
 }
@@ -112,13 +114,18 @@ pub fn proven(text: &str) -> Option<Proven> {
 
 /// The soak time in seconds for which the cluster with this file waits for `cluster`.
 pub fn asks(text: &str, cluster: &ClusterName) -> Option<u64> {
-    parse(text).filter(|rollout| rollout.after.contains(cluster)).map(|rollout| rollout.soak_seconds)
+    parse(text)
+        .filter(|rollout| rollout.after.contains(cluster))
+        .map(|rollout| rollout.soak_seconds)
 }
 
 /// The new file. `asked` has the soak times in seconds for which others wait for this cluster.
 pub fn render(snapshot: &Snapshot, asked: &[u64], previous: &Files) -> Option<String> {
     let cluster = snapshot.cluster.as_ref()?;
-    let body = Body { rollout: snapshot.rollout.clone(), runs: report_to_followers(snapshot, asked, previous) };
+    let body = Body {
+        rollout: snapshot.rollout.clone(),
+        runs: report_to_followers(snapshot, asked, previous),
+    };
     if body == Body::default() {
         return None;
     }
@@ -131,7 +138,8 @@ fn report_to_followers(snapshot: &Snapshot, asked: &[u64], previous: &Files) -> 
     let revision = snapshot.revision.clone()?;
     let soak = snapshot.soak.as_ref()?;
     let since = soak.since.whole_second();
-    let mut calm_seconds = asked.iter().copied().filter(|asked| *asked <= soak.calm_seconds).max().unwrap_or_default();
+    let mut calm_seconds =
+        asked.iter().copied().filter(|asked| *asked <= soak.calm_seconds).max().unwrap_or_default();
     // A confirmed time stays confirmed, whatever happens later.
     if let Some(before) = previous.get(FILE).and_then(|text| proven(text))
         && before.soak.since == since
@@ -147,14 +155,16 @@ fn report_to_followers(snapshot: &Snapshot, asked: &[u64], previous: &Files) -> 
 }
 
 impl Rollout {
-    /// The reason why the newest revision waits, as the rest of a sentence that begins with it or with the cluster: `waits for staging: 12 of 30
-    /// min without an incident`. Without `now` the text stays the same as time passes.
+    /// The reason why the newest revision waits, as the rest of a sentence that begins with it or
+    /// with the cluster: `waits for staging: 12 of 30 min without an incident`. Without `now` the
+    /// text stays the same as time passes.
     pub fn sentence(&self, now: Option<WallTime>) -> Option<String> {
         let waiting = self.waiting.as_ref()?;
         if let Some(held) = &waiting.held {
             return Some(format!("is held {held}"));
         }
-        let clusters: Vec<String> = waiting.clusters.iter().map(|awaited| self.awaited(awaited, now)).collect();
+        let clusters: Vec<String> =
+            waiting.clusters.iter().map(|awaited| self.awaited(awaited, now)).collect();
         Some(format!("waits for {}", clusters.join("; and for ")))
     }
 
@@ -164,7 +174,9 @@ impl Rollout {
         if let Some(problem) = problem {
             return format!("{cluster}: {problem}");
         }
-        let Some(since) = since else { return format!("{cluster}: {} without an incident", in_words(soak)) };
+        let Some(since) = since else {
+            return format!("{cluster}: {} without an incident", in_words(soak));
+        };
         let Some(now) = now else {
             return format!("{cluster}: {} without an incident from {since} on", in_words(soak));
         };
@@ -204,7 +216,10 @@ mod tests {
         assert_eq!(after(1_810), "waits for staging: 30 of 30 min without an incident");
         assert!(after(9_000).ends_with("are its nodes on?"));
         let lasting = waiting(Some(0), None).sentence(None).unwrap();
-        assert_eq!(lasting, "waits for staging: 30 min without an incident from 2026-05-04T12:00:00Z on");
+        assert_eq!(
+            lasting,
+            "waits for staging: 30 min without an incident from 2026-05-04T12:00:00Z on"
+        );
         let problem = waiting(Some(0), Some("edge-a died")).sentence(Some(at(5))).unwrap();
         assert_eq!(problem, "waits for staging: edge-a died");
     }
@@ -230,7 +245,12 @@ mod tests {
 
     #[test]
     fn followers_find_each_other_by_their_files() {
-        let text = render(&Snapshot { rollout: Some(waiting(None, None)), ..snapshot() }, &[], &Files::new()).unwrap();
+        let text = render(
+            &Snapshot { rollout: Some(waiting(None, None)), ..snapshot() },
+            &[],
+            &Files::new(),
+        )
+        .unwrap();
         assert_eq!(asks(&text, &cluster("staging")), Some(1_800));
         assert_eq!((asks(&text, &cluster("paris")), proven(&text)), (None, None));
         assert_eq!(parse(&text), Some(waiting(None, None)));

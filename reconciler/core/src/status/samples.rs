@@ -79,7 +79,13 @@ pub fn snapshot() -> Snapshot {
         conditions: vec![
             Condition::new(ConditionType::Ready, Truth::True, "Running", runs.clone(), at),
             Condition::new(ConditionType::Reconciling, Truth::False, "UpToDate", runs, at),
-            Condition::new(ConditionType::Stalled, Truth::False, "NotStalled", "nothing is refused", at),
+            Condition::new(
+                ConditionType::Stalled,
+                Truth::False,
+                "NotStalled",
+                "nothing is refused",
+                at,
+            ),
         ],
         rollout: None,
         soak: None,

@@ -1,7 +1,9 @@
-//! Elects the scribe, which is the one node that writes the status branch, and decides when it commits.
+//! Elects the scribe, which is the one node that writes the status branch, and decides when it
+//! commits.
 //!
-//! A change is written once it has settled for a second, or after five seconds. The [`rate_limit`] counts the commits on the
-//! branch itself, so it holds for the whole cluster, also when the scribe changes or a partition creates a second one.
+//! A change is written once it has settled for a second, or after five seconds. The [`rate_limit`]
+//! counts the commits on the branch itself, so it holds for the whole cluster, also when the scribe
+//! changes or a partition creates a second one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,11 +24,13 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// Maximum delay of a change that does not settle.
 const MAX_DELAY: Duration = Duration::from_secs(5);
 
-/// Interval at which the scribe compares the branch with the status: an operator or a second scribe may have changed it.
+/// Interval at which the scribe compares the branch with the status: an operator or a second scribe
+/// may have changed it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The interval between checks once [`CHECKS_UNTIL_IDLE`] in a row have found no difference. Each check is a login at the git server.
-/// Checks also confirm soak times, for which other clusters wait two minutes before they report a problem.
+/// The interval between checks once [`CHECKS_UNTIL_IDLE`] in a row have found no difference. Each
+/// check is a login at the git server. Checks also confirm soak times, for which other clusters
+/// wait two minutes before they report a problem.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(90);
 const CHECKS_UNTIL_IDLE: u32 = 20;
 
@@ -39,8 +43,9 @@ const BURST: u64 = 4;
 /// One more commit is allowed after each interval of this length.
 const REFILL_MS: u64 = 15_000;
 
-/// The scribe of the cluster: the first of `candidates`, the live nodes that can push, in rendezvous order. `None` without an
-/// established view, because the other side of a partition may have its own scribe.
+/// The scribe of the cluster: the first of `candidates`, the live nodes that can push, in
+/// rendezvous order. `None` without an established view, because the other side of a partition may
+/// have its own scribe.
 pub fn elect<'a>(
     cluster: &ClusterName,
     established: bool,
@@ -49,16 +54,23 @@ pub fn elect<'a>(
     if !established {
         return None;
     }
-    candidates.into_iter().min_by_key(|node| (Digest::of(format!("{node}#status of {cluster}").as_bytes()), *node))
+    candidates
+        .into_iter()
+        .min_by_key(|node| (Digest::of(format!("{node}#status of {cluster}").as_bytes()), *node))
 }
 
-/// Whether the cluster may commit at `now`, given the times of earlier commits. The error is the time to wait.
+/// Whether the cluster may commit at `now`, given the times of earlier commits. The error is the
+/// time to wait.
 ///
-/// A token bucket with 4 tokens and one more each 15 s. It counts in whole seconds, as git does. Times in the future, from a
-/// host whose clock is ahead, count as now.
-pub fn rate_limit(commits: impl IntoIterator<Item = WallTime>, now: WallTime) -> Result<(), Duration> {
+/// A token bucket with 4 tokens and one more each 15 s. It counts in whole seconds, as git does.
+/// Times in the future, from a host whose clock is ahead, count as now.
+pub fn rate_limit(
+    commits: impl IntoIterator<Item = WallTime>,
+    now: WallTime,
+) -> Result<(), Duration> {
     let now = now.whole_second().as_millis();
-    let mut times: Vec<u64> = commits.into_iter().map(|at| at.whole_second().as_millis().min(now)).collect();
+    let mut times: Vec<u64> =
+        commits.into_iter().map(|at| at.whole_second().as_millis().min(now)).collect();
     times.sort_unstable();
     // The content of the bucket, in milliseconds of refill.
     let full = BURST * REFILL_MS;
@@ -175,8 +187,11 @@ impl Scribe {
         match written {
             Written::Committed | Written::Unchanged => {
                 self.failures = 0;
-                self.checks_since_commit =
-                    if written == Written::Committed { 0 } else { self.checks_since_commit.saturating_add(1) };
+                self.checks_since_commit = if written == Written::Committed {
+                    0
+                } else {
+                    self.checks_since_commit.saturating_add(1)
+                };
                 let is_idle = self.checks_since_commit >= CHECKS_UNTIL_IDLE;
                 self.next_check = now + if is_idle { IDLE_CHECK_INTERVAL } else { CHECK_INTERVAL };
             }
@@ -198,7 +213,8 @@ impl Scribe {
     }
 }
 
-/// A digest of the content of the files, which does not include times, the writer and the number of its view.
+/// A digest of the content of the files, which does not include times, the writer and the number of
+/// its view.
 fn content_digest(snapshot: &Snapshot, vips: Digest) -> Digest {
     let members: Vec<_> = snapshot
         .members
@@ -212,7 +228,12 @@ fn content_digest(snapshot: &Snapshot, vips: Digest) -> Digest {
                 &member.attempted,
                 member.digest,
                 (&member.note, &member.more_notes, &member.failing_checks),
-                (&member.subnets, &member.allowed_prefixes, &member.defined_checks, &member.refused_vips),
+                (
+                    &member.subnets,
+                    &member.allowed_prefixes,
+                    &member.defined_checks,
+                    &member.refused_vips,
+                ),
                 (
                     &member.spare_for,
                     &member.kept_pools,
@@ -223,25 +244,44 @@ fn content_digest(snapshot: &Snapshot, vips: Digest) -> Digest {
             )
         })
         .collect();
-    let pools: Vec<_> =
-        snapshot.pools.iter().map(|(pool, about)| (pool, &about.description, &about.annotations)).collect();
+    let pools: Vec<_> = snapshot
+        .pools
+        .iter()
+        .map(|(pool, about)| (pool, &about.description, &about.annotations))
+        .collect();
     let conditions: BTreeSet<_> = snapshot
         .conditions
         .iter()
         .map(|condition| (condition.kind, condition.status, &condition.reason, &condition.message))
         .collect();
-    let whole = (&snapshot.cluster, &snapshot.revision, &snapshot.attempted, snapshot.digest, &snapshot.settled_voters);
+    let whole = (
+        &snapshot.cluster,
+        &snapshot.revision,
+        &snapshot.attempted,
+        snapshot.digest,
+        &snapshot.settled_voters,
+    );
     // postcard needs every field, but a rollout skips its empty ones when it is serialized.
     let rollout = snapshot.rollout.as_ref().map(|rollout| format!("{rollout:?}"));
     let whole = (whole, rollout);
-    Digest::of(&postcard::to_allocvec(&(whole, members, vips, pools, conditions)).expect("a snapshot serializes"))
+    Digest::of(
+        &postcard::to_allocvec(&(whole, members, vips, pools, conditions))
+            .expect("a snapshot serializes"),
+    )
 }
 
 fn digest_of_vips(vips: &[VipStatus]) -> Digest {
     let vips: Vec<_> = vips
         .iter()
         .map(|status| {
-            (status.vip, &status.pool, &status.desired, &status.actual, status.state, (&status.note, &status.names))
+            (
+                status.vip,
+                &status.pool,
+                &status.desired,
+                &status.actual,
+                status.state,
+                (&status.note, &status.names),
+            )
         })
         .collect();
     Digest::of(&postcard::to_allocvec(&vips).expect("a snapshot serializes"))
@@ -313,7 +353,11 @@ mod tests {
             scribe.next_deadline() - at(1000)
         };
         assert_ne!(wait(1), wait(2));
-        assert!(wait(1) >= Duration::from_millis(500) && wait(1) <= Duration::from_secs(3), "{:?}", wait(1));
+        assert!(
+            wait(1) >= Duration::from_millis(500) && wait(1) <= Duration::from_secs(3),
+            "{:?}",
+            wait(1)
+        );
         let mut scribe = Scribe::new(3);
         scribe.observe(at(0), &snapshot(), true);
         assert!(scribe.poll(at(1000)));
@@ -331,7 +375,8 @@ mod tests {
                 commits.push(wall(second));
             }
         }
-        let times: Vec<u64> = commits.iter().map(|c| (c.as_millis() - wall(0).as_millis()) / 1000).collect();
+        let times: Vec<u64> =
+            commits.iter().map(|c| (c.as_millis() - wall(0).as_millis()) / 1000).collect();
         assert_eq!(times[..7], [0, 1, 2, 3, 15, 30, 45]);
         for start in 0..180 {
             assert!(times.iter().filter(|t| (start..=start + 60).contains(*t)).count() <= 8);
@@ -347,7 +392,8 @@ mod tests {
 
     #[test]
     fn one_node_is_elected_in_an_established_view() {
-        let nodes: Vec<NodeName> = ["edge-a", "edge-b", "edge-c"].iter().map(|n| NodeName::new(n).unwrap()).collect();
+        let nodes: Vec<NodeName> =
+            ["edge-a", "edge-b", "edge-c"].iter().map(|n| NodeName::new(n).unwrap()).collect();
         let cluster = ClusterName::new("lab").unwrap();
         let first = elect(&cluster, true, &nodes).unwrap().clone();
         assert_eq!(elect(&cluster, false, &nodes), None);

@@ -1,5 +1,5 @@
-//! Defines the status of the cluster as one node sees it. The JSON of a [`Snapshot`] is the output of `rendezvip status --format json`, so
-//! the field names are an interface.
+//! Defines the status of the cluster as one node sees it. The JSON of a [`Snapshot`] is the output
+//! of `rendezvip status --format json`, so the field names are an interface.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,7 +44,8 @@ pub struct Snapshot {
     /// The latest voters, if all members agree on them.
     #[serde(default, rename = "settledVoters", skip_serializing_if = "Option::is_none")]
     pub settled_voters: Option<Voters>,
-    /// Whether the reporting node's heartbeats use multicast. `None` if the cluster is too small for it, and on the status branch.
+    /// Whether the reporting node's heartbeats use multicast. `None` if the cluster is too small
+    /// for it, and on the status branch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub multicast: Option<bool>,
     /// All declared nodes, and undeclared ones that are still in the view, ordered by name.
@@ -62,7 +63,8 @@ pub struct Snapshot {
     /// The clusters that the newest revision follows, and what it waits for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollout: Option<Rollout>,
-    /// How the running revision fares. Only the status branch has it, for clusters that follow this one.
+    /// How the running revision fares. Only the status branch has it, for clusters that follow this
+    /// one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub soak: Option<Soak>,
 }
@@ -80,7 +82,8 @@ pub struct ViewStatus {
     pub members: Vec<String>,
     /// Declared nodes that are not in the view.
     pub missing: Vec<NodeName>,
-    /// The feature level of the cluster: the lowest one of its running nodes. Version 0.1.0 reports none.
+    /// The feature level of the cluster: the lowest one of its running nodes. Version 0.1.0 reports
+    /// none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<Level>,
     /// Running nodes with a lower level than another one.
@@ -145,16 +148,19 @@ pub struct MemberStatus {
     /// Checks that fail on the node.
     #[serde(default, rename = "failingChecks", skip_serializing_if = "BTreeSet::is_empty")]
     pub failing_checks: BTreeSet<CheckName>,
-    /// The subnets of the node's interfaces that can carry VIPs. Empty while the node takes no VIPs.
+    /// The subnets of the node's interfaces that can carry VIPs. Empty while the node takes no
+    /// VIPs.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub subnets: BTreeMap<InterfaceName, BTreeSet<IpNet>>,
     /// `allow.prefixes` of the node configuration, if it has any.
     #[serde(default, rename = "allowedPrefixes", skip_serializing_if = "Option::is_none")]
     pub allowed_prefixes: Option<BTreeSet<IpNet>>,
-    /// The checks that the node configuration defines. `None` for earlier builds, and if they are too many for a heartbeat.
+    /// The checks that the node configuration defines. `None` for earlier builds, and if they are
+    /// too many for a heartbeat.
     #[serde(default, rename = "definedChecks", skip_serializing_if = "Option::is_none")]
     pub defined_checks: Option<BTreeSet<CheckName>>,
-    /// Pools with `failback: manual` or `suspend` that the node takes only if no other node can. Other pools return by themselves.
+    /// Pools with `failback: manual` or `suspend` that the node takes only if no other node can.
+    /// Other pools return by themselves.
     #[serde(default, rename = "spareFor", skip_serializing_if = "BTreeSet::is_empty")]
     pub spare_for: BTreeSet<PoolName>,
     /// Pools that the node takes although a check fails, because their checks fail everywhere.
@@ -172,7 +178,8 @@ pub struct MemberStatus {
     /// Open TCP connections to VIPs on the node, if it reported them lately.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connections: Option<usize>,
-    /// The time after which peers take over if the node falls silent. The status branch has only long times.
+    /// The time after which peers take over if the node falls silent. The status branch has only
+    /// long times.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover: Option<FailoverTime>,
     /// Whether the node can take over from the other node of a pair with `tieBreaker: git`.
@@ -193,7 +200,8 @@ impl MemberStatus {
 
     /// Adds notes.
     pub fn add_notes(&mut self, notes: impl IntoIterator<Item = Note>) {
-        let mut all: Vec<Note> = self.note.take().into_iter().chain(self.more_notes.drain(..)).chain(notes).collect();
+        let mut all: Vec<Note> =
+            self.note.take().into_iter().chain(self.more_notes.drain(..)).chain(notes).collect();
         all.sort();
         let mut all = all.into_iter();
         self.note = all.next();
@@ -262,10 +270,13 @@ pub struct VipStatus {
 }
 
 impl Snapshot {
-    /// Whether the cluster runs this desired state. A node of level 1 may have reported its incomplete digest.
+    /// Whether the cluster runs this desired state. A node of level 1 may have reported its
+    /// incomplete digest.
     pub fn runs(&self, desired: &Desired) -> bool {
-        let has_first_level = || self.members.iter().any(|member| member.level() == Some(Level::FIRST));
-        self.digest == Some(desired.digest) || (self.digest == Some(desired.first_digest()) && has_first_level())
+        let has_first_level =
+            || self.members.iter().any(|member| member.level() == Some(Level::FIRST));
+        self.digest == Some(desired.digest)
+            || (self.digest == Some(desired.first_digest()) && has_first_level())
     }
 
     /// The output of `rendezvip status --format json`.
@@ -278,7 +289,8 @@ impl Snapshot {
 
     /// Whether no node runs any more, by the last report of one that stopped.
     pub fn is_stopped(&self) -> bool {
-        let is_down = |member: &MemberStatus| matches!(member.state, MemberState::Left | MemberState::Dead);
+        let is_down =
+            |member: &MemberStatus| matches!(member.state, MemberState::Left | MemberState::Dead);
         let has_left = |member: &MemberStatus| member.state == MemberState::Left;
         self.members.iter().all(is_down) && self.members.iter().any(has_left)
     }

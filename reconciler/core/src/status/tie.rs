@@ -26,7 +26,9 @@ impl Snapshot {
         if live.is_empty() {
             return None;
         }
-        let state = |member: &MemberStatus| if member.state == MemberState::Left { "stopped" } else { "silent" };
+        let state = |member: &MemberStatus| {
+            if member.state == MemberState::Left { "stopped" } else { "silent" }
+        };
         let winner = live.iter().find_map(|(node, tie)| Some((node, tie.won_with?.to_string())));
         let mut unarmed = Vec::new();
         for (node, tie) in &live {
@@ -38,14 +40,19 @@ impl Snapshot {
             (Some((winner, commit)), Some(away)) => {
                 let since = away.since.whole_second();
                 let commit = &commit[..12];
-                format!("{winner} has served alone since {since} (commit {commit}); {} is {}", away.node, state(away))
+                format!(
+                    "{winner} has served alone since {since} (commit {commit}); {} is {}",
+                    away.node,
+                    state(away)
+                )
             }
             _ if !unarmed.is_empty() => unarmed.join("; "),
             (_, Some(away)) => format!("{} is {}", away.node, state(away)),
             (Some((winner, _)), None) => format!("{winner} holds the ticket"),
             (None, None) if live.len() < 2 => "only one node has loaded `tieBreaker`".to_owned(),
             (None, None) => {
-                let push = live.iter().filter_map(|(_, tie)| tie.push_millis).max().unwrap_or_default();
+                let push =
+                    live.iter().filter_map(|(_, tie)| tie.push_millis).max().unwrap_or_default();
                 let sentence = format!("either node can take over, a push takes {push} ms");
                 return Some(TieSummary { is_armed: true, sentence });
             }

@@ -1,5 +1,5 @@
-//! Reads and writes `status/cluster.yaml`, which records the latest voters. A node reads it at its start, in case it has missed a change
-//! or lost its disk.
+//! Reads and writes `status/cluster.yaml`, which records the latest voters. A node reads it at its
+//! start, in case it has missed a change or lost its disk.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,7 +35,8 @@ impl Voters {
     }
 }
 
-/// The voters that a file names for this cluster. A file of another cluster, such as one in a copied repository, names none.
+/// The voters that a file names for this cluster. A file of another cluster, such as one in a
+/// copied repository, names none.
 pub fn parse(text: &str, cluster: &ClusterName) -> Option<Configuration> {
     let document: Document<Voters> = serde_yaml::from_str(text).ok()?;
     let is_ours = document.api_version == API_VERSION && document.metadata.name == cluster.as_str();
@@ -47,8 +48,13 @@ pub fn parse(text: &str, cluster: &ClusterName) -> Option<Configuration> {
     Some(configuration)
 }
 
-/// The new file. Later voters in the previous one stay: a part of the cluster that does not know them may write the status, too.
-pub(super) fn render(cluster: &ClusterName, voters: Option<&Voters>, previous: &Files) -> Option<String> {
+/// The new file. Later voters in the previous one stay: a part of the cluster that does not know
+/// them may write the status, too.
+pub(super) fn render(
+    cluster: &ClusterName,
+    voters: Option<&Voters>,
+    previous: &Files,
+) -> Option<String> {
     if let Some(text) = previous.get(FILE)
         && let Some(recorded) = parse(text, cluster)
         && voters.is_none_or(|voters| recorded.number > voters.configuration)
@@ -63,7 +69,10 @@ mod tests {
     use super::*;
 
     fn voters(configuration: u64, names: &[&str]) -> Voters {
-        Voters { configuration, voters: names.iter().map(|name| NodeName::new(name).unwrap()).collect() }
+        Voters {
+            configuration,
+            voters: names.iter().map(|name| NodeName::new(name).unwrap()).collect(),
+        }
     }
 
     #[test]
@@ -79,20 +88,34 @@ mod tests {
             "apiVersion: rendezvip/v1\nkind: ClusterStatus\nmetadata:\n  name: edge\nstatus:\n  configuration: 4\n  voters:\n  \
              - a\n  - b\n"
         );
-        assert_eq!(parse(&first, &edge).and_then(|it| Voters::of(&it)), Some(voters(4, &["a", "b"])));
+        assert_eq!(
+            parse(&first, &edge).and_then(|it| Voters::of(&it)),
+            Some(voters(4, &["a", "b"]))
+        );
         assert_eq!(write(&edge, None, Some(&first)).as_ref(), Some(&first));
-        assert_eq!(write(&edge, Some(&voters(2, &["a"])), Some(&first)).as_ref(), Some(&first), "an earlier part");
+        assert_eq!(
+            write(&edge, Some(&voters(2, &["a"])), Some(&first)).as_ref(),
+            Some(&first),
+            "an earlier part"
+        );
         let later = write(&edge, Some(&voters(6, &["a"])), Some(&first)).unwrap();
         assert_eq!(parse(&later, &edge).unwrap().number, 6);
         assert_eq!(parse(&later, &core), None, "copied from another cluster");
-        assert_eq!(parse(&write(&core, Some(&voters(2, &["a"])), Some(&later)).unwrap(), &core).unwrap().number, 2);
+        assert_eq!(
+            parse(&write(&core, Some(&voters(2, &["a"])), Some(&later)).unwrap(), &core)
+                .unwrap()
+                .number,
+            2
+        );
     }
 
     #[test]
     fn nonsense_names_no_voters() {
         let edge = ClusterName::new("edge").unwrap();
         let text = |status: &str| {
-            format!("apiVersion: rendezvip/v1\nkind: ClusterStatus\nmetadata: {{name: edge}}\nstatus: {status}\n")
+            format!(
+                "apiVersion: rendezvip/v1\nkind: ClusterStatus\nmetadata: {{name: edge}}\nstatus: {status}\n"
+            )
         };
         assert!(parse(&text("{configuration: 2, voters: [a]}"), &edge).is_some());
         for status in [

@@ -1,4 +1,5 @@
-//! Defines wall-clock times and their RFC 3339 text. Wall clocks jump, so decisions use the monotonic time of `crate::time` instead.
+//! Defines wall-clock times and their RFC 3339 text. Wall clocks jump, so decisions use the
+//! monotonic time of `crate::time` instead.
 
 use std::fmt;
 use std::str::FromStr;
@@ -19,7 +20,8 @@ impl WallTime {
         crate::duration::compact(self.as_millis().saturating_sub(earlier.as_millis()) / 1000)
     }
 
-    /// The time this number of milliseconds after 1970-01-01T00:00:00Z, at most the end of the year 9999.
+    /// The time this number of milliseconds after 1970-01-01T00:00:00Z, at most the end of the
+    /// year 9999.
     pub const fn from_millis(millis: u64) -> Self {
         Self(if millis > LAST { LAST } else { millis })
     }

@@ -1,12 +1,15 @@
 //! Parses and writes ARP packets for IPv4 on Ethernet (RFC 826).
 //!
-//! `pnet_packet` knows where each field is. It accepts any value in any field, so the checks of RFC 826, "Packet Reception",
-//! are here. Bytes after the packet are the padding of short frames (IEEE 802.3) and are ignored.
+//! `pnet_packet` knows where each field is. It accepts any value in any field, so the checks of RFC
+//! 826, "Packet Reception", are here. Bytes after the packet are the padding of short frames (IEEE
+//! 802.3) and are ignored.
 
 use std::fmt;
 use std::net::Ipv4Addr;
 
-use pnet_packet::arp::{Arp, ArpHardwareTypes, ArpOperation, ArpOperations, ArpPacket, MutableArpPacket};
+use pnet_packet::arp::{
+    Arp, ArpHardwareTypes, ArpOperation, ArpOperations, ArpPacket, MutableArpPacket,
+};
 use pnet_packet::ethernet::EtherTypes;
 
 use super::ethernet::MacAddr;
@@ -30,7 +33,8 @@ pub enum DropReason {
     Protocol(u16),
     /// The address lengths are not six and four (RFC 826, "optionally check").
     Lengths(u8, u8),
-    /// Neither request nor reply. Reverse ARP (RFC 903) and inverse ARP (RFC 2390) do not say who has an IPv4 address.
+    /// Neither request nor reply. Reverse ARP (RFC 903) and inverse ARP (RFC 2390) do not say who
+    /// has an IPv4 address.
     Operation(u16),
 }
 
@@ -68,7 +72,9 @@ impl Repr {
         if packet.get_protocol_type() != EtherTypes::Ipv4 {
             return Err(DropReason::Protocol(packet.get_protocol_type().0));
         }
-        if packet.get_hw_addr_len() != HARDWARE_LENGTH || packet.get_proto_addr_len() != PROTOCOL_LENGTH {
+        if packet.get_hw_addr_len() != HARDWARE_LENGTH
+            || packet.get_proto_addr_len() != PROTOCOL_LENGTH
+        {
             return Err(DropReason::Lengths(packet.get_hw_addr_len(), packet.get_proto_addr_len()));
         }
         Ok(Self {
@@ -111,8 +117,8 @@ impl Repr {
         self.operation == Operation::Request && self.sender_ip.is_unspecified()
     }
 
-    /// An announcement states the sender's own address unasked (RFC 5227, section 1.1: ARP Announcement; RFC 5944,
-    /// section 4.6: Gratuitous ARP).
+    /// An announcement states the sender's own address unasked (RFC 5227, section 1.1: ARP
+    /// Announcement; RFC 5944, section 4.6: Gratuitous ARP).
     pub fn is_gratuitous(&self) -> bool {
         self.sender_ip == self.target_ip && !self.sender_ip.is_unspecified()
     }
@@ -122,12 +128,18 @@ impl fmt::Display for Repr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { sender_mac, sender_ip, target_ip, .. } = self;
         match self.operation {
-            Operation::Request if self.is_probe() => write!(f, "arp who-has {target_ip}, probe from {sender_mac}"),
+            Operation::Request if self.is_probe() => {
+                write!(f, "arp who-has {target_ip}, probe from {sender_mac}")
+            }
             Operation::Request if self.is_gratuitous() => {
                 write!(f, "arp who-has {target_ip} tell {sender_ip}, announced by {sender_mac}")
             }
-            Operation::Request => write!(f, "arp who-has {target_ip} tell {sender_ip} at {sender_mac}"),
-            Operation::Reply if self.is_gratuitous() => write!(f, "arp {sender_ip} is-at {sender_mac}, gratuitous"),
+            Operation::Request => {
+                write!(f, "arp who-has {target_ip} tell {sender_ip} at {sender_mac}")
+            }
+            Operation::Reply if self.is_gratuitous() => {
+                write!(f, "arp {sender_ip} is-at {sender_mac}, gratuitous")
+            }
             Operation::Reply => write!(f, "arp {sender_ip} is-at {sender_mac}, for {target_ip}"),
         }
     }
@@ -178,7 +190,8 @@ mod tests {
         let a = Ipv4Addr::new(10, 0, 0, 1);
         let b = Ipv4Addr::new(10, 0, 0, 2);
         let line = |operation, sender_ip, target_ip| {
-            Repr { operation, sender_mac: mac(1), sender_ip, target_mac: MacAddr::ZERO, target_ip }.to_string()
+            Repr { operation, sender_mac: mac(1), sender_ip, target_mac: MacAddr::ZERO, target_ip }
+                .to_string()
         };
         insta::assert_snapshot!(
             [

@@ -1,4 +1,5 @@
-//! Parses and writes the ICMP echoes (RFC 792, RFC 4443) with which the daemon checks routers. Other echoes do not parse.
+//! Parses and writes the ICMP echoes (RFC 792, RFC 4443) with which the daemon checks routers.
+//! Other echoes do not parse.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -82,7 +83,10 @@ impl Repr {
     /// Reads an IPv4 packet without options.
     pub fn parse_v4(packet: &[u8]) -> Option<Self> {
         let ip = Ipv4Packet::new(packet)?;
-        if ip.get_version() != 4 || ip.get_header_length() != 5 || ip.get_next_level_protocol() != Icmp {
+        if ip.get_version() != 4
+            || ip.get_header_length() != 5
+            || ip.get_next_level_protocol() != Icmp
+        {
             return None;
         }
         Self::parse(Ends::V4(ip.get_source(), ip.get_destination()), packet.get(IPV4..)?)
@@ -115,7 +119,9 @@ impl Repr {
         message[6..].copy_from_slice(CONTENT);
         let sum = match self.ends {
             Ends::V4(..) => checksum(&message, CHECKSUM),
-            Ends::V6(source, destination) => ipv6_checksum(&message, CHECKSUM, &[], &source, &destination, Icmpv6),
+            Ends::V6(source, destination) => {
+                ipv6_checksum(&message, CHECKSUM, &[], &source, &destination, Icmpv6)
+            }
         };
         message[2..4].copy_from_slice(&sum.to_be_bytes());
         message
@@ -163,7 +169,11 @@ impl Repr {
 impl fmt::Display for Repr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (source, destination) = self.ends();
-        write!(f, "icmp {source} > {destination}: echo {}", if self.is_reply { "reply" } else { "request" })
+        write!(
+            f,
+            "icmp {source} > {destination}: echo {}",
+            if self.is_reply { "reply" } else { "request" }
+        )
     }
 }
 
@@ -176,9 +186,14 @@ mod tests {
     #[test]
     fn only_intact_echoes_are_read() {
         for (source, destination) in [("10.0.0.7", "10.0.0.1"), ("fd00::7", "fe80::1")] {
-            let request = Repr::request(source.parse().unwrap(), destination.parse().unwrap()).unwrap();
+            let request =
+                Repr::request(source.parse().unwrap(), destination.parse().unwrap()).unwrap();
             for echo in [request, request.reply()] {
-                let frame = Frame { destination: MacAddr([2; 6]), source: MacAddr([4; 6]), body: Body::Echo(echo) };
+                let frame = Frame {
+                    destination: MacAddr([2; 6]),
+                    source: MacAddr([4; 6]),
+                    body: Body::Echo(echo),
+                };
                 let bytes = frame.to_bytes();
                 assert_eq!(Frame::parse(&bytes), Ok(frame));
                 assert!((0..bytes.len()).all(|length| Frame::parse(&bytes[..length]).is_err()));

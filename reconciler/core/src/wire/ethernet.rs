@@ -1,7 +1,7 @@
 //! Parses and writes Ethernet headers and MAC addresses.
 //!
-//! There are no VLAN tags here. The kernel removes them before a packet socket receives the frame, and the socket's filter refuses
-//! frames of other VLANs.
+//! There are no VLAN tags here. The kernel removes them before a packet socket receives the frame,
+//! and the socket's filter refuses frames of other VLANs.
 
 use std::fmt;
 
@@ -9,7 +9,9 @@ pub use pnet_packet::ethernet::{EtherType, EtherTypes};
 use pnet_packet::ethernet::{Ethernet, EthernetPacket, MutableEthernetPacket};
 
 /// The address of an Ethernet interface.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, serde::Serialize, serde::Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, serde::Serialize, serde::Deserialize,
+)]
 pub struct MacAddr(pub [u8; 6]);
 
 impl MacAddr {
@@ -89,12 +91,14 @@ impl Header {
     /// # Panics
     /// If the buffer is shorter.
     pub fn emit(&self, buffer: &mut [u8]) {
-        MutableEthernetPacket::new(buffer).expect("a buffer of at least LEN bytes").populate(&Ethernet {
-            destination: self.destination.0.into(),
-            source: self.source.0.into(),
-            ethertype: self.ethertype,
-            payload: Vec::new(),
-        });
+        MutableEthernetPacket::new(buffer).expect("a buffer of at least LEN bytes").populate(
+            &Ethernet {
+                destination: self.destination.0.into(),
+                source: self.source.0.into(),
+                ethertype: self.ethertype,
+                payload: Vec::new(),
+            },
+        );
     }
 }
 

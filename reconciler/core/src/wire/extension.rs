@@ -1,19 +1,21 @@
 //! Lists the extensions, which are the messages that a heartbeat carries beside its fixed fields.
 //!
-//! The layout of a heartbeat is frozen, so each new fact between nodes gets a row here. A node skips kinds that it does
-//! not know.
+//! The layout of a heartbeat is frozen, so each new fact between nodes gets a row here. A node
+//! skips kinds that it does not know.
 //!
-//! Extensions share a field with foca's messages. Those begin with the length of a node's name, 1 to 253, as a varint. No
-//! such length begins with 0x00, 0xfe or 0xff, so these bytes mark an extension, and foca refuses one in builds that have
-//! no table. New kinds begin with 0xfe, because version 0.1.0 wakes another thread for each message that begins with 0x00.
+//! Extensions share a field with foca's messages. Those begin with the length of a node's name, 1
+//! to 253, as a varint. No such length begins with 0x00, 0xfe or 0xff, so these bytes mark an
+//! extension, and foca refuses one in builds that have no table. New kinds begin with 0xfe, because
+//! version 0.1.0 wakes another thread for each message that begins with 0x00.
 
 use super::level::Level;
 
 /// The first bytes of extensions, known or not.
 const MARKS: [u8; 3] = [0x00, 0xfe, 0xff];
 
-/// An extension that no build may ever read. Every heartbeat carries it, so a build that fails to skip unknown kinds
-/// fails its first test, as with the reserved transport parameters of QUIC (RFC 9000, section 18.1).
+/// An extension that no build may ever read. Every heartbeat carries it, so a build that fails to
+/// skip unknown kinds fails its first test, as with the reserved transport parameters of QUIC (RFC
+/// 9000, section 18.1).
 pub const RESERVED: [u8; 2] = [0xfe, 0x7f];
 
 macro_rules! kinds {
@@ -134,8 +136,18 @@ mod tests {
 
     #[test]
     fn released_prefixes_stay() {
-        let kinds = [Kind::History, Kind::Connections, Kind::FormerVips, Kind::Services, Kind::Number, Kind::Level];
-        assert_eq!(kinds.map(Kind::prefix), [&[0, 1][..], &[0, 2], &[0, 3], &[0, 4], &[0xff], &[0xfe, 1]]);
+        let kinds = [
+            Kind::History,
+            Kind::Connections,
+            Kind::FormerVips,
+            Kind::Services,
+            Kind::Number,
+            Kind::Level,
+        ];
+        assert_eq!(
+            kinds.map(Kind::prefix),
+            [&[0, 1][..], &[0, 2], &[0, 3], &[0, 4], &[0xff], &[0xfe, 1]]
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Parses and writes whole Ethernet frames that carry ARP, neighbour discovery, or an echo of the daemon.
+//! Parses and writes whole Ethernet frames that carry ARP, neighbour discovery, or an echo of the
+//! daemon.
 
 use std::fmt;
 
@@ -43,16 +44,19 @@ pub enum DropReason {
 impl Frame {
     /// Reads a frame.
     pub fn parse(bytes: &[u8]) -> Result<Self, DropReason> {
-        let (header, rest) = Header::parse(bytes).map_err(|ethernet::TooShort| DropReason::TooShort)?;
+        let (header, rest) =
+            Header::parse(bytes).map_err(|ethernet::TooShort| DropReason::TooShort)?;
         let body = match header.ethertype {
             EtherTypes::Arp => Body::Arp(arp::Repr::parse(rest).map_err(DropReason::Arp)?),
             EtherTypes::Ipv6 => match ndp::Repr::parse(rest) {
                 Ok(repr) => Body::Ndp(repr),
-                Err(reason) => Body::Echo(echo::Repr::parse_v6(rest).ok_or(DropReason::Ndp(reason))?),
+                Err(reason) => {
+                    Body::Echo(echo::Repr::parse_v6(rest).ok_or(DropReason::Ndp(reason))?)
+                }
             },
-            EtherTypes::Ipv4 => {
-                Body::Echo(echo::Repr::parse_v4(rest).ok_or(DropReason::EtherType(header.ethertype.0))?)
-            }
+            EtherTypes::Ipv4 => Body::Echo(
+                echo::Repr::parse_v4(rest).ok_or(DropReason::EtherType(header.ethertype.0))?,
+            ),
             EtherType(other) => return Err(DropReason::EtherType(other)),
         };
         Ok(Self { destination: header.destination, source: header.source, body })
@@ -116,14 +120,17 @@ mod tests {
         let blocks = text.split("\n\n").skip(1);
         blocks
             .map(|block| {
-                let [name, line, hex] = block.trim().lines().collect::<Vec<_>>().try_into().unwrap();
-                let bytes = (0..hex.len() / 2).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap());
+                let [name, line, hex] =
+                    block.trim().lines().collect::<Vec<_>>().try_into().unwrap();
+                let bytes = (0..hex.len() / 2)
+                    .map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap());
                 (name, line, bytes.collect())
             })
             .collect()
     }
 
-    /// Linux made most of these frames. They parse, display as expected, and are emitted with the same bytes.
+    /// Linux made most of these frames. They parse, display as expected, and are emitted with the
+    /// same bytes.
     #[test]
     fn foreign_frames_are_reproduced() {
         let vectors = vectors();
@@ -137,7 +144,10 @@ mod tests {
                 assert_eq!(Frame::parse(&emitted), Ok(frame), "{name}");
             } else {
                 assert_eq!(emitted, bytes[..frame.size()], "{name}");
-                assert!(bytes[frame.size()..].iter().all(|byte| *byte == 0), "{name}: all but padding is read");
+                assert!(
+                    bytes[frame.size()..].iter().all(|byte| *byte == 0),
+                    "{name}: all but padding is read"
+                );
             }
         }
     }
@@ -145,7 +155,11 @@ mod tests {
     #[test]
     fn truncated_frames_are_dropped() {
         for (name, _, bytes) in vectors() {
-            let size = if name.contains("nonce") { bytes.len() } else { Frame::parse(&bytes).unwrap().size() };
+            let size = if name.contains("nonce") {
+                bytes.len()
+            } else {
+                Frame::parse(&bytes).unwrap().size()
+            };
             for cut in 0..size {
                 assert!(Frame::parse(&bytes[..cut]).is_err(), "{name} at {cut}");
             }

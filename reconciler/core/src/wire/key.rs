@@ -1,9 +1,9 @@
 //! Defines the shared keys with which nodes encrypt their datagrams, and parses the key file.
 //!
-//! A key is one line, `rvkey1:ID:SECRET`. The id has eight hexadecimal digits and is derived from the secret, which exposes
-//! a truncated or mistyped line. The secret has 64. The node seals with the first key of the file and accepts all
-//! of them. A rotation without a gap takes three rounds over all nodes: append the new line, move it to the top, remove the
-//! old one.
+//! A key is one line, `rvkey1:ID:SECRET`. The id has eight hexadecimal digits and is derived from
+//! the secret, which exposes a truncated or mistyped line. The secret has 64. The node seals with
+//! the first key of the file and accepts all of them. A rotation without a gap takes three rounds
+//! over all nodes: append the new line, move it to the top, remove the old one.
 
 use std::fmt;
 use std::str::FromStr;
@@ -63,11 +63,12 @@ impl Key {
         format!("{PREFIX}:{}:{}", self.id, hex::encode(self.secret))
     }
 
-    /// A key for another purpose than datagrams. It reveals nothing about this one (HKDF, RFC 5869).
+    /// A key for another purpose than datagrams. It reveals nothing about this one (HKDF, RFC
+    /// 5869).
     pub fn derive(&self, purpose: &str) -> [u8; 32] {
         let mut key = [0; 32];
-        let derived =
-            Hkdf::<Sha256>::new(Some(b"rendezvip derived key"), &self.secret).expand(purpose.as_bytes(), &mut key);
+        let derived = Hkdf::<Sha256>::new(Some(b"rendezvip derived key"), &self.secret)
+            .expand(purpose.as_bytes(), &mut key);
         derived.expect("HKDF-SHA256 gives up to 8,160 bytes");
         key
     }
@@ -93,7 +94,9 @@ pub enum KeyFault {
     #[error("not a key: expected `rvkey1:`, 8 hexadecimal digits, `:` and 64 hexadecimal digits")]
     NotAKey,
     /// RV0703: the id does not follow from the secret.
-    #[error("the key is damaged: its id does not fit the rest of the line; copy the whole line again")]
+    #[error(
+        "the key is damaged: its id does not fit the rest of the line; copy the whole line again"
+    )]
     Damaged,
     /// RV0704: an earlier line has the same id.
     #[error("this key is already in an earlier line")]
@@ -182,7 +185,11 @@ impl KeyRing {
             }
             keys.push(key);
         }
-        if keys.is_empty() { Err(KeyFileError { line: last, fault: KeyFault::NoKey }) } else { Ok(Self { keys }) }
+        if keys.is_empty() {
+            Err(KeyFileError { line: last, fault: KeyFault::NoKey })
+        } else {
+            Ok(Self { keys })
+        }
     }
 
     /// The key with which this node seals.
@@ -242,7 +249,10 @@ mod tests {
         let text = format!("# gossip keys of lab\r\n\n  {}  # since May\r\n{}\n", line(1), line(2));
         let ring = KeyRing::parse(&text).unwrap();
         assert_eq!(ring.sending(), &Key::new([1; 32]));
-        assert_eq!(ring.ids().collect::<Vec<_>>(), [Key::new([1; 32]).id(), Key::new([2; 32]).id()]);
+        assert_eq!(
+            ring.ids().collect::<Vec<_>>(),
+            [Key::new([1; 32]).id(), Key::new([2; 32]).id()]
+        );
         assert_eq!(ring.accepted(Key::new([3; 32]).id()), None);
     }
 
@@ -275,7 +285,9 @@ mod tests {
         let ring = KeyRing::new(key.clone());
         let damaged = key.line().replacen(":ab", ":ba", 1);
         let error = KeyRing::parse(&damaged).unwrap_err();
-        for text in [format!("{key:?}"), format!("{ring:?}"), format!("{error:?}"), error.to_string()] {
+        for text in
+            [format!("{key:?}"), format!("{ring:?}"), format!("{error:?}"), error.to_string()]
+        {
             assert!(!text.contains("abab") && !text.contains("171"), "{text}");
         }
     }

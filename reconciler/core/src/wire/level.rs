@@ -1,7 +1,8 @@
 //! Lists the feature levels, and what each one added.
 //!
-//! A build has all features up to its level. A node uses a feature only while every node that it reaches has that level,
-//! so a cluster needs no switch after an upgrade, and a node can return to an earlier build at any time.
+//! A build has all features up to its level. A node uses a feature only while every node that it
+//! reaches has that level, so a cluster needs no switch after an upgrade, and a node can return to
+//! an earlier build at any time.
 
 use std::fmt;
 
@@ -22,25 +23,30 @@ impl Level {
     /// - A node reports the failing checks of a pool that it keeps, too.
     /// - A record is an extension with numbered fields.
     /// - The digest of a desired state is complete.
-    /// - VIPs wait for an owner that may be merely paused, and a node may ask for a lease below 107 ms.
+    /// - VIPs wait for an owner that may be merely paused, and a node may ask for a lease below
+    ///   107 ms.
     /// - Manifests may have `failover.patience`.
     /// - Manifests may have `https://` in a check.
     /// - An owner names the neighbours that use its VIPs, and pools may have `neighbours`.
-    /// - Pools may have link-local VIPs, an `uplink`, virtual MAC addresses, and `nextHop` in a check.
+    /// - Pools may have link-local VIPs, an `uplink`, virtual MAC addresses, and `nextHop` in a
+    ///   check.
     /// - A Cluster may have a `tieBreaker`, and a Node `otherAddresses`.
     pub const SECOND: Self = Self(2);
 
-    /// Version 0.3.0. Earlier nodes ignore both features, so a node uses them at any level of its cluster:
-    /// - Of two clusters after `rendezvip form`, the one with the earlier voters stops. Removed nodes get a reply.
+    /// Version 0.3.0. Earlier nodes ignore both features, so a node uses them at any level of its
+    /// cluster:
+    /// - Of two clusters after `rendezvip form`, the one with the earlier voters stops. Removed
+    ///   nodes get a reply.
     /// - Nodes greet each other on the segments of VIPs with `spread`.
     pub const THIRD: Self = Self(3);
 
-    /// The level of this build. Add a level with each release that changes what peers must understand, and list it in
-    /// `docs/internals/formats.md`.
+    /// The level of this build. Add a level with each release that changes what peers must
+    /// understand, and list it in `docs/internals/formats.md`.
     pub const OWN: Self = Self::THIRD;
 
     /// The first version of each level.
-    const VERSIONS: [(Self, &str); 3] = [(Self::FIRST, "0.1.0"), (Self::SECOND, "0.2.0"), (Self::THIRD, "0.3.0")];
+    const VERSIONS: [(Self, &str); 3] =
+        [(Self::FIRST, "0.1.0"), (Self::SECOND, "0.2.0"), (Self::THIRD, "0.3.0")];
 
     /// The first version with this level, as far as this build knows it.
     pub fn version(self) -> &'static str {
@@ -71,6 +77,9 @@ mod tests {
     fn each_version_has_a_level() {
         assert_eq!(Level::of_version(env!("CARGO_PKG_VERSION")), Level::OWN);
         assert_eq!(["0.1.0", "0.1.12", ""].map(Level::of_version), [Level::FIRST; 3]);
-        assert_eq!(["0.2.0", "0.2.0-1", "0.10.0"].map(Level::of_version).iter().min(), Some(&Level::SECOND));
+        assert_eq!(
+            ["0.2.0", "0.2.0-1", "0.10.0"].map(Level::of_version).iter().min(),
+            Some(&Level::SECOND)
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Encodes and decodes Ethernet, ARP, neighbour discovery, ICMP echo, and the encrypted datagrams between nodes. Whatever parses can be
-//! written again.
+//! Encodes and decodes Ethernet, ARP, neighbour discovery, ICMP echo, and the encrypted datagrams
+//! between nodes. Whatever parses can be written again.
 
 pub mod arp;
 pub mod echo;

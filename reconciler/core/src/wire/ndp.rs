@@ -1,14 +1,16 @@
-//! Parses and writes the solicitations and advertisements of IPv6 neighbour discovery (RFC 4861). The kernel handles router messages,
-//! redirects and multicast listener reports.
+//! Parses and writes the solicitations and advertisements of IPv6 neighbour discovery (RFC 4861).
+//! The kernel handles router messages, redirects and multicast listener reports.
 //!
-//! `pnet_packet` knows where the fields of the IPv6 header, the messages and an option are, and computes the checksum. The
-//! rules of RFC 4861, section 7.1, are here, and so is the walk over the options ([`link_layer`]): pnet's own
-//! iterator computes an option's length in a `u8`, which overflows from 32 units on (a panic in a debug
-//! build), and does not report options that are cut off or have length zero. For the same reason nothing here calls
-//! `get_options`, `packet_size` or `payload` on what was received.
+//! `pnet_packet` knows where the fields of the IPv6 header, the messages and an option are, and
+//! computes the checksum. The rules of RFC 4861, section 7.1, are here, and so is the walk over the
+//! options ([`link_layer`]): pnet's own iterator computes an option's length in a `u8`, which
+//! overflows from 32 units on (a panic in a debug build), and does not report options that are cut
+//! off or have length zero. For the same reason nothing here calls `get_options`, `packet_size` or
+//! `payload` on what was received.
 //!
-//! Of the options, the link-layer addresses matter (RFC 4861, section 4.6.1; on Ethernet six bytes, so length 1: RFC 2464,
-//! section 6). Others are skipped, as RFC 4861, section 7.1, demands. Bytes after the IPv6 payload are padding of the frame.
+//! Of the options, the link-layer addresses matter (RFC 4861, section 4.6.1; on Ethernet six bytes,
+//! so length 1: RFC 2464, section 6). Others are skipped, as RFC 4861, section 7.1, demands. Bytes
+//! after the IPv6 payload are padding of the frame.
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -16,8 +18,9 @@ use std::net::Ipv6Addr;
 use pnet_packet::Packet;
 use pnet_packet::icmpv6::Icmpv6Types;
 use pnet_packet::icmpv6::ndp::{
-    Icmpv6Codes, MutableNeighborAdvertPacket, MutableNeighborSolicitPacket, NdpOption, NdpOptionPacket, NdpOptionType,
-    NdpOptionTypes, NeighborAdvert, NeighborAdvertFlags, NeighborAdvertPacket, NeighborSolicit, NeighborSolicitPacket,
+    Icmpv6Codes, MutableNeighborAdvertPacket, MutableNeighborSolicitPacket, NdpOption,
+    NdpOptionPacket, NdpOptionType, NdpOptionTypes, NeighborAdvert, NeighborAdvertFlags,
+    NeighborAdvertPacket, NeighborSolicit, NeighborSolicitPacket,
 };
 use pnet_packet::ip::IpNextHeaderProtocols;
 use pnet_packet::ipv6::{Ipv6, Ipv6Packet, MutableIpv6Packet};
@@ -44,7 +47,8 @@ pub fn solicited_node(address: Ipv6Addr) -> Ipv6Addr {
     Ipv6Addr::from([0xff, 0x02, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0xff, a, b, c])
 }
 
-/// The Ethernet address of an IPv6 group: 33:33 and the group's last four bytes (RFC 2464, section 7).
+/// The Ethernet address of an IPv6 group: 33:33 and the group's last four bytes (RFC 2464, section
+/// 7).
 pub fn multicast_mac(group: Ipv6Addr) -> MacAddr {
     let [.., a, b, c, d] = group.octets();
     MacAddr([0x33, 0x33, a, b, c, d])
@@ -57,9 +61,11 @@ pub enum DropReason {
     TooShort,
     /// Not version 6.
     Version(u8),
-    /// ICMPv6 does not follow the IPv6 header. Fragments and extension headers are refused (RFC 6980, section 5).
+    /// ICMPv6 does not follow the IPv6 header. Fragments and extension headers are refused (RFC
+    /// 6980, section 5).
     NextHeader(u8),
-    /// The hop limit is not 255, so the packet came through a router (RFC 4861, sections 7.1.1 and 7.1.2).
+    /// The hop limit is not 255, so the packet came through a router (RFC 4861, sections 7.1.1 and
+    /// 7.1.2).
     HopLimit(u8),
     /// The checksum is wrong (RFC 4443, section 2.3).
     Checksum,
@@ -73,7 +79,8 @@ pub enum DropReason {
     MulticastTarget,
     /// An option has length zero or ends after the packet (RFC 4861, section 4.6).
     OptionLength,
-    /// The source is :: and the destination is not a solicited-node group (RFC 4861, section 7.1.1).
+    /// The source is :: and the destination is not a solicited-node group (RFC 4861, section
+    /// 7.1.1).
     ProbeDestination,
     /// The source is :: and the packet has a source link-layer address (RFC 4861, section 7.1.1).
     ProbeWithSource,
@@ -105,7 +112,8 @@ pub struct Advertisement {
     pub target: Ipv6Addr,
     /// MAC address of the target.
     pub target_mac: Option<MacAddr>,
-    /// The sender is a router. Hosts remove a router that clears this flag from their list (RFC 4861, section 7.2.5).
+    /// The sender is a router. Hosts remove a router that clears this flag from their list (RFC
+    /// 4861, section 7.2.5).
     pub router: bool,
     /// The advertisement answers a solicitation.
     pub solicited: bool,
@@ -135,7 +143,8 @@ impl Repr {
         if ip.get_hop_limit() != HOP_LIMIT {
             return Err(DropReason::HopLimit(ip.get_hop_limit()));
         }
-        let message = packet[IP..].get(..ip.get_payload_length().into()).ok_or(DropReason::TooShort)?;
+        let message =
+            packet[IP..].get(..ip.get_payload_length().into()).ok_or(DropReason::TooShort)?;
         // Both messages have type, code and target in the same place.
         let common = NeighborSolicitPacket::new(message).ok_or(DropReason::TooShort)?;
         let source = ip.get_source();
@@ -229,7 +238,8 @@ impl Repr {
                     options: option(NdpOptionTypes::SourceLLAddr, solicitation.source_mac),
                     payload: Vec::new(),
                 };
-                let mut packet = MutableNeighborSolicitPacket::new(message).expect("at least MESSAGE bytes");
+                let mut packet =
+                    MutableNeighborSolicitPacket::new(message).expect("at least MESSAGE bytes");
                 packet.populate(&solicit);
                 packet.set_checksum(checksum(packet.packet(), source, destination));
             }
@@ -247,7 +257,8 @@ impl Repr {
                     options: option(NdpOptionTypes::TargetLLAddr, advertisement.target_mac),
                     payload: Vec::new(),
                 };
-                let mut packet = MutableNeighborAdvertPacket::new(message).expect("at least MESSAGE bytes");
+                let mut packet =
+                    MutableNeighborAdvertPacket::new(message).expect("at least MESSAGE bytes");
                 packet.populate(&advert);
                 packet.set_checksum(checksum(packet.packet(), source, destination));
             }
@@ -266,7 +277,11 @@ impl fmt::Display for Repr {
                 Ok(())
             }
             Self::Advertisement(advertisement) => {
-                write!(f, "ndp {} > {}: {} is", advertisement.source, advertisement.destination, advertisement.target)?;
+                write!(
+                    f,
+                    "ndp {} > {}: {} is",
+                    advertisement.source, advertisement.destination, advertisement.target
+                )?;
                 match advertisement.target_mac {
                     Some(mac) => write!(f, " at {mac}")?,
                     None => f.write_str(" mine")?,
@@ -286,8 +301,8 @@ impl fmt::Display for Repr {
     }
 }
 
-/// The checksum over pseudo-header and message (RFC 8200, section 8.1), the message's own checksum field included: zero
-/// where that field is right, and the value for it where it is still zero.
+/// The checksum over pseudo-header and message (RFC 8200, section 8.1), the message's own checksum
+/// field included: zero where that field is right, and the value for it where it is still zero.
 fn checksum(message: &[u8], source: Ipv6Addr, destination: Ipv6Addr) -> u16 {
     // No message has this many words, so none is left out.
     const NO_WORD: usize = usize::MAX;
@@ -378,7 +393,10 @@ mod tests {
     fn group_addresses_follow_the_rfcs() {
         // The example of RFC 4291, section 2.7.1.
         assert_eq!(solicited_node(ip("4037::01:800:200e:8c6c")), ip("ff02::1:ff0e:8c6c"));
-        assert_eq!(multicast_mac(ip("ff02::1:ff0e:8c6c")), MacAddr([0x33, 0x33, 0xff, 0x0e, 0x8c, 0x6c]));
+        assert_eq!(
+            multicast_mac(ip("ff02::1:ff0e:8c6c")),
+            MacAddr([0x33, 0x33, 0xff, 0x0e, 0x8c, 0x6c])
+        );
         assert_eq!(multicast_mac(ALL_NODES).to_string(), "33:33:00:00:00:01");
     }
 
@@ -406,7 +424,8 @@ mod tests {
             let short = mended(repr, &[(5, 23)]);
             assert_eq!(drop(&short), DropReason::TooShort);
         }
-        let probe = Solicitation { source: Ipv6Addr::UNSPECIFIED, source_mac: None, ..solicitation() };
+        let probe =
+            Solicitation { source: Ipv6Addr::UNSPECIFIED, source_mac: None, ..solicitation() };
         assert!(Repr::parse(&emitted(Repr::Solicitation(probe))).is_ok());
         let unicast = Solicitation { destination: probe.target, ..probe };
         assert_eq!(drop(&emitted(Repr::Solicitation(unicast))), DropReason::ProbeDestination);
@@ -429,9 +448,10 @@ mod tests {
     /// Options of other types are skipped.
     #[test]
     fn first_link_layer_address_counts() {
-        // A nonce (RFC 3971, section 5.3.2) as Linux sends it in duplicate address detection (RFC 7527), then two
-        // addresses.
-        let mut bytes = emitted(Repr::Solicitation(Solicitation { source_mac: None, ..solicitation() }));
+        // A nonce (RFC 3971, section 5.3.2) as Linux sends it in duplicate address detection (RFC
+        // 7527), then two addresses.
+        let mut bytes =
+            emitted(Repr::Solicitation(Solicitation { source_mac: None, ..solicitation() }));
         bytes.extend([14, 1, 1, 2, 3, 4, 5, 6, 1, 1, 2, 0, 0, 0, 0, 1, 1, 1, 2, 0, 0, 0, 0, 9]);
         bytes[5] += 24;
         mend(&mut bytes);
@@ -439,13 +459,15 @@ mod tests {
         assert_eq!(Repr::parse(&bytes), Ok(Repr::Solicitation(solicitation())));
     }
 
-    /// From length 32 on, an option has more bytes than a `u8` counts, which `pnet_packet`'s own options do not survive.
+    /// From length 32 on, an option has more bytes than a `u8` counts, which `pnet_packet`'s own
+    /// options do not survive.
     #[test]
     fn options_of_any_length_are_safe() {
         for length in 0..=255 {
             for other_option in [false, true] {
                 let kind = if other_option { 14 } else { 1 };
-                let mut bytes = mended(Repr::Solicitation(solicitation()), &[(64, kind), (65, length)]);
+                let mut bytes =
+                    mended(Repr::Solicitation(solicitation()), &[(64, kind), (65, length)]);
                 if length != 1 {
                     assert_eq!(Repr::parse(&bytes), Err(DropReason::OptionLength), "{length}");
                 }
@@ -453,7 +475,11 @@ mod tests {
                 bytes.resize(bytes.len() + missing, 0xa5);
                 bytes[4..6].copy_from_slice(&((MESSAGE + OPTION + missing) as u16).to_be_bytes());
                 mend(&mut bytes);
-                assert_eq!(Repr::parse(&bytes).is_ok(), length == 1 || (other_option && length > 0), "{length}");
+                assert_eq!(
+                    Repr::parse(&bytes).is_ok(),
+                    length == 1 || (other_option && length > 0),
+                    "{length}"
+                );
             }
         }
     }
@@ -462,7 +488,11 @@ mod tests {
     fn packet_displays_as_one_line() {
         let lines = [
             Repr::Solicitation(solicitation()),
-            Repr::Solicitation(Solicitation { source: Ipv6Addr::UNSPECIFIED, source_mac: None, ..solicitation() }),
+            Repr::Solicitation(Solicitation {
+                source: Ipv6Addr::UNSPECIFIED,
+                source_mac: None,
+                ..solicitation()
+            }),
             Repr::Advertisement(advertisement()),
             Repr::Advertisement(Advertisement {
                 destination: ALL_NODES,
@@ -486,22 +516,26 @@ mod tests {
     /// Bytes that get past some of the checks: a made-up packet with a fitting checksum.
     fn packets() -> impl Strategy<Value = Vec<u8>> {
         let bytes = prop::collection::vec(any::<u8>(), MESSAGE..120);
-        (bytes, any::<[u8; 16]>(), any::<[u8; 16]>(), any::<bool>(), any::<bool>(), 0u8..4).prop_map(
-            |(mut message, source, destination, ns, from_nobody, option)| {
+        (bytes, any::<[u8; 16]>(), any::<[u8; 16]>(), any::<bool>(), any::<bool>(), 0u8..4)
+            .prop_map(|(mut message, source, destination, ns, from_nobody, option)| {
                 message[0] = if ns { 135 } else { 136 };
                 message[1] = 0;
                 if message.len() >= MESSAGE + 2 {
                     message[MESSAGE..MESSAGE + 2].copy_from_slice(&[option, 1]);
-                    message.truncate(MESSAGE + OPTION * ((message.len() - MESSAGE) / OPTION).min(1));
+                    message
+                        .truncate(MESSAGE + OPTION * ((message.len() - MESSAGE) / OPTION).min(1));
                 }
                 let mut packet = vec![0x60, 0, 0, 0, 0, message.len() as u8, 58, HOP_LIMIT];
                 packet.extend(if from_nobody { [0; 16] } else { source });
-                packet.extend(if from_nobody { solicited_node(destination.into()).octets() } else { destination });
+                packet.extend(if from_nobody {
+                    solicited_node(destination.into()).octets()
+                } else {
+                    destination
+                });
                 packet.extend(message);
                 mend(&mut packet);
                 packet
-            },
-        )
+            })
     }
 
     proptest! {

@@ -1,5 +1,5 @@
-//! Encrypts and authenticates (*seals*) the datagrams between the nodes of a cluster. The membership protocol, not this file, rejects
-//! undeclared senders and replays.
+//! Encrypts and authenticates (*seals*) the datagrams between the nodes of a cluster. The
+//! membership protocol, not this file, rejects undeclared senders and replays.
 //!
 //! ```text
 //!  0       4    5    6     7        11             19      27        35           51         51+n
@@ -7,16 +7,17 @@
 //!  | rvip  | u8 | u8 | u8  | u32    | sha256[..8]  | u64   | u64     | 16 bytes   | n bytes  | ChaCha20-Poly1305
 //! ```
 //!
-//! All numbers are big-endian. The header before the payload is authenticated and not encrypted. The key is
-//! HKDF-SHA256 (RFC 5869) of the shared secret, with the salt of the header, and version, cluster, sender and epoch as
-//! info. The nonce (RFC 8439, section 2.8) is the counter.
+//! All numbers are big-endian. The header before the payload is authenticated and not encrypted.
+//! The key is HKDF-SHA256 (RFC 5869) of the shared secret, with the salt of the header, and
+//! version, cluster, sender and epoch as info. The nonce (RFC 8439, section 2.8) is the counter.
 //!
-//! The salt is a keyed hash of epoch, counter and payload, so two different datagrams never share a key. That holds even if a guest is
-//! reverted to a snapshot with its memory, which repeats its counters, and may repeat its clocks and random numbers. A receiver accepts
-//! any salt: versions before 0.3.0 use one for a whole boot.
+//! The salt is a keyed hash of epoch, counter and payload, so two different datagrams never share a
+//! key. That holds even if a guest is reverted to a snapshot with its memory, which repeats its
+//! counters, and may repeat its clocks and random numbers. A receiver accepts any salt: versions
+//! before 0.3.0 use one for a whole boot.
 //!
-//! `v` is the protocol version of the payload, `to` the newest that the sender supports ([`version`](super::version)). The
-//! envelope itself is the same in all versions.
+//! `v` is the protocol version of the payload, `to` the newest that the sender supports
+//! ([`version`](super::version)). The envelope itself is the same in all versions.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,8 +35,8 @@ use crate::name::{ClusterName, NodeName};
 
 /// Counter of the goodbye that the cleanup helper holds for each epoch. No other datagram has it.
 pub const GOODBYE: u64 = u64::MAX;
-/// Maximum length of a datagram in bytes, close to the limit of UDP. Only datagrams of clusters with hundreds of nodes are
-/// longer than a frame.
+/// Maximum length of a datagram in bytes, close to the limit of UDP. Only datagrams of clusters
+/// with hundreds of nodes are longer than a frame.
 pub const MAX_DATAGRAM: usize = 65_000;
 /// Maximum length of a payload, with the longest name of a sender.
 pub const MAX_PAYLOAD: usize = MAX_DATAGRAM - HEADER - 253 - TAG;
@@ -73,7 +74,8 @@ pub enum DropReason {
     UnknownKey(KeyId),
     /// The sender's name is not a node name.
     BadName,
-    /// Authentication failed: the datagram was forged or changed, or its key is another one with the same id.
+    /// Authentication failed: the datagram was forged or changed, or its key is another one with
+    /// the same id.
     Forged,
 }
 
@@ -103,7 +105,8 @@ fn cluster_tag(cluster: &ClusterName) -> ClusterTag {
     std::array::from_fn(|at| digest[at])
 }
 
-/// Derives the cipher of one datagram. The length of each name comes before it, so that no two pairs of names give the same info.
+/// Derives the cipher of one datagram. The length of each name comes before it, so that no two
+/// pairs of names give the same info.
 fn derive(
     secret: &[u8; 32],
     salt: &[u8; 16],
@@ -143,7 +146,8 @@ pub struct Sealer {
     cluster: ClusterName,
     tag: ClusterTag,
     sender: NodeName,
-    /// Derives the salt of each datagram. Its key is secret, so a salt reveals nothing about the payload.
+    /// Derives the salt of each datagram. Its key is secret, so a salt reveals nothing about the
+    /// payload.
     salts: Hkdf<Sha256>,
     /// Newest version that this node supports.
     newest: u8,
@@ -195,22 +199,36 @@ impl Sealer {
 
     /// Seals a payload in this version.
     ///
-    /// The counter increases during the whole boot, across epochs. [`GOODBYE`] is apart from it and is used once in each
-    /// epoch. The same arguments as in the last call return the same bytes.
+    /// The counter increases during the whole boot, across epochs. [`GOODBYE`] is apart from it and
+    /// is used once in each epoch. The same arguments as in the last call return the same bytes.
     ///
     /// # Panics
-    /// If the counter is not above the last one, if it is reused with another payload, or if the payload is longer
-    /// than [`MAX_PAYLOAD`]. Peers would drop the first two as replays.
+    /// If the counter is not above the last one, if it is reused with another payload, or if the
+    /// payload is longer than [`MAX_PAYLOAD`]. Peers would drop the first two as replays.
     pub fn seal_as(&mut self, version: u8, epoch: u64, counter: u64, payload: &[u8]) -> Vec<u8> {
         let mut salt = [0; 16];
         self.salts
-            .expand_multi_info(&[b"salt", &epoch.to_be_bytes(), &counter.to_be_bytes(), payload], &mut salt)
+            .expand_multi_info(
+                &[b"salt", &epoch.to_be_bytes(), &counter.to_be_bytes(), payload],
+                &mut salt,
+            )
             .expect("16 bytes are less than the 255 hashes that RFC 5869 allows");
         self.seal_with_salt(&salt, version, epoch, counter, payload)
     }
 
-    fn seal_with_salt(&mut self, salt: &[u8; 16], version: u8, epoch: u64, counter: u64, payload: &[u8]) -> Vec<u8> {
-        assert!(payload.len() <= MAX_PAYLOAD, "a payload of {} bytes does not fit a datagram", payload.len());
+    fn seal_with_salt(
+        &mut self,
+        salt: &[u8; 16],
+        version: u8,
+        epoch: u64,
+        counter: u64,
+        payload: &[u8],
+    ) -> Vec<u8> {
+        assert!(
+            payload.len() <= MAX_PAYLOAD,
+            "a payload of {} bytes does not fit a datagram",
+            payload.len()
+        );
         let name = self.sender.as_str().as_bytes();
         let mut datagram = Vec::with_capacity(HEADER + name.len() + payload.len() + TAG);
         datagram.extend_from_slice(&MAGIC);
@@ -224,7 +242,8 @@ impl Sealer {
         let body = datagram.len();
         datagram.extend_from_slice(payload);
 
-        let cipher = derive(self.secret.secret(), salt, &self.cluster, &self.sender, epoch, version);
+        let cipher =
+            derive(self.secret.secret(), salt, &self.cluster, &self.sender, epoch, version);
         let (header, sealed) = datagram.split_at_mut(body);
         let tag = cipher
             .encrypt_inout_detached(&nonce(counter), header, InOutBuf::from(sealed))
@@ -276,7 +295,8 @@ impl Opener {
 
     /// Opens a datagram. Cheap checks come first.
     ///
-    /// A datagram that was recorded and is played again opens: the engine compares (epoch, counter).
+    /// A datagram that was recorded and is played again opens: the engine compares (epoch,
+    /// counter).
     pub fn open(&self, datagram: &[u8]) -> Result<Opened, DropReason> {
         if datagram.len() > MAX_DATAGRAM {
             return Err(DropReason::TooLong);
@@ -285,7 +305,8 @@ impl Opener {
         if header[field::MAGIC] != MAGIC {
             return Err(DropReason::BadMagic);
         }
-        let (name, sealed) = rest.split_at_checked(header[field::NAME_LEN].into()).ok_or(DropReason::TooShort)?;
+        let (name, sealed) =
+            rest.split_at_checked(header[field::NAME_LEN].into()).ok_or(DropReason::TooShort)?;
         let (body, tag) = sealed.split_last_chunk::<TAG>().ok_or(DropReason::TooShort)?;
         if header[field::CLUSTER] != self.tag {
             return Err(DropReason::OtherCluster);
@@ -303,7 +324,12 @@ impl Opener {
         let header = &datagram[..HEADER + name.len()];
         let mut payload = body.to_vec();
         derive(key.secret(), &salt, &self.cluster, &sender, epoch, version)
-            .decrypt_inout_detached(&nonce(counter), header, InOutBuf::from(payload.as_mut_slice()), &Tag::from(*tag))
+            .decrypt_inout_detached(
+                &nonce(counter),
+                header,
+                InOutBuf::from(payload.as_mut_slice()),
+                &Tag::from(*tag),
+            )
             .map_err(|_| DropReason::Forged)?;
         Ok(Opened { sender, version, newest, epoch, counter, key: id, payload })
     }
@@ -361,8 +387,13 @@ mod tests {
     /// The payload is encrypted.
     #[test]
     fn header_format_is_stable() {
-        let datagram =
-            sealer().seal_with_salt(&[9; 16], NEWEST, 0x0102_0304_0506_0708, 0x1112_1314_1516_1718, b"heartbeat");
+        let datagram = sealer().seal_with_salt(
+            &[9; 16],
+            NEWEST,
+            0x0102_0304_0506_0708,
+            0x1112_1314_1516_1718,
+            b"heartbeat",
+        );
         let mut header = b"rvip\x01\x01\x06".to_vec();
         header.extend(Key::new([7; 32]).id().0.to_be_bytes());
         header.extend(&Digest::of(b"lab").0[..8]);
@@ -378,8 +409,12 @@ mod tests {
     fn independent_implementation_agrees() {
         // Made with Python's `cryptography`: see tests/vectors/seal.md.
         let vector = include_str!("../../../../tests/vectors/seal.hex");
-        let expected: Vec<u8> = vector.split_whitespace().map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect();
-        assert_eq!(sealer().seal_with_salt(&[9; 16], NEWEST, 1_700_000_000_000, 42, b"heartbeat"), expected);
+        let expected: Vec<u8> =
+            vector.split_whitespace().map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect();
+        assert_eq!(
+            sealer().seal_with_salt(&[9; 16], NEWEST, 1_700_000_000_000, 42, b"heartbeat"),
+            expected
+        );
     }
 
     #[test]
@@ -403,7 +438,8 @@ mod tests {
         assert_eq!(opener().open(b""), Err(DropReason::TooShort));
         assert_eq!(opener().open(&[0; MAX_DATAGRAM + 1]), Err(DropReason::TooLong));
         assert_eq!(opener().open(&[0; 100]), Err(DropReason::BadMagic));
-        let other = Opener::new(KeyRing::new(Key::new([7; 32])), ClusterName::new("prod").unwrap()).open(&datagram);
+        let other = Opener::new(KeyRing::new(Key::new([7; 32])), ClusterName::new("prod").unwrap())
+            .open(&datagram);
         assert_eq!(other, Err(DropReason::OtherCluster));
         let other = Opener::new(KeyRing::new(Key::new([8; 32])), lab()).open(&datagram);
         assert_eq!(other, Err(DropReason::UnknownKey(Key::new([7; 32]).id())));

@@ -1,16 +1,18 @@
 //! Chooses the protocol version for each peer, and detects builds that are too far apart.
 //!
-//! A build supports its newest version and the one before it. Of two successive builds the newer one uses the older
-//! version with the other, so a cluster can be upgraded node by node. A node uses its newest version with peers from which it has received
-//! nothing yet. The envelope names the newest version of its sender and is the same in all versions, so that an incompatible
-//! peer can be named.
+//! A build supports its newest version and the one before it. Of two successive builds the newer
+//! one uses the older version with the other, so a cluster can be upgraded node by node. A node
+//! uses its newest version with peers from which it has received nothing yet. The envelope names
+//! the newest version of its sender and is the same in all versions, so that an incompatible peer
+//! can be named.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::name::NodeName;
 
-/// The newest version of this build. Every change to the meaning of a heartbeat's bytes increases it.
+/// The newest version of this build. Every change to the meaning of a heartbeat's bytes increases
+/// it.
 pub const NEWEST: u8 = 1;
 
 /// The versions that a node supports.
@@ -100,8 +102,8 @@ impl PeerVersions {
         Self { ours, peers: BTreeMap::new(), skewed: BTreeMap::new(), changed: false }
     }
 
-    /// Handles an authentic datagram of a peer, which supports versions up to `newest`. Returns whether this node supports the
-    /// datagram's `version`.
+    /// Handles an authentic datagram of a peer, which supports versions up to `newest`. Returns
+    /// whether this node supports the datagram's `version`.
     pub fn received(&mut self, peer: &NodeName, version: u8, newest: u8) -> bool {
         let theirs = Versions::up_to(newest);
         self.peers.insert(peer.clone(), theirs);
@@ -114,7 +116,8 @@ impl PeerVersions {
         } else {
             self.skewed.remove(peer);
         }
-        // A peer that knows nothing of this node yet may begin with a version too new. It learns better from the next datagram.
+        // A peer that knows nothing of this node yet may begin with a version too new. It learns
+        // better from the next datagram.
         self.ours.supports(version)
     }
 
@@ -143,17 +146,20 @@ mod tests {
         NodeName::new(name).unwrap()
     }
 
-    /// Two builds exchange four datagrams. Returns the version of the last one in each direction, if the receiver supports it.
+    /// Two builds exchange four datagrams. Returns the version of the last one in each direction,
+    /// if the receiver supports it.
     fn talk(a: u8, b: u8) -> [Option<u8>; 2] {
         let names = [node("a"), node("b")];
-        let mut builds = [PeerVersions::new(Versions::up_to(a)), PeerVersions::new(Versions::up_to(b))];
+        let mut builds =
+            [PeerVersions::new(Versions::up_to(a)), PeerVersions::new(Versions::up_to(b))];
         let mut understood = [None; 2];
         for turn in 0..4 {
             let from = turn % 2;
             let to = 1 - turn % 2;
             let version = builds[from].version_for(&names[to]);
             let newest = builds[from].newest();
-            understood[from] = builds[to].received(&names[from], version, newest).then_some(version);
+            understood[from] =
+                builds[to].received(&names[from], version, newest).then_some(version);
         }
         understood
     }

@@ -1,9 +1,12 @@
-//! Recognises the advertisements of VRRP routers, which may use the virtual MAC address of a VIP. Only their source matters.
+//! Recognises the advertisements of VRRP routers, which may use the virtual MAC address of a VIP.
+//! Only their source matters.
 
 use super::ethernet::MacAddr;
 
-/// The destinations of advertisements: the MAC addresses of 224.0.0.18 and ff02::12 (RFC 5798, section 5.1).
-pub const GROUPS: [MacAddr; 2] = [MacAddr([0x01, 0x00, 0x5e, 0, 0, 0x12]), MacAddr([0x33, 0x33, 0, 0, 0, 0x12])];
+/// The destinations of advertisements: the MAC addresses of 224.0.0.18 and ff02::12 (RFC 5798,
+/// section 5.1).
+pub const GROUPS: [MacAddr; 2] =
+    [MacAddr([0x01, 0x00, 0x5e, 0, 0, 0x12]), MacAddr([0x33, 0x33, 0, 0, 0, 0x12])];
 
 /// The first bytes of the MAC address of every virtual router (RFC 5798, section 7.3).
 pub const PREFIX: [u8; 4] = [0x00, 0x00, 0x5e, 0x00];

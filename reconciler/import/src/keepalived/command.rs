@@ -1,10 +1,10 @@
 //! The command of a `script` or a `notify*`, as keepalived runs it.
 //!
-//! In: the text of a statement. Out: a [`Command`], and notes where keepalived's versions differ. Not here: the check or the hook made
-//! of it (`probe`, `hooks`).
+//! In: the text of a statement. Out: a [`Command`], and notes where keepalived's versions differ.
+//! Not here: the check or the hook made of it (`probe`, `hooks`).
 //!
-//! keepalived runs a program without a shell, so `&` in a URL is a letter. Versions before 2.0 used a shell, and the commands of some
-//! configurations still need one.
+//! keepalived runs a program without a shell, so `&` in a URL is a letter. Versions before 2.0 used
+//! a shell, and the commands of some configurations still need one.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -25,7 +25,8 @@ pub enum Command {
 
 /// Reads the command of a statement, and notes what is special about it.
 pub fn read(statement: &Statement, text: &str, draft: &mut Draft) -> Command {
-    // keepalived before 2.3.2 took `\"` for a quotation mark. Later versions take it for a letter, and only few commands run with both.
+    // keepalived before 2.3.2 took `\"` for a quotation mark. Later versions take it for a letter,
+    // and only few commands run with both.
     let plain = text.replace("\\\"", "\"");
     let command = Command::parse(&plain);
     if plain != text && command != Command::parse(text) {
@@ -33,12 +34,15 @@ pub fn read(statement: &Statement, text: &str, draft: &mut Draft) -> Command {
         differs(statement, how, draft);
     }
     if matches!(&command, Command::Shell(text) if !text.starts_with('<')) {
-        let how =
-            "runs in a shell here; keepalived 2.0 and later have none, and pass operators such as `&&` as arguments";
+        let how = "runs in a shell here; keepalived 2.0 and later have none, and pass operators such as `&&` as arguments";
         differs(statement, how, draft);
     }
     if text.contains("${_") {
-        lost(statement, "only the host knows the value of this definition; enter it in hosts/", draft);
+        lost(
+            statement,
+            "only the host knows the value of this definition; enter it in hosts/",
+            draft,
+        );
     }
     command
 }
@@ -72,7 +76,9 @@ impl Command {
     /// The command for a shell.
     pub fn text(&self) -> String {
         match self {
-            Self::Program(words) => words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" "),
+            Self::Program(words) => {
+                words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
+            }
             Self::Shell(text) => text.clone(),
         }
     }
@@ -132,10 +138,18 @@ mod tests {
     /// The example of keepalived.conf(5) in other words, and commands that need a shell.
     #[test]
     fn arguments_are_those_of_keepalived() {
-        let program = |words: &[&str]| Command::Program(words.iter().map(|word| (*word).to_owned()).collect());
+        let program = |words: &[&str]| {
+            Command::Program(words.iter().map(|word| (*word).to_owned()).collect())
+        };
         for (text, wanted) in [
-            ("/opt/tell  https://x/?a=1&b=2 ';'", program(&["/opt/tell", "https://x/?a=1&b=2", ";"])),
-            (r#"/opt/tell ' a\x20f\x69le' "it's" \"x"#, program(&["/opt/tell", " a file", "it's", "\"x"])),
+            (
+                "/opt/tell  https://x/?a=1&b=2 ';'",
+                program(&["/opt/tell", "https://x/?a=1&b=2", ";"]),
+            ),
+            (
+                r#"/opt/tell ' a\x20f\x69le' "it's" \"x"#,
+                program(&["/opt/tell", " a file", "it's", "\"x"]),
+            ),
             ("pidof a && pidof b", Command::Shell("pidof a && pidof b".to_owned())),
             ("kill -0 `cat /run/a.pid`", Command::Shell("kill -0 `cat /run/a.pid`".to_owned())),
             ("/opt/up -q 1>&2", Command::Shell("/opt/up -q 1>&2".to_owned())),

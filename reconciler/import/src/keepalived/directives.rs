@@ -1,6 +1,7 @@
 //! The outcome of each directive of keepalived.conf(5), up to version 2.3.
 //!
-//! In: nothing. Out: rows. Not here: how a directive is carried over (`host`, `instance`, `checks`).
+//! In: nothing. Out: rows. Not here: how a directive is carried over (`host`, `instance`,
+//! `checks`).
 
 use crate::outcome::Outcome::{Differs, Idle, Kept, Lost};
 use crate::outcome::{Row, row};
@@ -32,15 +33,17 @@ const USER: &str = "checks and hooks run as the user of the daemon";
 const BFD: &str = "heartbeats are just as fast; if the neighbour is a router, add a check such as `uplink: {nextHop: ADDRESS}` to hosts/, and name it under `health` in the pool";
 const NETWORK: &str = "no counterpart; put it into the system's network configuration";
 const MASTER_HOOK: &str = "`hooks.acquired` in the node configuration, if the instance has VIPs";
-const BACKUP_HOOK: &str = "`hooks.released` in the node configuration: the first of these that has a command";
-const ANY_HOOK: &str = "`hooks` in the node configuration, with the same arguments; the state is MASTER or BACKUP";
+const BACKUP_HOOK: &str =
+    "`hooks.released` in the node configuration: the first of these that has a command";
+const ANY_HOOK: &str =
+    "`hooks` in the node configuration, with the same arguments; the state is MASTER or BACKUP";
 const PRIORITIES: &str = "no counterpart, as no priority changes while a node runs";
-const ROUTES: &str = "`hooks` in the node configuration, which set them while the node has the VIPs";
+const ROUTES: &str =
+    "`hooks` in the node configuration, which set them while the node has the VIPs";
 const FIFO: &str = "no counterpart; use `hooks` in the node configuration";
 const CHECK: &str = "a check in each node configuration, named under `health` in the pool";
 const MAC: &str = "`virtualMac` in the pool keeps the MAC address, without an interface of its own; name the interface below it in firewall rules";
-const INTERFACES: &str =
-    "a check of the interface's link in the node configuration, unless all VIPs of the instance are on that interface";
+const INTERFACES: &str = "a check of the interface's link in the node configuration, unless all VIPs of the instance are on that interface";
 
 /// All directives.
 pub const SETTINGS: &[Row] = &[
@@ -66,7 +69,11 @@ pub const SETTINGS: &[Row] = &[
     row(TOP, "virtual_server, virtual_server_group, SSL", Lost(IPVS)),
     row(TOP, "static_ipaddress, static_routes, static_rules, track_group", Lost(NETWORK)),
     row(TOP, "bfd_instance", Differs("replaced by heartbeats, which detect a dead node as fast")),
-    row(TOP, "garp_group", Differs("`announce` in the node configuration limits the rate of announcements")),
+    row(
+        TOP,
+        "garp_group",
+        Differs("`announce` in the node configuration limits the rate of announcements"),
+    ),
     row(
         TOP,
         "interface_up_down_delays",
@@ -84,8 +91,16 @@ pub const SETTINGS: &[Row] = &[
         "linkbeat_interfaces, linkbeat_use_polling, namespace_with_ipsets, instance, use_pid_dir, child_wait_time",
         Idle,
     ),
-    row(GLOBAL, "router_id, lvs_id", Kept("the node's name, unless the file or `--nodes` has a better one")),
-    row(GLOBAL, "default_interface", Kept("`interfaces` of VIPs without an interface; without it, eth0")),
+    row(
+        GLOBAL,
+        "router_id, lvs_id",
+        Kept("the node's name, unless the file or `--nodes` has a better one"),
+    ),
+    row(
+        GLOBAL,
+        "default_interface",
+        Kept("`interfaces` of VIPs without an interface; without it, eth0"),
+    ),
     row(
         GLOBAL,
         "notification_email, notification_email_from, smtp_server, smtp_helo_name, smtp_connect_timeout, smtp_alert, smtp_alert_vrrp, smtp_alert_checker, no_email_faults, email_faults, no_checker_emails",
@@ -116,7 +131,11 @@ pub const SETTINGS: &[Row] = &[
             "keepalived in strict mode drops packets to the VIPs unless the priority is 255; here the owner accepts them",
         ),
     ),
-    row(GLOBAL, "vrrp_garp_*, vrrp_gna_interval, vrrp_min_garp, vrrp_vmac_garp_intvl", Differs(SCHEDULE)),
+    row(
+        GLOBAL,
+        "vrrp_garp_*, vrrp_gna_interval, vrrp_min_garp, vrrp_vmac_garp_intvl",
+        Differs(SCHEDULE),
+    ),
     row(GLOBAL, "script_user, enable_script_security, set_supplementary_groups", Differs(USER)),
     row(
         GLOBAL,
@@ -137,7 +156,9 @@ pub const SETTINGS: &[Row] = &[
     row(
         INSTANCE,
         "interface",
-        Kept("`interfaces`, and a check of its link in the node configuration if VIPs are on another interface"),
+        Kept(
+            "`interfaces`, and a check of its link in the node configuration if VIPs are on another interface",
+        ),
     ),
     row(INSTANCE, "state, priority", Kept("`prefer`, the order of the nodes")),
     row(INSTANCE, "virtual_router_id", Kept("tells which instances belong together")),
@@ -161,7 +182,11 @@ pub const SETTINGS: &[Row] = &[
             "replaced by heartbeats; `failover` of the Cluster sets their rate, and `rendezvip doctor` recommends one",
         ),
     ),
-    row(INSTANCE, "authentication, auth_hmac", Differs("replaced by encryption; `rendezvip keygen` makes the key")),
+    row(
+        INSTANCE,
+        "authentication, auth_hmac",
+        Differs("replaced by encryption; `rendezvip keygen` makes the key"),
+    ),
     row(INSTANCE, "garp_*, vmac_garp_intvl", Differs(SCHEDULE)),
     row(
         INSTANCE,
@@ -170,11 +195,17 @@ pub const SETTINGS: &[Row] = &[
             "keepalived in strict mode drops packets to the VIPs unless the priority is 255; here the owner accepts them",
         ),
     ),
-    row(INSTANCE, "dont_track_primary", Differs("a node always gives up the VIPs of an interface without a link")),
+    row(
+        INSTANCE,
+        "dont_track_primary",
+        Differs("a node always gives up the VIPs of an interface without a link"),
+    ),
     row(
         INSTANCE,
         "track_src_ip",
-        Differs("a node needs an address of its own on the interface of a VIP, unless the pool has an `uplink`"),
+        Differs(
+            "a node needs an address of its own on the interface of a VIP, unless the pool has an `uplink`",
+        ),
     ),
     row(INSTANCE, "use_vmac, use_vmac_addr", Differs(MAC)),
     row(
@@ -188,7 +219,9 @@ pub const SETTINGS: &[Row] = &[
     row(
         INSTANCE,
         "no_accept",
-        Lost("the owner accepts packets to a VIP; use `attach: none` if another program receives them"),
+        Lost(
+            "the owner accepts packets to a VIP; use `attach: none` if another program receives them",
+        ),
     ),
     row(INSTANCE, "lvs_sync_daemon_interface, lvs_sync_daemon_inteface", Lost(IPVS)),
     row(INSTANCE, "smtp_alert", Lost(MAIL)),
@@ -212,7 +245,11 @@ pub const SETTINGS: &[Row] = &[
         ),
     ),
     row(ADDRESS, "label", Lost("no labels; `ip -d addr` shows VIPs by their protocol 118")),
-    row(ADDRESS, "scope, preferred_lft", Lost("a VIP has scope global, and is a source address only with `source`")),
+    row(
+        ADDRESS,
+        "scope, preferred_lft",
+        Lost("a VIP has scope global, and is a source address only with `source`"),
+    ),
     row(ADDRESS, "peer, home, autojoin, metric", Lost("no counterpart")),
     row(ADDRESS, "use_vmac", Differs(MAC)),
     row(ADDRESS, "brd, broadcast, no_track, noprefixroute, nodad, -nodad, mngtmpaddr", Idle),
@@ -267,8 +304,16 @@ pub const SETTINGS: &[Row] = &[
         Lost("no counterpart; `fall` and `rise` of the check delay its result"),
     ),
     row(FILE, "file", Kept("an `exec` check of the number in the file")),
-    row(FILE, "weight", Differs("a node releases its VIPs while the file lowers the priority, by any amount")),
-    row(FILE, "init_file", Differs("a missing file counts as 0; write another number into it when the host starts")),
+    row(
+        FILE,
+        "weight",
+        Differs("a node releases its VIPs while the file lowers the priority, by any amount"),
+    ),
+    row(
+        FILE,
+        "init_file",
+        Differs("a missing file counts as 0; write another number into it when the host starts"),
+    ),
 ];
 
 #[cfg(test)]
@@ -297,7 +342,8 @@ mod tests {
         draft.notes.into_iter().map(|note| note.message).collect()
     }
 
-    /// Whatever the table promises to say, the report says. Whatever it carries over is known to the code.
+    /// Whatever the table promises to say, the report says. Whatever it carries over is known to
+    /// the code.
     #[test]
     fn report_follows_the_table() {
         for row in SETTINGS.iter().filter(|row| ![LANGUAGE, ADDRESS].contains(&row.within)) {
@@ -313,7 +359,9 @@ mod tests {
                 assert!(!has("unknown in this place"), "{}: {name}: {notes:?}", row.within);
                 match row.outcome {
                     Kept(_) => {}
-                    Differs(text) | Lost(text) => assert!(has(text), "{}: {name}: {notes:?}", row.within),
+                    Differs(text) | Lost(text) => {
+                        assert!(has(text), "{}: {name}: {notes:?}", row.within)
+                    }
                     Idle => assert!(has(&name), "{}: {name}: {notes:?}", row.within),
                 }
             }

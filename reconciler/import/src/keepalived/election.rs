@@ -1,7 +1,7 @@
 //! The master of a virtual router, and when it takes its VIPs back.
 //!
-//! In: the instances of a pool on all hosts. Out: `prefer` and `failback`, and notes where no file tells. Not here: the pool itself
-//! (`keepalived`).
+//! In: the instances of a pool on all hosts. Out: `prefer` and `failback`, and notes where no file
+//! tells. Not here: the pool itself (`keepalived`).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,7 +12,8 @@ use super::routers::Member;
 use crate::draft::{Draft, FailbackDraft, Fate};
 use rendezvip_core::name::NodeName;
 
-/// When the preferred node takes the VIPs back. `nopreempt` and `preempt_delay` bind the host in whose file they are.
+/// When the preferred node takes the VIPs back. `nopreempt` and `preempt_delay` bind the host in
+/// whose file they are.
 pub fn failback(
     name: &str,
     members: &[Member<'_>],
@@ -23,8 +24,11 @@ pub fn failback(
     let of_master = members.iter().filter(|(at, _)| Some(&hosts[*at].name) == prefer.first());
     let of_master: Vec<&Instance> = of_master.map(|(_, instance)| *instance).collect();
     // If the master's own file is not there, the others are the best source.
-    let decisive =
-        if of_master.is_empty() { members.iter().map(|(_, instance)| *instance).collect() } else { of_master };
+    let decisive = if of_master.is_empty() {
+        members.iter().map(|(_, instance)| *instance).collect()
+    } else {
+        of_master
+    };
     if decisive.iter().any(|instance| instance.no_preempt) {
         if let [first, _, ..] = prefer {
             let message = format!(
@@ -38,19 +42,27 @@ pub fn failback(
     if let Some(delay) = decisive.iter().filter_map(|instance| instance.preempt_delay).max() {
         return Some(FailbackDraft::After(delay));
     }
-    let message =
-        format!("{name}: keepalived returns VIPs to the master at once, rendezvip after 10 s; `failback` changes it");
+    let message = format!(
+        "{name}: keepalived returns VIPs to the master at once, rendezvip after 10 s; `failback` changes it"
+    );
     draft.note(Fate::Differs, members[0].1.place.at(), message);
     None
 }
 
-/// The nodes of a router, the master first: by priority, then by address, the higher one first (RFC 9568, 6.4.3).
+/// The nodes of a router, the master first: by priority, then by address, the higher one first (RFC
+/// 9568, 6.4.3).
 ///
 /// Also says whether the first of them is the master for sure.
 ///
-/// Of a peer whose file was not given only the address is known. Its place is behind a host with `state MASTER`, or without a
-/// `state` and with more than the default priority of 100, and before all others.
-pub fn line(members: &[Member<'_>], hosts: &[Named], book: &Book, draft: &mut Draft) -> (Vec<NodeName>, bool) {
+/// Of a peer whose file was not given only the address is known. Its place is behind a host with
+/// `state MASTER`, or without a `state` and with more than the default priority of 100, and before
+/// all others.
+pub fn line(
+    members: &[Member<'_>],
+    hosts: &[Named],
+    book: &Book,
+    draft: &mut Draft,
+) -> (Vec<NodeName>, bool) {
     /// The criteria of the master election, the most important first.
     #[derive(PartialEq, Eq, PartialOrd, Ord)]
     struct Rank {
@@ -76,7 +88,10 @@ pub fn line(members: &[Member<'_>], hosts: &[Named], book: &Book, draft: &mut Dr
         for node in instance.peers.iter().filter_map(|peer| book.get(peer)) {
             if !line.contains_key(node) {
                 unknown.push((node.clone(), instance.place.clone()));
-                line.insert(node.clone(), Rank { class: 1, priority: 0, address: None, is_master: false });
+                line.insert(
+                    node.clone(),
+                    Rank { class: 1, priority: 0, address: None, is_master: false },
+                );
             }
         }
     }
@@ -84,10 +99,13 @@ pub fn line(members: &[Member<'_>], hosts: &[Named], book: &Book, draft: &mut Dr
         line.values_mut().for_each(|rank| rank.class = 0);
     }
     for (node, place) in unknown {
-        let message = format!("priority of {node}: unknown, as are its hooks; add its keepalived.conf");
+        let message =
+            format!("priority of {node}: unknown, as are its hooks; add its keepalived.conf");
         draft.note(Fate::Lost, place.at(), message);
     }
-    let address = |node: &NodeName| draft.nodes.get(node).filter(|node| !node.stand_in).map(|node| node.address);
+    let address = |node: &NodeName| {
+        draft.nodes.get(node).filter(|node| !node.stand_in).map(|node| node.address)
+    };
     if line.keys().all(|node| address(node).is_some()) {
         line.iter_mut().for_each(|(node, rank)| rank.address = address(node));
     }
@@ -107,7 +125,8 @@ pub fn line(members: &[Member<'_>], hosts: &[Named], book: &Book, draft: &mut Dr
                  today's owner may be {second}"
             ),
         };
-        let message = format!("{}: {first} and {second} have the same priority. {why}", members[0].1.name);
+        let message =
+            format!("{}: {first} and {second} have the same priority. {why}", members[0].1.name);
         draft.note(Fate::Differs, members[0].1.place.at(), message);
         is_sure = false;
     }
@@ -115,10 +134,20 @@ pub fn line(members: &[Member<'_>], hosts: &[Named], book: &Book, draft: &mut Dr
 }
 
 /// Notes checks whose weight is too small to change the master today. Here they do.
-pub fn note_idle_weights(members: &[Member<'_>], hosts: &[Named], prefer: &[NodeName], draft: &mut Draft) {
-    let of =
-        |is_master: bool| members.iter().filter(move |(at, _)| (Some(&hosts[*at].name) == prefer.first()) == is_master);
-    let Some((at, next)) = of(false).max_by_key(|(_, instance)| instance.best_priority()) else { return };
+pub fn note_idle_weights(
+    members: &[Member<'_>],
+    hosts: &[Named],
+    prefer: &[NodeName],
+    draft: &mut Draft,
+) {
+    let of = |is_master: bool| {
+        members
+            .iter()
+            .filter(move |(at, _)| (Some(&hosts[*at].name) == prefer.first()) == is_master)
+    };
+    let Some((at, next)) = of(false).max_by_key(|(_, instance)| instance.best_priority()) else {
+        return;
+    };
     for (master, instance) in of(true) {
         for check in &instance.weighted {
             let (left, other) = (instance.priority_without(check), next.best_priority());

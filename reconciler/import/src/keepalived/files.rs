@@ -1,6 +1,7 @@
 //! Which files an `include` names, on another machine than the one that it was written for.
 //!
-//! In: a pattern, the folder of the file that the user gave. Out: paths. Not here: the content of the files (`lines`).
+//! In: a pattern, the folder of the file that the user gave. Out: paths. Not here: the content of
+//! the files (`lines`).
 
 use std::path::{Component, Path, PathBuf};
 
@@ -21,8 +22,8 @@ pub trait Files {
     fn list(&self, folder: &Path) -> Vec<String>;
 }
 
-/// The files that an absolute pattern names, searched where the given file is. It may be a copy from another host, with the
-/// included files beside it or in the folders that they had there.
+/// The files that an absolute pattern names, searched where the given file is. It may be a copy
+/// from another host, with the included files beside it or in the folders that they had there.
 pub fn beside(files: &dyn Files, home: &Path, pattern: &Path) -> Vec<PathBuf> {
     let Ok(from_root) = pattern.strip_prefix("/") else { return Vec::new() };
     let in_home = pattern.strip_prefix(HOME).ok().map(|inner| home.join(inner));
@@ -66,7 +67,8 @@ pub fn on_host(pattern: &Path, found: &Path) -> PathBuf {
     parts.into_iter().rev().collect()
 }
 
-/// The paths that match a pattern with `*`, `?`, `[…]` and `{…,…}`, as glob(7) has them. A path without these signs is returned as it is.
+/// The paths that match a pattern with `*`, `?`, `[…]` and `{…,…}`, as glob(7) has them. A path
+/// without these signs is returned as it is.
 pub fn matching(files: &dyn Files, pattern: &Path) -> Vec<PathBuf> {
     let text = pattern.to_string_lossy();
     let mut found = Vec::new();
@@ -80,7 +82,9 @@ pub fn matching(files: &dyn Files, pattern: &Path) -> Vec<PathBuf> {
             }
             let inside = |folder: &PathBuf| {
                 let mut names = files.list(folder);
-                names.retain(|found| !found.starts_with('.') && matches(name.as_bytes(), found.as_bytes()));
+                names.retain(|found| {
+                    !found.starts_with('.') && matches(name.as_bytes(), found.as_bytes())
+                });
                 names.sort();
                 names.into_iter().map(|name| folder.join(name)).collect::<Vec<_>>()
             };
@@ -102,7 +106,9 @@ fn alternatives(pattern: &str) -> Vec<String> {
     while let Some(next) = left.pop() {
         match innermost(&next) {
             Some((before, choices, after)) if left.len() + done.len() < ALTERNATIVES => {
-                left.extend(choices.split(',').rev().map(|choice| format!("{before}{choice}{after}")));
+                left.extend(
+                    choices.split(',').rev().map(|choice| format!("{before}{choice}{after}")),
+                );
             }
             // An inner pair of braces repeats what is beside it.
             _ if done.contains(&next) => {}
@@ -191,7 +197,11 @@ mod tests {
     #[test]
     fn found_files_have_a_path_on_their_host() {
         for (pattern, found, wanted) in [
-            ("/etc/keepalived/conf.d/*.conf", "lb1/conf.d/web.conf", "/etc/keepalived/conf.d/web.conf"),
+            (
+                "/etc/keepalived/conf.d/*.conf",
+                "lb1/conf.d/web.conf",
+                "/etc/keepalived/conf.d/web.conf",
+            ),
             ("/opt/{a,b}/*.conf", "b/web.conf", "/opt/b/web.conf"),
             ("/opt/ha/web.conf", "web.conf", "/opt/ha/web.conf"),
         ] {

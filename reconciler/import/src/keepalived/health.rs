@@ -1,10 +1,12 @@
 //! The checks of a pool, from the scripts that each host tracks.
 //!
-//! In: the instances of a pool on all hosts. Out: the names for `health`, and a definition of each for every node.
+//! In: the instances of a pool on all hosts. Out: the names for `health`, and a definition of each
+//! for every node.
 //! Not here: reading the scripts (`host`).
 //!
-//! keepalived on a host looks at the host's own scripts. A pool names checks that every node must define: a node without one
-//! never takes over. So a node gets what its host does not track as a check that always passes.
+//! keepalived on a host looks at the host's own scripts. A pool names checks that every node must
+//! define: a node without one never takes over. So a node gets what its host does not track as a
+//! check that always passes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +16,12 @@ use crate::draft::{CheckDraft, Draft, Fate, ProbeDraft};
 use rendezvip_core::name::{CheckName, NodeName};
 
 /// Defines the checks of a pool on all its nodes, and names them.
-pub fn unite(members: &[Member<'_>], hosts: &[Named], nodes: &[NodeName], draft: &mut Draft) -> BTreeSet<CheckName> {
+pub fn unite(
+    members: &[Member<'_>],
+    hosts: &[Named],
+    nodes: &[NodeName],
+    draft: &mut Draft,
+) -> BTreeSet<CheckName> {
     // The first definition of each check, for nodes that have none.
     let mut checks: BTreeMap<CheckName, CheckDraft> = BTreeMap::new();
     let mut tracked: BTreeSet<(NodeName, CheckName)> = BTreeSet::new();
@@ -23,9 +30,9 @@ pub fn unite(members: &[Member<'_>], hosts: &[Named], nodes: &[NodeName], draft:
         for name in &instance.checks {
             let check = &host.own.checks[name];
             // Two hosts may call the same check differently.
-            let same = checks
-                .iter()
-                .find(|(other, known)| known.probe == check.probe && !host.own.checks.contains_key(*other));
+            let same = checks.iter().find(|(other, known)| {
+                known.probe == check.probe && !host.own.checks.contains_key(*other)
+            });
             let name = match same {
                 Some((other, _)) if !checks.contains_key(name) => other.clone(),
                 _ => name.clone(),
@@ -38,15 +45,21 @@ pub fn unite(members: &[Member<'_>], hosts: &[Named], nodes: &[NodeName], draft:
     let place = members[0].1.place.at();
     for node in nodes {
         let host = hosts.iter().find(|host| host.name == *node);
-        for (name, check) in checks.iter().filter(|(name, _)| !tracked.contains(&(node.clone(), (*name).clone()))) {
+        for (name, check) in
+            checks.iter().filter(|(name, _)| !tracked.contains(&(node.clone(), (*name).clone())))
+        {
             let (check, message) = match host.map(|host| host.host.own.checks.get(name)) {
                 None => (
                     check.clone(),
-                    format!("{name}: hosts/{node}.yaml has the same check as the other host; adapt it if needed"),
+                    format!(
+                        "{name}: hosts/{node}.yaml has the same check as the other host; adapt it if needed"
+                    ),
                 ),
                 Some(Some(own)) => (
                     own.clone(),
-                    format!("{name}: {node} tracks it for another instance only; here it counts for both"),
+                    format!(
+                        "{name}: {node} tracks it for another instance only; here it counts for both"
+                    ),
                 ),
                 Some(None) => {
                     let probe = ProbeDraft::Exec(vec!["/bin/true".to_owned()]);

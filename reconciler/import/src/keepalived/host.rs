@@ -1,7 +1,9 @@
 //! The configuration of one host: its instances, groups and scripts.
 //!
-//! In: the statements of a configuration. Out: [`Host`], and a note for each statement without a counterpart.
-//! Not here: instances (`instance`), scripts (`checks`), how the hosts belong together (`keepalived`).
+//! In: the statements of a configuration. Out: [`Host`], and a note for each statement without a
+//! counterpart.
+//! Not here: instances (`instance`), scripts (`checks`), how the hosts belong together
+//! (`keepalived`).
 
 pub mod checks;
 pub mod hooks;
@@ -56,7 +58,8 @@ pub struct Group {
     pub members: Vec<String>,
     /// Scripts, processes and interfaces that the whole group tracks.
     tracked: Vec<Tracked>,
-    /// `sync_group_tracking_weight`, or its old name `global_tracking`: weights of its instances' scripts count.
+    /// `sync_group_tracking_weight`, or its old name `global_tracking`: weights of its instances'
+    /// scripts count.
     has_weights: bool,
 }
 
@@ -78,8 +81,12 @@ pub fn read(statements: &[Statement], draft: &mut Draft) -> Host {
         match statement.keyword() {
             "global_defs" => globals(statement, &mut host, draft),
             "vrrp_script" => checks::script(statement, &mut scripts, &mut host, draft),
-            "vrrp_track_process" | "track_process" => checks::process(statement, &mut scripts, &mut host, draft),
-            "track_file" | "vrrp_track_file" => checks::file(statement, &mut scripts, &mut host, draft),
+            "vrrp_track_process" | "track_process" => {
+                checks::process(statement, &mut scripts, &mut host, draft)
+            }
+            "track_file" | "vrrp_track_file" => {
+                checks::file(statement, &mut scripts, &mut host, draft)
+            }
             "vrrp_sync_group" => group(statement, &mut host, draft),
             "vrrp_instance" => instance::read(statement, &mut host, draft),
             _ => host.note(TOP, statement, draft),
@@ -90,12 +97,17 @@ pub fn read(statements: &[Statement], draft: &mut Draft) -> Host {
     checks::name_checks(&mut scripts);
     for instance in &mut instances {
         let groups = || host.groups_of(&instance.name);
-        let of_groups: Vec<Tracked> = groups().flat_map(|group| group.tracked.iter().cloned()).collect();
-        let group_ignores_weights = groups().next().is_some() && !groups().any(|group| group.has_weights);
+        let of_groups: Vec<Tracked> =
+            groups().flat_map(|group| group.tracked.iter().cloned()).collect();
+        let group_ignores_weights =
+            groups().next().is_some() && !groups().any(|group| group.has_weights);
         let ignores_weights = instance.priority == u8::MAX || group_ignores_weights;
         let own = std::mem::take(&mut instance.tracked);
-        let mut all: Vec<(Tracked, bool)> =
-            own.into_iter().map(|it| (it, true)).chain(of_groups.into_iter().map(|it| (it, false))).collect();
+        let mut all: Vec<(Tracked, bool)> = own
+            .into_iter()
+            .map(|it| (it, true))
+            .chain(of_groups.into_iter().map(|it| (it, false)))
+            .collect();
         all.retain(|(it, _)| !it.is_link(&instance.interface));
         all.extend(std::mem::take(&mut instance.links).into_iter().map(|it| (it, true)));
         for (mut tracked, is_own) in all {
@@ -103,13 +115,21 @@ pub fn read(statements: &[Statement], draft: &mut Draft) -> Host {
             if is_own && group_ignores_weights {
                 tracked.clear_link_weight();
             }
-            checks::track(tracked, is_own && ignores_weights, &scripts, instance, &mut host.own, draft);
+            checks::track(
+                tracked,
+                is_own && ignores_weights,
+                &scripts,
+                instance,
+                &mut host.own,
+                draft,
+            );
         }
     }
     host.instances = instances;
     note_missing_members(&host, draft);
     for ((_, name), script) in scripts.iter().filter(|(key, _)| !used.contains(*key)) {
-        let message = format!("{name}: not imported, as no instance tracks it and keepalived ignores it");
+        let message =
+            format!("{name}: not imported, as no instance tracks it and keepalived ignores it");
         draft.note(Fate::Lost, script.place.at(), message);
     }
     if let Some((place, _)) = host.idle.first() {
@@ -133,13 +153,18 @@ impl Host {
             Some(Outcome::Kept(_)) => {}
             Some(Outcome::Differs(how)) => differs(statement, how, draft),
             Some(Outcome::Lost(why)) => lost(statement, why, draft),
-            Some(Outcome::Idle) => self.idle.push((statement.place.clone(), statement.keyword().to_owned())),
-            None => lost(statement, "unknown in this place; look for a typo or a missing brace", draft),
+            Some(Outcome::Idle) => {
+                self.idle.push((statement.place.clone(), statement.keyword().to_owned()))
+            }
+            None => {
+                lost(statement, "unknown in this place; look for a typo or a missing brace", draft)
+            }
         }
     }
 }
 
-/// Notes instances that a sync group names and no file defines: their addresses would not move with the group.
+/// Notes instances that a sync group names and no file defines: their addresses would not move with
+/// the group.
 fn note_missing_members(host: &Host, draft: &mut Draft) {
     let defined: BTreeSet<&String> = host.instances.iter().map(|instance| &instance.name).collect();
     for group in &host.groups {
@@ -169,8 +194,12 @@ fn globals(block: &Statement, host: &mut Host, draft: &mut Draft) {
 }
 
 fn group(block: &Statement, host: &mut Host, draft: &mut Draft) {
-    if let Some(first) = host.groups.iter().find(|group| Some(group.name.as_str()) == block.word(1)) {
-        let why = format!("keepalived skips this block, as line {} defines a group of this name", first.place.line);
+    if let Some(first) = host.groups.iter().find(|group| Some(group.name.as_str()) == block.word(1))
+    {
+        let why = format!(
+            "keepalived skips this block, as line {} defines a group of this name",
+            first.place.line
+        );
         return lost(block, &why, draft);
     }
     let mut notify = Vec::new();
@@ -185,7 +214,9 @@ fn group(block: &Statement, host: &mut Host, draft: &mut Draft) {
     for statement in &block.block {
         match statement.keyword() {
             "group" => {
-                let words = statement.words[1..].iter().chain(statement.block.iter().flat_map(|inner| &inner.words));
+                let words = statement.words[1..]
+                    .iter()
+                    .chain(statement.block.iter().flat_map(|inner| &inner.words));
                 group.members.extend(words.cloned());
             }
             "track_script" | "track_process" | "track_file" | "track_interface" => {

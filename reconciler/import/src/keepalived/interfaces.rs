@@ -1,9 +1,10 @@
 //! The interfaces of one host, under the names that its keepalived.conf has for them.
 //!
-//! In: the statements of a host. Out: the default interface, and the one below each interface that keepalived makes. Not here: which
-//! VIPs are on an interface (`instance`).
+//! In: the statements of a host. Out: the default interface, and the one below each interface that
+//! keepalived makes. Not here: which VIPs are on an interface (`instance`).
 //!
-//! With `use_vmac` or `use_ipvlan`, keepalived makes an interface on top of the instance's own, and removes it when it ends.
+//! With `use_vmac` or `use_ipvlan`, keepalived makes an interface on top of the instance's own, and
+//! removes it when it ends.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -29,7 +30,9 @@ pub struct Interfaces {
 impl Interfaces {
     /// Finds them in the statements of a host, in any order.
     pub fn read(statements: &[Statement]) -> Self {
-        let blocks = |keyword: &'static str| statements.iter().filter(move |block| block.keyword() == keyword);
+        let blocks = |keyword: &'static str| {
+            statements.iter().filter(move |block| block.keyword() == keyword)
+        };
         let global = |keyword: &str| {
             let all = blocks("global_defs").flat_map(|block| &block.block);
             all.filter(|it| it.keyword() == keyword).filter_map(|it| it.word(1)).next_back()
@@ -39,10 +42,18 @@ impl Interfaces {
         let prefix = global("vmac_prefix").unwrap_or("vrrp");
         let mut below = BTreeMap::new();
         for instance in blocks("vrrp_instance") {
-            let value = |keyword: &str| instance.block.iter().find(|it| it.keyword() == keyword)?.word(1);
-            let own = value("interface").and_then(|name| name.parse().ok()).unwrap_or_else(|| default.clone());
-            for made in instance.block.iter().filter(|it| ["use_vmac", "use_ipvlan"].contains(&it.keyword())) {
-                let unnamed = || format!("{prefix}.{}", value("virtual_router_id").unwrap_or_default());
+            let value =
+                |keyword: &str| instance.block.iter().find(|it| it.keyword() == keyword)?.word(1);
+            let own = value("interface")
+                .and_then(|name| name.parse().ok())
+                .unwrap_or_else(|| default.clone());
+            for made in instance
+                .block
+                .iter()
+                .filter(|it| ["use_vmac", "use_ipvlan"].contains(&it.keyword()))
+            {
+                let unnamed =
+                    || format!("{prefix}.{}", value("virtual_router_id").unwrap_or_default());
                 let name = name_of(made).map_or_else(unnamed, str::to_owned);
                 if let Ok(name) = name.parse() {
                     below.entry(name).or_insert_with(|| own.clone());
@@ -55,7 +66,9 @@ impl Interfaces {
     /// The interface that is there without keepalived too.
     pub fn lasting(&self, name: &InterfaceName) -> InterfaceName {
         // One of them may be on top of another.
-        let below = std::iter::successors(Some(name), |name| self.below.get(*name).filter(|below| below != name));
+        let below = std::iter::successors(Some(name), |name| {
+            self.below.get(*name).filter(|below| below != name)
+        });
         below.take(DEPTH).last().unwrap_or(name).clone()
     }
 }
@@ -64,7 +77,8 @@ impl Interfaces {
 fn name_of(statement: &Statement) -> Option<&str> {
     let mut words = statement.words[1..].iter().map(String::as_str);
     while let Some(word) = words.next() {
-        let is_address = word.contains(':') || word.split('/').next().is_some_and(|it| it.parse::<IpAddr>().is_ok());
+        let is_address = word.contains(':')
+            || word.split('/').next().is_some_and(|it| it.parse::<IpAddr>().is_ok());
         match word {
             "group" => drop(words.next()),
             "name" => return words.next(),

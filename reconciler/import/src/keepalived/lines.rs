@@ -1,11 +1,14 @@
-//! The lines of keepalived.conf as one host sees them, after includes, conditions, definitions and sequences.
+//! The lines of keepalived.conf as one host sees them, after includes, conditions, definitions and
+//! sequences.
 //!
-//! In: a file's path, a way to read files, the host. Out: [`Line`]s, each with its place. Not here: words and blocks (`syntax`).
+//! In: a file's path, a way to read files, the host. Out: [`Line`]s, each with its place. Not here:
+//! words and blocks (`syntax`).
 //!
-//! The rules are those of keepalived.conf(5). `!` and `#` begin a comment, except in double quotes. `$NAME=value` defines `$NAME` and
-//! `${NAME}`, which are replaced where they are used. A value that is continued over several lines stands for these lines. A line that
-//! begins with `@id` (`@^id`) applies only (not) to the host that runs with that `config-id`, by default its host name. `~SEQ` and
-//! `~LST` repeat the rest of a line.
+//! The rules are those of keepalived.conf(5). `!` and `#` begin a comment, except in double quotes.
+//! `$NAME=value` defines `$NAME` and `${NAME}`, which are replaced where they are used. A value
+//! that is continued over several lines stands for these lines. A line that begins with `@id`
+//! (`@^id`) applies only (not) to the host that runs with that `config-id`, by default its host
+//! name. `~SEQ` and `~LST` repeat the rest of a line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -85,8 +88,9 @@ struct Origin<'a> {
 impl<'a> Reader<'a> {
     /// A reader for a host. `home` is the folder of the file that the user gave.
     pub fn new(files: &'a dyn Files, home: &'a Path, host: Option<&'a str>) -> Self {
-        let mut definitions: BTreeMap<String, String> =
-            [("_HASH", "#"), ("_BANG", "!")].map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let mut definitions: BTreeMap<String, String> = [("_HASH", "#"), ("_BANG", "!")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into();
         definitions.extend(host.map(|host| ("_INSTANCE".to_owned(), host.to_owned())));
         Self {
             files,
@@ -115,7 +119,8 @@ impl<'a> Reader<'a> {
             let (place, text) = match pending.take() {
                 Some((place, before)) => {
                     // The lines of a definition stay lines.
-                    let joint = if definition(after_condition(&before)).is_some() { "\n" } else { " " };
+                    let joint =
+                        if definition(after_condition(&before)).is_some() { "\n" } else { " " };
                     (place, before + joint + &text)
                 }
                 None => (Location { file: file.clone(), line, on_host: on_host.clone() }, text),
@@ -163,18 +168,23 @@ impl<'a> Reader<'a> {
                 return;
             }
             if trimmed.starts_with("~SEQ") || trimmed.starts_with("~LST") {
-                let Some(repeated) =
-                    Repeated::read(trimmed, |text| self.replaced(text).unwrap_or_else(|| text.to_owned()))
-                else {
-                    return self.problems.push((from.place.clone(), format!("not a sequence or list: {trimmed}")));
+                let Some(repeated) = Repeated::read(trimmed, |text| {
+                    self.replaced(text).unwrap_or_else(|| text.to_owned())
+                }) else {
+                    return self
+                        .problems
+                        .push((from.place.clone(), format!("not a sequence or list: {trimmed}")));
                 };
                 for values in &repeated.values {
-                    self.definitions.extend(repeated.names.iter().cloned().zip(values.iter().cloned()));
+                    self.definitions
+                        .extend(repeated.names.iter().cloned().zip(values.iter().cloned()));
                     self.line(inner, repeated.rest.to_owned());
                 }
                 return;
             }
-            let Some(next) = self.replaced(trimmed).filter(|next| next.len() <= LONGEST) else { break };
+            let Some(next) = self.replaced(trimmed).filter(|next| next.len() <= LONGEST) else {
+                break;
+            };
             if next.contains('\n') {
                 let lines: Vec<String> = next.lines().map(str::to_owned).collect();
                 return lines.into_iter().for_each(|line| self.line(inner, line));
@@ -182,8 +192,9 @@ impl<'a> Reader<'a> {
             text = next;
         }
         let text = text.trim();
-        let include =
-            text.strip_prefix("include").map(|rest| rest.strip_prefix(['r', 'm', 'w', 'b', 'a']).unwrap_or(rest));
+        let include = text
+            .strip_prefix("include")
+            .map(|rest| rest.strip_prefix(['r', 'm', 'w', 'b', 'a']).unwrap_or(rest));
         match include.filter(|rest| rest.starts_with(char::is_whitespace)) {
             Some(pattern) => self.include(from, pattern.trim().trim_matches('"')),
             None if text.is_empty() => {}
@@ -195,13 +206,18 @@ impl<'a> Reader<'a> {
                     self.problems.push((from.place.clone(), message));
                 }
                 let is_flush = from.raw.starts_with(text);
-                self.lines.push(Line { place: from.place.clone(), text: text.to_owned(), is_flush });
+                self.lines.push(Line {
+                    place: from.place.clone(),
+                    text: text.to_owned(),
+                    is_flush,
+                });
             }
         }
     }
 
     fn include(&mut self, from: Origin<'_>, pattern: &str) {
-        let on_host = Path::new(&*from.place.on_host).parent().unwrap_or(Path::new("")).join(pattern);
+        let on_host =
+            Path::new(&*from.place.on_host).parent().unwrap_or(Path::new("")).join(pattern);
         let pattern = from.path.parent().unwrap_or(Path::new("")).join(pattern);
         let folder = files::folder_beside(self.home, &pattern);
         let mut paths = files::beside(self.files, self.home, &pattern);
@@ -220,7 +236,11 @@ impl<'a> Reader<'a> {
         if paths.is_empty() {
             // Copies side by side would share the folder.
             let has_folder = from.depth > 0 || from.path.ends_with("keepalived.conf");
-            let apart = if has_folder { "" } else { ", and give each host a directory, such as lb1/keepalived.conf" };
+            let apart = if has_folder {
+                ""
+            } else {
+                ", and give each host a directory, such as lb1/keepalived.conf"
+            };
             let message = format!(
                 "no file matches {}; copy what the host has there to {}{apart}",
                 pattern.display(),
@@ -238,7 +258,9 @@ impl<'a> Reader<'a> {
                 return;
             }
             match self.files.read(&path) {
-                Ok(text) => self.file(&path, &files::on_host(&on_host, &path), &text, from.depth + 1),
+                Ok(text) => {
+                    self.file(&path, &files::on_host(&on_host, &path), &text, from.depth + 1)
+                }
                 Err(error) => self.problems.push((from.place.clone(), error)),
             }
         }
@@ -254,7 +276,8 @@ impl<'a> Reader<'a> {
         {
             out.push_str(&rest[..at]);
             rest = &rest[at..];
-            let found = reference(rest).and_then(|(name, after)| Some((self.definitions.get(name)?, after)));
+            let found = reference(rest)
+                .and_then(|(name, after)| Some((self.definitions.get(name)?, after)));
             match found {
                 // A definition of several lines counts only at the end of a line.
                 Some((value, after)) if after.is_empty() || !value.contains('\n') => {
@@ -272,7 +295,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The name that a text beginning with `$` refers to, and the text after it. Without braces, a name ends before a space, `,` or `)`.
+/// The name that a text beginning with `$` refers to, and the text after it. Without braces, a name
+/// ends before a space, `,` or `)`.
 fn reference(text: &str) -> Option<(&str, &str)> {
     if let Some(inner) = text.strip_prefix("${") {
         return inner.split_once('}').filter(|(name, _)| is_name(name));
@@ -300,7 +324,11 @@ fn definition(line: &str) -> Option<(&str, &str)> {
 
 fn after_condition(line: &str) -> &str {
     let line = line.trim_start();
-    if line.starts_with('@') { line.split_once(char::is_whitespace).map_or("", |(_, rest)| rest) } else { line }
+    if line.starts_with('@') {
+        line.split_once(char::is_whitespace).map_or("", |(_, rest)| rest)
+    } else {
+        line
+    }
 }
 
 /// The line up to its comment, and whether the next one continues it.
@@ -359,7 +387,8 @@ fn sequence(text: &str, is_hexadecimal: bool) -> Option<Values> {
     let (name, numbers) = text.split_once(',')?;
     let number = |text: &str| {
         let text = text.trim();
-        text.strip_prefix("0x").map_or_else(|| text.parse().ok(), |digits| i64::from_str_radix(digits, 16).ok())
+        text.strip_prefix("0x")
+            .map_or_else(|| text.parse().ok(), |digits| i64::from_str_radix(digits, 16).ok())
     };
     let numbers: Option<Vec<i64>> = numbers.split(',').map(number).collect();
     let (first, step, last) = match numbers?[..] {
@@ -373,8 +402,11 @@ fn sequence(text: &str, is_hexadecimal: bool) -> Option<Values> {
         return None;
     }
     let all = std::iter::successors(Some(first), |number| number.checked_add(step));
-    let all = all.take_while(|number| if step > 0 { *number <= last } else { *number >= last }).take(LINES);
-    let shown = |number: i64| vec![if is_hexadecimal { format!("{number:x}") } else { number.to_string() }];
+    let all = all
+        .take_while(|number| if step > 0 { *number <= last } else { *number >= last })
+        .take(LINES);
+    let shown =
+        |number: i64| vec![if is_hexadecimal { format!("{number:x}") } else { number.to_string() }];
     Some((vec![name.trim().to_owned()], all.map(shown).collect()))
 }
 
@@ -439,7 +471,10 @@ mod tests {
     #[test]
     fn sequences_and_lists_repeat_lines() {
         assert_eq!(lines("~SEQ(N, 2, 4) 10.0.${N}.1", None), ["10.0.2.1", "10.0.3.1", "10.0.4.1"]);
-        assert_eq!(lines("~SEQx(N, 0x10, -1, 0xe) fd00::${N}", None), ["fd00::10", "fd00::f", "fd00::e"]);
+        assert_eq!(
+            lines("~SEQx(N, 0x10, -1, 0xe) fd00::${N}", None),
+            ["fd00::10", "fd00::f", "fd00::e"]
+        );
         let both = "~LST({A, B}, {1,2}, {3}) ~SEQ(C, 5, 5, 10) ${A}-${B}-${C}";
         assert_eq!(lines(both, None), ["1-2-5", "1-2-10", "3--5", "3--10"]);
     }
@@ -466,13 +501,21 @@ mod tests {
     fn files_that_include_each_other_end() {
         let mut reader = Reader::new(&Mirrors, Path::new(""), None);
         reader.file(Path::new("a"), Path::new(files::FILE), "include *\n", 0);
-        assert!(reader.problems.iter().any(|(_, problem)| problem.contains("included files")), "{:?}", reader.problems);
+        assert!(
+            reader.problems.iter().any(|(_, problem)| problem.contains("included files")),
+            "{:?}",
+            reader.problems
+        );
     }
 
     /// Each of these once had no end.
     #[test]
     fn circles_end() {
-        for text in ["$A=${A} ${A}\n$A", "$A= \\\n  x \\\n  $A\n$A", "~SEQ(N, 1, 999999999) ~SEQ(M, 1, 999999999) x"] {
+        for text in [
+            "$A=${A} ${A}\n$A",
+            "$A= \\\n  x \\\n  $A\n$A",
+            "~SEQ(N, 1, 999999999) ~SEQ(M, 1, 999999999) x",
+        ] {
             let mut reader = Reader::new(&Nothing, Path::new(""), None);
             reader.file(Path::new("a.conf"), Path::new(files::FILE), text, 0);
             assert!(reader.lines.len() <= LINES, "{text}");

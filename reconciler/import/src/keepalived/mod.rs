@@ -1,12 +1,12 @@
 //! keepalived.conf of one or more hosts, as a cluster.
 //!
-//! In: a file for each host, or one with conditions for each host. Out: a [`Draft`]. Not here: the syntax
-//! (`syntax`), the meaning of one host's configuration (`host`), the names of the hosts (`identity`), their order (`election`), the
-//! checks of a pool (`health`).
+//! In: a file for each host, or one with conditions for each host. Out: a [`Draft`]. Not here: the
+//! syntax (`syntax`), the meaning of one host's configuration (`host`), the names of the hosts
+//! (`identity`), their order (`election`), the checks of a pool (`health`).
 //!
-//! An instance becomes a pool, and a sync group becomes one pool of all its instances. The hosts in descending
-//! priority become `prefer`, so the master stays the owner, and the addresses stay `together`. A label keeps hosts without
-//! the instance out of its pool.
+//! An instance becomes a pool, and a sync group becomes one pool of all its instances. The hosts in
+//! descending priority become `prefer`, so the master stays the owner, and the addresses stay
+//! `together`. A label keeps hosts without the instance out of its pool.
 
 mod command;
 mod directives;
@@ -54,10 +54,15 @@ pub fn import(
     }
     let hosts = identity::name_hosts(hosts, nodes, &mut draft);
     let book = identity::nodes_of(&hosts, nodes, &mut draft);
-    let moving = pools(&hosts).into_iter().filter_map(|(name, found)| pool(name, found, &hosts, &book, &mut draft));
+    let moving = pools(&hosts)
+        .into_iter()
+        .filter_map(|(name, found)| pool(name, found, &hosts, &book, &mut draft));
     let moving: Vec<Moving<'_>> = moving.collect();
     draft.releases = release::all(&moving, &hosts);
-    let pools = draft.pools.iter().flat_map(|(name, pool)| pool.carriers.keys().map(move |vip| (*vip, name.clone())));
+    let pools = draft
+        .pools
+        .iter()
+        .flat_map(|(name, pool)| pool.carriers.keys().map(move |vip| (*vip, name.clone())));
     let pools = pools.collect();
     for host in &hosts {
         host::hooks::finish(&host.name, &host.host, &pools, &mut draft);
@@ -70,20 +75,22 @@ pub fn import(
     Ok(draft)
 }
 
-/// Notes hosts that have no virtual router in common with the others. They may be on another segment, and all nodes of a cluster must reach
-/// each other.
+/// Notes hosts that have no virtual router in common with the others. They may be on another
+/// segment, and all nodes of a cluster must reach each other.
 fn note_islands(draft: &mut Draft) {
     let mut islands: Vec<BTreeSet<&NodeName>> = Vec::new();
     for pool in draft.pools.values() {
         let own: BTreeSet<&NodeName> = pool.prefer.iter().collect();
-        let (near, mut rest): (Vec<_>, Vec<_>) = islands.into_iter().partition(|other| !other.is_disjoint(&own));
+        let (near, mut rest): (Vec<_>, Vec<_>) =
+            islands.into_iter().partition(|other| !other.is_disjoint(&own));
         rest.push(near.into_iter().flatten().chain(own).collect());
         islands = rest;
     }
     islands.sort();
     if islands.len() > 1 {
-        let names =
-            |island: &BTreeSet<&NodeName>| island.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let names = |island: &BTreeSet<&NodeName>| {
+            island.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+        };
         let all = islands.iter().map(names).collect::<Vec<_>>().join(" | ");
         let task = format!(
             "These hosts have no VIP in common: {all}. As one cluster, all of them must reach each other. If they are on different networks, \
@@ -93,9 +100,11 @@ fn note_islands(draft: &mut Draft) {
     }
 }
 
-/// The hosts that the files describe, each with its file, and with its `config-id` if the file has conditions.
+/// The hosts that the files describe, each with its file, and with its `config-id` if the file has
+/// conditions.
 ///
-/// Several hosts may have copies of one file. The copy that is named after a host counts for it, or else the first.
+/// Several hosts may have copies of one file. The copy that is named after a host counts for it, or
+/// else the first.
 fn sources<'a>(
     files: &dyn Files,
     paths: &'a [PathBuf],
@@ -108,7 +117,11 @@ fn sources<'a>(
         // A failed copy leaves such a file. Its host would become a node that may own no pool.
         if files.read(path).map_err(unreadable)?.trim().is_empty() {
             let message = format!("{} is empty", path.display());
-            return Err(Failure::new("RV0650", message, "copy it from its host again, or leave it out"));
+            return Err(Failure::new(
+                "RV0650",
+                message,
+                "copy it from its host again, or leave it out",
+            ));
         }
         conditions.push(syntax::parse(files, path, None).map_err(unreadable)?.hosts);
     }
@@ -116,17 +129,27 @@ fn sources<'a>(
     for (at, path) in paths.iter().enumerate() {
         let known = &conditions[at];
         let mut ids: Vec<Option<String>> = known.iter().cloned().map(Some).collect();
-        let is_known = |name: &NodeName| known.iter().any(|id| named::<NodeName>(id, "node") == *name);
-        let is_given = |name: &NodeName| nodes.is_empty() || nodes.iter().any(|(given, _)| given == name);
-        let copies = names.iter().zip(&conditions).filter(|(_, other)| *other == known).map(|(name, _)| name);
-        let (with_conditions, others): (Vec<&NodeName>, Vec<&NodeName>) = copies.partition(|name| is_known(name));
+        let is_known =
+            |name: &NodeName| known.iter().any(|id| named::<NodeName>(id, "node") == *name);
+        let is_given =
+            |name: &NodeName| nodes.is_empty() || nodes.iter().any(|(given, _)| given == name);
+        let copies = names
+            .iter()
+            .zip(&conditions)
+            .filter(|(_, other)| *other == known)
+            .map(|(name, _)| name);
+        let (with_conditions, others): (Vec<&NodeName>, Vec<&NodeName>) =
+            copies.partition(|name| is_known(name));
         // Copies that are named after their hosts also name the hosts without conditions.
         if !with_conditions.is_empty() {
-            ids.extend(others.into_iter().filter(|name| is_given(name)).map(|name| Some(name.to_string())));
+            ids.extend(
+                others.into_iter().filter(|name| is_given(name)).map(|name| Some(name.to_string())),
+            );
         }
         // Conditions that name one host tell it from at least one other.
         if ids.len() == 1 {
-            let other = nodes.iter().map(|(name, _)| name.to_string()).find(|name| !known.contains(name));
+            let other =
+                nodes.iter().map(|(name, _)| name.to_string()).find(|name| !known.contains(name));
             if other.is_some() {
                 ids.push(other);
             } else if !conditions[..at].contains(known) {
@@ -150,7 +173,8 @@ fn sources<'a>(
             }
         }
     }
-    for path in paths.iter().filter(|path| !sources.iter().any(|(used, _)| *used == path.as_path())) {
+    for path in paths.iter().filter(|path| !sources.iter().any(|(used, _)| *used == path.as_path()))
+    {
         let message = "not imported, as another file describes the same hosts; if they need both, include it there";
         draft.note(Fate::Lost, (&path.display().to_string(), 1), message);
     }
@@ -158,7 +182,12 @@ fn sources<'a>(
 }
 
 /// Reads a file as the host with this `config-id` does.
-fn read(files: &dyn Files, path: &Path, id: Option<String>, draft: &mut Draft) -> Result<Read, Failure> {
+fn read(
+    files: &dyn Files,
+    path: &Path,
+    id: Option<String>,
+    draft: &mut Draft,
+) -> Result<Read, Failure> {
     let tree = syntax::parse(files, path, id.as_deref()).map_err(unreadable)?;
     for (place, problem) in &tree.problems {
         draft.note(Fate::Lost, place.at(), problem.clone());
@@ -178,8 +207,12 @@ fn pools(hosts: &[Named]) -> Vec<(String, Vec<Member<'_>>)> {
     let mut router_of: BTreeMap<(usize, &str), usize> = BTreeMap::new();
     for (at, host) in hosts.iter().enumerate() {
         for instance in &host.host.instances {
-            let same = all.others(at, instance).filter_map(|(other, it)| router_of.get(&(other, &*it.name)).copied());
-            let first = same.filter(|router| routers[*router].iter().all(|(member, _)| *member != at)).min();
+            let same = all
+                .others(at, instance)
+                .filter_map(|(other, it)| router_of.get(&(other, &*it.name)).copied());
+            let first = same
+                .filter(|router| routers[*router].iter().all(|(member, _)| *member != at))
+                .min();
             let router = first.unwrap_or(routers.len());
             if first.is_none() {
                 routers.push(Vec::new());
@@ -191,13 +224,17 @@ fn pools(hosts: &[Named]) -> Vec<(String, Vec<Member<'_>>)> {
     let mut pools: Vec<(String, Vec<Member<'_>>)> = Vec::new();
     let mut pools_of: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
     for members in routers {
-        let group = members.iter().find_map(|(at, instance)| hosts[*at].host.groups_of(&instance.name).next());
+        let group = members
+            .iter()
+            .find_map(|(at, instance)| hosts[*at].host.groups_of(&instance.name).next());
         let Some(group) = group else {
             pools.push((members[0].1.name.clone(), members));
             continue;
         };
         // Another pair of hosts may have a group of the same name.
-        let is_near = |pool: &usize| pools[*pool].1.iter().any(|(at, _)| members.iter().any(|(host, _)| host == at));
+        let is_near = |pool: &usize| {
+            pools[*pool].1.iter().any(|(at, _)| members.iter().any(|(host, _)| host == at))
+        };
         let of_group = pools_of.entry(&group.name).or_default();
         match of_group.iter().copied().find(is_near) {
             Some(pool) => pools[pool].1.extend(members),
@@ -220,7 +257,8 @@ struct Spot<'a> {
     elsewhere: Option<InterfaceName>,
 }
 
-/// Adds the pools of an instance or a sync group. Returns what moves with them, or nothing if no address can be a VIP.
+/// Adds the pools of an instance or a sync group. Returns what moves with them, or nothing if no
+/// address can be a VIP.
 fn pool<'a>(
     name: String,
     members: Vec<Member<'a>>,
@@ -242,12 +280,20 @@ fn pool<'a>(
                 );
                 draft.leave_out(&vip.to_string(), place.at(), reason);
             } else if draft.owners.contains_key(vip) {
-                draft.note(Fate::Lost, place.at(), format!("{vip}: already imported from another instance"));
+                draft.note(
+                    Fate::Lost,
+                    place.at(),
+                    format!("{vip}: already imported from another instance"),
+                );
             } else {
                 let elsewhere = dev.clone().filter(|dev| instance.interface != *dev);
-                let spot = || Spot { instance, line: place.at(), interfaces: BTreeMap::new(), elsewhere };
+                let spot =
+                    || Spot { instance, line: place.at(), interfaces: BTreeMap::new(), elsewhere };
                 let interface = dev.clone().unwrap_or_else(|| instance.interface.clone());
-                vips.entry(*vip).or_insert_with(spot).interfaces.insert(hosts[*at].name.clone(), interface);
+                vips.entry(*vip)
+                    .or_insert_with(spot)
+                    .interfaces
+                    .insert(hosts[*at].name.clone(), interface);
             }
         }
     }
@@ -262,12 +308,15 @@ fn pool<'a>(
                 && (other.name == spot.instance.name || routers::is_same(other, spot.instance))
         });
         if !routers.all(|(_, other)| other.vips.contains_key(vip)) {
-            let message =
-                format!("{vip}: missing on some hosts of {}; here it belongs to the whole pool", spot.instance.name);
+            let message = format!(
+                "{vip}: missing on some hosts of {}; here it belongs to the whole pool",
+                spot.instance.name
+            );
             draft.note(Fate::Differs, spot.instance.place.at(), message);
         }
-        if let Some((_, other)) =
-            members.iter().find(|(_, it)| it.router != spot.instance.router && it.vips.contains_key(vip))
+        if let Some((_, other)) = members
+            .iter()
+            .find(|(_, it)| it.router != spot.instance.router && it.vips.contains_key(vip))
         {
             let message = format!(
                 "{vip}: virtual_router_id is {} here and {} in {}:{}, so two hosts serve it today; here one does",
@@ -282,9 +331,9 @@ fn pool<'a>(
         failback: election::failback(&name, &members, hosts, &prefer, draft),
         health: health::unite(&members, hosts, &prefer, draft),
         takes_over: members.iter().any(|(_, instance)| instance.is_lowered),
-        is_single_instance: members
-            .iter()
-            .any(|(host, it)| hosts[*host].host.calls.iter().any(|call| call.promotes(&it.name, &it.checks))),
+        is_single_instance: members.iter().any(|(host, it)| {
+            hosts[*host].host.calls.iter().any(|call| call.promotes(&it.name, &it.checks))
+        }),
         available: draft.nodes.len() == 2,
         prefer: prefer.clone(),
         ..PoolDraft::default()
@@ -306,15 +355,19 @@ fn pool<'a>(
         pool.selector.extend([label]);
     }
     if draft.nodes.len() == 1 {
-        let message = format!("{name}: with one host there is no failover; add the keepalived.conf of the others");
+        let message = format!(
+            "{name}: with one host there is no failover; add the keepalived.conf of the others"
+        );
         draft.note(Fate::Lost, first.place.at(), message);
     }
     // A host that calls itself the backup has a master, whose file is missing.
-    let is_backup = draft.nodes.len() == 1 && members.iter().all(|(_, instance)| instance.state == Some(State::Backup));
+    let is_backup = draft.nodes.len() == 1
+        && members.iter().all(|(_, instance)| instance.state == Some(State::Backup));
     let may_differ = pool.failback == Some(FailbackDraft::Manual) && pool.prefer.len() > 1;
     let owner = pool.prefer.first().filter(|_| is_sure && !is_backup && !may_differ);
     draft.owners.extend(vips.keys().map(|vip| (*vip, owner.cloned())));
-    // `interfaces` holds for a whole pool, so addresses on another interface are a pool of their own.
+    // `interfaces` holds for a whole pool, so addresses on another interface are a pool of their
+    // own.
     let mut groups: BTreeMap<Option<InterfaceName>, Vec<(Vip, Spot<'_>)>> = BTreeMap::new();
     for (vip, spot) in vips {
         groups.entry(spot.elsewhere.clone()).or_default().push((vip, spot));
@@ -344,11 +397,17 @@ fn pool<'a>(
         }
         let used = group.iter().filter_map(|(vip, Spot { instance, .. })| {
             let stays = !instance.impossible.is_empty();
-            Some(virtual_mac::Used { vip: *vip, mac: instance.mac_of(*vip)?, at: instance.place.at(), stays })
+            Some(virtual_mac::Used {
+                vip: *vip,
+                mac: instance.mac_of(*vip)?,
+                at: instance.place.at(),
+                stays,
+            })
         });
         let mut link_local = group.iter().filter(|(vip, _)| vip.is_link_local());
         if let Some((_, first)) = link_local.next()
-            && let Some((vip, spot)) = link_local.find(|(_, spot)| spot.interfaces != first.interfaces)
+            && let Some((vip, spot)) =
+                link_local.find(|(_, spot)| spot.interfaces != first.interfaces)
         {
             let message = format!(
                 "{vip}: a pool has all link-local VIPs on its first interface; move this one to a pool of its own"
@@ -358,7 +417,10 @@ fn pool<'a>(
         let pool = PoolDraft {
             macs: virtual_mac::keep(used, draft),
             addresses: group.iter().map(|(vip, _)| vip.to_string()).collect(),
-            interfaces: group.iter().flat_map(|(_, spot)| spot.interfaces.values().cloned()).collect(),
+            interfaces: group
+                .iter()
+                .flat_map(|(_, spot)| spot.interfaces.values().cloned())
+                .collect(),
             carriers: group.iter().map(|(vip, spot)| (*vip, spot.interfaces.clone())).collect(),
             together: group.len() > 1,
             ..pool.clone()
@@ -369,15 +431,28 @@ fn pool<'a>(
     Some(Moving { pools: released, vips: all, members, prefer })
 }
 
-/// Notes that the subnets of the hosts decide which interface gets an address, where the instances of a sync group or the hosts have several.
-fn note_networks(name: &str, groups: &BTreeMap<Option<InterfaceName>, Vec<(Vip, Spot<'_>)>>, draft: &mut Draft) {
+/// Notes that the subnets of the hosts decide which interface gets an address, where the instances
+/// of a sync group or the hosts have several.
+fn note_networks(
+    name: &str,
+    groups: &BTreeMap<Option<InterfaceName>, Vec<(Vip, Spot<'_>)>>,
+    draft: &mut Draft,
+) {
     for group in groups.values() {
         let on_node = |node: &NodeName| -> BTreeSet<&InterfaceName> {
             group.iter().filter_map(|(_, spot)| spot.interfaces.get(node)).collect()
         };
-        let nodes: BTreeSet<&NodeName> = group.iter().flat_map(|(_, spot)| spot.interfaces.keys()).collect();
-        let Some(interfaces) = nodes.iter().map(|node| on_node(node)).find(|interfaces| interfaces.len() > 1) else {
-            note_names(name, &nodes.iter().map(|node| (*node, on_node(node))).collect(), group[0].1.line, draft);
+        let nodes: BTreeSet<&NodeName> =
+            group.iter().flat_map(|(_, spot)| spot.interfaces.keys()).collect();
+        let Some(interfaces) =
+            nodes.iter().map(|node| on_node(node)).find(|interfaces| interfaces.len() > 1)
+        else {
+            note_names(
+                name,
+                &nodes.iter().map(|node| (*node, on_node(node))).collect(),
+                group[0].1.line,
+                draft,
+            );
             continue;
         };
         let all = interfaces.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
@@ -397,10 +472,13 @@ fn note_names(
     draft: &mut Draft,
 ) {
     let of_nodes = || interfaces.iter().flat_map(|(node, own)| own.first().map(|own| (node, own)));
-    let Some((node, own)) = of_nodes().next().filter(|(_, first)| of_nodes().any(|(_, own)| own != *first)) else {
+    let Some((node, own)) =
+        of_nodes().next().filter(|(_, first)| of_nodes().any(|(_, own)| own != *first))
+    else {
         return;
     };
-    let all = of_nodes().map(|(node, own)| format!("{own} of {node}")).collect::<Vec<_>>().join(", ");
+    let all =
+        of_nodes().map(|(node, own)| format!("{own} of {node}")).collect::<Vec<_>>().join(", ");
     let message = format!(
         "{name}: on {all}; a host that has several of these interfaces uses the one with an address of the VIP's subnet, and without one the \
          first, so name the right one in its node configuration, such as `allow: {{interfaces: [{own}]}}` in hosts/{node}.yaml"

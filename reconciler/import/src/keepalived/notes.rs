@@ -1,6 +1,7 @@
 //! Notes about statements that are not carried over as they are.
 //!
-//! In: a statement, and a reason. Out: a note of the draft. Not here: the fate of each directive (`directives`).
+//! In: a statement, and a reason. Out: a note of the draft. Not here: the fate of each directive
+//! (`directives`).
 
 use std::str::FromStr;
 
@@ -13,7 +14,11 @@ pub fn value<T: FromStr>(statement: &Statement, instead: &str, draft: &mut Draft
     let word = statement.word(1).unwrap_or_default();
     let value = word.parse().ok();
     if value.is_none() {
-        let why = if word.contains('$') { "no given file defines this value" } else { "not a valid value" };
+        let why = if word.contains('$') {
+            "no given file defines this value"
+        } else {
+            "not a valid value"
+        };
         lost(statement, &format!("{why}; {instead}"), draft);
     }
     value
@@ -21,7 +26,11 @@ pub fn value<T: FromStr>(statement: &Statement, instead: &str, draft: &mut Draft
 
 /// Notes that a statement is not carried over.
 pub fn lost(statement: &Statement, why: &str, draft: &mut Draft) {
-    let what = if statement.words.is_empty() { "a block without a name".to_owned() } else { shown(statement) };
+    let what = if statement.words.is_empty() {
+        "a block without a name".to_owned()
+    } else {
+        shown(statement)
+    };
     draft.note(Fate::Lost, statement.place.at(), format!("{what}: {why}"));
 }
 

@@ -1,9 +1,12 @@
-//! The test for a `vrrp_script` or a `vrrp_track_process`. Most scripts ask whether a process lives.
+//! The test for a `vrrp_script` or a `vrrp_track_process`. Most scripts ask whether a process
+//! lives.
 //!
-//! In: the command of a script, or a process. Out: a [`ProbeDraft`]. Not here: when the test runs, and what depends on it (`checks`).
+//! In: the command of a script, or a process. Out: a [`ProbeDraft`]. Not here: when the test runs,
+//! and what depends on it (`checks`).
 //!
-//! keepalived often runs scripts as root, and the daemon runs its checks as its own user. That user may not send a signal to the
-//! processes of others, not even signal 0, so `killall -0` would fail while the service is well.
+//! keepalived often runs scripts as root, and the daemon runs its checks as its own user. That user
+//! may not send a signal to the processes of others, not even signal 0, so `killall -0` would fail
+//! while the service is well.
 
 use super::command::Command;
 use crate::draft::ProbeDraft;
@@ -13,21 +16,26 @@ use crate::shell::quoted;
 pub fn of(command: &Command) -> ProbeDraft {
     let words = match command {
         Command::Program(words) => words,
-        Command::Shell(text) => return local_port(text).map_or_else(|| shell(text), ProbeDraft::Tcp),
+        Command::Shell(text) => {
+            return local_port(text).map_or_else(|| shell(text), ProbeDraft::Tcp);
+        }
     };
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let program = words.first().map_or("", |word| word.rsplit('/').next().unwrap_or(word));
     let process = match (program, &words[..]) {
         ("pidof", [_, process] | [_, "-x" | "-s" | "-q", process]) => Some(*process),
-        // Without `-x`, pgrep also accepts a part of the name, and the check compares the whole name.
+        // Without `-x`, pgrep also accepts a part of the name, and the check compares the whole
+        // name.
         ("pgrep", [_, "-x", process]) => Some(*process),
         _ => None,
     };
-    let plain = |text: &str| text.chars().all(|sign| sign.is_ascii_alphanumeric() || "-_.".contains(sign));
+    let plain =
+        |text: &str| text.chars().all(|sign| sign.is_ascii_alphanumeric() || "-_.".contains(sign));
     if let Some(process) = process.filter(|process| plain(process) && process.len() <= 15) {
         return ProbeDraft::Process(process.to_owned());
     }
-    // A check has the absolute path of its program. A shell would find it too, but `pgrep -f` would then find that shell.
+    // A check has the absolute path of its program. A shell would find it too, but `pgrep -f` would
+    // then find that shell.
     let env = words.first().filter(|program| !program.starts_with('/')).map(|_| "/usr/bin/env");
     ProbeDraft::Exec(env.into_iter().chain(words).map(str::to_owned).collect())
 }
@@ -41,9 +49,9 @@ pub fn processes(name: &str, least: u16, most: Option<u16>) -> ProbeDraft {
         (0 | 1, None) => ProbeDraft::Process(name),
         (_, Some(0)) => shell(&format!("! pgrep -x {word}")),
         (_, None) => shell(&format!("test \"$(pgrep -cx {word})\" -ge {least}")),
-        (_, Some(most)) => {
-            shell(&format!("number=$(pgrep -cx {word}); test \"$number\" -ge {least} && test \"$number\" -le {most}"))
-        }
+        (_, Some(most)) => shell(&format!(
+            "number=$(pgrep -cx {word}); test \"$number\" -ge {least} && test \"$number\" -le {most}"
+        )),
     }
 }
 
@@ -54,7 +62,9 @@ pub fn negated(probe: &ProbeDraft) -> ProbeDraft {
         ProbeDraft::Tcp(address) => format!("</dev/tcp/{}", address.replace(':', "/")),
         ProbeDraft::Http(url) => format!("curl --fail --silent {}", quoted(url)),
         ProbeDraft::Exec(words) => match &words[..] {
-            [shell, option, text] if ["/bin/sh", "/bin/bash"].contains(&shell.as_str()) && option == "-c" => {
+            [shell, option, text]
+                if ["/bin/sh", "/bin/bash"].contains(&shell.as_str()) && option == "-c" =>
+            {
                 text.clone()
             }
             words => Command::Program(words.to_vec()).text(),
@@ -70,7 +80,8 @@ pub fn shell(command: &str) -> ProbeDraft {
     ProbeDraft::Exec([shell, "-c", &apart_from_itself(command)].map(str::to_owned).into())
 }
 
-/// The command with `[n]ame` for `name` after `pgrep -f`, which would otherwise find the shell that runs it.
+/// The command with `[n]ame` for `name` after `pgrep -f`, which would otherwise find the shell that
+/// runs it.
 fn apart_from_itself(command: &str) -> String {
     let mut text = String::new();
     let (mut is_pgrep, mut is_full) = (false, false);
@@ -85,8 +96,9 @@ fn apart_from_itself(command: &str) -> String {
             _ => text += part,
         }
         is_pgrep = word.ends_with("pgrep") || is_pgrep && word.starts_with('-');
-        is_full =
-            is_pgrep && (word == "--full" || !word.starts_with("--") && word.starts_with('-') && word.contains('f'));
+        is_full = is_pgrep
+            && (word == "--full"
+                || !word.starts_with("--") && word.starts_with('-') && word.contains('f'));
     }
     text
 }
@@ -95,46 +107,66 @@ fn apart_from_itself(command: &str) -> String {
 pub fn without_signals(command: Command) -> Command {
     let before = command.text();
     let after = replaced(&before);
-    if before.split_whitespace().eq(after.split_whitespace()) { command } else { Command::parse(&after) }
+    if before.split_whitespace().eq(after.split_whitespace()) {
+        command
+    } else {
+        Command::parse(&after)
+    }
 }
 
 fn replaced(command: &str) -> String {
     let mut text: Vec<String> = Vec::new();
     let mut words = command.split_whitespace().peekable();
     while let Some(word) = words.next() {
-        let asks = [("killall", "pidof"), ("pkill", "pgrep")].into_iter().find_map(|(program, question)| {
-            let before = word.strip_suffix(program)?;
-            let is_folder = |sign: char| sign.is_ascii_alphanumeric() || "/-_.".contains(sign);
-            let is_alone = before.is_empty() || before.ends_with(['/', '(', '`', '!']);
-            is_alone.then(|| (before.trim_end_matches(is_folder).to_owned() + question, question == "pgrep"))
-        });
+        let asks = [("killall", "pidof"), ("pkill", "pgrep")].into_iter().find_map(
+            |(program, question)| {
+                let before = word.strip_suffix(program)?;
+                let is_folder = |sign: char| sign.is_ascii_alphanumeric() || "/-_.".contains(sign);
+                let is_alone = before.is_empty() || before.ends_with(['/', '(', '`', '!']);
+                is_alone.then(|| {
+                    (before.trim_end_matches(is_folder).to_owned() + question, question == "pgrep")
+                })
+            },
+        );
         let mut options = Vec::new();
         while let Some(option) = words.next_if(|next| asks.is_some() && next.starts_with('-')) {
             options.push(option.to_owned());
         }
-        let others = options.iter().filter(|option| !["-0", "-q"].contains(&option.as_str())).count();
-        let Some((question, _)) =
-            asks.filter(|(_, has_options)| options.iter().any(|it| it == "-0") && (*has_options || others == 0))
-        else {
+        let others =
+            options.iter().filter(|option| !["-0", "-q"].contains(&option.as_str())).count();
+        let Some((question, _)) = asks.filter(|(_, has_options)| {
+            options.iter().any(|it| it == "-0") && (*has_options || others == 0)
+        }) else {
             text.push(word.to_owned());
             text.extend(options);
             continue;
         };
         options.retain(|option| !["-0", "-q"].contains(&option.as_str()));
         // `killall` fails if one of its processes is missing, and `pidof` only if all are.
-        let is_name = |word: &&str| word.chars().all(|sign| sign.is_ascii_alphanumeric() || "-_.".contains(sign));
-        let mut names: Vec<&str> = words.next_if(|_| question.ends_with("pidof")).into_iter().collect();
-        while let Some(name) = words.next_if(|next| names.last().is_some_and(is_name) && is_name(next)) {
+        let is_name = |word: &&str| {
+            word.chars().all(|sign| sign.is_ascii_alphanumeric() || "-_.".contains(sign))
+        };
+        let mut names: Vec<&str> =
+            words.next_if(|_| question.ends_with("pidof")).into_iter().collect();
+        while let Some(name) =
+            words.next_if(|next| names.last().is_some_and(is_name) && is_name(next))
+        {
             names.push(name);
         }
         match &names[..] {
             [first, others @ ..] if !others.is_empty() => {
-                let others = others.iter().map(|name| format!("&& pidof {name}")).collect::<Vec<_>>().join(" ");
+                let others = others
+                    .iter()
+                    .map(|name| format!("&& pidof {name}"))
+                    .collect::<Vec<_>>()
+                    .join(" ");
                 text.push(format!("( {question} {first} {others} )"));
             }
-            names => {
-                text.extend(std::iter::once(question).chain(options).chain(names.iter().map(|it| (*it).to_owned())))
-            }
+            names => text.extend(
+                std::iter::once(question)
+                    .chain(options)
+                    .chain(names.iter().map(|it| (*it).to_owned())),
+            ),
         }
     }
     text.join(" ")
@@ -143,12 +175,19 @@ fn replaced(command: &str) -> String {
 /// Does it send signal 0 all the same?
 pub fn sends_signal(command: &str) -> bool {
     let words: Vec<&str> = command.split_whitespace().collect();
-    words.windows(2).any(|two| two[1] == "-0" && ["kill", "killall"].iter().any(|program| two[0].ends_with(program)))
+    words.windows(2).any(|two| {
+        two[1] == "-0" && ["kill", "killall"].iter().any(|program| two[0].ends_with(program))
+    })
 }
 
 /// `</dev/tcp/127.0.0.1/80` connects in bash, and in no other shell.
 fn local_port(command: &str) -> Option<String> {
-    let (host, port) = command.trim().strip_prefix('<')?.trim_start().strip_prefix("/dev/tcp/")?.split_once('/')?;
+    let (host, port) = command
+        .trim()
+        .strip_prefix('<')?
+        .trim_start()
+        .strip_prefix("/dev/tcp/")?
+        .split_once('/')?;
     let port: u16 = port.parse().ok()?;
     (host == "localhost" || host.starts_with("127.")).then(|| format!("{host}:{port}"))
 }
@@ -181,7 +220,9 @@ mod tests {
         let of = |text: &str| of(&without_signals(Command::parse(text)));
         assert_eq!(of("pidof apache2"), process("apache2"));
         assert_eq!(of("/usr/bin/pkill -0 -x apache2"), process("apache2"));
-        let program = |words: &[&str]| ProbeDraft::Exec(words.iter().map(|word| (*word).to_owned()).collect());
+        let program = |words: &[&str]| {
+            ProbeDraft::Exec(words.iter().map(|word| (*word).to_owned()).collect())
+        };
         assert_eq!(of("/usr/bin/pgrep apache"), program(&["/usr/bin/pgrep", "apache"]));
         assert_eq!(of("pkill -0 apache"), program(&["/usr/bin/env", "pgrep", "apache"]));
     }
@@ -194,8 +235,14 @@ mod tests {
             _ => None,
         };
         let probe = of(&Command::parse("pgrep -f 'my app' || pgrep -af worker"));
-        assert_eq!(text(probe.clone()).as_deref(), Some("pgrep -f '[m]y app' || pgrep -af '[w]orker'"));
-        assert_eq!(text(negated(&probe)).as_deref(), Some("! ( pgrep -f '[m]y app' || pgrep -af '[w]orker' )"));
+        assert_eq!(
+            text(probe.clone()).as_deref(),
+            Some("pgrep -f '[m]y app' || pgrep -af '[w]orker'")
+        );
+        assert_eq!(
+            text(negated(&probe)).as_deref(),
+            Some("! ( pgrep -f '[m]y app' || pgrep -af '[w]orker' )")
+        );
         let single = of(&Command::parse("pgrep -f worker"));
         assert_eq!(text(negated(&single)).as_deref(), Some("! /usr/bin/env pgrep -f '[w]orker'"));
     }

@@ -1,12 +1,14 @@
 //! How keepalived gives up the addresses of its instances, and gets them back.
 //!
-//! In: the pools, each with its instances on all hosts, the master first in `prefer`. Out: a [`Release`] for each step of the move.
+//! In: the pools, each with its instances on all hosts, the master first in `prefer`. Out: a
+//! [`Release`] for each step of the move.
 //! Not here: the pools themselves (`keepalived`).
 //!
-//! The backups lose an instance first. If the master did, a backup would take the addresses over, only to lose them again. So pools that
-//! move together have the same order of hosts.
+//! The backups lose an instance first. If the master did, a backup would take the addresses over,
+//! only to lose them again. So pools that move together have the same order of hosts.
 //!
-//! A block is removed by sed(1) if that finds exactly this block in the host's file, and else by a person.
+//! A block is removed by sed(1) if that finds exactly this block in the host's file, and else by a
+//! person.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,14 +66,20 @@ fn of(group: &[&Moving<'_>], hosts: &[Named]) -> Release {
     });
     let remove = backups_first().map(|(node, files)| {
         let commands = files.iter().flat_map(|(file, blocks)| blocks.remove(file));
-        let task = format!("remove {}.", each(files, |file, blocks| format!("{} from {file}", blocks.names())));
+        let task = format!(
+            "remove {}.",
+            each(files, |file, blocks| format!("{} from {file}", blocks.names()))
+        );
         action(node, &task, commands.chain([RELOAD.to_owned()]))
     });
     let restore = files.iter().map(|(node, files)| {
         // keepalived may have been stopped for good after the last pool.
-        let start = ["systemctl enable keepalived", "systemctl reload-or-restart keepalived"].map(str::to_owned);
+        let start = ["systemctl enable keepalived", "systemctl reload-or-restart keepalived"]
+            .map(str::to_owned);
         let commands = files.iter().flat_map(|(file, blocks)| blocks.restore(file));
-        let task = each(files, |file, blocks| format!("{} back into {file}, from {}", blocks.names(), saved(file)));
+        let task = each(files, |file, blocks| {
+            format!("{} back into {file}, from {}", blocks.names(), saved(file))
+        });
         action(node, &format!("put {task}."), commands.chain(start))
     });
     Release {
@@ -103,13 +111,18 @@ struct Blocks {
 fn blocks(node: &NodeName, group: &[&Moving<'_>], hosts: &[Named]) -> BTreeMap<String, Blocks> {
     let mut files: BTreeMap<String, Blocks> = BTreeMap::new();
     for one in group {
-        let own: Vec<&Member<'_>> = one.members.iter().filter(|(at, _)| hosts[*at].name == *node).collect();
+        let own: Vec<&Member<'_>> =
+            one.members.iter().filter(|(at, _)| hosts[*at].name == *node).collect();
         for (_, instance) in &own {
             let blocks = files.entry(instance.place.on_host.to_string()).or_default();
             let is_moving = |vip: &&Vip| one.vips.contains(*vip);
             let stay = instance.vips.keys().filter(|vip| !is_moving(vip)).map(ToString::to_string);
             let stay: Vec<String> = stay.chain(instance.impossible.iter().cloned()).collect();
-            let leave = instance.vips.keys().filter(is_moving).filter_map(|vip| instance.written.get(vip).cloned());
+            let leave = instance
+                .vips
+                .keys()
+                .filter(is_moving)
+                .filter_map(|vip| instance.written.get(vip).cloned());
             let leave = leave.collect();
             blocks.has_farewell |= instance.has_farewell;
             blocks.needs_editor |= !instance.is_range || !is_word(&instance.name);
@@ -119,7 +132,8 @@ fn blocks(node: &NodeName, group: &[&Moving<'_>], hosts: &[Named]) -> BTreeMap<S
                 blocks.parts.insert(instance.name.clone(), [leave, stay]);
             }
         }
-        for group in own.iter().flat_map(|(at, instance)| hosts[*at].host.groups_of(&instance.name)) {
+        for group in own.iter().flat_map(|(at, instance)| hosts[*at].host.groups_of(&instance.name))
+        {
             let blocks = files.entry(group.place.on_host.to_string()).or_default();
             blocks.whole.entry("vrrp_sync_group").or_default().insert(group.name.clone());
             blocks.needs_editor |= !group.is_range || !is_word(&group.name);
@@ -140,11 +154,17 @@ fn is_word(name: &str) -> bool {
 
 impl Blocks {
     fn names(&self) -> String {
-        let whole =
-            self.whole.iter().flat_map(|(keyword, names)| names.iter().map(move |name| format!("{keyword} {name}")));
+        let whole = self
+            .whole
+            .iter()
+            .flat_map(|(keyword, names)| names.iter().map(move |name| format!("{keyword} {name}")));
         let whole = whole.map(|name| format!("`{name}`"));
         let part = |(name, [leave, stay]): (&String, &[Vec<String>; 2])| {
-            format!("{} of `vrrp_instance {name}` ({} stays there)", some(leave, NAMED), some(stay, NAMED))
+            format!(
+                "{} of `vrrp_instance {name}` ({} stays there)",
+                some(leave, NAMED),
+                some(stay, NAMED)
+            )
         };
         let all: Vec<String> = whole.chain(self.parts.iter().map(part)).collect();
         some(&all, NAMED)
@@ -172,8 +192,12 @@ impl Blocks {
     fn remove(&self, file: &str) -> Vec<String> {
         let whole = self.whole.iter().map(|(keyword, names)| format!("{}d", range(keyword, names)));
         let part = |(name, [leave, _]): (&String, &[Vec<String>; 2])| {
-            let addresses = leave.iter().map(|address| literal(address)).collect::<Vec<_>>().join("|");
-            format!("{}{{/^\\s*({addresses})(\\s|\\/|$)/d}}", range("vrrp_instance", &[name.clone()].into()))
+            let addresses =
+                leave.iter().map(|address| literal(address)).collect::<Vec<_>>().join("|");
+            format!(
+                "{}{{/^\\s*({addresses})(\\s|\\/|$)/d}}",
+                range("vrrp_instance", &[name.clone()].into())
+            )
         };
         self.edit(file, whole.chain(self.parts.iter().map(part)).collect())
     }
@@ -192,11 +216,20 @@ impl Blocks {
         if self.needs_editor {
             return vec![editor(file)];
         }
-        let parts: Vec<String> =
-            self.parts.keys().map(|name| format!("{}d", range("vrrp_instance", &[name.clone()].into()))).collect();
-        let delete = (!parts.is_empty()).then(|| format!("sed -i -E {} {}", expressions(parts), quoted(file)));
+        let parts: Vec<String> = self
+            .parts
+            .keys()
+            .map(|name| format!("{}d", range("vrrp_instance", &[name.clone()].into())))
+            .collect();
+        let delete = (!parts.is_empty())
+            .then(|| format!("sed -i -E {} {}", expressions(parts), quoted(file)));
         let print = self.ranges().iter().map(|range| format!("{range}p")).collect();
-        let copy = format!("sed -n -E {} {} >> {}", expressions(print), quoted(&saved(file)), quoted(file));
+        let copy = format!(
+            "sed -n -E {} {} >> {}",
+            expressions(print),
+            quoted(&saved(file)),
+            quoted(file)
+        );
         delete.into_iter().chain([copy]).collect()
     }
 }
@@ -239,5 +272,9 @@ fn saved(file: &str) -> String {
 /// keepalived after the last pool.
 pub fn end() -> Action {
     let task = "Stop keepalived on the hosts where it has nothing left to do, such as balancing connections.";
-    Action { node: None, task: task.to_owned(), commands: vec!["systemctl disable --now keepalived".to_owned()] }
+    Action {
+        node: None,
+        task: task.to_owned(),
+        commands: vec!["systemctl disable --now keepalived".to_owned()],
+    }
 }

@@ -1,6 +1,7 @@
 //! Which instances of several hosts are one virtual router.
 //!
-//! In: the instances of all hosts. Out: those that belong together. Not here: the pools that they become (`keepalived`).
+//! In: the instances of all hosts. Out: those that belong together. Not here: the pools that they
+//! become (`keepalived`).
 //!
 //! A host may have thousands of instances, so an index finds those that share a VIP or a name.
 
@@ -23,7 +24,9 @@ impl<'a> Routers<'a> {
     /// The instances of these hosts.
     pub fn new(hosts: impl Iterator<Item = &'a Host>) -> Self {
         let mut all = Self { by_vip: BTreeMap::new(), by_name: BTreeMap::new() };
-        for (at, instance) in hosts.enumerate().flat_map(|(at, host)| host.instances.iter().map(move |it| (at, it))) {
+        for (at, instance) in
+            hosts.enumerate().flat_map(|(at, host)| host.instances.iter().map(move |it| (at, it)))
+        {
             for vip in instance.vips.keys() {
                 all.by_vip.entry(*vip).or_default().push((at, instance));
             }
@@ -41,10 +44,13 @@ impl<'a> Routers<'a> {
     }
 }
 
-/// Are they one virtual router? Pairs of other networks often have the same name and number, from the same example.
+/// Are they one virtual router? Pairs of other networks often have the same name and number, from
+/// the same example.
 pub fn is_same(one: &Instance, other: &Instance) -> bool {
     let shares_a_vip = || one.vips.keys().any(|vip| other.vips.contains_key(vip));
-    let names = |one: &Instance, other: &Instance| other.source.is_some_and(|source| one.peers.contains(&source));
+    let names = |one: &Instance, other: &Instance| {
+        other.source.is_some_and(|source| one.peers.contains(&source))
+    };
     let has_nothing = one.vips.is_empty() || other.vips.is_empty();
     shares_a_vip()
         || one.router == other.router

@@ -1,7 +1,7 @@
 //! keepalived's configuration language: words in lines, and blocks in braces.
 //!
-//! In: a file's path and a way to read files. Out: a tree of [`Statement`]s, each with its place. Not here: includes, definitions and
-//! conditions (`lines`), the meaning of the keywords (`host`).
+//! In: a file's path and a way to read files. Out: a tree of [`Statement`]s, each with its place.
+//! Not here: includes, definitions and conditions (`lines`), the meaning of the keywords (`host`).
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -22,7 +22,8 @@ pub struct Statement {
     pub words: Vec<String>,
     /// The statements in braces.
     pub block: Vec<Statement>,
-    /// Whether sed(1) finds exactly this block between `KEYWORD NAME ` and the next `}` at the beginning of a line.
+    /// Whether sed(1) finds exactly this block between `KEYWORD NAME ` and the next `}` at the
+    /// beginning of a line.
     pub is_range: bool,
 }
 
@@ -43,7 +44,11 @@ impl Statement {
             [_, command] => command.clone(),
             words => {
                 let quoted = |word: &String| {
-                    if word.contains(char::is_whitespace) { format!("'{word}'") } else { word.clone() }
+                    if word.contains(char::is_whitespace) {
+                        format!("'{word}'")
+                    } else {
+                        word.clone()
+                    }
                 };
                 words.iter().skip(1).map(quoted).collect::<Vec<_>>().join(" ")
             }
@@ -80,11 +85,14 @@ pub fn parse(files: &dyn Files, path: &Path, host: Option<&str>) -> Result<Tree,
     let mut problems = reader.problems.clone();
     let mut statements = block(&mut tokens.peekable(), &mut problems, 0);
     let ranges = ranges(&reader.lines);
-    statements.iter_mut().for_each(|statement| statement.is_range = ranges.contains(&statement.place));
+    statements
+        .iter_mut()
+        .for_each(|statement| statement.is_range = ranges.contains(&statement.place));
     Ok(Tree { statements, hosts: reader.hosts, problems })
 }
 
-/// The first lines of the blocks that end at the next `}` at the beginning of a line, and not before.
+/// The first lines of the blocks that end at the next `}` at the beginning of a line, and not
+/// before.
 fn ranges(lines: &[Line]) -> BTreeSet<&Location> {
     let mut found = BTreeSet::new();
     let mut depth = 0_usize;
@@ -101,9 +109,13 @@ fn ranges(lines: &[Line]) -> BTreeSet<&Location> {
         }
         let closes = line.is_flush && line.text.starts_with('}');
         if is_outside {
-            let has_spaces = line.text.split(' ').filter(|word| !word.is_empty()).eq(line.text.split(' '));
+            let has_spaces =
+                line.text.split(' ').filter(|word| !word.is_empty()).eq(line.text.split(' '));
             first = Some(&line.place).filter(|_| {
-                line.is_flush && has_spaces && line.text.ends_with(" {") && !line.text.contains(['"', '\'', '\t', '}'])
+                line.is_flush
+                    && has_spaces
+                    && line.text.ends_with(" {")
+                    && !line.text.contains(['"', '\'', '\t', '}'])
             });
         } else if depth == 0 && closes && line.text == "}" {
             found.extend(first.take().filter(|first| first.file == line.place.file));
@@ -114,13 +126,17 @@ fn ranges(lines: &[Line]) -> BTreeSet<&Location> {
     found
 }
 
-/// The first mark of a template outside of quotes: of Jinja and Go, of ERB. Quotes may hold a format for another program.
+/// The first mark of a template outside of quotes: of Jinja and Go, of ERB. Quotes may hold a
+/// format for another program.
 fn placeholder(text: &str) -> Option<(usize, &'static str)> {
     let marks = ["{{", "{%", "<%"];
     (1..).zip(text.lines()).find_map(|(number, line)| {
         let code = line.split(['#', '!']).next().unwrap_or(line);
         let outside = code.split('"').step_by(2);
-        outside.flat_map(|part| marks.iter().filter(|mark| part.contains(**mark))).next().map(|mark| (number, *mark))
+        outside
+            .flat_map(|part| marks.iter().filter(|mark| part.contains(**mark)))
+            .next()
+            .map(|mark| (number, *mark))
     })
 }
 
@@ -137,12 +153,17 @@ fn words(line: &str) -> Vec<Token> {
     let mut tokens = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;
-    let finish = |word: &mut Option<String>, tokens: &mut Vec<Token>| tokens.extend(word.take().map(Token::Word));
+    let finish = |word: &mut Option<String>, tokens: &mut Vec<Token>| {
+        tokens.extend(word.take().map(Token::Word))
+    };
     let mut rest = line.chars();
     while let Some(sign) = rest.next() {
         match (quote, sign) {
-            // The command of a script has its own rules for this sign (`command`). A quotation mark after it ends no word.
-            (_, '\\') => word.get_or_insert_default().extend(std::iter::once(sign).chain(rest.next())),
+            // The command of a script has its own rules for this sign (`command`). A quotation mark
+            // after it ends no word.
+            (_, '\\') => {
+                word.get_or_insert_default().extend(std::iter::once(sign).chain(rest.next()))
+            }
             (Some(open), sign) if sign == open => quote = None,
             (Some(_), sign) => word.get_or_insert_default().push(sign),
             (None, '"' | '\'') => {
@@ -182,7 +203,12 @@ fn block(
                 Some(last) if takes_words => last.words.push(word),
                 _ => {
                     let words = vec![word];
-                    statements.push(Statement { place: place.clone(), words, block: Vec::new(), is_range: false });
+                    statements.push(Statement {
+                        place: place.clone(),
+                        words,
+                        block: Vec::new(),
+                        is_range: false,
+                    });
                     (takes_words, takes_block) = (true, true);
                 }
             },
@@ -197,7 +223,12 @@ fn block(
                     Some(last) if takes_block => last.block = inner,
                     _ => {
                         let words = Vec::new();
-                        statements.push(Statement { place: place.clone(), words, block: inner, is_range: false });
+                        statements.push(Statement {
+                            place: place.clone(),
+                            words,
+                            block: inner,
+                            is_range: false,
+                        });
                     }
                 }
                 (takes_words, takes_block) = (false, false);
@@ -211,7 +242,10 @@ fn block(
     if let Some(place) = last.filter(|_| depth > 0)
         && !problems.iter().any(|(_, problem)| problem.starts_with(UNCLOSED))
     {
-        problems.push((place, format!("{UNCLOSED} before the end of the file; look for a missing `}}`")));
+        problems.push((
+            place,
+            format!("{UNCLOSED} before the end of the file; look for a missing `}}`"),
+        ));
     }
     statements
 }

@@ -1,7 +1,7 @@
 //! The virtual MAC addresses of `use_vmac` and `use_vmac_addr`.
 //!
-//! In: a `vrrp_instance`, the VIPs of a pool. Out: the MAC address of each VIP, and notes. Not here: the interface that keepalived makes
-//! for it (`interfaces`).
+//! In: a `vrrp_instance`, the VIPs of a pool. Out: the MAC address of each VIP, and notes. Not
+//! here: the interface that keepalived makes for it (`interfaces`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,9 +27,11 @@ impl Directives {
     /// Finds them in an instance, in any order.
     pub fn read(block: &Statement) -> Self {
         let last = |keyword: &str| block.block.iter().rfind(|it| it.keyword() == keyword);
-        let router: u8 = last("virtual_router_id").and_then(|it| it.word(1)?.parse().ok()).unwrap_or_default();
+        let router: u8 =
+            last("virtual_router_id").and_then(|it| it.word(1)?.parse().ok()).unwrap_or_default();
         // keepalived completes five bytes with the router's number.
-        let completed = |word: &str| MacAddr::parse(&format!("{}:{router:02x}", word.trim_end_matches(':')));
+        let completed =
+            |word: &str| MacAddr::parse(&format!("{}:{router:02x}", word.trim_end_matches(':')));
         let mut words = last("use_vmac").into_iter().flat_map(|it| &it.words);
         let written = words.find_map(|word| MacAddr::parse(word).or_else(|| completed(word)));
         let first = last("virtual_ipaddress").and_then(|it| it.block.first());
@@ -42,10 +44,12 @@ impl Directives {
         }
     }
 
-    /// The address of a VIP: the written one, or that of a family and the router's number (RFC 9568, section 7.3). `has_option`: the VIP's
-    /// own line has `use_vmac`.
+    /// The address of a VIP: the written one, or that of a family and the router's number (RFC
+    /// 9568, section 7.3). `has_option`: the VIP's own line has `use_vmac`.
     pub fn mac_of(self, vip: Vip, is_elsewhere: bool, has_option: bool) -> Option<MacAddr> {
-        let of = |is_ipv4: bool| self.written.unwrap_or(MacAddr([0, 0, 0x5e, 0, 2 - u8::from(is_ipv4), self.router]));
+        let of = |is_ipv4: bool| {
+            self.written.unwrap_or(MacAddr([0, 0, 0x5e, 0, 2 - u8::from(is_ipv4), self.router]))
+        };
         if has_option || (self.on_others && (is_elsewhere || vip.is_ipv4() != self.is_ipv4)) {
             return Some(of(vip.is_ipv4()));
         }
@@ -65,7 +69,8 @@ pub struct Used<'a> {
 
 /// The addresses that a new pool can keep.
 pub fn keep<'a>(used: impl Iterator<Item = Used<'a>>, draft: &mut Draft) -> Macs {
-    let others: BTreeSet<MacAddr> = draft.pools.values().flat_map(|pool| pool.macs.values().copied()).collect();
+    let others: BTreeSet<MacAddr> =
+        draft.pools.values().flat_map(|pool| pool.macs.values().copied()).collect();
     let (mut macs, mut own) = (BTreeMap::new(), BTreeSet::new());
     for Used { vip, mac, at, stays } in used {
         let why = if stays {

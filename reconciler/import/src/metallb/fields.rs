@@ -1,4 +1,5 @@
-//! The outcome of each field of MetalLB's resources, up to version 0.15, and of the parts of Kubernetes that MetalLB heeds.
+//! The outcome of each field of MetalLB's resources, up to version 0.15, and of the parts of
+//! Kubernetes that MetalLB heeds.
 //!
 //! In: nothing. Out: rows. Not here: how a field is carried over (`objects`, `pool`).
 
@@ -14,24 +15,32 @@ pub const OLD_POOL: &str = "AddressPool";
 /// A pool in the ConfigMap of MetalLB before 0.13.
 pub const CONFIG: &str = "ConfigMap, configInline (before 0.13)";
 
-const ASSIGNS: &str = "rendezvip does not assign addresses to Services; keep MetalLB's controller for that";
+const ASSIGNS: &str =
+    "rendezvip does not assign addresses to Services; keep MetalLB's controller for that";
 const BGP: &str = "rendezvip has no BGP; keep MetalLB for it";
 const NO_SPEAKER: &str = "nodes without a speaker own no VIP of these pools";
 const SOME_NODES: &str = "the report says so; select the nodes with `nodeSelector` in the pools";
 
 /// The fate of MetalLB's list of interfaces to leave out.
-pub const EXCLUDED_INTERFACES: &str =
-    "a node announces a VIP only on an interface with an address of its subnet, so none needs to be excluded";
+pub const EXCLUDED_INTERFACES: &str = "a node announces a VIP only on an interface with an address of its subnet, so none needs to be excluded";
 
 /// All fields.
 pub const SETTINGS: &[Row] = &[
-    row(POOL, "addresses", Kept("`addresses`: those of Services, or the whole pool if the files have no Service")),
+    row(
+        POOL,
+        "addresses",
+        Kept("`addresses`: those of Services, or the whole pool if the files have no Service"),
+    ),
     row(POOL, "avoidBuggyIPs", Kept("`avoidBuggyIPs`")),
     row(POOL, "autoAssign, serviceAllocation", Lost(ASSIGNS)),
     row(ADVERTISEMENT, "ipAddressPools, ipAddressPoolSelectors", Kept("a `VipPool` for each pool")),
     row(ADVERTISEMENT, "nodeSelectors", Kept("a label on the selected nodes, and `nodeSelector`")),
     row(ADVERTISEMENT, "interfaces", Kept("`interfaces`")),
-    row(ADVERTISEMENT, "preferredNodeSelectors", Kept("`prefer`, with the nodes in the order of their weights")),
+    row(
+        ADVERTISEMENT,
+        "preferredNodeSelectors",
+        Kept("`prefer`, with the nodes in the order of their weights"),
+    ),
     row(
         ADVERTISEMENT,
         "serviceSelectors",
@@ -55,10 +64,18 @@ pub const SETTINGS: &[Row] = &[
         Kept(NO_SPEAKER),
     ),
     row("Other resources", "MetalLB: spec.speakerConfig.affinity", Lost(SOME_NODES)),
-    row("Other resources", "patches of kustomize", Lost("the report says so; import the output of `kustomize build`")),
+    row(
+        "Other resources",
+        "patches of kustomize",
+        Lost("the report says so; import the output of `kustomize build`"),
+    ),
     row("Other resources", "ServiceL2Status", Kept("today's owner of each VIP in the report")),
     row("Other resources", "ServiceBGPStatus, ConfigurationState", Idle),
-    row("Other resources", "ConfigMap metallb-excludel2, speaker.excludeInterfaces", Differs(EXCLUDED_INTERFACES)),
+    row(
+        "Other resources",
+        "ConfigMap metallb-excludel2, speaker.excludeInterfaces",
+        Differs(EXCLUDED_INTERFACES),
+    ),
     row(
         "Service",
         "status.loadBalancer, spec.loadBalancerIP, metallb.io/loadBalancerIPs",
@@ -69,7 +86,9 @@ pub const SETTINGS: &[Row] = &[
     row(
         "Service",
         "spec.externalTrafficPolicy: Local, spec.healthCheckNodePort",
-        Kept("a `VipPool` of its own, whose check asks `healthCheckNodePort` for an endpoint on the node"),
+        Kept(
+            "a `VipPool` of its own, whose check asks `healthCheckNodePort` for an endpoint on the node",
+        ),
     ),
     row("Node", "InternalIP", Kept("`address`")),
     row("Node", "spec.taints", Kept(NO_SPEAKER)),
@@ -79,7 +98,11 @@ pub const SETTINGS: &[Row] = &[
         "node.kubernetes.io/exclude-from-external-load-balancers",
         Kept("the node owns no VIP of these pools, unless MetalLB is older than 0.14"),
     ),
-    row("Helm values", "configInline", Kept("like the ConfigMap, also inside of an `Application` or a `HelmRelease`")),
+    row(
+        "Helm values",
+        "configInline",
+        Kept("like the ConfigMap, also inside of an `Application` or a `HelmRelease`"),
+    ),
     row(
         "Helm values",
         "speaker.nodeSelector, speaker.tolerations, speaker.tolerateMaster, speaker.ignoreExcludeLB",

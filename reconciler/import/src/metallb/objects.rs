@@ -1,7 +1,7 @@
 //! The objects in the files: pools, advertisements, Services, nodes.
 //!
-//! In: findings of the `reader`. Out: what MetalLB announces, and from where. Not here: the documents that hold the objects (`reader`), the
-//! pools made of them (`pool`).
+//! In: findings of the `reader`. Out: what MetalLB announces, and from where. Not here: the
+//! documents that hold the objects (`reader`), the pools made of them (`pool`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -134,8 +134,9 @@ impl Advertisement {
 
     /// Does it announce the address of these Services?
     pub fn serves(&self, used: &Used) -> bool {
-        let is_selected =
-            |labels: &BTreeMap<String, String>| self.service_selectors.iter().any(|it| it.selects(labels));
+        let is_selected = |labels: &BTreeMap<String, String>| {
+            self.service_selectors.iter().any(|it| it.selects(labels))
+        };
         self.service_selectors.is_empty() || used.labels.iter().any(is_selected)
     }
 }
@@ -166,7 +167,8 @@ impl Objects {
     pub fn end_of_file(&mut self, file: &str, draft: &mut Draft) {
         if let Some((line, kinds)) = self.others.remove(file) {
             let kinds: Vec<String> = kinds.into_iter().collect();
-            let message = format!("objects that are not MetalLB's are skipped: {}", kinds.join(", "));
+            let message =
+                format!("objects that are not MetalLB's are skipped: {}", kinds.join(", "));
             draft.note(Fate::Lost, (file, line), message);
         }
     }

@@ -1,7 +1,8 @@
-//! The parts of a pool whose Services MetalLB announces from different nodes or interfaces, or only from nodes with an endpoint.
+//! The parts of a pool whose Services MetalLB announces from different nodes or interfaces, or only
+//! from nodes with an endpoint.
 //!
-//! In: a pool, the advertisements that cover it, the Services that use it. Out: parts, each of which becomes a `VipPool`. Not here: the
-//! `VipPool` (`pool`).
+//! In: a pool, the advertisements that cover it, the Services that use it. Out: parts, each of
+//! which becomes a `VipPool`. Not here: the `VipPool` (`pool`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -29,11 +30,22 @@ impl Part<'_> {
     }
 }
 
-/// The parts of a pool. `has_services` says whether the files tell which of its addresses are in use.
-pub fn of<'a>(found: &Pool, has_services: bool, objects: &'a Objects, draft: &mut Draft) -> Vec<Part<'a>> {
-    let all: Vec<&Advertisement> = objects.advertisements.iter().filter(|it| it.covers(found)).collect();
-    let whole =
-        |used| Part { name: found.name.clone(), advertisements: all.clone(), health_ports: BTreeSet::new(), used };
+/// The parts of a pool. `has_services` says whether the files tell which of its addresses are in
+/// use.
+pub fn of<'a>(
+    found: &Pool,
+    has_services: bool,
+    objects: &'a Objects,
+    draft: &mut Draft,
+) -> Vec<Part<'a>> {
+    let all: Vec<&Advertisement> =
+        objects.advertisements.iter().filter(|it| it.covers(found)).collect();
+    let whole = |used| Part {
+        name: found.name.clone(),
+        advertisements: all.clone(),
+        health_ports: BTreeSet::new(),
+        used,
+    };
     if !has_services {
         return vec![whole(None)];
     }
@@ -63,19 +75,27 @@ pub fn of<'a>(found: &Pool, has_services: bool, objects: &'a Objects, draft: &mu
         return vec![whole(Some(BTreeSet::new()))];
     }
     let is_single = groups.len() == 1;
-    let is_uniform = groups.keys().all(|(serving, _)| Some(serving) == groups.keys().next().map(|(first, _)| first));
-    let part = |((serving, health_ports), used): ((Vec<usize>, BTreeSet<u16>), BTreeSet<IpAddr>)| {
-        let advertisements: Vec<&'a Advertisement> = serving.iter().map(|at| all[*at]).collect();
-        let mut name = found.name.clone();
-        if !is_uniform {
-            advertisements.iter().for_each(|one| name += &format!("-{}", one.name));
-        }
-        let service = used.first().and_then(|address| objects.used.get(address)).filter(|_| !health_ports.is_empty());
-        if let Some(Used { service: (namespace, service), .. }) = service.filter(|_| !is_single) {
-            name += &format!("-{namespace}-{service}");
-        }
-        Part { name, advertisements, health_ports, used: Some(used) }
-    };
+    let is_uniform = groups
+        .keys()
+        .all(|(serving, _)| Some(serving) == groups.keys().next().map(|(first, _)| first));
+    let part =
+        |((serving, health_ports), used): ((Vec<usize>, BTreeSet<u16>), BTreeSet<IpAddr>)| {
+            let advertisements: Vec<&'a Advertisement> =
+                serving.iter().map(|at| all[*at]).collect();
+            let mut name = found.name.clone();
+            if !is_uniform {
+                advertisements.iter().for_each(|one| name += &format!("-{}", one.name));
+            }
+            let service = used
+                .first()
+                .and_then(|address| objects.used.get(address))
+                .filter(|_| !health_ports.is_empty());
+            if let Some(Used { service: (namespace, service), .. }) = service.filter(|_| !is_single)
+            {
+                name += &format!("-{namespace}-{service}");
+            }
+            Part { name, advertisements, health_ports, used: Some(used) }
+        };
     let parts: Vec<Part<'a>> = groups.into_iter().map(part).collect();
     if !is_single {
         let names: Vec<String> = parts.iter().map(|part| part.name.clone()).collect();

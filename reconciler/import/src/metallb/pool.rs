@@ -1,7 +1,7 @@
 //! A pool of MetalLB as a pool of VIPs.
 //!
-//! In: a pool, the advertisements that cover it, the Services that use it, the nodes. Out: a `VipPool`, and today's owners. Not here:
-//! reading the objects (`objects`).
+//! In: a pool, the advertisements that cover it, the Services that use it, the nodes. Out: a
+//! `VipPool`, and today's owners. Not here: reading the objects (`objects`).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,8 @@ use rendezvip_core::name::{CheckName, NodeName, PoolName};
 use rendezvip_core::vip::Vip;
 
 /// The remedy for files that lack Services.
-const LIST_SERVICES: &str = "add the output of `kubectl get services -A -o yaml` to import the addresses in use";
+const LIST_SERVICES: &str =
+    "add the output of `kubectl get services -A -o yaml` to import the addresses in use";
 
 /// Reads an entry of a pool. Like MetalLB, it accepts a CIDR with host bits.
 pub fn range(entry: &str) -> Result<Range, Fault> {
@@ -34,8 +35,8 @@ pub fn range(entry: &str) -> Result<Range, Fault> {
     addresses::parse(&text)
 }
 
-/// The widest entries, as many as must be left out so that the others fit into a repository. An entry that is too wide by itself is
-/// reported as such.
+/// The widest entries, as many as must be left out so that the others fit into a repository. An
+/// entry that is too wide by itself is reported as such.
 fn too_wide<'a>(pools: impl Iterator<Item = &'a Pool>) -> BTreeSet<(String, Location)> {
     let entries = pools.flat_map(|pool| &pool.entries);
     let mut sizes: Vec<(u128, &(String, Location))> =
@@ -52,17 +53,21 @@ fn too_wide<'a>(pools: impl Iterator<Item = &'a Pool>) -> BTreeSet<(String, Loca
     out
 }
 
-/// The used addresses of an entry that is too wide for a repository, such as the /64 of most IPv6 pools.
+/// The used addresses of an entry that is too wide for a repository, such as the /64 of most IPv6
+/// pools.
 fn used_within(entry: &str, objects: &Objects) -> Vec<Vip> {
     let Some(Range { first, last }) = ends(entry) else { return Vec::new() };
     let used = objects.used.keys().filter(|address| (first..=last).contains(*address));
     used.filter_map(|address| Vip::new(*address).ok()).collect()
 }
 
-/// Do the files tell which addresses of a pool are in use? A cluster lists all Services with their addresses. A repository may lack some, and
-/// those that ask for no address get any of the pool that they name, or of a pool with `autoAssign`.
+/// Do the files tell which addresses of a pool are in use? A cluster lists all Services with their
+/// addresses. A repository may lack some, and those that ask for no address get any of the pool
+/// that they name, or of a pool with `autoAssign`.
 fn has_services(pool: &Pool, objects: &Objects) -> bool {
-    let is_in = |range: Range| objects.used.keys().any(|address| (range.first..=range.last).contains(address));
+    let is_in = |range: Range| {
+        objects.used.keys().any(|address| (range.first..=range.last).contains(address))
+    };
     let is_complete = !objects.unaddressed.iter().any(|service| service.may_use(pool));
     let is_used = || pool.entries.iter().filter_map(|(entry, _)| ends(entry)).any(is_in);
     !objects.used.is_empty() && (objects.has_all_services || is_complete && is_used())
@@ -122,8 +127,10 @@ fn pool(
             let message = format!("pool {}: no L2Advertisement announces it", found.name);
             return draft.note(Fate::Lost, here, message);
         }
-        let message =
-            format!("pool {}: no file has an L2Advertisement, so every node may own it, on any interface", found.name);
+        let message = format!(
+            "pool {}: no file has an L2Advertisement, so every node may own it, on any interface",
+            found.name
+        );
         draft.note(Fate::Differs, here, message);
     }
     let has_services = has_services(found, objects);
@@ -133,24 +140,34 @@ fn pool(
     for (entry, place) in &found.entries {
         let here = (&*place.0, place.1);
         if too_wide.contains(&(entry.clone(), place.clone())) {
-            let reason = format!("left out, as a repository holds at most {MAX_VIPS} VIPs; {LIST_SERVICES}");
+            let reason =
+                format!("left out, as a repository holds at most {MAX_VIPS} VIPs; {LIST_SERVICES}");
             draft.leave_out(entry, here, reason);
             continue;
         }
         let range = range(entry);
         let inside: Vec<Vip> = match &range {
             Ok(range) => range.vips(found.avoid_buggy).collect(),
-            Err(fault) if fault.code == Code::TooManyVips && has_services => used_within(entry, objects),
+            Err(fault) if fault.code == Code::TooManyVips && has_services => {
+                used_within(entry, objects)
+            }
             Err(fault) => {
                 let is_wide = fault.code == Code::TooManyVips;
-                let reason =
-                    if is_wide { format!("{}; {LIST_SERVICES}", fault.message) } else { fault.message.clone() };
-                draft.notes.insert(Note { is_left_out: true, ..Note::new(Fate::Lost, here, reason.clone()) });
+                let reason = if is_wide {
+                    format!("{}; {LIST_SERVICES}", fault.message)
+                } else {
+                    fault.message.clone()
+                };
+                draft.notes.insert(Note {
+                    is_left_out: true,
+                    ..Note::new(Fate::Lost, here, reason.clone())
+                });
                 draft.left_out.insert(entry.clone(), reason);
                 continue;
             }
         };
-        has_unused |= range.is_err() || inside.iter().any(|vip| !objects.used.contains_key(&vip.address()));
+        has_unused |=
+            range.is_err() || inside.iter().any(|vip| !objects.used.contains_key(&vip.address()));
         let on_nodes: Vec<(NodeName, IpAddr)> = draft
             .nodes
             .iter()
@@ -160,11 +177,18 @@ fn pool(
         let taken = inside.iter().any(|vip| draft.owners.contains_key(vip) || vips.contains(vip));
         if has_services || !on_nodes.is_empty() || taken {
             for (node, address) in on_nodes {
-                draft.note(Fate::Lost, here, format!("{address}: not a VIP, but the address of node {node} itself"));
+                draft.note(
+                    Fate::Lost,
+                    here,
+                    format!("{address}: not a VIP, but the address of node {node} itself"),
+                );
             }
-            let node_addresses: BTreeSet<IpAddr> = draft.nodes.values().map(|node| node.address).collect();
+            let node_addresses: BTreeSet<IpAddr> =
+                draft.nodes.values().map(|node| node.address).collect();
             let kept = inside.into_iter().filter(|vip| {
-                part.has(vip.address()) && !node_addresses.contains(&vip.address()) && !draft.owners.contains_key(vip)
+                part.has(vip.address())
+                    && !node_addresses.contains(&vip.address())
+                    && !draft.owners.contains_key(vip)
             });
             let kept: Vec<Vip> = kept.filter(|vip| vips.insert(*vip)).collect();
             pool.addresses.extend(runs(&kept));
@@ -172,10 +196,10 @@ fn pool(
             let text = if range.is_single() {
                 range.first.to_string()
             } else {
-                entry
-                    .trim()
-                    .parse::<IpNet>()
-                    .map_or_else(|_| format!("{}-{}", range.first, range.last), |net| net.trunc().to_string())
+                entry.trim().parse::<IpNet>().map_or_else(
+                    |_| format!("{}-{}", range.first, range.last),
+                    |net| net.trunc().to_string(),
+                )
             };
             pool.addresses.push(text);
             vips.extend(inside);
@@ -195,11 +219,15 @@ fn pool(
         draft.note(Fate::Differs, here, message);
     }
     if has_services && has_unused && !objects.has_all_services {
-        let reason = format!("the files lack Services, such as those of charts or other namespaces; {LIST_SERVICES}");
+        let reason = format!(
+            "the files lack Services, such as those of charts or other namespaces; {LIST_SERVICES}"
+        );
         draft.leave_out(&format!("other addresses of pool {}", found.name), here, reason);
     }
     if let Some(first) = advertisements.first()
-        && advertisements.iter().any(|it| it.interfaces != first.interfaces && !it.node_selectors.is_empty())
+        && advertisements
+            .iter()
+            .any(|it| it.interfaces != first.interfaces && !it.node_selectors.is_empty())
     {
         let message = format!(
             "pool {}: its L2Advertisements name different interfaces for different nodes; here each node may use all of them, and takes the one \
@@ -235,7 +263,8 @@ fn pool(
         }
         pool.health.insert(name);
     }
-    let are_known = are_known && (has_services || advertisements.iter().all(|it| it.service_selectors.is_empty()));
+    let are_known = are_known
+        && (has_services || advertisements.iter().all(|it| it.service_selectors.is_empty()));
     let scores = scores(&labels, &selected, advertisements);
     prefer(found, &scores, advertisements, &mut pool, draft);
     pool.available = draft.nodes.len() == 2;
@@ -244,7 +273,10 @@ fn pool(
         let used = objects.used.get(&vip.address());
         let first = used.map_or(vip.address(), |used| used.first);
         let rank = |node: &&NodeName| {
-            (Reverse(scores.get(*node).copied().unwrap_or(0)), Digest::of(format!("{node}#{first}").as_bytes()))
+            (
+                Reverse(scores.get(*node).copied().unwrap_or(0)),
+                Digest::of(format!("{node}#{first}").as_bytes()),
+            )
         };
         let is_known = are_known && !used.is_some_and(|used| used.is_local);
         let elected = || selected.iter().filter(|_| is_known).min_by_key(rank).cloned();
@@ -253,7 +285,8 @@ fn pool(
     draft.pools.insert(name.clone(), pool);
 }
 
-/// The check of `healthCheckNodePort`: a node without an endpoint of the Service answers with status 503.
+/// The check of `healthCheckNodePort`: a node without an endpoint of the Service answers with
+/// status 503.
 fn endpoint(port: u16) -> (CheckName, CheckDraft) {
     let probe = ProbeDraft::Http(format!("http://127.0.0.1:{port}/healthz"));
     let second = Duration::from_secs(1);
@@ -261,10 +294,12 @@ fn endpoint(port: u16) -> (CheckName, CheckDraft) {
     (named(&format!("endpoint-{port}"), "endpoint"), check)
 }
 
-/// Notes a VIP that is probably in no subnet of the nodes. MetalLB announces it on all interfaces, rendezvip on none.
+/// Notes a VIP that is probably in no subnet of the nodes. MetalLB announces it on all interfaces,
+/// rendezvip on none.
 fn note_subnet(found: &Pool, vips: &BTreeSet<Vip>, draft: &mut Draft) {
     // The files have no prefix lengths, so these are the usual ones.
-    let subnet = |address: IpAddr| IpNet::new(address, if address.is_ipv4() { 24 } else { 64 }).ok();
+    let subnet =
+        |address: IpAddr| IpNet::new(address, if address.is_ipv4() { 24 } else { 64 }).ok();
     let known = draft.nodes.values().filter(|node| !node.stand_in);
     let subnets: Vec<IpNet> = known.filter_map(|node| subnet(node.address)).collect();
     let is_outside = |vip: &&Vip| !subnets.iter().any(|net| net.contains(&vip.address()));

@@ -1,7 +1,8 @@
 //! The documents that hold MetalLB's objects, as `kubectl`, Helm, kustomize or people write them.
 //!
-//! In: YAML trees. Out: [`Objects`], and a note for each field without a counterpart. Not here: Services (`services`), the nodes on which
-//! MetalLB runs (`speakers`), patches of kustomize (`patches`).
+//! In: YAML trees. Out: [`Objects`], and a note for each field without a counterpart. Not here:
+//! Services (`services`), the nodes on which MetalLB runs (`speakers`), patches of kustomize
+//! (`patches`).
 
 mod patches;
 pub mod services;
@@ -53,14 +54,19 @@ impl Reader<'_> {
             let what = format!("{} of {within} {called}", key.text);
             match find(SETTINGS, within, &key.text) {
                 Some(Outcome::Kept(_) | Outcome::Idle) => {}
-                Some(Outcome::Differs(how)) => self.note(Fate::Differs, value, format!("{what}: {how}")),
+                Some(Outcome::Differs(how)) => {
+                    self.note(Fate::Differs, value, format!("{what}: {how}"))
+                }
                 Some(Outcome::Lost(why)) => self.note(Fate::Lost, value, format!("{what}: {why}")),
-                None => self.note(Fate::Lost, value, format!("{what}: unknown field; look for a typo")),
+                None => {
+                    self.note(Fate::Lost, value, format!("{what}: unknown field; look for a typo"))
+                }
             }
         }
     }
 
-    /// Reads an object. Items of a typed list, such as a ServiceList, have no kind of their own but `listed`.
+    /// Reads an object. Items of a typed list, such as a ServiceList, have no kind of their own but
+    /// `listed`.
     fn object(&mut self, root: &Node, listed: Option<&str>) {
         let kind = get(root, "kind").and_then(text).or(listed).unwrap_or_default();
         let called = at(root, &["metadata", "name"]).and_then(text).unwrap_or_default();
@@ -74,9 +80,11 @@ impl Reader<'_> {
             "Service" => self.service(root, called),
             "ServiceL2Status" => {
                 let word = |key| at(root, &["status", key]).and_then(text);
-                if let (Some(node), Some(namespace), Some(name)) =
-                    (word("node").and_then(|node| node.parse().ok()), word("serviceNamespace"), word("serviceName"))
-                {
+                if let (Some(node), Some(namespace), Some(name)) = (
+                    word("node").and_then(|node| node.parse().ok()),
+                    word("serviceNamespace"),
+                    word("serviceName"),
+                ) {
                     self.objects.announcers.insert((namespace.to_owned(), name.to_owned()), node);
                 }
             }
@@ -98,12 +106,19 @@ impl Reader<'_> {
             "L2Advertisement" => self.advertisement(root, called),
             "BGPPeer" | "BGPAdvertisement" | "BFDProfile" | "Community" => {
                 self.objects.advertised |= kind == "BGPAdvertisement";
-                self.note(Fate::Lost, root, format!("{kind} {called}: rendezvip has no BGP; keep MetalLB for it"));
+                self.note(
+                    Fate::Lost,
+                    root,
+                    format!("{kind} {called}: rendezvip has no BGP; keep MetalLB for it"),
+                );
             }
             "ServiceBGPStatus" | "ConfigurationState" => {}
             // The configuration of MetalLB's operator.
             "MetalLB" => {
-                self.placement(root, ["spec.nodeSelector", "spec.speakerTolerations", "spec.speakerConfig.affinity"]);
+                self.placement(
+                    root,
+                    ["spec.nodeSelector", "spec.speakerTolerations", "spec.speakerConfig.affinity"],
+                );
             }
             "DaemonSet" if self.daemon_set(root, called) => {}
             _ => {
@@ -116,7 +131,9 @@ impl Reader<'_> {
                     }
                     return;
                 }
-                let is_metallb = get(root, "apiVersion").and_then(text).is_some_and(|it| it.starts_with("metallb.io/"));
+                let is_metallb = get(root, "apiVersion")
+                    .and_then(text)
+                    .is_some_and(|it| it.starts_with("metallb.io/"));
                 match kind {
                     // An empty document, as at the end of a file.
                     "" if text(root).is_none() && !matches!(root.value, Value::Mapping(_)) => {}
@@ -128,10 +145,18 @@ impl Reader<'_> {
                         );
                     }
                     "ConfigMap" if at(root, &["data", "excludel2.yaml"]).is_some() => {
-                        self.note(Fate::Differs, root, format!("ConfigMap {called}: {EXCLUDED_INTERFACES}"));
+                        self.note(
+                            Fate::Differs,
+                            root,
+                            format!("ConfigMap {called}: {EXCLUDED_INTERFACES}"),
+                        );
                     }
                     "ConfigMap" if called == "config" => {
-                        self.note(Fate::Lost, root, "ConfigMap config: it has no `config` of MetalLB");
+                        self.note(
+                            Fate::Lost,
+                            root,
+                            "ConfigMap config: it has no `config` of MetalLB",
+                        );
                     }
                     _ => {
                         let kind = if kind.is_empty() { "a document without a kind" } else { kind };
@@ -144,7 +169,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Looks for a configuration in the values of a chart, in the text of a ConfigMap, and in objects that deploy either.
+    /// Looks for a configuration in the values of a chart, in the text of a ConfigMap, and in
+    /// objects that deploy either.
     fn embedded(&mut self, node: &Node, depth: usize) -> bool {
         if depth == 0 {
             return false;
@@ -159,17 +185,24 @@ impl Reader<'_> {
                     self.speaker(node);
                 }
                 // `metadata` may hold the whole object again, in an annotation of `kubectl apply`.
-                let content = entries.iter().filter(|(key, _)| !["metadata", "status"].contains(&key.text.as_str()));
-                let found = content.filter(|(key, value)| match patches::KEYS.contains(&key.text.as_str()) {
-                    true => self.patches(value),
-                    false => self.inner(value, depth),
+                let content = entries
+                    .iter()
+                    .filter(|(key, _)| !["metadata", "status"].contains(&key.text.as_str()));
+                let found = content.filter(|(key, value)| {
+                    match patches::KEYS.contains(&key.text.as_str()) {
+                        true => self.patches(value),
+                        false => self.inner(value, depth),
+                    }
                 });
                 found.count() > 0
             }
             Value::List(items) => items.iter().filter(|item| self.inner(item, depth)).count() > 0,
             Value::Scalar { text, .. } => {
-                let marks = ["address-pools:", "IPAddressPool", "L2Advertisement", "\"address-pools\""];
-                if !(text.contains('\n') || text.contains('{')) || !marks.iter().any(|mark| text.contains(mark)) {
+                let marks =
+                    ["address-pools:", "IPAddressPool", "L2Advertisement", "\"address-pools\""];
+                if !(text.contains('\n') || text.contains('{'))
+                    || !marks.iter().any(|mark| text.contains(mark))
+                {
                     return false;
                 }
                 let inner = tree::read(&self.origin.file, text);
@@ -177,20 +210,34 @@ impl Reader<'_> {
                 let offset = self.origin.offset + node.span.start.line.saturating_sub(1);
                 let origin = Origin { file: self.origin.file.clone(), offset };
                 if let Some(broken) = &inner.broken {
-                    let message = format!("a text of YAML within this document: {}", broken.message);
+                    let message =
+                        format!("a text of YAML within this document: {}", broken.message);
                     self.draft.note(Fate::Lost, (&origin.file, offset), message);
                 }
-                inner.documents.iter().for_each(|document| remarks::note(document, &origin, self.draft));
-                let mut reader = Reader { objects: &mut *self.objects, origin: &origin, draft: &mut *self.draft };
-                inner.documents.iter().filter(|document| reader.inner(&document.root, depth)).count() > 0
+                inner
+                    .documents
+                    .iter()
+                    .for_each(|document| remarks::note(document, &origin, self.draft));
+                let mut reader = Reader {
+                    objects: &mut *self.objects,
+                    origin: &origin,
+                    draft: &mut *self.draft,
+                };
+                inner
+                    .documents
+                    .iter()
+                    .filter(|document| reader.inner(&document.root, depth))
+                    .count()
+                    > 0
             }
         }
     }
 
     /// Reads an object of MetalLB inside of another document, or looks further in it.
     fn inner(&mut self, node: &Node, depth: usize) -> bool {
-        let is_metallb =
-            get(node, "apiVersion").and_then(text).is_some_and(|version| version.starts_with("metallb.io/"));
+        let is_metallb = get(node, "apiVersion")
+            .and_then(text)
+            .is_some_and(|version| version.starts_with("metallb.io/"));
         // A health check or a patch names an object in the same way, without being one.
         if is_metallb && get(node, "metadata").is_some() {
             self.object(node, None);
@@ -203,19 +250,26 @@ impl Reader<'_> {
         let labels = mapping(at(root, &["metadata", "labels"]));
         let system = OS.iter().find_map(|key| labels.get(*key));
         if let Some(system) = system.filter(|system| *system != "linux") {
-            let message = format!("Node {called}: left out, as rendezvip and MetalLB need Linux, and it runs {system}");
+            let message = format!(
+                "Node {called}: left out, as rendezvip and MetalLB need Linux, and it runs {system}"
+            );
             return self.note(Fate::Differs, root, message);
         }
         let addresses = items(at(root, &["status", "addresses"]));
         let internal = |node: &&Node| get(node, "type").and_then(text) == Some("InternalIP");
-        let address = addresses.iter().find(internal).and_then(|node| get(node, "address")).and_then(text);
+        let address =
+            addresses.iter().find(internal).and_then(|node| get(node, "address")).and_then(text);
         match (NodeName::new(called), address.and_then(|address| address.parse().ok())) {
             (Ok(name), Some(address)) => {
                 let taints = items(at(root, &["spec", "taints"])).iter().map(Taint::read).collect();
                 self.objects.taints.insert(name.clone(), (taints, self.origin.of(root)));
                 self.objects.nodes.insert(name, NodeDraft { labels, ..NodeDraft::at(address) });
             }
-            _ => self.note(Fate::Lost, root, format!("Node {called}: no InternalIP; write nodes/ for it by hand")),
+            _ => self.note(
+                Fate::Lost,
+                root,
+                format!("Node {called}: no InternalIP; write nodes/ for it by hand"),
+            ),
         }
     }
 
@@ -228,7 +282,11 @@ impl Reader<'_> {
                 None => {
                     let (file, line) = self.origin.of(node);
                     let reason = "neither a range nor a CIDR; if the file is a template, import what it makes";
-                    self.draft.leave_out(&format!("an entry of pool {called}"), (&file, line), reason);
+                    self.draft.leave_out(
+                        &format!("an entry of pool {called}"),
+                        (&file, line),
+                        reason,
+                    );
                 }
             }
         }
@@ -244,7 +302,9 @@ impl Reader<'_> {
             place: self.origin.of(root),
             entries: self.entries(called, spec.and_then(|spec| get(spec, "addresses"))),
             avoid_buggy: is_true(spec.and_then(|spec| get(spec, "avoidBuggyIPs"))),
-            auto_assign: spec.and_then(|spec| get(spec, "autoAssign")).is_none_or(|node| is_true(Some(node))),
+            auto_assign: spec
+                .and_then(|spec| get(spec, "autoAssign"))
+                .is_none_or(|node| is_true(Some(node))),
             source,
         };
         self.objects.pools.push(pool);
@@ -252,7 +312,12 @@ impl Reader<'_> {
 
     fn advertisement(&mut self, root: &Node, called: &str) {
         let namespace = namespace_of(root);
-        if self.objects.advertisements.iter().any(|other| other.name == called && other.namespace == namespace) {
+        if self
+            .objects
+            .advertisements
+            .iter()
+            .any(|other| other.name == called && other.namespace == namespace)
+        {
             let message = format!(
                 "L2Advertisement {called}: another one has the same name, so this one is skipped; give the output of `kustomize build` if one \
                  is a patch"
@@ -293,7 +358,11 @@ impl Reader<'_> {
             let name = get(node, "name").and_then(text).unwrap_or_default();
             if get(node, "protocol").and_then(text) == Some("bgp") {
                 self.objects.old_bgp.get_or_insert_with(|| self.origin.of(node));
-                self.note(Fate::Lost, node, format!("pool {name}: rendezvip has no BGP; keep MetalLB for it"));
+                self.note(
+                    Fate::Lost,
+                    node,
+                    format!("pool {name}: rendezvip has no BGP; keep MetalLB for it"),
+                );
                 continue;
             }
             self.fields(CONFIG, name, Some(node));

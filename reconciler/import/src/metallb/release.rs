@@ -1,12 +1,14 @@
 //! How MetalLB stops announcing the addresses of a pool, and announces them again.
 //!
-//! In: pools and advertisements. Out: a [`Release`] for each imported pool. Not here: the manifests (`metallb`).
+//! In: pools and advertisements. Out: a [`Release`] for each imported pool. Not here: the manifests
+//! (`metallb`).
 //!
-//! The speakers announce a pool as long as an L2Advertisement covers it. The IPAddressPool stays: without it, MetalLB would take the
-//! addresses away from their Services. Before 0.13 there were no advertisements, and only the speakers themselves can be stopped.
+//! The speakers announce a pool as long as an L2Advertisement covers it. The IPAddressPool stays:
+//! without it, MetalLB would take the addresses away from their Services. Before 0.13 there were no
+//! advertisements, and only the speakers themselves can be stopped.
 //!
-//! A cluster may have pools that no file has, and they must keep their advertisements. So a command takes away a single name, or makes the
-//! advertisement skip pools with a label.
+//! A cluster may have pools that no file has, and they must keep their advertisements. So a command
+//! takes away a single name, or makes the advertisement skip pools with a label.
 
 use super::objects::{Advertisement, Objects, Pool, Source};
 use super::pool::Imported;
@@ -21,34 +23,48 @@ const NAMED: usize = 6;
 /// The label of pools that MetalLB must not announce any more.
 const MOVED: &str = "rendezvip";
 
-/// The releases in the order of the pools. Each leaves to an advertisement the names of pools that have not moved yet, so they are undone
-/// in reverse order.
+/// The releases in the order of the pools. Each leaves to an advertisement the names of pools that
+/// have not moved yet, so they are undone in reverse order.
 pub fn all(imported: &[Imported<'_>], objects: &Objects, draft: &mut Draft) {
-    let (old, new): (Vec<&Imported<'_>>, Vec<&Imported<'_>>) = imported.iter().partition(|it| it.from.is_announced());
+    let (old, new): (Vec<&Imported<'_>>, Vec<&Imported<'_>>) =
+        imported.iter().partition(|it| it.from.is_announced());
     let mut moved: Vec<&str> = Vec::new();
     for group in together(&new) {
         let pools = || group.iter().map(|it| it.from);
-        let covering = objects.advertisements.iter().filter(|it| pools().any(|pool| it.covers(pool)));
+        let covering =
+            objects.advertisements.iter().filter(|it| pools().any(|pool| it.covers(pool)));
         let covering: Vec<&Advertisement> = covering.collect();
-        let cover = |moved: &[&str]| -> Vec<String> { covering.iter().map(|it| narrow(it, moved)).collect() };
+        let cover = |moved: &[&str]| -> Vec<String> {
+            covering.iter().map(|it| narrow(it, moved)).collect()
+        };
         let before = cover(&moved);
         moved.extend(pools().map(|pool| pool.name.as_str()));
         let mut after = cover(&moved);
-        let mut before: Vec<String> = before.into_iter().filter(|command| !after.contains(command)).collect();
-        for pool in pools().filter(|pool| covering.iter().any(|it| it.covers_all() || it.finds(pool))) {
-            let label =
-                format!("kubectl -n {} label ipaddresspool {} {MOVED}", plain(&pool.namespace), plain(&pool.name));
+        let mut before: Vec<String> =
+            before.into_iter().filter(|command| !after.contains(command)).collect();
+        for pool in
+            pools().filter(|pool| covering.iter().any(|it| it.covers_all() || it.finds(pool)))
+        {
+            let label = format!(
+                "kubectl -n {} label ipaddresspool {} {MOVED}",
+                plain(&pool.namespace),
+                plain(&pool.name)
+            );
             after.push(format!("{label}=moved"));
             before.push(format!("{label}-"));
         }
         let names = some(pools().map(|pool| &pool.name), NAMED);
         let (stop, start) = match after.is_empty() {
             true => (
-                format!("Take {names} out of the L2Advertisement that announces it, but keep its IPAddressPool."),
+                format!(
+                    "Take {names} out of the L2Advertisement that announces it, but keep its IPAddressPool."
+                ),
                 format!("Put {names} back into its L2Advertisement."),
             ),
             false => (
-                format!("MetalLB stops announcing all addresses of {names}. The IPAddressPool stays."),
+                format!(
+                    "MetalLB stops announcing all addresses of {names}. The IPAddressPool stays."
+                ),
                 format!("MetalLB announces {names} again."),
             ),
         };
@@ -69,16 +85,23 @@ fn narrow(advertisement: &Advertisement, moved: &[&str]) -> String {
     let (name, namespace) = (plain(&advertisement.name), plain(&advertisement.namespace));
     let rest = advertisement.pools.iter().filter(|pool| !moved.contains(&pool.as_str()));
     let rest: Vec<String> = rest.map(|pool| format!("\"{}\"", plain(pool))).collect();
-    let mut selectors: Vec<String> =
-        advertisement.pool_selectors.iter().map(|selector| selector.without(MOVED).json()).collect();
+    let mut selectors: Vec<String> = advertisement
+        .pool_selectors
+        .iter()
+        .map(|selector| selector.without(MOVED).json())
+        .collect();
     if advertisement.covers_all() {
         selectors.push(Selector::default().without(MOVED).json());
     } else if rest.is_empty() && selectors.is_empty() {
         // Without pools and selectors, it would cover all pools.
         selectors.push(format!(r#"{{"matchLabels":{{"{MOVED}":"none"}}}}"#));
     }
-    let selectors = if selectors.is_empty() { "null".to_owned() } else { format!("[{}]", selectors.join(",")) };
-    let patch = format!(r#"{{"spec":{{"ipAddressPools":[{}],"ipAddressPoolSelectors":{selectors}}}}}"#, rest.join(","));
+    let selectors =
+        if selectors.is_empty() { "null".to_owned() } else { format!("[{}]", selectors.join(",")) };
+    let patch = format!(
+        r#"{{"spec":{{"ipAddressPools":[{}],"ipAddressPoolSelectors":{selectors}}}}}"#,
+        rest.join(",")
+    );
     format!("kubectl -n {namespace} patch l2advertisement {name} --type merge -p '{patch}'")
 }
 
@@ -101,7 +124,8 @@ pub fn end() -> Action {
     Action { node: None, task: task.to_owned(), commands: Vec::new() }
 }
 
-/// Is everything that the speakers announce in these pools? Otherwise it must stay, and so must the speakers.
+/// Is everything that the speakers announce in these pools? Otherwise it must stay, and so must the
+/// speakers.
 fn may_stop(old: &[&Imported<'_>], objects: &Objects, draft: &mut Draft) -> bool {
     let is_legacy = |pool: &&Pool| pool.source == Source::Legacy;
     if let Some(pool) = old.iter().map(|it| it.from).find(is_legacy) {
@@ -125,17 +149,25 @@ fn stop_speakers(pools: Vec<PoolName>, speaker: Option<&(String, String)>) -> Re
     // Charts derive the name from that of the release, which their values do not have.
     let look = "kubectl get daemonsets -A -l app.kubernetes.io/component=speaker   # shows NAMESPACE and NAME";
     let (namespace, name) = speaker
-        .map_or(("NAMESPACE".to_owned(), "NAME".to_owned()), |(namespace, name)| (plain(namespace), plain(name)));
+        .map_or(("NAMESPACE".to_owned(), "NAME".to_owned()), |(namespace, name)| {
+            (plain(namespace), plain(name))
+        });
     let select = |value: &str| -> Vec<String> {
-        let patch = format!(r#"{{"spec":{{"template":{{"spec":{{"nodeSelector":{{"rendezvip":{value}}}}}}}}}}}"#);
-        let command = format!("kubectl -n {namespace} patch daemonset {name} --type merge -p '{patch}'");
+        let patch = format!(
+            r#"{{"spec":{{"template":{{"spec":{{"nodeSelector":{{"rendezvip":{value}}}}}}}}}}}"#
+        );
+        let command =
+            format!("kubectl -n {namespace} patch daemonset {name} --type merge -p '{patch}'");
         speaker.is_none().then(|| look.to_owned()).into_iter().chain([command]).collect()
     };
-    let stop =
-        "Stop MetalLB's speakers. That ends all of its announcements, also of addresses that are in no pool here.";
+    let stop = "Stop MetalLB's speakers. That ends all of its announcements, also of addresses that are in no pool here.";
     Release {
         pools,
         actions: vec![Action { node: None, task: stop.to_owned(), commands: select(r#""none""#) }],
-        reverse: vec![Action { node: None, task: "Start MetalLB's speakers.".to_owned(), commands: select("null") }],
+        reverse: vec![Action {
+            node: None,
+            task: "Start MetalLB's speakers.".to_owned(),
+            commands: select("null"),
+        }],
     }
 }

@@ -1,7 +1,7 @@
 //! Documents that parse, but not as their author meant them.
 //!
-//! In: a document with the remarks of its parser. Out: notes, or a refusal if the rest of the file cannot be trusted. Not here: files that
-//! do not parse (`metallb`).
+//! In: a document with the remarks of its parser. Out: notes, or a refusal if the rest of the file
+//! cannot be trusted. Not here: files that do not parse (`metallb`).
 
 use super::yaml::{Origin, at};
 use crate::draft::{Draft, Fate};
@@ -15,7 +15,8 @@ pub fn template(path: &str, reason: &str) -> Failure {
     Failure::new("RV0650", format!("{path} is a template: {reason}"), help)
 }
 
-/// The remarks on what the import reads. It needs no namespace, and the objects of a chart often have only that from a template.
+/// The remarks on what the import reads. It needs no namespace, and the objects of a chart often
+/// have only that from a template.
 fn remarks(document: &Document) -> impl Iterator<Item = &Diagnostic> {
     let namespace = at(&document.root, &["metadata", "namespace"]).map(|node| node.span.start.line);
     document.remarks.iter().filter(move |remark| Some(remark.place.span.start.line) != namespace)
@@ -29,9 +30,18 @@ pub fn refuse(path: &str, text: &str, document: &Document) -> Result<(), Failure
         return Err(template(path, &format!("line {line} has a placeholder in place of a value")));
     }
     let Value::Mapping(entries) = &document.root.value else { return Ok(()) };
-    let Some((second, _)) = entries.iter().filter(|(key, _)| key.text == "kind").nth(1) else { return Ok(()) };
-    let message = format!("{path}:{}: a second object begins without `---` before it", second.span.start.line);
-    Err(Failure::new("RV0650", message, "write each output of `kubectl` into its own file, and name all of them"))
+    let Some((second, _)) = entries.iter().filter(|(key, _)| key.text == "kind").nth(1) else {
+        return Ok(());
+    };
+    let message = format!(
+        "{path}:{}: a second object begins without `---` before it",
+        second.span.start.line
+    );
+    Err(Failure::new(
+        "RV0650",
+        message,
+        "write each output of `kubectl` into its own file, and name all of them",
+    ))
 }
 
 /// Notes keys that are there twice, or that are no words.
@@ -44,6 +54,10 @@ pub fn note(document: &Document, origin: &Origin, draft: &mut Draft) {
             _ => continue,
         };
         let line = origin.offset + place.span.start.line;
-        draft.note(Fate::Lost, (&origin.file, line), format!("{}; {remedy}", remark.full_message()));
+        draft.note(
+            Fate::Lost,
+            (&origin.file, line),
+            format!("{}; {remedy}", remark.full_message()),
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! The nodes that may announce a pool, and those that do it first.
 //!
-//! In: the selectors of the pool's advertisements, the labels of the nodes. Out: `nodeSelector` and `prefer` of the `VipPool`. Not here: the
-//! nodes without a speaker (`speakers`).
+//! In: the selectors of the pool's advertisements, the labels of the nodes. Out: `nodeSelector` and
+//! `prefer` of the `VipPool`. Not here: the nodes without a speaker (`speakers`).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,9 +23,11 @@ pub fn scores(
         let mut labels = labels.get(node).cloned().unwrap_or_default();
         labels.entry(HOSTNAME.to_owned()).or_insert_with(|| node.to_string());
         let covering = advertisements.iter().filter(|it| {
-            it.node_selectors.is_empty() || it.node_selectors.iter().any(|selector| selector.selects(&labels))
+            it.node_selectors.is_empty()
+                || it.node_selectors.iter().any(|selector| selector.selects(&labels))
         });
-        let matching = covering.flat_map(|it| &it.preferred).filter(|(_, selector)| selector.selects(&labels));
+        let matching =
+            covering.flat_map(|it| &it.preferred).filter(|(_, selector)| selector.selects(&labels));
         let score = matching.fold(0_u32, |sum, (weight, _)| sum.saturating_add(*weight));
         if score > 0 {
             scores.insert(node.clone(), score);
@@ -34,7 +36,8 @@ pub fn scores(
     scores
 }
 
-/// Makes an order of the preferred nodes. MetalLB spreads the VIPs over nodes with the same score, `prefer` does not.
+/// Makes an order of the preferred nodes. MetalLB spreads the VIPs over nodes with the same score,
+/// `prefer` does not.
 pub fn prefer(
     found: &Pool,
     scores: &BTreeMap<NodeName, u32>,
@@ -75,17 +78,25 @@ pub fn select(
 ) -> (BTreeSet<NodeName>, bool) {
     let here = (&*found.place.0, found.place.1);
     let advertisements = &part.advertisements;
-    let everybody = advertisements.iter().any(|one| one.node_selectors.is_empty()) || advertisements.is_empty();
-    // Every node of Kubernetes has labels, so those of a node without any are missing in the files. The import itself adds `metallb/`.
+    let everybody =
+        advertisements.iter().any(|one| one.node_selectors.is_empty()) || advertisements.is_empty();
+    // Every node of Kubernetes has labels, so those of a node without any are missing in the files.
+    // The import itself adds `metallb/`.
     let are_examples = draft.examples;
     let is_open = |node: &NodeDraft| {
         let mut selectors = advertisements.iter().flat_map(|one| &one.node_selectors);
         let has_none = node.labels.keys().all(|key| key.starts_with("metallb/"));
         // The names of example nodes mean nothing.
-        !everybody && has_none && selectors.any(|it| are_examples || it.asks_for_more_than_the_name())
+        !everybody
+            && has_none
+            && selectors.any(|it| are_examples || it.asks_for_more_than_the_name())
     };
-    let open: Vec<String> =
-        draft.nodes.iter().filter(|(_, node)| is_open(node)).map(|(name, _)| name.to_string()).collect();
+    let open: Vec<String> = draft
+        .nodes
+        .iter()
+        .filter(|(_, node)| is_open(node))
+        .map(|(name, _)| name.to_string())
+        .collect();
     if are_examples && !open.is_empty() {
         let message = format!(
             "pool {}: its nodeSelectors choose nodes, and no file has the nodes; here each of them may own it; add the output of \
@@ -111,8 +122,12 @@ pub fn select(
         let mut selectors = advertisements.iter().flat_map(|one| &one.node_selectors);
         everybody || is_open(node) || selectors.any(|selector| selector.selects(&labels))
     };
-    let selected: BTreeSet<NodeName> =
-        draft.nodes.iter().filter(|(name, node)| selects(name, node)).map(|(name, _)| name.clone()).collect();
+    let selected: BTreeSet<NodeName> = draft
+        .nodes
+        .iter()
+        .filter(|(name, node)| selects(name, node))
+        .map(|(name, _)| name.clone())
+        .collect();
     if selected.is_empty() {
         let message = format!(
             "pool {}: MetalLB announces it from none of the given nodes; here every node may own it; name all nodes of the cluster, \
@@ -130,7 +145,12 @@ pub fn select(
             }
         }
         let which = if everybody { "the nodes that announce it" } else { "its nodeSelectors" };
-        let message = format!("pool {}: {which} became the label {} on {} nodes", found.name, label.0, selected.len());
+        let message = format!(
+            "pool {}: {which} became the label {} on {} nodes",
+            found.name,
+            label.0,
+            selected.len()
+        );
         draft.note(Fate::Differs, here, message);
         pool.selector.extend([label]);
     }

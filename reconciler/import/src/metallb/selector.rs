@@ -1,6 +1,7 @@
 //! Label selectors of Kubernetes.
 //!
-//! In: `matchLabels` and `matchExpressions`. Out: whether they match some labels. Not here: what is selected (`pool`).
+//! In: `matchLabels` and `matchExpressions`. Out: whether they match some labels. Not here: what is
+//! selected (`pool`).
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,8 @@ impl Selector {
             let word = |key| get(one, key).and_then(text).map(str::to_owned);
             Some((word("key")?, word("operator")?, texts(get(one, "values"))))
         };
-        let expressions = items(get(node, "matchExpressions")).iter().filter_map(expression).collect();
+        let expressions =
+            items(get(node, "matchExpressions")).iter().filter_map(expression).collect();
         Self { labels: mapping(get(node, "matchLabels")), expressions }
     }
 
@@ -36,7 +38,10 @@ impl Selector {
 
     /// Does it need other labels than a node's name?
     pub fn asks_for_more_than_the_name(&self) -> bool {
-        self.labels.keys().chain(self.expressions.iter().map(|(key, ..)| key)).any(|key| key != HOSTNAME)
+        self.labels
+            .keys()
+            .chain(self.expressions.iter().map(|(key, ..)| key))
+            .any(|key| key != HOSTNAME)
     }
 
     /// The same selector, but only for objects without the label `key`.
@@ -49,17 +54,25 @@ impl Selector {
     /// The selector in JSON. Keys and values in Kubernetes need no escapes.
     pub fn json(&self) -> String {
         let word = |text: &str| format!("\"{}\"", plain(text));
-        let labels: Vec<String> =
-            self.labels.iter().map(|(key, value)| format!("{}:{}", word(key), word(value))).collect();
+        let labels: Vec<String> = self
+            .labels
+            .iter()
+            .map(|(key, value)| format!("{}:{}", word(key), word(value)))
+            .collect();
         let expression = |(key, operator, values): &(String, String, Vec<String>)| {
             let values: Vec<String> = values.iter().map(|value| word(value)).collect();
-            let values = if values.is_empty() { String::new() } else { format!(r#","values":[{}]"#, values.join(",")) };
+            let values = if values.is_empty() {
+                String::new()
+            } else {
+                format!(r#","values":[{}]"#, values.join(","))
+            };
             format!(r#"{{"key":{},"operator":{}{values}}}"#, word(key), word(operator))
         };
         let expressions: Vec<String> = self.expressions.iter().map(expression).collect();
-        let labels = (!labels.is_empty()).then(|| format!(r#""matchLabels":{{{}}}"#, labels.join(",")));
-        let expressions =
-            (!expressions.is_empty()).then(|| format!(r#""matchExpressions":[{}]"#, expressions.join(",")));
+        let labels =
+            (!labels.is_empty()).then(|| format!(r#""matchLabels":{{{}}}"#, labels.join(",")));
+        let expressions = (!expressions.is_empty())
+            .then(|| format!(r#""matchExpressions":[{}]"#, expressions.join(",")));
         format!("{{{}}}", labels.into_iter().chain(expressions).collect::<Vec<_>>().join(","))
     }
 
@@ -79,7 +92,8 @@ impl Selector {
     }
 }
 
-/// A name, key or value that is safe in JSON and in a shell. Those of Kubernetes have no other characters.
+/// A name, key or value that is safe in JSON and in a shell. Those of Kubernetes have no other
+/// characters.
 pub fn plain(name: &str) -> String {
     name.chars().filter(|sign| sign.is_ascii_alphanumeric() || "-_./".contains(*sign)).collect()
 }

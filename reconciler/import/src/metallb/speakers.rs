@@ -1,7 +1,7 @@
 //! The nodes on which MetalLB's speakers run. No other node announces.
 //!
-//! In: what the `reader` found about the speakers, and the labels and taints of the nodes. Out: the nodes
-//! without a speaker. Not here: the nodes that an L2Advertisement selects (`selection`).
+//! In: what the `reader` found about the speakers, and the labels and taints of the nodes. Out: the
+//! nodes without a speaker. Not here: the nodes that an L2Advertisement selects (`selection`).
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ const HEEDS_EXCLUDED: u32 = 14;
 pub const OS: [&str; 2] = ["kubernetes.io/os", "beta.kubernetes.io/os"];
 
 /// Taints of control planes, which MetalLB's own manifests tolerate.
-const CONTROL_PLANE: [&str; 2] = ["node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"];
+const CONTROL_PLANE: [&str; 2] =
+    ["node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"];
 
 /// The DaemonSet that announces.
 #[derive(Default)]
@@ -58,31 +59,52 @@ impl Taint {
 
 impl Speakers {
     fn tolerates(&self, taint: &Taint) -> bool {
-        let is_default = !self.is_complete && !self.avoids_control_plane && CONTROL_PLANE.contains(&&*taint.key);
+        let is_default =
+            !self.is_complete && !self.avoids_control_plane && CONTROL_PLANE.contains(&&*taint.key);
         // Kubernetes lets every DaemonSet tolerate the conditions of a node.
         let is_condition = taint.key.starts_with("node.kubernetes.io/");
         let parts = [&taint.key, &taint.value, &taint.effect];
         let matches = |toleration: &[Option<String>; 3]| {
-            toleration.iter().zip(parts).all(|(wanted, part)| wanted.as_ref().is_none_or(|wanted| wanted == part))
+            toleration
+                .iter()
+                .zip(parts)
+                .all(|(wanted, part)| wanted.as_ref().is_none_or(|wanted| wanted == part))
         };
-        taint.effect == "PreferNoSchedule" || is_default || is_condition || self.tolerations.iter().any(matches)
+        taint.effect == "PreferNoSchedule"
+            || is_default
+            || is_condition
+            || self.tolerations.iter().any(matches)
     }
 
     /// Why a node has no speaker.
-    fn obstacle(&self, labels: &BTreeMap<String, String>, taints: &[Taint], is_old: bool) -> Option<String> {
-        let matches =
-            |wanted: &BTreeMap<String, String>| wanted.iter().all(|(key, value)| labels.get(key) == Some(value));
+    fn obstacle(
+        &self,
+        labels: &BTreeMap<String, String>,
+        taints: &[Taint],
+        is_old: bool,
+    ) -> Option<String> {
+        let matches = |wanted: &BTreeMap<String, String>| {
+            wanted.iter().all(|(key, value)| labels.get(key) == Some(value))
+        };
         if !labels.is_empty() && !self.selectors.iter().all(|(.., wanted)| matches(wanted)) {
             return Some("the speakers' node selector does not match it".to_owned());
         }
         if let Some(Taint { key, .. }) = taints.iter().find(|taint| !self.tolerates(taint)) {
-            let remedy = if self.is_complete { "" } else { " (if they do, add their DaemonSet to the files)" };
+            let remedy = if self.is_complete {
+                ""
+            } else {
+                " (if they do, add their DaemonSet to the files)"
+            };
             return Some(format!("the speakers do not tolerate its taint {key}{remedy}"));
         }
         if is_old || self.ignores_excluded || !labels.contains_key(EXCLUDED) {
             return None;
         }
-        let remedy = if self.minor.is_some() { "" } else { " (before MetalLB 0.14, remove the label from this file)" };
+        let remedy = if self.minor.is_some() {
+            ""
+        } else {
+            " (before MetalLB 0.14, remove the label from this file)"
+        };
         Some(format!("it has the label {EXCLUDED}{remedy}"))
     }
 }
@@ -91,11 +113,14 @@ impl Speakers {
 pub fn find(objects: &mut Objects, draft: &mut Draft) {
     let speakers = &objects.speakers;
     // Pools that need no advertisement exist only in versions that ignore the label.
-    let is_old = objects.pools.iter().any(Pool::is_announced) || speakers.minor.is_some_and(|it| it < HEEDS_EXCLUDED);
+    let is_old = objects.pools.iter().any(Pool::is_announced)
+        || speakers.minor.is_some_and(|it| it < HEEDS_EXCLUDED);
     for (name, (taints, (file, line))) in &objects.taints {
         let Some(node) = objects.nodes.get(name) else { continue };
         if let Some(reason) = speakers.obstacle(&node.labels, taints, is_old) {
-            let message = format!("Node {name}: MetalLB does not announce from it, and it owns no VIP here: {reason}");
+            let message = format!(
+                "Node {name}: MetalLB does not announce from it, and it owns no VIP here: {reason}"
+            );
             draft.note(Fate::Differs, (file, *line), message);
             objects.without_speaker.insert(name.clone());
         }
@@ -109,5 +134,7 @@ pub fn find(objects: &mut Objects, draft: &mut Draft) {
 
 /// The note about a field that keeps the speakers from some nodes.
 pub fn some_nodes(field: &str) -> String {
-    format!("{field}: MetalLB runs on some nodes only; select them with `nodeSelector` in the pools")
+    format!(
+        "{field}: MetalLB runs on some nodes only; select them with `nodeSelector` in the pools"
+    )
 }

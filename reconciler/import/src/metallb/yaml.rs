@@ -1,6 +1,7 @@
 //! Access to values of a YAML tree, and their places.
 //!
-//! In: a [`Node`]. Out: its parts as text, lists and mappings. Not here: the meaning of the keys (`objects`).
+//! In: a [`Node`]. Out: its parts as text, lists and mappings. Not here: the meaning of the keys
+//! (`objects`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +30,9 @@ impl Origin {
 /// The value of a key.
 pub fn get<'n>(node: &'n Node, key: &str) -> Option<&'n Node> {
     match &node.value {
-        Value::Mapping(entries) => entries.iter().find(|(found, _)| found.text == key).map(|(_, value)| value),
+        Value::Mapping(entries) => {
+            entries.iter().find(|(found, _)| found.text == key).map(|(_, value)| value)
+        }
         _ => None,
     }
 }
@@ -42,7 +45,9 @@ pub fn at<'n>(node: &'n Node, path: &[&str]) -> Option<&'n Node> {
 /// A scalar. `null` and `~` are none.
 pub fn text(node: &Node) -> Option<&str> {
     match &node.value {
-        Value::Scalar { text, plain } if !*plain || !["", "~", "null", "Null", "NULL"].contains(&text.as_str()) => {
+        Value::Scalar { text, plain }
+            if !*plain || !["", "~", "null", "Null", "NULL"].contains(&text.as_str()) =>
+        {
             Some(text)
         }
         _ => None,
@@ -72,9 +77,10 @@ pub fn texts(node: Option<&Node>) -> Vec<String> {
 /// The keys of a mapping that have a text, with that text.
 pub fn mapping(node: Option<&Node>) -> BTreeMap<String, String> {
     match node.map(|node| &node.value) {
-        Some(Value::Mapping(entries)) => {
-            entries.iter().filter_map(|(key, value)| Some((key.text.clone(), text(value)?.to_owned()))).collect()
-        }
+        Some(Value::Mapping(entries)) => entries
+            .iter()
+            .filter_map(|(key, value)| Some((key.text.clone(), text(value)?.to_owned())))
+            .collect(),
         _ => BTreeMap::new(),
     }
 }

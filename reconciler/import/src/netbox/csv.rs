@@ -1,4 +1,5 @@
-//! The CSV that NetBox's list of IP addresses exports, as "Current view" or "All data", or in the form that it imports.
+//! The CSV that NetBox's list of IP addresses exports, as "Current view" or "All data", or in the
+//! form that it imports.
 //!
 //! In: text. Out: addresses. Not here: which of them are VIPs (`netbox`).
 
@@ -10,7 +11,8 @@ use rendezvip_core::failure::Failure;
 /// The delimiters among which a user of NetBox chooses, and the tab of spreadsheets.
 const DELIMITERS: [char; 4] = [',', ';', '|', '\t'];
 
-/// The titles of the column with the addresses: as the list shows it, and in the form that NetBox imports.
+/// The titles of the column with the addresses: as the list shows it, and in the form that NetBox
+/// imports.
 const ADDRESS: [&str; 2] = ["ip address", "address"];
 
 /// Maximum number of lines above the header. Spreadsheets have `sep=,` there, and people a title.
@@ -19,7 +21,8 @@ const MAX_ABOVE: usize = 20;
 /// An empty cell of some versions.
 const EMPTY: [&str; 3] = ["\u{2014}", "&mdash;", "None"];
 
-/// The cells of all lines (RFC 4180). A quoted cell may have line breaks. Fails with the line of a quote that is never closed.
+/// The cells of all lines (RFC 4180). A quoted cell may have line breaks. Fails with the line of a
+/// quote that is never closed.
 fn rows(text: &str, delimiter: char) -> Result<Vec<Vec<String>>, usize> {
     let (mut rows, mut row, mut cell) = (Vec::new(), Vec::new(), String::new());
     let (mut line, mut quoted_from, mut signs) = (1, None, text.chars().peekable());
@@ -52,17 +55,24 @@ fn title(cell: &str) -> String {
     cell.to_lowercase().replace('_', " ").split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// The number of lines above the header, and the delimiter. Of several lines that name the addresses, the one with most cells counts.
+/// The number of lines above the header, and the delimiter. Of several lines that name the
+/// addresses, the one with most cells counts.
 fn find_header(text: &str) -> Option<(usize, char)> {
     let lines = text.lines().take(MAX_ABOVE + 1).enumerate();
     let candidates = lines.flat_map(|(above, line)| {
         DELIMITERS.into_iter().filter_map(move |delimiter| {
-            let titles: Vec<String> = rows(line, delimiter).ok()?.pop()?.iter().map(|cell| title(cell)).collect();
+            let titles: Vec<String> =
+                rows(line, delimiter).ok()?.pop()?.iter().map(|cell| title(cell)).collect();
             let cells = titles.iter().filter(|title| !title.is_empty()).count();
-            titles.iter().any(|title| ADDRESS.contains(&title.as_str())).then_some((cells, above, delimiter))
+            titles
+                .iter()
+                .any(|title| ADDRESS.contains(&title.as_str()))
+                .then_some((cells, above, delimiter))
         })
     });
-    candidates.min_by_key(|(cells, ..)| Reverse(*cells)).map(|(_, above, delimiter)| (above, delimiter))
+    candidates
+        .min_by_key(|(cells, ..)| Reverse(*cells))
+        .map(|(_, above, delimiter)| (above, delimiter))
 }
 
 /// The addresses of an export.
@@ -72,10 +82,14 @@ pub fn read(path: &str, text: &str) -> Result<Vec<Address>, Failure> {
     let table = text.splitn(above + 1, '\n').last().unwrap_or_default();
     // The rest of the file would be one cell, and its VIPs would leave the cluster.
     let unclosed = |line: usize| {
-        refused(format!("{path}:{}: a quote is never closed", above + line), "close it, or export the list again")
+        refused(
+            format!("{path}:{}: a quote is never closed", above + line),
+            "close it, or export the list again",
+        )
     };
     let mut rows = rows(table, delimiter).map_err(unclosed)?.into_iter();
-    let header: Vec<String> = rows.next().unwrap_or_default().iter().map(|cell| title(cell)).collect();
+    let header: Vec<String> =
+        rows.next().unwrap_or_default().iter().map(|cell| title(cell)).collect();
     let column = |names: &[&str]| header.iter().position(|cell| names.contains(&cell.as_str()));
     let needed = |title: &str, names: &[&str]| {
         let help = "add the column to the list in NetBox, or choose *Export*, *All data*";
@@ -83,7 +97,8 @@ pub fn read(path: &str, text: &str) -> Result<Vec<Address>, Failure> {
     };
     let address = needed("IP Address", &ADDRESS)?;
     let (role, status) = (needed("Role", &["role"])?, needed("Status", &["status"])?);
-    let others = [&["vrf"][..], &["tenant"], &["dns name"], &["description"], &["tags"]].map(column);
+    let others =
+        [&["vrf"][..], &["tenant"], &["dns name"], &["description"], &["tags"]].map(column);
     let read = |row: Vec<String>| {
         let cell = |at: Option<usize>| {
             let text = at.and_then(|at| row.get(at)).map(|cell| cell.trim()).unwrap_or_default();
@@ -93,7 +108,10 @@ pub fn read(path: &str, text: &str) -> Result<Vec<Address>, Failure> {
         // NetBox shows a VRF with its route distinguisher, and the table without one as `Global`.
         let vrf = if vrf.eq_ignore_ascii_case("Global") { String::new() } else { vrf };
         // The list has the names of tags. Their slugs differ by case and spaces.
-        let tags = tags.split(',').map(|tag| tag.trim().to_lowercase().replace(' ', "-")).filter(|tag| !tag.is_empty());
+        let tags = tags
+            .split(',')
+            .map(|tag| tag.trim().to_lowercase().replace(' ', "-"))
+            .filter(|tag| !tag.is_empty());
         Address {
             address: cell(Some(address)),
             role: cell(Some(role)).to_lowercase(),

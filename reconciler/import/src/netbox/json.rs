@@ -1,16 +1,17 @@
 //! The JSON of NetBox's API: `GET /api/ipam/ip-addresses/`.
 //!
-//! In: text. Out: addresses, and how many there are in all pages. Not here: which of them are VIPs (`netbox`).
+//! In: text. Out: addresses, and how many there are in all pages. Not here: which of them are VIPs
+//! (`netbox`).
 
 use serde_json::Value;
 
 use super::{Address, refused};
 use rendezvip_core::failure::Failure;
 
-const HELP: &str =
-    "name the answer of `GET /api/ipam/ip-addresses/?limit=0`, or the CSV that the list of IP addresses exports";
+const HELP: &str = "name the answer of `GET /api/ipam/ip-addresses/?limit=0`, or the CSV that the list of IP addresses exports";
 
-/// A text, or that of an object such as `{"value": "vip", "label": "VIP"}` or `{"id": 3, "name": "red"}`.
+/// A text, or that of an object such as `{"value": "vip", "label": "VIP"}` or
+/// `{"id": 3, "name": "red"}`.
 fn text<'v>(value: &'v Value, key: &str) -> &'v str {
     let value = &value[key];
     let parts = [value, &value["value"], &value["name"], &value["display"]];
@@ -30,8 +31,8 @@ pub struct Paging {
 
 /// The addresses of a page or of a plain list.
 pub fn read(path: &str, content: &str) -> Result<(Vec<Address>, Paging), Failure> {
-    let value: Value =
-        serde_json::from_str(content).map_err(|error| refused(format!("{path} is not valid JSON: {error}"), HELP))?;
+    let value: Value = serde_json::from_str(content)
+        .map_err(|error| refused(format!("{path} is not valid JSON: {error}"), HELP))?;
     let items = value.as_array().or(value["results"].as_array());
     let items = items.ok_or_else(|| refused(format!("{path} has no `results`"), HELP))?;
     let paging = Paging {
@@ -43,10 +44,14 @@ pub fn read(path: &str, content: &str) -> Result<(Vec<Address>, Paging), Failure
         // The short form of the API has neither role nor status.
         if item["address"].as_str().is_none() || item.get("role").is_none() {
             let message = format!("{path} has an entry without `address` or `role`");
-            return Err(refused(message, "ask for whole IP addresses, without `brief` and `fields`"));
+            return Err(refused(
+                message,
+                "ask for whole IP addresses, without `brief` and `fields`",
+            ));
         }
         let tags = item["tags"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let tag = |tag: &Value| tag.as_str().or(tag["slug"].as_str()).unwrap_or_default().to_lowercase();
+        let tag =
+            |tag: &Value| tag.as_str().or(tag["slug"].as_str()).unwrap_or_default().to_lowercase();
         Ok(Address {
             address: text(item, "address").to_owned(),
             role: text(item, "role").to_lowercase(),

@@ -1,9 +1,11 @@
 //! The networks of a trial, and the hosts' own addresses on them.
 //!
-//! In: the VIPs of each pool, and the interface that carries them on each host. Out: [`Network`]s, one for each set of interfaces that
-//! pools share, with subnets that hold the VIPs. Not here: the links themselves (`trial`).
+//! In: the VIPs of each pool, and the interface that carries them on each host. Out: [`Network`]s,
+//! one for each set of interfaces that pools share, with subnets that hold the VIPs. Not here: the
+//! links themselves (`trial`).
 //!
-//! No configuration says which subnets a host has. So each VIP gets a subnet around it: a /24 or a /64, unless another prefix fits better.
+//! No configuration says which subnets a host has. So each VIP gets a subnet around it: a /24 or a
+//! /64, unless another prefix fits better.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -32,7 +34,8 @@ pub struct Network {
     pub interfaces: BTreeSet<(String, String)>,
     /// Its subnets.
     pub subnets: Vec<IpNet>,
-    /// Whether a subnet overlaps with one of another network. Hosts then cannot tell where an answer goes.
+    /// Whether a subnet overlaps with one of another network. Hosts then cannot tell where an
+    /// answer goes.
     pub is_ambiguous: bool,
     /// Hosts on the networks before this one, which have other addresses.
     others: usize,
@@ -42,8 +45,9 @@ impl Network {
     /// The addresses of the `number`th host on this network, counted from 0.
     pub fn addresses(&self, number: usize) -> Vec<IpNet> {
         let free = |subnet: &IpNet| {
-            let address =
-                descending(*subnet).filter(|address| !self.vips.contains(address)).nth(self.others + number)?;
+            let address = descending(*subnet)
+                .filter(|address| !self.vips.contains(address))
+                .nth(self.others + number)?;
             IpNet::new(address, subnet.prefix_len()).ok()
         };
         self.subnets.iter().filter_map(free).collect()
@@ -55,9 +59,11 @@ pub fn networks(all: &[Carried]) -> Vec<Network> {
     let mut found: Vec<Network> = Vec::new();
     for carried in all.iter().filter(|carried| !carried.vips.is_empty()) {
         let mut next = Network { vips: carried.vips.clone(), ..Network::default() };
-        next.interfaces.extend(carried.interfaces.iter().map(|(host, name)| (host.clone(), name.clone())));
-        let (same, mut rest): (Vec<Network>, Vec<Network>) =
-            found.into_iter().partition(|network| !network.interfaces.is_disjoint(&next.interfaces));
+        next.interfaces
+            .extend(carried.interfaces.iter().map(|(host, name)| (host.clone(), name.clone())));
+        let (same, mut rest): (Vec<Network>, Vec<Network>) = found
+            .into_iter()
+            .partition(|network| !network.interfaces.is_disjoint(&next.interfaces));
         for network in same {
             next.vips.extend(network.vips);
             next.interfaces.extend(network.interfaces);
@@ -65,7 +71,8 @@ pub fn networks(all: &[Carried]) -> Vec<Network> {
         rest.push(next);
         found = rest;
     }
-    let vips: BTreeSet<IpAddr> = found.iter().flat_map(|network| network.vips.iter().copied()).collect();
+    let vips: BTreeSet<IpAddr> =
+        found.iter().flat_map(|network| network.vips.iter().copied()).collect();
     let mut others = 0;
     for network in &mut found {
         let elsewhere: BTreeSet<IpAddr> = vips.difference(&network.vips).copied().collect();
@@ -83,15 +90,23 @@ pub fn networks(all: &[Carried]) -> Vec<Network> {
     found
 }
 
-/// A subnet for a VIP in which no VIP is the address of the network or the broadcast address, without VIPs of other networks.
-fn around(vip: IpAddr, own: &BTreeSet<IpAddr>, elsewhere: &BTreeSet<IpAddr>, needed: usize) -> IpNet {
+/// A subnet for a VIP in which no VIP is the address of the network or the broadcast address,
+/// without VIPs of other networks.
+fn around(
+    vip: IpAddr,
+    own: &BTreeSet<IpAddr>,
+    elsewhere: &BTreeSet<IpAddr>,
+    needed: usize,
+) -> IpNet {
     let lengths: &[u8] = if vip.is_ipv4() { &LENGTHS4 } else { &LENGTHS6 };
-    let subnet = |length: &u8| IpNet::new(vip, *length).map_or_else(|_| IpNet::from(vip), |net| net.trunc());
+    let subnet =
+        |length: &u8| IpNet::new(vip, *length).map_or_else(|_| IpNet::from(vip), |net| net.trunc());
     let fits = |subnet: &IpNet| {
         let ends = [subnet.network(), subnet.broadcast()];
         !ends.iter().any(|end| own.contains(end))
             && !elsewhere.iter().any(|other| subnet.contains(other))
-            && descending(*subnet).filter(|address| !own.contains(address)).take(needed).count() == needed
+            && descending(*subnet).filter(|address| !own.contains(address)).take(needed).count()
+                == needed
     };
     lengths.iter().map(subnet).find(fits).unwrap_or_else(|| subnet(&lengths[0]))
 }
@@ -100,11 +115,17 @@ fn around(vip: IpAddr, own: &BTreeSet<IpAddr>, elsewhere: &BTreeSet<IpAddr>, nee
 fn descending(subnet: IpNet) -> impl Iterator<Item = IpAddr> {
     let below = move |distance: u32| -> Option<IpAddr> {
         match subnet.broadcast() {
-            IpAddr::V4(last) => last.to_bits().checked_sub(distance).map(|bits| IpAddr::V4(bits.into())),
-            IpAddr::V6(last) => last.to_bits().checked_sub(distance.into()).map(|bits| IpAddr::V6(bits.into())),
+            IpAddr::V4(last) => {
+                last.to_bits().checked_sub(distance).map(|bits| IpAddr::V4(bits.into()))
+            }
+            IpAddr::V6(last) => {
+                last.to_bits().checked_sub(distance.into()).map(|bits| IpAddr::V6(bits.into()))
+            }
         }
     };
-    (1..).map_while(below).take_while(move |address| subnet.contains(address) && *address != subnet.network())
+    (1..)
+        .map_while(below)
+        .take_while(move |address| subnet.contains(address) && *address != subnet.network())
 }
 
 #[cfg(test)]
@@ -114,7 +135,10 @@ mod tests {
     fn carried(vips: &[&str], interfaces: &[(&str, &str)]) -> Carried {
         Carried {
             vips: vips.iter().map(|vip| vip.parse().unwrap()).collect(),
-            interfaces: interfaces.iter().map(|(host, name)| ((*host).to_owned(), (*name).to_owned())).collect(),
+            interfaces: interfaces
+                .iter()
+                .map(|(host, name)| ((*host).to_owned(), (*name).to_owned()))
+                .collect(),
         }
     }
 
@@ -130,7 +154,10 @@ mod tests {
             carried(&["10.0.0.10", "fd00::9"], &[("b", "ens3")]),
         ]);
         assert_eq!(found.len(), 2);
-        assert_eq!((found[0].interfaces.len(), subnets(&found[0])), (2, vec!["10.0.1.0/24".to_owned()]));
+        assert_eq!(
+            (found[0].interfaces.len(), subnets(&found[0])),
+            (2, vec!["10.0.1.0/24".to_owned()])
+        );
         assert_eq!(subnets(&found[1]), ["10.0.0.0/24", "fd00::/64"]);
     }
 
@@ -148,14 +175,21 @@ mod tests {
                 assert!(!network.vips.contains(&subnet.broadcast()), "{both:?}");
             }
             let own = network.addresses(0);
-            assert!(!own.is_empty() && own.iter().all(|net| !network.vips.contains(&net.addr())), "{both:?}");
+            assert!(
+                !own.is_empty() && own.iter().all(|net| !network.vips.contains(&net.addr())),
+                "{both:?}"
+            );
             assert_ne!(own, network.addresses(1));
         }
     }
-    /// Real networks do not look like this, but samples do: no subnet holds one address and not its neighbours.
+    /// Real networks do not look like this, but samples do: no subnet holds one address and not its
+    /// neighbours.
     #[test]
     fn overlap_is_noticed() {
-        let both = networks(&[carried(&["10.0.0.16"], &[("a", "eth0")]), carried(&["10.0.0.17"], &[("a", "eth1")])]);
+        let both = networks(&[
+            carried(&["10.0.0.16"], &[("a", "eth0")]),
+            carried(&["10.0.0.17"], &[("a", "eth1")]),
+        ]);
         assert!(both[0].is_ambiguous);
         assert_ne!(both[0].addresses(0), both[1].addresses(0));
     }

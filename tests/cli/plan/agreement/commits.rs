@@ -56,7 +56,12 @@ impl Host {
 
     /// A plan's assumptions about a node that does not run yet.
     pub fn ideal() -> Self {
-        Self { subnets: vec!["10.0.0.0/8"], allow: None, defined: CHECKS.into(), failing: BTreeSet::new() }
+        Self {
+            subnets: vec!["10.0.0.0/8"],
+            allow: None,
+            defined: CHECKS.into(),
+            failing: BTreeSet::new(),
+        }
     }
 }
 
@@ -75,7 +80,10 @@ const POOL_FIELDS: [(&str, &[&str]); 6] = [
     ("suspend", &["true", "false"]),
     ("together", &["true", "false"]),
     ("ifAllFail", &["keep", "release", "takeOver"]),
-    ("nodeSelector", &["{matchLabels: {rack: r0}}", "{matchLabels: {rack: r1}}", "{matchLabels: {all: nodes}}"]),
+    (
+        "nodeSelector",
+        &["{matchLabels: {rack: r0}}", "{matchLabels: {rack: r1}}", "{matchLabels: {all: nodes}}"],
+    ),
 ];
 
 #[derive(Debug, Clone)]
@@ -97,7 +105,8 @@ pub struct Manifests {
 impl Manifests {
     pub fn random(random: &mut Random) -> Self {
         let node = |at| (at, Node { weight: 1, rack: at % 2, cordon: false });
-        let mut manifests = Self { nodes: (0..3 + random.below(2)).map(node).collect(), ..Self::default() };
+        let mut manifests =
+            Self { nodes: (0..3 + random.below(2)).map(node).collect(), ..Self::default() };
         (0..3).for_each(|_| manifests.add_pool(random));
         manifests
     }
@@ -144,8 +153,11 @@ impl Manifests {
 
     /// One edit, as a pull request may have several.
     pub fn edit(&mut self, random: &mut Random) {
-        let Some(name) = random.pick(self.pools.keys().cloned()) else { return self.add_pool(random) };
-        let (node, address) = (random.pick(self.nodes.keys().copied()).expect("a node"), self.new_address(random));
+        let Some(name) = random.pick(self.pools.keys().cloned()) else {
+            return self.add_pool(random);
+        };
+        let (node, address) =
+            (random.pick(self.nodes.keys().copied()).expect("a node"), self.new_address(random));
         match random.below(40) {
             0..=2 => self.add_pool(random),
             3..=4 => drop(self.pools.remove(&name)),
@@ -163,7 +175,11 @@ impl Manifests {
             17..=18 => self.nodes.get_mut(&node).expect("a node").weight = random.below(4),
             19 => self.nodes.get_mut(&node).expect("a node").rack ^= 1,
             20..=21 if self.nodes.len() > 3 => drop(self.nodes.remove(&node)),
-            22..=23 => drop(self.nodes.entry(random.below(5)).or_insert(Node { weight: 1, rack: 0, cordon: false })),
+            22..=23 => drop(self.nodes.entry(random.below(5)).or_insert(Node {
+                weight: 1,
+                rack: 0,
+                cordon: false,
+            })),
             24 => self.is_rendezvous ^= true,
             25 => self.hold = true,
             26 if random.one_in(3) => self.pools.clear(),
@@ -192,10 +208,14 @@ impl Manifests {
         for (name, pool) in &self.pools {
             let list = |all: Vec<&str>| format!("[{}]", all.join(", "));
             let prefer = pool.prefer.filter(|node| self.nodes.contains_key(node));
-            let mut fields = vec![format!("addresses: {}", list(pool.addresses.iter().map(String::as_str).collect()))];
+            let mut fields = vec![format!(
+                "addresses: {}",
+                list(pool.addresses.iter().map(String::as_str).collect())
+            )];
             fields.extend(prefer.map(|node| format!("prefer: [{}]", MORE[node])));
             fields.extend(
-                (!pool.health.is_empty()).then(|| format!("health: {}", list(Vec::from_iter(pool.health.clone())))),
+                (!pool.health.is_empty())
+                    .then(|| format!("health: {}", list(Vec::from_iter(pool.health.clone())))),
             );
             fields.extend(pool.fields.iter().map(|(key, value)| format!("{key}: {value}")));
             let spec = fields.join(", ");

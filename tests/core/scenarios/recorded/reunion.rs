@@ -59,7 +59,8 @@ fn assert_one_owner(lan: &Lan) {
     }
 }
 
-/// Mends all links between two serving clusters. One owner remains, and no VIP is unserved for longer than in a failover.
+/// Mends all links between two serving clusters. One owner remains, and no VIP is unserved for
+/// longer than in a failover.
 #[track_caller]
 fn heal(lan: &mut Lan) {
     assert_eq!(lan.answers(), VIPS * 2, "the story needs a split brain: {:?}", lan.held);
@@ -137,16 +138,24 @@ fn booting_survivor_waits_for_the_yield() {
     assert_all_vote(&lan);
 }
 
-/// Without a second `form`, the majority simply kept running. With one, both configurations have the same number.
+/// Without a second `form`, the majority simply kept running. With one, both configurations have
+/// the same number.
 #[test]
 #[ignore = "long: repeats its story many times"]
 fn every_split_leaves_one_cluster() {
-    let splits: [(&[usize], &[usize]); 5] =
-        [(&[0], &[1]), (&[0], &[1, 2]), (&[2], &[0, 1]), (&[0, 1], &[2, 3, 4]), (&[3], &[0, 1, 2, 4])];
+    let splits: [(&[usize], &[usize]); 5] = [
+        (&[0], &[1]),
+        (&[0], &[1, 2]),
+        (&[2], &[0, 1]),
+        (&[0, 1], &[2, 3, 4]),
+        (&[3], &[0, 1, 2, 4]),
+    ];
     for (one, other) in splits {
         let nodes = one.len() + other.len();
         for (both_form, removes) in [(false, false), (false, true), (true, false), (true, true)] {
-            println!("{one:?} and {other:?}; both form: {both_form}, a commit removes the second side: {removes}");
+            println!(
+                "{one:?} and {other:?}; both form: {both_form}, a commit removes the second side: {removes}"
+            );
             let mut lan = Lan::formed_among(nodes, &generation_of(1, &MORE[..nodes]));
             lan.passes_multicast = true;
             partition(&mut lan, one);

@@ -1,5 +1,5 @@
-//! Two nodes without a witness, and a pool of each kind: a single node still serves `available` pools, but not `strict`
-//! ones.
+//! Two nodes without a witness, and a pool of each kind: a single node still serves `available`
+//! pools, but not `strict` ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -14,7 +14,9 @@ use rendezvip_lab::stage::Stage;
 
 use crate::in_a_lab;
 use crate::operation::history::{REPORTED, check_bounds};
-use crate::support::stages::{PATIENCE, no_loss_except, one_claimant, settle, silent_at_most, start_up, within};
+use crate::support::stages::{
+    PATIENCE, no_loss_except, one_claimant, settle, silent_at_most, start_up, within,
+};
 
 const PAIR: [&str; 2] = ["edge-a", "edge-b"];
 const RELAY: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: relay}\nspec:\n  addresses: \
@@ -48,24 +50,39 @@ fn survivor_of_two_serves_available_pools() {
         std::thread::sleep(REPORTED);
         stage.client.mark();
         stage.cluster.segment.power_off("edge-b").unwrap();
-        let served = |who: &BTreeMap<IpAddr, Mac>| hit.iter().all(|vip| who.get(vip) == Some(&survivor));
-        assert!(stage.bystander.wait(PATIENCE, served).is_some() && stage.client.answered(&hit, PATIENCE));
+        let served =
+            |who: &BTreeMap<IpAddr, Mac>| hit.iter().all(|vip| who.get(vip) == Some(&survivor));
+        assert!(
+            stage.bystander.wait(PATIENCE, served).is_some()
+                && stage.client.answered(&hit, PATIENCE)
+        );
         silent_at_most(&mut stage, &hit, Duration::from_millis(1_200));
         let interrupted = &stage.vips() - &own;
         no_loss_except(&mut stage, &interrupted);
         check_bounds(&mut stage, "edge-b", &hit);
         // It may answer for the strict pool until its lease ends.
         std::thread::sleep(Duration::from_millis(500));
-        assert!(stage.bystander.claimants(now().before(Duration::from_millis(300))).keys().all(|vip| !is_strict(vip)));
+        assert!(
+            stage
+                .bystander
+                .claimants(now().before(Duration::from_millis(300)))
+                .keys()
+                .all(|vip| !is_strict(vip))
+        );
 
         let told = stage.cluster.wait_status("edge-a", PATIENCE, |status| {
             let ready = status.conditions.iter().find(|it| it.kind == ConditionType::Ready);
-            let alone =
-                status.vips.iter().filter(|it| it.note.as_ref().is_some_and(|note| note.reason == Reason::ServedAlone));
+            let alone = status.vips.iter().filter(|it| {
+                it.note.as_ref().is_some_and(|note| note.reason == Reason::ServedAlone)
+            });
             ready.is_some_and(|it| it.reason == "ServedAlone") && alone.count() == 7
         });
         assert!(told.is_some(), "{:?}", stage.cluster.status("edge-a"));
-        assert!(within(PATIENCE, || stage.total("rendezvip_vips_served_alone") == 7), "{}", stage.logs());
+        assert!(
+            within(PATIENCE, || stage.total("rendezvip_vips_served_alone") == 7),
+            "{}",
+            stage.logs()
+        );
         let why = stage.command("edge-a", &["why", &hit.first().unwrap().to_string()]).unwrap();
         assert!(why.contains("served alone, without quorum: two owners are possible"), "{why}");
 
@@ -87,8 +104,9 @@ fn partitioned_pair_agrees_after_healing() {
         stage.cluster.segment.partition(&["edge-a"], &["edge-b"]).unwrap();
         let both = || {
             let claims = stage.bystander.claims(cut);
-            let claimed =
-                |vip: &IpAddr, mac: Mac| claims.iter().any(|one| one.claim.address == *vip && one.claim.mac == mac);
+            let claimed = |vip: &IpAddr, mac: Mac| {
+                claims.iter().any(|one| one.claim.address == *vip && one.claim.mac == mac)
+            };
             vips.iter().all(|vip| macs.iter().all(|mac| claimed(vip, *mac)))
         };
         assert!(within(PATIENCE, both), "two owners while the cut lasts, as in VRRP");
@@ -103,7 +121,11 @@ fn partitioned_pair_agrees_after_healing() {
         std::thread::sleep(Duration::from_secs(2));
         let owners = |vip: &IpAddr| {
             let claims = stage.bystander.claims(healed);
-            claims.iter().filter(|one| one.claim.address == *vip).map(|one| one.claim.mac).collect::<BTreeSet<_>>()
+            claims
+                .iter()
+                .filter(|one| one.claim.address == *vip)
+                .map(|one| one.claim.mac)
+                .collect::<BTreeSet<_>>()
         };
         let twice: Vec<&IpAddr> = vips.iter().filter(|vip| owners(vip).len() != 1).collect();
         assert!(twice.is_empty(), "{twice:?}\n{}", stage.logs());

@@ -1,4 +1,5 @@
-//! Two machines with the name of one node: a copy with its disk, key and addresses, and a node file with a wrong name.
+//! Two machines with the name of one node: a copy with its disk, key and addresses, and a node file
+//! with a wrong name.
 
 use std::fs;
 use std::net::IpAddr;
@@ -13,7 +14,9 @@ use rendezvip_lab::stage::Stage;
 
 use crate::hosts::other_programs::note_of;
 use crate::in_a_patient_lab;
-use crate::support::stages::{NODES, PATIENCE, WEB, no_loss, on_node, one_owner, settle, web, within};
+use crate::support::stages::{
+    NODES, PATIENCE, WEB, no_loss, on_node, one_owner, settle, web, within,
+};
 
 /// The host on which the copy runs.
 const SPARE: &str = "spare";
@@ -52,16 +55,17 @@ fn clone_of_running_node_makes_no_second_owner() {
         let config = config.replace(source.to_str().unwrap(), target.to_str().unwrap());
         fs::write(stage.cluster.config(SPARE), config).unwrap();
         on_node(&stage, SPARE, move |links| {
-            for (address, other, prefix) in
-                [(IpAddr::from(own.v4()), IpAddr::from(its.v4()), 16), (own.v6().into(), its.v6().into(), 64)]
-            {
+            for (address, other, prefix) in [
+                (IpAddr::from(own.v4()), IpAddr::from(its.v4()), 16),
+                (own.v6().into(), its.v6().into(), 64),
+            ] {
                 links.delete_address("eth0", IpNet::new(address, prefix).unwrap()).unwrap();
                 links.add_address("eth0", IpNet::new(other, prefix).unwrap()).unwrap();
             }
         });
 
-        // The two hosts have one address, so peers reach now one, now the other, and VIPs may move back within half a second. Only two
-        // answers to one question prove two owners.
+        // The two hosts have one address, so peers reach now one, now the other, and VIPs may move
+        // back within half a second. Only two answers to one question prove two owners.
         let start = now();
         stage.cluster.start(SPARE).unwrap();
         std::thread::sleep(Duration::from_secs(4));
@@ -73,8 +77,8 @@ fn clone_of_running_node_makes_no_second_owner() {
     });
 }
 
-/// A stopped node is installed anew, and its file names a node that lives. Peers reach both machines, each at the address
-/// that git declares for one of them.
+/// A stopped node is installed anew, and its file names a node that lives. Peers reach both
+/// machines, each at the address that git declares for one of them.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn wrong_name_stops_no_other_node() {
@@ -84,7 +88,8 @@ fn wrong_name_stops_no_other_node() {
         stage.cluster.stop_daemon(renamed).unwrap();
         let (config, start) = (stage.cluster.config(renamed), now());
         let right = fs::read_to_string(&config).unwrap();
-        fs::write(&config, right.replace(&format!("node: {renamed}"), &format!("node: {taken}"))).unwrap();
+        fs::write(&config, right.replace(&format!("node: {renamed}"), &format!("node: {taken}")))
+            .unwrap();
         fs::remove_dir_all(stage.cluster.segment.node(renamed).disk().join("state")).unwrap();
         stage.cluster.start(renamed).unwrap();
         // The machine that had the name loses its lease once.
@@ -92,10 +97,16 @@ fn wrong_name_stops_no_other_node() {
         stage.client.mark();
         let is_reported = |status: &Snapshot| {
             let note = note_of(status, taken);
-            note.starts_with("NameShared") && ["10.99.0.11", "10.99.0.12"].iter().all(|address| note.contains(address))
+            note.starts_with("NameShared")
+                && ["10.99.0.11", "10.99.0.12"].iter().all(|address| note.contains(address))
         };
         let status = stage.cluster.wait_status(first, PATIENCE, is_reported);
-        assert!(status.is_some(), "{:?}\n{}", stage.cluster.status(first).map(|it| it.members), stage.logs());
+        assert!(
+            status.is_some(),
+            "{:?}\n{}",
+            stage.cluster.status(first).map(|it| it.members),
+            stage.logs()
+        );
         stage.watch();
         no_loss(stage);
 

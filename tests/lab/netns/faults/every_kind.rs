@@ -17,8 +17,9 @@ use rendezvip_lab::stage::Stage;
 use crate::operation::history::same_lines_everywhere;
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    NODES, OUTAGE, PATIENCE, every_mode, every_mode_on, moves, no_loss, no_loss_except, no_moves, on_node, one_owner,
-    resume_and_settle, returned, run, settle, silent_at_most, survived, terminate, web, within,
+    NODES, OUTAGE, PATIENCE, every_mode, every_mode_on, moves, no_loss, no_loss_except, no_moves,
+    on_node, one_owner, resume_and_settle, returned, run, settle, silent_at_most, survived,
+    terminate, web, within,
 };
 use crate::{in_a_lab, in_a_patient_lab};
 
@@ -37,9 +38,14 @@ fn cleanup_helper_silences_killed_daemon() {
     in_a_lab(|| {
         let mut stage = every_mode();
         let start = now();
-        let damage = stage.strike("edge-a", PATIENCE, |cluster| cluster.kill_daemon("edge-a")).unwrap();
+        let damage =
+            stage.strike("edge-a", PATIENCE, |cluster| cluster.kill_daemon("edge-a")).unwrap();
         survived(&mut stage, &damage, OUTAGE);
-        in_time!(start, damage.last_claim.unwrap_or_default() <= Duration::from_millis(200), "{damage:?}");
+        in_time!(
+            start,
+            damage.last_claim.unwrap_or_default() <= Duration::from_millis(200),
+            "{damage:?}"
+        );
         let healed = now();
         stage.cluster.start("edge-a").unwrap();
         returned(&mut stage, healed);
@@ -55,8 +61,9 @@ fn kernel_silences_killed_node() {
         let foreign: IpNet = "10.99.0.222/32".parse().unwrap();
         on_node(&stage, "edge-b", move |links| links.add_address("eth0", foreign)).unwrap();
         let start = now();
-        let damage =
-            stage.strike("edge-b", PATIENCE, |cluster| cluster.segment.node("edge-b").host().kill_all()).unwrap();
+        let damage = stage
+            .strike("edge-b", PATIENCE, |cluster| cluster.segment.node("edge-b").host().kill_all())
+            .unwrap();
         survived(&mut stage, &damage, OUTAGE);
         let left = stage.cluster.on_interface("edge-b", &stage.vips()).unwrap();
         let healed = now();
@@ -65,7 +72,11 @@ fn kernel_silences_killed_node() {
             let there = stage.cluster.on_interface("edge-b", &left).unwrap();
             there.iter().all(|vip| stage.claimed().get(vip) == Some(&stage.mac("edge-b")))
         };
-        assert!(within(Duration::from_secs(2), || gone(&stage)), "leftovers stayed\n{}", stage.logs());
+        assert!(
+            within(Duration::from_secs(2), || gone(&stage)),
+            "leftovers stayed\n{}",
+            stage.logs()
+        );
         returned(&mut stage, healed);
         one_owner(&stage, start);
         let kept = stage.cluster.on_interface("edge-b", &[foreign.addr()].into()).unwrap();
@@ -96,7 +107,9 @@ fn frozen_node_is_silent_without_egress_hooks() {
 
 fn thaws(mut stage: Stage) {
     let start = now();
-    let damage = stage.strike("edge-c", PATIENCE, |cluster| cluster.segment.node("edge-c").host().stop_all()).unwrap();
+    let damage = stage
+        .strike("edge-c", PATIENCE, |cluster| cluster.segment.node("edge-c").host().stop_all())
+        .unwrap();
     survived(&mut stage, &damage, OUTAGE);
     let healed = now();
     stage.cluster.segment.node("edge-c").host().continue_all().unwrap();
@@ -110,14 +123,18 @@ fn dead_host_and_unplugged_cable_recover() {
     in_a_lab(|| {
         let mut stage = every_mode();
         let start = now();
-        let damage = stage.strike("edge-a", PATIENCE, |cluster| cluster.segment.power_off("edge-a")).unwrap();
+        let damage = stage
+            .strike("edge-a", PATIENCE, |cluster| cluster.segment.power_off("edge-a"))
+            .unwrap();
         survived(&mut stage, &damage, OUTAGE);
         let healed = now();
         stage.cluster.segment.power_on("edge-a").unwrap();
         terminate(&stage, "edge-a");
         stage.cluster.start("edge-a").unwrap();
         returned(&mut stage, healed);
-        let damage = stage.strike("edge-b", PATIENCE, |cluster| cluster.segment.pull_cable("edge-b")).unwrap();
+        let damage = stage
+            .strike("edge-b", PATIENCE, |cluster| cluster.segment.pull_cable("edge-b"))
+            .unwrap();
         survived(&mut stage, &damage, OUTAGE);
         let healed = now();
         stage.cluster.segment.plug_cable("edge-b").unwrap();
@@ -131,13 +148,18 @@ fn dead_host_and_unplugged_cable_recover() {
 fn one_way_loss_moves_vips_once() {
     in_a_lab(|| {
         let mut stage = every_mode();
-        let cases: [(&str, &[Direction]); 3] =
-            [("edge-a", &[Direction::In]), ("edge-b", &[Direction::Out]), ("edge-c", &[Direction::In, Direction::Out])];
+        let cases: [(&str, &[Direction]); 3] = [
+            ("edge-a", &[Direction::In]),
+            ("edge-b", &[Direction::Out]),
+            ("edge-c", &[Direction::In, Direction::Out]),
+        ];
         for (victim, directions) in cases {
             let start = now();
             let damage = stage
                 .strike(victim, PATIENCE, |cluster| {
-                    directions.iter().try_for_each(|way| cluster.segment.lose(victim, *way, Frames::Udp(7847), 100))
+                    directions.iter().try_for_each(|way| {
+                        cluster.segment.lose(victim, *way, Frames::Udp(7847), 100)
+                    })
                 })
                 .unwrap();
             survived(&mut stage, &damage, OUTAGE);
@@ -163,12 +185,19 @@ fn minority_serves_nothing_until_healed() {
         let mut stage = every_mode();
         let start = now();
         let damage = stage
-            .strike("edge-a", PATIENCE, |cluster| cluster.segment.partition(&["edge-a"], &["edge-b", "edge-c"]))
+            .strike("edge-a", PATIENCE, |cluster| {
+                cluster.segment.partition(&["edge-a"], &["edge-b", "edge-c"])
+            })
             .unwrap();
         survived(&mut stage, &damage, OUTAGE);
         let silent = now();
         std::thread::sleep(Duration::from_secs(5));
-        assert_eq!(stage.bystander.last_claim(stage.mac("edge-a"), silent), None, "{}", stage.logs());
+        assert_eq!(
+            stage.bystander.last_claim(stage.mac("edge-a"), silent),
+            None,
+            "{}",
+            stage.logs()
+        );
         let healed = now();
         stage.cluster.segment.heal().unwrap();
         returned(&mut stage, healed);
@@ -184,8 +213,8 @@ fn minority_serves_nothing_until_healed() {
     });
 }
 
-/// Clients still know the MAC address of the last owner. It keeps the VIP for open connections, and removes it two seconds later
-/// because there are none.
+/// Clients still know the MAC address of the last owner. It keeps the VIP for open connections, and
+/// removes it two seconds later because there are none.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn nodes_without_majority_answer_no_client() {
@@ -211,7 +240,9 @@ fn kernel_silences_hung_daemon() {
         let start = now();
         let process = stage.cluster.process("edge-b").expect("its daemon runs");
         let damage = stage
-            .strike("edge-b", PATIENCE, |_| Ok(kill(Pid::from_raw(process.cast_signed()), Signal::SIGSTOP)?))
+            .strike("edge-b", PATIENCE, |_| {
+                Ok(kill(Pid::from_raw(process.cast_signed()), Signal::SIGSTOP)?)
+            })
             .unwrap();
         survived(&mut stage, &damage, OUTAGE);
         let healed = now();
@@ -250,16 +281,30 @@ fn datagram_loss_never_makes_two_owners() {
         for percent in [10, 20] {
             let (cut, before) = (now(), stage.total("rendezvip_lapses_total"));
             for name in NODES {
-                stage.cluster.segment.lose(name, Direction::In, Frames::Udp(7847), percent).unwrap();
+                stage
+                    .cluster
+                    .segment
+                    .lose(name, Direction::In, Frames::Udp(7847), percent)
+                    .unwrap();
             }
             std::thread::sleep(Duration::from_secs(8));
             stage.cluster.segment.heal().unwrap();
             resume_and_settle(&mut stage);
-            let (moved, lapses) = (moves(&stage, cut), stage.total("rendezvip_lapses_total") - before);
-            in_time!(cut, percent > 10 || moved.is_empty(), "{moved:?} at {percent} %\n{}", stage.logs());
+            let (moved, lapses) =
+                (moves(&stage, cut), stage.total("rendezvip_lapses_total") - before);
+            in_time!(
+                cut,
+                percent > 10 || moved.is_empty(),
+                "{moved:?} at {percent} %\n{}",
+                stage.logs()
+            );
             // Only an expired lease moves a VIP: away, and back.
             let is_explained = moved.values().all(|times| *times as u64 <= 2 * lapses);
-            assert!(is_explained, "{moved:?} after {lapses} expired leases at {percent} %\n{}", stage.logs());
+            assert!(
+                is_explained,
+                "{moved:?} after {lapses} expired leases at {percent} %\n{}",
+                stage.logs()
+            );
         }
         // Now all frames are affected, including questions and announcements.
         for name in NODES {
@@ -267,7 +312,8 @@ fn datagram_loss_never_makes_two_owners() {
                 stage.cluster.segment.lose(name, direction, Frames::All, 10).unwrap();
             }
         }
-        let damage = stage.strike("edge-a", PATIENCE, |cluster| cluster.kill_daemon("edge-a")).unwrap();
+        let damage =
+            stage.strike("edge-a", PATIENCE, |cluster| cluster.kill_daemon("edge-a")).unwrap();
         assert!(damage.taken_over, "nobody took over\n{}", stage.logs());
         stage.cluster.segment.heal().unwrap();
         stage.cluster.start("edge-a").unwrap();
@@ -298,7 +344,11 @@ fn cluster_recovers_from_total_stop() {
         for name in NODES {
             let status = stage.cluster.ended(name).unwrap();
             assert!(status.success(), "{name}: {status}\n{}", stage.logs());
-            assert_eq!(stage.cluster.on_interface(name, &stage.vips()).unwrap(), BTreeSet::new(), "{name}");
+            assert_eq!(
+                stage.cluster.on_interface(name, &stage.vips()).unwrap(),
+                BTreeSet::new(),
+                "{name}"
+            );
         }
         stage.start_all().unwrap();
         settle(&mut stage);
@@ -306,7 +356,8 @@ fn cluster_recovers_from_total_stop() {
     });
 }
 
-/// The VIPs return after the first crash only. Takes 20 s, or two minutes with `RENDEZVIP_BATTERY=long`.
+/// The VIPs return after the first crash only. Takes 20 s, or two minutes with
+/// `RENDEZVIP_BATTERY=long`.
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn crash_looping_node_is_held_back() {
@@ -315,8 +366,11 @@ fn crash_looping_node_is_held_back() {
         let start = now();
         let is_long = std::env::var("RENDEZVIP_BATTERY").is_ok_and(|it| it == "long");
         for _ in 0..if is_long { 24 } else { 3 } {
-            let damage =
-                stage.strike("edge-c", PATIENCE, |cluster| cluster.segment.node("edge-c").host().kill_all()).unwrap();
+            let damage = stage
+                .strike("edge-c", PATIENCE, |cluster| {
+                    cluster.segment.node("edge-c").host().kill_all()
+                })
+                .unwrap();
             silent_at_most(&mut stage, &damage.vips, OUTAGE);
             no_loss_except(&mut stage, &damage.vips);
             stage.cluster.start("edge-c").unwrap();
@@ -325,9 +379,18 @@ fn crash_looping_node_is_held_back() {
         one_owner(&stage, start);
         // The node gets its VIPs back once, and is then held back for three minutes.
         let moved = moves(&stage, start);
-        in_time!(start, moved.values().all(|times| *times <= 3), "these moved so often: {moved:?}\n{}", stage.logs());
+        in_time!(
+            start,
+            moved.values().all(|times| *times <= 3),
+            "these moved so often: {moved:?}\n{}",
+            stage.logs()
+        );
         let mac = stage.mac("edge-c");
-        assert!(!stage.claimed().values().any(|owner| *owner == mac), "it has VIPs again\n{}", stage.logs());
+        assert!(
+            !stage.claimed().values().any(|owner| *owner == mac),
+            "it has VIPs again\n{}",
+            stage.logs()
+        );
         stage.command("edge-c", &["resume"]).unwrap();
         settle(&mut stage);
     });

@@ -1,4 +1,5 @@
-//! Five hundred VIPs on three nodes, of which one dies: first announcements and heartbeats are not delayed.
+//! Five hundred VIPs on three nodes, of which one dies: first announcements and heartbeats are not
+//! delayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSliceMut;
@@ -7,7 +8,9 @@ use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
 use nix::cmsg_space;
-use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg, setsockopt, sockopt::ReceiveTimestampns};
+use nix::sys::socket::{
+    ControlMessageOwned, MsgFlags, recvmsg, setsockopt, sockopt::ReceiveTimestampns,
+};
 use nix::sys::time::TimeSpec;
 use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_core::time::Instant;
@@ -39,7 +42,8 @@ fn many(layout: Layout) -> Stage {
     stage
 }
 
-/// Powers a node off and waits until others have announced its VIPs. Returns the time of the fault and of the last VIP's first announcement.
+/// Powers a node off and waits until others have announced its VIPs. Returns the time of the fault
+/// and of the last VIP's first announcement.
 fn announced_after_death(stage: &mut Stage, victim: &str) -> (Instant, Option<Duration>) {
     let (hit, mac) = (stage.vips_of(victim), stage.mac(victim));
     stage.bystander.pause(true);
@@ -48,7 +52,8 @@ fn announced_after_death(stage: &mut Stage, victim: &str) -> (Instant, Option<Du
     let mut last = None;
     within(Duration::from_secs(5), || {
         let firsts = firsts(&announcements(stage, struck, mac), &hit);
-        last = firsts.values().max().filter(|_| firsts.len() == hit.len()).map(|at| at.since(struck));
+        last =
+            firsts.values().max().filter(|_| firsts.len() == hit.len()).map(|at| at.since(struck));
         last.is_some()
     });
     stage.bystander.pause(false);
@@ -76,7 +81,9 @@ struct Ear(socket2::Socket);
 impl Ear {
     fn at(stage: &Stage, name: &str) -> Self {
         let kind = socket2::Type::RAW.nonblocking();
-        let open = move || socket2::Socket::new(socket2::Domain::IPV4, kind, Some(socket2::Protocol::UDP)).unwrap();
+        let open = move || {
+            socket2::Socket::new(socket2::Domain::IPV4, kind, Some(socket2::Protocol::UDP)).unwrap()
+        };
         let socket = stage.cluster.segment.node(name).host().run(open);
         setsockopt(&socket, ReceiveTimestampns, &true).unwrap();
         Self(socket)
@@ -89,8 +96,12 @@ impl Ear {
         loop {
             let mut slices = [IoSliceMut::new(&mut bytes)];
             let mut control = cmsg_space!(TimeSpec);
-            let Ok(message) = recvmsg::<()>(self.0.as_raw_fd(), &mut slices, Some(&mut control), MsgFlags::empty())
-            else {
+            let Ok(message) = recvmsg::<()>(
+                self.0.as_raw_fd(),
+                &mut slices,
+                Some(&mut control),
+                MsgFlags::empty(),
+            ) else {
                 return times;
             };
             let at = message.cmsgs().unwrap().find_map(|one| match one {
@@ -115,7 +126,8 @@ fn takeover_of_many_vips_delays_no_heartbeat() {
         let stage = &mut many(Layout::default());
         let victim = NODES[0];
         let takers: Vec<&str> = NODES.into_iter().filter(|name| *name != victim).collect();
-        let ears = [(takers[0], takers[1]), (takers[1], takers[0])].map(|(at, from)| (Ear::at(stage, at), from));
+        let ears = [(takers[0], takers[1]), (takers[1], takers[0])]
+            .map(|(at, from)| (Ear::at(stage, at), from));
         let lapses = stage.total("rendezvip_lapses_total");
         let hit = stage.vips_of(victim);
         let (died, last) = announced_after_death(stage, victim);
@@ -127,25 +139,44 @@ fn takeover_of_many_vips_delays_no_heartbeat() {
         let gaps = ears.each_ref().map(gap);
         let is_soon = last.is_some_and(|last| last <= ANNOUNCED);
         let beats = gaps.iter().all(|gap| *gap <= Duration::from_millis(200));
-        in_time!(died, is_soon, "the last of {} was announced after {last:?}\n{}", hit.len(), stage.logs());
+        in_time!(
+            died,
+            is_soon,
+            "the last of {} was announced after {last:?}\n{}",
+            hit.len(),
+            stage.logs()
+        );
         in_time!(died, beats, "heartbeats came {gaps:?} apart\n{}", stage.logs());
         let status = stage.cluster.status(takers[0]).unwrap();
         let alive = |name: &str| {
             let member = status.members.iter().find(|one| one.node.as_str() == name);
             member.is_some_and(|one| one.state == MemberState::Alive)
         };
-        in_time!(died, takers.iter().all(|name| alive(name)), "{:?}\n{}", status.members, stage.logs());
-        in_time!(died, stage.total("rendezvip_lapses_total") <= lapses, "a taker lost its lease\n{}", stage.logs());
+        in_time!(
+            died,
+            takers.iter().all(|name| alive(name)),
+            "{:?}\n{}",
+            status.members,
+            stage.logs()
+        );
+        in_time!(
+            died,
+            stage.total("rendezvip_lapses_total") <= lapses,
+            "a taker lost its lease\n{}",
+            stage.logs()
+        );
     });
 }
 
-/// After the first round, an interface sends fewer than 15 frames per second, and all rounds end within a minute.
+/// After the first round, an interface sends fewer than 15 frames per second, and all rounds end
+/// within a minute.
 #[test]
 #[ignore = "long: takes about 60 s"]
 fn later_announcements_are_spread_out() {
     in_an_idle_lab(|| {
         // A node that loses its lease announces all its VIPs again.
-        let stage = &mut many(Layout { heartbeat: Some(Duration::from_millis(500)), ..Layout::default() });
+        let stage =
+            &mut many(Layout { heartbeat: Some(Duration::from_millis(500)), ..Layout::default() });
         let hit = stage.vips_of(NODES[0]);
         let (struck, _) = announced_after_death(stage, NODES[0]);
         std::thread::sleep((struck + Duration::from_secs(60)).since(now()));
@@ -162,13 +193,19 @@ fn later_announcements_are_spread_out() {
             }
         }
         for (mac, times) in &later {
-            let crowded = times.windows(15).find(|fifteen| fifteen[14].since(fifteen[0]) < Duration::from_secs(1));
+            let crowded = times
+                .windows(15)
+                .find(|fifteen| fifteen[14].since(fifteen[0]) < Duration::from_secs(1));
             assert_eq!(crowded, None, "{} told too much in a second", stage.name(*mac));
         }
         let rounds = |vip: &IpAddr| if vip.is_ipv4() { 5 } else { 3 };
         let short = hit.iter().map(|vip| (vip, told.get(vip).copied().unwrap_or_default()));
         let short: Vec<_> = short.filter(|(vip, times)| *times < rounds(vip)).collect();
-        assert!(short.is_empty(), "not told often enough within a minute: {short:?}\n{}", stage.logs());
+        assert!(
+            short.is_empty(),
+            "not told often enough within a minute: {short:?}\n{}",
+            stage.logs()
+        );
     });
 }
 
@@ -178,7 +215,8 @@ fn short_queue_loses_no_first_announcement() {
     in_a_lab(|| {
         let Some(tc) = needs::program("iproute2", "tc") else { return };
         let stage = &mut many(Layout::default());
-        // A queue of 16 frames for ARP and IPv6, but not for gossip: the rest of a burst is dropped.
+        // A queue of 16 frames for ARP and IPv6, but not for gossip: the rest of a burst is
+        // dropped.
         for name in ["edge-b", "edge-c"] {
             for line in [
                 "qdisc add dev eth0 root handle 1: htb",

@@ -1,4 +1,5 @@
-//! Heartbeats by multicast: the node joins the group wherever its address is, and says whether it uses it.
+//! Heartbeats by multicast: the node joins the group wherever its address is, and says whether it
+//! uses it.
 
 use std::fs;
 use std::time::Duration;
@@ -16,8 +17,12 @@ const JOINED: &str = "joined the multicast group";
 #[track_caller]
 fn uses_multicast(stage: &mut Stage, is_used: bool) {
     let word = if is_used { "heartbeats by multicast" } else { "heartbeats by unicast" };
-    let says =
-        || stage.cluster.ask("edge-a", &["status"]).is_ok_and(|it| String::from_utf8_lossy(&it.stdout).contains(word));
+    let says = || {
+        stage
+            .cluster
+            .ask("edge-a", &["status"])
+            .is_ok_and(|it| String::from_utf8_lossy(&it.stdout).contains(word))
+    };
     assert!(within(PATIENCE, says), "{}", stage.logs());
     // With three nodes, all use it or none does.
     let nodes = if is_used { 3 } else { 0 };
@@ -36,14 +41,22 @@ fn multicast_starts_on_a_bound_ipv6_address() {
             );
             stage.push("Use IPv6", &[(&format!("nodes/{name}.yaml"), &node)], None).unwrap();
             let config = fs::read_to_string(stage.cluster.config(name)).unwrap();
-            fs::write(stage.cluster.config(name), config.replace("gossip: {", &format!("gossip: {{bind: {address}, ")))
-                .unwrap();
+            fs::write(
+                stage.cluster.config(name),
+                config.replace("gossip: {", &format!("gossip: {{bind: {address}, ")),
+            )
+            .unwrap();
         }
         stage.start_all().unwrap();
         logs(stage, "edge-a", JOINED, 1);
         uses_multicast(stage, true);
         logs(stage, "edge-a", "heartbeats use multicast", 1);
-        assert_eq!(stage.total("rendezvip_host_repairs_total{part=\"multicast\"}"), 0, "{}", stage.logs());
+        assert_eq!(
+            stage.total("rendezvip_host_repairs_total{part=\"multicast\"}"),
+            0,
+            "{}",
+            stage.logs()
+        );
     });
 }
 
@@ -54,7 +67,8 @@ fn multicast_returns_with_the_address() {
         let stage = &mut Stage::new(&NODES, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
         stage.start_all().unwrap();
         logs(stage, "edge-a", JOINED, 1);
-        let on_a = |stage: &Stage, line: &str| run(stage.cluster.segment.node("edge-a").host(), line);
+        let on_a =
+            |stage: &Stage, line: &str| run(stage.cluster.segment.node("edge-a").host(), line);
         on_a(stage, "ip link add br9 up type bridge");
         for (from, to, joins) in [("eth0", "br9", 2), ("br9", "eth0", 3)] {
             on_a(stage, &format!("ip address del 10.99.0.10/16 dev {from}"));
@@ -67,7 +81,12 @@ fn multicast_returns_with_the_address() {
         on_a(stage, "nft add rule ip site in ip daddr 239.255.0.0/16 drop");
         uses_multicast(stage, false);
         logs(stage, "edge-a", "heartbeats use unicast", 1);
-        assert_eq!(stage.total("rendezvip_host_repairs_total{part=\"multicast\"}"), 0, "{}", stage.logs());
+        assert_eq!(
+            stage.total("rendezvip_host_repairs_total{part=\"multicast\"}"),
+            0,
+            "{}",
+            stage.logs()
+        );
     });
 }
 
@@ -81,7 +100,9 @@ fn multicast_survives_moves_to_a_bridge() {
         uses_multicast(stage, true);
         let node = stage.cluster.segment.node("edge-a").host();
         run(node, "ip link add br9 up type bridge");
-        for (from, to, port) in [("eth0", "br9", "master br9"), ("br9", "eth0", "nomaster")].repeat(2) {
+        for (from, to, port) in
+            [("eth0", "br9", "master br9"), ("br9", "eth0", "nomaster")].repeat(2)
+        {
             run(node, &format!("ip address del 10.99.0.10/16 dev {from}"));
             run(node, &format!("ip link set eth0 {port}"));
             std::thread::sleep(Duration::from_millis(100));

@@ -10,7 +10,8 @@ use crate::in_a_lab;
 use crate::support::privileges;
 use crate::support::stages::{OUTAGE, PATIENCE, WEB, start_up, survived};
 
-const NINE: [&str; 9] = ["edge-a", "edge-b", "edge-c", "edge-d", "edge-e", "edge-f", "edge-g", "edge-h", "edge-i"];
+const NINE: [&str; 9] =
+    ["edge-a", "edge-b", "edge-c", "edge-d", "edge-e", "edge-f", "edge-g", "edge-h", "edge-i"];
 
 #[test]
 #[ignore = "long: its time limits need an idle machine"]
@@ -24,7 +25,8 @@ fn nine_nodes_use_multicast_heartbeats() {
         }
         let mut stage = Stage::new(&NINE, Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
         start_up(&mut stage);
-        // Unicast would take eighty datagrams per second and node. A busy machine sends some more, to ask for late ones.
+        // Unicast would take eighty datagrams per second and node. A busy machine sends some more,
+        // to ask for late ones.
         std::thread::sleep(Duration::from_secs(3));
         let (start, sent) = (now(), stage.total("rendezvip_datagrams_sent_total"));
         std::thread::sleep(Duration::from_secs(5));
@@ -33,7 +35,8 @@ fn nine_nodes_use_multicast_heartbeats() {
         assert!((15..60).contains(&rate), "{rate} datagrams a second and node\n{}", stage.logs());
 
         let victim = NINE.into_iter().find(|name| !stage.vips_of(name).is_empty()).unwrap();
-        let damage = stage.strike(victim, PATIENCE, |cluster| cluster.segment.power_off(victim)).unwrap();
+        let damage =
+            stage.strike(victim, PATIENCE, |cluster| cluster.segment.power_off(victim)).unwrap();
         survived(&mut stage, &damage, OUTAGE);
     });
 }

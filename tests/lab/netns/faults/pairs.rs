@@ -1,4 +1,5 @@
-//! Two hosts: the git server breaks their tie, a second path carries their heartbeats, and the gateway tells who is cut off.
+//! Two hosts: the git server breaks their tie, a second path carries their heartbeats, and the
+//! gateway tells who is cut off.
 
 use std::fs;
 use std::time::Duration;
@@ -16,8 +17,8 @@ use rendezvip_lab::stage::Stage;
 use crate::handover::connections::{go_on, open};
 use crate::in_a_lab;
 use crate::support::stages::{
-    PATIENCE, WEB, await_status, no_loss, no_loss_except, no_moves, one_owner, resume_and_settle, run, settle,
-    start_up, taken_over, within,
+    PATIENCE, WEB, await_status, no_loss, no_loss_except, no_moves, one_owner, resume_and_settle,
+    run, settle, start_up, taken_over, within,
 };
 
 const PAIR: [&str; 2] = ["edge-a", "edge-b"];
@@ -36,7 +37,12 @@ fn with_git() -> Stage {
 fn says(stage: &mut Stage, name: &str, words: &str) {
     let has = |status: &Snapshot| status.tie().is_some_and(|tie| tie.sentence.contains(words));
     let found = stage.cluster.wait_status(name, PATIENCE, has);
-    assert!(found.is_some(), "{:?}\n{}", stage.cluster.status(name).map(|it| it.tie()), stage.logs());
+    assert!(
+        found.is_some(),
+        "{:?}\n{}",
+        stage.cluster.status(name).map(|it| it.tie()),
+        stage.logs()
+    );
 }
 
 #[track_caller]
@@ -50,14 +56,23 @@ fn either_host_of_a_pair_may_die() {
     in_a_lab(|| {
         let (stage, began) = (&mut with_git(), now());
         for [dead, survivor] in [PAIR, [PAIR[1], PAIR[0]]] {
-            let damage = stage.strike(dead, PATIENCE, |cluster| cluster.segment.power_off(dead)).unwrap();
+            let damage =
+                stage.strike(dead, PATIENCE, |cluster| cluster.segment.power_off(dead)).unwrap();
             taken_over(stage, &damage);
             no_loss_except(stage, &damage.vips);
             let ticket = stage.cluster.repository.tip(TICKETS).unwrap().to_string();
             let alone = format!("(commit {}); {dead} is silent", &ticket[..12]);
             says(stage, survivor, &alone);
-            let page = || stage.cluster.repository.files(STATUS).remove("status/SUMMARY.md").unwrap_or_default();
-            assert!(within(PATIENCE, || String::from_utf8_lossy(&page()).contains("has served alone since")));
+            let page = || {
+                stage
+                    .cluster
+                    .repository
+                    .files(STATUS)
+                    .remove("status/SUMMARY.md")
+                    .unwrap_or_default()
+            };
+            assert!(within(PATIENCE, || String::from_utf8_lossy(&page())
+                .contains("has served alone since")));
             let metrics = || (stage.total("rendezvip_tie_won"), stage.total("rendezvip_tie_armed"));
             assert!(within(PATIENCE, || metrics() == (1, 0)), "{:?}", metrics());
             // It returns with an empty disk.
@@ -68,7 +83,11 @@ fn either_host_of_a_pair_may_die() {
             armed(stage);
         }
         let log = stage.cluster.repository.log(TICKETS).join("\n");
-        assert!(log.contains("held by edge-b, as edge-a is silent") && log.contains("given back by edge-a"), "{log}");
+        assert!(
+            log.contains("held by edge-b, as edge-a is silent")
+                && log.contains("given back by edge-a"),
+            "{log}"
+        );
         one_owner(stage, began);
     });
 }
@@ -83,7 +102,8 @@ fn split_pair_has_one_owner() {
                 stage.cluster.segment.deafen(name, PAIR[usize::from(*name == PAIR[0])]).unwrap();
             }
             let (all, macs) = (stage.vips().len(), PAIR.map(|name| stage.mac(name)));
-            let has_all = |mac: &_| stage.claimed().values().filter(|its| *its == mac).count() == all;
+            let has_all =
+                |mac: &_| stage.claimed().values().filter(|its| *its == mac).count() == all;
             assert!(within(PATIENCE, || macs.iter().any(has_all)), "{}", stage.logs());
             stage.watch();
             stage.cluster.segment.heal().unwrap();
@@ -104,8 +124,14 @@ fn pair_needs_no_server_until_a_tie() {
         stage.client.mark();
         stage.cluster.repository.before_each_push("echo no space left; false").unwrap();
         // The playbooks ask in this way.
-        let refusal = stage.command("edge-a", &["may-stop", "--wait", "--timeout", "1s"]).unwrap_err().to_string();
-        assert!(refusal.contains("edge-b cannot win the tie") && refusal.contains("--ignore NoQuorum"), "{refusal}");
+        let refusal = stage
+            .command("edge-a", &["may-stop", "--wait", "--timeout", "1s"])
+            .unwrap_err()
+            .to_string();
+        assert!(
+            refusal.contains("edge-b cannot win the tie") && refusal.contains("--ignore NoQuorum"),
+            "{refusal}"
+        );
         says(stage, "edge-a", "no space left");
         says(stage, "edge-b", "no space left");
         let doctor = stage.cluster.ask("edge-b", &["doctor", "--for", "1s"]).unwrap();
@@ -119,8 +145,10 @@ fn pair_needs_no_server_until_a_tie() {
         stage.cluster.segment.power_off("edge-b").unwrap();
         says(stage, "edge-a", "edge-a has served alone");
         assert!(stage.client.answered(&stage.vips(), PATIENCE));
-        let (bare, away) =
-            (stage.cluster.repository.bare().to_owned(), stage.cluster.repository.bare().with_extension("away"));
+        let (bare, away) = (
+            stage.cluster.repository.bare().to_owned(),
+            stage.cluster.repository.bare().with_extension("away"),
+        );
         fs::rename(&bare, away).unwrap();
         stage.client.mark();
         stage.command("edge-a", &["reconcile"]).unwrap();
@@ -144,7 +172,10 @@ fn pair_restarts_without_a_loss() {
         for name in PAIR {
             stage.command(name, &["may-stop", "--wait"]).unwrap();
             let members = stage.cluster.status(name).unwrap().members;
-            assert!(members.iter().all(|it| it.tie.as_ref().unwrap().push_millis >= Some(400)), "{members:?}");
+            assert!(
+                members.iter().all(|it| it.tie.as_ref().unwrap().push_millis >= Some(400)),
+                "{members:?}"
+            );
             assert!(stage.cluster.stop_daemon(name).unwrap().success(), "{}", stage.logs());
             stage.watch();
             stage.cluster.start(name).unwrap();
@@ -164,7 +195,12 @@ fn pair_restarts_without_a_loss() {
 /// A pair whose default gateway is the client.
 fn behind_a_gateway(layout: Layout, pool: &str) -> Stage {
     let mut stage = Stage::new(&PAIR, layout, &[("pools/web.yaml", pool)]).unwrap();
-    stage.cluster.segment.nodes().iter().for_each(|node| _ = run(node.host(), "ip route add default via 10.99.0.240"));
+    stage
+        .cluster
+        .segment
+        .nodes()
+        .iter()
+        .for_each(|node| _ = run(node.host(), "ip route add default via 10.99.0.240"));
     start_up(&mut stage);
     stage
 }
@@ -181,7 +217,8 @@ fn block(stage: &mut Stage, name: &str) {
 fn await_note(stage: &mut Stage, name: &str, reason: &Reason, words: &str) {
     await_status(stage, name, |status| {
         let own = status.members.iter().filter(|member| member.node == status.node);
-        own.flat_map(|member| member.notes()).any(|note| note.reason == *reason && note.message.starts_with(words))
+        own.flat_map(|member| member.notes())
+            .any(|note| note.reason == *reason && note.message.starts_with(words))
     });
 }
 
@@ -199,7 +236,8 @@ fn second_path_keeps_the_quorum() {
 
         block(stage, "edge-b");
         let mac = stage.mac("edge-a");
-        assert!(within(PATIENCE, || stage.claimed().values().filter(|its| **its == mac).count() == stage.vips().len()));
+        assert!(within(PATIENCE, || stage.claimed().values().filter(|its| **its == mac).count()
+            == stage.vips().len()));
         assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
         await_note(stage, "edge-b", &Reason::PathDown, "reaches its peers only by");
         one_owner(stage, began);
@@ -237,7 +275,11 @@ fn available_pair_keeps_connections_in_a_pause() {
         let connections = open(stage);
         stage.cluster.segment.pause("edge-a", Duration::from_millis(700)).unwrap();
         resume_and_settle(stage);
-        assert!(within(PATIENCE, || connections.report().unanswered == 0), "{:?}", connections.report());
+        assert!(
+            within(PATIENCE, || connections.report().unanswered == 0),
+            "{:?}",
+            connections.report()
+        );
         assert_eq!(connections.report().broken, 0, "{}", stage.logs());
     });
 }

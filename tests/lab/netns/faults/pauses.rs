@@ -22,19 +22,28 @@ const DATABASE: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name
                         prefer: [edge-a], failback: manual, handover: {linger: 0s}}\n";
 
 fn history(stage: &Stage) -> Timeline {
-    serde_json::from_str(&stage.command("edge-b", &["history", "--format", "json"]).unwrap()).unwrap()
+    serde_json::from_str(&stage.command("edge-b", &["history", "--format", "json"]).unwrap())
+        .unwrap()
 }
 
-/// The successor takes the ordinary pool and resets nothing. The database stays, and no hook hears of the pause.
+/// The successor takes the ordinary pool and resets nothing. The database stays, and no hook hears
+/// of the pause.
 #[test]
 #[ignore = "long: its time limits need an idle machine"]
 fn paused_host_loses_nothing() {
     in_a_lab(|| {
-        let (hook, released) = (Path::new(ROOT).join("released"), Path::new(ROOT).join("released.log"));
+        let (hook, released) =
+            (Path::new(ROOT).join("released"), Path::new(ROOT).join("released.log"));
         fs::write(&hook, format!("#!/bin/sh\necho \"$@\" >> {}\n", released.display())).unwrap();
         fs::set_permissions(&hook, fs::Permissions::from_mode(0o755)).unwrap();
-        let layout = Layout { agent: format!("hooks: {{released: [{}]}}\n", hook.display()), ..Layout::default() };
-        let stage = &mut stage(layout, &[("pools/web.yaml", &pool("interface", "")), ("pools/db.yaml", DATABASE)]);
+        let layout = Layout {
+            agent: format!("hooks: {{released: [{}]}}\n", hook.display()),
+            ..Layout::default()
+        };
+        let stage = &mut stage(
+            layout,
+            &[("pools/web.yaml", &pool("interface", "")), ("pools/db.yaml", DATABASE)],
+        );
         for (name, initial) in NODES.into_iter().zip(*b"abc") {
             serve(stage.cluster.segment.node(name).host(), initial).unwrap();
         }
@@ -42,8 +51,14 @@ fn paused_host_loses_nothing() {
         std::thread::sleep(Duration::from_secs(2));
         let (connections, start) = (open(stage), now());
         stage.cluster.segment.pause("edge-a", Duration::from_secs(1)).unwrap();
-        let is_pause = |timeline: &Timeline| timeline.events.iter().any(|event| event.kind == Kind::Paused);
-        assert!(within(PATIENCE, || is_pause(&history(stage))), "{:#?}\n{}", history(stage), stage.logs());
+        let is_pause =
+            |timeline: &Timeline| timeline.events.iter().any(|event| event.kind == Kind::Paused);
+        assert!(
+            within(PATIENCE, || is_pause(&history(stage))),
+            "{:#?}\n{}",
+            history(stage),
+            stage.logs()
+        );
         settle(stage);
         let moved: Vec<String> = moves(stage, start).keys().map(ToString::to_string).collect();
         in_time!(start, moved == ["10.99.0.104", "fd99::100"], "{moved:?}\n{}", stage.logs());
@@ -55,15 +70,24 @@ fn paused_host_loses_nothing() {
         std::thread::sleep(Duration::from_millis(4_500));
         no_moves(stage, hiccup);
         one_owner(stage, start);
-        assert!(within(PATIENCE, || connections.report().unanswered == 0), "{:?}", connections.report());
+        assert!(
+            within(PATIENCE, || connections.report().unanswered == 0),
+            "{:?}",
+            connections.report()
+        );
         assert_eq!(connections.report().broken, 0, "{}", stage.logs());
         let events = history(stage).events;
         in_time!(start, events.iter().all(|event| event.level == Level::Notice), "{events:#?}");
-        let pause =
-            events.iter().find(|event| event.message.starts_with("edge-a paused for ") && event.lasted_ms > Some(900));
+        let pause = events.iter().find(|event| {
+            event.message.starts_with("edge-a paused for ") && event.lasted_ms > Some(900)
+        });
         assert!(pause.is_some(), "{events:#?}");
         assert!(stage.total("rendezvip_pauses_total") >= 4);
         let released = fs::read_to_string(released).unwrap();
-        in_time!(start, released.contains("10.99.0.104") && !released.contains("10.99.0.110"), "{released}");
+        in_time!(
+            start,
+            released.contains("10.99.0.104") && !released.contains("10.99.0.110"),
+            "{released}"
+        );
     });
 }

@@ -11,11 +11,15 @@ use crate::support::stages::{NODES, PATIENCE, calm, one_claimant, settle, within
 /// Does the status branch name these voters, and no others?
 fn names_voters(stage: &Stage, names: &[&str]) -> bool {
     let files = stage.cluster.repository.files("rendezvip/status");
-    let text = files.get("status/cluster.yaml").map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    text.is_some_and(|text| NODES.iter().all(|node| text.contains(&format!("- {node}\n")) == names.contains(node)))
+    let text =
+        files.get("status/cluster.yaml").map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    text.is_some_and(|text| {
+        NODES.iter().all(|node| text.contains(&format!("- {node}\n")) == names.contains(node))
+    })
 }
 
-/// An operator forms the cluster from the node that is left. The two that return are a majority of the declared nodes, and of the voters on their disks.
+/// An operator forms the cluster from the node that is left. The two that return are a majority of
+/// the declared nodes, and of the voters on their disks.
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn returning_nodes_wait_for_recorded_voters() {
@@ -33,7 +37,10 @@ fn returning_nodes_wait_for_recorded_voters() {
         stage.cluster.segment.partition(left, lost).unwrap();
         lost.iter().for_each(|name| stage.cluster.start(name).unwrap());
         let waits = stage.cluster.wait_status(lost[0], PATIENCE, |status| {
-            status.conditions.iter().any(|it| it.reason == "NoQuorum" && it.message.contains("status branch"))
+            status
+                .conditions
+                .iter()
+                .any(|it| it.reason == "NoQuorum" && it.message.contains("status branch"))
         });
         assert!(waits.is_some(), "{}", stage.logs());
         std::thread::sleep(Duration::from_secs(3));
@@ -51,12 +58,14 @@ fn await_owners(stage: &mut Stage, owners: usize) {
         let Ok(status) = stage.cluster.status(name) else { return 0 };
         status.vips.iter().filter(|vip| vip.actual.as_ref() == Some(&status.node)).count()
     };
-    let is_reached = within(PATIENCE, || NODES.iter().map(served_by).sum::<usize>() == stage.vips().len() * owners);
+    let is_reached = within(PATIENCE, || {
+        NODES.iter().map(served_by).sum::<usize>() == stage.vips().len() * owners
+    });
     assert!(is_reached, "not {owners} owners for each VIP\n{}", stage.logs());
 }
 
-/// The lost nodes boot without an uplink, so they read neither the status branch nor the commit that removes them. The survivor no
-/// longer sends them heartbeats.
+/// The lost nodes boot without an uplink, so they read neither the status branch nor the commit
+/// that removes them. The survivor no longer sends them heartbeats.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn second_cluster_yields_after_form() {
@@ -67,7 +76,13 @@ fn second_cluster_yields_after_form() {
             stage.cluster.segment.power_off(name).unwrap();
         }
         stage.command(left[0], &["form", "--nodes", left[0], "--yes"]).unwrap();
-        stage.push("Remove the lost nodes", &[("nodes/edge-b.yaml", ""), ("nodes/edge-c.yaml", "")], left[0]).unwrap();
+        stage
+            .push(
+                "Remove the lost nodes",
+                &[("nodes/edge-b.yaml", ""), ("nodes/edge-c.yaml", "")],
+                left[0],
+            )
+            .unwrap();
         let is_alone = stage.cluster.wait_status(left[0], PATIENCE, |status| {
             status.members.len() == 1 && status.vips.iter().all(|vip| vip.actual.is_some())
         });
@@ -90,7 +105,10 @@ fn second_cluster_yields_after_form() {
         println!("one owner after {:?}", now().since(healed));
         for name in lost {
             let says_why = stage.cluster.wait_status(name, PATIENCE, |status| {
-                status.conditions.iter().any(|it| it.message.contains("edge-a runs the cluster with later voters"))
+                status
+                    .conditions
+                    .iter()
+                    .any(|it| it.message.contains("edge-a runs the cluster with later voters"))
             });
             assert!(says_why.is_some(), "{:?}\n{}", stage.cluster.status(name), stage.logs());
         }
@@ -109,7 +127,10 @@ fn node_that_cannot_join_is_not_ready() {
         stage.cluster.segment.partition(&["edge-c"], &NODES[..2]).unwrap();
         stage.cluster.start("edge-c").unwrap();
         let says_so = stage.cluster.wait_status("edge-c", PATIENCE, |status| {
-            status.conditions.iter().any(|it| it.is_bad() && it.message.contains("has not joined the cluster"))
+            status
+                .conditions
+                .iter()
+                .any(|it| it.is_bad() && it.message.contains("has not joined the cluster"))
         });
         assert!(says_so.is_some(), "{:?}\n{}", stage.cluster.status("edge-c"), stage.logs());
     });

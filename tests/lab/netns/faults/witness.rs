@@ -1,4 +1,5 @@
-//! Two nodes and a witness (weight 0): a safe quorum for strict pools if only two machines serve them.
+//! Two nodes and a witness (weight 0): a safe quorum for strict pools if only two machines serve
+//! them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,11 +10,13 @@ use rendezvip_lab::cluster::Layout;
 use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
 use seccompiler::{
-    BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule,
+    BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter,
+    SeccompRule,
 };
 
 use crate::support::stages::{
-    NODES, OUTAGE, PATIENCE, WEB, no_loss, no_moves, one_claimant, returned, start_up, survived, within,
+    NODES, OUTAGE, PATIENCE, WEB, no_loss, no_moves, one_claimant, returned, start_up, survived,
+    within,
 };
 use crate::{in_a_lab, in_a_patient_lab};
 
@@ -29,7 +32,11 @@ fn witness_gives_either_node_quorum() {
         let start = now();
         start_up(&mut stage);
         assert!(stage.vips_of("edge-c").is_empty(), "{:?}", stage.wanted());
-        assert!(!stage.vips_of("edge-a").is_empty() && !stage.vips_of("edge-b").is_empty(), "{:?}", stage.wanted());
+        assert!(
+            !stage.vips_of("edge-a").is_empty() && !stage.vips_of("edge-b").is_empty(),
+            "{:?}",
+            stage.wanted()
+        );
 
         // The death of the witness costs nothing.
         stage.client.mark();
@@ -44,15 +51,22 @@ fn witness_gives_either_node_quorum() {
         returned(&mut stage, healed);
 
         // With the witness, either node has a majority; without it, neither.
-        let damage = stage.strike("edge-a", PATIENCE, |cluster| cluster.segment.power_off("edge-a")).unwrap();
+        let damage = stage
+            .strike("edge-a", PATIENCE, |cluster| cluster.segment.power_off("edge-a"))
+            .unwrap();
         survived(&mut stage, &damage, OUTAGE);
         let (all, survivor) = (stage.vips(), stage.mac("edge-b"));
-        assert!(all.iter().all(|vip| stage.claimed().get(vip) == Some(&survivor)), "{:?}", stage.claimed());
+        assert!(
+            all.iter().all(|vip| stage.claimed().get(vip) == Some(&survivor)),
+            "{:?}",
+            stage.claimed()
+        );
         stage.cluster.segment.power_off("edge-c").unwrap();
         std::thread::sleep(Duration::from_secs(1));
         let silent = now();
         std::thread::sleep(Duration::from_secs(2));
-        let claims: Vec<IpAddr> = stage.bystander.claims(silent).iter().map(|one| one.claim.address).collect();
+        let claims: Vec<IpAddr> =
+            stage.bystander.claims(silent).iter().map(|one| one.claim.address).collect();
         assert_eq!(claims, [] as [IpAddr; 0], "one of three serves a strict pool");
 
         let healed = now();
@@ -61,7 +75,11 @@ fn witness_gives_either_node_quorum() {
             stage.cluster.start(name).unwrap();
         }
         returned(&mut stage, healed);
-        assert_eq!(stage.bystander.last_claim(stage.mac("edge-c"), start), None, "the witness spoke for a VIP");
+        assert_eq!(
+            stage.bystander.last_claim(stage.mac("edge-c"), start),
+            None,
+            "the witness spoke for a VIP"
+        );
         one_claimant(&stage, start);
     });
 }
@@ -72,7 +90,12 @@ fn hide_nftables() -> Result<(), seccompiler::Error> {
     let asks = SeccompCondition::new(2, SeccompCmpArgLen::Dword, SeccompCmpOp::Eq, family)?;
     let rules = BTreeMap::from([(libc::SYS_socket, vec![SeccompRule::new(vec![asks])?])]);
     let refused = SeccompAction::Errno(libc::EPROTONOSUPPORT as u32);
-    let filter = SeccompFilter::new(rules, SeccompAction::Allow, refused, std::env::consts::ARCH.try_into()?)?;
+    let filter = SeccompFilter::new(
+        rules,
+        SeccompAction::Allow,
+        refused,
+        std::env::consts::ARCH.try_into()?,
+    )?;
     seccompiler::apply_filter(&BpfProgram::try_from(filter)?)
 }
 
@@ -90,19 +113,38 @@ fn node_without_nftables_votes() {
             let of_c = status.members.iter().find(|member| member.node.as_str() == "edge-c")?;
             of_c.note.as_ref().map(|note| note.message.clone())
         };
-        assert_eq!(noted(&stage.cluster.status("edge-a").unwrap()), None, "a witness lacks nothing");
+        assert_eq!(
+            noted(&stage.cluster.status("edge-a").unwrap()),
+            None,
+            "a witness lacks nothing"
+        );
 
         stage
-            .push("Let edge-c serve", &[("nodes/edge-c.yaml", &WITNESS.replace("weight: 0", "weight: 1"))], "edge-a")
+            .push(
+                "Let edge-c serve",
+                &[("nodes/edge-c.yaml", &WITNESS.replace("weight: 0", "weight: 1"))],
+                "edge-a",
+            )
             .unwrap();
-        let complains = |status: &Snapshot| noted(status).is_some_and(|note| note.contains("RV0305"));
-        assert!(stage.cluster.wait_status("edge-a", PATIENCE, complains).is_some(), "{}", stage.logs());
+        let complains =
+            |status: &Snapshot| noted(status).is_some_and(|note| note.contains("RV0305"));
+        assert!(
+            stage.cluster.wait_status("edge-a", PATIENCE, complains).is_some(),
+            "{}",
+            stage.logs()
+        );
 
         // Two of three are a majority.
         stage.cluster.segment.power_off("edge-a").unwrap();
         let (all, survivor) = (stage.vips(), stage.mac("edge-b"));
-        let serves_all = within(PATIENCE, || all.iter().all(|vip| stage.claimed().get(vip) == Some(&survivor)));
+        let serves_all =
+            within(PATIENCE, || all.iter().all(|vip| stage.claimed().get(vip) == Some(&survivor)));
         assert!(serves_all, "{:?}\n{}", stage.claimed(), stage.logs());
-        assert_eq!(stage.bystander.last_claim(stage.mac("edge-c"), start), None, "{}", stage.logs());
+        assert_eq!(
+            stage.bystander.last_claim(stage.mac("edge-c"), start),
+            None,
+            "{}",
+            stage.logs()
+        );
     });
 }

@@ -1,4 +1,5 @@
-//! Holds and soaks say no: also to nodes that missed the order, and while the first site is not ready.
+//! Holds and soaks say no: also to nodes that missed the order, and while the first site is not
+//! ready.
 
 use std::time::Duration;
 
@@ -17,7 +18,10 @@ fn is(revision: Option<&Revision>, commit: Oid) -> bool {
 }
 
 fn waits(status: &Snapshot, commit: Oid) -> bool {
-    is(status.rollout.as_ref().and_then(|rollout| rollout.waiting.as_ref()).map(|it| &it.revision), commit)
+    is(
+        status.rollout.as_ref().and_then(|rollout| rollout.waiting.as_ref()).map(|it| &it.revision),
+        commit,
+    )
 }
 
 /// Whether this many nodes are members, and each of them has loaded this commit.
@@ -42,7 +46,8 @@ fn extend_pool(stage: &Stage, last: &str, fetching: &[&str]) -> Oid {
     commit
 }
 
-/// The node fetches the held commit before it knows any peer. It must count as a voter when the next node fails.
+/// The node fetches the held commit before it knows any peer. It must count as a voter when the
+/// next node fails.
 #[test]
 #[ignore = "long: takes about 15 s"]
 fn reinstalled_node_joins_during_a_hold() {
@@ -54,18 +59,24 @@ fn reinstalled_node_joins_during_a_hold() {
         let held = extend_pool(stage, "10.99.0.106", &NODES[..2]);
         std::fs::remove_dir_all(stage.cluster.segment.node("edge-c").disk().join("state")).unwrap();
         stage.cluster.start("edge-c").unwrap();
-        wait(stage, "edge-c", |status| runs(first)(status) && waits(status, held) && members_have(status, 3, first));
+        wait(stage, "edge-c", |status| {
+            runs(first)(status) && waits(status, held) && members_have(status, 3, first)
+        });
 
         stage.cluster.kill_daemon("edge-b").unwrap();
         let status = wait(stage, "edge-a", |status| {
-            status.vips.iter().all(|vip| vip.actual.as_ref().is_some_and(|owner| owner.as_str() != "edge-b"))
+            status
+                .vips
+                .iter()
+                .all(|vip| vip.actual.as_ref().is_some_and(|owner| owner.as_str() != "edge-b"))
         });
         assert!(runs(first)(&status), "{:?}", status.revision);
         assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
     });
 }
 
-/// The node fetches a commit at its start, before it learns of the order. That commit must not pass when another one follows.
+/// The node fetches a commit at its start, before it learns of the order. That commit must not pass
+/// when another one follows.
 #[test]
 #[ignore = "long: takes about 15 s"]
 fn node_that_missed_the_hold_obeys() {
@@ -80,7 +91,9 @@ fn node_that_missed_the_hold_obeys() {
 
         let third = extend_pool(stage, "10.99.0.107", &NODES);
         for node in NODES {
-            wait(stage, node, |status| runs(first)(status) && waits(status, third) && members_have(status, 3, first));
+            wait(stage, node, |status| {
+                runs(first)(status) && waits(status, third) && members_have(status, 3, first)
+            });
         }
         stage.command("edge-b", &["rollout", "pass"]).unwrap();
         for node in NODES {
@@ -103,17 +116,20 @@ fn site(name: &str, beside: Option<&Stage>, spec: &str) -> (Stage, Vec<(String, 
     (stage, files)
 }
 
-/// A check with a wrong port never passes, so it causes no incident, and the pool stays with its owner.
+/// A check with a wrong port never passes, so it causes no incident, and the pool stays with its
+/// owner.
 #[test]
 #[ignore = "long: takes about 35 s"]
 fn failing_check_stops_the_soak() {
     in_an_idle_lab(|| {
         let (mut staging, mut files) = site("staging", None, "");
-        let (mut berlin, more) = site("berlin", Some(&staging), "  rollout: {after: [staging], soak: 1s}\n");
+        let (mut berlin, more) =
+            site("berlin", Some(&staging), "  rollout: {after: [staging], soak: 1s}\n");
         files.extend(more);
         let pool = web("10.99.0.100");
         files.push(("common/web.yaml".to_owned(), pool.clone()));
-        let files: Vec<(&str, &str)> = files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+        let files: Vec<(&str, &str)> =
+            files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
         let first = staging.cluster.repository.push("Two sites", &files).unwrap();
         for stage in [&mut berlin, &mut staging] {
             stage.replan().unwrap();
@@ -121,7 +137,9 @@ fn failing_check_stops_the_soak() {
             settle(stage);
         }
         let repository = staging.cluster.repository.clone();
-        assert!(within(PATIENCE, || repository.files("rendezvip/status").contains_key("berlin/status/rollout.yaml")));
+        assert!(within(PATIENCE, || repository
+            .files("rendezvip/status")
+            .contains_key("berlin/status/rollout.yaml")));
 
         let checked = pool.replace("]}", "], health: [{http: \"http://127.0.0.1:9/\"}]}");
         let wrong = repository.push("Check the service", &[("common/web.yaml", &checked)]).unwrap();

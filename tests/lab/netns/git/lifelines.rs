@@ -1,4 +1,5 @@
-//! No commit cuts the nodes off from the next one. The git server is a host of the lab, and the nodes fetch over https.
+//! No commit cuts the nodes off from the next one. The git server is a host of the lab, and the
+//! nodes fetch over https.
 
 use std::io::{BufRead as _, BufReader};
 use std::net::IpAddr;
@@ -30,7 +31,8 @@ struct Site {
 impl Site {
     /// None if a program is missing.
     fn start() -> Option<Self> {
-        let (python, openssl) = (needs::program("python3", "python3")?, needs::program("openssl", "openssl")?);
+        let (python, openssl) =
+            (needs::program("python3", "python3")?, needs::program("openssl", "openssl")?);
         let layout = Layout { heartbeat: Some(Duration::from_millis(500)), ..Layout::default() };
         let mut stage = Stage::new(&NODES, layout, &[("pools/web.yaml", WEB)]).unwrap();
         let router = Host::new("router").unwrap();
@@ -42,20 +44,32 @@ impl Site {
         let [certificate, key] = ["certificate", "key"].map(|name| bare.with_file_name(name));
         let mut make = Command::new(openssl);
         make.args(["req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=git", "-addext"]);
-        make.arg(format!("subjectAltName=IP:{SERVER}")).arg("-out").arg(&certificate).arg("-keyout").arg(&key);
+        make.arg(format!("subjectAltName=IP:{SERVER}"))
+            .arg("-out")
+            .arg(&certificate)
+            .arg("-keyout")
+            .arg(&key);
         assert!(make.output().unwrap().status.success());
         let mut serve = Command::new(python);
-        serve.arg("-c").arg(include_str!("../../../agent/git/server.py")).arg(bare.parent().unwrap());
+        serve
+            .arg("-c")
+            .arg(include_str!("../../../agent/git/server.py"))
+            .arg(bare.parent().unwrap());
         serve.args(["--listen", SERVER, "8443", "--tls"]).args([&certificate, &key]);
         serve.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut server = host.spawn(serve).unwrap();
         BufReader::new(server.stdout.take().unwrap()).read_line(&mut String::new()).unwrap();
 
         for name in NODES {
-            run(stage.cluster.segment.node(name).host(), &format!("ip route add 10.72.0.0/24 via {ROUTER}"));
+            run(
+                stage.cluster.segment.node(name).host(),
+                &format!("ip route add 10.72.0.0/24 via {ROUTER}"),
+            );
             let file = std::fs::read_to_string(stage.cluster.config(name)).unwrap();
-            let url = format!("\"https://{SERVER}:8443/vips.git\", caFile: {}", certificate.display());
-            let file = file.replace(bare.to_str().unwrap(), &url).replace("10.99.0.0/16", "10.0.0.0/8");
+            let url =
+                format!("\"https://{SERVER}:8443/vips.git\", caFile: {}", certificate.display());
+            let file =
+                file.replace(bare.to_str().unwrap(), &url).replace("10.99.0.0/16", "10.0.0.0/8");
             std::fs::write(stage.cluster.config(name), file).unwrap();
         }
         stage.start_all().unwrap();
@@ -68,7 +82,8 @@ impl Site {
     fn push(&mut self, fields: Option<&str>) -> Oid {
         let head = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: new}\n";
         let pool = fields.map(|fields| format!("{head}spec: {{{fields}}}\n")).unwrap_or_default();
-        let commit = self.stage.cluster.repository.push("Change", &[("pools/new.yaml", &pool)]).unwrap();
+        let commit =
+            self.stage.cluster.repository.push("Change", &[("pools/new.yaml", &pool)]).unwrap();
         NODES.iter().for_each(|name| _ = self.stage.command(name, &["reconcile"]).unwrap());
         NODES.iter().for_each(|name| self.wait(name, runs(commit)));
         commit
@@ -84,19 +99,28 @@ impl Site {
         run(self.stage.cluster.segment.node(name).host(), &format!("ip {arguments}"))
     }
 
-    /// Waits until a node has the harmless address of the pool on `lo`. The lifelines would have come with it.
+    /// Waits until a node has the harmless address of the pool on `lo`. The lifelines would have
+    /// come with it.
     #[track_caller]
     fn assert_lifelines_are_off_loopback(&self, name: &str) {
         let on_loopback = || self.ip(name, "-4 address show dev lo");
         assert!(within(PATIENCE, || on_loopback().contains("10.99.0.61/")), "{}", on_loopback());
-        assert!(!on_loopback().contains(SERVER) && !on_loopback().contains(ROUTER), "{name}: {}", on_loopback());
+        assert!(
+            !on_loopback().contains(SERVER) && !on_loopback().contains(ROUTER),
+            "{name}: {}",
+            on_loopback()
+        );
     }
 }
 
 fn refuses(vip: &str, why: &'static str) -> impl Fn(&Snapshot) -> bool {
     let vip: IpAddr = vip.parse().unwrap();
     move |status| {
-        let notes = status.vips.iter().filter(|it| it.vip.address() == vip).filter_map(|it| it.note.as_ref());
+        let notes = status
+            .vips
+            .iter()
+            .filter(|it| it.vip.address() == vip)
+            .filter_map(|it| it.note.as_ref());
         notes.into_iter().any(|note| note.message.contains(why))
     }
 }
@@ -106,7 +130,8 @@ fn refuses(vip: &str, why: &'static str) -> impl Fn(&Snapshot) -> bool {
 fn revert_arrives_after_declaring_the_server() {
     in_an_idle_lab(|| {
         let Some(mut site) = Site::start() else { return };
-        let commit = site.push(Some(&format!("addresses: [{ROUTER}-10.99.0.61, {SERVER}], attach: loopback")));
+        let commit = site
+            .push(Some(&format!("addresses: [{ROUTER}-10.99.0.61, {SERVER}], attach: loopback")));
         NODES.iter().for_each(|name| site.assert_lifelines_are_off_loopback(name));
         site.wait(NODES[0], refuses(SERVER, "the git server of this node"));
         site.wait(NODES[0], refuses(ROUTER, "a router through which this node reaches git"));

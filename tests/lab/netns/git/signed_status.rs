@@ -18,10 +18,16 @@ use crate::{in_an_idle_lab, needs};
 fn git(folder: &Path, arguments: &[&str]) -> String {
     let mut git = Command::new("git");
     git.current_dir(folder).env("GIT_CONFIG_GLOBAL", "/dev/null");
-    let output =
-        git.args(["-c", "user.name=somebody", "-c", "user.email=somebody@lab.example"]).args(arguments).output();
+    let output = git
+        .args(["-c", "user.name=somebody", "-c", "user.email=somebody@lab.example"])
+        .args(arguments)
+        .output();
     let output = output.unwrap();
-    assert!(output.status.success(), "git {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "git {arguments:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
@@ -43,7 +49,11 @@ fn key(repository: &Repository, name: &str) -> PathBuf {
 /// Pushes a commit of the operator to `main`, with a signature.
 fn push_signed(repository: &Repository, files: &[(&str, &str)]) -> String {
     let key = format!("user.signingkey={}", key(repository, "operator").display());
-    commit(repository.clone_dir(), files, &["-c", "gpg.format=ssh", "-c", &key, "-c", "commit.gpgsign=true"]);
+    commit(
+        repository.clone_dir(),
+        files,
+        &["-c", "gpg.format=ssh", "-c", &key, "-c", "commit.gpgsign=true"],
+    );
     git(repository.clone_dir(), &["push", "-q", "origin", MAIN]);
     git(repository.clone_dir(), &["rev-parse", "HEAD"])
 }
@@ -62,34 +72,54 @@ fn push_unsigned(repository: &Repository, files: &[(&str, &str)]) -> String {
     let (bare, clone) = (repository.bare(), tempfile::tempdir().unwrap());
     git(clone.path(), &["clone", "-q", "-b", STATUS, bare.to_str().unwrap(), "."]);
     commit(clone.path(), files, &[]);
-    let pushed = Command::new("git").current_dir(clone.path()).args(["push", "-q", "origin", STATUS]).output().unwrap();
-    if pushed.status.success() { git(clone.path(), &["rev-parse", "HEAD"]) } else { push_unsigned(repository, files) }
+    let pushed = Command::new("git")
+        .current_dir(clone.path())
+        .args(["push", "-q", "origin", STATUS])
+        .output()
+        .unwrap();
+    if pushed.status.success() {
+        git(clone.path(), &["rev-parse", "HEAD"])
+    } else {
+        push_unsigned(repository, files)
+    }
 }
 
 /// Lets a node require the operator's signature, and sign with the key of this name.
 fn require_signatures(cluster: &Cluster, node: &str, signer: &str) {
-    let operator = std::fs::read_to_string(key(&cluster.repository, "operator").with_extension("pub")).unwrap();
+    let operator =
+        std::fs::read_to_string(key(&cluster.repository, "operator").with_extension("pub"))
+            .unwrap();
     let allowed = cluster.repository.bare().with_file_name("allowed_signers");
     std::fs::write(&allowed, format!("operator@lab.example {operator}")).unwrap();
-    let verify = format!("vips.git, verify: {{mode: strict, allowedSignersFile: {}}}", allowed.display());
+    let verify =
+        format!("vips.git, verify: {{mode: strict, allowedSignersFile: {}}}", allowed.display());
     let file = std::fs::read_to_string(cluster.config(node)).unwrap().replace("vips.git", &verify);
-    let status = format!("status: {{git: {{signingKeyFile: {}}}}}\n", key(&cluster.repository, signer).display());
+    let status = format!(
+        "status: {{git: {{signingKeyFile: {}}}}}\n",
+        key(&cluster.repository, signer).display()
+    );
     std::fs::write(cluster.config(node), file + &status).unwrap();
 }
 
 /// Waits until the status branch has a file with this text.
 #[track_caller]
 fn reported(repository: &Repository, path: &str, text: &str) -> String {
-    let file = || String::from_utf8(repository.files(STATUS).remove(path).unwrap_or_default()).unwrap();
+    let file =
+        || String::from_utf8(repository.files(STATUS).remove(path).unwrap_or_default()).unwrap();
     assert!(within(PATIENCE * 2, || file().contains(text)), "{path} lacks `{text}`: {}", file());
     file()
 }
 
 fn slow(site: Option<&str>) -> Layout {
-    Layout { site: site.map(str::to_owned), heartbeat: Some(Duration::from_millis(500)), ..Layout::default() }
+    Layout {
+        site: site.map(str::to_owned),
+        heartbeat: Some(Duration::from_millis(500)),
+        ..Layout::default()
+    }
 }
 
-/// Each node has a signing key of its own. They all restart while the branch names voters that do not exist.
+/// Each node has a signing key of its own. They all restart while the branch names voters that do
+/// not exist.
 #[test]
 fn unsigned_voters_keep_no_vip_down() {
     in_an_idle_lab(|| {
@@ -117,12 +147,15 @@ fn unsigned_voters_keep_no_vip_down() {
     });
 }
 
-/// The released build signs with a key for each node, and seals nothing. The branch continues, and still names the voters.
+/// The released build signs with a key for each node, and seals nothing. The branch continues, and
+/// still names the voters.
 #[test]
 #[ignore = "long: takes about 45 s"]
 fn signed_branch_survives_an_upgrade() {
     in_an_idle_lab(|| {
-        let Some((_, earlier)) = needs::program("openssh-client", "ssh-keygen").zip(released(FIRST_LEVEL)) else {
+        let Some((_, earlier)) =
+            needs::program("openssh-client", "ssh-keygen").zip(released(FIRST_LEVEL))
+        else {
             return;
         };
         let mut stage = Stage::new(&NODES, slow(None), &[("pools/web.yaml", WEB)]).unwrap();
@@ -142,14 +175,18 @@ fn signed_branch_survives_an_upgrade() {
             stage.cluster.start(name).unwrap();
             settle(&mut stage);
         }
-        let is_sealed = || git(repository.bare(), &["log", "-1", "--format=%B", STATUS]).contains("Rendezvip-Seal: ");
+        let is_sealed = || {
+            git(repository.bare(), &["log", "-1", "--format=%B", STATUS])
+                .contains("Rendezvip-Seal: ")
+        };
         assert!(within(PATIENCE * 2, is_sealed), "{}", stage.logs());
         assert_eq!(reported(&repository, "status/cluster.yaml", "- edge-c"), voters);
         git(repository.bare(), &["merge-base", "--is-ancestor", &before, STATUS]);
     });
 }
 
-/// Two clusters of one node each. The unsigned commit says that staging has run the waiting commit for a day, and adds a manifest.
+/// Two clusters of one node each. The unsigned commit says that staging has run the waiting commit
+/// for a day, and adds a manifest.
 #[test]
 #[ignore = "long: takes about 40 s"]
 fn unsigned_report_ends_no_soak() {
@@ -157,12 +194,18 @@ fn unsigned_report_ends_no_soak() {
         let Some(_) = needs::program("openssh-client", "ssh-keygen") else { return };
         let mut staging = Cluster::new(&["staging-a"], slow(Some("staging"))).unwrap();
         let repository = staging.repository.clone();
-        let mut berlin = Cluster::following(repository.clone(), &["berlin-a"], slow(Some("berlin"))).unwrap();
+        let mut berlin =
+            Cluster::following(repository.clone(), &["berlin-a"], slow(Some("berlin"))).unwrap();
         let mut files = berlin.base_manifests();
         files[0].1 += "  rollout: {after: [staging], soak: 24h}\n";
         files.extend(staging.base_manifests());
-        files.extend(["staging", "berlin"].map(|site| (format!("{site}/web.yaml"), web("10.99.0.100"))));
-        let first = push_signed(&repository, &files.iter().map(|(path, text)| (&**path, &**text)).collect::<Vec<_>>());
+        files.extend(
+            ["staging", "berlin"].map(|site| (format!("{site}/web.yaml"), web("10.99.0.100"))),
+        );
+        let first = push_signed(
+            &repository,
+            &files.iter().map(|(path, text)| (&**path, &**text)).collect::<Vec<_>>(),
+        );
         require_signatures(&berlin, "berlin-a", "nodes");
         require_signatures(&staging, "staging-a", "nodes");
         berlin.start("berlin-a").unwrap();
@@ -174,7 +217,8 @@ fn unsigned_report_ends_no_soak() {
 
         let soaked = report.replace("calmSeconds: 0", "calmSeconds: 86400");
         assert_ne!(soaked, report);
-        let files = [("staging/status/rollout.yaml", soaked.as_str()), ("staging/planted.yaml", WEB)];
+        let files =
+            [("staging/status/rollout.yaml", soaked.as_str()), ("staging/planted.yaml", WEB)];
         let unsigned = push_unsigned(&repository, &files);
         let has_read = |status: &Snapshot| {
             berlin.tell("berlin-a", &["reconcile"]).unwrap();
@@ -182,11 +226,15 @@ fn unsigned_report_ends_no_soak() {
             waiting.is_some_and(|waiting| waiting.clusters.iter().any(|it| it.since.is_some()))
         };
         let status = berlin.wait_status("berlin-a", PATIENCE, has_read);
-        let status =
-            status.unwrap_or_else(|| panic!("{:?}\n{}", berlin.status("berlin-a"), berlin.log_tail("berlin-a")));
+        let status = status.unwrap_or_else(|| {
+            panic!("{:?}\n{}", berlin.status("berlin-a"), berlin.log_tail("berlin-a"))
+        });
         assert!(status.revision.unwrap().matches(&first));
 
-        assert!(within(PATIENCE * 2, || repository.tip(STATUS).unwrap().to_string() != unsigned), "no status commit");
+        assert!(
+            within(PATIENCE * 2, || repository.tip(STATUS).unwrap().to_string() != unsigned),
+            "no status commit"
+        );
         assert!(!repository.files(STATUS).contains_key("staging/planted.yaml"));
         reported(&repository, "staging/status/rollout.yaml", "calmSeconds: 0");
         assert!(berlin.status("berlin-a").unwrap().revision.unwrap().matches(&first));

@@ -14,7 +14,8 @@ use rendezvip_lab::stage::Stage;
 use crate::in_an_idle_lab;
 use crate::support::stages::{PATIENCE, moves, one_claimant, settle, within};
 
-/// The names of the clusters, which are their folders, too. The nodes are called `staging-a` and so on.
+/// The names of the clusters, which are their folders, too. The nodes are called `staging-a` and so
+/// on.
 pub const SITES: [&str; 3] = ["staging", "berlin", "paris"];
 
 const DNS: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: dns}\nspec: {addresses: [10.99.0.53]}\n";
@@ -26,8 +27,9 @@ pub struct Sites {
 }
 
 impl Sites {
-    /// Pushes the manifests of all sites, starts the nine daemons, and waits until every VIP is served. Each site has a pool `web`, and all
-    /// include `common/`, which has a pool `dns`. `spec` has more lines for the `spec` of a site's Cluster.
+    /// Pushes the manifests of all sites, starts the nine daemons, and waits until every VIP is
+    /// served. Each site has a pool `web`, and all include `common/`, which has a pool `dns`.
+    /// `spec` has more lines for the `spec` of a site's Cluster.
     pub fn start(spec: impl Fn(&str) -> String) -> Self {
         let mut each: Vec<Stage> = Vec::new();
         let mut files = vec![("common/dns.yaml".to_owned(), DNS.to_owned())];
@@ -49,7 +51,10 @@ impl Sites {
             each.push(stage);
         }
         let mut sites = Self { each };
-        sites.push("Three sites", &files.iter().map(|(path, text)| (&**path, &**text)).collect::<Vec<_>>());
+        sites.push(
+            "Three sites",
+            &files.iter().map(|(path, text)| (&**path, &**text)).collect::<Vec<_>>(),
+        );
         for stage in &mut sites.each {
             stage.replan().unwrap();
             stage.start_all().unwrap();
@@ -77,7 +82,11 @@ impl Sites {
         let first = &stage.names()[0];
         match stage.cluster.wait_status(first, PATIENCE, condition) {
             Some(status) => status,
-            None => panic!("{site}: {:?}\n{}", stage.cluster.status(first).map(|it| it.conditions), stage.logs()),
+            None => panic!(
+                "{site}: {:?}\n{}",
+                stage.cluster.status(first).map(|it| it.conditions),
+                stage.logs()
+            ),
         }
     }
 
@@ -87,7 +96,8 @@ impl Sites {
         for _ in 0..8 {
             self.fetch();
             let stage = self.site(site);
-            let status = stage.cluster.wait_status(&stage.names()[0], Duration::from_secs(10), &condition);
+            let status =
+                stage.cluster.wait_status(&stage.names()[0], Duration::from_secs(10), &condition);
             if let Some(status) = status {
                 return status;
             }
@@ -108,14 +118,20 @@ impl Sites {
             stage.watch();
             one_claimant(stage, start);
             assert_eq!(moves(stage, start), [].into(), "{site}");
-            assert!(within(PATIENCE, || stage.claimed() == *stage.wanted()), "{site}: {:?}", stage.claimed());
+            assert!(
+                within(PATIENCE, || stage.claimed() == *stage.wanted()),
+                "{site}: {:?}",
+                stage.claimed()
+            );
         }
     }
 }
 
 /// A pool of a site.
 pub fn web(addresses: &str) -> String {
-    format!("apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: [{addresses}]}}\n")
+    format!(
+        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: [{addresses}]}}\n"
+    )
 }
 
 /// Whether the cluster runs this commit.
@@ -134,11 +150,21 @@ fn nine_nodes_of_three_sites_share_a_repository() {
         let file = |stage: &Stage, name: &str| {
             std::fs::read_to_string(stage.cluster.config(name)).unwrap().replace(name, "NODE")
         };
-        let files = sites.each.iter().flat_map(|stage| stage.names().into_iter().map(|name| file(stage, &name)));
-        assert_eq!(files.collect::<std::collections::BTreeSet<_>>().len(), 1, "all node files are the same");
+        let files = sites
+            .each
+            .iter()
+            .flat_map(|stage| stage.names().into_iter().map(|name| file(stage, &name)));
+        assert_eq!(
+            files.collect::<std::collections::BTreeSet<_>>().len(),
+            1,
+            "all node files are the same"
+        );
 
         // A change of the shared folder reaches all sites.
-        let more = sites.push("Another resolver", &[("common/dns.yaml", &DNS.replace(".53]", ".53-10.99.0.54]"))]);
+        let more = sites.push(
+            "Another resolver",
+            &[("common/dns.yaml", &DNS.replace(".53]", ".53-10.99.0.54]"))],
+        );
         sites.fetch();
         for site in SITES {
             sites.wait(site, runs(more));
@@ -150,13 +176,15 @@ fn nine_nodes_of_three_sites_share_a_repository() {
 
         // A mistake at one site stops only that site, and costs nobody a VIP.
         let start = now();
-        let bad = sites.push("A mistake in Paris", &[("paris/pools/web.yaml", &web("10.99.0.1000"))]);
+        let bad =
+            sites.push("A mistake in Paris", &[("paris/pools/web.yaml", &web("10.99.0.1000"))]);
         sites.fetch();
         sites.wait("staging", runs(bad));
         sites.wait("berlin", runs(bad));
         let says = |text: &'static str| {
             move |status: &Snapshot| {
-                let mut stalled = status.conditions.iter().filter(|it| it.kind == ConditionType::Stalled);
+                let mut stalled =
+                    status.conditions.iter().filter(|it| it.kind == ConditionType::Stalled);
                 stalled.any(|it| it.message.contains(text))
             }
         };
@@ -167,7 +195,10 @@ fn nine_nodes_of_three_sites_share_a_repository() {
         let typo = DNS.replace("spec: {", "spec: {adresses: [], ");
         sites.push(
             "A mistake for all",
-            &[("common/dns.yaml", &typo), ("paris/pools/web.yaml", &web("10.99.0.100-10.99.0.103"))],
+            &[
+                ("common/dns.yaml", &typo),
+                ("paris/pools/web.yaml", &web("10.99.0.100-10.99.0.103")),
+            ],
         );
         sites.fetch();
         for site in SITES {
@@ -182,7 +213,10 @@ fn nine_nodes_of_three_sites_share_a_repository() {
         let cluster = std::fs::read_to_string(clone.join("germany/berlin/cluster.yaml")).unwrap();
         let cluster = cluster.replace("../common", "../../common");
         let dns = DNS.replace(".53]", ".53-10.99.0.54]");
-        let moved = sites.push("Berlin moves", &[("germany/berlin/cluster.yaml", &cluster), ("common/dns.yaml", &dns)]);
+        let moved = sites.push(
+            "Berlin moves",
+            &[("germany/berlin/cluster.yaml", &cluster), ("common/dns.yaml", &dns)],
+        );
         sites.fetch();
         for site in SITES {
             sites.wait(site, runs(moved));
@@ -196,21 +230,28 @@ fn nine_nodes_of_three_sites_share_a_repository() {
 fn waits_for(text: &str) -> impl Fn(&Snapshot) -> bool {
     move |status| {
         let sentence = status.rollout.as_ref().and_then(|rollout| rollout.sentence(None));
-        sentence.is_some_and(|sentence| sentence.starts_with("waits for staging: ") && sentence.contains(text))
+        sentence.is_some_and(|sentence| {
+            sentence.starts_with("waits for staging: ") && sentence.contains(text)
+        })
     }
 }
 
-/// Staging runs each commit first. What fails there reaches nobody else. A minute long, as staging confirms a soak time at its next look
-/// at the status branch, and that is the way of a commit that no shorter test goes.
+/// Staging runs each commit first. What fails there reaches nobody else. A minute long, as staging
+/// confirms a soak time at its next look at the status branch, and that is the way of a commit that
+/// no shorter test goes.
 #[test]
 #[ignore = "long: takes about 65 s"]
 fn commit_walks_from_site_to_site() {
     in_an_idle_lab(|| {
         let follows = "  rollout: {after: [staging], soak: 10s}\n";
-        let mut sites = Sites::start(|site| if site == "staging" { String::new() } else { follows.to_owned() });
+        let mut sites =
+            Sites::start(|site| if site == "staging" { String::new() } else { follows.to_owned() });
         let others = ["berlin", "paris"];
 
-        let more = sites.push("Another resolver", &[("common/dns.yaml", &DNS.replace(".53]", ".53-10.99.0.54]"))]);
+        let more = sites.push(
+            "Another resolver",
+            &[("common/dns.yaml", &DNS.replace(".53]", ".53-10.99.0.54]"))],
+        );
         sites.fetch();
         for site in others {
             assert!(!runs(more)(&sites.wait(site, waits_for(""))), "{site} waits");

@@ -1,4 +1,5 @@
-//! Sources of the desired state and the status branch: a directory that is swapped, other writers of the branch.
+//! Sources of the desired state and the status branch: a directory that is swapped, other writers
+//! of the branch.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -17,13 +18,15 @@ use rendezvip_lab::stage::Stage;
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    NODES, PATIENCE, WEB, await_status, calm, no_loss, on, one_claimant, resume_and_settle, settle, silent_at_most,
-    within,
+    NODES, PATIENCE, WEB, await_status, calm, no_loss, on, one_claimant, resume_and_settle, settle,
+    silent_at_most, within,
 };
 use crate::{in_a_patient_lab, in_an_idle_lab};
 
 fn pool(addresses: &str) -> String {
-    format!("apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: [{addresses}]}}\n")
+    format!(
+        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec: {{addresses: [{addresses}]}}\n"
+    )
 }
 
 /// A folder with a complete set of manifests.
@@ -46,7 +49,8 @@ fn swap(link: &Path, target: &Path) {
 #[ignore = "long: default heartbeats need an idle machine"]
 fn swapped_directory_loads_atomically() {
     in_a_patient_lab(|| {
-        let mut stage = Stage::new(&NODES, Layout::default(), &[("pool.yaml", &pool("10.99.0.100"))]).unwrap();
+        let mut stage =
+            Stage::new(&NODES, Layout::default(), &[("pool.yaml", &pool("10.99.0.100"))]).unwrap();
         let root: PathBuf = stage.cluster.repository.clone_dir().parent().unwrap().join("swapped");
         let (link, folder) = (root.join("current"), |n: usize| root.join(format!("set-{n}")));
         let address = |n: usize| -> IpAddr { format!("10.99.0.{}", 100 + n).parse().unwrap() };
@@ -63,39 +67,64 @@ fn swapped_directory_loads_atomically() {
         stage.bystander.watch(&(0..10).map(address).collect());
         let only = |stage: &Stage, n: usize, limit: Duration| -> Option<Duration> {
             let asked = now();
-            stage.bystander.wait(limit, |who: &BTreeMap<IpAddr, Mac>| who.contains_key(&address(n)))?;
+            stage
+                .bystander
+                .wait(limit, |who: &BTreeMap<IpAddr, Mac>| who.contains_key(&address(n)))?;
             Some(now().since(asked))
         };
         assert!(only(&stage, 0, PATIENCE).is_some(), "{}", stage.logs());
-        // Each set has a unique VIP, so two of these at once would show a mixture. The promise is 500 ms until it is live, plus
-        // 300 ms of probes.
+        // Each set has a unique VIP, so two of these at once would show a mixture. The promise is
+        // 500 ms until it is live, plus 300 ms of probes.
         let (live, start) = (Duration::from_millis(500 + 300), now());
         for n in 1..=3 {
             write_set(&stage, &folder(n), &pool(&address(n).to_string()));
             swap(&link, &folder(n));
             std::fs::remove_dir_all(folder(n - 1)).unwrap();
             let took = only(&stage, n, PATIENCE);
-            in_time!(start, took.is_some_and(|took| took <= live), "set {n}: {took:?}\n{}", stage.logs());
+            in_time!(
+                start,
+                took.is_some_and(|took| took <= live),
+                "set {n}: {took:?}\n{}",
+                stage.logs()
+            );
             std::thread::sleep(Duration::from_millis(500));
             let fresh = now().before(Duration::from_millis(200));
-            assert_eq!(stage.bystander.claimants(fresh).into_keys().collect::<Vec<_>>(), [address(n)]);
+            assert_eq!(
+                stage.bystander.claimants(fresh).into_keys().collect::<Vec<_>>(),
+                [address(n)]
+            );
         }
         // Editors save by renaming over the file.
         let file = folder(3).join("pool.yaml");
         std::fs::write(file.with_extension("swp"), pool(&address(4).to_string())).unwrap();
         std::fs::rename(file.with_extension("swp"), &file).unwrap();
         let took = only(&stage, 4, PATIENCE);
-        in_time!(start, took.is_some_and(|took| took <= live), "an editor's save: {took:?}\n{}", stage.logs());
+        in_time!(
+            start,
+            took.is_some_and(|took| took <= live),
+            "an editor's save: {took:?}\n{}",
+            stage.logs()
+        );
         // The target is missing for 2 s, and the last good state stays active.
         std::fs::rename(folder(3), folder(9)).unwrap();
         let missing = now();
         std::thread::sleep(Duration::from_secs(2));
-        let silent = stage.bystander.claims(missing).into_iter().filter(|one| one.claim.address == address(4)).count();
+        let silent = stage
+            .bystander
+            .claims(missing)
+            .into_iter()
+            .filter(|one| one.claim.address == address(4))
+            .count();
         assert!(silent > 20, "it was not served while the target was missing\n{}", stage.logs());
         std::fs::write(folder(9).join("pool.yaml"), pool(&address(5).to_string())).unwrap();
         std::fs::rename(folder(9), folder(3)).unwrap();
         let took = only(&stage, 5, PATIENCE);
-        in_time!(start, took.is_some_and(|took| took <= live), "back again: {took:?}\n{}", stage.logs());
+        in_time!(
+            start,
+            took.is_some_and(|took| took <= live),
+            "back again: {took:?}\n{}",
+            stage.logs()
+        );
     });
 }
 
@@ -111,13 +140,17 @@ fn stranger_pushes(bare: &Path, n: usize) -> Option<Oid> {
     let author = Signature::now("A. Stranger", "stranger@lab.example").unwrap();
     let commit = git.commit(None, &author, &author, "A note of mine", &tree, &[&parent]).unwrap();
     // Fails if another writer was faster, as on a server.
-    git.reference_matching(&format!("refs/heads/{STATUS}"), commit, true, tip, "push").ok().map(|_| commit)
+    git.reference_matching(&format!("refs/heads/{STATUS}"), commit, true, tip, "push")
+        .ok()
+        .map(|_| commit)
 }
 
-/// The time of each commit of the cluster above `from`, and whether one has the same tree as its parent.
+/// The time of each commit of the cluster above `from`, and whether one has the same tree as its
+/// parent.
 fn reports(bare: &Path, from: Oid) -> (Vec<i64>, bool) {
     let git = Git::open_bare(bare).unwrap();
-    let mut commit = git.find_reference(&format!("refs/heads/{STATUS}")).unwrap().peel_to_commit().unwrap();
+    let mut commit =
+        git.find_reference(&format!("refs/heads/{STATUS}")).unwrap().peel_to_commit().unwrap();
     let (mut times, mut idle) = (Vec::new(), false);
     while commit.id() != from {
         let parent = commit.parent(0).unwrap();
@@ -135,27 +168,36 @@ fn reports(bare: &Path, from: Oid) -> (Vec<i64>, bool) {
 fn idle_cluster_commits_nothing() {
     in_an_idle_lab(|| {
         let mut stage = calm();
-        // The first reports are spread out, and the history of the start follows within 45 s. Then nothing changes.
+        // The first reports are spread out, and the history of the start follows within 45 s. Then
+        // nothing changes.
         std::thread::sleep(Duration::from_secs(50));
         let before = stage.cluster.repository.log(STATUS);
         assert!(!before.is_empty(), "no report\n{}", stage.logs());
         std::thread::sleep(Duration::from_secs(45));
-        assert_eq!(stage.cluster.repository.log(STATUS), before, "a commit at rest\n{}", stage.logs());
+        assert_eq!(
+            stage.cluster.repository.log(STATUS),
+            before,
+            "a commit at rest\n{}",
+            stage.logs()
+        );
     });
 }
 
-/// Only the refused pool is reported as not ready; the files of other pools and of the nodes are right.
+/// Only the refused pool is reported as not ready; the files of other pools and of the nodes are
+/// right.
 #[test]
 fn refused_vip_affects_only_its_pool() {
     in_an_idle_lab(|| {
         let mut stage = calm();
         // The segment's broadcast address.
-        let odd =
-            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: odd}\nspec: {addresses: [10.99.255.255]}\n";
+        let odd = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: odd}\nspec: {addresses: [10.99.255.255]}\n";
         stage.push("A slip", &[("pools/odd.yaml", odd)], "edge-a").unwrap();
         let file = |stage: &Stage, path: &str| {
             let files = stage.cluster.repository.files(STATUS);
-            files.get(path).map(|text| String::from_utf8_lossy(text).into_owned()).unwrap_or_default()
+            files
+                .get(path)
+                .map(|text| String::from_utf8_lossy(text).into_owned())
+                .unwrap_or_default()
         };
         let told = within(Duration::from_secs(60), || {
             std::thread::sleep(Duration::from_millis(500));
@@ -178,7 +220,11 @@ fn refused_vip_affects_only_its_pool() {
 fn foreign_status_commits_are_kept() {
     in_an_idle_lab(|| {
         let stage = &mut calm();
-        assert!(within(PATIENCE, || stage.cluster.repository.tip(STATUS).is_some()), "{}", stage.logs());
+        assert!(
+            within(PATIENCE, || stage.cluster.repository.tip(STATUS).is_some()),
+            "{}",
+            stage.logs()
+        );
         let bare = stage.cluster.repository.bare().to_owned();
         let from = stage.cluster.repository.tip(STATUS).expect("a first report");
         let start = now();
@@ -206,7 +252,9 @@ fn foreign_status_commits_are_kept() {
         // The last report may take a minute.
         let right = |stage: &Stage| {
             let files = stage.cluster.repository.files(STATUS);
-            let web = files.get("status/pools/web.yaml").map(|text| String::from_utf8_lossy(text).into_owned());
+            let web = files
+                .get("status/pools/web.yaml")
+                .map(|text| String::from_utf8_lossy(text).into_owned());
             let all = web.unwrap_or_default().replace('\'', "");
             let told = stage.wanted().iter().all(|(vip, mac)| {
                 let owner = stage.name(*mac);
@@ -221,8 +269,16 @@ fn foreign_status_commits_are_kept() {
             right(stage)
         });
         let files = stage.cluster.repository.files(STATUS);
-        let text = files.get("status/pools/web.yaml").map(|text| String::from_utf8_lossy(text).into_owned());
-        assert!(told, "{:?}\n{}\n{}", files.keys().collect::<Vec<_>>(), text.unwrap_or_default(), stage.logs());
+        let text = files
+            .get("status/pools/web.yaml")
+            .map(|text| String::from_utf8_lossy(text).into_owned());
+        assert!(
+            told,
+            "{:?}\n{}\n{}",
+            files.keys().collect::<Vec<_>>(),
+            text.unwrap_or_default(),
+            stage.logs()
+        );
         let git = Git::open_bare(&bare).unwrap();
         let tip = stage.cluster.repository.tip(STATUS).unwrap();
         for commit in pushed {
@@ -231,7 +287,10 @@ fn foreign_status_commits_are_kept() {
         assert!(git.graph_descendant_of(tip, from).unwrap(), "the branch was forced");
         let (times, idle) = reports(&bare, from);
         assert!(!idle, "a commit without a change");
-        let busiest = times.iter().map(|at| times.iter().filter(|other| (*at..at + 60).contains(*other)).count()).max();
+        let busiest = times
+            .iter()
+            .map(|at| times.iter().filter(|other| (*at..at + 60).contains(*other)).count())
+            .max();
         assert!(busiest.unwrap_or_default() <= 8, "{busiest:?} reports in a minute");
         one_claimant(stage, start);
     });
@@ -242,10 +301,15 @@ fn resources(stage: &Stage, name: &str) -> (usize, usize) {
     stage.cluster.segment.node(name).host().run(|| {
         let count = |path: &Path| std::fs::read_dir(path).map_or(0, Iterator::count);
         let all = std::fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());
-        let daemons = all
-            .filter(|path| std::fs::read_to_string(path.join("cmdline")).is_ok_and(|it| it.contains("run\0--config")));
+        let daemons = all.filter(|path| {
+            std::fs::read_to_string(path.join("cmdline"))
+                .is_ok_and(|it| it.contains("run\0--config"))
+        });
         // Helper processes have other arguments, or a single thread.
-        daemons.map(|path| (count(&path.join("task")), count(&path.join("fd")))).max().unwrap_or_default()
+        daemons
+            .map(|path| (count(&path.join("task")), count(&path.join("fd"))))
+            .max()
+            .unwrap_or_default()
     })
 }
 
@@ -258,7 +322,11 @@ fn crashed_node_returns_to_served_state() {
         stage.start_all().unwrap();
         // The others take over within milliseconds, so the node stops as soon as it serves.
         let vips = stage.vips();
-        assert!(within(PATIENCE, || !on(&stage, "edge-b", "eth0").is_disjoint(&vips)), "{}", stage.logs());
+        assert!(
+            within(PATIENCE, || !on(&stage, "edge-b", "eth0").is_disjoint(&vips)),
+            "{}",
+            stage.logs()
+        );
         assert!(stage.cluster.stop_daemon("edge-b").unwrap().success(), "{}", stage.logs());
         let config = stage.cluster.config("edge-b");
         let bare = stage.cluster.repository.bare().display().to_string();
@@ -274,7 +342,8 @@ fn crashed_node_returns_to_served_state() {
 fn hanging_git_server_is_reported() {
     in_an_idle_lab(|| {
         let stage = &mut calm();
-        // For one node, a listener that never answers replaces the server. The node starts from its last good state.
+        // For one node, a listener that never answers replaces the server. The node starts from its
+        // last good state.
         let host = stage.cluster.segment.bystander();
         let listener = host.run(|| std::net::TcpListener::bind("10.99.0.241:3000").unwrap());
         std::thread::spawn(move || {
@@ -297,14 +366,28 @@ fn hanging_git_server_is_reported() {
         let told = stage.cluster.wait_status("edge-b", Duration::from_secs(60), |status| {
             status.conditions.iter().any(|one| format!("{one:?}").contains("RV04"))
         });
-        assert!(told.is_some(), "{:?}\n{}", stage.cluster.status("edge-b").map(|it| it.conditions), stage.logs());
+        assert!(
+            told.is_some(),
+            "{:?}\n{}",
+            stage.cluster.status("edge-b").map(|it| it.conditions),
+            stage.logs()
+        );
         let asked = now();
         stage.cluster.status("edge-b").unwrap();
-        in_time!(asked, now().since(asked) < Duration::from_secs(1), "status took {:?}", now().since(asked));
+        in_time!(
+            asked,
+            now().since(asked) < Duration::from_secs(1),
+            "status took {:?}",
+            now().since(asked)
+        );
         let after = resources(stage, "edge-b");
-        assert!(after.0 <= before.0 + 2 && after.1 <= before.1 + 6, "it grows: {before:?}, then {after:?}");
+        assert!(
+            after.0 <= before.0 + 2 && after.1 <= before.1 + 6,
+            "it grows: {before:?}, then {after:?}"
+        );
         no_loss(stage);
-        // The others activate a new commit within 65 s. The node is reported as behind, and no VIP loses its owner.
+        // The others activate a new commit within 65 s. The node is reported as behind, and no VIP
+        // loses its owner.
         let wider = WEB.replace("10.99.0.105", "10.99.0.106");
         stage.push("One more", &[("pools/web.yaml", &wider)], "edge-a").unwrap();
         let vip: IpAddr = "10.99.0.106".parse().unwrap();
@@ -318,14 +401,25 @@ fn hanging_git_server_is_reported() {
         silent_at_most(stage, &older_vips, Duration::from_millis(100));
         let told = stage.cluster.wait_status("edge-a", Duration::from_secs(10), |status| {
             let edge_b = status.members.iter().find(|one| one.node.as_str() == "edge-b");
-            edge_b.and_then(|one| one.note.as_ref()).is_some_and(|note| note.reason == Reason::Behind)
+            edge_b
+                .and_then(|one| one.note.as_ref())
+                .is_some_and(|note| note.reason == Reason::Behind)
         });
-        assert!(told.is_some(), "{:?}\n{}", stage.cluster.status("edge-a").map(|it| it.members), stage.logs());
+        assert!(
+            told.is_some(),
+            "{:?}\n{}",
+            stage.cluster.status("edge-a").map(|it| it.members),
+            stage.logs()
+        );
         one_claimant(stage, start);
         let stopping = now();
         let ended = stage.cluster.stop_daemon("edge-b").unwrap();
         assert!(ended.success(), "{ended}");
-        assert!(now().since(stopping) < Duration::from_secs(5), "SIGTERM took {:?}", now().since(stopping));
+        assert!(
+            now().since(stopping) < Duration::from_secs(5),
+            "SIGTERM took {:?}",
+            now().since(stopping)
+        );
         std::fs::write(&config, good).unwrap();
         stage.cluster.start("edge-b").unwrap();
         resume_and_settle(stage);

@@ -11,8 +11,12 @@ use crate::support::stages::{NODES, PATIENCE, calm, within};
 /// Waits until the front page of the status branch begins with this verdict.
 #[track_caller]
 fn says(stage: &mut Stage, verdict: &str) {
-    let page =
-        || String::from_utf8(stage.cluster.repository.files(STATUS).remove("README.md").unwrap_or_default()).unwrap();
+    let page = || {
+        String::from_utf8(
+            stage.cluster.repository.files(STATUS).remove("README.md").unwrap_or_default(),
+        )
+        .unwrap()
+    };
     let has_it = within(PATIENCE * 2, || page().starts_with(&format!("# lab: {verdict}\n")));
     assert!(has_it, "{}\n{}", page(), stage.logs());
 }
@@ -25,7 +29,8 @@ fn restart_is_no_death_and_stop_is_reported() {
         says(&mut stage, "all 7 VIPs are held");
         stage.cluster.stop_daemon("edge-a").unwrap();
         stage.cluster.start("edge-a").unwrap();
-        let has_returned = || stage.cluster.repository.log(STATUS).iter().any(|it| it.contains("edge-a took"));
+        let has_returned =
+            || stage.cluster.repository.log(STATUS).iter().any(|it| it.contains("edge-a took"));
         assert!(within(PATIENCE * 2, has_returned), "{:#?}", stage.cluster.repository.log(STATUS));
 
         stage.cluster.stop_daemon("edge-a").unwrap();
@@ -36,7 +41,10 @@ fn restart_is_no_death_and_stop_is_reported() {
         let subjects = stage.cluster.repository.log(STATUS);
         println!("{subjects:#?}");
         assert!(subjects[0].starts_with("The cluster is stopped"), "{subjects:#?}");
-        assert!(subjects.iter().all(|it| !it.contains("dead") && !it.contains("died")), "{subjects:#?}");
+        assert!(
+            subjects.iter().all(|it| !it.contains("dead") && !it.contains("died")),
+            "{subjects:#?}"
+        );
     });
 }
 
@@ -46,7 +54,11 @@ fn simultaneous_stop_is_reported() {
         let mut stage = calm();
         says(&mut stage, "all 7 VIPs are held");
         for name in NODES {
-            kill(Pid::from_raw(stage.cluster.process(name).unwrap().cast_signed()), Signal::SIGTERM).unwrap();
+            kill(
+                Pid::from_raw(stage.cluster.process(name).unwrap().cast_signed()),
+                Signal::SIGTERM,
+            )
+            .unwrap();
         }
         says(&mut stage, "the cluster is stopped, and no VIP is served");
     });

@@ -1,8 +1,8 @@
-//! The session in docs/internals/transcript.md, with real nodes: a change from the pull request to the running cluster,
-//! and its status in git.
+//! The session in docs/internals/transcript.md, with real nodes: a change from the pull request to
+//! the running cluster, and its status in git.
 //!
-//! Each command runs in a clone or in a shell on a node. The test compares the output with the page.
-//! `INSTA_UPDATE=always` updates the page.
+//! Each command runs in a clone or in a shell on a node. The test compares the output with the
+//! page. `INSTA_UPDATE=always` updates the page.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 struct Transcript {
     cluster: Cluster,
     page: String,
-    /// Each commit is made a minute after the one before, so that hashes are the same in every session.
+    /// Each commit is made a minute after the one before, so that hashes are the same in every
+    /// session.
     minutes: u32,
 }
 
@@ -71,7 +72,10 @@ impl Transcript {
         self.page += &format!("{prompt} {line}\n");
         for line in said.replace(ROOT, "/srv").lines() {
             // The age of a report differs in each session.
-            match line.split_once("last report is ").and_then(|(head, rest)| Some((head, rest.split_once(" old")?.1))) {
+            match line
+                .split_once("last report is ")
+                .and_then(|(head, rest)| Some((head, rest.split_once(" old")?.1)))
+            {
                 Some((head, tail)) => self.page += &format!("{head}last report is 2s old{tail}"),
                 None => self.page += line.trim_end(),
             }
@@ -86,9 +90,16 @@ impl Transcript {
     fn types_on(&mut self, node: &str, arguments: &str) {
         let words: Vec<&str> = arguments.split(' ').collect();
         let output = self.cluster.ask(node, &words).unwrap();
-        let said = [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned()).concat();
+        let said = [output.stdout, output.stderr]
+            .map(|text| String::from_utf8_lossy(&text).into_owned())
+            .concat();
         self.page += "```console\n";
-        self.shows(&format!("{node}#"), &format!("rendezvip {arguments}"), output.status.code(), &said);
+        self.shows(
+            &format!("{node}#"),
+            &format!("rendezvip {arguments}"),
+            output.status.code(),
+            &said,
+        );
         self.page += "```\n\n";
     }
 
@@ -99,13 +110,16 @@ impl Transcript {
     }
 
     fn pool(&self, name: &str, spec: &str) {
-        let text = format!("apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n  {spec}\n");
+        let text = format!(
+            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n  {spec}\n"
+        );
         self.writes(&format!("pools/{name}.yaml"), &text);
     }
 
     fn waits(&self, node: &str, what: &str, right: impl Fn(&Snapshot) -> bool) {
         if self.cluster.wait_status(node, PATIENCE, right).is_none() {
-            let logs = ["edge-a", "edge-b", "edge-c"].map(|node| self.cluster.log_tail(node)).join("\n");
+            let logs =
+                ["edge-a", "edge-b", "edge-c"].map(|node| self.cluster.log_tail(node)).join("\n");
             panic!("{what}: {:#?}\n{logs}\n{}", self.cluster.status(node), self.page);
         }
     }
@@ -121,7 +135,8 @@ fn settled(status: &Snapshot) -> bool {
         && status.vips.iter().all(|vip| vip.state == VipState::Held)
 }
 
-/// Whether the fetched status branch has each VIP on its planned node. A report from before the last node joined has other owners.
+/// Whether the fetched status branch has each VIP on its planned node. A report from before the
+/// last node joined has other owners.
 fn has_planned_owners(transcript: &mut Transcript) -> bool {
     let report = transcript.run("git show origin/rendezvip/status:status/pools/web.yaml").1;
     let reported = report.lines().filter_map(|line| line.trim().strip_prefix("actual: "));
@@ -129,15 +144,21 @@ fn has_planned_owners(transcript: &mut Transcript) -> bool {
     reported.eq(plan.vips.iter().filter_map(|vip| vip.owner.as_deref()))
 }
 
-/// Waits until the status branch shows no difference. A move is reported a moment after it happened.
+/// Waits until the status branch shows no difference. A move is reported a moment after it
+/// happened.
 fn quiet(transcript: &mut Transcript) {
     for _ in 0..120 {
-        if transcript.run("rendezvip diff --repo . --fetch").0 == Some(0) && has_planned_owners(transcript) {
+        if transcript.run("rendezvip diff --repo . --fetch").0 == Some(0)
+            && has_planned_owners(transcript)
+        {
             return;
         }
         std::thread::sleep(Duration::from_millis(500));
     }
-    panic!("the branch never says that all is well: {}", transcript.run("rendezvip diff --repo .").1);
+    panic!(
+        "the branch never says that all is well: {}",
+        transcript.run("rendezvip diff --repo .").1
+    );
 }
 
 fn page() -> PathBuf {
@@ -160,7 +181,8 @@ fn transcript_matches_a_real_session() {
         transcript.pool("web", "addresses: [10.99.0.100-10.99.0.105, \"fd99::100\"]");
         let hook = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../pipelines/hooks/pre-receive");
         fs::copy(hook, transcript.cluster.repository.bare().join("hooks/pre-receive")).unwrap();
-        transcript.run("git config user.name 'A. Operator'; git config user.email operator@lab.example");
+        transcript
+            .run("git config user.name 'A. Operator'; git config user.email operator@lab.example");
         transcript.run("git add . && git commit --quiet -m 'Nodes and a pool for the web'");
         transcript.prose(
             "The repository has the [pre-receive hook](../pipelines.md#the-pre-receive-hook), which refuses commits \
@@ -176,10 +198,14 @@ fn transcript_matches_a_real_session() {
         transcript.prose(
             "Once the nodes run, they report on a separate branch. You can read it without access to the nodes.",
         );
-        transcript
-            .types(&[&format!("rendezvip wait --repo . --revision {first} --timeout 2m"), "rendezvip diff --repo ."]);
+        transcript.types(&[
+            &format!("rendezvip wait --repo . --revision {first} --timeout 2m"),
+            "rendezvip diff --repo .",
+        ]);
 
-        transcript.prose("## A pull request\n\nThe pool gets another address, and `edge-c` needs maintenance.");
+        transcript.prose(
+            "## A pull request\n\nThe pool gets another address, and `edge-c` needs maintenance.",
+        );
         transcript.run("git checkout --quiet -b maintenance");
         transcript.pool("web", "addresses: [10.99.0.100-10.99.0.106, \"fd99::100\"]");
         let (_, node) = transcript.run("cat nodes/edge-c.yaml");
@@ -274,7 +300,9 @@ fn transcript_matches_a_real_session() {
             "git -C {} config rendezvip.allowRewrite true",
             transcript.cluster.repository.bare().display()
         ));
-        transcript.types(&["git push --quiet --force origin main  # after: git config rendezvip.allowRewrite true"]);
+        transcript.types(&[
+            "git push --quiet --force origin main  # after: git config rendezvip.allowRewrite true",
+        ]);
         for node in ["edge-a", "edge-b", "edge-c"] {
             transcript.cluster.tell(node, &["reconcile"]).unwrap();
         }
@@ -285,7 +313,8 @@ fn transcript_matches_a_real_session() {
         transcript.types_on("edge-c", &format!("wait --revision {rewritten} --timeout 1s"));
         transcript.prose("The command runs on one node, and the others follow.");
         transcript.types_on("edge-c", &format!("reconcile --accept-history {rewritten}"));
-        transcript.types(&[&format!("rendezvip wait --repo . --revision {rewritten} --timeout 2m")]);
+        transcript
+            .types(&[&format!("rendezvip wait --repo . --revision {rewritten} --timeout 2m")]);
         quiet(&mut transcript);
         transcript.types(&["rendezvip diff --repo ."]);
 
@@ -295,7 +324,10 @@ fn transcript_matches_a_real_session() {
         }
         let expected = fs::read_to_string(page()).unwrap_or_default();
         for (number, (shown, wanted)) in (1..).zip(page_text.lines().zip(expected.lines())) {
-            assert_eq!(shown, wanted, "docs/internals/transcript.md:{number}; the whole transcript:\n{page_text}");
+            assert_eq!(
+                shown, wanted,
+                "docs/internals/transcript.md:{number}; the whole transcript:\n{page_text}"
+            );
         }
         assert_eq!(page_text.lines().count(), expected.lines().count(), "{page_text}");
     });

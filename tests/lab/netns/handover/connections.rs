@@ -1,7 +1,7 @@
 //! Open TCP connections during planned changes: each continues at the node that accepted it.
 //!
-//! The tests use IPv4 and IPv6. After a change, the client sends a word on every connection, and the right node must
-//! answer.
+//! The tests use IPv4 and IPv6. After a change, the client sends a word on every connection, and
+//! the right node must answer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
@@ -16,7 +16,9 @@ use rendezvip_lab::now;
 use rendezvip_lab::stage::Stage;
 
 use crate::support::privileges;
-use crate::support::stages::{NODES, PATIENCE, on, one_owner, run, settle, start_up, terminate_these, within};
+use crate::support::stages::{
+    NODES, PATIENCE, on, one_owner, run, settle, start_up, terminate_these, within,
+};
 use crate::{in_a_lab, in_a_patient_lab, needs};
 
 /// Connections to each of the two VIPs.
@@ -41,11 +43,13 @@ pub fn served(attach: &str, more: &str) -> Stage {
     stage
 }
 
-/// Waits until new connections reach all nodes. An owner answers for a VIP before it shares the connections.
+/// Waits until new connections reach all nodes. An owner answers for a VIP before it shares the
+/// connections.
 #[track_caller]
 pub fn await_spread(stage: &mut Stage) {
     let reaches_all = || {
-        let connections = OpenConnections::open(stage.cluster.segment.client(), stage.vips(), COUNT);
+        let connections =
+            OpenConnections::open(stage.cluster.segment.client(), stage.vips(), COUNT);
         connections.is_ok_and(|open| open.report().by_server.len() == NODES.len())
     };
     assert!(within(PATIENCE, reaches_all), "{}", stage.logs());
@@ -67,13 +71,18 @@ pub fn open(stage: &Stage) -> OpenConnections {
     OpenConnections::open(stage.cluster.segment.client(), stage.vips(), COUNT).unwrap()
 }
 
-/// Waits until this node answers for all VIPs, and until the client has sent two more words on each connection.
+/// Waits until this node answers for all VIPs, and until the client has sent two more words on each
+/// connection.
 #[track_caller]
 pub fn moved_to(stage: &mut Stage, name: &str) {
     let mac = stage.mac(name);
     let count = stage.vips().len();
     let all = |who: &BTreeMap<IpAddr, Mac>| who.len() == count && who.values().all(|at| *at == mac);
-    assert!(stage.bystander.wait(PATIENCE, all).is_some(), "{name} does not take over\n{}", stage.logs());
+    assert!(
+        stage.bystander.wait(PATIENCE, all).is_some(),
+        "{name} does not take over\n{}",
+        stage.logs()
+    );
     std::thread::sleep(Duration::from_millis(1_500));
 }
 
@@ -82,19 +91,29 @@ pub fn go_on(stage: &mut Stage, what: &str, connections: &[&OpenConnections]) {
     for (number, one) in connections.iter().enumerate() {
         let report = one.report();
         println!("{what}: {report:?}");
-        assert!(report.all_go_on(), "{what}, connections of round {number}: {report:?}\n{}", stage.logs());
+        assert!(
+            report.all_go_on(),
+            "{what}, connections of round {number}: {report:?}\n{}",
+            stage.logs()
+        );
     }
 }
 
-/// Whether nodes that share the connections of a VIP can reset a client. If the kernel denies that, the status and `doctor` must say so.
+/// Whether nodes that share the connections of a VIP can reset a client. If the kernel denies that,
+/// the status and `doctor` must say so.
 #[track_caller]
 fn can_agree_on_resets(stage: &Stage, node: &str) -> bool {
     if privileges::allows_rewrites() {
         return true;
     }
     for command in [&["status"][..], &["doctor", "--for", "100ms"]] {
-        let output = || String::from_utf8(stage.cluster.ask(node, command).unwrap().stdout).unwrap();
-        assert!(within(PATIENCE, || output().contains("lets no rule rewrite packets")), "{}", output());
+        let output =
+            || String::from_utf8(stage.cluster.ask(node, command).unwrap().stdout).unwrap();
+        assert!(
+            within(PATIENCE, || output().contains("lets no rule rewrite packets")),
+            "{}",
+            output()
+        );
     }
     privileges::skip("the kernel refuses the rules by which nodes agree on a reset");
     false
@@ -108,22 +127,36 @@ fn drain_and_resume(attach: &str) {
     moved_to(stage, "edge-b");
     go_on(stage, "drain", &[&first]);
     let second = open(stage);
-    assert_eq!(second.report().by_server, [('b', 2 * COUNT)].into(), "new connections go to the new owner");
+    assert_eq!(
+        second.report().by_server,
+        [('b', 2 * COUNT)].into(),
+        "new connections go to the new owner"
+    );
     // A third node knows of neither move.
     stage.command("edge-b", &["drain"]).unwrap();
     moved_to(stage, "edge-c");
     go_on(stage, "another drain", &[&first, &second]);
     let counts = |stage: &Stage, name: &str| -> Vec<Option<usize>> {
-        stage.cluster.status(name).unwrap().members.iter().map(|member| member.connections).collect()
+        stage
+            .cluster
+            .status(name)
+            .unwrap()
+            .members
+            .iter()
+            .map(|member| member.connections)
+            .collect()
     };
-    let all_know = || NODES.iter().all(|name| counts(stage, name) == [Some(2 * COUNT), Some(2 * COUNT), Some(0)]);
+    let all_know = || {
+        NODES.iter().all(|name| counts(stage, name) == [Some(2 * COUNT), Some(2 * COUNT), Some(0)])
+    };
     assert!(within(PATIENCE, all_know), "{:?}\n{}", counts(stage, "edge-c"), stage.logs());
     stage.command("edge-a", &["resume"]).unwrap();
     moved_to(stage, "edge-a");
     go_on(stage, "resume", &[&first, &second]);
 }
 
-/// The second owner has connections of one VIP only. It gets a copy of each packet for the other VIP, too.
+/// The second owner has connections of one VIP only. It gets a copy of each packet for the other
+/// VIP, too.
 fn former_owner_resets_nothing(attach: &str) {
     let stage = &mut served(attach, "");
     let first = open(stage);
@@ -175,13 +208,15 @@ fn pin_to(stage: &Stage, mac: Mac) {
 /// Whether the bystander can open a connection to each VIP.
 fn connect(stage: &Stage) -> Vec<bool> {
     let vips = stage.vips();
-    let is_served =
-        |vip: IpAddr| TcpStream::connect_timeout(&SocketAddr::new(vip, PORT), Duration::from_millis(500)).is_ok();
+    let is_served = |vip: IpAddr| {
+        TcpStream::connect_timeout(&SocketAddr::new(vip, PORT), Duration::from_millis(500)).is_ok()
+    };
     stage.cluster.segment.bystander().run(move || vips.into_iter().map(is_served).collect())
 }
 
-/// An upgrade: the VIPs move away, stay on the host without an answer to ARP, and return. If an earlier release starts there next, it
-/// does not know what this one left for the connections, so that must not stop new clients.
+/// An upgrade: the VIPs move away, stay on the host without an answer to ARP, and return. If an
+/// earlier release starts there next, it does not know what this one left for the connections, so
+/// that must not stop new clients.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn connections_survive_a_restart() {
@@ -206,8 +241,9 @@ fn connections_survive_a_restart() {
     });
 }
 
-/// The machine of the owner stands still for longer than a lease, and its kernel goes on. Another node takes the VIPs over, and all
-/// connections go on where they are. The host without a lease serves no new client, even one that has not heard of the new owner.
+/// The machine of the owner stands still for longer than a lease, and its kernel goes on. Another
+/// node takes the VIPs over, and all connections go on where they are. The host without a lease
+/// serves no new client, even one that has not heard of the new owner.
 fn lose_the_lease(attach: &str) {
     let stage = &mut served(attach, "");
     let first = open(stage);
@@ -257,7 +293,9 @@ fn connections_survive_a_flushed_ruleset() {
         }
         let stage = &mut served("interface", "");
         let first = open(stage);
-        let flush = |stage: &Stage, name: &str| run(stage.cluster.segment.node(name).host(), "nft flush ruleset");
+        let flush = |stage: &Stage, name: &str| {
+            run(stage.cluster.segment.node(name).host(), "nft flush ruleset")
+        };
         stage.command("edge-a", &["drain"]).unwrap();
         moved_to(stage, "edge-b");
         flush(stage, "edge-a");
@@ -329,7 +367,8 @@ fn pool_without_linger_ends_connections() {
     });
 }
 
-/// Every node serves a share. A planned change keeps all connections, and a dead host ends only its own.
+/// Every node serves a share. A planned change keeps all connections, and a dead host ends only its
+/// own.
 #[test]
 #[ignore = "long: takes about 25 s"]
 fn all_nodes_serve_a_spread_vip() {
@@ -337,7 +376,11 @@ fn all_nodes_serve_a_spread_vip() {
         let stage = &mut served("interface", "  spread: flows\n");
         let first = open(stage);
         let shares = first.report().by_server;
-        assert!(shares.len() == 3 && shares.values().all(|count| *count >= 4), "{shares:?}\n{}", stage.logs());
+        assert!(
+            shares.len() == 3 && shares.values().all(|count| *count >= 4),
+            "{shares:?}\n{}",
+            stage.logs()
+        );
         // The kernel forgets the routes to the other servers.
         for state in ["down", "up"] {
             run(stage.cluster.segment.node("edge-a").host(), &format!("ip link set eth0 {state}"));
@@ -352,7 +395,9 @@ fn all_nodes_serve_a_spread_vip() {
                 stream.read_exact(&mut server).unwrap();
                 (stream.local_addr().unwrap(), char::from(server[0]))
             });
-            let why = stage.command("edge-b", &["why", &vip.to_string(), "--client", &client.to_string()]).unwrap();
+            let why = stage
+                .command("edge-b", &["why", &vip.to_string(), "--client", &client.to_string()])
+                .unwrap();
             assert!(why.contains(&format!("{client} is served by edge-{server}\n")), "{why}");
         }
         stage.command("edge-c", &["drain"]).unwrap();
@@ -387,7 +432,8 @@ fn all_nodes_serve_a_spread_vip() {
     });
 }
 
-/// The VIPs have older connections on another node. Clients of the node that loses power hear of it, and no other client does.
+/// The VIPs have older connections on another node. Clients of the node that loses power hear of
+/// it, and no other client does.
 fn lose_power_beside_old_connections(attach: &str) {
     let stage = &mut served(attach, "");
     let old = open(stage);
@@ -419,7 +465,8 @@ fn dead_nodes_clients_are_reset_on_loopback() {
     in_a_patient_lab(|| lose_power_beside_old_connections("loopback"));
 }
 
-/// Each node was restarted once, and got connections that others accepted before. Then one loses power.
+/// Each node was restarted once, and got connections that others accepted before. Then one loses
+/// power.
 #[test]
 #[ignore = "long: takes about 25 s"]
 fn dead_nodes_clients_are_reset_after_an_upgrade() {
@@ -452,11 +499,17 @@ fn dead_nodes_clients_are_reset_after_an_upgrade() {
         );
         println!("all connections of the dead node were reset after {:?}", now().since(start));
         std::thread::sleep(Duration::from_millis(1_500));
-        assert_eq!([&old, &new].map(|connections| connections.report().lost()), its, "{}", stage.logs());
+        assert_eq!(
+            [&old, &new].map(|connections| connections.report().lost()),
+            its,
+            "{}",
+            stage.logs()
+        );
     });
 }
 
-/// The network answers ARP for its hosts, as EVPN does with ARP suppression. The port of the dead host stays up.
+/// The network answers ARP for its hosts, as EVPN does with ARP suppression. The port of the dead
+/// host stays up.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn arp_suppression_hides_no_dead_host() {
@@ -466,17 +519,29 @@ fn arp_suppression_hides_no_dead_host() {
         let dead = stage.cluster.segment.node("edge-a").seat();
         let switch = stage.cluster.segment.switch();
         run(switch, "bridge link set dev lan-10 neigh_suppress on");
-        run(switch, &format!("ip neigh replace {} lladdr {} nud permanent dev lan", dead.v4(), mac_text(dead.mac())));
+        run(
+            switch,
+            &format!(
+                "ip neigh replace {} lladdr {} nud permanent dev lan",
+                dead.v4(),
+                mac_text(dead.mac())
+            ),
+        );
         for direction in [Direction::In, Direction::Out] {
             stage.cluster.segment.lose("edge-a", direction, Frames::All, 100).unwrap();
         }
         run(stage.cluster.segment.client(), &format!("ip neigh flush to {}", dead.v4()));
         let ask = move || {
-            let _ = std::net::UdpSocket::bind("0.0.0.0:0").unwrap().send_to(b"x", (dead.v4(), DISCARD));
+            let _ =
+                std::net::UdpSocket::bind("0.0.0.0:0").unwrap().send_to(b"x", (dead.v4(), DISCARD));
         };
         stage.cluster.segment.client().run(ask);
         let known = || run(stage.cluster.segment.client(), &format!("ip neigh show {}", dead.v4()));
-        assert!(within(PATIENCE, || known().contains("lladdr")), "the network does not answer: {}", known());
+        assert!(
+            within(PATIENCE, || known().contains("lladdr")),
+            "the network does not answer: {}",
+            known()
+        );
         let all_broken = || lost.report().broken == 2 * COUNT;
         assert!(within(PATIENCE, all_broken), "{:?}\n{}", lost.report(), stage.logs());
     });
@@ -527,7 +592,8 @@ fn received(stage: &Stage, name: &str) -> Vec<u64> {
     counts.map(|rest| rest.split(' ').next().unwrap().parse().unwrap()).collect()
 }
 
-/// A router on the way to the client has a small MTU. Connections are placed by their ports, datagrams are not.
+/// A router on the way to the client has a small MTU. Connections are placed by their ports,
+/// datagrams are not.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn icmp_error_reaches_the_sender_of_a_datagram() {
@@ -536,20 +602,29 @@ fn icmp_error_reaches_the_sender_of_a_datagram() {
         count_received(stage);
         stage.cluster.segment.client().run(|| {
             let vip = std::net::Ipv4Addr::new(10, 99, 0, 104);
-            let raw = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::RAW, Some(socket2::Protocol::ICMPV4));
+            let raw = socket2::Socket::new(
+                socket2::Domain::IPV4,
+                socket2::Type::RAW,
+                Some(socket2::Protocol::ICMPV4),
+            );
             for _ in 0..16 {
                 let datagram = std::net::UdpSocket::bind("0.0.0.0:0").unwrap();
                 datagram.connect((vip, DISCARD)).unwrap();
                 datagram.send(b"x").unwrap();
-                let SocketAddr::V4(client) = datagram.local_addr().unwrap() else { panic!("not IPv4") };
-                // Type 3, code 4, MTU 1400; then the header of a datagram from port 9 of the VIP to the client.
-                let mut error = vec![3, 4, 0, 0, 0, 0, 5, 120, 69, 0, 5, 220, 0, 0, 64, 0, 64, 17, 0, 0];
+                let SocketAddr::V4(client) = datagram.local_addr().unwrap() else {
+                    panic!("not IPv4")
+                };
+                // Type 3, code 4, MTU 1400; then the header of a datagram from port 9 of the VIP to
+                // the client.
+                let mut error =
+                    vec![3, 4, 0, 0, 0, 0, 5, 120, 69, 0, 5, 220, 0, 0, 64, 0, 64, 17, 0, 0];
                 error.extend(vip.octets());
                 error.extend(client.ip().octets());
                 error.extend([0, 9]);
                 error.extend(client.port().to_be_bytes());
                 error.extend([5, 200, 0, 0]);
-                let sum: u32 = error.chunks(2).map(|two| u32::from(two[0]) << 8 | u32::from(two[1])).sum();
+                let sum: u32 =
+                    error.chunks(2).map(|two| u32::from(two[0]) << 8 | u32::from(two[1])).sum();
                 let sum = (sum & 0xffff) + (sum >> 16);
                 let sum = (sum & 0xffff) + (sum >> 16);
                 error[2..4].copy_from_slice(&(!(sum as u16)).to_be_bytes());
@@ -569,7 +644,8 @@ fn icmp_error_reaches_the_sender_of_a_datagram() {
     });
 }
 
-/// Requests that the server ends, from few ports, so that hosts remember an earlier connection of the same port. Returns the errors.
+/// Requests that the server ends, from few ports, so that hosts remember an earlier connection of
+/// the same port. Returns the errors.
 fn requests(stage: &Stage, count: usize) -> Vec<String> {
     let vips: Vec<IpAddr> = stage.vips().into_iter().collect();
     let request = move |vip: &IpAddr| -> std::io::Result<()> {
@@ -585,15 +661,21 @@ fn requests(stage: &Stage, count: usize) -> Vec<String> {
     })
 }
 
-/// The connections of a drained node have ended, and it says so. The others still send it copies for a while, also of packets of new
-/// connections.
+/// The connections of a drained node have ended, and it says so. The others still send it copies
+/// for a while, also of packets of new connections.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn node_without_connections_resets_none() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "  spread: flows\n");
         for name in NODES {
-            let listener = stage.cluster.segment.node(name).host().run(|| TcpListener::bind(("::", BRIEF))).unwrap();
+            let listener = stage
+                .cluster
+                .segment
+                .node(name)
+                .host()
+                .run(|| TcpListener::bind(("::", BRIEF)))
+                .unwrap();
             let answer = |mut stream: TcpStream| _ = stream.write_all(&[b'x'; 50_000]);
             std::thread::spawn(move || listener.incoming().flatten().for_each(answer));
         }
@@ -604,7 +686,13 @@ fn node_without_connections_resets_none() {
         let start = now();
         while now().since(start) < Duration::from_secs(7) {
             let failed = requests(stage, 200);
-            assert_eq!(failed.len(), 0, "after {:?}: {failed:?}\n{}", now().since(start), stage.logs());
+            assert_eq!(
+                failed.len(),
+                0,
+                "after {:?}: {failed:?}\n{}",
+                now().since(start),
+                stage.logs()
+            );
         }
     });
 }

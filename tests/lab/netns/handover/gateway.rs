@@ -1,6 +1,8 @@
-//! Open connections and UDP flows through a pair of gateways: a VIP is the way out for a network, and another one the way back.
+//! Open connections and UDP flows through a pair of gateways: a VIP is the way out for a network,
+//! and another one the way back.
 //!
-//! IPv4 addresses are translated, IPv6 addresses are not. All nodes filter packets, and let nobody begin in the middle of a connection.
+//! IPv4 addresses are translated, IPv6 addresses are not. All nodes filter packets, and let nobody
+//! begin in the middle of a connection.
 
 use std::fs;
 use std::net::IpAddr;
@@ -60,7 +62,10 @@ pub fn translate(stage: &Stage, translate: &str) {
             let matches = format!("ip protocol {protocol} ip daddr 10.72.0.0/24");
             run(place, &format!("nft add rule inet site out {matches} {translate}:{ports}"));
         }
-        run(place, "nft add chain inet site through { type filter hook forward priority 0 ; policy drop ; }");
+        run(
+            place,
+            "nft add chain inet site through { type filter hook forward priority 0 ; policy drop ; }",
+        );
         run(place, "nft add rule inet site through ct state established,related accept");
         run(place, "nft add rule inet site through tcp flags & (syn | ack) == syn accept");
         run(place, &format!("nft add rule inet site through udp dport {PORT} accept"));
@@ -80,13 +85,21 @@ fn move_the_gateway(address: &str, restarted: &[&str]) {
     let open = |stage: &Stage| {
         let server: [IpAddr; 2] = ["10.72.0.2".parse().unwrap(), "fd72::2".parse().unwrap()];
         let client = stage.cluster.segment.client();
-        [OpenConnections::open(client, server, COUNT), OpenConnections::open_flows(client, server, COUNT)]
-            .map(Result::unwrap)
+        [
+            OpenConnections::open(client, server, COUNT),
+            OpenConnections::open_flows(client, server, COUNT),
+        ]
+        .map(Result::unwrap)
     };
     let go_on = |stage: &mut Stage, what: &str, connections: &[&[OpenConnections; 2]]| {
         for one in connections.iter().copied().flatten() {
             println!("{what}: {:?}", one.report());
-            assert!(within(PATIENCE, || one.report().unanswered == 0), "{what}: {:?}\n{}", one.report(), stage.logs());
+            assert!(
+                within(PATIENCE, || one.report().unanswered == 0),
+                "{what}: {:?}\n{}",
+                one.report(),
+                stage.logs()
+            );
             assert!(one.report().all_go_on(), "{what}: {:?}\n{}", one.report(), stage.logs());
         }
     };
@@ -127,7 +140,8 @@ fn masqueraded_connections_outlive_a_move() {
     in_a_patient_lab(|| move_the_gateway("masquerade to ", &[]));
 }
 
-/// A former owner still has connections. Its daemon stops, and then somebody switches the host off: new flows need it no more.
+/// A former owner still has connections. Its daemon stops, and then somebody switches the host off:
+/// new flows need it no more.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn switched_off_gateway_stops_nobody() {
@@ -136,13 +150,15 @@ fn switched_off_gateway_stops_nobody() {
         let _hosts = connect(&stage.cluster.segment);
         translate(stage, "snat ip to 10.99.0.105");
         let server: IpAddr = "10.72.0.2".parse().unwrap();
-        let connections = OpenConnections::open(stage.cluster.segment.client(), [server], COUNT).unwrap();
+        let connections =
+            OpenConnections::open(stage.cluster.segment.client(), [server], COUNT).unwrap();
         let ended = stage.cluster.stop_daemon("edge-a").unwrap();
         assert!(ended.success(), "{ended}\n{}", stage.logs());
         std::thread::sleep(Duration::from_secs(3));
         assert!(connections.report().all_go_on(), "{:?}\n{}", connections.report(), stage.logs());
         stage.cluster.segment.power_off("edge-a").unwrap();
-        let begins = || OpenConnections::open_flows(stage.cluster.segment.client(), [server], 1).is_ok();
+        let begins =
+            || OpenConnections::open_flows(stage.cluster.segment.client(), [server], 1).is_ok();
         assert!(within(PATIENCE, begins), "{}", stage.logs());
     });
 }
@@ -150,9 +166,14 @@ fn switched_off_gateway_stops_nobody() {
 /// Three nodes, two of which have the files of the recipe with conntrackd. Hooks stand for systemd.
 fn with_conntrackd(nft: &Path, conntrackd: &Path) -> (Stage, [Host; 2]) {
     let [arrival, departure] = gateways::scripts(conntrackd).unwrap();
-    let agent = format!("hooks: {{acquired: [{}], released: [{}]}}\n", arrival.display(), departure.display());
+    let agent = format!(
+        "hooks: {{acquired: [{}], released: [{}]}}\n",
+        arrival.display(),
+        departure.display()
+    );
     let layout = Layout { agent, ..Layout::default() };
-    let mut stage = Stage::new(&NODES, layout, &[("pools/gateway.yaml", &gateways::pool().unwrap())]).unwrap();
+    let mut stage =
+        Stage::new(&NODES, layout, &[("pools/gateway.yaml", &gateways::pool().unwrap())]).unwrap();
     let hosts = connect(&stage.cluster.segment);
     gateways::start(&stage.cluster.segment, nft, Some(conntrackd)).unwrap();
     run(stage.cluster.segment.client(), "ip route add 10.72.0.0/24 via 10.99.0.106");
@@ -161,15 +182,19 @@ fn with_conntrackd(nft: &Path, conntrackd: &Path) -> (Stage, [Host; 2]) {
     (stage, hosts)
 }
 
-/// With conntrackd, connections also outlive the death of the host that routes them, or that routed them before a planned move.
+/// With conntrackd, connections also outlive the death of the host that routes them, or that routed
+/// them before a planned move.
 fn lose_a_gateway(drains: bool) {
     let Some(conntrackd) = needs::program("conntrackd", "conntrackd") else { return };
     let Some(nft) = needs::program("nftables", "nft") else { return };
     let (mut stage, _hosts) = with_conntrackd(&nft, &conntrackd);
-    let (client, server): (&Host, [IpAddr; 1]) = (stage.cluster.segment.client(), ["10.72.0.2".parse().unwrap()]);
-    let connections =
-        [OpenConnections::open(client, server, COUNT), OpenConnections::open_flows(client, server, COUNT)]
-            .map(Result::unwrap);
+    let (client, server): (&Host, [IpAddr; 1]) =
+        (stage.cluster.segment.client(), ["10.72.0.2".parse().unwrap()]);
+    let connections = [
+        OpenConnections::open(client, server, COUNT),
+        OpenConnections::open_flows(client, server, COUNT),
+    ]
+    .map(Result::unwrap);
     // A UDP flow counts as open after two seconds.
     std::thread::sleep(Duration::from_secs(3));
     if drains {

@@ -1,4 +1,5 @@
-//! Faults of a former gateway that still has open connections: new traffic of the network does not depend on it.
+//! Faults of a former gateway that still has open connections: new traffic of the network does not
+//! depend on it.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpStream, UdpSocket};
@@ -23,18 +24,25 @@ fn gateways(layout: Layout) -> Stage {
     stage(layout, &[("pools/gateway.yaml", POOL)])
 }
 
-/// Gives the first two nodes an uplink without a VIP, to a server. They translate to their own addresses there.
+/// Gives the first two nodes an uplink without a VIP, to a server. They translate to their own
+/// addresses there.
 fn uplinks(stage: &Stage) -> Host {
     let server = Host::new("server").unwrap();
     server.run(|| Links::open().unwrap().bridge("wan").unwrap());
-    for line in ["link set wan up", "address add 10.73.0.1/24 dev wan", "address add fd73::1/64 dev wan nodad"] {
+    for line in [
+        "link set wan up",
+        "address add 10.73.0.1/24 dev wan",
+        "address add fd73::1/64 dev wan nodad",
+    ] {
         run(&server, &format!("ip {line}"));
     }
     serve(&server, b's').unwrap();
     for (name, last) in [("edge-a", 10), ("edge-b", 11)] {
         let node = stage.cluster.segment.node(name).host();
         let inner = node.network().try_clone().unwrap();
-        server.run(move || Links::open().unwrap().veth(name, "wan0", [2, 0, 0, 0, 73, last], &inner).unwrap());
+        server.run(move || {
+            Links::open().unwrap().veth(name, "wan0", [2, 0, 0, 0, 73, last], &inner).unwrap()
+        });
         run(&server, &format!("ip link set {name} up master wan"));
         for line in [
             "sysctl -qw net.ipv4.ip_forward=1 net.ipv6.conf.all.forwarding=1 net.ipv6.conf.wan0.accept_dad=0",
@@ -58,7 +66,11 @@ fn uplinks(stage: &Stage) -> Host {
 fn flows(stage: &Stage) -> [UdpSocket; 2] {
     let open = |server: &str| {
         let server: IpAddr = server.parse().unwrap();
-        let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        let any: IpAddr = if server.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
         let socket = UdpSocket::bind((any, 0)).unwrap();
         socket.connect((server, PORT)).unwrap();
         socket.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
@@ -67,16 +79,20 @@ fn flows(stage: &Stage) -> [UdpSocket; 2] {
     stage.cluster.segment.client().run(move || SERVER.map(open))
 }
 
-/// Whether the server answers each flow, and sees it come from the node whose uplink address ends in this number.
+/// Whether the server answers each flow, and sees it come from the node whose uplink address ends
+/// in this number.
 fn leave_by(flows: &[UdpSocket; 2], last: u8) -> bool {
-    flows.iter().zip([format!("10.73.0.{last}]"), format!("fd73::{last}]")]).all(|(flow, sender)| {
-        let mut answer = [0; 64];
-        let length = flow.send(b"x").and_then(|_| flow.recv(&mut answer)).unwrap_or_default();
-        String::from_utf8_lossy(&answer[..length]).contains(&sender)
-    })
+    flows.iter().zip([format!("10.73.0.{last}]"), format!("fd73::{last}]")]).all(
+        |(flow, sender)| {
+            let mut answer = [0; 64];
+            let length = flow.send(b"x").and_then(|_| flow.recv(&mut answer)).unwrap_or_default();
+            String::from_utf8_lossy(&answer[..length]).contains(&sender)
+        },
+    )
 }
 
-/// Opens connections and flows through the first node, and moves the gateway to the second one in this way.
+/// Opens connections and flows through the first node, and moves the gateway to the second one in
+/// this way.
 fn moved(stage: &mut Stage, how: impl FnOnce(&mut Stage)) -> (OpenConnections, [UdpSocket; 2]) {
     let old = flows(stage);
     assert!(within(PATIENCE, || leave_by(&old, 10)), "{}", stage.logs());
@@ -94,7 +110,11 @@ fn drain(stage: &mut Stage) {
 
 #[track_caller]
 fn new_flows_begin(stage: &mut Stage, limit: Duration) {
-    assert!(within(limit, || leave_by(&flows(stage), 11)), "no new flow gets through\n{}", stage.logs());
+    assert!(
+        within(limit, || leave_by(&flows(stage), 11)),
+        "no new flow gets through\n{}",
+        stage.logs()
+    );
 }
 
 /// The cable is pulled, so the routes and the tracked connections of the drained node stay.
@@ -129,19 +149,24 @@ fn new_flows_need_no_uplink_at_stopped_gateway() {
     in_a_patient_lab(|| {
         let stage = &mut gateways(slow());
         let _server = uplinks(stage);
-        let _open = moved(stage, |stage| assert!(stage.cluster.stop_daemon("edge-a").unwrap().success()));
+        let _open =
+            moved(stage, |stage| assert!(stage.cluster.stop_daemon("edge-a").unwrap().success()));
         new_flows_begin(stage, PATIENCE);
         run(stage.cluster.segment.node("edge-a").host(), "ip link set wan0 down");
         new_flows_begin(stage, PATIENCE);
     });
 }
 
-/// ARP requests wait at each deadline of the owner. It lets them wait only if its deadlines are at most 100 ms apart.
+/// ARP requests wait at each deadline of the owner. It lets them wait only if its deadlines are at
+/// most 100 ms apart.
 #[test]
 #[ignore = "long: takes about 10 s"]
 fn busy_segment_hides_no_dead_gateway() {
     in_a_patient_lab(|| {
-        let stage = &mut gateways(Layout { heartbeat: Some(Duration::from_millis(200)), ..Layout::default() });
+        let stage = &mut gateways(Layout {
+            heartbeat: Some(Duration::from_millis(200)),
+            ..Layout::default()
+        });
         let _server = uplinks(stage);
         stage.bystander.pace(Duration::from_millis(1));
         let _open = moved(stage, drain);
@@ -152,17 +177,19 @@ fn busy_segment_hides_no_dead_gateway() {
     });
 }
 
-/// The router beyond the gateway reports "packet too big" to the client. Only the drained node knows the connection, and the filter
-/// of the owner drops errors about unknown ones.
+/// The router beyond the gateway reports "packet too big" to the client. Only the drained node
+/// knows the connection, and the filter of the owner drops errors about unknown ones.
 #[test]
 fn routed_connections_learn_a_smaller_mtu() {
     in_a_patient_lab(|| {
         let stage = &mut gateways(slow());
         let [router, _server] = &connect(&stage.cluster.segment);
         translate(stage, "snat ip to 10.99.0.105");
-        // Not the MTU of the link: it would silently drop a large reply of the server, whose end of the cable keeps its own.
+        // Not the MTU of the link: it would silently drop a large reply of the server, whose end of
+        // the cable keeps its own.
         run(router, "ip route add fd72::2 dev office0 mtu lock 1280");
-        let connect = || TcpStream::connect_timeout(&format!("[fd72::2]:{PORT}").parse().unwrap(), PATIENCE);
+        let connect =
+            || TcpStream::connect_timeout(&format!("[fd72::2]:{PORT}").parse().unwrap(), PATIENCE);
         let mut stream = stage.cluster.segment.client().run(connect).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         stream.read_exact(&mut [0; 1]).unwrap();

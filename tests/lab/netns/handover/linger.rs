@@ -1,7 +1,9 @@
-//! Linger: after a planned move the old owner still serves clients that send to it, over IPv4 and IPv6.
+//! Linger: after a planned move the old owner still serves clients that send to it, over IPv4 and
+//! IPv6.
 //!
-//! A client that accepts gratuitous ARP and unsolicited advertisements follows the VIP at once. One that ignores them (here
-//! with a permanent neighbour entry) still sends to the old owner, which accepts traffic for the linger time.
+//! A client that accepts gratuitous ARP and unsolicited advertisements follows the VIP at once. One
+//! that ignores them (here with a permanent neighbour entry) still sends to the old owner, which
+//! accepts traffic for the linger time.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -31,14 +33,17 @@ fn serve(stage: &Stage, name: &str, vips: &[IpAddr]) {
         for family in ["ipv4", "ipv6"] {
             std::fs::write(format!("/proc/sys/net/{family}/ip_nonlocal_bind"), "1").unwrap();
         }
-        let sockets: Vec<UdpSocket> = vips.iter().map(|vip| UdpSocket::bind((*vip, PORT)).unwrap()).collect();
+        let sockets: Vec<UdpSocket> =
+            vips.iter().map(|vip| UdpSocket::bind((*vip, PORT)).unwrap()).collect();
         (TcpListener::bind(("::", PORT)).unwrap(), sockets)
     });
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             std::thread::spawn(move || {
                 let mut byte = [0; 1];
-                while stream.read_exact(&mut byte).is_ok() && stream.write_all(&[initial, byte[0]]).is_ok() {}
+                while stream.read_exact(&mut byte).is_ok()
+                    && stream.write_all(&[initial, byte[0]]).is_ok()
+                {}
             });
         }
     });
@@ -71,7 +76,8 @@ fn udp(socket: &UdpSocket) -> std::io::Result<u8> {
 fn connect(stage: &Stage, vip: IpAddr) -> std::io::Result<(TcpStream, UdpSocket)> {
     stage.cluster.segment.client().run(move || {
         let patience = Some(Duration::from_secs(2));
-        let stream = TcpStream::connect_timeout(&SocketAddr::new(vip, PORT), Duration::from_secs(2))?;
+        let stream =
+            TcpStream::connect_timeout(&SocketAddr::new(vip, PORT), Duration::from_secs(2))?;
         stream.set_read_timeout(patience)?;
         stream.set_nodelay(true)?;
         let socket = UdpSocket::bind(if vip.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
@@ -102,8 +108,9 @@ fn old_owner_serves_until_linger_ends() {
         }
         let moved_at = now();
         stage.command(&owner, &["drain"]).unwrap();
-        let elsewhere =
-            |who: &std::collections::BTreeMap<IpAddr, _>| who.len() == 2 && who.values().all(|at| *at != mac);
+        let elsewhere = |who: &std::collections::BTreeMap<IpAddr, _>| {
+            who.len() == 2 && who.values().all(|at| *at != mac)
+        };
         assert!(stage.bystander.wait(PATIENCE, elsewhere).is_some(), "{}", stage.logs());
         // Established flows continue, even after neighbours have verified each other again.
         while now().since(moved_at) < Duration::from_secs(4) {
@@ -114,17 +121,22 @@ fn old_owner_serves_until_linger_ends() {
             std::thread::sleep(Duration::from_millis(20));
         }
         for vip in &vips {
-            let (mut stream, _) = connect(stage, *vip).unwrap_or_else(|error| panic!("a new one to {vip}: {error}"));
+            let (mut stream, _) =
+                connect(stage, *vip).unwrap_or_else(|error| panic!("a new one to {vip}: {error}"));
             assert_eq!(tcp(&mut stream).ok(), Some(old), "a new one to {vip}");
         }
         assert_eq!(stage.bystander.doubles(moved_at), [], "it accepts, and answers no question");
         one_claimant(stage, moved_at);
-        // When the linger ends, these flows break. The client reaches the new owner once it asks again.
-        let over = within(Duration::from_secs(10), || flows.iter_mut().all(|(stream, _)| tcp(stream).is_err()));
+        // When the linger ends, these flows break. The client reaches the new owner once it asks
+        // again.
+        let over = within(Duration::from_secs(10), || {
+            flows.iter_mut().all(|(stream, _)| tcp(stream).is_err())
+        });
         assert!(over, "the linger does not end\n{}", stage.logs());
         for vip in &vips {
             run(stage.cluster.segment.client(), &format!("ip neigh del {vip} dev eth0"));
-            let (mut stream, socket) = connect(stage, *vip).unwrap_or_else(|error| panic!("{vip}: {error}"));
+            let (mut stream, socket) =
+                connect(stage, *vip).unwrap_or_else(|error| panic!("{vip}: {error}"));
             let new = tcp(&mut stream).unwrap();
             assert!(new != old && udp(&socket).unwrap() == new, "{vip} is served by its new owner");
         }

@@ -15,12 +15,20 @@ use crate::support::stages::{PATIENCE, WEB, calm, settle, within};
 fn answers(stage: &Stage, options: &[&str], reasons: &[&str]) -> Value {
     let (mut code, mut answer) = (None, Value::Null);
     let is_given = within(PATIENCE, || {
-        let output = stage.cluster.ask("edge-a", &[&["may-stop", "--format", "json"], options].concat()).unwrap();
+        let output = stage
+            .cluster
+            .ask("edge-a", &[&["may-stop", "--format", "json"], options].concat())
+            .unwrap();
         (code, answer) = (output.status.code(), serde_json::from_slice(&output.stdout).unwrap());
-        answer["obstacles"].as_array().is_some_and(|all| all.iter().map(|one| &one["reason"]).eq(reasons))
+        answer["obstacles"]
+            .as_array()
+            .is_some_and(|all| all.iter().map(|one| &one["reason"]).eq(reasons))
     });
     assert!(is_given, "{answer}");
-    assert_eq!((code, &answer["ok"]), (Some(i32::from(!reasons.is_empty())), &json!(reasons.is_empty())));
+    assert_eq!(
+        (code, &answer["ok"]),
+        (Some(i32::from(!reasons.is_empty())), &json!(reasons.is_empty()))
+    );
     answer
 }
 
@@ -34,8 +42,12 @@ fn dead_peer_forbids_a_stop() {
         let is_dead = |status: &Snapshot| status.members[2].state == MemberState::Dead;
         assert!(stage.cluster.wait_status("edge-a", PATIENCE, is_dead).is_some());
         assert_eq!(answers(stage, &[], &["NoQuorum"])["obstacles"][0]["nodes"], json!(["edge-c"]));
-        assert_eq!(answers(stage, &["--ignore", "NoQuorum"], &[])["ignored"][0]["pools"], json!(["web"]));
-        let waited = stage.cluster.ask("edge-a", &["may-stop", "--wait", "--timeout", "300ms"]).unwrap();
+        assert_eq!(
+            answers(stage, &["--ignore", "NoQuorum"], &[])["ignored"][0]["pools"],
+            json!(["web"])
+        );
+        let waited =
+            stage.cluster.ask("edge-a", &["may-stop", "--wait", "--timeout", "300ms"]).unwrap();
         assert_eq!(waited.status.code(), Some(1), "{waited:?}");
 
         let drained = stage.cluster.ask("edge-a", &["drain", "--wait"]).unwrap();
@@ -44,7 +56,10 @@ fn dead_peer_forbids_a_stop() {
 
         stage.cluster.stop_daemon("edge-a").unwrap();
         let log = std::fs::read_to_string(stage.cluster.log("edge-a")).unwrap();
-        assert!(log.lines().any(|line| line.contains("RV0630") && line.contains("edge-c is dead")), "{log}");
+        assert!(
+            log.lines().any(|line| line.contains("RV0630") && line.contains("edge-c is dead")),
+            "{log}"
+        );
         let unanswered = stage.cluster.ask("edge-a", &["may-stop"]).unwrap();
         assert_eq!(unanswered.status.code(), Some(1), "{unanswered:?}");
     });
@@ -58,7 +73,11 @@ fn removed_node_may_stop() {
         let stage = &mut calm();
         stage.push("Remove edge-a", &[("nodes/edge-a.yaml", "")], "edge-b").unwrap();
         let is_gone = |status: &Snapshot| status.members.len() == 2;
-        assert!(stage.cluster.wait_status("edge-b", PATIENCE, is_gone).is_some(), "{}", stage.logs());
+        assert!(
+            stage.cluster.wait_status("edge-b", PATIENCE, is_gone).is_some(),
+            "{}",
+            stage.logs()
+        );
         answers(stage, &[], &[]);
     });
 }
@@ -69,13 +88,17 @@ fn drained_peer_is_no_successor() {
     in_a_patient_lab(|| {
         let layout = Layout { heartbeat: Some(Duration::from_millis(500)), ..Layout::default() };
         let pool = format!("{WEB}  partition: available\n");
-        let stage = &mut Stage::new(&["edge-a", "edge-b"], layout, &[("pools/web.yaml", &pool)]).unwrap();
+        let stage =
+            &mut Stage::new(&["edge-a", "edge-b"], layout, &[("pools/web.yaml", &pool)]).unwrap();
         stage.start_all().unwrap();
         settle(stage);
         answers(stage, &[], &[]);
 
         stage.command("edge-b", &["drain", "--wait"]).unwrap();
-        assert_eq!(answers(stage, &[], &["NoSuccessor"])["obstacles"][0]["nodes"], json!(["edge-b"]));
+        assert_eq!(
+            answers(stage, &[], &["NoSuccessor"])["obstacles"][0]["nodes"],
+            json!(["edge-b"])
+        );
 
         stage.push("Make the pool strict", &[("pools/web.yaml", WEB)], "edge-a").unwrap();
         answers(stage, &[], &["TooFewVoters", "NoSuccessor"]);

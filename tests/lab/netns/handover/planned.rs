@@ -32,8 +32,8 @@ use rendezvip_lab::stage::Stage;
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    NODES, PATIENCE, await_status, calm, every_mode, moves, no_loss, no_moves, one_owner, pool_of_every_mode, settle,
-    start_up, terminate, web, within,
+    NODES, PATIENCE, await_status, calm, every_mode, moves, no_loss, no_moves, one_owner,
+    pool_of_every_mode, settle, start_up, terminate, web, within,
 };
 use crate::{in_a_lab, in_a_patient_lab, needs};
 
@@ -72,11 +72,20 @@ fn planned_moves_lose_no_probe() {
     });
 }
 
-/// Sends questions for a VIP until `is_over`, each from another MAC address. Returns the nodes that answered each.
-fn ask_often(vip: Ipv4Addr, own: Mac, is_over: &AtomicBool) -> BTreeMap<MacAddr, BTreeSet<MacAddr>> {
+/// Sends questions for a VIP until `is_over`, each from another MAC address. Returns the nodes that
+/// answered each.
+fn ask_often(
+    vip: Ipv4Addr,
+    own: Mac,
+    is_over: &AtomicBool,
+) -> BTreeMap<MacAddr, BTreeSet<MacAddr>> {
     let name = InterfaceName::new("eth0").unwrap();
-    let mut socket =
-        PacketSocket::open(&name, nix::net::if_::if_nametoindex("eth0").unwrap(), Coverage::AllFrames).unwrap();
+    let mut socket = PacketSocket::open(
+        &name,
+        nix::net::if_::if_nametoindex("eth0").unwrap(),
+        Coverage::AllFrames,
+    )
+    .unwrap();
     let mut answers: BTreeMap<MacAddr, BTreeSet<MacAddr>> = BTreeMap::new();
     for number in 0_u32.. {
         let [a, b, c, d] = number.to_be_bytes();
@@ -87,7 +96,11 @@ fn ask_often(vip: Ipv4Addr, own: Mac, is_over: &AtomicBool) -> BTreeMap<MacAddr,
             target_mac: MacAddr::ZERO,
             target_ip: vip,
         };
-        let frame = Frame { destination: MacAddr::BROADCAST, source: MacAddr(own), body: Body::Arp(question) };
+        let frame = Frame {
+            destination: MacAddr::BROADCAST,
+            source: MacAddr(own),
+            body: Body::Arp(question),
+        };
         socket.send(&[frame.to_bytes()]).unwrap();
         while let Some(bytes) = socket.receive().unwrap() {
             // The bystander asks from this host as well, always with the same MAC address.
@@ -120,13 +133,20 @@ fn moving_vip_has_one_answer() {
         let answers = std::thread::scope(|scope| {
             let (place, is_over_too) = (stage.cluster.segment.bystander(), is_over.clone());
             let vip = Ipv4Addr::new(10, 99, 0, 121);
-            let asker = scope.spawn(move || place.run(move || ask_often(vip, Segment::bystander_mac(), &is_over_too)));
+            let asker = scope.spawn(move || {
+                place.run(move || ask_often(vip, Segment::bystander_mac(), &is_over_too))
+            });
             for _ in 0..10 {
                 for (order, owner) in [("drain", "edge-b"), ("resume", "edge-a")] {
                     stage.command("edge-a", &[order]).unwrap();
                     let mac = stage.mac(owner);
-                    let moved = |who: &BTreeMap<IpAddr, Mac>| !who.is_empty() && who.values().all(|at| *at == mac);
-                    assert!(stage.bystander.wait(PATIENCE, moved).is_some(), "{order} moves nothing");
+                    let moved = |who: &BTreeMap<IpAddr, Mac>| {
+                        !who.is_empty() && who.values().all(|at| *at == mac)
+                    };
+                    assert!(
+                        stage.bystander.wait(PATIENCE, moved).is_some(),
+                        "{order} moves nothing"
+                    );
                 }
             }
             is_over.store(true, Ordering::Relaxed);
@@ -134,7 +154,12 @@ fn moving_vip_has_one_answer() {
         });
         assert!(answers.len() > 200, "{} answers", answers.len());
         let doubles: Vec<_> = answers.values().filter(|nodes| nodes.len() > 1).collect();
-        assert!(doubles.is_empty(), "{} of {} questions have two answers", doubles.len(), answers.len());
+        assert!(
+            doubles.is_empty(),
+            "{} of {} questions have two answers",
+            doubles.len(),
+            answers.len()
+        );
     });
 }
 
@@ -147,7 +172,9 @@ fn held_rtnl_lock_costs_no_lease() {
         let Some(python) = needs::program("python3", "python3") else { return };
         let mut stage = every_mode();
         let mut program = Command::new(python);
-        program.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/lab/netns/support/rtnl.py")).args(["300", "100"]);
+        program
+            .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/lab/netns/support/rtnl.py"))
+            .args(["300", "100"]);
         program.stdout(Stdio::piped());
         let mut somebody = stage.cluster.segment.client().spawn(program).unwrap();
         let mut said = String::new();
@@ -199,17 +226,28 @@ fn manifest_changes_move_vips_as_planned() {
             stage.push(what, &[(path, &text)], "edge-a").unwrap();
             settle(&mut stage);
             stage.watch();
-            let goes = stage.wanted().iter().filter(|(vip, owner)| before.get(*vip) != Some(*owner));
+            let goes =
+                stage.wanted().iter().filter(|(vip, owner)| before.get(*vip) != Some(*owner));
             let expected: BTreeMap<IpAddr, usize> = goes.map(|(vip, _)| (*vip, 1)).collect();
             assert!(!expected.is_empty(), "{what} changes nothing");
             let moved = moves(&stage, changed);
-            in_time!(changed, moved == expected, "{what}: {moved:?} instead of {expected:?}\n{}", stage.logs());
+            in_time!(
+                changed,
+                moved == expected,
+                "{what}: {moved:?} instead of {expected:?}\n{}",
+                stage.logs()
+            );
             no_loss(&mut stage);
             // Nodes remember a foreign claim for longer than this.
             for name in NODES {
-                let held = |status: &Snapshot| status.vips.iter().all(|vip| vip.state == VipState::Held);
+                let held =
+                    |status: &Snapshot| status.vips.iter().all(|vip| vip.state == VipState::Held);
                 let status = stage.cluster.wait_status(name, Duration::from_secs(5), held);
-                assert!(status.is_some(), "{what}: {name} says {:?}", stage.cluster.status(name).map(|it| it.vips));
+                assert!(
+                    status.is_some(),
+                    "{what}: {name} says {:?}",
+                    stage.cluster.status(name).map(|it| it.vips)
+                );
             }
         }
         one_owner(&stage, start);
@@ -226,8 +264,15 @@ fn renamed_cluster_loses_no_probe() {
         let base = stage.cluster.base_manifests();
         let (path, text) = &base[0];
         stage.client.mark();
-        stage.push("Rename the cluster", &[(path, &text.replace("name: lab", "name: prod"))], "edge-a").unwrap();
-        let is_renamed = |status: &Snapshot| status.cluster.as_ref().is_some_and(|name| name.as_str() == "prod");
+        stage
+            .push(
+                "Rename the cluster",
+                &[(path, &text.replace("name: lab", "name: prod"))],
+                "edge-a",
+            )
+            .unwrap();
+        let is_renamed =
+            |status: &Snapshot| status.cluster.as_ref().is_some_and(|name| name.as_str() == "prod");
         for name in NODES {
             let status = stage.cluster.wait_status(name, Duration::from_secs(20), is_renamed);
             assert!(status.is_some(), "{name}\n{}", stage.logs());
@@ -258,7 +303,8 @@ fn rolling_restart_loses_no_probe() {
             stage.cluster.start(name).unwrap();
             settle(&mut stage);
             stage.watch();
-            let there_and_back: BTreeMap<IpAddr, usize> = its.into_iter().map(|vip| (vip, 2)).collect();
+            let there_and_back: BTreeMap<IpAddr, usize> =
+                its.into_iter().map(|vip| (vip, 2)).collect();
             let moved = moves(&stage, stopped);
             in_time!(stopped, moved == there_and_back, "{name}: {moved:?}\n{}", stage.logs());
             no_loss(&mut stage);
@@ -267,7 +313,8 @@ fn rolling_restart_loses_no_probe() {
     });
 }
 
-/// Each node must write the change to its disk before any may act on it. Leases are renewed meanwhile.
+/// Each node must write the change to its disk before any may act on it. Leases are renewed
+/// meanwhile.
 #[test]
 #[ignore = "long: its time limits need an idle machine"]
 fn node_change_waits_for_hung_disks() {
@@ -278,14 +325,18 @@ fn node_change_waits_for_hung_disks() {
         stage.push("edge-c only votes", &[("nodes/edge-c.yaml", &witness)], "edge-a").unwrap();
         settle(&mut stage);
         let folder = |name: &str| stage.cluster.segment.node(name).disk().join("state");
-        let (phases, pipes) =
-            (NODES.map(|name| folder(name).join("phase")), NODES.map(|name| folder(name).join("phase.new")));
+        let (phases, pipes) = (
+            NODES.map(|name| folder(name).join("phase")),
+            NODES.map(|name| folder(name).join("phase.new")),
+        );
         let before = phases.each_ref().map(|phase| std::fs::read(phase).unwrap());
         // Opening a pipe for writing blocks until a reader opens it.
         pipes.iter().for_each(|pipe| mkfifo(pipe, Mode::S_IRWXU).unwrap());
         stage.client.mark();
         let changed = now();
-        stage.push("Without edge-c", &[("nodes/edge-c.yaml", "# not declared\n")], "edge-a").unwrap();
+        stage
+            .push("Without edge-c", &[("nodes/edge-c.yaml", "# not declared\n")], "edge-a")
+            .unwrap();
         std::thread::sleep(Duration::from_secs(5));
         no_moves(&mut stage, changed);
         no_loss(&mut stage);
@@ -294,7 +345,12 @@ fn node_change_waits_for_hung_disks() {
             drop(OpenOptions::new().read(true).custom_flags(O_NONBLOCK).open(pipe).unwrap());
             std::fs::remove_file(pipe).unwrap();
         }
-        let written = || phases.iter().zip(&before).all(|(phase, before)| std::fs::read(phase).unwrap() != *before);
+        let written = || {
+            phases
+                .iter()
+                .zip(&before)
+                .all(|(phase, before)| std::fs::read(phase).unwrap() != *before)
+        };
         assert!(within(PATIENCE, written), "{}", stage.logs());
         stage.watch();
         no_loss(&mut stage);
@@ -309,10 +365,12 @@ fn shrinking_and_growing_loses_no_probe() {
     in_a_lab(|| {
         let mut stage = web();
         let start = now();
-        let nodes = ["edge-b", "edge-c"].map(|name| (format!("nodes/{name}.yaml"), node(&stage, name, "")));
+        let nodes =
+            ["edge-b", "edge-c"].map(|name| (format!("nodes/{name}.yaml"), node(&stage, name, "")));
         for (what, declared) in [("Only edge-a", false), ("All of them", true)] {
-            let files =
-                nodes.each_ref().map(|(path, text)| (&**path, if declared { text } else { "# not declared\n" }));
+            let files = nodes
+                .each_ref()
+                .map(|(path, text)| (&**path, if declared { text } else { "# not declared\n" }));
             stage.client.mark();
             stage.push(what, &files, "edge-a").unwrap();
             settle(&mut stage);
@@ -320,7 +378,10 @@ fn shrinking_and_growing_loses_no_probe() {
             no_loss(&mut stage);
             if !declared {
                 await_status(&mut stage, "edge-b", |status| {
-                    status.conditions.iter().any(|one| one.kind == ConditionType::Ready && one.reason == "NotDeclared")
+                    status
+                        .conditions
+                        .iter()
+                        .any(|one| one.kind == ConditionType::Ready && one.reason == "NotDeclared")
                 });
             }
         }
@@ -328,7 +389,8 @@ fn shrinking_and_growing_loses_no_probe() {
     });
 }
 
-/// Each commit makes a new view, in which the others report their VIPs a moment later. No VIP may seem lost meanwhile.
+/// Each commit makes a new view, in which the others report their VIPs a moment later. No VIP may
+/// seem lost meanwhile.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn unrelated_commit_keeps_reported_owners() {
@@ -337,10 +399,10 @@ fn unrelated_commit_keeps_reported_owners() {
         let owners = |status: Snapshot| -> BTreeMap<Vip, _> {
             status.vips.iter().map(|vip| (vip.vip, (vip.actual.clone(), vip.since))).collect()
         };
-        let all_held = |status: &Snapshot| status.vips.iter().all(|vip| vip.state == VipState::Held);
+        let all_held =
+            |status: &Snapshot| status.vips.iter().all(|vip| vip.state == VipState::Held);
         let before = owners(stage.cluster.wait_status("edge-a", PATIENCE, all_held).unwrap());
-        let more =
-            "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: more}\nspec: {addresses: [10.99.0.120]}\n";
+        let more = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: more}\nspec: {addresses: [10.99.0.120]}\n";
         stage.push("Another pool", &[("pools/more.yaml", more)], "edge-a").unwrap();
         let start = now();
         while now().since(start) < Duration::from_secs(4) {
@@ -360,7 +422,8 @@ fn last_of_three_reports_missing_quorum() {
             stage.cluster.kill_daemon(name).unwrap();
         }
         let says_so = |status: &Snapshot| {
-            let ready = status.conditions.iter().find(|condition| condition.kind == ConditionType::Ready);
+            let ready =
+                status.conditions.iter().find(|condition| condition.kind == ConditionType::Ready);
             ready.is_some_and(|ready| ready.reason == "NoQuorum")
                 && status.vips.iter().all(|vip| vip.state == VipState::Unowned)
         };

@@ -1,4 +1,5 @@
-//! The recipe for a pair of routers: one public address, a link-local gateway that radvd advertises, and a check of the next hop.
+//! The recipe for a pair of routers: one public address, a link-local gateway that radvd
+//! advertises, and a check of the next hop.
 
 use std::collections::BTreeSet;
 
@@ -18,11 +19,24 @@ use crate::{in_a_patient_lab, needs};
 fn routes(cluster: &Cluster, client: &Client, name: &str) {
     let logs = || NODES.map(|name| cluster.log_tail(name)).join("\n");
     let is_there = |status: &Snapshot| {
-        let there = status.vips.iter().filter(|vip| vip.actual.as_ref().is_some_and(|owner| owner.as_str() == name));
+        let there = status
+            .vips
+            .iter()
+            .filter(|vip| vip.actual.as_ref().is_some_and(|owner| owner.as_str() == name));
         there.count() == 4
     };
-    assert!(cluster.wait_status("edge-c", PATIENCE, is_there).is_some(), "{:?}\n{}", cluster.status("edge-c"), logs());
-    assert!(client.answered(&BTreeSet::from(SERVER), PATIENCE), "{name}: {:?}\n{}", client.report(), logs());
+    assert!(
+        cluster.wait_status("edge-c", PATIENCE, is_there).is_some(),
+        "{:?}\n{}",
+        cluster.status("edge-c"),
+        logs()
+    );
+    assert!(
+        client.answered(&BTreeSet::from(SERVER), PATIENCE),
+        "{name}: {:?}\n{}",
+        client.report(),
+        logs()
+    );
     let mac = mac_text(cluster.segment.node(name).seat().mac());
     let mut entry = String::new();
     let has_followed = within(PATIENCE, || {
@@ -45,7 +59,8 @@ fn lan_stays_online_through_every_fault() {
             "pools/router.yaml".to_owned(),
             routers::read("pools/router.yaml").unwrap() + "  failback: manual\n",
         ));
-        let files: Vec<(&str, &str)> = files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+        let files: Vec<(&str, &str)> =
+            files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
         cluster.repository.push("A pair of routers", &files).unwrap();
         NODES.iter().for_each(|name| cluster.start(name).unwrap());
         let client = Client::start(cluster.segment.client()).unwrap();
@@ -57,13 +72,18 @@ fn lan_stays_online_through_every_fault() {
         };
         // The router whose uplink comes up first keeps the VIPs.
         let status = cluster.wait_status("edge-c", PATIENCE, has_passed).unwrap();
-        let is_at_a = status.vips.iter().filter_map(|vip| vip.actual.as_ref()).any(|it| it.as_str() == "edge-a");
+        let is_at_a = status
+            .vips
+            .iter()
+            .filter_map(|vip| vip.actual.as_ref())
+            .any(|it| it.as_str() == "edge-a");
         let [first, second] = if is_at_a { ["edge-a", "edge-b"] } else { ["edge-b", "edge-a"] };
         routes(&cluster, &client, first);
         assert!(run(cluster.segment.client(), "ip -6 route show default").contains("via fe80::1 "));
         let has_routes = |cluster: &Cluster, name: &str| {
             let on_uplink = |line| run(cluster.segment.node(name).host(), line);
-            (on_uplink("ip -4 route show dev wan0") + &on_uplink("ip -4 address show dev wan0")).contains('/')
+            (on_uplink("ip -4 route show dev wan0") + &on_uplink("ip -4 address show dev wan0"))
+                .contains('/')
         };
         assert!(!has_routes(&cluster, second));
 
@@ -83,6 +103,9 @@ fn lan_stays_online_through_every_fault() {
         cluster.segment.power_off(first).unwrap();
         routes(&cluster, &client, second);
         cluster.kill_daemon(second).unwrap();
-        assert!(within(PATIENCE, || !has_routes(&cluster, second)), "the cleanup helper removes the routes");
+        assert!(
+            within(PATIENCE, || !has_routes(&cluster, second)),
+            "the cleanup helper removes the routes"
+        );
     });
 }

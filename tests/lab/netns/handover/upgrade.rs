@@ -1,4 +1,5 @@
-//! Nodes that stop and start one at a time, also with another build: clients lose no probe and no connection.
+//! Nodes that stop and start one at a time, also with another build: clients lose no probe and no
+//! connection.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -16,7 +17,9 @@ use rendezvip_lab::stage::Stage;
 
 use crate::handover::connections::{go_on, moved_to, open, served};
 use crate::health::declared_checks::declare;
-use crate::support::stages::{NODES, PATIENCE, WEB, no_loss, on, one_owner, resume_and_settle, settle, start_up};
+use crate::support::stages::{
+    NODES, PATIENCE, WEB, no_loss, on, one_owner, resume_and_settle, settle, start_up,
+};
 use crate::{in_a_lab, in_a_patient_lab, needs};
 
 /// The last release of level 1.
@@ -26,15 +29,17 @@ pub const SECOND_LEVEL: &str = "02bb09d";
 
 /// The binary of a release. None once the reason to skip a test is printed.
 pub fn released(commit: &str) -> Option<PathBuf> {
-    let binary = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name(format!("released/{commit}/rendezvip"));
+    let binary = Path::new(env!("CARGO_TARGET_TMPDIR"))
+        .with_file_name(format!("released/{commit}/rendezvip"));
     if !binary.exists() {
         needs::skip("needs `tests/released target/released`");
     }
     binary.exists().then_some(binary)
 }
 
-/// Starts a cluster with one binary, upgrades each node to this build, and puts the first node back. Each node stops as soon as the
-/// previous one has its VIPs again. Returns the digest in force before and after the upgrade.
+/// Starts a cluster with one binary, upgrades each node to this build, and puts the first node
+/// back. Each node stops as soon as the previous one has its VIPs again. Returns the digest in
+/// force before and after the upgrade.
 fn upgrade_from(earlier: &Path, layout: Layout) -> [Option<Digest>; 2] {
     let stage = &mut Stage::new(&NODES, layout, &[("pools/web.yaml", WEB)]).unwrap();
     for (name, initial) in NODES.into_iter().zip(*b"abc") {
@@ -72,7 +77,8 @@ fn upgrade_from(earlier: &Path, layout: Layout) -> [Option<Digest>; 2] {
 #[ignore = "long: takes about 20 s"]
 fn connections_survive_a_rolling_upgrade() {
     in_a_lab(|| {
-        let Some([before, after]) = released(SECOND_LEVEL).map(|binary| upgrade_from(&binary, Layout::default()))
+        let Some([before, after]) =
+            released(SECOND_LEVEL).map(|binary| upgrade_from(&binary, Layout::default()))
         else {
             return;
         };
@@ -90,13 +96,18 @@ fn connections_survive_skipping_a_release() {
     });
 }
 
-/// Level 1 gives `heartbeat: 100ms` the digest of a cluster without it. So the nodes rename their generation twice.
+/// Level 1 gives `heartbeat: 100ms` the digest of a cluster without it. So the nodes rename their
+/// generation twice.
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn connections_survive_a_change_of_digest() {
     in_a_lab(|| {
         let layout = Layout { heartbeat: Some(Duration::from_millis(100)), ..Layout::default() };
-        let Some([before, after]) = released(FIRST_LEVEL).map(|binary| upgrade_from(&binary, layout)) else { return };
+        let Some([before, after]) =
+            released(FIRST_LEVEL).map(|binary| upgrade_from(&binary, layout))
+        else {
+            return;
+        };
         assert_ne!(before, after);
     });
 }
@@ -118,10 +129,17 @@ fn failing_pool_survives_a_rolling_upgrade() {
             stage.cluster.install(name, binary);
             stage.cluster.start(name).unwrap();
             let is_served = |status: &Snapshot| {
-                let are_alive = status.members.iter().all(|member| member.state == MemberState::Alive);
-                are_alive && !status.vips.is_empty() && status.vips.iter().all(|vip| vip.state == VipState::Held)
+                let are_alive =
+                    status.members.iter().all(|member| member.state == MemberState::Alive);
+                are_alive
+                    && !status.vips.is_empty()
+                    && status.vips.iter().all(|vip| vip.state == VipState::Held)
             };
-            assert!(stage.cluster.wait_status(name, PATIENCE, is_served).is_some(), "{name}: {}", stage.logs());
+            assert!(
+                stage.cluster.wait_status(name, PATIENCE, is_served).is_some(),
+                "{name}: {}",
+                stage.logs()
+            );
         }
         one_owner(stage, began);
     });
@@ -133,8 +151,9 @@ fn connections_survive_a_rolling_restart() {
     in_a_lab(|| _ = upgrade_from(BINARY.as_ref(), Layout::default()));
 }
 
-/// The VIPs have just left edge-b, so its goodbye still names it as a holder. The owner sends it a copy of each packet of edge-c's
-/// connections. These are busy, so that a packet falls into each step of the stop.
+/// The VIPs have just left edge-b, so its goodbye still names it as a holder. The owner sends it a
+/// copy of each packet of edge-c's connections. These are busy, so that a packet falls into each
+/// step of the stop.
 fn stop_after_a_move(attach: &str) {
     let stage = &mut served(attach, "");
     for name in ["edge-a", "edge-b"] {
@@ -142,7 +161,9 @@ fn stop_after_a_move(attach: &str) {
     }
     moved_to(stage, "edge-c");
     let vips = stage.vips();
-    let connect = move || vips.into_iter().map(|vip| TcpStream::connect((vip, PORT)).unwrap()).collect::<Vec<_>>();
+    let connect = move || {
+        vips.into_iter().map(|vip| TcpStream::connect((vip, PORT)).unwrap()).collect::<Vec<_>>()
+    };
     let mut streams = stage.cluster.segment.client().run(connect);
     stage.command("edge-b", &["resume"]).unwrap();
     moved_to(stage, "edge-b");
@@ -162,7 +183,12 @@ fn stop_after_a_move(attach: &str) {
         });
         stage.command("edge-a", &["resume"]).unwrap();
         let mac = stage.mac("edge-a");
-        assert!(stage.bystander.wait(PATIENCE, |who| who.len() == 2 && who.values().all(|at| *at == mac)).is_some());
+        assert!(
+            stage
+                .bystander
+                .wait(PATIENCE, |who| who.len() == 2 && who.values().all(|at| *at == mac))
+                .is_some()
+        );
         assert!(stage.cluster.stop_daemon("edge-b").unwrap().success());
         stage.watch();
         is_over.store(true, Ordering::Relaxed);
@@ -184,7 +210,8 @@ fn stopping_node_on_loopback_resets_none() {
     in_a_patient_lab(|| stop_after_a_move("loopback"));
 }
 
-/// Another program's route still accepts the copies after the daemon has removed everything of its own.
+/// Another program's route still accepts the copies after the daemon has removed everything of its
+/// own.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn stopping_node_without_addresses_resets_none() {

@@ -1,4 +1,5 @@
-//! Health checks of pools against real services: what they connect to, and what a commit that changes one costs.
+//! Health checks of pools against real services: what they connect to, and what a commit that
+//! changes one costs.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -22,7 +23,8 @@ const NODE: &str = "edge-a";
 
 /// A cluster of one node with slow heartbeats. Its daemon does not run yet.
 fn single() -> Cluster {
-    Cluster::new(&[NODE], Layout { heartbeat: Some(Duration::from_secs(1)), ..Layout::default() }).unwrap()
+    Cluster::new(&[NODE], Layout { heartbeat: Some(Duration::from_secs(1)), ..Layout::default() })
+        .unwrap()
 }
 
 /// A pool that has an owner only while its check passes.
@@ -36,9 +38,14 @@ fn pool(name: &str, address: &str, check: &str) -> String {
 fn start(cluster: &mut Cluster, pools: &str, edit: impl Fn(&str) -> String) {
     let mut files = cluster.base_manifests();
     files.push(("pools.yaml".to_owned(), pools.to_owned()));
-    let files: Vec<(String, String)> = files.into_iter().map(|(path, text)| (path, edit(&text))).collect();
-    cluster.repository.push("Pools", &files.iter().map(|(path, text)| (&**path, &**text)).collect::<Vec<_>>()).unwrap();
-    fs::write(cluster.config(NODE), edit(&fs::read_to_string(cluster.config(NODE)).unwrap())).unwrap();
+    let files: Vec<(String, String)> =
+        files.into_iter().map(|(path, text)| (path, edit(&text))).collect();
+    cluster
+        .repository
+        .push("Pools", &files.iter().map(|(path, text)| (&**path, &**text)).collect::<Vec<_>>())
+        .unwrap();
+    fs::write(cluster.config(NODE), edit(&fs::read_to_string(cluster.config(NODE)).unwrap()))
+        .unwrap();
     cluster.start(NODE).unwrap();
 }
 
@@ -93,7 +100,9 @@ fn changed_check_keeps_the_vip() {
             pool(
                 "web",
                 "10.99.0.100",
-                &format!("http: \"http://localhost:8080/{path}\", timeout: 9s, interval: {interval}s"),
+                &format!(
+                    "http: \"http://localhost:8080/{path}\", timeout: 9s, interval: {interval}s"
+                ),
             )
         };
         start(&mut cluster, &web("a", 2), str::to_owned);
@@ -130,25 +139,32 @@ fn localhost_includes_ipv6() {
     });
 }
 
-/// The servers have a self-signed certificate for another name. They ask for a client certificate, as the API server of Kubernetes does.
+/// The servers have a self-signed certificate for another name. They ask for a client certificate,
+/// as the API server of Kubernetes does.
 #[test]
 fn checks_speak_tls() {
     in_an_idle_lab(|| {
         let Some(openssl) = needs::program("openssl", "openssl") else { return };
         let openssl = |arguments: &str| {
             let mut command = Command::new(&openssl);
-            command.args(arguments.split(' ')).current_dir(ROOT).stdout(Stdio::null()).stderr(Stdio::null());
+            command
+                .args(arguments.split(' '))
+                .current_dir(ROOT)
+                .stdout(Stdio::null())
+                .stderr(Stdio::null());
             command
         };
-        let request =
-            "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=api -keyout tls.key -out tls.pem";
+        let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=api -keyout tls.key -out tls.pem";
         assert!(openssl(request).status().unwrap().success());
         fs::write(Path::new(ROOT).join("up"), "HTTP/1.0 200 OK\r\n\r\n").unwrap();
         fs::write(Path::new(ROOT).join("down"), "HTTP/1.0 503 Down\r\n\r\n").unwrap();
         let mut cluster = single();
         let host = cluster.segment.node(NODE).host();
         let mut servers = ["443 -tls1_3", "6443 -tls1_2"].map(|more| {
-            host.spawn(openssl(&format!("s_server -cert tls.pem -key tls.key -verify 1 -HTTP -accept {more}"))).unwrap()
+            host.spawn(openssl(&format!(
+                "s_server -cert tls.pem -key tls.key -verify 1 -HTTP -accept {more}"
+            )))
+            .unwrap()
         });
         serve(host, "127.0.0.1:8080", Duration::ZERO);
         let urls = [
@@ -158,9 +174,14 @@ fn checks_speak_tls() {
             ("tls13", "localhost/up"),
         ];
         let pools = urls.iter().zip(100..).map(|((name, url), last)| {
-            pool(name, &format!("10.99.0.{last}"), &format!("http: \"https://{url}\", timeout: 9s, rise: 1"))
+            pool(
+                name,
+                &format!("10.99.0.{last}"),
+                &format!("http: \"https://{url}\", timeout: 9s, rise: 1"),
+            )
         });
-        let is_up = |port: u16| host.run(move || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok());
+        let is_up =
+            |port: u16| host.run(move || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok());
         assert!(within(PATIENCE, || is_up(443) && is_up(6443)));
         start(&mut cluster, &pools.collect::<String>(), str::to_owned);
         await_log(&cluster, "HTTP 503");
@@ -170,22 +191,28 @@ fn checks_speak_tls() {
     });
 }
 
-/// The Node has the address of the lab's bystander by mistake, on a host that lets programs bind any address.
+/// The Node has the address of the lab's bystander by mistake, on a host that lets programs bind
+/// any address.
 #[test]
 fn check_stays_on_its_host() {
     in_an_idle_lab(|| {
         for family in 0..2 {
             let mut cluster = single();
             let node = cluster.segment.node(NODE);
-            for setting in ["ipv4", "ipv6"].map(|it| format!("/proc/sys/net/{it}/ip_nonlocal_bind")) {
+            for setting in ["ipv4", "ipv6"].map(|it| format!("/proc/sys/net/{it}/ip_nonlocal_bind"))
+            {
                 node.host().run(move || fs::write(setting, "1")).unwrap();
             }
             let connections = serve(cluster.segment.bystander(), "[::]:8080", Duration::ZERO);
             let own = format!("{}:7847", node.seat().v4());
-            let other = std::net::SocketAddr::new(cluster.segment.bystander_addresses()[family], 7847).to_string();
-            start(&mut cluster, &pool("web", "10.99.0.100", "http: \"http://node:8080/\""), |text| {
-                text.replace(&own, &other)
-            });
+            let other =
+                std::net::SocketAddr::new(cluster.segment.bystander_addresses()[family], 7847)
+                    .to_string();
+            start(
+                &mut cluster,
+                &pool("web", "10.99.0.100", "http: \"http://node:8080/\""),
+                |text| text.replace(&own, &other),
+            );
             await_log(&cluster, "health check");
             await_log(&cluster, "is not an address of this host");
             assert_eq!(connections.load(Ordering::Relaxed), 0);
@@ -198,13 +225,16 @@ fn allow_limits_checks() {
     in_an_idle_lab(|| {
         let mut cluster = single();
         let host = cluster.segment.node(NODE).host();
-        let services = ["127.0.0.1:8080", "127.0.0.1:8081", "127.0.0.1:8082"].map(|at| serve(host, at, Duration::ZERO));
+        let services = ["127.0.0.1:8080", "127.0.0.1:8081", "127.0.0.1:8082"]
+            .map(|at| serve(host, at, Duration::ZERO));
         let pools = [
             pool("allowed", "10.99.0.100", "tcp: \"localhost:8080\", timeout: 9s"),
             pool("other-port", "10.99.0.101", "tcp: \"localhost:8081\""),
             pool("other-prefix", "10.98.0.100", "tcp: \"localhost:8082\""),
         ];
-        start(&mut cluster, &pools.concat(), |text| text.replace("allow: {", "allow: {checkPorts: [8080, 8082], "));
+        start(&mut cluster, &pools.concat(), |text| {
+            text.replace("allow: {", "allow: {checkPorts: [8080, 8082], ")
+        });
         await_log(&cluster, "port 8081 is not in `allow.checkPorts`");
         await_held(&cluster, &["allowed"]);
         let [allowed, others @ ..] = &services;
@@ -213,16 +243,22 @@ fn allow_limits_checks() {
     });
 }
 
-/// The service accepts connections and never answers, so each check keeps its descriptor until its time is over.
+/// The service accepts connections and never answers, so each check keeps its descriptor until its
+/// time is over.
 #[test]
 fn many_checks_leave_descriptors() {
     in_an_idle_lab(|| {
         const POOLS: usize = 300;
         let mut cluster = single();
-        let _silent = cluster.segment.node(NODE).host().run(|| TcpListener::bind("127.0.0.1:8080").unwrap());
+        let _silent =
+            cluster.segment.node(NODE).host().run(|| TcpListener::bind("127.0.0.1:8080").unwrap());
         let pools = (0..POOLS).map(|number| {
             let address = format!("10.99.{}.{}", 32 + number / 200, number % 200 + 1);
-            pool(&format!("p{number}"), &address, &format!("http: \"http://localhost:8080/{number}\""))
+            pool(
+                &format!("p{number}"),
+                &address,
+                &format!("http: \"http://localhost:8080/{number}\""),
+            )
         });
         setrlimit(Resource::RLIMIT_NOFILE, 256, 256).unwrap();
         start(&mut cluster, &pools.collect::<String>(), str::to_owned);

@@ -1,7 +1,7 @@
 //! The recipes of docs/services.md, with the programs of Debian's packages.
 //!
-//! Each node gets the files of `examples/services/hosts/` and runs the services. The pools are those of the example. Only waits
-//! that do not matter here are shorter.
+//! Each node gets the files of `examples/services/hosts/` and runs the services. The pools are
+//! those of the example. Only waits that do not matter here are shorter.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -31,7 +31,12 @@ const START: Duration = Duration::from_secs(120);
 fn cluster(names: &[&str], agent: String, pools: &[(&str, &str)]) -> Option<Stage> {
     let packages = debian::unpacked("bookworm", "$(cat tests/lab/netns/support/services.txt)")?;
     // With slow heartbeats, no stall of this machine moves a VIP. The hosts have no git.
-    let layout = Layout { heartbeat: Some(Duration::from_millis(500)), directory: true, agent, ..Layout::default() };
+    let layout = Layout {
+        heartbeat: Some(Duration::from_millis(500)),
+        directory: true,
+        agent,
+        ..Layout::default()
+    };
     let stage = Stage::new(names, layout, pools).unwrap();
     for node in stage.cluster.segment.nodes() {
         debian::move_in(node.host(), &packages, &node.disk().join("debian"));
@@ -75,7 +80,8 @@ fn install(stage: &Stage, name: &str, recipe: &str, edit: impl Fn(String) -> Str
 /// Debian's `psql` is a script that looks for a version; this finds the programs themselves.
 const PATH: &str = "/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Runs a shell command on a host as an ordinary user of that name. Also a user who is not root here can do so.
+/// Runs a shell command on a host as an ordinary user of that name. Also a user who is not root
+/// here can do so.
 fn shell(user: &str, line: &str) -> Command {
     let mut command = Command::new("/usr/bin/unshare");
     if user != "root" {
@@ -89,7 +95,8 @@ fn shell(user: &str, line: &str) -> Command {
 #[expect(clippy::zombie_processes, reason = "services end with their host")]
 fn start(stage: &Stage, name: &str, user: &str, line: &str) {
     let node = stage.cluster.segment.node(name);
-    let log = fs::File::options().create(true).append(true).open(node.disk().join("service")).unwrap();
+    let log =
+        fs::File::options().create(true).append(true).open(node.disk().join("service")).unwrap();
     let mut command = shell(user, line);
     command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log);
     node.host().spawn(command).unwrap();
@@ -98,7 +105,11 @@ fn start(stage: &Stage, name: &str, user: &str, line: &str) {
 /// Runs a command to its end and returns its output.
 fn run(host: &Host, user: &str, line: &str) -> Result<String, String> {
     let output = host.output(shell(user, line)).unwrap();
-    let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let text = format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    );
     if output.status.success() { Ok(text) } else { Err(text) }
 }
 
@@ -108,16 +119,22 @@ fn logs(stage: &Stage) -> String {
         let text = fs::read_to_string(node.disk().join("service")).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         let last = lines[lines.len().saturating_sub(25)..].join("\n");
-        format!("services of {}:\n{last}\nits daemon:\n{}\n", node.name(), stage.cluster.log_tail(node.name()))
+        format!(
+            "services of {}:\n{last}\nits daemon:\n{}\n",
+            node.name(),
+            stage.cluster.log_tail(node.name())
+        )
     };
     stage.cluster.segment.nodes().iter().map(tail).collect()
 }
 
-/// Sends these lines from the client and returns all that the server answers until it closes the connection.
+/// Sends these lines from the client and returns all that the server answers until it closes the
+/// connection.
 fn ask(stage: &Stage, address: &str, lines: &str) -> io::Result<String> {
     let [address, lines] = [address, lines].map(str::to_owned);
     stage.cluster.segment.client().run(move || {
-        let mut stream = TcpStream::connect_timeout(&address.parse().unwrap(), Duration::from_secs(1))?;
+        let mut stream =
+            TcpStream::connect_timeout(&address.parse().unwrap(), Duration::from_secs(1))?;
         stream.set_read_timeout(Some(Duration::from_secs(2)))?;
         stream.write_all(lines.replace('\n', "\r\n").as_bytes())?;
         let mut answer = String::new();
@@ -125,7 +142,8 @@ fn ask(stage: &Stage, address: &str, lines: &str) -> io::Result<String> {
     })
 }
 
-/// Writes one row through the VIP after another. Knows which of them the server confirmed, and which node that was.
+/// Writes one row through the VIP after another. Knows which of them the server confirmed, and
+/// which node that was.
 struct Writer {
     address: &'static str,
     password: &'static str,
@@ -152,7 +170,10 @@ impl Writer {
         let mut answer = String::new();
         let done = within(START, || {
             self.next += 1;
-            let sql = format!("INSERT INTO rows VALUES ({}); SELECT pg_read_file('/etc/hostname')", self.next);
+            let sql = format!(
+                "INSERT INTO rows VALUES ({}); SELECT pg_read_file('/etc/hostname')",
+                self.next
+            );
             match self.sql(stage, &sql) {
                 Ok(name) => {
                     self.confirmed.push((self.next, name.trim().to_owned()));
@@ -178,16 +199,23 @@ impl Writer {
     }
 }
 
-/// Patroni moves the primary at a switchover and after the power of its host goes. The VIP follows, and no confirmed row is lost.
+/// Patroni moves the primary at a switchover and after the power of its host goes. The VIP follows,
+/// and no confirmed row is lost.
 #[test]
 #[ignore = "long: starts real services"]
 fn vip_follows_the_primary_of_patroni() {
     in_an_idle_lab(|| {
         let pool = example("pools/postgresql.yaml");
-        let Some(mut stage) = cluster(&NODES, String::new(), &[("pools/postgresql.yaml", &pool)]) else { return };
+        let Some(mut stage) = cluster(&NODES, String::new(), &[("pools/postgresql.yaml", &pool)])
+        else {
+            return;
+        };
         stage.start_all().unwrap();
-        let times =
-            [("ttl: 30", "ttl: 10"), ("loop_wait: 10", "loop_wait: 1"), ("retry_timeout: 10", "retry_timeout: 4")];
+        let times = [
+            ("ttl: 30", "ttl: 10"),
+            ("loop_wait: 10", "loop_wait: 1"),
+            ("retry_timeout: 10", "retry_timeout: 4"),
+        ];
         for name in NODES {
             let own = stage.cluster.segment.node(name).seat().v4().to_string();
             install(&stage, name, "postgresql", |text| {
@@ -196,8 +224,18 @@ fn vip_follows_the_primary_of_patroni() {
                 }
                 times.iter().fold(text, |text, (long, short)| text.replace(long, short))
             });
-            stage.cluster.segment.node(name).host().run(|| fs::create_dir_all("/run/postgresql").unwrap());
-            start(&stage, name, "postgres", "set -a; . /etc/patroni_env.conf; exec patroni /etc/patroni/config.yml");
+            stage
+                .cluster
+                .segment
+                .node(name)
+                .host()
+                .run(|| fs::create_dir_all("/run/postgresql").unwrap());
+            start(
+                &stage,
+                name,
+                "postgres",
+                "set -a; . /etc/patroni_env.conf; exec patroni /etc/patroni/config.yml",
+            );
         }
         let patronictl = |stage: &Stage, name: &str, line: &str| {
             run(
@@ -208,12 +246,21 @@ fn vip_follows_the_primary_of_patroni() {
         };
         let has_replicas = || {
             let list = patronictl(&stage, "edge-a", "list").unwrap_or_default();
-            list.contains("Leader") && list.contains("Sync Standby") && list.matches("running").count() == 3
+            list.contains("Leader")
+                && list.contains("Sync Standby")
+                && list.matches("running").count() == 3
         };
-        assert!(within(START, has_replicas), "{:?}\n{}", patronictl(&stage, "edge-a", "list"), logs(&stage));
+        assert!(
+            within(START, has_replicas),
+            "{:?}\n{}",
+            patronictl(&stage, "edge-a", "list"),
+            logs(&stage)
+        );
 
         let mut writer = Writer::new("10.99.0.100", "change-me-superuser");
-        let created = within(START, || writer.sql(&stage, "CREATE TABLE IF NOT EXISTS rows (id int)").is_ok());
+        let created = within(START, || {
+            writer.sql(&stage, "CREATE TABLE IF NOT EXISTS rows (id int)").is_ok()
+        });
         assert!(created, "{}", logs(&stage));
         let first = writer.until(&stage, |_| true);
 
@@ -222,7 +269,8 @@ fn vip_follows_the_primary_of_patroni() {
         let second = writer.until(&stage, |name| name != first);
         writer.check(&stage);
 
-        let has_standby = || patronictl(&stage, &second, "list").is_ok_and(|list| list.contains("Sync Standby"));
+        let has_standby =
+            || patronictl(&stage, &second, "list").is_ok_and(|list| list.contains("Sync Standby"));
         assert!(within(START, has_standby), "{}", logs(&stage));
         writer.until(&stage, |_| true);
         stage.cluster.segment.power_off(&second).unwrap();
@@ -231,8 +279,8 @@ fn vip_follows_the_primary_of_patroni() {
     });
 }
 
-/// The commonest hand-made database fail-over with keepalived, as the import carries it over: a check that passes on the primary and
-/// has a weight, and a `notify_master` that promotes.
+/// The commonest hand-made database fail-over with keepalived, as the import carries it over: a
+/// check that passes on the primary and has a weight, and a `notify_master` that promotes.
 const KEEPALIVED: &str = "vrrp_script chk {
     script /etc/rendezvip/is-primary
     interval 2
@@ -264,13 +312,16 @@ fn imported_hook_promotes_a_replica() {
             fs::write(folder.join(name).with_extension("conf"), text).unwrap();
         }
         let mut import = Command::new(BINARY);
-        import.args(["import", "keepalived", "edge-a.conf", "edge-b.conf", "--out", "out"]).current_dir(&folder);
+        import
+            .args(["import", "keepalived", "edge-a.conf", "edge-b.conf", "--out", "out"])
+            .current_dir(&folder);
         import.args(["--nodes", "edge-a=10.99.0.10,edge-b=10.99.0.11"]);
         let import = import.output().unwrap();
         assert!(import.status.success(), "{import:?}");
         let read = |path: &str| fs::read_to_string(folder.join("out").join(path)).unwrap();
         let agent = agent_keys(&read("hosts/edge-a.yaml"), "\nchecks:");
-        let Some(mut stage) = cluster(&["edge-a", "edge-b"], agent, &[("pools/db.yaml", &read("pools/db.yaml"))])
+        let Some(mut stage) =
+            cluster(&["edge-a", "edge-b"], agent, &[("pools/db.yaml", &read("pools/db.yaml"))])
         else {
             return;
         };
@@ -285,7 +336,10 @@ fn imported_hook_promotes_a_replica() {
             start(&stage, name, "postgres", "exec postgres -D /var/lib/db -c listen_addresses='*'");
             let sql = "CREATE ROLE rendezvip LOGIN; GRANT EXECUTE ON FUNCTION pg_promote TO rendezvip; CREATE TABLE rows (id int)";
             let sql = if name == "edge-a" { sql } else { "SELECT 1" };
-            let ready = || run(host, "root", &format!("psql -U postgres -v ON_ERROR_STOP=1 -c '{sql}'")).is_ok();
+            let ready = || {
+                run(host, "root", &format!("psql -U postgres -v ON_ERROR_STOP=1 -c '{sql}'"))
+                    .is_ok()
+            };
             assert!(within(PATIENCE, ready), "{}", logs(&stage));
         }
         stage.start_all().unwrap();
@@ -298,11 +352,13 @@ fn imported_hook_promotes_a_replica() {
                 "psql -U postgres -Atc 'SELECT count(*) FROM rows'",
             )
         };
-        assert!(within(PATIENCE, || copied().is_ok_and(|count| count.trim() == writer.confirmed.len().to_string())));
+        assert!(within(PATIENCE, || copied()
+            .is_ok_and(|count| count.trim() == writer.confirmed.len().to_string())));
 
         let is_replica = |stage: &Stage| {
             let sql = "psql -U postgres -Atc 'SELECT pg_is_in_recovery()'";
-            run(stage.cluster.segment.node("edge-b").host(), "root", sql).is_ok_and(|answer| answer.trim() == "t")
+            run(stage.cluster.segment.node("edge-b").host(), "root", sql)
+                .is_ok_and(|answer| answer.trim() == "t")
         };
         for is_hiccup in [false, true] {
             // A node may return at once only if it was steady before.
@@ -323,7 +379,8 @@ fn imported_hook_promotes_a_replica() {
     });
 }
 
-/// Redis, HAProxy with nginx, and Unbound answer at their VIPs, also after the power of the node with the Redis primary goes.
+/// Redis, HAProxy with nginx, and Unbound answer at their VIPs, also after the power of the node
+/// with the Redis primary goes.
 #[test]
 #[ignore = "long: starts real services"]
 fn services_answer_at_their_vips() {
@@ -337,20 +394,33 @@ fn services_answer_at_their_vips() {
             let own = stage.cluster.segment.node(name).seat().v4().to_string();
             let config = stage.cluster.config(name);
             let text = fs::read_to_string(&config).unwrap();
-            fs::write(&config, text.replace("redis-primary, 10.99.0.10]", &format!("redis-primary, {own}]"))).unwrap();
+            fs::write(
+                &config,
+                text.replace("redis-primary, 10.99.0.10]", &format!("redis-primary, {own}]")),
+            )
+            .unwrap();
             install(&stage, name, "redis", |text| {
-                let text = text.replace("down-after-milliseconds vips 5000", "down-after-milliseconds vips 2000");
+                let text = text.replace(
+                    "down-after-milliseconds vips 5000",
+                    "down-after-milliseconds vips 2000",
+                );
                 if name == "edge-a" { text.replace("\nreplicaof ", "\n# ") } else { text }
             });
             // HAProxy and Unbound cannot change their user here.
             install(&stage, name, "proxy", |text| {
-                text.replace("    user haproxy\n    group haproxy\n    chroot /var/lib/haproxy\n", "")
+                text.replace(
+                    "    user haproxy\n    group haproxy\n    chroot /var/lib/haproxy\n",
+                    "",
+                )
             });
-            install(&stage, name, "dns", |text| text.replace("server:", "server:\n    username: \"\""));
+            install(&stage, name, "dns", |text| {
+                text.replace("server:", "server:\n    username: \"\"")
+            });
             stage.cluster.segment.node(name).host().run(|| {
                 fs::create_dir_all("/var/lib/redis").unwrap();
                 // The package's trust anchor comes from a script that runs at installation.
-                fs::remove_file("/etc/unbound/unbound.conf.d/root-auto-trust-anchor-file.conf").unwrap();
+                fs::remove_file("/etc/unbound/unbound.conf.d/root-auto-trust-anchor-file.conf")
+                    .unwrap();
             });
             for line in [
                 "redis-server /etc/redis/redis.conf",
@@ -370,7 +440,8 @@ fn services_answer_at_their_vips() {
         let web = |stage: &Stage| ask(stage, "10.99.0.102:80", "GET / HTTP/1.0\n\n");
         let answers = |stage: &Stage, key: &str| {
             let written = within(START, || {
-                redis(stage, &format!("SET {key} 1")).is_ok_and(|answer| answer == "+OK\r\n+OK\r\n+OK\r\n")
+                redis(stage, &format!("SET {key} 1"))
+                    .is_ok_and(|answer| answer == "+OK\r\n+OK\r\n+OK\r\n")
             });
             assert!(written, "{:?}\n{}", redis(stage, "INFO replication"), logs(stage));
             assert!(
@@ -379,7 +450,12 @@ fn services_answer_at_their_vips() {
                 web(stage),
                 logs(stage)
             );
-            assert!(within(PATIENCE, || resolve(stage).is_ok()), "{:?}\n{}", resolve(stage), logs(stage));
+            assert!(
+                within(PATIENCE, || resolve(stage).is_ok()),
+                "{:?}\n{}",
+                resolve(stage),
+                logs(stage)
+            );
         };
         answers(&stage, "first");
         // Sentinel chooses among the replicas that it knows, and looks for them every 10 s.
@@ -398,7 +474,8 @@ fn services_answer_at_their_vips() {
     });
 }
 
-/// Asks the DNS server for `localhost`. The socket accepts an answer only from the address that it asked.
+/// Asks the DNS server for `localhost`. The socket accepts an answer only from the address that it
+/// asked.
 fn resolve(stage: &Stage) -> io::Result<()> {
     stage.cluster.segment.client().run(|| {
         let query = b"\x12\x34\x01\0\0\x01\0\0\0\0\0\0\x09localhost\0\0\x01\0\x01";
@@ -423,15 +500,22 @@ fn mail_leaves_from_the_vip() {
             return privileges::skip("a namespace has only one user ID, and Postfix needs several");
         }
         let pool = example("pools/mail.yaml");
-        let Some(mut stage) = cluster(&NODES, String::new(), &[("pools/mail.yaml", &pool)]) else { return };
+        let Some(mut stage) = cluster(&NODES, String::new(), &[("pools/mail.yaml", &pool)]) else {
+            return;
+        };
         for name in NODES {
             let settings = format!(
                 "compatibility_level = 3.6\nqueue_directory = /var/spool/postfix\nmaillog_file = /var/log/mail.log\nalias_maps =\n{}",
                 example("hosts/mail/settings")
             );
-            stage.cluster.segment.node(name).host().run(|| fs::write("/etc/postfix/main.cf", settings)).unwrap();
-            let folders =
-                "active bounce corrupt defer deferred flush hold incoming maildrop private public saved trace";
+            stage
+                .cluster
+                .segment
+                .node(name)
+                .host()
+                .run(|| fs::write("/etc/postfix/main.cf", settings))
+                .unwrap();
+            let folders = "active bounce corrupt defer deferred flush hold incoming maildrop private public saved trace";
             let prepare = format!(
                 "cp /usr/share/postfix/master.cf.dist /etc/postfix/master.cf; mkdir -p /var/lib/postfix /var/spool/postfix/pid
                  cd /var/spool/postfix && mkdir -p {folders} && chown postfix {folders} /var/lib/postfix"
@@ -442,19 +526,22 @@ fn mail_leaves_from_the_vip() {
         stage.start_all().unwrap();
         let (arrived, messages) = mpsc::channel();
         let (release, released) = mpsc::channel::<()>();
-        let exchange = stage.cluster.segment.client().run(|| TcpListener::bind("10.99.0.240:25")).unwrap();
+        let exchange =
+            stage.cluster.segment.client().run(|| TcpListener::bind("10.99.0.240:25")).unwrap();
         std::thread::spawn(move || {
             for stream in exchange.incoming().map(Result::unwrap) {
                 let _ = receive(stream, &arrived, &released);
             }
         });
         let send = |stage: &Stage| {
-            let mail =
-                "EHLO client\nMAIL FROM:<a@example.com>\nRCPT TO:<b@example.org>\nDATA\nSubject: x\n\ntext\n.\nQUIT\n";
-            let sent =
-                within(START, || ask(stage, "10.99.0.105:25", mail).is_ok_and(|answer| answer.contains("queued as")));
+            let mail = "EHLO client\nMAIL FROM:<a@example.com>\nRCPT TO:<b@example.org>\nDATA\nSubject: x\n\ntext\n.\nQUIT\n";
+            let sent = within(START, || {
+                ask(stage, "10.99.0.105:25", mail).is_ok_and(|answer| answer.contains("queued as"))
+            });
             assert!(sent, "{}", logs(stage));
-            messages.recv_timeout(PATIENCE).unwrap_or_else(|_| panic!("no mail arrived\n{}", logs(stage)))
+            messages
+                .recv_timeout(PATIENCE)
+                .unwrap_or_else(|_| panic!("no mail arrived\n{}", logs(stage)))
         };
         assert_eq!(send(&stage), "10.99.0.105");
         let vip: IpAddr = "10.99.0.105".parse().unwrap();
@@ -467,7 +554,11 @@ fn mail_leaves_from_the_vip() {
         assert!(has_owner, "{}", logs(&stage));
         let former = former.unwrap();
         stage.command(&former, &["drain", "--wait"]).unwrap();
-        assert!(within(PATIENCE, || owner().is_some_and(|name| name != former)), "{}", logs(&stage));
+        assert!(
+            within(PATIENCE, || owner().is_some_and(|name| name != former)),
+            "{}",
+            logs(&stage)
+        );
         // The message is still on its way, from the node that no longer owns the VIP.
         release.send(()).unwrap();
         assert_eq!(messages.recv_timeout(PATIENCE).unwrap(), "delivered", "{}", logs(&stage));
@@ -477,9 +568,13 @@ fn mail_leaves_from_the_vip() {
     });
 }
 
-/// Plays the mail server that the relay sends to. Reports the sender's address, confirms the message once `released` says so, and
-/// reports whether the sender is still there.
-fn receive(mut stream: TcpStream, arrived: &mpsc::Sender<String>, released: &mpsc::Receiver<()>) -> io::Result<()> {
+/// Plays the mail server that the relay sends to. Reports the sender's address, confirms the
+/// message once `released` says so, and reports whether the sender is still there.
+fn receive(
+    mut stream: TcpStream,
+    arrived: &mpsc::Sender<String>,
+    released: &mpsc::Receiver<()>,
+) -> io::Result<()> {
     let sender = stream.peer_addr()?.ip().to_string();
     let mut lines = BufReader::new(stream.try_clone()?).lines();
     stream.write_all(b"220 mail\r\n")?;
@@ -495,7 +590,9 @@ fn receive(mut stream: TcpStream, arrived: &mpsc::Sender<String>, released: &mps
                 arrived.send("delivered".to_owned()).map_err(io::Error::other)?;
                 return Ok(());
             }
-            command if ["EHLO", "MAIL", "RCPT"].iter().any(|word| command.starts_with(word)) => b"250 fine\r\n",
+            command if ["EHLO", "MAIL", "RCPT"].iter().any(|word| command.starts_with(word)) => {
+                b"250 fine\r\n"
+            }
             _ => continue,
         };
         stream.write_all(answer)?;

@@ -22,7 +22,8 @@ const WEB: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web
                    [10.99.0.100-10.99.0.102, \"fd99::100\"]\n  attach: loopback\n";
 const PORT: u16 = 8080;
 
-/// Starts the daemon of a node and waits until it tells its service manager that it is ready (sd_notify(3)).
+/// Starts the daemon of a node and waits until it tells its service manager that it is ready
+/// (sd_notify(3)).
 fn start_until_ready(stage: &Stage, name: &str) -> Child {
     let node = stage.cluster.segment.node(name);
     let path = node.disk().join("notify");
@@ -44,7 +45,8 @@ fn start_until_ready(stage: &Stage, name: &str) -> Child {
 /// Programs on a node listen on these addresses from now on.
 fn bind(stage: &Stage, name: &str, vips: BTreeSet<IpAddr>) -> Vec<TcpListener> {
     stage.cluster.segment.node(name).host().run(move || {
-        let bound = |vip| TcpListener::bind((vip, PORT)).unwrap_or_else(|error| panic!("{vip}: {error}"));
+        let bound =
+            |vip| TcpListener::bind((vip, PORT)).unwrap_or_else(|error| panic!("{vip}: {error}"));
         vips.into_iter().map(bound).collect()
     })
 }
@@ -71,16 +73,22 @@ fn proxy_binds_loopback_vips_after_power_failure() {
         let mut daemon = start_until_ready(&stage, "edge-a");
         let listeners = bind(&stage, "edge-a", vips.clone());
 
-        // Without a majority the node answers for no VIP, and serves no client that still knows it as the owner.
+        // Without a majority the node answers for no VIP, and serves no client that still knows it
+        // as the owner.
         std::thread::sleep(Duration::from_secs(1));
         assert_eq!(stage.bystander.claims(start).len(), 0, "{:?}", stage.bystander.claims(start));
         let client = stage.cluster.segment.client();
         let mac = mac_text(stage.mac("edge-a"));
         for vip in vips.iter().filter(|vip| vip.is_ipv4()).copied() {
             run(client, &format!("ip neigh replace {vip} lladdr {mac} nud permanent dev eth0"));
-            let connected =
-                client.run(move || TcpStream::connect_timeout(&SocketAddr::new(vip, PORT), Duration::from_millis(500)));
-            assert_eq!(connected.map(drop).map_err(|error| error.kind()), Err(ErrorKind::TimedOut), "{vip}");
+            let connected = client.run(move || {
+                TcpStream::connect_timeout(&SocketAddr::new(vip, PORT), Duration::from_millis(500))
+            });
+            assert_eq!(
+                connected.map(drop).map_err(|error| error.kind()),
+                Err(ErrorKind::TimedOut),
+                "{vip}"
+            );
         }
         drop(listeners);
         let _ = daemon.kill();
@@ -93,7 +101,8 @@ fn proxy_binds_loopback_vips_after_power_failure() {
 #[ignore = "long: default heartbeats need an idle machine"]
 fn late_host_name_becomes_the_nodes() {
     in_a_patient_lab(|| {
-        let mut stage = Stage::new(&["edge-a"], Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
+        let mut stage =
+            Stage::new(&["edge-a"], Layout::default(), &[("pools/web.yaml", WEB)]).unwrap();
         let config = stage.cluster.config("edge-a");
         let file = std::fs::read_to_string(&config).unwrap();
         std::fs::write(&config, file.replace("node: edge-a\n", "")).unwrap();
@@ -102,12 +111,15 @@ fn late_host_name_becomes_the_nodes() {
         };
         name(&stage, "localhost");
         stage.cluster.start("edge-a").unwrap();
-        let unnamed = stage.cluster.wait_status("edge-a", PATIENCE, |status| status.node.as_str() == "localhost");
+        let unnamed = stage
+            .cluster
+            .wait_status("edge-a", PATIENCE, |status| status.node.as_str() == "localhost");
         assert!(unnamed.is_some(), "{}", stage.cluster.log_tail("edge-a"));
         name(&stage, "Edge-A");
         let named = stage.cluster.wait_status("edge-a", Duration::from_secs(10), |status| {
             let mut members = status.members.iter();
-            status.node.as_str() == "edge-a" && members.all(|member| member.state == MemberState::Alive)
+            status.node.as_str() == "edge-a"
+                && members.all(|member| member.state == MemberState::Alive)
         });
         assert!(named.is_some(), "{}", stage.cluster.log_tail("edge-a"));
         assert_eq!(stage.cluster.ended("edge-a"), None, "a service manager sees the same process");

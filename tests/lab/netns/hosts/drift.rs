@@ -30,7 +30,11 @@ pub fn slow() -> Layout {
 #[track_caller]
 pub fn logs(stage: &mut Stage, name: &str, text: &str, times: usize) {
     let count = || fs::read_to_string(stage.cluster.log(name)).unwrap().matches(text).count();
-    assert!(within(PATIENCE, || count() >= times), "{name} does not log `{text}`\n{}", stage.logs());
+    assert!(
+        within(PATIENCE, || count() >= times),
+        "{name} does not log `{text}`\n{}",
+        stage.logs()
+    );
 }
 
 /// Waits until the last node's `Ready` has this status and reason, and returns its message.
@@ -42,7 +46,9 @@ pub fn ready(stage: &mut Stage, truth: Truth, reason: &str) -> String {
     };
     let status = stage.cluster.wait_status("edge-c", PATIENCE, |status| find(status).is_some());
     let found = status.as_ref().and_then(find);
-    found.unwrap_or_else(|| panic!("{:?}\n{}", stage.cluster.status("edge-c").map(|it| it.conditions), stage.logs()))
+    found.unwrap_or_else(|| {
+        panic!("{:?}\n{}", stage.cluster.status("edge-c").map(|it| it.conditions), stage.logs())
+    })
 }
 
 fn serve_all(stage: &Stage) {
@@ -51,7 +57,8 @@ fn serve_all(stage: &Stage) {
     }
 }
 
-/// Another process owns a table with the same name, so the kernel refuses the daemon's until that process ends.
+/// Another process owns a table with the same name, so the kernel refuses the daemon's until that
+/// process ends.
 #[test]
 #[ignore = "long: takes about 20 s"]
 fn refused_connection_table_is_not_ready() {
@@ -78,7 +85,11 @@ fn refused_connection_table_is_not_ready() {
         assert!(within(PATIENCE, || drift(stage) == 1), "{}", stage.logs());
         let doctor = stage.cluster.ask("edge-a", &["doctor", "--for", "100ms"]).unwrap();
         let said = String::from_utf8_lossy(&doctor.stdout);
-        assert!(said.lines().any(|line| line.starts_with("fix") && line.contains("RV0360: connections")), "{said}");
+        assert!(
+            said.lines()
+                .any(|line| line.starts_with("fix") && line.contains("RV0360: connections")),
+            "{said}"
+        );
         let is_on_branch = || {
             let mut git = Command::new("git");
             git.arg("-C").arg(stage.cluster.repository.bare());
@@ -92,22 +103,26 @@ fn refused_connection_table_is_not_ready() {
         drop(rival);
         ready(stage, Truth::True, "");
         assert!(within(PATIENCE, || drift(stage) == 0), "{}", stage.logs());
-        let connections = OpenConnections::open(stage.cluster.segment.client(), stage.vips(), 30).unwrap();
+        let connections =
+            OpenConnections::open(stage.cluster.segment.client(), stage.vips(), 30).unwrap();
         assert_eq!(connections.report().by_server.len(), 3, "{}", stage.logs());
     });
 }
 
-/// The kernel announces neither change to the event loop. The metric marks an address as the daemon's.
+/// The kernel announces neither change to the event loop. The metric marks an address as the
+/// daemon's.
 #[test]
 fn routes_and_addresses_are_repaired() {
     in_an_idle_lab(|| {
         let stage = &mut stage(slow(), &[("pools/web.yaml", &pool("interface", ""))]);
         serve_all(stage);
-        let _connections = OpenConnections::open(stage.cluster.segment.client(), stage.vips(), 1).unwrap();
+        let _connections =
+            OpenConnections::open(stage.cluster.segment.client(), stage.vips(), 1).unwrap();
         stage.command("edge-a", &["drain"]).unwrap();
         moved_to(stage, "edge-b");
-        let repairs =
-            |stage: &Stage, part: &str| stage.total(&format!("rendezvip_host_repairs_total{{part=\"{part}\"}}"));
+        let repairs = |stage: &Stage, part: &str| {
+            stage.total(&format!("rendezvip_host_repairs_total{{part=\"{part}\"}}"))
+        };
         for part in rendezvip_core::drift::Part::ALL {
             assert_eq!(repairs(stage, part.as_str()), 0, "a move is no drift\n{}", stage.logs());
         }
@@ -134,7 +149,11 @@ fn nft(line: &str) -> Option<()> {
 fn changed_fence_differs() {
     namespace::within(|| {
         let index = veth();
-        let interfaces = vec![Device { index, own6: "fe80::1".parse().ok(), ..Device::named("va".parse().unwrap()) }];
+        let interfaces = vec![Device {
+            index,
+            own6: "fe80::1".parse().ok(),
+            ..Device::named("va".parse().unwrap())
+        }];
         let vips = [vip("10.99.0.100"), vip("fd99::100"), vip("10.99.0.101")];
         let state = host(&vips, &vips[..2], PATIENCE);
         for coverage in [Coverage::AllFrames, Coverage::OwnFrames] {
@@ -143,9 +162,16 @@ fn changed_fence_differs() {
             fence.follow(&state).unwrap();
             let wanted = WantedFence::new(&state, interfaces.clone(), fence.coverage());
             for held in [&vips[1..], &vips[1..2], &vips] {
-                let other = WantedFence::new(&host(&vips, held, PATIENCE), interfaces.clone(), fence.coverage());
+                let other = WantedFence::new(
+                    &host(&vips, held, PATIENCE),
+                    interfaces.clone(),
+                    fence.coverage(),
+                );
                 let comparison = other.compare(None);
-                assert!(comparison.as_ref().is_err_and(|it| it.contains("held4")), "{held:?}: {comparison:?}");
+                assert!(
+                    comparison.as_ref().is_err_and(|it| it.contains("held4")),
+                    "{held:?}: {comparison:?}"
+                );
             }
             for (change, part) in [
                 ("flush chain netdev rendezvip ingress-va", "ingress-va"),
@@ -157,7 +183,10 @@ fn changed_fence_differs() {
                 assert_eq!(wanted.compare(None), Ok(()), "{coverage:?}, before `{change}`");
                 let Some(()) = nft(change) else { return };
                 let comparison = wanted.compare(Some(&wanted));
-                assert!(comparison.as_ref().is_err_and(|it| it.contains(part)), "{change}: {comparison:?}");
+                assert!(
+                    comparison.as_ref().is_err_and(|it| it.contains(part)),
+                    "{change}: {comparison:?}"
+                );
                 fence.rebuild().unwrap();
             }
             fence.remove().unwrap();
@@ -174,11 +203,16 @@ fn sets_of_an_owned_fence_are_read_once_after_each_change() {
         let vips = [vip("10.99.0.100"), vip("10.99.0.101")];
         let mut fence = Fence::open().unwrap();
         fence.follow(&host(&vips, &vips[..1], PATIENCE)).unwrap();
-        let [present, other] = [&vips[..1], &vips]
-            .map(|held| WantedFence::new(&host(&vips, held, PATIENCE), Vec::new(), fence.coverage()));
+        let [present, other] = [&vips[..1], &vips].map(|held| {
+            WantedFence::new(&host(&vips, held, PATIENCE), Vec::new(), fence.coverage())
+        });
         assert_eq!(present.compare(None), Ok(()));
         assert!(other.compare(Some(&present)).is_err_and(|it| it.contains("held4")));
-        assert_eq!(other.compare(Some(&other)), Ok(()), "reading the sets would show the difference");
+        assert_eq!(
+            other.compare(Some(&other)),
+            Ok(()),
+            "reading the sets would show the difference"
+        );
     });
 }
 
@@ -186,11 +220,18 @@ fn sets_of_an_owned_fence_are_read_once_after_each_change() {
 #[test]
 fn other_connection_table_differs() {
     namespace::within(|| {
-        let content = |vips: &[&str]| Content { vips: vips.iter().map(|it| vip(it)).collect(), ..Content::default() };
-        let (both, mut table) = (content(&["10.99.0.100", "fd99::100"]), ConnectionTable::open().unwrap());
+        let content = |vips: &[&str]| Content {
+            vips: vips.iter().map(|it| vip(it)).collect(),
+            ..Content::default()
+        };
+        let (both, mut table) =
+            (content(&["10.99.0.100", "fd99::100"]), ConnectionTable::open().unwrap());
         table.set(&both).unwrap();
         assert_eq!(table.compare(&both), Ok(()));
         assert!(table.compare(&content(&["10.99.0.100", "fd99::101"])).is_err());
-        assert!(ConnectionTable::open().unwrap().compare(&both).is_err(), "this socket wrote no rules");
+        assert!(
+            ConnectionTable::open().unwrap().compare(&both).is_err(),
+            "this socket wrote no rules"
+        );
     });
 }

@@ -1,4 +1,5 @@
-//! Effects of other programs on a node's host: firewalls, Kubernetes, sysctls, clones of the whole machine.
+//! Effects of other programs on a node's host: firewalls, Kubernetes, sysctls, clones of the whole
+//! machine.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -15,8 +16,8 @@ use rendezvip_lab::stage::Stage;
 
 use crate::support::repeats::in_time;
 use crate::support::stages::{
-    NODES, PATIENCE, WEB, calm, no_loss, no_moves, on, one_owner, run, run_or_skip, settle, silent_at_most, stage,
-    start_up, web, within,
+    NODES, PATIENCE, WEB, calm, no_loss, no_moves, on, one_owner, run, run_or_skip, settle,
+    silent_at_most, stage, start_up, web, within,
 };
 use crate::{in_a_lab, in_a_patient_lab, in_an_idle_lab, needs};
 
@@ -27,7 +28,8 @@ pub fn note_of(status: &Snapshot, node: &str) -> String {
     note.map(|note| format!("{}: {}", note.reason, note.message)).unwrap_or_default()
 }
 
-/// Hardening guides and load balancers set `arp_ignore`. With 8, the kernel answers no ARP request at all.
+/// Hardening guides and load balancers set `arp_ignore`. With 8, the kernel answers no ARP request
+/// at all.
 #[test]
 #[ignore = "long: takes about 25 s"]
 fn any_arp_ignore_leaves_vips_reachable() {
@@ -38,7 +40,9 @@ fn any_arp_ignore_leaves_vips_reachable() {
         assert!(its.iter().any(IpAddr::is_ipv4), "{its:?}");
         for value in ["1", "2", "3", "8"] {
             let namespace = stage.cluster.segment.node(owner).host();
-            namespace.run(move || std::fs::write("/proc/sys/net/ipv4/conf/eth0/arp_ignore", value)).unwrap();
+            namespace
+                .run(move || std::fs::write("/proc/sys/net/ipv4/conf/eth0/arp_ignore", value))
+                .unwrap();
             // The daemon looks every 5 s.
             std::thread::sleep(Duration::from_secs(6));
             for guest in [stage.cluster.segment.client(), stage.cluster.segment.bystander()] {
@@ -52,7 +56,9 @@ fn any_arp_ignore_leaves_vips_reachable() {
                 stage.client.report()
             );
         }
-        let told = |status: &Snapshot| note_of(status, owner).starts_with("HostSetting: host setting: RV0322");
+        let told = |status: &Snapshot| {
+            note_of(status, owner).starts_with("HostSetting: host setting: RV0322")
+        };
         let status = stage.cluster.wait_status("edge-b", Duration::from_secs(5), told);
         assert!(status.is_some(), "{:?}", stage.cluster.status("edge-b").map(|it| it.members));
         one_owner(stage, start);
@@ -79,10 +85,16 @@ fn clone_with_own_address_is_reported() {
         stage.cluster.start(CLONE).unwrap();
         let told = |status: &Snapshot| {
             let note = note_of(status, "edge-a");
-            note.starts_with("NameShared") && ["10.99.0.10", "10.99.0.13"].iter().all(|address| note.contains(address))
+            note.starts_with("NameShared")
+                && ["10.99.0.10", "10.99.0.13"].iter().all(|address| note.contains(address))
         };
         let status = stage.cluster.wait_status("edge-b", Duration::from_secs(20), told);
-        assert!(status.is_some(), "{:?}\n{}", stage.cluster.status("edge-b").map(|it| it.members), stage.logs());
+        assert!(
+            status.is_some(),
+            "{:?}\n{}",
+            stage.cluster.status("edge-b").map(|it| it.members),
+            stage.logs()
+        );
         stage.cluster.stop_daemon(CLONE).unwrap();
         let forgotten = |status: &Snapshot| !note_of(status, "edge-a").starts_with("NameShared");
         assert!(stage.cluster.wait_status("edge-b", Duration::from_secs(20), forgotten).is_some());
@@ -108,13 +120,18 @@ fn changed_attach_loses_no_probe() {
             stage.client.mark();
             let changed = now();
             stage
-                .push(attach, &[("pools/web.yaml", &pool(&format!("web-{round}"), attach, ADDRESSES))], "edge-a")
+                .push(
+                    attach,
+                    &[("pools/web.yaml", &pool(&format!("web-{round}"), attach, ADDRESSES))],
+                    "edge-a",
+                )
                 .unwrap();
             let (there, gone) = if attach == "interface" { ("eth0", "lo") } else { ("lo", "eth0") };
             let moved = within(Duration::from_secs(10), || {
                 NODES.iter().all(|name| {
                     let its = stage.vips_of(name);
-                    on(stage, name, there).is_superset(&its) && on(stage, name, gone).is_disjoint(&its)
+                    on(stage, name, there).is_superset(&its)
+                        && on(stage, name, gone).is_disjoint(&its)
                 })
             });
             assert!(moved, "{attach}\n{}", stage.logs());
@@ -143,21 +160,30 @@ fn saved_table_of_a_running_node_is_reported() {
         std::fs::write(&saved, run(place, "nft list ruleset")).unwrap();
         // The file of this host alone.
         run(place, &format!("mount --bind {} {FILE}", saved.display()));
-        let told = |status: &Snapshot| note_of(status, owner).starts_with("HostSetting: host setting: RV0329");
+        let told = |status: &Snapshot| {
+            note_of(status, owner).starts_with("HostSetting: host setting: RV0329")
+        };
         let status = stage.cluster.wait_status("edge-b", Duration::from_secs(20), told);
-        assert!(status.is_some(), "{:?}\n{}", stage.cluster.status("edge-b").map(|it| it.members), stage.logs());
+        assert!(
+            status.is_some(),
+            "{:?}\n{}",
+            stage.cluster.status("edge-b").map(|it| it.members),
+            stage.logs()
+        );
     });
 }
 
-/// An operator drains a host and stops its service, and a program on that host, such as kubelet, needs the VIP.
+/// An operator drains a host and stops its service, and a program on that host, such as kubelet,
+/// needs the VIP.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn drained_host_reaches_the_new_owner() {
     in_a_patient_lab(|| {
         let ready = |name: &str| format!("{ROOT}/disks/{name}/ready");
         let check = format!("read name </proc/sys/kernel/hostname; test -e {}", ready("$name"));
-        let agent =
-            format!("checks: {{ready: {{exec: [/bin/sh, -c, '{check}'], interval: 200ms, fall: 1, rise: 1}}}}\n");
+        let agent = format!(
+            "checks: {{ready: {{exec: [/bin/sh, -c, '{check}'], interval: 200ms, fall: 1, rise: 1}}}}\n"
+        );
         let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec:\n  addresses: [10.99.0.104, \
                     \"fd99::100\"]\n  together: true\n  prefer: [edge-a, edge-b]\n  health: [ready]\n";
         let layout = Layout { agent, ..Layout::default() };
@@ -169,7 +195,8 @@ fn drained_host_reaches_the_new_owner() {
         start_up(stage);
         let host = "edge-a";
         let reached = |stage: &Stage| {
-            let connections = OpenConnections::open(stage.cluster.segment.node(host).host(), stage.vips(), 1);
+            let connections =
+                OpenConnections::open(stage.cluster.segment.node(host).host(), stage.vips(), 1);
             connections.map(|it| it.report().by_server).unwrap_or_default()
         };
         assert_eq!(reached(stage), [('a', 2)].into());
@@ -181,7 +208,8 @@ fn drained_host_reaches_the_new_owner() {
     });
 }
 
-/// The ruleset that `nftables.service` loads with `nft -f`: the first line removes everything that may be removed.
+/// The ruleset that `nftables.service` loads with `nft -f`: the first line removes everything that
+/// may be removed.
 const FIREWALL: &str = "flush ruleset\ntable inet filter {\n  chain input {\n    type filter hook input priority filter; \
                         policy drop;\n    iifname lo accept\n    ct state established,related accept\n    meta l4proto { icmp, \
                         ipv6-icmp } accept\n    udp dport 7847 accept\n  }\n}\n";
@@ -196,10 +224,13 @@ fn large_set() -> String {
     text + "}\n  }\n  chain input {\n    type filter hook input priority -10;\n    ip saddr @networks drop\n  }\n}\n"
 }
 
-/// The rules of kube-proxy in its iptables mode, for services with two endpoints each. The first ones have VIPs.
+/// The rules of kube-proxy in its iptables mode, for services with two endpoints each. The first
+/// ones have VIPs.
 fn kube_proxy(vips: &BTreeSet<IpAddr>, services: usize) -> String {
     let name = |kind: &str, number: usize| format!("KUBE-{kind}-{number:016}");
-    let mut chains = "*nat\n:KUBE-SERVICES - [0:0]\n:KUBE-MARK-MASQ - [0:0]\n:KUBE-POSTROUTING - [0:0]\n".to_owned();
+    let mut chains =
+        "*nat\n:KUBE-SERVICES - [0:0]\n:KUBE-MARK-MASQ - [0:0]\n:KUBE-POSTROUTING - [0:0]\n"
+            .to_owned();
     let mut rules =
         "-A KUBE-MARK-MASQ -j MARK --or-mark 0x4000\n-A KUBE-POSTROUTING -m mark ! --mark 0x4000/0x4000 -j \
                      RETURN\n-A KUBE-POSTROUTING -j MASQUERADE\n-A PREROUTING -j KUBE-SERVICES\n-A OUTPUT -j \
@@ -209,12 +240,18 @@ fn kube_proxy(vips: &BTreeSet<IpAddr>, services: usize) -> String {
     for service in 0..services {
         let _ = writeln!(chains, ":{} - [0:0]", name("SVC", service));
         let cluster = Ipv4Addr::from(0x0a60_0001 + service as u32);
-        for address in [Some(cluster.to_string()), vips.next().map(ToString::to_string)].into_iter().flatten() {
+        for address in
+            [Some(cluster.to_string()), vips.next().map(ToString::to_string)].into_iter().flatten()
+        {
             let to = name("SVC", service);
-            let _ = writeln!(rules, "-A KUBE-SERVICES -d {address}/32 -p tcp -m tcp --dport 80 -j {to}");
+            let _ = writeln!(
+                rules,
+                "-A KUBE-SERVICES -d {address}/32 -p tcp -m tcp --dport 80 -j {to}"
+            );
         }
         for endpoint in service * 2..service * 2 + 2 {
-            let (chain, pod) = (name("SEP", endpoint), Ipv4Addr::from(0x0af4_0001 + endpoint as u32));
+            let (chain, pod) =
+                (name("SEP", endpoint), Ipv4Addr::from(0x0af4_0001 + endpoint as u32));
             let _ = writeln!(chains, ":{chain} - [0:0]");
             let _ = writeln!(rules, "-A {} -j {chain}", name("SVC", service));
             let _ = writeln!(rules, "-A {chain} -s {pod}/32 -j KUBE-MARK-MASQ");
@@ -234,7 +271,8 @@ const DOCKER: &str = "*nat\n:DOCKER - [0:0]\n-A PREROUTING -m addrtype --dst-typ
                       docker0 -j DOCKER-ISOLATION-stage-2\n-A DOCKER-ISOLATION-stage-1 -j RETURN\n-A DOCKER-ISOLATION-stage-2 -o docker0 \
                       -j DROP\n-A DOCKER-ISOLATION-stage-2 -j RETURN\n-A DOCKER-USER -j RETURN\nCOMMIT\n";
 
-/// Loading the set blocks a processor for most of a second, unless the kernel preempts system calls.
+/// Loading the set blocks a processor for most of a second, unless the kernel preempts system
+/// calls.
 #[test]
 #[ignore = "long: its time limits need an idle machine"]
 fn large_set_costs_an_owner_no_lease() {
@@ -250,12 +288,18 @@ fn large_set_costs_an_owner_no_lease() {
         let (began, lapses) = (now(), stage.total("rendezvip_lapses_total"));
         run(stage.cluster.segment.node(owner).host(), &format!("nft -f {}", file.display()));
         stage.watch();
-        in_time!(began, stage.total("rendezvip_lapses_total") == lapses, "a lease was lost\n{}", stage.logs());
+        in_time!(
+            began,
+            stage.total("rendezvip_lapses_total") == lapses,
+            "a lease was lost\n{}",
+            stage.logs()
+        );
         no_moves(stage, began);
     });
 }
 
-/// A firewall, Kubernetes, Docker and a network manager do their worst on one host, one after the other.
+/// A firewall, Kubernetes, Docker and a network manager do their worst on one host, one after the
+/// other.
 #[test]
 #[ignore = "long: its time limits need an idle machine"]
 fn busy_host_keeps_its_vips() {
@@ -273,23 +317,40 @@ fn busy_host_keeps_its_vips() {
         };
         let restore = restore.display();
         let vips = stage.vips();
-        let mut services = "link add kube-ipvs0 type bridge\nlink set kube-ipvs0 arp off\n".to_owned();
+        let mut services =
+            "link add kube-ipvs0 type bridge\nlink set kube-ipvs0 arp off\n".to_owned();
         for vip in vips.iter().filter(|vip| vip.is_ipv4()) {
             let _ = writeln!(services, "address add {vip}/32 dev kube-ipvs0");
         }
         for service in 0..1_000 {
-            let _ = writeln!(services, "address add {}/32 dev kube-ipvs0", Ipv4Addr::from(0x0a60_0001 + service));
+            let _ = writeln!(
+                services,
+                "address add {}/32 dev kube-ipvs0",
+                Ipv4Addr::from(0x0a60_0001 + service)
+            );
         }
         let steps = [
             ("nftables.service reloads", format!("nft -f {}", file("firewall.nft", FIREWALL))),
-            ("a set of 300,000 networks loads", format!("nft -f {}", file("blocked.nft", &large_set()))),
+            (
+                "a set of 300,000 networks loads",
+                format!("nft -f {}", file("blocked.nft", &large_set())),
+            ),
             (
                 "kube-proxy writes its rules",
-                format!("{restore} --noflush {}", file("kube-proxy.rules", &kube_proxy(&vips, 1_000))),
+                format!(
+                    "{restore} --noflush {}",
+                    file("kube-proxy.rules", &kube_proxy(&vips, 1_000))
+                ),
             ),
-            ("kube-proxy in IPVS mode adds its addresses", format!("ip -batch {}", file("kube-ipvs0", &services))),
+            (
+                "kube-proxy in IPVS mode adds its addresses",
+                format!("ip -batch {}", file("kube-ipvs0", &services)),
+            ),
             ("Docker starts", format!("{restore} --noflush {}", file("docker.rules", DOCKER))),
-            ("nftables.service reloads again", format!("nft -f {}", file("firewall.nft", FIREWALL))),
+            (
+                "nftables.service reloads again",
+                format!("nft -f {}", file("firewall.nft", FIREWALL)),
+            ),
         ];
         let (start, lapses) = (now(), stage.total("rendezvip_lapses_total"));
         for (what, command) in steps {
@@ -300,11 +361,21 @@ fn busy_host_keeps_its_vips() {
             }
             let took = now().since(began);
             stage.watch();
-            println!("{what}: {} ms, {} probes lost {:?}", took.as_millis(), stage.lost(), stage.losses(began));
+            println!(
+                "{what}: {} ms, {} probes lost {:?}",
+                took.as_millis(),
+                stage.lost(),
+                stage.losses(began)
+            );
             no_moves(stage, began);
             silent_at_most(stage, &vips, took + Duration::from_millis(100));
         }
-        assert_eq!(stage.total("rendezvip_lapses_total"), lapses, "a lease was lost\n{}", stage.logs());
+        assert_eq!(
+            stage.total("rendezvip_lapses_total"),
+            lapses,
+            "a lease was lost\n{}",
+            stage.logs()
+        );
         one_owner(stage, start);
         settle(stage);
     });

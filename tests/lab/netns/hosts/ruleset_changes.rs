@@ -1,4 +1,5 @@
-//! Counts the nftables transactions of running nodes. Each one makes `iptables-save` and `nft list ruleset` start over.
+//! Counts the nftables transactions of running nodes. Each one makes `iptables-save` and
+//! `nft list ruleset` start over.
 
 use std::time::Duration;
 
@@ -20,8 +21,7 @@ const MAX_IN_A_FAILOVER: u32 = 12;
 /// Longer than the interval at which nodes count their connections.
 const REST: Duration = Duration::from_secs(3);
 
-const DROP_MULTICAST: &str =
-    "nft table ip host { chain in { type filter hook input priority 0; pkttype multicast drop; }; }";
+const DROP_MULTICAST: &str = "nft table ip host { chain in { type filter hook input priority 0; pkttype multicast drop; }; }";
 
 fn generations(stage: &Stage) -> Vec<u32> {
     stage.cluster.segment.nodes().iter().map(|node| node.host().run(generation)).collect()
@@ -69,7 +69,12 @@ fn spread_owner_makes_no_transaction() {
         std::thread::sleep(REST);
         go_on(stage, "at rest", &[&connections]);
         let after = generations(stage);
-        in_time!(began, after == before, "generations {before:?}, then {after:?}\n{}", stage.logs());
+        in_time!(
+            began,
+            after == before,
+            "generations {before:?}, then {after:?}\n{}",
+            stage.logs()
+        );
     });
 }
 
@@ -79,7 +84,8 @@ fn spread_owner_makes_no_transaction() {
 fn long_leases_make_no_transaction() {
     in_an_idle_lab(|| {
         let with_git = Layout { cluster: "  tieBreaker: git\n".to_owned(), ..Layout::default() };
-        let fast = Layout { fast: true, heartbeat: Some(Duration::from_millis(370)), ..Layout::default() };
+        let fast =
+            Layout { fast: true, heartbeat: Some(Duration::from_millis(370)), ..Layout::default() };
         for layout in [with_git, fast] {
             let stage = &mut Stage::new(&NODES[..2], layout, &[("pools/web.yaml", WEB)]).unwrap();
             if !has_egress_hooks(stage) {
@@ -125,10 +131,15 @@ fn status_names_renewals_by_transactions() {
             return;
         }
         run(stage.cluster.segment.node(NODES[0]).host(), "ip link set lo down");
-        let warns = |status: &Snapshot| format!("{:?}", status.members[0]).contains("nftables transaction");
+        let warns =
+            |status: &Snapshot| format!("{:?}", status.members[0]).contains("nftables transaction");
         assert!(stage.cluster.wait_status(NODES[1], PATIENCE, warns).is_some(), "{}", stage.logs());
         run(stage.cluster.segment.node(NODES[0]).host(), "ip link set lo up");
-        assert!(stage.cluster.wait_status(NODES[1], PATIENCE, |it| !warns(it)).is_some(), "{}", stage.logs());
+        assert!(
+            stage.cluster.wait_status(NODES[1], PATIENCE, |it| !warns(it)).is_some(),
+            "{}",
+            stage.logs()
+        );
         settle(stage);
     });
 }

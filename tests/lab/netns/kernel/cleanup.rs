@@ -18,8 +18,8 @@ use crate::support::namespace::{host, role, veth, vip, vips, within};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_rendezvip");
 
-/// A minimal daemon in its own process. It holds two VIPs with a long lease, and has a cleanup helper. Its goodbye goes
-/// to `port`.
+/// A minimal daemon in its own process. It holds two VIPs with a long lease, and has a cleanup
+/// helper. Its goodbye goes to `port`.
 pub fn daemon(port: u16, orderly: bool) {
     let interface = nix::net::if_::if_nametoindex("va").unwrap();
     let vips = [vip("10.99.0.100"), vip("fd99::100")];
@@ -32,12 +32,15 @@ pub fn daemon(port: u16, orderly: bool) {
     let cleanup = CleanupHelper::spawn_from(Path::new(BINARY)).unwrap();
     let goodbye = |words: &[u8]| CleanupState {
         from: IpAddr::V4(Ipv4Addr::LOCALHOST),
-        goodbyes: vec![Goodbye { to: (Ipv4Addr::LOCALHOST, port).into(), datagram: words.to_vec() }],
+        goodbyes: vec![Goodbye {
+            to: (Ipv4Addr::LOCALHOST, port).into(),
+            datagram: words.to_vec(),
+        }],
     };
     cleanup.update(&goodbye(b"older")).unwrap();
     cleanup.update(&goodbye(b"goodbye")).unwrap();
-    // The cleanup helper opens its sockets before it reads its first message. If it dies earlier, only the lease
-    // silences the node.
+    // The cleanup helper opens its sockets before it reads its first message. If it dies earlier,
+    // only the lease silences the node.
     std::thread::sleep(Duration::from_millis(300));
     println!("ready");
     if orderly {
@@ -80,7 +83,9 @@ impl Scene {
         let mut bytes = [0; 100];
         match self.peer.recv(&mut bytes) {
             Ok(length) => Some(bytes[..length].to_vec()),
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => None,
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+                None
+            }
             Err(error) => panic!("{error}"),
         }
     }
@@ -137,7 +142,9 @@ fn helper_leaves_new_daemons_fence_alone() {
         let peer = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let cleanup = CleanupHelper::spawn_from(Path::new(BINARY)).unwrap();
         let goodbye = Goodbye { to: peer.local_addr().unwrap(), datagram: b"goodbye".to_vec() };
-        cleanup.update(&CleanupState { from: Ipv4Addr::LOCALHOST.into(), goodbyes: vec![goodbye] }).unwrap();
+        cleanup
+            .update(&CleanupState { from: Ipv4Addr::LOCALHOST.into(), goodbyes: vec![goodbye] })
+            .unwrap();
         drop(cleanup);
         peer.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
         assert!(peer.recv(&mut [0; 100]).is_err(), "a goodbye before the fence was closed");
@@ -155,7 +162,9 @@ fn helper_without_fence_cleans_first() {
         let peer = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let cleanup = CleanupHelper::spawn_from(Path::new(BINARY)).unwrap();
         let goodbye = Goodbye { to: peer.local_addr().unwrap(), datagram: b"goodbye".to_vec() };
-        cleanup.update(&CleanupState { from: Ipv4Addr::LOCALHOST.into(), goodbyes: vec![goodbye] }).unwrap();
+        cleanup
+            .update(&CleanupState { from: Ipv4Addr::LOCALHOST.into(), goodbyes: vec![goodbye] })
+            .unwrap();
         drop(cleanup);
         peer.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
         assert_eq!(peer.recv(&mut [0; 100]).unwrap(), 7);

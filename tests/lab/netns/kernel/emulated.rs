@@ -1,4 +1,5 @@
-//! Whole clusters without time limits, for emulated machines (`tests/kernels/run`). Their kernels have modules that others may lack.
+//! Whole clusters without time limits, for emulated machines (`tests/kernels/run`). Their kernels
+//! have modules that others may lack.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
@@ -22,7 +23,8 @@ use crate::support::stages::{NODES, announced, one_owner, run, within};
 const LIMIT: Duration = Duration::from_secs(120);
 
 fn started(pool: &str) -> Stage {
-    let layout = Layout { heartbeat: Some(Duration::from_secs(2)), directory: true, ..Layout::default() };
+    let layout =
+        Layout { heartbeat: Some(Duration::from_secs(2)), directory: true, ..Layout::default() };
     let mut stage = Stage::new(&NODES, layout, &[("pools/web.yaml", pool)]).unwrap();
     stage.start_all().unwrap();
     let wanted = stage.wanted().clone();
@@ -33,7 +35,9 @@ fn started(pool: &str) -> Stage {
 /// A kernel without this part cannot run the test. Those of `tests/kernels/run` have all parts.
 fn lacks(part: &str) {
     assert!(std::env::var_os("EMULATED").is_none(), "the kernel has no {part}");
-    crate::needs::skip(format_args!("this kernel has no {part}, and tests/kernels/run has one with it"));
+    crate::needs::skip(format_args!(
+        "this kernel has no {part}, and tests/kernels/run has one with it"
+    ));
 }
 
 /// Runs a program in the namespace of this test. Whether it succeeded.
@@ -42,7 +46,8 @@ fn succeeds(program: &str, arguments: &str) -> bool {
     command.args(arguments.split(' ')).output().is_ok_and(|output| output.status.success())
 }
 
-/// Connects a client to the segment like a virtual machine, by a tap device. Returns it with the program that carries its frames.
+/// Connects a client to the segment like a virtual machine, by a tap device. Returns it with the
+/// program that carries its frames.
 fn virtual_machine(stage: &Stage) -> (Host, Child) {
     let (guest, switch) = (Host::new("guest").unwrap(), stage.cluster.segment.switch());
     let inner = guest.network().try_clone().unwrap();
@@ -81,8 +86,8 @@ fn drain(stage: &mut Stage) {
     std::thread::sleep(Duration::from_secs(3));
 }
 
-/// The packet scheduler `fq` takes the time stamp of a packet for the time to send it at. Packets get one on arrival while any program
-/// asks for that, as the client of this lab does.
+/// The packet scheduler `fq` takes the time stamp of a packet for the time to send it at. Packets
+/// get one on arrival while any program asks for that, as the client of this lab does.
 #[test]
 #[ignore = "long: made for emulated machines"]
 fn copies_pass_fair_queueing() {
@@ -99,23 +104,40 @@ fn copies_pass_fair_queueing() {
         let (guest, mut carry) = virtual_machine(stage);
         let connections = OpenConnections::open(&guest, stage.vips(), 4).unwrap();
         drain(stage);
-        assert!(within(LIMIT, || connections.report().all_go_on()), "{:?}\n{}", connections.report(), stage.logs());
+        assert!(
+            within(LIMIT, || connections.report().all_go_on()),
+            "{:?}\n{}",
+            connections.report(),
+            stage.logs()
+        );
         // Without the mark, copies keep their time.
         let owner = stage.cluster.segment.node("edge-b").host();
         run(owner, "nft add table netdev spoiled");
-        run(owner, "nft add chain netdev spoiled copies { type filter hook egress device eth0 priority -10 ; }");
+        run(
+            owner,
+            "nft add chain netdev spoiled copies { type filter hook egress device eth0 priority -10 ; }",
+        );
         run(owner, "nft add rule netdev spoiled copies meta mark 118 meta mark set 0");
         let all_wait = || connections.report().unanswered == 8;
-        assert!(within(LIMIT, all_wait), "fq drops nothing, so this proves nothing: {:?}", connections.report());
+        assert!(
+            within(LIMIT, all_wait),
+            "fq drops nothing, so this proves nothing: {:?}",
+            connections.report()
+        );
         println!("fq drops copies that keep the time of their arrival");
         run(owner, "nft delete table netdev spoiled");
-        assert!(within(LIMIT, || connections.report().all_go_on()), "{:?}\n{}", connections.report(), stage.logs());
+        assert!(
+            within(LIMIT, || connections.report().all_go_on()),
+            "{:?}\n{}",
+            connections.report(),
+            stage.logs()
+        );
         carry.kill().and_then(|()| carry.wait()).unwrap();
     });
 }
 
-/// IPVS keeps the connections that it balances in a table of its own. IPv4 goes by address translation to a container of each node, IPv6
-/// directly to a host of the segment.
+/// IPVS keeps the connections that it balances in a table of its own. IPv4 goes by address
+/// translation to a container of each node, IPv6 directly to a host of the segment.
 #[test]
 #[ignore = "long: made for emulated machines"]
 fn balanced_connections_survive_a_drain() {
@@ -130,32 +152,56 @@ fn balanced_connections_survive_a_drain() {
         run(&direct, "ip address add fd99::60/64 dev eth0 nodad");
         run(&direct, "ip address add fd99::100/128 dev lo");
         serve(&direct, b'd').unwrap();
-        let containers = [("edge-a", b'a', 70), ("edge-b", b'b', 71)].map(|(name, initial, network)| {
-            let host = segment.node(name).host();
-            let container = behind(host, &format!("container-{initial}"), "box0", network);
-            serve(&container, initial).unwrap();
-            let services =
-                [("10.99.0.104", format!("10.{network}.0.2"), "-m"), ("[fd99::100]", "[fd99::60]".to_owned(), "-g")];
-            for (vip, server, method) in services {
-                run(host, &format!("ipvsadm -A -t {vip}:{PORT} -s rr"));
-                run(host, &format!("ipvsadm -a -t {vip}:{PORT} -r {server}:{PORT} {method}"));
-            }
-            container
-        });
+        let containers =
+            [("edge-a", b'a', 70), ("edge-b", b'b', 71)].map(|(name, initial, network)| {
+                let host = segment.node(name).host();
+                let container = behind(host, &format!("container-{initial}"), "box0", network);
+                serve(&container, initial).unwrap();
+                let services = [
+                    ("10.99.0.104", format!("10.{network}.0.2"), "-m"),
+                    ("[fd99::100]", "[fd99::60]".to_owned(), "-g"),
+                ];
+                for (vip, server, method) in services {
+                    run(host, &format!("ipvsadm -A -t {vip}:{PORT} -s rr"));
+                    run(host, &format!("ipvsadm -a -t {vip}:{PORT} -r {server}:{PORT} {method}"));
+                }
+                container
+            });
         let first = OpenConnections::open(segment.client(), stage.vips(), 4).unwrap();
         assert_eq!(first.report().by_server, [('a', 4), ('d', 4)].into());
         drain(stage);
-        assert!(within(LIMIT, || first.report().all_go_on()), "{:?}\n{}", first.report(), stage.logs());
-        let second = OpenConnections::open(stage.cluster.segment.client(), stage.vips(), 4).unwrap();
-        assert_eq!(second.report().by_server, [('b', 4), ('d', 4)].into(), "the next owner balances new ones");
+        assert!(
+            within(LIMIT, || first.report().all_go_on()),
+            "{:?}\n{}",
+            first.report(),
+            stage.logs()
+        );
+        let second =
+            OpenConnections::open(stage.cluster.segment.client(), stage.vips(), 4).unwrap();
+        assert_eq!(
+            second.report().by_server,
+            [('b', 4), ('d', 4)].into(),
+            "the next owner balances new ones"
+        );
         // Connections are counted every two seconds.
         std::thread::sleep(Duration::from_secs(6));
-        let counts: Vec<Option<usize>> =
-            stage.cluster.status("edge-a").unwrap().members.iter().map(|member| member.connections).collect();
+        let counts: Vec<Option<usize>> = stage
+            .cluster
+            .status("edge-a")
+            .unwrap()
+            .members
+            .iter()
+            .map(|member| member.connections)
+            .collect();
         println!("connections on each node: {counts:?}");
         assert_eq!(counts[0], Some(8));
         for connections in [&first, &second] {
-            assert!(within(LIMIT, || connections.report().all_go_on()), "{:?}\n{}", connections.report(), stage.logs());
+            assert!(
+                within(LIMIT, || connections.report().all_go_on()),
+                "{:?}\n{}",
+                connections.report(),
+                stage.logs()
+            );
         }
         drop(containers);
     });
@@ -166,7 +212,11 @@ fn balanced_connections_survive_a_drain() {
 fn announced_vip_moves_to_another_node() {
     in_a_patient_lab(|| {
         let pool = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.0.100, \"fd99::100\"]}\n";
-        let layout = Layout { heartbeat: Some(Duration::from_secs(5)), directory: true, ..Layout::default() };
+        let layout = Layout {
+            heartbeat: Some(Duration::from_secs(5)),
+            directory: true,
+            ..Layout::default()
+        };
         let stage = &mut Stage::new(&NODES, layout, &[("pools/web.yaml", pool)]).unwrap();
         stage.client.pause(true);
         stage.bystander.pace(Duration::from_millis(100));
@@ -194,7 +244,10 @@ fn announced_vip_moves_to_another_node() {
             its.is_subset(&announced.collect())
         });
         assert!(moved, "{}", stage.logs());
-        println!("another node announces the VIPs {} ms after the power went", now().since(struck).as_millis());
+        println!(
+            "another node announces the VIPs {} ms after the power went",
+            now().since(struck).as_millis()
+        );
         one_owner(stage, start);
     });
 }

@@ -27,7 +27,10 @@ use crate::{in_a_lab, needs};
 const MINUTE: Duration = Duration::from_secs(60);
 
 fn guarded(name: &str, own6: Option<&str>) -> Device {
-    Device { own6: own6.map(|own| own.parse().unwrap()), ..Device::named(InterfaceName::new(name).unwrap()) }
+    Device {
+        own6: own6.map(|own| own.parse().unwrap()),
+        ..Device::named(InterfaceName::new(name).unwrap())
+    }
 }
 
 #[test]
@@ -58,7 +61,10 @@ fn refused_change_is_made_good() {
         fence.follow(&host(&[a, b], &[a], MINUTE)).unwrap();
         let other = Fence::open().unwrap();
         if other.keeping() == Protection::Owned {
-            assert_eq!(fence.follow(&host(&[b], &[], MINUTE)).unwrap_err().code, HostCode::FenceOwned);
+            assert_eq!(
+                fence.follow(&host(&[b], &[], MINUTE)).unwrap_err().code,
+                HostCode::FenceOwned
+            );
         }
         other.remove().unwrap();
         fence.follow(&host(&[b, c], &[], MINUTE)).unwrap();
@@ -139,7 +145,8 @@ fn fence_survives_ruleset_flush() {
         let Some(nft) = needs::program("nftables", "nft") else { return };
         let flushed = Command::new(&nft).args(["flush", "ruleset"]).output().unwrap();
         assert!(flushed.status.success(), "{flushed:?}");
-        let deleted = Command::new(&nft).args(["delete", "table", "netdev", "rendezvip"]).output().unwrap();
+        let deleted =
+            Command::new(&nft).args(["delete", "table", "netdev", "rendezvip"]).output().unwrap();
         assert!(!deleted.status.success());
         // The set must still exist, because deleting from a missing set fails.
         fence.follow(&host(&[], &[], MINUTE)).unwrap();
@@ -154,9 +161,13 @@ fn connection_tables_outlast_a_flush() {
         let ask = |words: &[&str]| Command::new(&nft).args(words).output().unwrap();
         // An earlier release left a table that everybody may change.
         assert!(ask(&["add", "table", "ip", "rendezvip-connections"]).status.success());
-        let mut connections = Connections::open([vip("10.99.0.100"), vip("fd99::100")].into()).unwrap();
-        let stands =
-            || ["ip", "ip6"].map(|family| ask(&["list", "table", family, "rendezvip-connections"]).status.success());
+        let mut connections =
+            Connections::open([vip("10.99.0.100"), vip("fd99::100")].into()).unwrap();
+        let stands = || {
+            ["ip", "ip6"].map(|family| {
+                ask(&["list", "table", family, "rendezvip-connections"]).status.success()
+            })
+        };
         assert_eq!(stands(), [true; 2]);
         assert!(ask(&["flush", "ruleset"]).status.success());
         if Fence::open().unwrap().keeping() == Protection::Ordinary {
@@ -184,7 +195,8 @@ fn flushed_ordinary_table_is_rebuilt() {
         assert!(flushed.status.success(), "{flushed:?}");
         assert!(watch.touched());
         fence.rebuild().unwrap();
-        let listed = Command::new(&nft).args(["list", "table", "netdev", "rendezvip"]).output().unwrap();
+        let listed =
+            Command::new(&nft).args(["list", "table", "netdev", "rendezvip"]).output().unwrap();
         let listed = String::from_utf8_lossy(&listed.stdout);
         for part in ["10.99.0.100", "ingress-va", "expires"] {
             assert!(listed.contains(part), "{part} is missing:\n{listed}");
@@ -194,7 +206,8 @@ fn flushed_ordinary_table_is_rebuilt() {
         fence.follow(&host(&[vip("10.99.0.100")], &[], MINUTE)).unwrap();
         assert!(watch.touched());
         drop(fence);
-        // After an upgrade of the kernel, the daemon takes ownership of the table and keeps its content.
+        // After an upgrade of the kernel, the daemon takes ownership of the table and keeps its
+        // content.
         let fence = Fence::open().unwrap();
         let best = if has_owned_tables() { Protection::Owned } else { Protection::Ordinary };
         assert_eq!((fence.keeping(), fence.guarded().count()), (best, 1));
@@ -211,21 +224,23 @@ fn printed(mut command: Command, arguments: &[&str]) -> Result<String, String> {
 /// Does this kernel have tables that outlast their owner?
 pub fn has_owned_tables() -> bool {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
-    let version: Vec<u32> = release.split(['.', '-']).take(2).map(|part| part.parse().unwrap()).collect();
+    let version: Vec<u32> =
+        release.split(['.', '-']).take(2).map(|part| part.parse().unwrap()).collect();
     version[..] >= [6, 9][..]
 }
 
 /// nft of this host, and a newer one that was unpacked here.
 fn versions(newer: Option<&Path>) -> impl Iterator<Item = Command> {
-    std::iter::once(Command::new("nft")).chain(newer.map(|folder| debian::program(folder, "usr/sbin/nft")))
+    std::iter::once(Command::new("nft"))
+        .chain(newer.map(|folder| debian::program(folder, "usr/sbin/nft")))
 }
 
 pub fn nft(arguments: &[&str]) -> Result<String, String> {
     printed(Command::new("nft"), arguments)
 }
 
-/// People save a ruleset with `nft list ruleset > /etc/nftables.conf`, and the host loads it at boot, after an upgrade from Debian
-/// 12 to 13 with a newer nft.
+/// People save a ruleset with `nft list ruleset > /etc/nftables.conf`, and the host loads it at
+/// boot, after an upgrade from Debian 12 to 13 with a newer nft.
 #[test]
 fn saved_ruleset_loads_at_boot() {
     within(|| {
@@ -242,11 +257,15 @@ fn loads_at_boot(coverage: Coverage) {
     let versions = || versions(newer.as_deref());
     let both = [vip("10.99.0.100"), vip("fd99::100")];
     let mut fence = Fence::open_as(Protection::Owned, coverage).unwrap();
-    let interfaces = ["va", "vb", "lan+", "lan_1"]
-        .map(|name| Device { index: nix::net::if_::if_nametoindex(name).unwrap(), ..guarded(name, Some("fe80::1")) });
+    let interfaces = ["va", "vb", "lan+", "lan_1"].map(|name| Device {
+        index: nix::net::if_::if_nametoindex(name).unwrap(),
+        ..guarded(name, Some("fe80::1"))
+    });
     fence.interfaces(&interfaces).unwrap();
     let state = host(&both, &both, MINUTE);
-    fence.follow(&HostState { alone: state.lease, may_be_alone: Arc::new(both.into()), ..state }).unwrap();
+    fence
+        .follow(&HostState { alone: state.lease, may_be_alone: Arc::new(both.into()), ..state })
+        .unwrap();
     let folder = tempfile::tempdir().unwrap();
     let mut files = Vec::new();
     for (number, version) in versions().enumerate() {
@@ -273,8 +292,8 @@ fn loads_at_boot(coverage: Coverage) {
     }
 }
 
-/// People check a ruleset that they saved while the daemon runs. The kernel allows that for an ordinary table. The end of the
-/// lease is no whole second, as nft prints it.
+/// People check a ruleset that they saved while the daemon runs. The kernel allows that for an
+/// ordinary table. The end of the lease is no whole second, as nft prints it.
 #[test]
 fn ruleset_saved_on_an_owner_passes_checks() {
     within(|| {
@@ -286,8 +305,12 @@ fn ruleset_saved_on_an_owner_passes_checks() {
         fence.interfaces(&[guarded("va", Some("fe80::1"))]).unwrap();
         let state = host(&both, &both, MINUTE);
         let mac = MacAddr([0, 0, 0x5e, 0, 1, 0x33]);
-        let macs =
-            VirtualMacs { vips: both.into(), guarded: [mac].into(), held: [mac].into(), ..VirtualMacs::default() };
+        let macs = VirtualMacs {
+            vips: both.into(),
+            guarded: [mac].into(),
+            held: [mac].into(),
+            ..VirtualMacs::default()
+        };
         fence.follow(&HostState { alone: state.lease, macs: macs.into(), ..state }).unwrap();
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("saved").display().to_string();
@@ -301,8 +324,9 @@ fn ruleset_saved_on_an_owner_passes_checks() {
     });
 }
 
-/// Kernels before late 2026 place the network header wrongly on some VLAN interfaces, so that announcements would leave without
-/// a lease. `frames::fence_filters_packet_sockets` sends such frames where the kernel has VLANs.
+/// Kernels before late 2026 place the network header wrongly on some VLAN interfaces, so that
+/// announcements would leave without a lease. `frames::fence_filters_packet_sockets` sends such
+/// frames where the kernel has VLANs.
 #[test]
 fn fence_reads_frames_from_their_first_byte() {
     within(|| {
@@ -316,10 +340,12 @@ fn fence_reads_frames_from_their_first_byte() {
             if let Some(rule) = line.strip_prefix("netdev rendezvip ") {
                 chain = rule.split(' ').next().unwrap();
             }
-            // Packets that come in have passed the kernel's checks. Writes let no frame pass, and later kernels dictate their headers.
+            // Packets that come in have passed the kernel's checks. Writes let no frame pass, and
+            // later kernels dictate their headers.
             if line.contains("payload load") && !chain.starts_with("ingress-") {
                 // The flags of TCP, in packets that are no claims.
-                let is_right = line.contains("@ link header +") || line.contains("@ transport header + 13 ");
+                let is_right =
+                    line.contains("@ link header +") || line.contains("@ transport header + 13 ");
                 assert!(is_right, "{chain}: {line}");
                 offsets += 1;
             }
@@ -328,7 +354,8 @@ fn fence_reads_frames_from_their_first_byte() {
     });
 }
 
-/// After `kill -9` of the previous daemon during an upgrade, its table exists and is not closed yet.
+/// After `kill -9` of the previous daemon during an upgrade, its table exists and is not closed
+/// yet.
 #[test]
 #[ignore = "long: takes about 5 s"]
 fn released_fence_is_taken_over() {
@@ -336,12 +363,19 @@ fn released_fence_is_taken_over() {
         veth();
         let Some(_) = needs::program("nftables", "nft") else { return };
         if !privileges::allows_rewrites() {
-            return privileges::skip("the kernel refuses the recorded fence, whose rules rewrite packets");
+            return privileges::skip(
+                "the kernel refuses the recorded fence, whose rules rewrite packets",
+            );
         }
-        let netlink =
-            socket2::Socket::new(libc::AF_NETLINK.into(), socket2::Type::RAW, Some(libc::NETLINK_NETFILTER.into()));
+        let netlink = socket2::Socket::new(
+            libc::AF_NETLINK.into(),
+            socket2::Type::RAW,
+            Some(libc::NETLINK_NETFILTER.into()),
+        );
         let netlink = netlink.unwrap();
-        let batches = include_str!("../../../vectors/fence-e5d2ed3.hex").lines().filter(|line| !line.starts_with('#'));
+        let batches = include_str!("../../../vectors/fence-e5d2ed3.hex")
+            .lines()
+            .filter(|line| !line.starts_with('#'));
         for batch in batches {
             let byte = |at: usize| u8::from_str_radix(&batch[at..at + 2], 16).unwrap();
             let bytes: Vec<u8> = (0..batch.len()).step_by(2).map(byte).collect();
@@ -365,8 +399,10 @@ fn late_renewal_opens_nothing() {
     within(|| {
         let Some(_) = needs::program("nftables", "nft") else { return };
         let worker = FenceWorker::start(Fence::open().unwrap(), || ()).unwrap();
-        let leased = |millis| worker.follow(&host(&[], &[], Duration::from_millis(millis))).unwrap();
-        let is_open = || nft(&["list", "set", "netdev", "rendezvip", "lease"]).unwrap().contains("expires");
+        let leased =
+            |millis| worker.follow(&host(&[], &[], Duration::from_millis(millis))).unwrap();
+        let is_open =
+            || nft(&["list", "set", "netdev", "rendezvip", "lease"]).unwrap().contains("expires");
         leased(200);
         assert!(is_open());
         leased(500);
@@ -419,7 +455,8 @@ fn worker_tells_when_the_fence_is_placed() {
     });
 }
 
-/// A rollout of firewall rules to all hosts at once. The kernel runs one nftables transaction at a time in a namespace.
+/// A rollout of firewall rules to all hosts at once. The kernel runs one nftables transaction at a
+/// time in a namespace.
 #[test]
 #[ignore = "long: its time limits need an idle machine"]
 fn large_ruleset_costs_no_vip() {
@@ -429,7 +466,11 @@ fn large_ruleset_costs_no_vip() {
         let rules = folder.join("rules.nft");
         let ranges: Vec<String> = (0..60_000_u32)
             .map(|number| {
-                format!("{}-{}", Ipv4Addr::from(0x1400_0000 + number * 8), Ipv4Addr::from(0x1400_0004 + number * 8))
+                format!(
+                    "{}-{}",
+                    Ipv4Addr::from(0x1400_0000 + number * 8),
+                    Ipv4Addr::from(0x1400_0004 + number * 8)
+                )
             })
             .collect();
         let text = format!(
@@ -440,7 +481,9 @@ fn large_ruleset_costs_no_vip() {
         let (lapses, start) = (stage.total("rendezvip_lapses_total"), now());
         let line = format!("nft -f {}", rules.display());
         let namespace = |name: &str| stage.cluster.segment.node(name).host();
-        std::thread::scope(|scope| NODES.iter().for_each(|name| drop(scope.spawn(|| run(namespace(name), &line)))));
+        std::thread::scope(|scope| {
+            NODES.iter().for_each(|name| drop(scope.spawn(|| run(namespace(name), &line))))
+        });
         std::thread::sleep(Duration::from_secs(1));
         assert_eq!(stage.total("rendezvip_lapses_total"), lapses, "{}", stage.logs());
         no_moves(stage, start);
@@ -462,7 +505,9 @@ fn lease_renewal_takes_milliseconds() {
         veth();
         let mut fence = Fence::open().unwrap();
         let all: Vec<_> = vips(10_000).collect();
-        timed("put on an interface", || fence.interfaces(&[guarded("va", Some("fe80::1"))]).unwrap());
+        timed("put on an interface", || {
+            fence.interfaces(&[guarded("va", Some("fe80::1"))]).unwrap()
+        });
         timed("guard 10,000", || fence.follow(&host(&all, &[], MINUTE)).unwrap());
         let mut state = host(&all, &all[..3_333], MINUTE);
         timed("hold 3,333", || fence.follow(&state).unwrap());

@@ -1,4 +1,5 @@
-//! The fence and the packet port, with real frames on a veth pair: `va` is the node's, `vb` a client's.
+//! The fence and the packet port, with real frames on a veth pair: `va` is the node's, `vb` a
+//! client's.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsFd as _;
@@ -53,7 +54,8 @@ impl Segment {
         Self::with(Coverage::AllFrames)
     }
 
-    /// The same with a fence that covers these frames, or on a kernel without egress hooks the own ones.
+    /// The same with a fence that covers these frames, or on a kernel without egress hooks the own
+    /// ones.
     fn with(coverage: Coverage) -> Self {
         // Duplicate address detection would take up to two seconds.
         std::fs::write("/proc/sys/net/ipv6/conf/default/accept_dad", "0").unwrap();
@@ -76,13 +78,21 @@ impl Segment {
         let snapshot = netlink.snapshot().unwrap();
         let node_mac = snapshot.interfaces[&interface].mac.unwrap();
         let mut fence = Fence::open_as(Protection::Owned, coverage).unwrap();
-        fence.interfaces(&[Device { index: interface, own6: Some(own6), ..Device::named(va.clone()) }]).unwrap();
+        fence
+            .interfaces(&[Device {
+                index: interface,
+                own6: Some(own6),
+                ..Device::named(va.clone())
+            }])
+            .unwrap();
         let state = host(&vips(), &vips(), Duration::ZERO);
         fence.follow(&state).unwrap();
         assert_eq!(netlink.apply(&vips().map(|vip| Edit::Add { vip, interface })), []);
         await_group();
         let node = PacketSocket::open(&va, interface, fence.coverage()).unwrap();
-        let client = PacketSocket::open(&vb, snapshot.named("vb").unwrap().index, Coverage::AllFrames).unwrap();
+        let client =
+            PacketSocket::open(&vb, snapshot.named("vb").unwrap().index, Coverage::AllFrames)
+                .unwrap();
         Self { interface, node_mac, own6, node, client, netlink, fence, state }
     }
 
@@ -109,9 +119,14 @@ impl Segment {
         self.change(|state| state.vips = host(&[], vips, Duration::ZERO).vips);
     }
 
-    /// Sends a frame from the client. Returns the frames that arrive within `patience`, up to the first that `wanted`
-    /// accepts.
-    fn ask(&mut self, frame: &[u8], patience: Duration, wanted: impl Fn(&Body) -> bool) -> Option<Frame> {
+    /// Sends a frame from the client. Returns the frames that arrive within `patience`, up to the
+    /// first that `wanted` accepts.
+    fn ask(
+        &mut self,
+        frame: &[u8],
+        patience: Duration,
+        wanted: impl Fn(&Body) -> bool,
+    ) -> Option<Frame> {
         while self.client.receive().unwrap().is_some() {}
         assert_eq!(self.client.send(&[frame]).unwrap().sent, 1);
         self.hear(patience, wanted)
@@ -148,12 +163,19 @@ impl Segment {
     }
 }
 
-/// The kernel joins the solicited-node group of a new address some milliseconds later, in a work queue. Until then it
-/// receives no multicast solicitation. A neighbour repeats its question after a second, but these tests ask only once.
+/// The kernel joins the solicited-node group of a new address some milliseconds later, in a work
+/// queue. Until then it receives no multicast solicitation. A neighbour repeats its question after
+/// a second, but these tests ask only once.
 fn await_group() {
     let added = Instant::now();
-    while !std::fs::read_to_string("/proc/net/igmp6").unwrap().contains("ff0200000000000000000001ff000100") {
-        assert!(added.elapsed() < Duration::from_secs(10), "the solicited-node group of the VIP is not joined");
+    while !std::fs::read_to_string("/proc/net/igmp6")
+        .unwrap()
+        .contains("ff0200000000000000000001ff000100")
+    {
+        assert!(
+            added.elapsed() < Duration::from_secs(10),
+            "the solicited-node group of the VIP is not joined"
+        );
     }
 }
 
@@ -170,7 +192,11 @@ fn arp(destination: MacAddr, source: MacAddr, repr: arp::Repr) -> Vec<u8> {
 fn who_has(target: Ipv4Addr) -> Vec<u8> {
     let operation = arp::Operation::Request;
     let (sender_mac, sender_ip, target_mac) = (CLIENT_MAC, CLIENT4, MacAddr::ZERO);
-    arp(MacAddr::BROADCAST, CLIENT_MAC, arp::Repr { operation, sender_mac, sender_ip, target_mac, target_ip: target })
+    arp(
+        MacAddr::BROADCAST,
+        CLIENT_MAC,
+        arp::Repr { operation, sender_mac, sender_ip, target_mac, target_ip: target },
+    )
 }
 
 fn solicit(target: Ipv6Addr) -> Vec<u8> {
@@ -198,7 +224,11 @@ fn announcements(mac: MacAddr) -> [Vec<u8>; 2] {
         overrides: true,
     };
     [
-        arp(MacAddr::BROADCAST, mac, arp::Repr { operation, sender_mac, sender_ip: VIP4, target_mac, target_ip: VIP4 }),
+        arp(
+            MacAddr::BROADCAST,
+            mac,
+            arp::Repr { operation, sender_mac, sender_ip: VIP4, target_mac, target_ip: VIP4 },
+        ),
         Frame {
             destination: ndp::multicast_mac(ALL_NODES),
             source: mac,
@@ -208,8 +238,8 @@ fn announcements(mac: MacAddr) -> [Vec<u8>; 2] {
     ]
 }
 
-/// The end of a lease is a time of the wall clock. Elements of the set expire by themselves. This lease is an
-/// interval; `leases::timer_bounds_a_clock_step_back` shows the same for slots.
+/// The end of a lease is a time of the wall clock. Elements of the set expire by themselves. This
+/// lease is an interval; `leases::timer_bounds_a_clock_step_back` shows the same for slots.
 #[test]
 fn clock_set_back_extends_no_lease() {
     within(|| {
@@ -244,7 +274,9 @@ fn answers_end(coverage: Coverage) {
     while clock::now().since(start) < Duration::from_millis(1_400) {
         // The lease is renewed every 100 ms for a second. Then the daemon hangs.
         let now = clock::now();
-        if now.since(start) < Duration::from_secs(1) && now.since(renewed) >= Duration::from_millis(100) {
+        if now.since(start) < Duration::from_secs(1)
+            && now.since(renewed) >= Duration::from_millis(100)
+        {
             renewed = now;
             if now >= until {
                 lapses += 1; // The machine stalled for 60 ms.
@@ -253,7 +285,11 @@ fn answers_end(coverage: Coverage) {
         }
         let before = clock::now();
         let leased = before < until;
-        let answers = segment.who_has(if leased { Duration::from_millis(100) } else { Duration::from_millis(5) });
+        let answers = segment.who_has(if leased {
+            Duration::from_millis(100)
+        } else {
+            Duration::from_millis(5)
+        });
         if clock::now() < until {
             within += 1;
             assert_eq!(answers, [true, true], "asked and waited within the lease, {within}");
@@ -270,16 +306,26 @@ fn answers_end(coverage: Coverage) {
 fn available_vips_have_own_lease() {
     within(|| {
         let mut segment = Segment::new();
-        let ([v4, v6], patience, long) = (vips(), Duration::from_millis(100), Duration::from_secs(30));
+        let ([v4, v6], patience, long) =
+            (vips(), Duration::from_millis(100), Duration::from_secs(30));
         let end = |length: Duration| Some(clock::now() + length);
-        segment.change(|state| (state.alone, state.may_be_alone) = (end(long), Arc::new([v4].into())));
-        assert_eq!(segment.who_has(patience), [true, false], "of two that are held one may be served alone");
+        segment
+            .change(|state| (state.alone, state.may_be_alone) = (end(long), Arc::new([v4].into())));
+        assert_eq!(
+            segment.who_has(patience),
+            [true, false],
+            "of two that are held one may be served alone"
+        );
         segment.fence.rebuild().unwrap();
         assert_eq!(segment.who_has(patience), [true, false], "made anew");
         segment.change(|state| state.may_be_alone = Arc::new([v6].into()));
         assert_eq!(segment.who_has(patience), [false, true]);
         segment.serve(&[v4]);
-        assert_eq!(segment.who_has(patience), [false, false], "what is not held is not answered for");
+        assert_eq!(
+            segment.who_has(patience),
+            [false, false],
+            "what is not held is not answered for"
+        );
         segment.serve(&vips());
         segment.lease(long);
         assert_eq!(segment.who_has(patience), [true, true], "the lease counts for both");
@@ -371,8 +417,9 @@ fn filters_packet_sockets(coverage: Coverage) {
     }
 }
 
-/// Adds a VLAN over a device that leaves the tag to it, as the card of a virtual machine does. Returns its index, or None on a
-/// kernel without such devices; `tests/kernels/run` has one with them.
+/// Adds a VLAN over a device that leaves the tag to it, as the card of a virtual machine does.
+/// Returns its index, or None on a kernel without such devices; `tests/kernels/run` has one with
+/// them.
 fn tagged_interface() -> Option<u32> {
     let add = |line: &str| {
         let mut command = std::process::Command::new("ip");
@@ -404,7 +451,8 @@ fn thousands_of_announcements_fit_one_batch() {
 #[test]
 fn full_interface_sends_the_rest_later() {
     within(|| {
-        // A frame takes 84 us. The capacity of the socket's buffer depends on the kernel (net.core.wmem_max).
+        // A frame takes 84 us. The capacity of the socket's buffer depends on the kernel
+        // (net.core.wmem_max).
         let mut segment = Segment::leased();
         let Some(tc) = needs::program("iproute2", "tc") else { return };
         let mut tc = std::process::Command::new(tc);
@@ -424,7 +472,8 @@ fn full_interface_sends_the_rest_later() {
             let more = if full { 0 } else { 1_000 };
             if !full || outbox.wants_room() && poll(&mut fds, 1_u16) == Ok(1) {
                 let frames = vec![frame.clone(); more];
-                sent += outbox.send(clock::now(), frames, |frames| segment.node.send(frames)).unwrap();
+                sent +=
+                    outbox.send(clock::now(), frames, |frames| segment.node.send(frames)).unwrap();
             }
             told += more;
             full |= outbox.wants_room();
@@ -436,8 +485,8 @@ fn full_interface_sends_the_rest_later() {
     });
 }
 
-/// Sends an echo request from the client to the VIP. Returns whether a reply arrived. Answers the node's requests for
-/// the client's MAC address, and records their sources.
+/// Sends an echo request from the client to the VIP. Returns whether a reply arrived. Answers the
+/// node's requests for the client's MAC address, and records their sources.
 fn ping(segment: &mut Segment, v6: bool, askers: &mut Vec<String>) -> bool {
     let mut wide = socket2::Socket::new(
         socket2::Domain::PACKET,
@@ -456,9 +505,11 @@ fn ping(segment: &mut Segment, v6: bool, askers: &mut Vec<String>) -> bool {
             match frame.body {
                 Body::Arp(asked) if asked.target_ip == CLIENT4 => {
                     askers.push(asked.sender_ip.to_string());
-                    let (operation, sender_mac, sender_ip) = (arp::Operation::Reply, CLIENT_MAC, CLIENT4);
+                    let (operation, sender_mac, sender_ip) =
+                        (arp::Operation::Reply, CLIENT_MAC, CLIENT4);
                     let (target_mac, target_ip) = (asked.sender_mac, asked.sender_ip);
-                    let answer = arp::Repr { operation, sender_mac, sender_ip, target_mac, target_ip };
+                    let answer =
+                        arp::Repr { operation, sender_mac, sender_ip, target_mac, target_ip };
                     segment.client.send(&[arp(asked.sender_mac, CLIENT_MAC, answer)]).unwrap();
                 }
                 Body::Ndp(ndp::Repr::Solicitation(asked)) if asked.target == CLIENT6 => {
@@ -480,10 +531,16 @@ fn ping(segment: &mut Segment, v6: bool, askers: &mut Vec<String>) -> bool {
             }
         }
         while let Ok(length) = std::io::Read::read(&mut wide, &mut bytes) {
-            let reply4 = bytes[12..14] == [8, 0] && bytes[23] == 1 && bytes[34] == 0 && bytes[26..30] == VIP4.octets();
-            let reply6 =
-                bytes[12..14] == [0x86, 0xdd] && bytes[20] == 58 && bytes[54] == 129 && bytes[22..38] == VIP6.octets();
-            replied |= length > 54 && bytes[..6] == CLIENT_MAC.0 && if v6 { reply6 } else { reply4 };
+            let reply4 = bytes[12..14] == [8, 0]
+                && bytes[23] == 1
+                && bytes[34] == 0
+                && bytes[26..30] == VIP4.octets();
+            let reply6 = bytes[12..14] == [0x86, 0xdd]
+                && bytes[20] == 58
+                && bytes[54] == 129
+                && bytes[22..38] == VIP6.octets();
+            replied |=
+                length > 54 && bytes[..6] == CLIENT_MAC.0 && if v6 { reply6 } else { reply4 };
         }
         std::thread::sleep(Duration::from_micros(200));
     }
@@ -492,8 +549,10 @@ fn ping(segment: &mut Segment, v6: bool, askers: &mut Vec<String>) -> bool {
 
 /// The checksum of RFC 1071 over the padded bytes.
 fn checksum(bytes: &[u8]) -> [u8; 2] {
-    let mut sum: u32 =
-        bytes.chunks(2).map(|pair| u32::from(pair[0]) << 8 | u32::from(*pair.get(1).unwrap_or(&0))).sum();
+    let mut sum: u32 = bytes
+        .chunks(2)
+        .map(|pair| u32::from(pair[0]) << 8 | u32::from(*pair.get(1).unwrap_or(&0)))
+        .sum();
     while sum >> 16 != 0 {
         sum = (sum & 0xffff) + (sum >> 16);
     }
@@ -519,7 +578,8 @@ fn echo6(to: MacAddr) -> Vec<u8> {
     let addresses = [CLIENT6.octets(), VIP6.octets()].concat();
     let sum = checksum(&[&addresses[..], &[0, 0, 0, 40, 0, 0, 0, 58], &icmp].concat());
     icmp[2..4].copy_from_slice(&sum);
-    [&to.0[..], &CLIENT_MAC.0, &[0x86, 0xdd, 0x60, 0, 0, 0, 0, 40, 58, 64], &addresses, &icmp].concat()
+    [&to.0[..], &CLIENT_MAC.0, &[0x86, 0xdd, 0x60, 0, 0, 0, 0, 40, 58, 64], &addresses, &icmp]
+        .concat()
 }
 
 #[test]
@@ -544,15 +604,23 @@ fn lingers(coverage: Coverage) {
     let interface = segment.interface;
     let edits = vips().map(|vip| [Edit::Linger(vip), Edit::Remove { vip, interface }]).concat();
     assert_eq!(segment.netlink.apply(&edits), []);
-    assert_eq!(segment.netlink.snapshot().unwrap().ours().count(), 0, "`ip addr` shows it at its owner only");
+    assert_eq!(
+        segment.netlink.snapshot().unwrap().ours().count(),
+        0,
+        "`ip addr` shows it at its owner only"
+    );
     ip("neigh flush dev va");
     askers.clear();
-    // No interface has the VIPs, so the kernel asks from the host's own addresses, even where the fence may rewrite nothing.
+    // No interface has the VIPs, so the kernel asks from the host's own addresses, even where the
+    // fence may rewrite nothing.
     for v6 in [false, true] {
         assert!(ping(&mut segment, v6, &mut askers), "lingering, {askers:?}");
     }
     let own = segment.own6.to_string();
-    assert!(!askers.is_empty() && askers.iter().all(|asker| *asker == "10.99.0.10" || *asker == own), "{askers:?}");
+    assert!(
+        !askers.is_empty() && askers.iter().all(|asker| *asker == "10.99.0.10" || *asker == own),
+        "{askers:?}"
+    );
     assert!(askers.contains(&own), "the entry was gone: both families had to ask, {askers:?}");
     assert_eq!(segment.who_has(Duration::from_millis(50)), [false, false]);
     // When the VIP returns, the address comes first. Then the lingering ends.

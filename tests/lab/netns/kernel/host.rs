@@ -27,21 +27,29 @@ fn vips_are_marked_and_never_source() {
     within(|| {
         let interface = veth();
         let mut netlink = Netlink::open().unwrap();
-        let edits = ["10.99.0.100", "fd99::100"].map(|text| Edit::Add { vip: vip(text), interface });
+        let edits =
+            ["10.99.0.100", "fd99::100"].map(|text| Edit::Add { vip: vip(text), interface });
         assert_eq!(netlink.apply(&edits), []);
         assert_eq!(netlink.apply(&edits), [], "what stands already, and is ours, is fine");
         let snapshot = netlink.snapshot().unwrap();
         let ours: Vec<String> = snapshot
             .ours()
-            .map(|(_, a)| format!("{}/{} scope {} flags {:#x}", a.address, a.prefix, a.scope, a.flags))
+            .map(|(_, a)| {
+                format!("{}/{} scope {} flags {:#x}", a.address, a.prefix, a.scope, a.flags)
+            })
             .collect();
         // IPv4 VIPs are permanent. IPv6 VIPs are nodad, deprecated and permanent.
         assert_eq!(ours, ["10.99.0.100/32 scope 0 flags 0x80", "fd99::100/128 scope 0 flags 0xa2"]);
-        assert!(snapshot.ours().all(|(index, address)| index == interface && address.protocol == PROTOCOL));
+        assert!(
+            snapshot
+                .ours()
+                .all(|(index, address)| index == interface && address.protocol == PROTOCOL)
+        );
     });
 }
 
-/// The host's own address for programs and the kernel: the first in the list, and the source of outgoing packets.
+/// The host's own address for programs and the kernel: the first in the list, and the source of
+/// outgoing packets.
 #[test]
 fn own_address_stays_first() {
     within(|| {
@@ -73,8 +81,14 @@ fn own_address_stays_first() {
         ip("route replace default dev va");
         assert_eq!(netlink.ahead_of_own(interface).unwrap(), vips);
         let (hooks, _ended) = Hooks::start(agent_file::Hooks::default()).unwrap();
-        let address_worker =
-            AddressWorker::start(Netlink::open().unwrap(), SourceRoutes::open().unwrap(), None, hooks, |_| ()).unwrap();
+        let address_worker = AddressWorker::start(
+            Netlink::open().unwrap(),
+            SourceRoutes::open().unwrap(),
+            None,
+            hooks,
+            |_| (),
+        )
+        .unwrap();
         address_worker.give(Task::ReorderAddresses(interface));
         address_worker.finish();
         assert_eq!(netlink.ahead_of_own(interface).unwrap(), []);
@@ -91,13 +105,18 @@ fn foreign_addresses_are_never_removed() {
         ip("addr add fd99::100/128 dev va nodad");
         ip("addr add 10.99.0.101/16 dev va");
         let mut netlink = Netlink::open().unwrap();
-        let refused = netlink.apply(&["10.99.0.100", "fd99::100"].map(|text| Edit::Add { vip: vip(text), interface }));
+        let refused = netlink.apply(
+            &["10.99.0.100", "fd99::100"].map(|text| Edit::Add { vip: vip(text), interface }),
+        );
         assert_eq!(refused.len(), 2);
         assert!(refused.iter().all(|(_, error)| error.errno == Some(17)), "{refused:?}");
         assert_eq!(netlink.edits_to(&[]), Ok(Vec::new()));
         assert_eq!(netlink.apply(&[Edit::Remove { vip: vip("10.99.0.101"), interface }]), []);
-        let stands: Vec<IpAddr> =
-            netlink.snapshot().unwrap().interfaces[&interface].addresses.keys().map(|k| k.0).collect();
+        let stands: Vec<IpAddr> = netlink.snapshot().unwrap().interfaces[&interface]
+            .addresses
+            .keys()
+            .map(|k| k.0)
+            .collect();
         assert!(stands.contains(&vip("10.99.0.101").address()), "the /16 is not ours");
     });
 }
@@ -111,8 +130,14 @@ fn refused_vip_leaves_the_foreign_address() {
         ip("addr add 10.99.0.100/32 dev va");
         ip("addr add fd99::100/128 dev va nodad");
         let (hooks, _ended) = Hooks::start(agent_file::Hooks::default()).unwrap();
-        let address_worker =
-            AddressWorker::start(Netlink::open().unwrap(), SourceRoutes::open().unwrap(), None, hooks, |_| ()).unwrap();
+        let address_worker = AddressWorker::start(
+            Netlink::open().unwrap(),
+            SourceRoutes::open().unwrap(),
+            None,
+            hooks,
+            |_| (),
+        )
+        .unwrap();
         let mut netlink = Netlink::open().unwrap();
         let name = InterfaceName::new("va").unwrap();
         let site = Device::of(&netlink.snapshot().unwrap().interfaces[&interface]);
@@ -150,9 +175,9 @@ fn refused_edit_stops_no_other() {
     });
 }
 
-/// The kernel acknowledges an IPv6 address before it accepts traffic for it. A client that already knew of the VIP lost
-/// its datagram if no route accepted it: until the interface's own address is ready, a second or two after the link
-/// came up.
+/// The kernel acknowledges an IPv6 address before it accepts traffic for it. A client that already
+/// knew of the VIP lost its datagram if no route accepted it: until the interface's own address is
+/// ready, a second or two after the link came up.
 #[test]
 fn attached_vip_accepts_traffic_at_once() {
     within(|| {
@@ -164,12 +189,18 @@ fn attached_vip_accepts_traffic_at_once() {
         let service = std::net::UdpSocket::bind("[::]:7000").unwrap();
         let client = std::net::UdpSocket::bind("[::]:0").unwrap();
         let (hooks, _ended) = Hooks::start(agent_file::Hooks::default()).unwrap();
-        let address_worker = AddressWorker::start(netlink, SourceRoutes::open().unwrap(), None, hooks, move |event| {
-            if let Event::Attached(vips) = event {
-                // Without a local route, the packet leaves the host or is dropped.
-                vips.iter().for_each(|vip| drop(client.send_to(b"?", (vip.address(), 7000))));
-            }
-        })
+        let address_worker = AddressWorker::start(
+            netlink,
+            SourceRoutes::open().unwrap(),
+            None,
+            hooks,
+            move |event| {
+                if let Event::Attached(vips) = event {
+                    // Without a local route, the packet leaves the host or is dropped.
+                    vips.iter().for_each(|vip| drop(client.send_to(b"?", (vip.address(), 7000))));
+                }
+            },
+        )
         .unwrap();
         address_worker.give(Task::Interfaces([(InterfaceName::new("va").unwrap(), site)].into()));
         let mut state = HostState::default();
@@ -180,7 +211,11 @@ fn attached_vip_accepts_traffic_at_once() {
                 let attach = if number % 2 == 0 { Attach::Interface } else { Attach::Loopback };
                 let vip = vip(&format!("fd99::{turn:x}:{number:x}"));
                 state.vips.set(vip, Some(serving(attach)));
-                address_worker.give(Task::Follow { state: state.clone(), gone: Vec::new(), sharing: None });
+                address_worker.give(Task::Follow {
+                    state: state.clone(),
+                    gone: Vec::new(),
+                    sharing: None,
+                });
             }
             address_worker.finish();
             assert_eq!(std::iter::from_fn(|| service.recv(&mut [0; 8]).ok()).count(), 200);
@@ -195,13 +230,19 @@ fn leftovers_of_earlier_daemon_are_removed() {
         let mut netlink = Netlink::open().unwrap();
         let (a, b) = (vip("10.99.0.100"), vip("fd99::100"));
         let put = |vip| Edit::Add { vip, interface };
-        assert_eq!(netlink.apply(&[put(a), put(b), Edit::Linger(a), Edit::Linger(b), Edit::Linger(a)]), []);
+        assert_eq!(
+            netlink.apply(&[put(a), put(b), Edit::Linger(a), Edit::Linger(b), Edit::Linger(a)]),
+            []
+        );
         drop(netlink);
         let mut netlink = Netlink::open().unwrap();
         let mut leftovers = netlink.edits_to(&[]).unwrap();
         leftovers.sort_unstable();
         let remove = |vip| Edit::Remove { vip, interface };
-        assert_eq!(leftovers, [remove(a), remove(b), Edit::StopLingering(a), Edit::StopLingering(b)]);
+        assert_eq!(
+            leftovers,
+            [remove(a), remove(b), Edit::StopLingering(a), Edit::StopLingering(b)]
+        );
         assert_eq!(netlink.apply(&leftovers), []);
         assert_eq!(netlink.apply(&leftovers), [], "what is gone is gone");
         assert_eq!(netlink.edits_to(&[]), Ok(Vec::new()));
@@ -231,20 +272,34 @@ fn monitor_reports_foreign_changes() {
         ip("link set vb down");
         ip("link del va");
         monitor.read(&mut changes).unwrap();
-        let mine = |address: &rendezvip_agent::host::netlink::Address| address.address == vip("10.99.0.7").address();
-        assert!(changes.iter().any(|c| matches!(c, Change::Address(index, a) if *index == interface && mine(a))));
-        assert!(changes.iter().any(|c| matches!(c, Change::AddressGone(index, a) if *index == interface && mine(a))));
+        let mine = |address: &rendezvip_agent::host::netlink::Address| {
+            address.address == vip("10.99.0.7").address()
+        };
+        assert!(
+            changes
+                .iter()
+                .any(|c| matches!(c, Change::Address(index, a) if *index == interface && mine(a)))
+        );
+        assert!(
+            changes.iter().any(
+                |c| matches!(c, Change::AddressGone(index, a) if *index == interface && mine(a))
+            )
+        );
         assert!(changes.contains(&Change::Link(interface)));
         let gone = changes.iter().find_map(|change| match change {
             Change::LinkGone(gone) if gone.index == interface => Some(gone),
             _ => None,
         });
-        assert_eq!(gone.map(|gone| (gone.mac, gone.running)), Some((Some(MacAddr([2, 0, 0, 0, 0, 0x99])), false)));
+        assert_eq!(
+            gone.map(|gone| (gone.mac, gone.running)),
+            Some((Some(MacAddr([2, 0, 0, 0, 0, 0x99])), false))
+        );
         assert!(monitor.snapshot().named("va").is_none());
     });
 }
 
-/// More changes than fit the socket's buffer. The event loop does not wait while the whole state is read again.
+/// More changes than fit the socket's buffer. The event loop does not wait while the whole state is
+/// read again.
 #[test]
 fn overrun_monitor_reads_everything_again() {
     within(|| {
@@ -253,7 +308,8 @@ fn overrun_monitor_reads_everything_again() {
         let mut netlink = Netlink::open().unwrap();
         let vips: Vec<Vip> = (0..100).map(|last| vip(&format!("10.99.1.{last}"))).collect();
         let add: Vec<Edit> = vips.iter().map(|vip| Edit::Add { vip: *vip, interface }).collect();
-        let remove: Vec<Edit> = vips.iter().map(|vip| Edit::Remove { vip: *vip, interface }).collect();
+        let remove: Vec<Edit> =
+            vips.iter().map(|vip| Edit::Remove { vip: *vip, interface }).collect();
         for _ in 0..150 {
             assert_eq!(netlink.apply(&add), []);
             assert_eq!(netlink.apply(&remove), []);
@@ -269,8 +325,14 @@ fn overrun_monitor_reads_everything_again() {
         assert_eq!(monitor.snapshot().ours().count(), 50);
         // The interface may get its link-local address only now.
         let is_vip = |address: IpAddr| vips.iter().any(|vip| vip.address() == address);
-        let still = changes.iter().filter(|it| matches!(it, Change::Address(_, one) if is_vip(one.address))).count();
-        let gone = changes.iter().filter(|it| matches!(it, Change::AddressGone(_, one) if is_vip(one.address))).count();
+        let still = changes
+            .iter()
+            .filter(|it| matches!(it, Change::Address(_, one) if is_vip(one.address)))
+            .count();
+        let gone = changes
+            .iter()
+            .filter(|it| matches!(it, Change::AddressGone(_, one) if is_vip(one.address)))
+            .count();
         assert_eq!(still - gone, 50);
     });
 }
@@ -288,16 +350,22 @@ fn unresolved_neighbours_are_asked_again() {
         ip("neigh add 10.99.0.98 lladdr 02:00:00:00:00:98 nud reachable dev va");
         ip("neigh add fd99::98 lladdr 02:00:00:00:00:98 nud reachable dev va");
         for (nobody, somebody) in [("10.99.0.99", "10.99.0.98"), ("fd99::99", "fd99::98")] {
-            let (nobody, somebody): (IpAddr, IpAddr) = (nobody.parse().unwrap(), somebody.parse().unwrap());
+            let (nobody, somebody): (IpAddr, IpAddr) =
+                (nobody.parse().unwrap(), somebody.parse().unwrap());
             assert!(!forgotten(nobody), "nobody was asked for yet");
-            let socket = std::net::UdpSocket::bind(if nobody.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).unwrap();
+            let socket =
+                std::net::UdpSocket::bind(if nobody.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })
+                    .unwrap();
             socket.send_to(b"?", (nobody, 7847)).unwrap();
             assert!(forgotten(nobody), "the kernel waits for {nobody}");
             assert!(!forgotten(nobody), "{nobody} is forgotten");
             assert!(!forgotten(somebody), "{somebody} is known");
         }
         let Some(program) = needs::program("iproute2", "ip") else { return };
-        let known = std::process::Command::new(program).args(["neigh", "show", "dev", "va"]).output().unwrap();
+        let known = std::process::Command::new(program)
+            .args(["neigh", "show", "dev", "va"])
+            .output()
+            .unwrap();
         assert_eq!(String::from_utf8_lossy(&known.stdout).matches("02:00:00:00:00:98").count(), 2);
     });
 }
@@ -326,7 +394,9 @@ fn doctor_skips_interfaces_without_arp() {
         ip("link add kube-ipvs0 type bridge");
         ip("link set kube-ipvs0 arp off");
         ip("addr add 10.96.0.1/32 dev kube-ipvs0");
-        let Seen::So(found) = doctor::interfaces(None, None) else { panic!("netlink answers here") };
+        let Seen::So(found) = doctor::interfaces(None, None) else {
+            panic!("netlink answers here")
+        };
         let names: Vec<&str> = found.iter().map(|interface| interface.name.as_str()).collect();
         assert_eq!(names, ["va", "br0"], "neither a bridge's port nor a device without ARP");
     });

@@ -29,7 +29,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const LEASE: Duration = Duration::from_millis(1_300);
 /// The fence cuts a lease of 1 to 1.8 s into slots of this many nanoseconds.
 const SLOT: u64 = 1 << 24;
-/// A timeout may end two ticks after its lease, and a tick has at most 10 ms. The rest allows for a late tick.
+/// A timeout may end two ticks after its lease, and a tick has at most 10 ms. The rest allows for a
+/// late tick.
 const TICKS: Duration = Duration::from_millis(50);
 
 /// The generation of this namespace's ruleset. Each transaction raises it by one.
@@ -37,7 +38,9 @@ pub fn generation() -> u32 {
     const GETGEN: u16 = 16;
     let mut channel = Channel::open(libc::NETLINK_NETFILTER as isize).unwrap();
     let mut body = Vec::new();
-    channel.ask(message_type(GETGEN), NLM_F_ACK, &[0; 4], |_| (), |reply| body = reply.body.to_vec()).unwrap();
+    channel
+        .ask(message_type(GETGEN), NLM_F_ACK, &[0; 4], |_| (), |reply| body = reply.body.to_vec())
+        .unwrap();
     u32::from_be_bytes(attribute(&body[4..], 1).unwrap().try_into().unwrap())
 }
 
@@ -61,7 +64,11 @@ impl Node {
         let socket = PacketSocket::open(&name, index, fence.coverage()).unwrap();
         fence.interfaces(&[Device::named(name)]).unwrap();
         let vips = [vip(STRICT), vip(AVAILABLE)];
-        let state = HostState { lease: None, may_be_alone: Arc::new([vips[1]].into()), ..host(&vips, &vips, SECOND) };
+        let state = HostState {
+            lease: None,
+            may_be_alone: Arc::new([vips[1]].into()),
+            ..host(&vips, &vips, SECOND)
+        };
         fence.follow(&state).unwrap();
         Some(Self { fence, state, socket })
     }
@@ -103,7 +110,8 @@ fn token_of(lease: &str) -> u128 {
 /// Frames that name the slots of the next two seconds, and set the timer to its longest time.
 fn renewals(token: u128) -> Vec<Vec<u8>> {
     let first = clock::realtime_ns(clock::now()) / SLOT;
-    let slots: Vec<u8> = (first..first + 128).flat_map(|number| (number * SLOT).to_ne_bytes()).collect();
+    let slots: Vec<u8> =
+        (first..first + 128).flat_map(|number| (number * SLOT).to_ne_bytes()).collect();
     let header = [&[0; 12][..], &[0x88, 0xb5], &token.to_be_bytes(), &[64, 0]].concat();
     slots.chunks(16 * 8).map(|slots| [&header, slots].concat()).collect()
 }
@@ -147,7 +155,11 @@ fn extended_lease_never_ends_late() {
             while clock::now() < end + Duration::from_millis(20) {
                 let asked_at = clock::now();
                 let passes = node.may_claim(STRICT);
-                assert!(!passes || asked_at < end, "{length:?} ended {:?} late", asked_at.since(end));
+                assert!(
+                    !passes || asked_at < end,
+                    "{length:?} ended {:?} late",
+                    asked_at.since(end)
+                );
                 let left = end.since(clock::now());
                 assert!(passes || left < TICKS, "{length:?} ended {left:?} early");
                 std::thread::sleep(Duration::from_micros(100));
@@ -194,7 +206,8 @@ fn foreign_packets_extend_no_lease() {
         node.fence.rebuild().unwrap();
         let [token, other_token] = ["lease", "alone"].map(token_of);
         let index = nix::net::if_::if_nametoindex("vb").unwrap();
-        let neighbour = PacketSocket::open(&"vb".parse().unwrap(), index, Coverage::AllFrames).unwrap();
+        let neighbour =
+            PacketSocket::open(&"vb".parse().unwrap(), index, Coverage::AllFrames).unwrap();
         node.state.alone = Some(clock::now() + LEASE);
         let end = node.lease(LEASE);
 
@@ -213,11 +226,15 @@ fn foreign_packets_extend_no_lease() {
         node.state.lease = None;
         node.fence.follow(&node.state).unwrap();
         sleep_until(end);
-        assert!(!node.may_claim(AVAILABLE), "the quorum's token does not extend the self-granted lease");
+        assert!(
+            !node.may_claim(AVAILABLE),
+            "the quorum's token does not extend the self-granted lease"
+        );
     });
 }
 
-/// All namespaces share the wall clock. So the test adds the slots in which a clock would be after a step back.
+/// All namespaces share the wall clock. So the test adds the slots in which a clock would be after
+/// a step back.
 #[test]
 fn timer_bounds_a_clock_step_back() {
     within(|| {
@@ -248,7 +265,10 @@ fn timer_bounds_a_clock_step_back() {
 fn renewal_follows_a_clock_step() {
     fn shifted<const HOURS: i64>(until: Instant) -> Option<LeaseEnd> {
         let end = clock::lease_end(until)?;
-        Some(LeaseEnd { realtime_ns: end.realtime_ns.saturating_add_signed(HOURS * 3_600_000_000_000), ..end })
+        Some(LeaseEnd {
+            realtime_ns: end.realtime_ns.saturating_add_signed(HOURS * 3_600_000_000_000),
+            ..end
+        })
     }
     within(|| {
         let Some(mut node) = Node::new(Protection::Owned) else { return };

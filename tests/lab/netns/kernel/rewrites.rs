@@ -1,4 +1,5 @@
-//! Kernels that refuse the fence's rewrites: the daemon serves its VIPs without them, and logs that.
+//! Kernels that refuse the fence's rewrites: the daemon serves its VIPs without them, and logs
+//! that.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -16,12 +17,16 @@ use crate::{in_an_idle_lab, needs};
 fn serves_although_refused(mode: &str) {
     let Some(compiler) = needs::program("gcc", "cc") else { return };
     let [library, program] = ["refuse.so", "refused"].map(|name| Path::new(ROOT).join(name));
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/lab/netns/support/refuse_rewrites.c");
+    let source =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/lab/netns/support/refuse_rewrites.c");
     let mut compile = Command::new(compiler);
     compile.env("TMPDIR", ROOT).args(["-shared", "-fPIC", source, "-o"]).arg(&library);
     assert!(compile.status().unwrap().success());
-    fs::write(&program, format!("#!/bin/sh\nREFUSE={mode} LD_PRELOAD={} exec {BINARY} \"$@\"\n", library.display()))
-        .unwrap();
+    fs::write(
+        &program,
+        format!("#!/bin/sh\nREFUSE={mode} LD_PRELOAD={} exec {BINARY} \"$@\"\n", library.display()),
+    )
+    .unwrap();
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
 
     let stage = &mut Stage::new(&NODES, slow(), &[("pools/web.yaml", WEB)]).unwrap();

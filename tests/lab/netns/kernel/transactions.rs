@@ -1,4 +1,5 @@
-//! Changes of the tables under traffic: a packet that arrives during a commit gets the old or the new treatment.
+//! Changes of the tables under traffic: a packet that arrives during a commit gets the old or the
+//! new treatment.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -24,15 +25,19 @@ const SYN: [&[u8]; 3] = [
     &[0x9c, 0x40, 0, 80, 0, 0, 0, 1, 0, 0, 0, 0, 0x50, 2, 0xff, 0xff, 0, 0, 0, 0],
 ];
 
-/// Sends SYNs to `va` while `change` runs this many times. Returns how many arrived, and how many passed all tables.
+/// Sends SYNs to `va` while `change` runs this many times. Returns how many arrived, and how many
+/// passed all tables.
 fn flood(times: usize, change: impl FnMut(usize)) -> [u64; 2] {
     ip("link set va address 02:00:00:00:00:0a");
-    for (family, hook) in [("netdev", "ingress device va priority -10"), ("ip", "prerouting priority 0")] {
+    for (family, hook) in
+        [("netdev", "ingress device va priority -10"), ("ip", "prerouting priority 0")]
+    {
         let chain = format!("chain count {{ type filter hook {hook}; ip daddr {VIP} counter; }}");
         nft(&[&format!("table {family} watch {{ {chain}; }}")]).unwrap();
     }
     let index = nix::net::if_::if_nametoindex("vb").unwrap();
-    let socket = PacketSocket::open(&InterfaceName::new("vb").unwrap(), index, Coverage::AllFrames).unwrap();
+    let socket =
+        PacketSocket::open(&InterfaceName::new("vb").unwrap(), index, Coverage::AllFrames).unwrap();
     let (frames, is_done) = (vec![SYN.concat(); 64], AtomicBool::new(false));
     std::thread::scope(|scope| {
         let sender = scope.spawn(|| {
@@ -42,7 +47,8 @@ fn flood(times: usize, change: impl FnMut(usize)) -> [u64; 2] {
             } {}
         });
         // A failed change must end the flood, too.
-        let changed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| (0..times).for_each(change)));
+        let changed =
+            std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| (0..times).for_each(change)));
         is_done.store(true, Ordering::Relaxed);
         sender.join().unwrap();
         changed.unwrap();
@@ -61,8 +67,14 @@ fn rewritten_table_passes_on_every_packet() {
         let Some(_) = needs::program("nftables", "nft") else { return };
         let (interface, vip) = (veth(), vip(VIP));
         let (v4, v6) = ("198.51.100.0".parse().unwrap(), "2001:db8:7276::".parse().unwrap());
-        let to = vec![Some(NextHop { interface, mac: MacAddr([2, 0, 0, 0, 0, 0x0c]), v4, v6 }); BUCKETS];
-        let spread = Spread { vips: [vip].into(), shared: [(interface, vip)].into(), to, ..Spread::default() };
+        let to =
+            vec![Some(NextHop { interface, mac: MacAddr([2, 0, 0, 0, 0, 0x0c]), v4, v6 }); BUCKETS];
+        let spread = Spread {
+            vips: [vip].into(),
+            shared: [(interface, vip)].into(),
+            to,
+            ..Spread::default()
+        };
         let content = Content { spread: vec![spread], ..Content::default() };
         let mut table = ConnectionTable::open().unwrap();
         table.set(&content).unwrap();
@@ -83,7 +95,8 @@ fn renewed_lease_drops_no_packet() {
         veth();
         let mut fence = Fence::open().unwrap();
         fence.interfaces(&[Device::named(InterfaceName::new("va").unwrap())]).unwrap();
-        let mut renew = |_| fence.follow(&host(&[vip(VIP)], &[vip(VIP)], Duration::from_secs(60))).unwrap();
+        let mut renew =
+            |_| fence.follow(&host(&[vip(VIP)], &[vip(VIP)], Duration::from_secs(60))).unwrap();
         renew(0);
         let [arrived, passed] = flood(3_000, renew);
         assert!(arrived > 0 && passed == arrived, "{passed} of {arrived} packets passed the fence");

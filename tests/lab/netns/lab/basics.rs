@@ -44,7 +44,8 @@ fn take(segment: &Segment, node: &str) {
 
 fn watchers(segment: &Segment) -> (Client, Bystander) {
     let client = Client::start(segment.client()).unwrap();
-    let bystander = Bystander::start(segment.bystander(), "eth0", segment.bystander_addresses()).unwrap();
+    let bystander =
+        Bystander::start(segment.bystander(), "eth0", segment.bystander_addresses()).unwrap();
     client.watch(&vips());
     bystander.watch(&vips());
     (client, bystander)
@@ -59,7 +60,11 @@ fn client_and_bystander_measure_outages() {
         let (client, bystander) = watchers(&segment);
         assert!(client.answered(&vips(), SOON), "{:?}", client.report());
         let a = segment.node("edge-a").seat().mac();
-        assert!(bystander.wait(SOON, |who| who.len() == 2 && who.values().all(|mac| *mac == a)).is_some());
+        assert!(
+            bystander
+                .wait(SOON, |who| who.len() == 2 && who.values().all(|mac| *mac == a))
+                .is_some()
+        );
 
         client.mark();
         let start = now();
@@ -67,10 +72,17 @@ fn client_and_bystander_measure_outages() {
         std::thread::sleep(Duration::from_millis(200));
         put(&segment, "edge-b");
         let b = segment.node("edge-b").seat().mac();
-        assert!(bystander.wait(SOON, |who| who.len() == 2 && who.values().all(|mac| *mac == b)).is_some());
+        assert!(
+            bystander
+                .wait(SOON, |who| who.len() == 2 && who.values().all(|mac| *mac == b))
+                .is_some()
+        );
         // Nothing announced the move, so the client still sends to the old node.
         let silence = client.report();
-        assert!(silence.values().all(|one| one.ongoing && one.longest >= Duration::from_millis(190)), "{silence:?}");
+        assert!(
+            silence.values().all(|one| one.ongoing && one.longest >= Duration::from_millis(190)),
+            "{silence:?}"
+        );
         assert_eq!(bystander.overlaps(start), []);
         for vip in vips() {
             bystander.send(&rendezvip_lab::frame::announcement(b, vip)).unwrap();
@@ -80,7 +92,8 @@ fn client_and_bystander_measure_outages() {
     });
 }
 
-/// edge-b gets the client's probes but cannot resolve the client, so its kernel holds the replies back.
+/// edge-b gets the client's probes but cannot resolve the client, so its kernel holds the replies
+/// back.
 #[test]
 fn waiting_replies_silence_no_other_host() {
     in_an_idle_lab(|| {
@@ -90,7 +103,10 @@ fn waiting_replies_silence_no_other_host() {
         let seat = segment.node("edge-b").seat();
         let muted = BTreeSet::from([IpAddr::from(seat.v4()), seat.v6().into()]);
         for address in &muted {
-            run(segment.client(), &format!("ip neighbour add {address} lladdr {} dev eth0", MacAddr(seat.mac())));
+            run(
+                segment.client(),
+                &format!("ip neighbour add {address} lladdr {} dev eth0", MacAddr(seat.mac())),
+            );
         }
         let client = Client::start(segment.client()).unwrap();
         client.watch(&(&vips() | &muted));
@@ -112,10 +128,15 @@ fn bystander_sees_two_owners() {
         put(&segment, "edge-a");
         put(&segment, "edge-b");
         let start = now();
-        let both = |segment: &Segment| [segment.node("edge-a").seat().mac(), segment.node("edge-b").seat().mac()];
+        let both = |segment: &Segment| {
+            [segment.node("edge-a").seat().mac(), segment.node("edge-b").seat().mac()]
+        };
         let claimed = || bystander.claims(start);
         let until = now() + SOON;
-        while !both(&segment).iter().all(|mac| claimed().iter().filter(|one| one.claim.mac == *mac).count() > 5) {
+        while !both(&segment)
+            .iter()
+            .all(|mac| claimed().iter().filter(|one| one.claim.mac == *mac).count() > 5)
+        {
             assert!(now() < until, "{:?}", claimed());
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -145,7 +166,10 @@ fn unplugged_and_dead_hosts_are_silent() {
         assert!(!child.wait().unwrap().success(), "a process outlived its host");
         assert!(!client.answered(&vips(), Duration::from_millis(100)));
         segment.power_on("edge-a").unwrap();
-        assert!(!client.answered(&vips(), Duration::from_millis(100)), "a new boot remembers no address");
+        assert!(
+            !client.answered(&vips(), Duration::from_millis(100)),
+            "a new boot remembers no address"
+        );
         put(&segment, "edge-a");
         assert!(client.answered(&vips(), SOON), "{:?}", client.report());
         assert!(segment.counters("edge-a").unwrap().sent > 0);
@@ -171,7 +195,8 @@ fn faults_drop_only_selected_frames() {
             assert!((15..45).contains(&percent), "{seen:?}");
         }
 
-        // One way only: datagrams from edge-b to edge-a are lost, and those from edge-a to edge-b arrive.
+        // One way only: datagrams from edge-b to edge-a are lost, and those from edge-a to edge-b
+        // arrive.
         let udp = |name: &str| {
             segment.node(name).host().run(|| {
                 let socket = std::net::UdpSocket::bind("0.0.0.0:7847").unwrap();
@@ -255,7 +280,9 @@ fn killed_lab_leaves_no_process() {
     let until = now() + SOON;
     while running() == 0 {
         if lab.try_wait().unwrap().is_some() {
-            return needs::skip(std::io::read_to_string(lab.stderr.take().unwrap()).unwrap().trim_end());
+            return needs::skip(
+                std::io::read_to_string(lab.stderr.take().unwrap()).unwrap().trim_end(),
+            );
         }
         assert!(now() < until, "it never ran");
         std::thread::sleep(Duration::from_millis(10));

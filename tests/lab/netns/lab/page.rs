@@ -43,7 +43,11 @@ impl Terminal {
     /// The last complete page.
     fn page(&self) -> String {
         let drawn = self.said.rsplit_once("\x1b[J").map_or("", |(drawn, _)| drawn);
-        drawn.rsplit_once("\x1b[H").map_or("", |(_, page)| page).replace("\x1b[K", "").replace('\r', "")
+        drawn
+            .rsplit_once("\x1b[H")
+            .map_or("", |(_, page)| page)
+            .replace("\x1b[K", "")
+            .replace('\r', "")
     }
 
     /// Waits until `right` accepts the page. None if this machine allows no lab.
@@ -77,11 +81,16 @@ fn live_page_obeys_keys_and_restores_terminal() {
     let stdio = || Stdio::from(slave.try_clone().unwrap());
     // A new session with this controlling terminal, so that Ctrl-C reaches the lab.
     let mut lab = Command::new("setsid");
-    lab.args(["--ctty", env!("CARGO_BIN_EXE_rendezvip"), "lab"]).stdin(stdio()).stdout(stdio()).stderr(stdio());
+    lab.args(["--ctty", env!("CARGO_BIN_EXE_rendezvip"), "lab"])
+        .stdin(stdio())
+        .stdout(stdio())
+        .stderr(stdio());
     let mut terminal = Terminal { keys, lab: lab.spawn().unwrap(), said: String::new() };
 
     // Events contain `nobody -> edge-a`; only the row of a VIP has spaces after `nobody`.
-    let served = |page: &str| page.contains("fd99::100") && !page.contains("nobody  ") && !page.contains(" 0 VIPs");
+    let served = |page: &str| {
+        page.contains("fd99::100") && !page.contains("nobody  ") && !page.contains(" 0 VIPs")
+    };
     let Some(_) = terminal.until("every VIP is served", served) else { return };
 
     // Drain and resume as fast as pages arrive: no VIP gets two owners.

@@ -1,9 +1,10 @@
 //! The pages on moving from keepalived and MetalLB, followed from top to bottom.
 //!
-//! Every indented line of a page is a command, and a workstation on the segment runs them in order. The hosts run real daemons and, for
-//! keepalived, the real program. Stand-ins take the place of programs that need a whole machine or another network: `ssh`, `scp`,
-//! `ssh-keyscan`, `systemctl` and `chown`. There is no Kubernetes, so `kubectl` prints a file, and an address on one node announces the VIPs
-//! like MetalLB's speaker. The URL of the git server becomes a path.
+//! Every indented line of a page is a command, and a workstation on the segment runs them in order.
+//! The hosts run real daemons and, for keepalived, the real program. Stand-ins take the place of
+//! programs that need a whole machine or another network: `ssh`, `scp`, `ssh-keyscan`, `systemctl`
+//! and `chown`. There is no Kubernetes, so `kubectl` prints a file, and an address on one node
+//! announces the VIPs like MetalLB's speaker. The URL of the git server becomes a path.
 
 use std::fs::{self, File};
 use std::net::IpAddr;
@@ -116,7 +117,8 @@ impl Site {
         }
         let segment = Segment::new(hosts, false).unwrap();
         let client = Client::start(segment.client()).unwrap();
-        let bystander = Bystander::start(segment.bystander(), "eth0", segment.bystander_addresses()).unwrap();
+        let bystander =
+            Bystander::start(segment.bystander(), "eth0", segment.bystander_addresses()).unwrap();
         client.watch(&vips.iter().copied().collect());
         bystander.watch(&vips.iter().copied().collect());
         for place in segment.nodes().iter().map(|node| node.host()).chain([segment.client()]) {
@@ -124,7 +126,10 @@ impl Site {
             place.run(|| fs::create_dir("/etc/rendezvip")).unwrap();
         }
         let url = folder.join("vips.git").display().to_string();
-        let made = Command::new("git").args(["init", "-q", "--bare", "-b", "main", &url]).status().unwrap();
+        let made = Command::new("git")
+            .args(["init", "-q", "--bare", "-b", "main", &url])
+            .status()
+            .unwrap();
         assert!(made.success());
         fs::write(folder.join("cwd"), "/srv").unwrap();
         Self { segment, client, bystander, folder, url, asked: Vec::new() }
@@ -136,7 +141,9 @@ impl Site {
         command.args(["-ec", text]).env("PATH", format!("{}:{BIN}:{path}", self.folder.display()));
         command.env("SEGMENT", &self.folder).stdin(Stdio::null());
         for role in ["AUTHOR", "COMMITTER"] {
-            command.env(format!("GIT_{role}_NAME"), "A. Person").env(format!("GIT_{role}_EMAIL"), "person@lab.example");
+            command
+                .env(format!("GIT_{role}_NAME"), "A. Person")
+                .env(format!("GIT_{role}_EMAIL"), "person@lab.example");
         }
         command
     }
@@ -145,10 +152,16 @@ impl Site {
     fn follow(&mut self, command: &str) {
         println!("$ {command}");
         let cwd = self.folder.join("cwd");
-        let text = format!("cd \"$(cat {0})\"\n{1}\npwd > {0}", cwd.display(), command.replace(URL, &self.url));
+        let text = format!(
+            "cd \"$(cat {0})\"\n{1}\npwd > {0}",
+            cwd.display(),
+            command.replace(URL, &self.url)
+        );
         let out = self.folder.join("out");
         let mut shell = self.shell(&text);
-        shell.stdout(File::create(&out).unwrap()).stderr(File::options().append(true).open(&out).unwrap());
+        shell
+            .stdout(File::create(&out).unwrap())
+            .stderr(File::options().append(true).open(&out).unwrap());
         let mut child = self.segment.client().spawn(shell).unwrap();
         let mut ended = None;
         let is_over = within(PATIENCE, || {
@@ -160,7 +173,8 @@ impl Site {
         println!("{said}");
         // These hosts have no disk, which `doctor` finds.
         let mut faults = said.lines().filter(|line| line.starts_with("fix "));
-        let is_examined = command.contains("rendezvip doctor") && faults.all(|line| line.contains("RV0327"));
+        let is_examined =
+            command.contains("rendezvip doctor") && faults.all(|line| line.contains("RV0327"));
         assert!(
             is_over && ended.is_some_and(|status| status.success() || is_examined),
             "`{command}`: {ended:?}\n{said}{}",
@@ -172,7 +186,8 @@ impl Site {
     fn answer(&mut self) {
         for entry in fs::read_dir(&self.folder).unwrap().flatten() {
             let path = entry.path();
-            let is_new = path.extension().is_some_and(|it| it == "asked") && !path.join("out").exists();
+            let is_new =
+                path.extension().is_some_and(|it| it == "asked") && !path.join("out").exists();
             if !is_new {
                 continue;
             }
@@ -210,20 +225,25 @@ impl Site {
 
     fn logs(&self) -> String {
         let log = |name: &str| {
-            let text = self.place(name).run(|| fs::read_to_string("/run/rendezvip.log").unwrap_or_default());
+            let text = self
+                .place(name)
+                .run(|| fs::read_to_string("/run/rendezvip.log").unwrap_or_default());
             let lines: Vec<&str> = text.lines().collect();
             format!("\n{name}:\n{}", lines[lines.len().saturating_sub(15)..].join("\n"))
         };
         self.segment.nodes().iter().map(|node| log(node.name())).collect()
     }
 
-    /// Whether rendezvip serves every VIP that it knows. While it knows none, the other program serves them.
+    /// Whether rendezvip serves every VIP that it knows. While it knows none, the other program
+    /// serves them.
     fn holds(&self, host: &str, count: usize) -> bool {
         let mut command = Command::new(format!("{BIN}/rendezvip"));
         command.args(["status", "--format", "json"]);
         let output = self.place(host).output(command).unwrap();
         let status: Option<Snapshot> = serde_json::from_slice(&output.stdout).ok();
-        status.is_some_and(|it| it.vips.len() == count && it.vips.iter().all(|vip| vip.state == VipState::Held))
+        status.is_some_and(|it| {
+            it.vips.len() == count && it.vips.iter().all(|vip| vip.state == VipState::Held)
+        })
     }
 
     /// Follows the page. Whenever VIPs have changed hands, the right program must serve them.
@@ -235,7 +255,8 @@ impl Site {
         let mut returned = None;
         for command in commands(page) {
             if turns == 1 && command.contains("restart keepalived") {
-                // rendezvip serves nothing any more. On a busy machine, keepalived starts with two masters.
+                // rendezvip serves nothing any more. On a busy machine, keepalived starts with two
+                // masters.
                 returned = Some(now());
             }
             self.follow(&command);
@@ -248,16 +269,22 @@ impl Site {
             // Without its `notify` lines, an instance serves as before.
             if turns_over.iter().any(|turn| command.contains(turn)) && !command.contains("notify") {
                 turns += 1;
-                assert!(within(Duration::from_secs(30), || self.holds(&first, count)), "{command}{}", self.logs());
+                assert!(
+                    within(Duration::from_secs(30), || self.holds(&first, count)),
+                    "{command}{}",
+                    self.logs()
+                );
                 self.serves(vips, &command);
             }
         }
         assert_eq!(turns, 2, "there and back");
         let mut both = self.bystander.overlaps(start);
         both.retain(|overlap| returned.is_none_or(|at| overlap.at < at));
-        // Two nodes are no majority for each other. If the machine stands still, both may serve, so a stall excuses that.
+        // Two nodes are no majority for each other. If the machine stands still, both may serve, so
+        // a stall excuses that.
         let are_two = self.segment.nodes().len() == 2;
-        let what = if are_two { "both nodes served alone" } else { rendezvip_lab::stage::TWO_AT_ONCE };
+        let what =
+            if are_two { "both nodes served alone" } else { rendezvip_lab::stage::TWO_AT_ONCE };
         assert!(both.is_empty(), "{what}: {both:?}");
     }
 }
@@ -267,7 +294,11 @@ impl Site {
 fn page_leads_from_keepalived_and_back() {
     in_a_patient_lab(|| {
         let programs = [("keepalived", "keepalived"), ("openssh-client", "ssh-keygen")];
-        if programs.map(|(package, program)| needs::program(package, program)).iter().any(Option::is_none) {
+        if programs
+            .map(|(package, program)| needs::program(package, program))
+            .iter()
+            .any(Option::is_none)
+        {
             return;
         }
         let vips = ["10.99.0.100".parse().unwrap()];
@@ -285,7 +316,8 @@ fn page_leads_from_keepalived_and_back() {
                 fs::write("/etc/keepalived/keepalived.conf", text).unwrap();
             });
             let start = "keepalived --log-console --vrrp --pid=/run/keepalived.pid --vrrp_pid=/run/keepalived-vrrp.pid";
-            let mut command = site.shell(&format!("setsid {start} --dont-fork > /run/keepalived.log 2>&1 &"));
+            let mut command =
+                site.shell(&format!("setsid {start} --dont-fork > /run/keepalived.log 2>&1 &"));
             command.stdout(Stdio::null()).stderr(Stdio::null());
             assert!(site.place(host).spawn(command).unwrap().wait().unwrap().success());
         }
@@ -320,8 +352,12 @@ fn page_leads_from_metallb_and_back() {
             objects += &format!(
                 "- apiVersion: v1\n  kind: Node\n  metadata: {{name: {name}}}\n  status: {{addresses: [{{type: InternalIP, address: {address}}}]}}\n"
             );
-            // Like kube-proxy in IPVS mode with `strictARP`: every node receives the traffic of every Service.
-            run(node.host(), "sysctl -qw net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2");
+            // Like kube-proxy in IPVS mode with `strictARP`: every node receives the traffic of
+            // every Service.
+            run(
+                node.host(),
+                "sysctl -qw net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2",
+            );
             run(node.host(), "ip link add kube-ipvs0 type bridge");
             run(node.host(), "ip link set kube-ipvs0 arp off");
             for vip in vips {

@@ -26,7 +26,10 @@ const KEEPALIVED: &str = "vrrp_instance gateway {
 ";
 
 fn routes_and_rules() -> String {
-    let output = Command::new("sh").args(["-ec", "ip route; ip -6 route show dev va; ip rule"]).output().unwrap();
+    let output = Command::new("sh")
+        .args(["-ec", "ip route; ip -6 route show dev va; ip rule"])
+        .output()
+        .unwrap();
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -43,7 +46,11 @@ fn hooks_delete_only_their_own_routes() {
         import.current_dir(&directory).args(["import", "keepalived", "one.conf", "--out", "out"]);
         let report = import.output().unwrap();
         let run_hook = |name: &str| {
-            Command::new("sh").arg(directory.path().join("out/hosts").join(name)).arg("10.99.0.100").status().unwrap();
+            Command::new("sh")
+                .arg(directory.path().join("out/hosts").join(name))
+                .arg("10.99.0.100")
+                .status()
+                .unwrap();
         };
 
         let before = routes_and_rules();

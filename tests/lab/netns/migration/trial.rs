@@ -7,9 +7,11 @@ use serde_json::Value;
 
 use crate::{Turn, needs};
 
-const NAMED_AT_LENGTH: &str = "names/a-name-that-somebody-chose-to-say-what-the-machine-is-good-for.conf";
+const NAMED_AT_LENGTH: &str =
+    "names/a-name-that-somebody-chose-to-say-what-the-machine-is-good-for.conf";
 
-/// Runs a trial of files in `tests/cli/cases/`, and returns its output. None if this machine allows no lab.
+/// Runs a trial of files in `tests/cli/cases/`, and returns its output. None if this machine allows
+/// no lab.
 fn attempt(from: &str, arguments: &[&str]) -> Option<Value> {
     let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/cli/cases").join(from);
     let mut command = Command::new(env!("CARGO_BIN_EXE_rendezvip"));
@@ -20,11 +22,16 @@ fn attempt(from: &str, arguments: &[&str]) -> Option<Value> {
         needs::skip(error);
         return None;
     }
-    assert!(output.status.success(), "{arguments:?}: {}\n{complaints}", String::from_utf8_lossy(&output.stdout));
+    assert!(
+        output.status.success(),
+        "{arguments:?}: {}\n{complaints}",
+        String::from_utf8_lossy(&output.stdout)
+    );
     Some(serde_json::from_slice(&output.stdout).unwrap())
 }
 
-/// One network, two networks with different interfaces, both families, node selectors, and hosts with unusual names.
+/// One network, two networks with different interfaces, both families, node selectors, and hosts
+/// with unusual names.
 #[test]
 #[ignore = "long: takes about 15 s"]
 fn imported_vips_survive_every_host() {
@@ -54,6 +61,10 @@ fn lonely_host_has_no_successor() {
     let _turn = Turn::take(Turn::HALF);
     let Some(trial) = attempt("keepalived", &["multicast/keepalived.conf"]) else { return };
     let last = &trial["rounds"][1]["vips"][0];
-    assert_eq!((&last["after"], &last["expected"]), (&Value::Null, &Value::Bool(false)), "{trial:#}");
+    assert_eq!(
+        (&last["after"], &last["expected"]),
+        (&Value::Null, &Value::Bool(false)),
+        "{trial:#}"
+    );
     assert!(last["reason"].as_str().unwrap().contains("the only node"), "{trial:#}");
 }

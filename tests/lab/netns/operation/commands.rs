@@ -19,7 +19,11 @@ const SOON: Duration = Duration::from_secs(20);
 const POOL: &str = "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.0.100-10.99.0.101, \"fd99::100\"]}\n";
 
 fn said(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+    format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    )
 }
 
 fn started() -> (Cluster, String) {
@@ -30,7 +34,8 @@ fn started_with(pool: &str, agent: String) -> (Cluster, String) {
     let mut cluster = Cluster::new(&["edge-a"], Layout { agent, ..slow() }).unwrap();
     let mut files = cluster.base_manifests();
     files.push(("web.yaml".to_owned(), pool.to_owned()));
-    let files: Vec<(&str, &str)> = files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+    let files: Vec<(&str, &str)> =
+        files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
     let commit = cluster.repository.push("first", &files).unwrap();
     cluster.start("edge-a").unwrap();
     (cluster, commit.to_string())
@@ -42,7 +47,9 @@ fn held(snapshot: &Snapshot) -> bool {
 
 fn wait(cluster: &Cluster, what: &str, right: impl Fn(&Snapshot) -> bool) -> Snapshot {
     let found = cluster.wait_status("edge-a", SOON, right);
-    found.unwrap_or_else(|| panic!("{what}: {}\n{:?}", cluster.log_tail("edge-a"), cluster.status("edge-a")))
+    found.unwrap_or_else(|| {
+        panic!("{what}: {}\n{:?}", cluster.log_tail("edge-a"), cluster.status("edge-a"))
+    })
 }
 
 /// The node's HTTP answer to a request, with its head.
@@ -88,7 +95,10 @@ fn node_reports_status_and_obeys_commands() {
         assert!(said(&output).contains("error[RV0609]"), "{}", said(&output));
 
         let page = http(&cluster, "GET /");
-        assert!(page.starts_with("HTTP/1.0 200") && page.contains("<title>rendezvip</title>"), "{page}");
+        assert!(
+            page.starts_with("HTTP/1.0 200") && page.contains("<title>rendezvip</title>"),
+            "{page}"
+        );
         assert!(http(&cluster, "GET /healthz").starts_with("HTTP/1.0 200"));
         assert!(http(&cluster, "GET /readyz").starts_with("HTTP/1.0 200"));
         assert!(http(&cluster, "GET /why?vip=nonsense").starts_with("HTTP/1.0 404"));
@@ -136,7 +146,9 @@ fn reconcile_fetches_at_once() {
         let start = now();
         assert!(cluster.ask("edge-a", &["reconcile"]).unwrap().status.success());
         for revision in [second.to_string(), first.to_string()] {
-            let output = cluster.ask("edge-a", &["wait", "--revision", &revision[..12], "--timeout", "10s"]).unwrap();
+            let output = cluster
+                .ask("edge-a", &["wait", "--revision", &revision[..12], "--timeout", "10s"])
+                .unwrap();
             assert!(output.status.success(), "{}\n{}", said(&output), cluster.log_tail("edge-a"));
         }
         assert!(now().since(start) < Duration::from_secs(12));
@@ -163,7 +175,8 @@ fn failing_check_blocks_vip_and_hooks_run() {
             at("acquired").display(),
             at("released").display()
         );
-        let (mut cluster, _) = started_with(&POOL.replace("\"fd99::100\"]", "\"fd99::100\"], health: [ready]"), agent);
+        let (mut cluster, _) =
+            started_with(&POOL.replace("\"fd99::100\"]", "\"fd99::100\"], health: [ready]"), agent);
         let why = || cluster.tell("edge-a", &["why", "10.99.0.100"]).unwrap_or_default();
         let start = now();
         while !why().contains("check ready fails") && now().since(start) < SOON {
@@ -177,8 +190,11 @@ fn failing_check_blocks_vip_and_hooks_run() {
         let log = std::fs::read_to_string(at("log")).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         assert_eq!(lines.last(), Some(&"released 10.99.0.100 10.99.0.101 fd99::100"), "{log}");
-        let acquired: usize =
-            lines.iter().filter(|it| it.starts_with("acquired")).map(|it| it.split(' ').count() - 1).sum();
+        let acquired: usize = lines
+            .iter()
+            .filter(|it| it.starts_with("acquired"))
+            .map(|it| it.split(' ').count() - 1)
+            .sum();
         assert_eq!(acquired, 3, "{log}");
     });
 }
@@ -198,8 +214,13 @@ fn doctor_tells_wrong_key_from_closed_port() {
             assert!(within(SOON, || found().contains(finding)), "{name}: {finding}\n{}", found());
         };
         stage.cluster.stop_daemon("edge-c").unwrap();
-        let key = std::process::Command::new(env!("CARGO_BIN_EXE_rendezvip")).arg("keygen").output().unwrap().stdout;
-        std::fs::write(stage.cluster.segment.node("edge-c").disk().join("gossip.key"), key).unwrap();
+        let key = std::process::Command::new(env!("CARGO_BIN_EXE_rendezvip"))
+            .arg("keygen")
+            .output()
+            .unwrap()
+            .stdout;
+        std::fs::write(stage.cluster.segment.node("edge-c").disk().join("gossip.key"), key)
+            .unwrap();
         stage.cluster.start("edge-c").unwrap();
         drop_input(stage, "edge-b", "udp dport 7847");
         says(stage, "edge-a", "edge-c answers no heartbeat, and this node refuses its datagrams");
@@ -230,19 +251,33 @@ fn doctor_measures_peers_of_running_node() {
         let told = pace();
         assert_eq!(told["heartbeatMs"], 100, "{told}");
         assert!(told["late"].is_u64() && told["latestUs"].is_u64(), "{told}");
-        for peer in told["peers"].as_array().unwrap().iter().filter(|peer| peer["samples"].as_u64() > Some(0)) {
+        for peer in told["peers"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|peer| peer["samples"].as_u64() > Some(0))
+        {
             assert!(["edge-b", "edge-c"].contains(&peer["node"].as_str().unwrap()), "{peer}");
             let [p50, p99, max] = ["p50", "p99", "max"].map(|key| peer[key].as_u64().unwrap());
             assert!(0 < p50 && p50 <= p99 && p99 <= max, "{peer}");
         }
 
         let doctor = || -> serde_json::Value {
-            let output = stage.cluster.ask("edge-a", &["doctor", "--for", "200ms", "--format", "json"]).unwrap();
-            serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {}", said(&output)))
+            let output = stage
+                .cluster
+                .ask("edge-a", &["doctor", "--for", "200ms", "--format", "json"])
+                .unwrap();
+            serde_json::from_slice(&output.stdout)
+                .unwrap_or_else(|error| panic!("{error}: {}", said(&output)))
         };
         let found = doctor();
         let names = |peers: &serde_json::Value| -> Vec<String> {
-            peers.as_array().unwrap().iter().map(|peer| peer["node"].as_str().unwrap().to_owned()).collect()
+            peers
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|peer| peer["node"].as_str().unwrap().to_owned())
+                .collect()
         };
         let mut measured = names(&found["peers"]);
         measured.sort();
@@ -262,7 +297,8 @@ fn doctor_measures_peers_of_running_node() {
 
         // Without the daemon, doctor asks the peers that the last good state names.
         stage.cluster.stop_daemon("edge-a").unwrap();
-        let output = stage.cluster.ask("edge-a", &["doctor", "--for", "200ms", "--format", "json"]).unwrap();
+        let output =
+            stage.cluster.ask("edge-a", &["doctor", "--for", "200ms", "--format", "json"]).unwrap();
         let found: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
         let finding = of_peers(&found);
         assert!(finding["message"].as_str().unwrap().contains("echo request"), "{finding}");

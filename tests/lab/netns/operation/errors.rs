@@ -1,10 +1,11 @@
 //! The examples in docs/errors.md that need a host, for a running daemon or an error of the kernel.
 //!
-//! A block of `sh host` is a script that root runs on edge-a, one of three hosts on a private segment. Each host has a gossip
-//! key, an agent file that follows the repository /srv/vips.git, and a clone of it in /srv/vips, where the script starts.
-//! The repository contains `examples/minimal-lab`. No daemon runs. For `sh cluster`, a daemon runs on each host and logs to
-//! /run/log, and edge-a has its VIP already. `ssh HOST COMMAND` runs a command on another host. The next block of `text` is
-//! the expected output.
+//! A block of `sh host` is a script that root runs on edge-a, one of three hosts on a private
+//! segment. Each host has a gossip key, an agent file that follows the repository /srv/vips.git,
+//! and a clone of it in /srv/vips, where the script starts. The repository contains
+//! `examples/minimal-lab`. No daemon runs. For `sh cluster`, a daemon runs on each host and logs to
+//! /run/log, and edge-a has its VIP already. `ssh HOST COMMAND` runs a command on another host. The
+//! next block of `text` is the expected output.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -51,7 +52,8 @@ fn tmpfs(path: &str) {
 pub fn furnish() {
     fs::create_dir(ETC).expect("a folder");
     let none: Option<&str> = None;
-    mount(Some("/etc"), ETC, none, MsFlags::MS_BIND | MsFlags::MS_REC, none).expect("/etc is bound");
+    mount(Some("/etc"), ETC, none, MsFlags::MS_BIND | MsFlags::MS_REC, none)
+        .expect("/etc is bound");
     tmpfs("/etc");
     for entry in fs::read_dir(ETC).expect("a folder").flatten() {
         if entry.file_name() != "rendezvip" {
@@ -74,7 +76,9 @@ fn script(segment: &Path, text: &str) -> Command {
     command.args(["-ec", text]).env("PATH", format!("{}:{BIN}:{path}", segment.display()));
     command.env("SEGMENT", segment).stdin(Stdio::null());
     for role in ["AUTHOR", "COMMITTER"] {
-        command.env(format!("GIT_{role}_NAME"), "A. Person").env(format!("GIT_{role}_EMAIL"), "person@lab.example");
+        command
+            .env(format!("GIT_{role}_NAME"), "A. Person")
+            .env(format!("GIT_{role}_EMAIL"), "person@lab.example");
         command.env(format!("GIT_{role}_DATE"), "2026-01-01T00:00:00Z");
     }
     command
@@ -121,7 +125,8 @@ until [ -e "$asked.asked/ended" ]; do sleep 0.02; done
 cat "$asked.asked/out"
 "#;
 
-/// Starts the commands that [`SSH`] has requested since the last call, and reports those that have exited.
+/// Starts the commands that [`SSH`] has requested since the last call, and reports those that have
+/// exited.
 fn answer(segment: &Segment, folder: &Path, started: &mut BTreeMap<PathBuf, Child>) {
     for asked in fs::read_dir(folder).unwrap().flatten().map(|entry| entry.path()) {
         if asked.extension().is_some_and(|it| it == "asked") && !started.contains_key(&asked) {
@@ -146,7 +151,8 @@ fn can_run(example: &Example) -> bool {
         return false;
     }
     let words: BTreeSet<&str> = example.input.split([' ', '\n', '\'']).collect();
-    let packages = [("iproute2", "ip"), ("openssl", "openssl"), ("procps", "pkill"), ("procps", "sysctl")];
+    let packages =
+        [("iproute2", "ip"), ("openssl", "openssl"), ("procps", "pkill"), ("procps", "sysctl")];
     let called = packages.into_iter().filter(|(_, program)| words.contains(program));
     called.map(|(package, program)| needs::program(package, program)).all(|found| found.is_some())
 }
@@ -156,15 +162,26 @@ fn as_on_a_host(output: &str) -> String {
     if privileges::allows_rewrites() {
         return output.to_owned();
     }
-    output.split_inclusive('\n').filter(|line| !line.contains("the kernel refuses rules that rewrite frames")).collect()
+    output
+        .split_inclusive('\n')
+        .filter(|line| !line.contains("the kernel refuses rules that rewrite frames"))
+        .collect()
 }
 
-/// Runs an example on a private segment and returns its standard output, followed by its standard error.
+/// Runs an example on a private segment and returns its standard output, followed by its standard
+/// error.
 fn output(example: &Example, number: usize) -> String {
     let folder = Path::new(ROOT).join("manual").join(number.to_string());
     let ssh = folder.join("ssh");
-    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/minimal-lab"), &folder.join("manifests"));
-    fs::write(folder.join("gossip.key"), Command::new(BINARY).arg("keygen").output().unwrap().stdout).unwrap();
+    copy(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/minimal-lab"),
+        &folder.join("manifests"),
+    );
+    fs::write(
+        folder.join("gossip.key"),
+        Command::new(BINARY).arg("keygen").output().unwrap().stdout,
+    )
+    .unwrap();
     fs::write(&ssh, SSH).unwrap();
     fs::set_permissions(&ssh, fs::Permissions::from_mode(0o755)).unwrap();
     assert!(script(&folder, SERVE).status().unwrap().success());
@@ -172,7 +189,12 @@ fn output(example: &Example, number: usize) -> String {
     for node in segment.nodes() {
         node.host().run(furnish);
         let began = node.host().output(script(&folder, BEGIN)).unwrap();
-        assert!(began.status.success(), "{}: {}", node.name(), String::from_utf8_lossy(&began.stderr));
+        assert!(
+            began.status.success(),
+            "{}: {}",
+            node.name(),
+            String::from_utf8_lossy(&began.stderr)
+        );
     }
     if example.kind == CLUSTER {
         for node in segment.nodes() {
@@ -184,7 +206,10 @@ fn output(example: &Example, number: usize) -> String {
     let (out, err) = (folder.join("out"), folder.join("err"));
     let mut command = script(&folder, &example.input);
     // Files, not pipes: a daemon that the script leaves running would hold a pipe open.
-    command.current_dir("/srv/vips").stdout(File::create(&out).unwrap()).stderr(File::create(&err).unwrap());
+    command
+        .current_dir("/srv/vips")
+        .stdout(File::create(&out).unwrap())
+        .stderr(File::create(&err).unwrap());
     let mut child = segment.node("edge-a").host().spawn(command).unwrap();
     let (start, mut started) = (now(), BTreeMap::new());
     let mut ended = None;

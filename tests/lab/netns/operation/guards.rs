@@ -16,27 +16,40 @@ use crate::support::stages::{PATIENCE, WEB, calm, on, within};
 #[test]
 fn allow_keeps_vips_off_the_host() {
     in_a_patient_lab(|| {
-        let layout = Layout { gossip_network: true, heartbeat: Some(Duration::from_millis(500)), ..Layout::default() };
+        let layout = Layout {
+            gossip_network: true,
+            heartbeat: Some(Duration::from_millis(500)),
+            ..Layout::default()
+        };
         let pool = |name: &str, vip: &str| {
             format!(
                 "---\napiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec: {{addresses: [{vip}]}}\n"
             )
         };
-        let pools = pool("allowed", "10.99.0.100") + &pool("prefix", "10.99.1.100") + &pool("interface", "10.98.0.100");
+        let pools = pool("allowed", "10.99.0.100")
+            + &pool("prefix", "10.99.1.100")
+            + &pool("interface", "10.98.0.100");
         let mut stage = Stage::new(&["edge-a"], layout, &[("pools/all.yaml", &pools)]).unwrap();
         let config = stage.cluster.config("edge-a");
         let text = fs::read_to_string(&config).unwrap();
-        let rest: String =
-            text.lines().filter(|line| !line.starts_with("allow:")).flat_map(|line| [line, "\n"]).collect();
+        let rest: String = text
+            .lines()
+            .filter(|line| !line.starts_with("allow:"))
+            .flat_map(|line| [line, "\n"])
+            .collect();
 
         let allow = "allow: {prefixes: [10.99.0.0/24, 10.98.0.0/16], interfaces: [eth0]}\n";
-        for (allow, expected) in [(allow, &["10.99.0.100"][..]), ("", &["10.98.0.100", "10.99.0.100", "10.99.1.100"])] {
+        for (allow, expected) in
+            [(allow, &["10.99.0.100"][..]), ("", &["10.98.0.100", "10.99.0.100", "10.99.1.100"])]
+        {
             fs::write(&config, format!("{rest}{allow}")).unwrap();
             stage.cluster.start("edge-a").unwrap();
-            let expected: BTreeSet<IpAddr> = expected.iter().map(|vip| vip.parse().unwrap()).collect();
+            let expected: BTreeSet<IpAddr> =
+                expected.iter().map(|vip| vip.parse().unwrap()).collect();
             let is_served = |status: &Snapshot| {
                 let is_right = |vip: &VipStatus| {
-                    let is_expected = expected.contains(&vip.vip.to_string().parse::<IpAddr>().unwrap());
+                    let is_expected =
+                        expected.contains(&vip.vip.to_string().parse::<IpAddr>().unwrap());
                     vip.actual.is_some() == is_expected && vip.desired.is_some() == is_expected
                 };
                 status.vips.len() == 3 && status.vips.iter().all(is_right)
@@ -63,10 +76,21 @@ fn wait_fails_for_an_invalid_commit() {
     in_a_patient_lab(|| {
         let stage = calm();
         let invalid = WEB.replace("10.99.0.105", "10.99.0.300");
-        let commit = stage.cluster.repository.push("A typo", &[("pools/web.yaml", &invalid)]).unwrap().to_string();
-        let waited = stage.cluster.ask("edge-a", &["wait", "--revision", &commit, "--timeout", "60s"]).unwrap();
+        let commit = stage
+            .cluster
+            .repository
+            .push("A typo", &[("pools/web.yaml", &invalid)])
+            .unwrap()
+            .to_string();
+        let waited = stage
+            .cluster
+            .ask("edge-a", &["wait", "--revision", &commit, "--timeout", "60s"])
+            .unwrap();
         let error = String::from_utf8_lossy(&waited.stderr);
         assert_eq!(waited.status.code(), Some(1), "{error}");
-        assert!(error.contains("the cluster refuses") && error.contains("pools/web.yaml"), "{error}");
+        assert!(
+            error.contains("the cluster refuses") && error.contains("pools/web.yaml"),
+            "{error}"
+        );
     });
 }

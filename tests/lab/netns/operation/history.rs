@@ -1,5 +1,5 @@
-//! The history: the same lines on every node and in a clone, durations that a client confirms, and one message for each
-//! incident.
+//! The history: the same lines on every node and in a clone, durations that a client confirms, and
+//! one message for each incident.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,11 +17,13 @@ use rendezvip_lab::stage::Stage;
 use rendezvip_lab::stalls::LONG;
 
 use crate::support::repeats::in_time;
-use crate::support::stages::{NODES, PATIENCE, WEB, calm, resume_and_settle, run, settle, stage, start_up, within};
+use crate::support::stages::{
+    NODES, PATIENCE, WEB, calm, resume_and_settle, run, settle, stage, start_up, within,
+};
 use crate::{in_a_lab, in_a_patient_lab, in_an_idle_lab};
 
-/// The heartbeat interval, 20 ms for the client's own interval and for the margin of the bound, and a stall of the former
-/// owner.
+/// The heartbeat interval, 20 ms for the client's own interval and for the margin of the bound, and
+/// a stall of the former owner.
 const SLACK: Duration = Duration::from_millis(100 + 20).saturating_add(LONG);
 
 /// A node that is cut off still answers until its lease ends, and nobody else can know that.
@@ -32,10 +34,12 @@ fn events(stage: &Stage, node: &str) -> Vec<Event> {
     serde_json::from_str::<Timeline>(&json).unwrap().events
 }
 
-/// Time until every node knows which VIPs the others serve. A node that takes over a VIP earlier records no former owner.
+/// Time until every node knows which VIPs the others serve. A node that takes over a VIP earlier
+/// records no former owner.
 pub const REPORTED: Duration = Duration::from_secs(3);
 
-/// The bound of each move of these VIPs away from `victim` is at least as long as the client's silence, and hardly longer.
+/// The bound of each move of these VIPs away from `victim` is at least as long as the client's
+/// silence, and hardly longer.
 pub fn check_bounds(stage: &mut Stage, victim: &str, its: &BTreeSet<IpAddr>) {
     let since = stage.client.marked();
     let missed: BTreeMap<IpAddr, Duration> =
@@ -52,20 +56,34 @@ pub fn check_bounds(stage: &mut Stage, victim: &str, its: &BTreeSet<IpAddr>) {
     let is_complete = || moves(stage).iter().filter_map(|it| it.count).sum::<usize>() == its.len();
     assert!(within(PATIENCE, is_complete), "{:#?}\n{}", moves(stage), stage.logs());
     for event in moves(stage) {
-        let bound = Duration::from_millis(event.unanswered_ms.expect("the former owner was heard").into());
+        let bound =
+            Duration::from_millis(event.unanswered_ms.expect("the former owner was heard").into());
         let longest = event.vips.iter().map(|vip| missed[&vip.address()]).max().unwrap();
         println!("{}: the client missed {longest:?}", event.message);
         // The client itself may have stalled.
-        in_time!(since, bound + LONG >= longest, "{event:?}: the client missed {longest:?}\n{}", stage.logs());
-        in_time!(since, bound <= longest + SLACK, "{event:?}: the client missed only {longest:?}\n{}", stage.logs());
+        in_time!(
+            since,
+            bound + LONG >= longest,
+            "{event:?}: the client missed {longest:?}\n{}",
+            stage.logs()
+        );
+        in_time!(
+            since,
+            bound <= longest + SLACK,
+            "{event:?}: the client missed only {longest:?}\n{}",
+            stage.logs()
+        );
     }
 }
 
-/// Waits until all nodes tell the same history, in which each of these texts is in one line and no other.
+/// Waits until all nodes tell the same history, in which each of these texts is in one line and no
+/// other.
 #[track_caller]
 pub fn same_lines_everywhere(stage: &mut Stage, wanted: &[&str]) {
     let lines = |stage: &Stage| NODES.map(|name| stage.command(name, &["history"]).unwrap());
-    let has = |text: &str| wanted.iter().all(|wanted| text.lines().filter(|line| line.contains(wanted)).count() == 1);
+    let has = |text: &str| {
+        wanted.iter().all(|wanted| text.lines().filter(|line| line.contains(wanted)).count() == 1)
+    };
     let mut last = lines(stage);
     let agree = within(PATIENCE, || {
         let now = lines(stage);
@@ -76,7 +94,8 @@ pub fn same_lines_everywhere(stage: &mut Stage, wanted: &[&str]) {
     assert!(agree, "{wanted:#?}\n{}\n{}\n{}\n{}", last[0], last[1], last[2], stage.logs());
 }
 
-/// No node hears another for some seconds, as when a switch restarts. All lose their leases, and their VIPs come back.
+/// No node hears another for some seconds, as when a switch restarts. All lose their leases, and
+/// their VIPs come back.
 fn switch_restarts(stage: &mut Stage) {
     let began = rendezvip_agent::system::clock::wall();
     stage.client.mark();
@@ -90,16 +109,22 @@ fn switch_restarts(stage: &mut Stage) {
     let lost = NODES.map(|name| format!("{name} lost its lease: no majority confirmed it in time"));
     let alone = NODES.map(|name| format!("{name} has no quorum: 1 of 3 nodes"));
     let again = NODES.map(|name| format!("{name} has a quorum again, after"));
-    let wanted: Vec<&str> = [&lost, &alone, &again].into_iter().flatten().map(String::as_str).collect();
+    let wanted: Vec<&str> =
+        [&lost, &alone, &again].into_iter().flatten().map(String::as_str).collect();
     same_lines_everywhere(stage, &wanted);
     let events = events(stage, "edge-b");
     for vip in stage.vips() {
-        let about = events.iter().filter(|it| it.time >= began && it.vips.iter().any(|one| one.address() == vip));
-        let bound =
-            about.filter_map(|event| event.unanswered_ms).max().map(|millis| Duration::from_millis(millis.into()));
+        let about = events
+            .iter()
+            .filter(|it| it.time >= began && it.vips.iter().any(|one| one.address() == vip));
+        let bound = about
+            .filter_map(|event| event.unanswered_ms)
+            .max()
+            .map(|millis| Duration::from_millis(millis.into()));
         let longest = missed[&vip].longest;
         println!("{vip}: the client missed {longest:?}, and the history says {bound:?}");
-        let holds = bound.is_some_and(|bound| bound + LONG >= longest && bound <= longest + SLACK + LEASE);
+        let holds =
+            bound.is_some_and(|bound| bound + LONG >= longest && bound <= longest + SLACK + LEASE);
         in_time!(
             stage.client.marked(),
             holds && longest > Duration::from_secs(2),
@@ -112,11 +137,16 @@ fn switch_restarts(stage: &mut Stage) {
 /// A cluster in which each node checks a file of its own.
 fn checked(agent: String) -> Stage {
     let pool = WEB.replace("  failback:", "  health: [ready]\n  failback:");
-    let mut stage = Stage::new(&NODES, Layout { agent, ..Layout::default() }, &[("pools/web.yaml", &pool)]).unwrap();
+    let mut stage =
+        Stage::new(&NODES, Layout { agent, ..Layout::default() }, &[("pools/web.yaml", &pool)])
+            .unwrap();
     for name in NODES {
         let file = ready(&stage, name);
         std::fs::write(&file, "").unwrap();
-        let check = format!("checks: {{ready: {{file: {}, interval: 100ms, fall: 1, rise: 1}}}}\n", file.display());
+        let check = format!(
+            "checks: {{ready: {{file: {}, interval: 100ms, fall: 1, rise: 1}}}}\n",
+            file.display()
+        );
         let config = stage.cluster.config(name);
         std::fs::write(&config, std::fs::read_to_string(&config).unwrap() + &check).unwrap();
     }
@@ -142,7 +172,9 @@ fn bad_night_reads_the_same_everywhere() {
 
         std::thread::sleep(REPORTED);
         // A host dies and returns.
-        let damage = stage.strike("edge-a", PATIENCE, |cluster| cluster.segment.power_off("edge-a")).unwrap();
+        let damage = stage
+            .strike("edge-a", PATIENCE, |cluster| cluster.segment.power_off("edge-a"))
+            .unwrap();
         assert!(damage.taken_over, "{}", stage.logs());
         let its = stage.vips_of("edge-a");
         check_bounds(stage, "edge-a", &its);
@@ -154,19 +186,35 @@ fn bad_night_reads_the_same_everywhere() {
         let files = stage.cluster.repository.files("main");
         let pool = String::from_utf8(files["pools/web.yaml"].clone()).unwrap();
         let broken = pool.replace("10.99.0.100-", "10.99.0.300-");
-        let commit = stage.cluster.repository.push("A typing error", &[("pools/web.yaml", &broken)]).unwrap();
+        let commit = stage
+            .cluster
+            .repository
+            .push("A typing error", &[("pools/web.yaml", &broken)])
+            .unwrap();
         NODES.iter().for_each(|name| _ = stage.command(name, &["reconcile"]).unwrap());
         let stalls = |status: &rendezvip_core::status::Snapshot| {
-            status.conditions.iter().any(|it| it.kind == ConditionType::Stalled && it.status == Truth::True)
+            status
+                .conditions
+                .iter()
+                .any(|it| it.kind == ConditionType::Stalled && it.status == Truth::True)
         };
-        assert!(stage.cluster.wait_status("edge-b", PATIENCE, stalls).is_some(), "{}", stage.logs());
+        assert!(
+            stage.cluster.wait_status("edge-b", PATIENCE, stalls).is_some(),
+            "{}",
+            stage.logs()
+        );
         stage.push("Corrected", &[("pools/web.yaml", &pool)], "edge-b").unwrap();
         settle(stage);
 
         let file = ready(stage, "edge-b");
         // Before a node stops, the others must know that it has notified people of the incident.
         let messages = || std::fs::read_to_string(&told).unwrap_or_default();
-        assert!(within(PATIENCE, || messages().contains("is refused")), "{}\n{}", messages(), stage.logs());
+        assert!(
+            within(PATIENCE, || messages().contains("is refused")),
+            "{}\n{}",
+            messages(),
+            stage.logs()
+        );
         stage.watch();
 
         // A node is drained.
@@ -190,7 +238,9 @@ fn bad_night_reads_the_same_everywhere() {
             resume_and_settle(stage);
         }
 
-        let lines = |stage: &Stage| NODES.map(|name| stage.command(name, &["history", "--since", "12h"]).unwrap());
+        let lines = |stage: &Stage| {
+            NODES.map(|name| stage.command(name, &["history", "--since", "12h"]).unwrap())
+        };
         let mut last = lines(stage);
         let agree = within(PATIENCE, || {
             let now = lines(stage);
@@ -210,10 +260,16 @@ fn bad_night_reads_the_same_everywhere() {
             "edge-c left: it was stopped",
             &format!("main@sha1:{} is refused: ", &commit.to_string()[..12]),
         ] {
-            assert_eq!(last[0].lines().filter(|line| line.contains(wanted)).count().min(1), 1, "{wanted}\n{}", last[0]);
+            assert_eq!(
+                last[0].lines().filter(|line| line.contains(wanted)).count().min(1),
+                1,
+                "{wanted}\n{}",
+                last[0]
+            );
         }
 
-        // Another node's disk is lost. If the VIPs that just came back moved again at once, that would look like two owners.
+        // Another node's disk is lost. If the VIPs that just came back moved again at once, that
+        // would look like two owners.
         std::thread::sleep(REPORTED);
         stage.cluster.stop_daemon("edge-c").unwrap();
         std::fs::remove_dir_all(stage.cluster.segment.node("edge-c").disk().join("state")).unwrap();
@@ -241,7 +297,8 @@ fn bad_night_reads_the_same_everywhere() {
         let about = |text: &str| told.lines().filter(|line| line.starts_with(text)).count();
         assert_eq!((about("edge-a died"), about("main@sha1:")), (1, 1), "{told}");
         assert!(
-            told.contains("VIPs moved, nobody answered for at most") && told.contains("\"kind\":\"died\""),
+            told.contains("VIPs moved, nobody answered for at most")
+                && told.contains("\"kind\":\"died\""),
             "{told}"
         );
         assert_eq!(about("the check ready fails on edge-b; "), 1, "{told}");
@@ -254,26 +311,34 @@ fn bad_night_reads_the_same_everywhere() {
 #[ignore = "long: default heartbeats need an idle machine"]
 fn failed_interface_is_an_incident() {
     in_a_patient_lab(|| {
-        let mut stage = stage(Layout { gossip_network: true, ..Layout::default() }, &[("pools/web.yaml", WEB)]);
+        let mut stage =
+            stage(Layout { gossip_network: true, ..Layout::default() }, &[("pools/web.yaml", WEB)]);
         std::thread::sleep(REPORTED);
         let link = |stage: &Stage, state: &str| {
             run(stage.cluster.segment.node("edge-b").host(), &format!("ip link set eth0 {state}"));
         };
         link(&stage, "down");
-        let is_move = |event: &Event| event.from.as_ref().is_some_and(|from| from.as_str() == "edge-b");
-        assert!(within(PATIENCE, || events(&stage, "edge-a").iter().any(is_move)), "{}", stage.logs());
+        let is_move =
+            |event: &Event| event.from.as_ref().is_some_and(|from| from.as_str() == "edge-b");
+        assert!(
+            within(PATIENCE, || events(&stage, "edge-a").iter().any(is_move)),
+            "{}",
+            stage.logs()
+        );
         same_lines_everywhere(&mut stage, &["the interface eth0 of edge-b is down"]);
         let events = events(&stage, "edge-a");
         let down = events.iter().find(|event| event.kind == Kind::InterfaceDown).unwrap();
         let moved: Vec<&Event> = events.iter().filter(|event| event.from == down.node).collect();
-        let is_caused = |event: &&Event| event.incident == down.incident && event.level == Level::Incident;
+        let is_caused =
+            |event: &&Event| event.incident == down.incident && event.level == Level::Incident;
         assert!(!moved.is_empty() && moved.iter().all(is_caused), "{events:#?}");
         link(&stage, "up");
         same_lines_everywhere(&mut stage, &["the interface eth0 of edge-b is up again, after"]);
     });
 }
 
-/// All hosts lose their power, so nobody sees another die. Their last records and the times of their files remain.
+/// All hosts lose their power, so nobody sees another die. Their last records and the times of
+/// their files remain.
 #[test]
 #[ignore = "long: takes about 30 s"]
 fn power_failure_of_all_nodes_is_an_incident() {
@@ -283,7 +348,8 @@ fn power_failure_of_all_nodes_is_an_incident() {
         // The last node by rank records its start late, and saves it up to two seconds after that.
         let has_saved_start = |name: &&str| {
             let saved =
-                std::fs::read(stage.cluster.segment.node(name).disk().join("state/history")).unwrap_or_default();
+                std::fs::read(stage.cluster.segment.node(name).disk().join("state/history"))
+                    .unwrap_or_default();
             String::from_utf8_lossy(&saved).contains(&format!("joined {name}@"))
         };
         assert!(within(PATIENCE, || NODES.iter().all(has_saved_start)), "{}", stage.logs());
@@ -296,18 +362,23 @@ fn power_failure_of_all_nodes_is_an_incident() {
         }
         settle(&mut stage);
         // For a quarter of a minute, another node might still tell.
-        let deaths = || events(&stage, "edge-a").iter().filter(|event| event.kind == Kind::Died).count();
+        let deaths =
+            || events(&stage, "edge-a").iter().filter(|event| event.kind == Kind::Died).count();
         assert!(within(PATIENCE, || deaths() >= NODES.len()), "{}", stage.logs());
         let events = events(&stage, "edge-a");
-        let died = events.iter().filter(|event| event.kind == Kind::Died && event.level == Level::Incident);
-        let names: BTreeSet<_> = died.filter_map(|event| event.node.as_ref().map(ToString::to_string)).collect();
+        let died = events
+            .iter()
+            .filter(|event| event.kind == Kind::Died && event.level == Level::Incident);
+        let names: BTreeSet<_> =
+            died.filter_map(|event| event.node.as_ref().map(ToString::to_string)).collect();
         assert_eq!(names, NODES.map(str::to_owned).into(), "{events:#?}");
         let taken = events.iter().rev().find(|event| event.kind == Kind::Moved).unwrap();
         assert!(taken.lasted_ms.is_some_and(|gap| (5_000..60_000).contains(&gap)), "{events:#?}");
     });
 }
 
-/// A firewall drops the heartbeats to a node without VIPs. Its peers get the goodbye of an incarnation, as if it had been stopped.
+/// A firewall drops the heartbeats to a node without VIPs. Its peers get the goodbye of an
+/// incarnation, as if it had been stopped.
 #[test]
 fn deaf_node_was_not_stopped() {
     in_an_idle_lab(|| {
@@ -321,8 +392,15 @@ fn deaf_node_was_not_stopped() {
             matches!(event.kind, Kind::Died | Kind::Left | Kind::Lapsed)
                 && event.node.as_ref().is_some_and(|node| node.as_str() == "edge-c")
         };
-        assert!(within(PATIENCE, || events(&stage, "edge-a").iter().any(is_its_end)), "{}", stage.logs());
+        assert!(
+            within(PATIENCE, || events(&stage, "edge-a").iter().any(is_its_end)),
+            "{}",
+            stage.logs()
+        );
         let history = stage.command("edge-a", &["history"]).unwrap();
-        assert!(history.contains("edge-c lost its lease") && !history.contains("was stopped"), "{history}");
+        assert!(
+            history.contains("edge-c lost its lease") && !history.contains("was stopped"),
+            "{history}"
+        );
     });
 }

@@ -54,7 +54,8 @@ fn dashboard_and_alerts_see_a_cluster() {
         let stage = stage(layout, &[("pools/web.yaml", WEB)]);
         let folder = Path::new(ROOT).join("prometheus");
         fs::create_dir(&folder).unwrap();
-        let targets = stage.cluster.segment.nodes().iter().map(|node| format!("'{}:9747'", node.seat().v4()));
+        let targets =
+            stage.cluster.segment.nodes().iter().map(|node| format!("'{}:9747'", node.seat().v4()));
         let config = format!(
             "global: {{scrape_interval: 500ms, evaluation_interval: 500ms}}\nrule_files: ['{FILES}/*.rules.yml']\n\
              scrape_configs: [{{job_name: lab, static_configs: [{{targets: [{}]}}]}}]\n",
@@ -65,7 +66,11 @@ fn dashboard_and_alerts_see_a_cluster() {
         let mut command = Command::new(prometheus);
         command.arg(format!("--config.file={}/prometheus.yml", folder.display()));
         command.arg(format!("--storage.tsdb.path={}/data", folder.display()));
-        command.arg("--web.listen-address=127.0.0.1:9090").stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        command
+            .arg("--web.listen-address=127.0.0.1:9090")
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(log);
         let place = stage.cluster.segment.client();
         let mut server = place.spawn(command).unwrap();
 
@@ -78,8 +83,12 @@ fn dashboard_and_alerts_see_a_cluster() {
         }
 
         stage.cluster.segment.power_off("edge-c").unwrap();
-        let alert = r#"ALERTS{alertname="RendezvipNodeDown", job="lab", node="edge-c", state="dead"}"#;
-        assert!(within(PATIENCE, || query(place, alert).is_some_and(|data| data.len() == 1)), "{alert}");
+        let alert =
+            r#"ALERTS{alertname="RendezvipNodeDown", job="lab", node="edge-c", state="dead"}"#;
+        assert!(
+            within(PATIENCE, || query(place, alert).is_some_and(|data| data.len() == 1)),
+            "{alert}"
+        );
         let rules = get(place, "/api/v1/rules".to_owned()).unwrap();
         let rules = rules["data"]["groups"][0]["rules"].as_array().unwrap();
         assert!(rules.len() > 5 && rules.iter().all(|rule| rule["health"] == "ok"), "{rules:?}");

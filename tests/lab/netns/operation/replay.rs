@@ -1,4 +1,5 @@
-//! A node records the events of its engine while the cluster forms, loses a node and follows a commit. The recording replays.
+//! A node records the events of its engine while the cluster forms, loses a node and follows a
+//! commit. The recording replays.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -17,7 +18,11 @@ fn play(recording: &Path, more: &[&str]) -> (Option<i32>, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_rendezvip"));
     command.arg("simulate").arg("--replay").arg(recording).args(more);
     let output = command.output().unwrap();
-    let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let said = format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    );
     (output.status.code(), said)
 }
 
@@ -47,7 +52,8 @@ fn recording_replays_to_same_actions() {
         settle(&mut stage);
         assert_eq!(metric(&stage, "edge-a", "rendezvip_recording ").as_deref(), Some("1"));
 
-        let damage = stage.strike("edge-b", PATIENCE, |cluster| cluster.kill_daemon("edge-b")).unwrap();
+        let damage =
+            stage.strike("edge-b", PATIENCE, |cluster| cluster.kill_daemon("edge-b")).unwrap();
         taken_over(&mut stage, &damage);
         stage.cluster.start("edge-b").unwrap();
         settle(&mut stage);
@@ -62,9 +68,11 @@ fn recording_replays_to_same_actions() {
         let (code, said) = play(&file, &[]);
         assert_eq!(code, Some(0), "{said}\n{}", stage.logs());
         assert!(said.starts_with("edge-a@") && said.contains(" actions: all the same\n"), "{said}");
-        let found: serde_json::Value = serde_json::from_str(&play(&file, &["--format", "json"]).1).unwrap();
+        let found: serde_json::Value =
+            serde_json::from_str(&play(&file, &["--format", "json"]).1).unwrap();
         assert_eq!((&found["node"], &found["ended"]), (&"edge-a".into(), &"stopped".into()));
-        let (events, span) = (found["events"].as_u64().unwrap(), found["span_ms"].as_u64().unwrap());
+        let (events, span) =
+            (found["events"].as_u64().unwrap(), found["span_ms"].as_u64().unwrap());
         assert!(events > 100 && span > 3000, "{found}");
         let (_, explained) = play(&file, &["--explain"]);
         assert!(explained.contains("; took 10.99.0."), "{explained}");
@@ -75,12 +83,17 @@ fn recording_replays_to_same_actions() {
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
         let line = fs::read_to_string(disk.join("gossip.key")).unwrap();
         let hex = line.trim().rsplit(':').next().unwrap();
-        let raw: Vec<u8> = (0..32).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap()).collect();
+        let raw: Vec<u8> =
+            (0..32).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap()).collect();
         for secret in [hex.as_bytes(), &raw[..], &raw[..16], &raw[16..]] {
-            assert!(!bytes.windows(secret.len()).any(|window| window == secret), "the key is in it");
+            assert!(
+                !bytes.windows(secret.len()).any(|window| window == secret),
+                "the key is in it"
+            );
         }
 
-        // A restart keeps the old recording aside. A killed daemon leaves a recording that is valid up to its end.
+        // A restart keeps the old recording aside. A killed daemon leaves a recording that is valid
+        // up to its end.
         stage.cluster.start_with("edge-a", &record).unwrap();
         settle(&mut stage);
         assert!(within(PATIENCE, || fs::metadata(&file).is_ok_and(|file| file.len() > 20_000)));

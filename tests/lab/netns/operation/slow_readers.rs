@@ -17,7 +17,8 @@ const READERS: usize = 40;
 
 /// The resident memory of the daemon in bytes.
 fn resident(cluster: &Cluster) -> usize {
-    let status = fs::read_to_string(format!("/proc/{}/status", cluster.process(NODE).unwrap())).unwrap();
+    let status =
+        fs::read_to_string(format!("/proc/{}/status", cluster.process(NODE).unwrap())).unwrap();
     let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
     kib.trim().trim_end_matches(" kB").parse::<usize>().unwrap() * 1_024
 }
@@ -29,10 +30,12 @@ fn slow_readers_share_the_status() {
         let layout = Layout { heartbeat: Some(Duration::from_secs(2)), ..Layout::default() };
         let mut cluster = Cluster::new(&[NODE], layout).unwrap();
         let long = ["a", "b", "c"].map(|letter| letter.repeat(63)).join(".");
-        let names =
-            |number: usize| (0..8).map(|more| format!("n{number}-{more}.{long}")).collect::<Vec<_>>().join(", ");
-        let names: String =
-            (0..VIPS).map(|at| format!("    10.99.{}.{}: [{}]\n", 32 + at / 256, at % 256, names(at))).collect();
+        let names = |number: usize| {
+            (0..8).map(|more| format!("n{number}-{more}.{long}")).collect::<Vec<_>>().join(", ")
+        };
+        let names: String = (0..VIPS)
+            .map(|at| format!("    10.99.{}.{}: [{}]\n", 32 + at / 256, at % 256, names(at)))
+            .collect();
         let pool = format!(
             "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\nspec:\n  addresses: [10.99.32.0/21]\n  \
              interfaces: [eth9]\n  names:\n{names}"
@@ -56,13 +59,15 @@ fn slow_readers_share_the_status() {
             stream.peek(&mut [0]).unwrap();
             stream
         };
-        let readers: Vec<TcpStream> = (0..READERS).map(|_| cluster.segment.node(NODE).host().run(ask)).collect();
+        let readers: Vec<TcpStream> =
+            (0..READERS).map(|_| cluster.segment.node(NODE).host().run(ask)).collect();
         let grown = resident(&cluster).saturating_sub(before);
         assert!(grown < READERS * size / 2, "{grown} bytes for a status of {size}");
         for mut reader in readers.into_iter().step_by(READERS - 1) {
             let mut reply = String::new();
             reader.read_to_string(&mut reply).unwrap();
-            let status: Snapshot = serde_json::from_str(reply.split_once("\r\n\r\n").unwrap().1).unwrap();
+            let status: Snapshot =
+                serde_json::from_str(reply.split_once("\r\n\r\n").unwrap().1).unwrap();
             assert_eq!(status.vips.len(), VIPS);
         }
     });

@@ -1,4 +1,5 @@
-//! Announcements and answers, judged by the neighbour tables of a Linux client instead of our reading of the RFCs.
+//! Announcements and answers, judged by the neighbour tables of a Linux client instead of our
+//! reading of the RFCs.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -31,12 +32,23 @@ fn address(text: &str) -> BTreeSet<IpAddr> {
     [text.parse().unwrap()].into()
 }
 
-fn change(segment: &Segment, node: &str, interface: &'static str, vips: &BTreeSet<IpAddr>, add: bool) {
+fn change(
+    segment: &Segment,
+    node: &str,
+    interface: &'static str,
+    vips: &BTreeSet<IpAddr>,
+    add: bool,
+) {
     let vips = vips.clone();
     segment.node(node).host().run(move || {
         let mut links = Links::open().unwrap();
         for vip in vips.into_iter().map(IpNet::from) {
-            if add { links.add_address(interface, vip) } else { links.delete_address(interface, vip) }.unwrap();
+            if add {
+                links.add_address(interface, vip)
+            } else {
+                links.delete_address(interface, vip)
+            }
+            .unwrap();
         }
     });
 }
@@ -59,8 +71,11 @@ fn client_follows_each_announcement_form() {
     in_a_lab(|| {
         let segment = Segment::new(&["edge-a", "edge-b"], false).unwrap();
         let client = Client::start(segment.client()).unwrap();
-        for (text, form) in [("10.99.0.100", Form::Request), ("10.99.0.101", Form::Reply), ("fd99::100", Form::Request)]
-        {
+        for (text, form) in [
+            ("10.99.0.100", Form::Request),
+            ("10.99.0.101", Form::Reply),
+            ("fd99::100", Form::Request),
+        ] {
             let vips = address(text);
             change(&segment, "edge-a", "eth0", &vips, true);
             client.watch(&vips);
@@ -70,11 +85,20 @@ fn client_follows_each_announcement_form() {
             client.mark();
             // The client's entry is fresh, so only a frame can change it.
             std::thread::sleep(Duration::from_millis(150));
-            assert!(client.report().values().all(|one| one.ongoing), "{text}: {:?}", client.report());
+            assert!(
+                client.report().values().all(|one| one.ongoing),
+                "{text}: {:?}",
+                client.report()
+            );
             let vip: Vip = text.parse().unwrap();
-            let said = announcement(&Announcement { iface: eth0(), vip, form }, &port(&segment, "edge-b"));
+            let said =
+                announcement(&Announcement { iface: eth0(), vip, form }, &port(&segment, "edge-b"));
             send(&segment, "edge-b", said);
-            assert!(client.answered(&vips, Duration::from_secs(1)), "{said}: {:?}", client.report());
+            assert!(
+                client.answered(&vips, Duration::from_secs(1)),
+                "{said}: {:?}",
+                client.report()
+            );
         }
     });
 }
@@ -84,7 +108,8 @@ fn client_follows_each_announcement_form() {
 fn client_reaches_vip_by_responder() {
     in_a_lab(|| {
         let segment = Segment::new(&["edge-a"], false).unwrap();
-        let vips: BTreeSet<IpAddr> = ["10.99.0.100", "fd99::100"].map(|vip| vip.parse().unwrap()).into();
+        let vips: BTreeSet<IpAddr> =
+            ["10.99.0.100", "fd99::100"].map(|vip| vip.parse().unwrap()).into();
         change(&segment, "edge-a", "lo", &vips, true);
         let (port, held) = (port(&segment, "edge-a"), vips.clone());
         // A socket stays in the namespace where it was opened.
@@ -100,7 +125,9 @@ fn client_reaches_vip_by_responder() {
             loop {
                 match socket.receive().unwrap().map(Frame::parse) {
                     Some(Ok(frame)) => {
-                        if let Some(reply) = answer(&frame, &port, |vip| held.contains(&vip.address())) {
+                        if let Some(reply) =
+                            answer(&frame, &port, |vip| held.contains(&vip.address()))
+                        {
                             socket.send(&[reply.to_bytes()]).unwrap();
                         }
                     }

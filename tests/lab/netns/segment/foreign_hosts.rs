@@ -40,10 +40,14 @@ fn foreign_claim_is_defended_and_forgotten() {
         }
         assert_eq!(state(stage, vip), Some(VipState::Conflict), "{}", stage.logs());
         let told = stage.bystander.claims(start).into_iter();
-        let told = told.filter(|one| one.claim.form == Form::Announcement && one.claim.mac == owner);
+        let told =
+            told.filter(|one| one.claim.form == Form::Announcement && one.claim.mac == owner);
         let mut defences: Vec<(IpAddr, u64)> =
             told.map(|one| (one.claim.address, one.at.since(start).as_millis() as u64)).collect();
-        assert!(defences.iter().all(|(address, _)| *address == vip), "other VIPs are left alone: {defences:?}");
+        assert!(
+            defences.iter().all(|(address, _)| *address == vip),
+            "other VIPs are left alone: {defences:?}"
+        );
         // The request and the reply of one defence leave together.
         defences.dedup_by_key(|(_, at)| *at / 500);
         let gaps: Vec<u64> = defences.windows(2).map(|pair| pair[1].1 - pair[0].1).collect();
@@ -55,9 +59,11 @@ fn foreign_claim_is_defended_and_forgotten() {
         });
         assert!(cleared, "{:?}\n{}", state(stage, vip), stage.logs());
         let moved = stage.bystander.claims(start).into_iter();
-        let moved = moved.filter(|one| one.claim.mac != STRANGER && others[&one.claim.address] != one.claim.mac);
+        let moved = moved
+            .filter(|one| one.claim.mac != STRANGER && others[&one.claim.address] != one.claim.mac);
         assert_eq!(moved.count(), 0, "a VIP moved");
-        let claimed = format!("a foreign host claims {vip} of web: 02:00:00:00:00:77 claims it on eth0");
+        let claimed =
+            format!("a foreign host claims {vip} of web: 02:00:00:00:00:77 claims it on eth0");
         same_lines_everywhere(stage, &[&claimed]);
         // The host may still answer clients, and its next broadcast is no new incident.
         let history = stage.command("edge-a", &["history"]).unwrap();
@@ -81,14 +87,18 @@ fn two_clusters_share_one_segment() {
         let wanted = stage.wanted().clone();
         assert!(stage.bystander.wait(PATIENCE, |who| *who == wanted).is_some(), "{}", stage.logs());
 
-        // The other cluster has its own name, key and repository, and declares one VIP of the first cluster.
+        // The other cluster has its own name, key and repository, and declares one VIP of the first
+        // cluster.
         let mut manifests = "apiVersion: rendezvip/v1\nkind: Cluster\nmetadata: {name: other}\n---\napiVersion: \
                              rendezvip/v1\nkind: VipPool\nmetadata: {name: web}\nspec: {addresses: [10.99.0.100, \
                              10.99.0.200]}\n"
             .to_owned();
         let folder = stage.cluster.segment.node("other-1").disk().parent().unwrap().join("theirs");
         std::fs::create_dir_all(&folder).unwrap();
-        let key = std::process::Command::new(rendezvip_lab::namespace::BINARY).arg("keygen").output().unwrap();
+        let key = std::process::Command::new(rendezvip_lab::namespace::BINARY)
+            .arg("keygen")
+            .output()
+            .unwrap();
         for name in THEIRS {
             let node = stage.cluster.segment.node(name);
             manifests.push_str(&format!(
@@ -103,7 +113,8 @@ fn two_clusters_share_one_segment() {
             std::fs::write(stage.cluster.config(name), file).unwrap();
         }
         std::fs::write(folder.join("all.yaml"), manifests).unwrap();
-        let (ours, own): (IpAddr, IpAddr) = ("10.99.0.100".parse().unwrap(), "10.99.0.200".parse().unwrap());
+        let (ours, own): (IpAddr, IpAddr) =
+            ("10.99.0.100".parse().unwrap(), "10.99.0.200".parse().unwrap());
         let mut watched = stage.vips();
         watched.insert(own);
         stage.bystander.watch(&watched);
@@ -113,13 +124,25 @@ fn two_clusters_share_one_segment() {
             stage.cluster.start(name).unwrap();
         }
         let theirs = THEIRS.map(|name| stage.mac(name));
-        let serves =
-            |who: &std::collections::BTreeMap<IpAddr, Mac>| who.get(&own).is_some_and(|mac| theirs.contains(mac));
-        assert!(stage.bystander.wait(PATIENCE, serves).is_some(), "their own is not served\n{}", stage.logs());
+        let serves = |who: &std::collections::BTreeMap<IpAddr, Mac>| {
+            who.get(&own).is_some_and(|mac| theirs.contains(mac))
+        };
+        assert!(
+            stage.bystander.wait(PATIENCE, serves).is_some(),
+            "their own is not served\n{}",
+            stage.logs()
+        );
         std::thread::sleep(Duration::from_secs(5));
         let claims = stage.bystander.claims(start);
-        let wrong = claims.iter().find(|one| one.claim.address != own && wanted[&one.claim.address] != one.claim.mac);
-        assert_eq!(wrong, None, "somebody else spoke for a VIP of the first cluster\n{}", stage.logs());
+        let wrong = claims
+            .iter()
+            .find(|one| one.claim.address != own && wanted[&one.claim.address] != one.claim.mac);
+        assert_eq!(
+            wrong,
+            None,
+            "somebody else spoke for a VIP of the first cluster\n{}",
+            stage.logs()
+        );
         one_claimant(stage, start);
         let status = stage.cluster.status("edge-a").unwrap();
         assert_eq!(status.members.len(), 3);
@@ -135,8 +158,8 @@ fn two_clusters_share_one_segment() {
 fn hand_placed_vip_moves_elsewhere() {
     in_a_patient_lab(|| {
         let stage = &mut web();
-        // A node probes a VIP without an owner before it takes it. And a kernel gives up a new IPv6 address if another
-        // host asks for it (RFC 4862, section 5.4.3).
+        // A node probes a VIP without an owner before it takes it. And a kernel gives up a new IPv6
+        // address if another host asks for it (RFC 4862, section 5.4.3).
         std::thread::sleep(Duration::from_millis(1500));
         let owner = owner_of_v6(stage);
         let (mac, its) = (stage.mac(&owner), stage.vips_of(&owner));
@@ -153,14 +176,25 @@ fn hand_placed_vip_moves_elsewhere() {
                 panic!("the address cannot be had");
             });
         }
-        // The kernel still answers for the address, besides the new owner of the VIP. Only a person can resolve this
-        // conflict.
+        // The kernel still answers for the address, besides the new owner of the VIP. Only a person
+        // can resolve this conflict.
         let elsewhere = || {
             let claims = stage.bystander.claims(start);
-            its.iter().all(|vip| claims.iter().any(|one| one.claim.address == *vip && one.claim.mac != mac))
+            its.iter().all(|vip| {
+                claims.iter().any(|one| one.claim.address == *vip && one.claim.mac != mac)
+            })
         };
-        assert!(within(Duration::from_secs(10), elsewhere), "{:?}\n{}", stage.claimed(), stage.logs());
-        assert_eq!(stage.cluster.on_interface(&owner, &its).unwrap(), its, "a stranger's address was removed");
+        assert!(
+            within(Duration::from_secs(10), elsewhere),
+            "{:?}\n{}",
+            stage.claimed(),
+            stage.logs()
+        );
+        assert_eq!(
+            stage.cluster.on_interface(&owner, &its).unwrap(),
+            its,
+            "a stranger's address was removed"
+        );
         for vip in its.clone() {
             on_node(stage, &owner, move |links| links.delete_address("eth0", vip.into())).unwrap();
         }
@@ -201,12 +235,18 @@ fn vips_of_a_foreign_host_stay() {
             stage.cluster.start(name).unwrap();
         }
         let ours = NODES.map(|name| stage.mac(name));
-        // Counts claims on the wire, because a status names no more than 32 unserved VIPs of a node.
+        // Counts claims on the wire, because a status names no more than 32 unserved VIPs of a
+        // node.
         let claimed = |stage: &Stage| -> BTreeSet<IpAddr> {
-            let claims = stage.bystander.claims(start).into_iter().filter(|one| ours.contains(&one.claim.mac));
+            let claims = stage
+                .bystander
+                .claims(start)
+                .into_iter()
+                .filter(|one| ours.contains(&one.claim.mac));
             claims.map(|one| one.claim.address).filter(|vip| vips.contains(vip)).collect()
         };
-        let free: BTreeSet<IpAddr> = vips.iter().copied().filter(|vip| !foreign.contains(vip)).collect();
+        let free: BTreeSet<IpAddr> =
+            vips.iter().copied().filter(|vip| !foreign.contains(vip)).collect();
         let all = within(PATIENCE, || free.is_subset(&claimed(stage)));
         assert!(all, "{} of {} are served\n{}", claimed(stage).len(), free.len(), stage.logs());
         // The nodes repeat their probes now and then, and must receive every answer.
@@ -216,8 +256,8 @@ fn vips_of_a_foreign_host_stay() {
     });
 }
 
-/// The migration of a large host: the cluster starts while keepalived serves all VIPs, and takes over when keepalived
-/// stops.
+/// The migration of a large host: the cluster starts while keepalived serves all VIPs, and takes
+/// over when keepalived stops.
 #[test]
 #[ignore = "long: takes about 30 s"]
 fn thousand_vips_follow_a_stopped_keepalived() {
@@ -241,20 +281,30 @@ fn thousand_vips_follow_a_stopped_keepalived() {
         );
         std::fs::write(disk.join("keepalived.conf"), config).unwrap();
         let mut command = std::process::Command::new(keepalived);
-        command.args(["--dont-fork", "--log-console", "--vrrp", "--use-file"]).arg(disk.join("keepalived.conf"));
+        command
+            .args(["--dont-fork", "--log-console", "--vrrp", "--use-file"])
+            .arg(disk.join("keepalived.conf"));
         command.arg("--pid").arg(disk.join("pid")).arg("--vrrp_pid").arg(disk.join("vrrp-pid"));
         let log = std::fs::File::create(disk.join("log")).unwrap();
         command.stdout(log.try_clone().unwrap()).stderr(log);
         let mut keepalived = stage.cluster.segment.node(FOREIGN).host().spawn(command).unwrap();
         let has_all = || on(stage, FOREIGN, "eth0").is_superset(&vips);
-        assert!(within(PATIENCE, has_all), "{}", std::fs::read_to_string(disk.join("log")).unwrap());
+        assert!(
+            within(PATIENCE, has_all),
+            "{}",
+            std::fs::read_to_string(disk.join("log")).unwrap()
+        );
 
         let start = now();
         for name in NODES {
             stage.cluster.start(name).unwrap();
         }
         let claimed = |stage: &Stage| -> BTreeSet<IpAddr> {
-            let claims = stage.bystander.claims(start).into_iter().filter(|one| one.claim.mac != stage.mac(FOREIGN));
+            let claims = stage
+                .bystander
+                .claims(start)
+                .into_iter()
+                .filter(|one| one.claim.mac != stage.mac(FOREIGN));
             claims.map(|one| one.claim.address).filter(|vip| vips.contains(vip)).collect()
         };
         std::thread::sleep(Duration::from_secs(25));

@@ -20,7 +20,10 @@ fn refusal_names_the_working_remedy() {
             run(node.host(), "ip -6 address flush dev eth0 scope global");
         }
         stage.start_all().unwrap();
-        let why = || String::from_utf8(stage.cluster.ask("edge-a", &["why", "fd99::100"]).unwrap().stdout).unwrap();
+        let why = || {
+            String::from_utf8(stage.cluster.ask("edge-a", &["why", "fd99::100"]).unwrap().stdout)
+                .unwrap()
+        };
         assert!(within(PATIENCE, || why().contains("`uplink`")), "{}", why());
 
         let pool = format!("{POOL}  uplink: {{interface: eth0, subnets: [\"fd99::/64\"]}}\n");

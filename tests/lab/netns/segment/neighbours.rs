@@ -53,8 +53,12 @@ fn router(stage: &Stage) -> Host {
     plug(&stage.cluster.segment, &router, "eth0", 60);
     run(&router, "ip address add 10.99.0.60/16 dev eth0");
     run(&router, "ip address add fd99::60/64 dev eth0 nodad");
-    for (name, gateway) in NODES.into_iter().flat_map(|name| ROUTER.map(|gateway| (name, gateway))) {
-        run(stage.cluster.segment.node(name).host(), &format!("ip route add default via {gateway}"));
+    for (name, gateway) in NODES.into_iter().flat_map(|name| ROUTER.map(|gateway| (name, gateway)))
+    {
+        run(
+            stage.cluster.segment.node(name).host(),
+            &format!("ip route add default via {gateway}"),
+        );
     }
     router
 }
@@ -81,18 +85,29 @@ fn deaf_neighbours_follow_a_takeover() {
         // The owner names all users a second after a new view.
         std::thread::sleep(Duration::from_secs(3));
         let [old, new] = ["edge-a", "edge-b"].map(|name| mac_text(stage.mac(name)));
-        assert!(sends_to(&router, &old) && sends_to(stage.cluster.segment.client(), &old), "{}", stage.logs());
+        assert!(
+            sends_to(&router, &old) && sends_to(stage.cluster.segment.client(), &old),
+            "{}",
+            stage.logs()
+        );
         stage.cluster.segment.power_off("edge-a").unwrap();
         assert!(within(PATIENCE, || sends_to(&router, &new)), "{}", stage.logs());
-        assert!(within(PATIENCE, || sends_to(stage.cluster.segment.client(), &new)), "{}", stage.logs());
+        assert!(
+            within(PATIENCE, || sends_to(stage.cluster.segment.client(), &new)),
+            "{}",
+            stage.logs()
+        );
         assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
     });
 }
 
 /// The VIPs whose note names their router.
 fn lagging(status: &Snapshot) -> BTreeSet<IpAddr> {
-    let names = |note: &str| ROUTER.iter().any(|router| note.contains(&format!("the router {router} sends")));
-    let lagging = status.vips.iter().filter(|vip| vip.note.as_ref().is_some_and(|note| names(&note.message)));
+    let names = |note: &str| {
+        ROUTER.iter().any(|router| note.contains(&format!("the router {router} sends")))
+    };
+    let lagging =
+        status.vips.iter().filter(|vip| vip.note.as_ref().is_some_and(|note| names(&note.message)));
     lagging.map(|vip| vip.vip.address()).collect()
 }
 
@@ -104,36 +119,52 @@ fn status_names_a_router_that_stays() {
         let router = router(stage);
         let old = mac_text(stage.mac("edge-a"));
         for vip in VIPS {
-            run(&router, &format!("ip neighbour replace {vip} lladdr {old} dev eth0 nud permanent"));
+            run(
+                &router,
+                &format!("ip neighbour replace {vip} lladdr {old} dev eth0 nud permanent"),
+            );
         }
         start_up(stage);
         stage.cluster.segment.power_off("edge-a").unwrap();
         moved_to(stage, "edge-b");
-        let named = stage.cluster.wait_status("edge-c", PATIENCE, |status| lagging(status) == stage.vips());
+        let named =
+            stage.cluster.wait_status("edge-c", PATIENCE, |status| lagging(status) == stage.vips());
         assert!(named.is_some(), "{:?}\n{}", stage.cluster.status("edge-c"), stage.logs());
         let why = stage.cluster.ask("edge-c", &["why", VIPS[0]]).unwrap();
         assert!(String::from_utf8_lossy(&why.stdout).contains("the router 10.99.0.60"), "{why:?}");
         let history = || stage.command("edge-b", &["history"]).unwrap();
-        let has = |parts: &[&str]| within(PATIENCE, || parts.iter().all(|part| history().contains(part)));
-        assert!(has(&["the router 10.99.0.60 does not send to edge-b", "did not follow"]), "{}", history());
+        let has =
+            |parts: &[&str]| within(PATIENCE, || parts.iter().all(|part| history().contains(part)));
+        assert!(
+            has(&["the router 10.99.0.60 does not send to edge-b", "did not follow"]),
+            "{}",
+            history()
+        );
         assert!(!history().contains("does not send to edge-a"), "{}", history());
 
         for vip in VIPS {
             run(&router, &format!("ip neighbour replace {vip} lladdr {old} dev eth0 nud stale"));
         }
-        assert!(has(&["the router fd99::60 sends to edge-b", "had no answer for at most"]), "{}", history());
-        let cleared = stage.cluster.wait_status("edge-c", PATIENCE, |status| lagging(status).is_empty());
+        assert!(
+            has(&["the router fd99::60 sends to edge-b", "had no answer for at most"]),
+            "{}",
+            history()
+        );
+        let cleared =
+            stage.cluster.wait_status("edge-c", PATIENCE, |status| lagging(status).is_empty());
         assert!(cleared.is_some(), "{:?}", stage.cluster.status("edge-c"));
     });
 }
 
 /// Adds rules for the frames that a node sends to this port of the switch.
 fn inspect(segment: &Segment, port: &str, rules: &str) {
-    let chain = format!("chain port {{ type filter hook ingress device {port} priority 0 ; {rules} ; }}");
+    let chain =
+        format!("chain port {{ type filter hook ingress device {port} priority 0 ; {rules} ; }}");
     run(segment.switch(), &format!("nft add table netdev test {{ {chain} ; }}"));
 }
 
-/// The owner of a VIP with twenty clients dies, and the switch counts the successor's ARP frames above its limit.
+/// The owner of a VIP with twenty clients dies, and the switch counts the successor's ARP frames
+/// above its limit.
 #[test]
 #[ignore = "long: takes about 5 s"]
 fn takeover_passes_arp_inspection() {
@@ -144,10 +175,12 @@ fn takeover_passes_arp_inspection() {
         stage.bystander.pause(true);
         for host in 1..=20 {
             let client = Asker { mac: [2, 0, 0, 0, 7, host], address: [10, 99, 7, host].into() };
-            stage.bystander.send(&question(client, VIPS[0].parse().unwrap(), None).unwrap()).unwrap();
+            stage
+                .bystander
+                .send(&question(client, VIPS[0].parse().unwrap(), None).unwrap())
+                .unwrap();
         }
-        let rules =
-            "ether type arp limit rate over 15/second burst 15 packets counter ; arp daddr ip 10.99.7.20 counter";
+        let rules = "ether type arp limit rate over 15/second burst 15 packets counter ; arp daddr ip 10.99.7.20 counter";
         inspect(&stage.cluster.segment, "lan-11", rules);
         stage.cluster.segment.power_off("edge-a").unwrap();
         let counted = || run(stage.cluster.segment.switch(), "nft list table netdev test");
@@ -157,7 +190,8 @@ fn takeover_passes_arp_inspection() {
     });
 }
 
-/// A gateway that tests its address after a restart takes each broadcast from 0.0.0.0 for a conflict.
+/// A gateway that tests its address after a restart takes each broadcast from 0.0.0.0 for a
+/// conflict.
 #[test]
 fn next_hop_check_broadcasts_once() {
     in_a_patient_lab(|| {
@@ -179,7 +213,8 @@ fn next_hop_check_broadcasts_once() {
     });
 }
 
-/// The host adds the VIP without an announcement. Only the node that probes the owner gets its replies.
+/// The host adds the VIP without an announcement. Only the node that probes the owner gets its
+/// replies.
 #[test]
 #[ignore = "long: takes about 10 s"]
 fn owner_records_a_silent_rival() {
@@ -190,15 +225,22 @@ fn owner_records_a_silent_rival() {
         run(&rival, "ip address add 10.99.0.60/16 dev eth0");
         run(&rival, "sysctl -qw net.ipv4.conf.eth0.arp_announce=2");
         start_up(stage);
-        // A move brings the next probe forward. The rival comes after the move, or the successor might refuse the VIP.
+        // A move brings the next probe forward. The rival comes after the move, or the successor
+        // might refuse the VIP.
         stage.command("edge-a", &["drain"]).unwrap();
         let successor = stage.mac("edge-b");
-        let moved =
-            stage.bystander.wait(PATIENCE, |who| who.values().filter(|mac| **mac == successor).count() == VIPS.len());
+        let moved = stage.bystander.wait(PATIENCE, |who| {
+            who.values().filter(|mac| **mac == successor).count() == VIPS.len()
+        });
         assert!(moved.is_some(), "{}", stage.logs());
         run(&rival, &format!("ip address add {}/32 dev eth0", VIPS[0]));
         let history = || stage.command("edge-b", &["history"]).unwrap();
         let claimed = format!("a foreign host claims {}", VIPS[0]);
-        assert!(within(PATIENCE, || history().contains(&claimed)), "{}\n{}", history(), stage.logs());
+        assert!(
+            within(PATIENCE, || history().contains(&claimed)),
+            "{}\n{}",
+            history(),
+            stage.logs()
+        );
     });
 }

@@ -22,7 +22,12 @@ fn note(status: &Snapshot, vip: IpAddr) -> Option<(VipState, String, String)> {
 fn unanswered_vip_is_reported_until_answered() {
     in_an_idle_lab(|| {
         let stage = &mut calm();
-        let (vip, mac) = stage.wanted().iter().find(|(vip, _)| vip.is_ipv4()).map(|(vip, mac)| (*vip, *mac)).unwrap();
+        let (vip, mac) = stage
+            .wanted()
+            .iter()
+            .find(|(vip, _)| vip.is_ipv4())
+            .map(|(vip, mac)| (*vip, *mac))
+            .unwrap();
         let owner = stage.name(mac);
         let Some(_) = needs::program("nftables", "nft") else { return };
         let nft = |rules: &str| {
@@ -34,7 +39,10 @@ fn unanswered_vip_is_reported_until_answered() {
         // After the start each VIP is checked once, and all answer.
         std::thread::sleep(Duration::from_secs(6));
         let status = stage.cluster.status("edge-a").unwrap();
-        assert!(status.vips.iter().all(|one| one.note.is_none() && one.state == VipState::Held), "{status:?}");
+        assert!(
+            status.vips.iter().all(|one| one.note.is_none() && one.state == VipState::Held),
+            "{status:?}"
+        );
 
         // The VIP returns to a kernel whose answers another program drops.
         stage.command(&owner, &["drain"]).unwrap();
@@ -45,13 +53,21 @@ fn unanswered_vip_is_reported_until_answered() {
         let start = now();
         stage.command(&owner, &["resume"]).unwrap();
         let told = |status: &Snapshot| {
-            note(status, vip)
-                .is_some_and(|(_, reason, said)| reason == "Unresolved" && said.ends_with("nobody answered"))
+            note(status, vip).is_some_and(|(_, reason, said)| {
+                reason == "Unresolved" && said.ends_with("nobody answered")
+            })
         };
         let seen = stage.cluster.wait_status(&owner, PATIENCE, told);
-        assert!(seen.is_some(), "{:?} after {:?}\n{}", stage.cluster.status(&owner), now().since(start), stage.logs());
+        assert!(
+            seen.is_some(),
+            "{:?} after {:?}\n{}",
+            stage.cluster.status(&owner),
+            now().since(start),
+            stage.logs()
+        );
         nft("delete table arp mute");
-        let cleared = stage.cluster.wait_status(&owner, PATIENCE, |status| note(status, vip).is_none());
+        let cleared =
+            stage.cluster.wait_status(&owner, PATIENCE, |status| note(status, vip).is_none());
         assert!(cleared.is_some(), "{:?}\n{}", stage.cluster.status(&owner), stage.logs());
     });
 }

@@ -1,5 +1,5 @@
-//! Clients that do not share the VIP's segment, or reach it through a node: containers and guests of a node, hosts behind routers,
-//! and programs on the nodes themselves.
+//! Clients that do not share the VIP's segment, or reach it through a node: containers and guests
+//! of a node, hosts behind routers, and programs on the nodes themselves.
 
 use std::io::Read as _;
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -15,22 +15,26 @@ use crate::handover::connections::{moved_to, pool, served, served_as};
 use crate::in_a_patient_lab;
 use crate::support::stages::{NODES, run, within};
 
-/// A router asks for IPv6 neighbours from its link-local address. Duplicate address detection would delay that by up to two seconds,
-/// and the kernel gives up on a neighbour after three.
+/// A router asks for IPv6 neighbours from its link-local address. Duplicate address detection would
+/// delay that by up to two seconds, and the kernel gives up on a neighbour after three.
 fn skip_address_detection(interface: &str) {
     std::fs::write(format!("/proc/sys/net/ipv6/conf/{interface}/accept_dad"), "0").unwrap();
 }
 
-/// Connects a new host by a cable to `port` of another one. Each side gets the address of its network with its own last digit: 1 for
-/// the port, 2 for the new host, which also sends everything else there.
+/// Connects a new host by a cable to `port` of another one. Each side gets the address of its
+/// network with its own last digit: 1 for the port, 2 for the new host, which also sends everything
+/// else there.
 pub fn behind(router: &Host, name: &str, port: &str, network: u8) -> Host {
     let namespace = Host::new(name).unwrap();
-    let addresses = move |last: u8| [format!("10.{network}.0.{last}/24"), format!("fd{network}::{last}/64")];
+    let addresses =
+        move |last: u8| [format!("10.{network}.0.{last}/24"), format!("fd{network}::{last}/64")];
     let (inner, outer) = (namespace.network().try_clone().unwrap(), port.to_owned());
     let connect = move |links: &mut Links, interface: &str, last: u8| {
         skip_address_detection(interface);
         links.up(interface).unwrap();
-        addresses(last).iter().for_each(|one| links.add_address(interface, one.parse().unwrap()).unwrap());
+        addresses(last)
+            .iter()
+            .for_each(|one| links.add_address(interface, one.parse().unwrap()).unwrap());
     };
     router.run(move || {
         let mut links = Links::open().unwrap();
@@ -68,7 +72,8 @@ pub fn plug(segment: &Segment, namespace: &Host, interface: &'static str, number
 fn answers(namespace: &Host, vips: impl IntoIterator<Item = IpAddr>) -> Vec<Option<char>> {
     let vips: Vec<IpAddr> = vips.into_iter().collect();
     let ask = |vip: IpAddr| {
-        let mut stream = TcpStream::connect_timeout(&SocketAddr::new(vip, PORT), Duration::from_secs(2)).ok()?;
+        let mut stream =
+            TcpStream::connect_timeout(&SocketAddr::new(vip, PORT), Duration::from_secs(2)).ok()?;
         stream.set_read_timeout(Some(Duration::from_secs(2))).ok()?;
         let mut server = [0; 1];
         stream.read_exact(&mut server).ok()?;
@@ -87,8 +92,8 @@ fn restart(stage: &mut Stage) {
     moved_to(stage, "edge-b");
 }
 
-/// The VIPs of a restarted node stay there for their connections, and it serves no new client of the segment. Its containers reach the
-/// VIP through this host alone.
+/// The VIPs of a restarted node stay there for their connections, and it serves no new client of
+/// the segment. Its containers reach the VIP through this host alone.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn containers_reach_a_vip_that_moved_away() {
@@ -96,14 +101,17 @@ fn containers_reach_a_vip_that_moved_away() {
         let stage = &mut served_as(&pool("interface", "").replace("{after: 1s}", "manual"));
         let kept = OpenConnections::open(stage.cluster.segment.client(), stage.vips(), 1).unwrap();
         restart(stage);
-        let container = behind(stage.cluster.segment.node("edge-a").host(), "container", "box0", 70);
-        let reaches = within(Duration::from_secs(8), || answers(&container, stage.vips()) == [Some('a'); 2]);
+        let container =
+            behind(stage.cluster.segment.node("edge-a").host(), "container", "box0", 70);
+        let reaches =
+            within(Duration::from_secs(8), || answers(&container, stage.vips()) == [Some('a'); 2]);
         assert!(reaches, "{:?}\n{}", answers(&container, stage.vips()), stage.logs());
         assert!(kept.report().all_go_on(), "{:?}", kept.report());
     });
 }
 
-/// With br_netfilter, the packet filter of a host sees what its bridges forward between guests and the segment.
+/// With br_netfilter, the packet filter of a host sees what its bridges forward between guests and
+/// the segment.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn bridged_packets_are_left_alone() {
@@ -139,7 +147,8 @@ fn bridged_packets_are_left_alone() {
     });
 }
 
-/// A client behind a router, which is behind a node. That router is on the VIPs' segment as well, and answers take this shorter way.
+/// A client behind a router, which is behind a node. That router is on the VIPs' segment as well,
+/// and answers take this shorter way.
 fn behind_two_routers(stage: &Stage, node: &str) -> (Host, Host) {
     let segment = &stage.cluster.segment;
     let router = behind(segment.node(node).host(), "router", "uplink0", 71);
@@ -157,7 +166,8 @@ fn behind_two_routers(stage: &Stage, node: &str) -> (Host, Host) {
     (router, client)
 }
 
-/// A node routes for the client, which is behind one more router. So its packets have an unusual TTL, and the MAC address of a node.
+/// A node routes for the client, which is behind one more router. So its packets have an unusual
+/// TTL, and the MAC address of a node.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn connections_from_behind_two_routers_survive() {
@@ -178,7 +188,8 @@ fn connections_from_behind_two_routers_survive() {
     });
 }
 
-/// Gives the uplink of the first node its addresses after the last change of its link, as DHCP does.
+/// Gives the uplink of the first node its addresses after the last change of its link, as DHCP
+/// does.
 fn renumber_uplink(stage: &Stage) {
     let host = stage.cluster.segment.node("edge-a").host();
     run(host, "ip address flush dev uplink0 scope global");
@@ -189,8 +200,9 @@ fn renumber_uplink(stage: &Stage) {
     run(host, "ip address add fd71::1/64 dev uplink0 nodad");
 }
 
-/// The packets of a client reach the owner by another interface than before. There it serves all clients itself, so it has to pass on
-/// what other nodes accepted. An earlier release had them accept such clients at any time.
+/// The packets of a client reach the owner by another interface than before. There it serves all
+/// clients itself, so it has to pass on what other nodes accepted. An earlier release had them
+/// accept such clients at any time.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn spread_connections_survive_another_path() {
@@ -202,16 +214,28 @@ fn spread_connections_survive_another_path() {
         }
         let (router, client) = behind_two_routers(stage, "edge-a");
         let ways = |change: &str| {
-            stage.vips().iter().for_each(|vip| drop(run(&router, &format!("ip route {change} {vip} dev lan0"))));
+            stage
+                .vips()
+                .iter()
+                .for_each(|vip| drop(run(&router, &format!("ip route {change} {vip} dev lan0"))));
         };
         ways("add");
         renumber_uplink(stage);
         let connections = OpenConnections::open(&client, stage.vips(), 20).unwrap();
-        assert!(connections.report().by_server.len() == 3, "{:?}\n{}", connections.report(), stage.logs());
+        assert!(
+            connections.report().by_server.len() == 3,
+            "{:?}\n{}",
+            connections.report(),
+            stage.logs()
+        );
         ways("del");
         std::thread::sleep(Duration::from_secs(2));
         assert!(connections.report().all_go_on(), "{:?}\n{}", connections.report(), stage.logs());
-        assert_eq!(answers(&client, stage.vips()), [Some('a'); 2], "the owner serves new ones itself");
+        assert_eq!(
+            answers(&client, stage.vips()),
+            [Some('a'); 2],
+            "the owner serves new ones itself"
+        );
     });
 }
 
@@ -221,23 +245,32 @@ fn spread_connections_survive_another_path() {
 fn containers_reach_a_spread_vip() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "  spread: flows\n");
-        let container = behind(stage.cluster.segment.node("edge-a").host(), "container", "box0", 70);
+        let container =
+            behind(stage.cluster.segment.node("edge-a").host(), "container", "box0", 70);
         let vips: Vec<IpAddr> = stage.vips().into_iter().collect();
         assert_eq!(answers(&container, vips.repeat(6)), [Some('a'); 12], "{}", stage.logs());
     });
 }
 
-/// A program on a node has a connection to another one. When the VIP moves to its own node it connects anew, and must hear that at once.
+/// A program on a node has a connection to another one. When the VIP moves to its own node it
+/// connects anew, and must hear that at once.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn own_connections_are_reset_when_vip_arrives() {
     in_a_patient_lab(|| {
         let stage = &mut served("interface", "");
         let kept = OpenConnections::open(stage.cluster.segment.client(), stage.vips(), 1).unwrap();
-        let own = OpenConnections::open(stage.cluster.segment.node("edge-b").host(), stage.vips(), 4).unwrap();
+        let own =
+            OpenConnections::open(stage.cluster.segment.node("edge-b").host(), stage.vips(), 4)
+                .unwrap();
         stage.command("edge-a", &["drain"]).unwrap();
         moved_to(stage, "edge-b");
-        assert!(within(Duration::from_secs(3), || own.report().broken == 8), "{:?}\n{}", own.report(), stage.logs());
+        assert!(
+            within(Duration::from_secs(3), || own.report().broken == 8),
+            "{:?}\n{}",
+            own.report(),
+            stage.logs()
+        );
         assert!(kept.report().all_go_on(), "{:?}", kept.report());
     });
 }

@@ -96,8 +96,9 @@ fn sends(stage: &mut Stage, name: &str, from: [&str; 2]) {
     }
 }
 
-/// Connections from the VIP to a server go on when it moves, and new ones leave from it at its new owner. Programs that bind an
-/// address, the nodes among themselves and the main routing table notice nothing.
+/// Connections from the VIP to a server go on when it moves, and new ones leave from it at its new
+/// owner. Programs that bind an address, the nodes among themselves and the main routing table
+/// notice nothing.
 #[test]
 #[ignore = "long: default heartbeats need an idle machine"]
 fn new_connections_leave_from_the_vip() {
@@ -109,13 +110,18 @@ fn new_connections_leave_from_the_vip() {
             [seat.v4().to_string(), seat.v6().to_string()]
         };
         let [a, b, _] = NODES.map(|name| own(stage, name));
-        let words = |own: &'_ [String; 2]| own.each_ref().map(|address| address.clone().leak() as &str);
+        let words =
+            |own: &'_ [String; 2]| own.each_ref().map(|address| address.clone().leak() as &str);
         sends(stage, "edge-a", VIPS);
         sends(stage, "edge-b", words(&b));
         for (to, own) in SERVER.into_iter().zip(&a) {
             assert_eq!(source(stage, "edge-a", to, Some(own)), *own, "a program has bound it");
         }
-        assert_eq!(source(stage, "edge-a", &b[0], None), a[0], "heartbeats leave from the node's own address");
+        assert_eq!(
+            source(stage, "edge-a", &b[0], None),
+            a[0],
+            "heartbeats leave from the node's own address"
+        );
 
         let open = |stage: &Stage, name: &str| {
             let server = SERVER.map(|address| address.parse().unwrap());
@@ -127,7 +133,8 @@ fn new_connections_leave_from_the_vip() {
         sends(stage, "edge-a", words(&a));
         sends(stage, "edge-b", VIPS);
         let why = || stage.command("edge-b", &["why", VIPS[0]]).unwrap();
-        let explains = || why().contains("new connections of edge-b itself to any network leave from it");
+        let explains =
+            || why().contains("new connections of edge-b itself to any network leave from it");
         assert!(within(PATIENCE, explains), "{}", why());
         let second = open(stage, "edge-b");
         std::thread::sleep(Duration::from_secs(4));
@@ -138,12 +145,15 @@ fn new_connections_leave_from_the_vip() {
         }
 
         // The next hop changes.
-        let on_b = |stage: &Stage, line: &str| run(stage.cluster.segment.node("edge-b").host(), line);
-        let table =
-            |stage: &Stage| ["-4", "-6"].map(|family| on_b(stage, &format!("ip {family} route show table {TABLE}")));
+        let on_b =
+            |stage: &Stage, line: &str| run(stage.cluster.segment.node("edge-b").host(), line);
+        let table = |stage: &Stage| {
+            ["-4", "-6"].map(|family| on_b(stage, &format!("ip {family} route show table {TABLE}")))
+        };
         on_b(stage, "ip route replace 10.72.0.0/24 via 10.99.0.61");
         on_b(stage, "ip route replace fd72::/64 via fd99::61");
-        let follows = |[v4, v6]: [String; 2]| v4.contains("via 10.99.0.61") && v6.contains("via fd99::61");
+        let follows =
+            |[v4, v6]: [String; 2]| v4.contains("via 10.99.0.61") && v6.contains("via fd99::61");
         assert!(within(PATIENCE, || follows(table(stage))), "{:?}", table(stage));
         sends(stage, "edge-b", VIPS);
 
@@ -161,15 +171,26 @@ fn new_connections_leave_from_the_vip() {
         assert!(within(PATIENCE, reaches), "{:?}", table(stage));
 
         // A host that hangs opens no connection from the VIP once its lease is over.
-        let process = nix::unistd::Pid::from_raw(stage.cluster.process("edge-b").unwrap().cast_signed());
+        let process =
+            nix::unistd::Pid::from_raw(stage.cluster.process("edge-b").unwrap().cast_signed());
         nix::sys::signal::kill(process, nix::sys::signal::Signal::SIGSTOP).unwrap();
         moved_to(stage, "edge-c");
         let connects = |stage: &Stage, name: &str| {
-            let connect =
-                || TcpStream::connect_timeout(&"10.72.0.2:7001".parse().unwrap(), Duration::from_secs(1)).is_ok();
+            let connect = || {
+                TcpStream::connect_timeout(
+                    &"10.72.0.2:7001".parse().unwrap(),
+                    Duration::from_secs(1),
+                )
+                .is_ok()
+            };
             stage.cluster.segment.node(name).host().run(connect)
         };
-        assert_eq!(["edge-b", "edge-c"].map(|name| connects(stage, name)), [false, true], "{}", stage.logs());
+        assert_eq!(
+            ["edge-b", "edge-c"].map(|name| connects(stage, name)),
+            [false, true],
+            "{}",
+            stage.logs()
+        );
 
         // Without its daemon, the host sends from its own address.
         stage.cluster.kill_daemon("edge-b").unwrap();
@@ -178,8 +199,18 @@ fn new_connections_leave_from_the_vip() {
         let is_clean = |stage: &Stage| !on_b(stage, "ip rule").contains(TABLE);
         assert!(within(PATIENCE, || is_clean(stage)), "{}", on_b(stage, "ip rule"));
         // If the cleanup helper dies as well, the next start removes what is left.
-        on_b(stage, &format!("ip route add 10.72.0.0/24 via 10.99.0.61 src 10.99.0.11 table {TABLE} protocol 118"));
-        on_b(stage, &format!("ip rule add from 0.0.0.0/32 iif lo lookup {TABLE} protocol 118 priority 32765"));
+        on_b(
+            stage,
+            &format!(
+                "ip route add 10.72.0.0/24 via 10.99.0.61 src 10.99.0.11 table {TABLE} protocol 118"
+            ),
+        );
+        on_b(
+            stage,
+            &format!(
+                "ip rule add from 0.0.0.0/32 iif lo lookup {TABLE} protocol 118 priority 32765"
+            ),
+        );
         stage.cluster.start("edge-b").unwrap();
         assert!(within(PATIENCE, || is_clean(stage)), "{}", on_b(stage, "ip rule"));
     });
@@ -207,11 +238,15 @@ fn overruled_source_is_not_ready() {
         let stage = &mut stage(slow(), &[("pools/mail.yaml", POOL)]);
         let _hosts = server(stage);
         sends(stage, "edge-a", VIPS);
-        let on_a = |stage: &Stage, line: &str| run(stage.cluster.segment.node("edge-a").host(), line);
+        let on_a =
+            |stage: &Stage, line: &str| run(stage.cluster.segment.node("edge-a").host(), line);
         on_a(stage, "ip -4 rule add to 10.72.0.0/24 lookup main");
         on_a(stage, "ip -6 rule add lookup main suppress_prefixlength 0");
         let message = ready(stage, Truth::False, "HostDrift");
-        assert!(message.contains("source-routes: connections to fd72::/64 do not leave from fd99::104"), "{message}");
+        assert!(
+            message.contains("source-routes: connections to fd72::/64 do not leave from fd99::104"),
+            "{message}"
+        );
         on_a(stage, "ip -6 rule del lookup main suppress_prefixlength 0");
         ready(stage, Truth::True, "");
     });

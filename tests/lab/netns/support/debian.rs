@@ -1,6 +1,7 @@
 //! Packages of Debian releases, which `tests/unpack` puts beside the programs of this host.
 //!
-//! [`program`] runs one of them with its own libraries. [`move_in`] turns a host of the lab into a Debian with all of them.
+//! [`program`] runs one of them with its own libraries. [`move_in`] turns a host of the lab into a
+//! Debian with all of them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,8 @@ use rendezvip_lab::namespace::Host;
 
 use crate::needs;
 
-/// The folder into which packages of a release were unpacked. None once the reason to skip a test is printed.
+/// The folder into which packages of a release were unpacked. None once the reason to skip a test
+/// is printed.
 pub fn unpacked(release: &str, packages: &str) -> Option<PathBuf> {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("debian").join(release);
     if folder.join("unpacked").exists() {
@@ -24,9 +26,13 @@ pub fn unpacked(release: &str, packages: &str) -> Option<PathBuf> {
 
 /// A program of that release, with its own libraries.
 pub fn program(folder: &Path, path: &str) -> Command {
-    let first = |paths: [&str; 2]| paths.map(|path| folder.join(path)).into_iter().find(|path| path.exists());
-    let loader = first(["usr/lib64/ld-linux-x86-64.so.2", "lib64/ld-linux-x86-64.so.2"]).expect("a loader");
-    let libraries = ["usr/lib/x86_64-linux-gnu", "lib/x86_64-linux-gnu"].map(|path| folder.join(path));
+    let first = |paths: [&str; 2]| {
+        paths.map(|path| folder.join(path)).into_iter().find(|path| path.exists())
+    };
+    let loader =
+        first(["usr/lib64/ld-linux-x86-64.so.2", "lib64/ld-linux-x86-64.so.2"]).expect("a loader");
+    let libraries =
+        ["usr/lib/x86_64-linux-gnu", "lib/x86_64-linux-gnu"].map(|path| folder.join(path));
     let mut command = Command::new(loader);
     command.arg("--library-path").arg(libraries.map(|path| path.display().to_string()).join(":"));
     command.arg(folder.join(path));
@@ -36,7 +42,8 @@ pub fn program(folder: &Path, path: &str) -> Command {
 /// Users that the packages create when they are installed. None has rights of its own here.
 const USERS: [&str; 4] = ["postgres", "postfix", "postdrop", "unbound"];
 
-/// Gives a host of the lab the files of these packages as its root directory. It can change them; `disk` holds its changes.
+/// Gives a host of the lab the files of these packages as its root directory. It can change them;
+/// `disk` holds its changes.
 ///
 /// The kernel refuses user namespaces below `chroot`, so the host's root moves.
 pub fn move_in(host: &Host, packages: &Path, disk: &Path) {
@@ -52,8 +59,11 @@ pub fn move_in(host: &Host, packages: &Path, disk: &Path) {
             "passwd" => format!("{name}:x:{id}:{id}{line}"),
             _ => format!("{name}:x:{id}{line}"),
         };
-        let debian = fs::read_to_string(packages.join(format!("usr/share/base-passwd/{file}.master"))).unwrap();
-        fs::write(etc.join(file), debian + &(101..).zip(&USERS).map(own).collect::<String>()).unwrap();
+        let debian =
+            fs::read_to_string(packages.join(format!("usr/share/base-passwd/{file}.master")))
+                .unwrap();
+        fs::write(etc.join(file), debian + &(101..).zip(&USERS).map(own).collect::<String>())
+            .unwrap();
     }
     fs::write(etc.join("hosts"), "127.0.0.1 localhost\n").unwrap();
     fs::write(etc.join("hostname"), host.name()).unwrap();

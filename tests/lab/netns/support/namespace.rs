@@ -29,10 +29,15 @@ pub fn played() -> Option<String> {
     std::env::var(ROLE).ok()
 }
 
-/// Arguments of `unshare` that work here: with root rights like the daemon, else with a user namespace.
+/// Arguments of `unshare` that work here: with root rights like the daemon, else with a user
+/// namespace.
 fn launcher() -> Option<Vec<&'static str>> {
     [vec!["--net"], vec!["--user", "--map-root-user", "--net"]].into_iter().find(|arguments| {
-        Command::new("unshare").args(arguments).arg("true").output().is_ok_and(|output| output.status.success())
+        Command::new("unshare")
+            .args(arguments)
+            .arg("true")
+            .output()
+            .is_ok_and(|output| output.status.success())
     })
 }
 
@@ -65,21 +70,26 @@ fn run(share: usize, body: impl FnOnce()) {
         .env("PATH", crate::needs::search_path())
         .output()
         .expect("unshare runs");
-    let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let text = format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    );
     let skipped = crate::pass_on_skips(&text);
     assert!(output.status.success() && (skipped || text.contains("1 passed")), "{text}");
     print!("{text}");
 }
 
-/// Runs `ip` with the words of `line`. Without iproute2 it ends the calling test as skipped, which has this
-/// process to itself (`within`).
+/// Runs `ip` with the words of `line`. Without iproute2 it ends the calling test as skipped, which
+/// has this process to itself (`within`).
 pub fn ip(line: &str) {
     let Some(ip) = crate::needs::program("iproute2", "ip") else { std::process::exit(0) };
     let output = Command::new(ip).args(line.split_whitespace()).output().expect("ip starts");
     assert!(output.status.success(), "ip {line}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// Creates a veth pair: `va` is the node's interface, with 10.99.0.10/16 and fd99::10/64. Returns its index.
+/// Creates a veth pair: `va` is the node's interface, with 10.99.0.10/16 and fd99::10/64. Returns
+/// its index.
 pub fn veth() -> u32 {
     let here = File::open("/proc/self/ns/net").expect("a network namespace");
     let lay = || {
@@ -91,11 +101,15 @@ pub fn veth() -> u32 {
             .try_for_each(|own| links.add_address("va", own.parse().expect("an address")))
     };
     lay().expect("a veth pair");
-    // The kernel adds the link-local address a moment after the carrier, and tests count the notices that follow.
+    // The kernel adds the link-local address a moment after the carrier, and tests count the
+    // notices that follow.
     let has_link_local = || {
-        let mut addresses = getifaddrs().expect("addresses").filter(|one| one.interface_name == "va");
+        let mut addresses =
+            getifaddrs().expect("addresses").filter(|one| one.interface_name == "va");
         addresses.any(|one| {
-            one.address.is_some_and(|it| it.as_sockaddr_in6().is_some_and(|v6| v6.ip().is_unicast_link_local()))
+            one.address.is_some_and(|it| {
+                it.as_sockaddr_in6().is_some_and(|v6| v6.ip().is_unicast_link_local())
+            })
         })
     };
     crate::support::stages::within(Duration::from_secs(2), has_link_local);

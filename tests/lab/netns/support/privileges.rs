@@ -3,12 +3,14 @@
 use rendezvip_agent::host::rewrites;
 pub use rendezvip_agent::host::rewrites::is_user_namespace;
 
-/// Skips a test, or a part of one, that needs root. `.ci/run` accepts this line from an ordinary user only.
+/// Skips a test, or a part of one, that needs root. `.ci/run` accepts this line from an ordinary
+/// user only.
 pub fn skip(reason: &str) {
     crate::needs::skip(format_args!("without root, {reason}"));
 }
 
-/// Whether nftables rules may rewrite packets. Tests always expect that of root, so a fallback cannot hide a broken rule.
+/// Whether nftables rules may rewrite packets. Tests always expect that of root, so a fallback
+/// cannot hide a broken rule.
 pub fn allows_rewrites() -> bool {
     !is_user_namespace() || !rewrites::are_denied()
 }

@@ -1,6 +1,8 @@
-//! A failed test runs again only if it missed a time limit, and stalls of the machine explain the miss.
+//! A failed test runs again only if it missed a time limit, and stalls of the machine explain the
+//! miss.
 //!
-//! A node that gets no CPU time for the length of its lease rightly loses it. Every other failure is a fault, however rare.
+//! A node that gets no CPU time for the length of its lease rightly loses it. Every other failure
+//! is a fault, however rare.
 
 use std::io::Write as _;
 use std::panic;
@@ -16,7 +18,8 @@ use rendezvip_lab::stalls::{self, Stall};
 /// Maximum number of repeats of one test.
 const MAX_REPEATS: usize = 3;
 
-/// Maximum number of repeats of all tests in one run. A machine that needs more is too busy to show anything.
+/// Maximum number of repeats of all tests in one run. A machine that needs more is too busy to show
+/// anything.
 const BUDGET: usize = 6;
 
 /// The longest time from the end of a stall until a client notices the lease that it cost.
@@ -51,7 +54,11 @@ pub struct Miss {
 impl Miss {
     /// A silence or a takeover that lasted longer than its limit.
     pub fn too_long(began: Instant, length: Duration, limit: Duration) -> Self {
-        Self { since: began.before(EFFECT), until: began + length, excess: length.saturating_sub(limit) }
+        Self {
+            since: began.before(EFFECT),
+            until: began + length,
+            excess: length.saturating_sub(limit),
+        }
     }
 
     /// An event that should not have happened, such as a move.
@@ -64,7 +71,8 @@ impl Miss {
         Self { since, until: now(), excess: Duration::ZERO }
     }
 
-    /// The total length of the stalls that explain this miss. None if there were none, or if they were too short.
+    /// The total length of the stalls that explain this miss. None if there were none, or if they
+    /// were too short.
     fn explanation(&self, stalls: &[Stall]) -> Option<Duration> {
         let overlapping = stalls.iter().filter(|stall| stall.overlaps(self.since, self.until));
         let stalled: Duration = overlapping.map(|stall| stall.length).sum();
@@ -84,8 +92,8 @@ pub fn assert_no_miss(misses: Vec<Miss>, message: impl FnOnce() -> String) {
     }
 }
 
-/// Like `assert!`, for a condition that any stall after `since` can break. Lost probes have a known time, so they use
-/// [`assert_no_miss`] instead.
+/// Like `assert!`, for a condition that any stall after `since` can break. Lost probes have a known
+/// time, so they use [`assert_no_miss`] instead.
 macro_rules! in_time {
     ($since:expr, $condition:expr, $($message:tt)+) => {
         if !$condition {
@@ -96,8 +104,8 @@ macro_rules! in_time {
 }
 pub(crate) use in_time;
 
-/// Runs a test inside its lab. After a failure, prints the stalls and whether one of them excuses it. `has_neighbours`: other
-/// labs run beside it.
+/// Runs a test inside its lab. After a failure, prints the stalls and whether one of them excuses
+/// it. `has_neighbours`: other labs run beside it.
 pub fn watch(test: fn(), has_neighbours: bool) {
     let began = now();
     stalls::watch(|stall| STALLS.lock().unwrap().push(stall));
@@ -110,7 +118,11 @@ pub fn watch(test: fn(), has_neighbours: bool) {
     std::thread::sleep(Duration::from_millis(200));
     let stalls = STALLS.lock().unwrap().clone();
     for stall in &stalls {
-        println!("the machine stalled for {:?}, {:?} after the start", stall.length, stall.at.since(began));
+        println!(
+            "the machine stalled for {:?}, {:?} after the start",
+            stall.length,
+            stall.at.since(began)
+        );
     }
     if let Some(length) = MISSES.get().and_then(|misses| explain_all(misses, &stalls)) {
         println!("{EXCUSE}{} ms", length.as_millis());
@@ -123,10 +135,14 @@ pub fn stall_before(expiry: Instant) -> Option<Instant> {
     /// Longer than a lease with default heartbeats.
     const LEASE: Duration = Duration::from_millis(200);
     let stalls = STALLS.lock().unwrap();
-    stalls.iter().find(|stall| (stall.at..stall.at + stall.length + LEASE).contains(&expiry)).map(|stall| stall.at)
+    stalls
+        .iter()
+        .find(|stall| (stall.at..stall.at + stall.length + LEASE).contains(&expiry))
+        .map(|stall| stall.at)
 }
 
-/// The longest time that the machine stalled during one of the misses. None if any miss has no explanation.
+/// The longest time that the machine stalled during one of the misses. None if any miss has no
+/// explanation.
 fn explain_all(misses: &[Miss], stalls: &[Stall]) -> Option<Duration> {
     let mut longest = Duration::ZERO;
     for miss in misses {
@@ -138,14 +154,17 @@ fn explain_all(misses: &[Miss], stalls: &[Stall]) -> Option<Duration> {
 /// The length of the stall that excuses a failed run with this output, after so many repeats.
 pub fn excuse(output: &str, repeats: usize) -> Option<&str> {
     // An emulated machine stalls all the time (`tests/kernels/run`).
-    if repeats >= MAX_REPEATS || output.contains(TWO_AT_ONCE) || std::env::var_os("EMULATED").is_some() {
+    if repeats >= MAX_REPEATS
+        || output.contains(TWO_AT_ONCE)
+        || std::env::var_os("EMULATED").is_some()
+    {
         return None;
     }
     output.lines().find_map(|line| Some(line.split_once(EXCUSE)?.1))
 }
 
-/// Prints a repeat with its number in this run, or fails the test if the budget is spent. The line reaches the terminal even if
-/// the test passes in the end.
+/// Prints a repeat with its number in this run, or fails the test if the budget is spent. The line
+/// reaches the terminal even if the test passes in the end.
 pub fn count(test: &str, stall: &str) {
     let line = spend(&REPEATS, test, stall);
     std::io::stderr().write_all(line.as_bytes()).expect("standard error is open");
@@ -163,9 +182,11 @@ fn spend(repeats: &AtomicUsize, test: &str, stall: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Whether a stall from 2,000 to 2,080 ms explains silences with these starts and lengths in milliseconds.
+    /// Whether a stall from 2,000 to 2,080 ms explains silences with these starts and lengths in
+    /// milliseconds.
     fn explains(silences: &[(u64, u64)]) -> bool {
-        let stall = Stall { at: Instant::from_micros(2_000_000), length: Duration::from_millis(80) };
+        let stall =
+            Stall { at: Instant::from_micros(2_000_000), length: Duration::from_millis(80) };
         let mut misses = Vec::new();
         for (start, length) in silences {
             let began = Instant::from_micros(start * 1_000);

@@ -38,15 +38,17 @@ pub fn stage(layout: Layout, pools: &[(&str, &str)]) -> Stage {
     stage
 }
 
-/// Starts all daemons, and waits until each knows that the others serve their VIPs. Before that, a successor takes a VIP for one that
-/// nobody has had, and probes it for 300 ms.
+/// Starts all daemons, and waits until each knows that the others serve their VIPs. Before that, a
+/// successor takes a VIP for one that nobody has had, and probes it for 300 ms.
 #[track_caller]
 pub fn start_up(stage: &mut Stage) {
     stage.start_all().unwrap();
     settle(stage);
-    let is_known = |vip: &VipStatus| vip.actual.is_some() || !stage.wanted().contains_key(&vip.vip.address());
+    let is_known =
+        |vip: &VipStatus| vip.actual.is_some() || !stage.wanted().contains_key(&vip.vip.address());
     for name in stage.names() {
-        let known = stage.cluster.wait_status(&name, PATIENCE, |status| status.vips.iter().all(is_known));
+        let known =
+            stage.cluster.wait_status(&name, PATIENCE, |status| status.vips.iter().all(is_known));
         assert!(known.is_some(), "{name}: {:?}", stage.cluster.status(&name));
     }
     // A node reads its peers' reports twice in a heartbeat.
@@ -57,7 +59,8 @@ pub fn web() -> Stage {
     stage(Layout::default(), &[("pools/web.yaml", WEB)])
 }
 
-/// The same with slow heartbeats: no stall of this machine moves a VIP while a test watches something else.
+/// The same with slow heartbeats: no stall of this machine moves a VIP while a test watches
+/// something else.
 pub fn calm() -> Stage {
     let layout = Layout { heartbeat: Some(Duration::from_millis(500)), ..Layout::default() };
     stage(layout, &[("pools/web.yaml", WEB)])
@@ -77,9 +80,16 @@ pub fn settle(stage: &mut Stage) {
 
 /// The times at which nodes logged the end of their lease.
 fn expiries(stage: &Stage) -> Vec<Instant> {
-    let logs: String = stage.names().iter().flat_map(|name| fs::read_to_string(stage.cluster.log(name))).collect();
-    let time = |line: &str| line.split(' ').next()?.parse::<jiff::Timestamp>().ok()?.as_microsecond().try_into().ok();
-    logs.lines().filter(|line| line.contains("the lease expired")).filter_map(time).map(Instant::from_micros).collect()
+    let logs: String =
+        stage.names().iter().flat_map(|name| fs::read_to_string(stage.cluster.log(name))).collect();
+    let time = |line: &str| {
+        line.split(' ').next()?.parse::<jiff::Timestamp>().ok()?.as_microsecond().try_into().ok()
+    };
+    logs.lines()
+        .filter(|line| line.contains("the lease expired"))
+        .filter_map(time)
+        .map(Instant::from_micros)
+        .collect()
 }
 
 /// The same after a node returned for the second time, which damping would delay by minutes.
@@ -102,11 +112,19 @@ pub fn no_loss_except(stage: &mut Stage, excepted: &BTreeSet<IpAddr>) {
     let mut misses = Vec::new();
     for (vip, service) in stage.client.report() {
         if service.lost > 0 && !excepted.contains(&vip) {
-            misses.push(Miss::too_long(service.began.unwrap_or(since), service.longest, Duration::ZERO));
+            misses.push(Miss::too_long(
+                service.began.unwrap_or(since),
+                service.longest,
+                Duration::ZERO,
+            ));
         }
     }
     assert_no_miss(misses, || {
-        format!("lost probes: {:?}, allowed for {excepted:?}\n{}", stage.losses(since), stage.logs())
+        format!(
+            "lost probes: {:?}, allowed for {excepted:?}\n{}",
+            stage.losses(since),
+            stage.logs()
+        )
     });
 }
 
@@ -121,7 +139,9 @@ pub fn silent_at_most(stage: &mut Stage, vips: &BTreeSet<IpAddr>, limit: Duratio
             misses.push(Miss::too_long(service.began.unwrap_or(since), service.longest, limit));
         }
     }
-    assert_no_miss(misses, || format!("one of {vips:?} was silent for over {limit:?}: {report:?}\n{}", stage.logs()));
+    assert_no_miss(misses, || {
+        format!("one of {vips:?} was silent for over {limit:?}: {report:?}\n{}", stage.logs())
+    });
 }
 
 /// Other nodes served the VIPs of the struck one within `outage`, and no other VIP lost a probe.
@@ -129,15 +149,19 @@ pub fn silent_at_most(stage: &mut Stage, vips: &BTreeSet<IpAddr>, limit: Duratio
 pub fn survived(stage: &mut Stage, damage: &Damage, outage: Duration) {
     taken_over(stage, damage);
     silent_at_most(stage, &damage.vips, outage);
-    // The kernel of a frozen node still answers a client that knows its MAC, so the client's silence can be shorter.
+    // The kernel of a frozen node still answers a client that knows its MAC, so the client's
+    // silence can be shorter.
     let takeover = damage.takeover.expect("the struck node had VIPs");
     if takeover > outage {
-        assert_no_miss(vec![Miss::too_long(damage.at, takeover, outage)], || format!("{damage:?}\n{}", stage.logs()));
+        assert_no_miss(vec![Miss::too_long(damage.at, takeover, outage)], || {
+            format!("{damage:?}\n{}", stage.logs())
+        });
     }
     no_loss_except(stage, &damage.vips);
 }
 
-/// Other nodes have the VIPs of the struck one. Beside other labs, a probe may get lost, so this counts none.
+/// Other nodes have the VIPs of the struck one. Beside other labs, a probe may get lost, so this
+/// counts none.
 #[track_caller]
 pub fn taken_over(stage: &mut Stage, damage: &Damage) {
     assert!(damage.taken_over, "nobody took over\n{}", stage.logs());
@@ -148,7 +172,9 @@ pub fn taken_over(stage: &mut Stage, damage: &Damage) {
 #[track_caller]
 pub fn returned(stage: &mut Stage, healed: Instant) {
     for name in stage.names() {
-        let all = |status: &Snapshot| status.members.iter().all(|member| member.state == MemberState::Alive);
+        let all = |status: &Snapshot| {
+            status.members.iter().all(|member| member.state == MemberState::Alive)
+        };
         let status = stage.cluster.wait_status(&name, ALIVE, all);
         in_time!(
             healed,
@@ -189,7 +215,11 @@ pub fn moves(stage: &Stage, since: Instant) -> BTreeMap<IpAddr, usize> {
             macs.push(one.claim.mac);
         }
     }
-    claimants.into_iter().map(|(vip, macs)| (vip, macs.len() - 1)).filter(|(_, times)| *times > 0).collect()
+    claimants
+        .into_iter()
+        .map(|(vip, macs)| (vip, macs.len() - 1))
+        .filter(|(_, times)| *times > 0)
+        .collect()
 }
 
 /// No VIP had two owners at once.
@@ -213,10 +243,14 @@ pub fn within(limit: Duration, mut right: impl FnMut() -> bool) -> bool {
 
 /// Waits until the status of a node fulfils a condition, and returns that status.
 ///
-/// A status lags behind the wire, the status branch and the status of other nodes. So the condition must contain everything
-/// that the test expects.
+/// A status lags behind the wire, the status branch and the status of other nodes. So the condition
+/// must contain everything that the test expects.
 #[track_caller]
-pub fn await_status(stage: &mut Stage, name: &str, condition: impl Fn(&Snapshot) -> bool) -> Snapshot {
+pub fn await_status(
+    stage: &mut Stage,
+    name: &str,
+    condition: impl Fn(&Snapshot) -> bool,
+) -> Snapshot {
     match stage.cluster.wait_status(name, PATIENCE, condition) {
         Some(status) => status,
         None => panic!("{name}: {:?}\n{}", stage.cluster.status(name), stage.logs()),
@@ -225,24 +259,31 @@ pub fn await_status(stage: &mut Stage, name: &str, condition: impl Fn(&Snapshot)
 
 pub fn announced(stage: &Stage, by: Mac, since: Instant) -> BTreeSet<IpAddr> {
     let claims = stage.bystander.claims(since);
-    let told = claims.iter().filter(|one| one.claim.form == Form::Announcement && one.claim.mac == by);
+    let told =
+        claims.iter().filter(|one| one.claim.form == Form::Announcement && one.claim.mac == by);
     told.map(|one| one.claim.address).collect()
 }
 
 /// The node that owns the IPv6 VIP.
 pub fn owner_of_v6(stage: &Stage) -> String {
-    let v6 = stage.wanted().iter().find(|(vip, _)| vip.is_ipv6()).expect("the pool has an IPv6 VIP");
+    let v6 =
+        stage.wanted().iter().find(|(vip, _)| vip.is_ipv6()).expect("the pool has an IPv6 VIP");
     stage.name(*v6.1)
 }
 
-pub fn on_node<T: Send + 'static>(stage: &Stage, name: &str, work: impl FnOnce(&mut Links) -> T + Send + 'static) -> T {
+pub fn on_node<T: Send + 'static>(
+    stage: &Stage,
+    name: &str,
+    work: impl FnOnce(&mut Links) -> T + Send + 'static,
+) -> T {
     stage.cluster.segment.node(name).host().run(move || work(&mut Links::open().unwrap()))
 }
 
 /// The addresses in the lab's VIP ranges on an interface of a node.
 pub fn on(stage: &Stage, name: &str, interface: &'static str) -> BTreeSet<IpAddr> {
     let found = stage.cluster.segment.node(name).host().run(move || -> Vec<IpAddr> {
-        let addresses = nix::ifaddrs::getifaddrs().unwrap().filter(|one| one.interface_name == interface);
+        let addresses =
+            nix::ifaddrs::getifaddrs().unwrap().filter(|one| one.interface_name == interface);
         let address = |one: nix::ifaddrs::InterfaceAddress| {
             let address = one.address?;
             let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
@@ -259,14 +300,27 @@ pub fn on(stage: &Stage, name: &str, interface: &'static str) -> BTreeSet<IpAddr
 
 /// Two VIPs for each attach mode and node, one of each family.
 const EVERY_MODE: [(&str, &str, [&str; 6]); 3] = [
-    ("web", "interface", ["10.99.0.101", "10.99.0.107", "10.99.0.109", "fd99::102", "fd99::106", "fd99::108"]),
-    ("inside", "loopback", ["10.99.0.115", "10.99.0.116", "10.99.0.118", "fd99::113", "fd99::114", "fd99::118"]),
-    ("other", "none", ["10.99.0.121", "10.99.0.125", "10.99.0.129", "fd99::120", "fd99::128", "fd99::129"]),
+    (
+        "web",
+        "interface",
+        ["10.99.0.101", "10.99.0.107", "10.99.0.109", "fd99::102", "fd99::106", "fd99::108"],
+    ),
+    (
+        "inside",
+        "loopback",
+        ["10.99.0.115", "10.99.0.116", "10.99.0.118", "fd99::113", "fd99::114", "fd99::118"],
+    ),
+    (
+        "other",
+        "none",
+        ["10.99.0.121", "10.99.0.125", "10.99.0.129", "fd99::120", "fd99::128", "fd99::129"],
+    ),
 ];
 
 /// The manifest of one of these pools. Callers may append to its spec.
 pub fn pool_of_every_mode(name: &str) -> String {
-    let (_, attach, addresses) = EVERY_MODE.iter().find(|(one, ..)| *one == name).expect("one of these pools");
+    let (_, attach, addresses) =
+        EVERY_MODE.iter().find(|(one, ..)| *one == name).expect("one of these pools");
     format!(
         "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {name}}}\nspec:\n  addresses: {addresses:?}\n  \
          attach: {attach}\n  failback: {{after: 1s}}\n"
@@ -279,8 +333,10 @@ pub fn every_mode() -> Stage {
 
 /// The same on hosts that are prepared first.
 pub fn every_mode_on(prepare: impl Fn(&Host)) -> Stage {
-    let pools = EVERY_MODE.map(|(name, ..)| (format!("pools/{name}.yaml"), pool_of_every_mode(name)));
-    let files: Vec<(&str, &str)> = pools.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+    let pools =
+        EVERY_MODE.map(|(name, ..)| (format!("pools/{name}.yaml"), pool_of_every_mode(name)));
+    let files: Vec<(&str, &str)> =
+        pools.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
     let mut stage = Stage::new(&NODES, Layout::default(), &files).unwrap();
     NODES.iter().for_each(|name| terminate(&stage, name));
     NODES.iter().for_each(|name| prepare(stage.cluster.segment.node(name).host()));
@@ -288,7 +344,12 @@ pub fn every_mode_on(prepare: impl Fn(&Host)) -> Stage {
     for name in NODES {
         for (pool, _, addresses) in EVERY_MODE {
             let its = stage.vips_of(name);
-            let vips = || addresses.iter().map(|text| text.parse::<IpAddr>().unwrap()).filter(|vip| its.contains(vip));
+            let vips = || {
+                addresses
+                    .iter()
+                    .map(|text| text.parse::<IpAddr>().unwrap())
+                    .filter(|vip| its.contains(vip))
+            };
             let families: BTreeSet<bool> = vips().map(|vip| vip.is_ipv4()).collect();
             assert_eq!(families.len(), 2, "{name} has VIPs of both families of {pool}");
         }
@@ -296,8 +357,9 @@ pub fn every_mode_on(prepare: impl Fn(&Host)) -> Stage {
     stage
 }
 
-/// Accepts the traffic of `attach: none`, which rendezvip leaves to other software: here the kernel, by a local route.
-/// The kernel must not answer ARP for these VIPs, even while no daemon runs.
+/// Accepts the traffic of `attach: none`, which rendezvip leaves to other software: here the
+/// kernel, by a local route. The kernel must not answer ARP for these VIPs, even while no daemon
+/// runs.
 pub fn terminate(stage: &Stage, name: &str) {
     terminate_these(stage, name, &EVERY_MODE[2].2);
 }
@@ -311,16 +373,16 @@ pub fn terminate_these(stage: &Stage, name: &str, vips: &[&str]) {
     }
 }
 
-/// Runs a command on a host and returns its output. If [`run_or_skip`] skips the command, this function ends the calling
-/// test, which has this process to itself.
+/// Runs a command on a host and returns its output. If [`run_or_skip`] skips the command, this
+/// function ends the calling test, which has this process to itself.
 #[track_caller]
 pub fn run(place: &Host, line: &str) -> String {
     let Some(output) = run_or_skip(place, line) else { std::process::exit(0) };
     output
 }
 
-/// Runs a command on a host and returns its output. Prints the reason and returns None if the program is missing, or if it loads a
-/// ruleset that is too large for an ordinary user.
+/// Runs a command on a host and returns its output. Prints the reason and returns None if the
+/// program is missing, or if it loads a ruleset that is too large for an ordinary user.
 #[track_caller]
 pub fn run_or_skip(place: &Host, line: &str) -> Option<String> {
     let mut words = line.split_whitespace();
@@ -335,8 +397,12 @@ pub fn run_or_skip(place: &Host, line: &str) -> Option<String> {
     let mut command = std::process::Command::new(program);
     command.args(words);
     let output = place.output(command).unwrap();
-    if String::from_utf8_lossy(&output.stderr).contains("Message too long") && privileges::is_user_namespace() {
-        privileges::skip(&format!("the kernel denies {name} the buffer for a large ruleset (SO_SNDBUFFORCE)"));
+    if String::from_utf8_lossy(&output.stderr).contains("Message too long")
+        && privileges::is_user_namespace()
+    {
+        privileges::skip(&format!(
+            "the kernel denies {name} the buffer for a large ruleset (SO_SNDBUFFORCE)"
+        ));
         return None;
     }
     assert!(output.status.success(), "{line}: {output:?}");

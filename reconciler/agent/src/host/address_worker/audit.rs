@@ -1,5 +1,5 @@
-//! Compares the addresses, routes and connection tables in the kernel with the wanted state, and repairs them. This finds
-//! the changes about which the kernel sends no notification.
+//! Compares the addresses, routes and connection tables in the kernel with the wanted state, and
+//! repairs them. This finds the changes about which the kernel sends no notification.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,8 @@ use rendezvip_core::vip::Vip;
 impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
     /// Audits the parts that are due.
     pub(super) fn audit(&mut self, state: &HostState, audit: &Audit) {
-        // A new field needs a comparison. The ignored fields belong to the fence, the routes or the hooks.
+        // A new field needs a comparison. The ignored fields belong to the fence, the routes or the
+        // hooks.
         let HostState {
             lease: _,
             alone: _,
@@ -31,7 +32,8 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
             vips,
             connections,
         } = state;
-        // Until a desired state is loaded, the engine may not know which VIPs an earlier daemon left for their connections.
+        // Until a desired state is loaded, the engine may not know which VIPs an earlier daemon
+        // left for their connections.
         let is_known = guarded.is_some();
         audit.check(Part::Addresses, || {
             if !is_known {
@@ -53,7 +55,8 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
     fn audit_addresses(&mut self, vips: &VipsOnHost, on_loopback: &BTreeSet<Vip>) -> Comparison {
         let on_lo = |vip: Vip| Edit::Add { vip, interface: self.loopback };
         let mut wanted: BTreeSet<Edit> = on_loopback.iter().copied().map(on_lo).collect();
-        // The audit skips VIPs whose address is still to be added, and those whose problem the engine reports itself.
+        // The audit skips VIPs whose address is still to be added, and those whose problem the
+        // engine reports itself.
         let mut exempt: BTreeSet<Vip> =
             self.delayed.iter().flat_map(|chunk| &chunk.vips).map(|start| start.vip).collect();
         let mut unjoined = Vec::new();
@@ -94,8 +97,11 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
 
     /// Applies the edits, and describes the difference that made them necessary.
     fn repair(&mut self, mut edits: Vec<Edit>) -> Comparison {
-        let (foreign, refused): (Vec<_>, Vec<_>) =
-            self.netlink.apply(&edits).into_iter().partition(|(_, error)| error.errno == Some(libc::EEXIST));
+        let (foreign, refused): (Vec<_>, Vec<_>) = self
+            .netlink
+            .apply(&edits)
+            .into_iter()
+            .partition(|(_, error)| error.errno == Some(libc::EEXIST));
         // Another program's address stays in place of ours, and accepts the same traffic.
         let foreign: BTreeSet<Edit> = foreign.into_iter().map(|(edit, _)| edit).collect();
         edits.retain(|edit| !foreign.contains(edit));
@@ -111,7 +117,10 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
         match refused.first() {
             Some((_, error)) => Err(error.message()),
             None if edits.is_empty() => Ok(()),
-            None => Err(format!("another program added or removed {}", some(edits.iter().map(|edit| edit.vip()), 3))),
+            None => Err(format!(
+                "another program added or removed {}",
+                some(edits.iter().map(|edit| edit.vip()), 3)
+            )),
         }
     }
 }

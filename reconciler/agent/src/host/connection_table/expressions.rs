@@ -4,11 +4,13 @@ use std::net::IpAddr;
 
 use super::{COPY_MARK, Family, Original, family, octets};
 use crate::host::nft_messages::{
-    EQUAL, Expressions, LINK, META_IIF, META_IIFTYPE, META_MARK, NETWORK, NOT_EQUAL, REGISTER, TRANSPORT,
+    EQUAL, Expressions, LINK, META_IIF, META_IIFTYPE, META_MARK, NETWORK, NOT_EQUAL, REGISTER,
+    TRANSPORT,
 };
 use crate::host::nfta;
 
-/// The registers for the packet's own mark and for the mark of its copy. They follow the address in [`REGISTER`].
+/// The registers for the packet's own mark and for the mark of its copy. They follow the address in
+/// [`REGISTER`].
 const MARK_BEFORE: u32 = REGISTER + 4;
 const NEW_MARK: u32 = REGISTER + 5;
 
@@ -53,7 +55,8 @@ impl Expressions<'_> {
         self.meta(META_IIF).address(destination, 1)
     }
 
-    /// Loads the key of a connection from a client's packet: client, VIP, port of the client, port of the VIP.
+    /// Loads the key of a connection from a client's packet: client, VIP, port of the client, port
+    /// of the VIP.
     pub(super) fn request_key(&mut self) -> &mut Self {
         self.connection([self.ip().source, self.ip().destination], [0, 2])
     }

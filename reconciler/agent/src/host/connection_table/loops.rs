@@ -1,10 +1,12 @@
 //! The rules that keep a client's packet from looping between the nodes.
 //!
-//! The first node that gets a packet copies it to every node that may know its connection, so no receiver needs to copy it again.
+//! The first node that gets a packet copies it to every node that may know its connection, so no
+//! receiver needs to copy it again.
 //!
-//! A VIP with `attach: none` is no address of the host. If no program claims a packet for such a VIP, a host that forwards would route
-//! the packet to the VIP's owner, directly or through its default gateway. The rules drop the packet instead. Other routes for the VIP,
-//! such as one to a container, keep working.
+//! A VIP with `attach: none` is no address of the host. If no program claims a packet for such a
+//! VIP, a host that forwards would route the packet to the VIP's owner, directly or through its
+//! default gateway. The rules drop the packet instead. Other routes for the VIP, such as one to a
+//! container, keep working.
 
 use super::routing::{BEFORE_FILTERS, FORWARD};
 use super::{ConnectionTable, Content, OWNED, TYPE_MAC, octets};
@@ -22,16 +24,23 @@ const NFT_RT_NEXTHOP4: u32 = 1;
 const NFT_RT_NEXTHOP6: u32 = 2;
 
 impl ConnectionTable {
-    /// Ends the chain for packets that come from one of `senders` and go to a VIP in the set `vips`. The senders serve these VIPs or
-    /// have connections of them, so they have passed the packet on to all other nodes that need it.
-    pub(super) fn accept_copies(&mut self, chain: &str, vips: &str, senders: impl Iterator<Item = MacAddr>) {
+    /// Ends the chain for packets that come from one of `senders` and go to a VIP in the set
+    /// `vips`. The senders serve these VIPs or have connections of them, so they have passed the
+    /// packet on to all other nodes that need it.
+    pub(super) fn accept_copies(
+        &mut self,
+        chain: &str,
+        vips: &str,
+        senders: impl Iterator<Item = MacAddr>,
+    ) {
         let name = &format!("{vips}-senders");
         self.add_set(Set { name, key: (TYPE_MAC, 6), ..Set::default() }, senders.map(|mac| mac.0));
         self.batch.rule(chain, |e| {
             e.is_ethernet(true).source_mac().in_set(name).destination().in_set(vips);
             e.was_forwarded().accept();
         });
-        // A copy can have the TTL of a new packet by chance. The programs of a peer send only to the owner.
+        // A copy can have the TTL of a new packet by chance. The programs of a peer send only to
+        // the owner.
         self.batch.rule(chain, |e| {
             e.is_ethernet(true).source_mac().in_set(name).destination().in_set(vips);
             e.destination().not_in_set(OWNED).accept();
@@ -46,10 +55,12 @@ impl ConnectionTable {
         }
         self.add_interface_vip_set(UNATTACHED, &content.unattached);
         self.batch.chain(RETURNING);
-        self.batch.rule(RETURNING, |e| e.meta(META_OIF).next_hop(1).in_set(UNATTACHED).drop_packet());
+        self.batch
+            .rule(RETURNING, |e| e.meta(META_OIF).next_hop(1).in_set(UNATTACHED).drop_packet());
         for gateway in &content.default_gateways {
             if gateway.is_ipv4() == family.is_ipv4() {
-                self.batch.rule(RETURNING, |e| e.next_hop(0).equals(&octets(*gateway)).drop_packet());
+                self.batch
+                    .rule(RETURNING, |e| e.next_hop(0).equals(&octets(*gateway)).drop_packet());
             }
         }
 
@@ -63,8 +74,11 @@ impl ConnectionTable {
                 e.interface_and_vip().in_set(UNATTACHED).goto(RETURNING);
             });
         }
-        // Only packets from peers are copies. Clients may use this host as their router to the owner.
-        self.batch.rule(UNCLAIMED, |e| e.interface_and_vip().in_set(UNATTACHED).comes_from_peer().goto(RETURNING));
+        // Only packets from peers are copies. Clients may use this host as their router to the
+        // owner.
+        self.batch.rule(UNCLAIMED, |e| {
+            e.interface_and_vip().in_set(UNATTACHED).comes_from_peer().goto(RETURNING)
+        });
     }
 }
 
@@ -77,7 +91,8 @@ impl Expressions<'_> {
         self
     }
 
-    /// Loads the address of the neighbour to which the host routes the packet, `register_offset` words into the registers.
+    /// Loads the address of the neighbour to which the host routes the packet, `register_offset`
+    /// words into the registers.
     fn next_hop(&mut self, register_offset: u32) -> &mut Self {
         let key = if self.ip().is_ipv4() { NFT_RT_NEXTHOP4 } else { NFT_RT_NEXTHOP6 };
         self.numbers("rt", &[(NFTA_RT_DREG, REGISTER + register_offset), (NFTA_RT_KEY, key)])

@@ -1,17 +1,21 @@
 //! The rules that reset a connection only if no node knows it.
 //!
-//! A host that gets a packet of a connection that it does not know answers with a reset without ACK. If other nodes got the packet as
-//! well, one of them may know the connection. So a host sends its resets to the owner of the VIP, and the owner notes them. It resets
-//! the client once each node that gets copies has reset the connection, and its own kernel as well.
+//! A host that gets a packet of a connection that it does not know answers with a reset without
+//! ACK. If other nodes got the packet as well, one of them may know the connection. So a host sends
+//! its resets to the owner of the VIP, and the owner notes them. It resets the client once each
+//! node that gets copies has reset the connection, and its own kernel as well.
 
 use std::time::Duration;
 
 use super::spread::{BucketKey, Client};
-use super::{ANSWERS, ConnectionTable, Content, LOCAL_CONNECTIONS, LOOPBACK, NextHop, OWNED, Spread};
+use super::{
+    ANSWERS, ConnectionTable, Content, LOCAL_CONNECTIONS, LOOPBACK, NextHop, OWNED, Spread,
+};
 use crate::host::nft_messages::{Expressions, META_IIF, META_OIF, NETWORK, REGISTER};
 use crate::host::nfta;
 
-/// How long the reset of one node waits for those of the others. A client repeats its packet after 200 ms at the earliest.
+/// How long the reset of one node waits for those of the others. A client repeats its packet after
+/// 200 ms at the earliest.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_millis(100);
 /// TTL of a reset on its way to the owner. No node forwards it to the client.
 const TTL_TO_OWNER: u8 = 1;
@@ -51,7 +55,8 @@ impl ConnectionTable {
 
     /// Decides about resets for connections that a host does not know, its own and those of peers.
     pub(super) fn add_reset_rules(&mut self, content: &Content, spread: &[(usize, &Spread)]) {
-        // Each node has a set of the connections that it has reset. Node 0 is this host, which needs no next hop.
+        // Each node has a set of the connections that it has reset. Node 0 is this host, which
+        // needs no next hop.
         let holders = content.holders.iter().map(|holder| holder.hops.clone());
         let mut nodes: Vec<Vec<NextHop>> = std::iter::once(Vec::new()).chain(holders).collect();
         for hop in spread.iter().flat_map(|(_, spread)| spread.servers()).flatten() {
@@ -71,12 +76,17 @@ impl ConnectionTable {
         self.send_resets_to_owners(content);
     }
 
-    /// Adds the rules that record a peer's reset, and forward it to the client once all nodes agree.
+    /// Adds the rules that record a peer's reset, and forward it to the client once all nodes
+    /// agree.
     fn record_peer_resets(&mut self, nodes: &[Vec<NextHop>]) {
         for (node, hops) in nodes.iter().enumerate() {
             for hop in hops {
                 self.batch.rule(PEERS_RESETS, |e| {
-                    e.is_ethernet(true).source_mac().equals(&hop.mac.0).reply_key().remember_in(&unknown_set(node));
+                    e.is_ethernet(true)
+                        .source_mac()
+                        .equals(&hop.mac.0)
+                        .reply_key()
+                        .remember_in(&unknown_set(node));
                 });
             }
         }
@@ -88,17 +98,24 @@ impl ConnectionTable {
     }
 
     /// Adds the rules that drop a reset until every node that may know the connection has sent one.
-    fn add_agreement_rules(&mut self, content: &Content, spread: &[(usize, &Spread)], nodes: &[Vec<NextHop>]) {
+    fn add_agreement_rules(
+        &mut self,
+        content: &Content,
+        spread: &[(usize, &Spread)],
+        nodes: &[Vec<NextHop>],
+    ) {
         for (number, spread) in spread {
             let chain = format!("agreed-{number}");
             self.batch.chain(&chain);
-            self.batch.rule(AGREED, |e| e.source().in_set(&format!("spread-{number}-vips")).goto(&chain));
+            self.batch
+                .rule(AGREED, |e| e.source().in_set(&format!("spread-{number}-vips")).goto(&chain));
             for (node, hops) in nodes.iter().enumerate() {
                 let is_node = |hop: Option<NextHop>| match hop {
                     Some(hop) => hops.contains(&hop),
                     None => node == 0,
                 };
-                let buckets = (0..spread.to.len()).filter(|bucket| spread.of_bucket(*bucket).any(is_node));
+                let buckets =
+                    (0..spread.to.len()).filter(|bucket| spread.of_bucket(*bucket).any(is_node));
                 let Some(buckets) = self.add_bucket_set(buckets) else { continue };
                 self.batch.rule(&chain, |e| {
                     e.bucket(BucketKey { client: Client::Destination, by_port: spread.by_port })
@@ -121,7 +138,8 @@ impl ConnectionTable {
         }
     }
 
-    /// Adds the rules that send this host's resets to the VIP's owner, or record them if this node is the owner.
+    /// Adds the rules that send this host's resets to the VIP's owner, or record them if this node
+    /// is the owner.
     fn send_resets_to_owners(&mut self, content: &Content) {
         let family = self.family();
         let rewrites = self.rewrites;
@@ -143,7 +161,8 @@ impl ConnectionTable {
         }
         self.batch.rule(RESETS, |e| e.source().not_in_set(OWNED).drop_packet());
         self.batch.rule(RESETS, |e| _ = e.reply_key().remember_in(UNKNOWN));
-        // The kernel has forgotten the connection, so its next packet goes to the other nodes as well.
+        // The kernel has forgotten the connection, so its next packet goes to the other nodes as
+        // well.
         self.batch.rule(RESETS, |e| _ = e.reply_key().forget_in(LOCAL_CONNECTIONS));
         self.batch.rule(RESETS, |e| e.jump(AGREED));
         self.batch.rule(RESETS, |e| e.accept());

@@ -1,15 +1,25 @@
-//! The rules for VIPs with `spread`. They hash each client to a bucket, and forward its packets to the node that serves the bucket.
+//! The rules for VIPs with `spread`. They hash each client to a bucket, and forward its packets to
+//! the node that serves the bucket.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ConnectionTable, Content, LOCAL_CONNECTIONS, NextHop, Original, SHARED, Spread, VIPS};
-use crate::host::nft_messages::{Expressions, NETWORK, REGISTER, Set, TCP, TRANSPORT, TYPE_INTEGER};
+use crate::host::nft_messages::{
+    Expressions, NETWORK, REGISTER, Set, TCP, TRANSPORT, TYPE_INTEGER,
+};
 use crate::host::nfta;
 use rendezvip_core::placement::spread::{BUCKETS, SEED};
 
-/// A set that belongs to one rule: NFT_SET_ANONYMOUS | NFT_SET_CONSTANT. The kernel completes its name.
-const BUCKET_SET: Set<'_> =
-    Set { name: "__set%d", flags: 0x1 | 0x2, key: (TYPE_INTEGER, 4), size: None, expires: None, user_data: &[] };
+/// A set that belongs to one rule: NFT_SET_ANONYMOUS | NFT_SET_CONSTANT. The kernel completes its
+/// name.
+const BUCKET_SET: Set<'_> = Set {
+    name: "__set%d",
+    flags: 0x1 | 0x2,
+    key: (TYPE_INTEGER, 4),
+    size: None,
+    expires: None,
+    user_data: &[],
+};
 
 /// Where a packet names the client whose bucket it belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +81,9 @@ impl ConnectionTable {
         self.accept_foreign(chain, content);
         self.accept_copies(chain, &set, spread.servers().into_iter().flatten().map(|hop| hop.mac));
         self.add_off_segment_rules(&format!("{chain}-beyond"), spread);
-        self.batch.rule(chain, |e| e.interface_and_vip().not_in_set(SHARED).goto(&format!("{chain}-beyond")));
+        self.batch.rule(chain, |e| {
+            e.interface_and_vip().not_in_set(SHARED).goto(&format!("{chain}-beyond"))
+        });
         if !family.is_ipv4() {
             // Neighbours verify the VIP's MAC address by unicast: solicitations and advertisements.
             for kind in [135, 136] {
@@ -108,20 +120,28 @@ impl ConnectionTable {
         self.batch.rule(chain, |e| e.accept());
     }
 
-    /// This host serves clients beyond the VIP's segment. Their connection may be at another node, if they came by the segment before, or
-    /// if the owner ran an earlier release then.
+    /// This host serves clients beyond the VIP's segment. Their connection may be at another node,
+    /// if they came by the segment before, or if the owner ran an earlier release then.
     fn add_off_segment_rules(&mut self, chain: &str, spread: &Spread) {
         self.batch.chain(chain);
         // Other nodes may reset what they do not know, unless connections have moved lately.
         self.batch.rule(chain, |e| e.destination().not_in_set(VIPS).accept());
-        self.batch.rule(chain, |e| e.protocol(TCP).request_key().in_set(LOCAL_CONNECTIONS).accept());
+        self.batch
+            .rule(chain, |e| e.protocol(TCP).request_key().in_set(LOCAL_CONNECTIONS).accept());
         let is_open = |e: &mut Expressions<'_>| _ = e.continues_connection();
         let key = BucketKey { client: Client::Source, by_port: spread.by_port };
-        self.forward_buckets(chain, spread.current().chain(spread.earlier()), key, is_open, Original::Continues);
+        self.forward_buckets(
+            chain,
+            spread.current().chain(spread.earlier()),
+            key,
+            is_open,
+            Original::Continues,
+        );
         self.batch.rule(chain, |e| e.accept());
     }
 
-    /// Adds the rules that forward TCP packets. `is_open` matches packets of open connections, and `is_tcp` also those of new ones.
+    /// Adds the rules that forward TCP packets. `is_open` matches packets of open connections, and
+    /// `is_tcp` also those of new ones.
     fn forward_tcp(
         &mut self,
         chain: &str,
@@ -131,10 +151,19 @@ impl ConnectionTable {
         is_tcp: impl Fn(&mut Expressions<'_>),
     ) {
         let key = BucketKey { client, by_port: spread.by_port };
-        // Every node that served the bucket earlier may know an open connection, so each one gets a copy.
+        // Every node that served the bucket earlier may know an open connection, so each one gets a
+        // copy.
         self.forward_buckets(chain, spread.earlier(), key, &is_open, Original::Continues);
-        let was_here = |(bucket, _): &(usize, NextHop)| spread.before.iter().any(|before| before[*bucket].is_none());
-        self.forward_buckets(chain, spread.current().filter(was_here), key, is_open, Original::Accepted);
+        let was_here = |(bucket, _): &(usize, NextHop)| {
+            spread.before.iter().any(|before| before[*bucket].is_none())
+        };
+        self.forward_buckets(
+            chain,
+            spread.current().filter(was_here),
+            key,
+            is_open,
+            Original::Accepted,
+        );
         self.forward_buckets(chain, spread.current(), key, &is_tcp, Original::Dropped);
         self.batch.rule(chain, |e| {
             is_tcp(e);
@@ -144,8 +173,8 @@ impl ConnectionTable {
 
     /// Adds a rule for each next hop, which copies the matching packets of its buckets there.
     ///
-    /// One rule with a map would be shorter. But a commit empties a removed map while packets still pass the old rules, and these
-    /// would stay here. A removed set keeps its elements.
+    /// One rule with a map would be shorter. But a commit empties a removed map while packets still
+    /// pass the old rules, and these would stay here. A removed set keeps its elements.
     fn forward_buckets(
         &mut self,
         chain: &str,

@@ -1,21 +1,24 @@
 //! The sets and rules by which the kernel knows whether a lease lasts.
 //!
-//! A lease has an absolute end on the wall clock (`meta time`), and a timeout that bounds it if that clock is set back.
-//! It has one of two forms:
+//! A lease has an absolute end on the wall clock (`meta time`), and a timeout that bounds it if
+//! that clock is set back. It has one of two forms:
 //!
-//! - **Slots.** One set has the lease's [slots](super::slots), and another one its timer: a single element that
-//!   expires. Frames on `lo` add slots and restart the timer, but only while the lease lasts. So only a transaction
-//!   can begin a lease, and no frame can reopen one.
-//! - **An interval** [0, end) with a timeout, on kernels without egress hooks. Each renewal is a transaction.
+//! - **Slots.** One set has the lease's [slots](super::slots), and another one its timer: a single
+//!   element that expires. Frames on `lo` add slots and restart the timer, but only while the lease
+//!   lasts. So only a transaction can begin a lease, and no frame can reopen one.
+//! - **An interval** [0, end) with a timeout, on kernels without egress hooks. Each renewal is a
+//!   transaction.
 //!
-//! In both forms, emptying the set with the lease's name ends the lease. Earlier releases rely on that after a
-//! downgrade.
+//! In both forms, emptying the set with the lease's name ends the lease. Earlier releases rely on
+//! that after a downgrade.
 
 use std::time::Duration;
 
 use super::slots::{ETHER_TYPE, MAX_STEPS, SLOTS_AT, SLOTS_PER_FRAME, STEPS_AT, Slots, TOKEN_AT};
 use super::{Batch, NETDEV_EGRESS, Step};
-use crate::host::nft_messages::{DELSETELEM, Expressions, META_MARK, NEWSETELEM, REGISTER, SET_TIMEOUT, Set};
+use crate::host::nft_messages::{
+    DELSETELEM, Expressions, META_MARK, NEWSETELEM, REGISTER, SET_TIMEOUT, Set,
+};
 use crate::host::nfta;
 use crate::host::tlv::Writer;
 use crate::system::clock::{self, LeaseEnd};
@@ -26,8 +29,9 @@ pub const TIMER_KEY: [u8; 4] = [0; 4];
 /// The chain on the egress hook of `lo`.
 const RENEWALS: &str = "renewals";
 
-/// How often the kernel frees expired slots. With its default of a second, the hash table would grow and shrink all the
-/// time. Kernels without commit 7ffc7481153b mishandle a resize during a large collection.
+/// How often the kernel frees expired slots. With its default of a second, the hash table would
+/// grow and shrink all the time. Kernels without commit 7ffc7481153b mishandle a resize during a
+/// large collection.
 const GC_INTERVAL_MS: u32 = 200;
 
 // Numbers of nft's types. They only tell nft how to print and load a set.
@@ -46,8 +50,8 @@ const UPDATE: u32 = 1;
 const HOST_ORDER_UDATA: &[u8] = &[0, 4, 1, 0, 0, 0];
 /// User data that nft stores for `typeof meta time`: the byte order, and NFTNL_UDATA_SET_TYPEOF.
 const TIME_UDATA: &[u8] = &[0, 4, 1, 0, 0, 0, 3, 14, 0, 4, 9, 0, 0, 0, 1, 6, 0, 4, 30, 0, 0, 0];
-/// User data for `auto-merge`. nft prints whole seconds. Without this flag, the kernel refuses a saved ruleset while
-/// the daemon runs, because the printed interval overlaps the present one.
+/// User data for `auto-merge`. nft prints whole seconds. Without this flag, the kernel refuses a
+/// saved ruleset while the daemon runs, because the printed interval overlaps the present one.
 const MERGE_UDATA: &[u8] = &[2, 4, 1, 0, 0, 0];
 
 /// One lease, as rules refer to it.
@@ -69,7 +73,8 @@ impl Lease {
     ];
 }
 
-/// The timeout for a lease with this much time left. Timeouts count ticks and may end two ticks early.
+/// The timeout for a lease with this much time left. Timeouts count ticks and may end two ticks
+/// early.
 fn timeout_for(remaining: Duration) -> Duration {
     remaining + clock::tick() * 2
 }
@@ -87,7 +92,8 @@ fn put_element(writer: &mut Writer, key: &[u8], rest: impl FnOnce(&mut Writer)) 
 }
 
 impl Batch {
-    /// Adds the empty sets of both leases to the present table, and the chain on `lo` if frames renew them.
+    /// Adds the empty sets of both leases to the present table, and the chain on `lo` if frames
+    /// renew them.
     pub(super) fn lease_skeleton(&mut self) {
         for lease in self.leases {
             if lease.slots.is_some() {
@@ -99,9 +105,15 @@ impl Batch {
                     user_data: TIME_UDATA,
                     ..Set::default()
                 };
-                self.for_step(Step::Set).set_with(&slots, |w| w.put_be32(nfta::SET_GC_INTERVAL, GC_INTERVAL_MS));
+                self.for_step(Step::Set)
+                    .set_with(&slots, |w| w.put_be32(nfta::SET_GC_INTERVAL, GC_INTERVAL_MS));
             } else {
-                self.set(lease.name, SET_INTERVAL | SET_TIMEOUT, (TYPE_TIME, 8), &[TIME_UDATA, MERGE_UDATA].concat());
+                self.set(
+                    lease.name,
+                    SET_INTERVAL | SET_TIMEOUT,
+                    (TYPE_TIME, 8),
+                    &[TIME_UDATA, MERGE_UDATA].concat(),
+                );
             }
         }
         if self.leases.iter().any(|lease| lease.slots.is_some()) {
@@ -118,12 +130,14 @@ impl Batch {
         }
     }
 
-    /// Writes the rules for frames that have a lease's token. They drop each frame, so that no capture shows the token.
+    /// Writes the rules for frames that have a lease's token. They drop each frame, so that no
+    /// capture shows the token.
     pub(super) fn renewal_rules(&mut self, lease: Lease) {
         let Some(slots) = lease.slots else { return };
         let chain = renewal_chain(lease);
         self.chain(&chain);
-        self.for_step(Step::Renewal).rule(&chain, |e| e.within(lease).add_slots_of_frame(lease.slot_set, slots));
+        self.for_step(Step::Renewal)
+            .rule(&chain, |e| e.within(lease).add_slots_of_frame(lease.slot_set, slots));
         // A timeout is a constant of its rule, so the frame chooses among many rules.
         for steps in 1..=MAX_STEPS {
             let timeout = timeout_for(slots.step() * u32::from(steps));
@@ -161,22 +175,31 @@ impl Batch {
         }
         self.add_lease_elements(lease.slot_set, |w| {
             for start in starts {
-                put_element(w, &start.to_ne_bytes(), |w| put_millis(w, nfta::SET_ELEM_TIMEOUT, slots.lifetime()));
+                put_element(w, &start.to_ne_bytes(), |w| {
+                    put_millis(w, nfta::SET_ELEM_TIMEOUT, slots.lifetime())
+                });
             }
         });
         self.add_lease_elements(lease.name, |w| {
             put_element(w, &TIMER_KEY, |w| {
-                // The expiration ends the timer. The timeout is longer, because the kernel would refuse a saved ruleset
-                // in which a frame has moved the expiration beyond the timeout.
+                // The expiration ends the timer. The timeout is longer, because the kernel would
+                // refuse a saved ruleset in which a frame has moved the expiration beyond the
+                // timeout.
                 put_millis(w, nfta::SET_ELEM_TIMEOUT, slots.lifetime());
-                put_millis(w, nfta::SET_ELEM_EXPIRATION, timeout_for(end.remaining).min(slots.lifetime()));
+                put_millis(
+                    w,
+                    nfta::SET_ELEM_EXPIRATION,
+                    timeout_for(end.remaining).min(slots.lifetime()),
+                );
             });
         });
     }
 
     fn add_interval(&mut self, lease: Lease, end: LeaseEnd) {
         self.add_lease_elements(lease.name, |w| {
-            put_element(w, &[0; 8], |w| put_millis(w, nfta::SET_ELEM_TIMEOUT, timeout_for(end.remaining)));
+            put_element(w, &[0; 8], |w| {
+                put_millis(w, nfta::SET_ELEM_TIMEOUT, timeout_for(end.remaining))
+            });
             // NFT_SET_ELEM_INTERVAL_END. The kernel refuses a timeout on this element.
             put_element(w, &end.realtime_ns.to_be_bytes(), |w| w.put_be32(nfta::SET_ELEM_FLAGS, 1));
         });
@@ -202,7 +225,8 @@ impl Expressions<'_> {
             self.bits(&slots.mask().to_ne_bytes(), &[0; 8]).in_set(lease.slot_set);
             return self.timer_key().in_set(lease.name);
         }
-        // The kernel compares intervals byte by byte, so the time needs network byte order (NFT_BYTEORDER_HTON).
+        // The kernel compares intervals byte by byte, so the time needs network byte order
+        // (NFT_BYTEORDER_HTON).
         let to_network_order = [
             (nfta::BYTEORDER_SREG, REGISTER),
             (nfta::BYTEORDER_DREG, REGISTER),
@@ -220,9 +244,10 @@ impl Expressions<'_> {
 
     /// Adds each slot that the frame names to a set.
     ///
-    /// nft 1.1 refuses a saved ruleset in which bytes of a frame go into a set of times, and the host would boot without
-    /// its firewall. So the key's register first gets the time, and each slot overwrites it by a load that begins one
-    /// register earlier. nft does not follow such loads: it prints `update @SET { meta time }`, which it can load.
+    /// nft 1.1 refuses a saved ruleset in which bytes of a frame go into a set of times, and the
+    /// host would boot without its firewall. So the key's register first gets the time, and each
+    /// slot overwrites it by a load that begins one register earlier. nft does not follow such
+    /// loads: it prints `update @SET { meta time }`, which it can load.
     fn add_slots_of_frame(&mut self, set: &str, slots: Slots) {
         let key = REGISTER + 1;
         self.numbers("meta", &[(nfta::META_DREG, key), (nfta::META_KEY, META_TIME)]);
@@ -232,7 +257,8 @@ impl Expressions<'_> {
         }
     }
 
-    /// Adds the value in a register to a set, or restarts its timeout. The rule ends here if the kernel cannot.
+    /// Adds the value in a register to a set, or restarts its timeout. The rule ends here if the
+    /// kernel cannot.
     fn update_element(&mut self, set: &str, register: u32, timeout: Duration) -> &mut Self {
         self.expression("dynset", |w| {
             w.put_str(nfta::DYNSET_SET_NAME, set);

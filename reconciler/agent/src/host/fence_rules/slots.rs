@@ -1,14 +1,16 @@
 //! Describes a lease as slots of time, and builds the frames that add slots to it.
 //!
-//! nftables cannot compare the time with a value that a packet has stored. But a rule can round the time down to its
-//! slot, and look that slot up in a set which packets fill. A lease has only slots that are over by its end, so it
-//! never ends late. Its timer is rounded down too, so it may end up to two slots early.
+//! nftables cannot compare the time with a value that a packet has stored. But a rule can round the
+//! time down to its slot, and look that slot up in a set which packets fill. A lease has only slots
+//! that are over by its end, so it never ends late. Its timer is rounded down too, so it may end up
+//! to two slots early.
 
 use std::time::Duration;
 
 use crate::system::clock::LeaseEnd;
 
-/// IEEE 802's Local Experimental EtherType 1. Only a packet socket can send it, and no IP firewall sees it.
+/// IEEE 802's Local Experimental EtherType 1. Only a packet socket can send it, and no IP firewall
+/// sees it.
 pub const ETHER_TYPE: u16 = 0x88b5;
 /// Offset of the token in a frame.
 pub const TOKEN_AT: u32 = 14;
@@ -27,9 +29,11 @@ const MAX_BITS: u32 = 40;
 const MAX_SLOTS: u32 = 128;
 /// A lease with fewer slots needs shorter ones, because it would end noticeably early.
 const MIN_SLOTS: u32 = 20;
-/// Maximum number of slots after a change of their length. It leaves room for a slightly longer lease.
+/// Maximum number of slots after a change of their length. It leaves room for a slightly longer
+/// lease.
 const MAX_SLOTS_AFTER_RESIZE: u32 = 112;
-/// Each setting of the timer needs a rule. Two short slots are about one tick of the kernel's timeouts.
+/// Each setting of the timer needs a rule. Two short slots are about one tick of the kernel's
+/// timeouts.
 const SLOTS_PER_STEP: u32 = 2;
 /// The longest setting of the timer.
 pub const MAX_STEPS: u8 = (MAX_SLOTS / SLOTS_PER_STEP) as u8;
@@ -104,9 +108,11 @@ impl Slots {
         numbers.take(MAX_SLOTS as usize).map(|number| number << self.bits).collect()
     }
 
-    /// The frames that extend the lease to this end. They name all slots, so no renewal depends on an earlier one.
+    /// The frames that extend the lease to this end. They name all slots, so no renewal depends on
+    /// an earlier one.
     pub fn frames(&self, end: LeaseEnd) -> Vec<Frame> {
-        let steps = u8::try_from(end.remaining.as_nanos() / self.step().as_nanos()).unwrap_or(MAX_STEPS);
+        let steps =
+            u8::try_from(end.remaining.as_nanos() / self.step().as_nanos()).unwrap_or(MAX_STEPS);
         let mut frames = Vec::new();
         for slots in self.until(end).chunks(SLOTS_PER_FRAME as usize) {
             let last_slot = slots[slots.len() - 1];
@@ -140,7 +146,10 @@ mod tests {
         let mut slots = Slots::new().unwrap();
         for micros in (3_000..60_000_000_u64).step_by(9_973) {
             let now = 1_800_000_000_000_000_000 + micros * 7_919;
-            let end = LeaseEnd { realtime_ns: now + micros * 1_000, remaining: Duration::from_micros(micros) };
+            let end = LeaseEnd {
+                realtime_ns: now + micros * 1_000,
+                remaining: Duration::from_micros(micros),
+            };
             if !slots.suit(end.remaining) {
                 slots.resize(end.remaining);
                 assert!(slots.suit(end.remaining), "{end:?}");
@@ -149,7 +158,11 @@ mod tests {
             for frame in slots.frames(end) {
                 let steps = frame.bytes[STEPS_AT as usize];
                 let timer = slots.step() * u32::from(steps);
-                assert!(steps <= MAX_STEPS && timer <= end.remaining && end.remaining < timer + slots.step());
+                assert!(
+                    steps <= MAX_STEPS
+                        && timer <= end.remaining
+                        && end.remaining < timer + slots.step()
+                );
                 let keys = frame.bytes[SLOTS_AT as usize..].chunks(8);
                 named.extend(keys.map(|key| u64::from_ne_bytes(key.try_into().unwrap())));
             }
@@ -158,12 +171,15 @@ mod tests {
             assert_eq!(named[0], now & slots.mask());
             assert!(named.windows(2).all(|pair| pair[1] == pair[0] + length), "{end:?} has a gap");
             let closes_at = named[named.len() - 1] + length;
-            assert!(closes_at <= end.realtime_ns && end.realtime_ns < closes_at + length, "{end:?}");
+            assert!(
+                closes_at <= end.realtime_ns && end.realtime_ns < closes_at + length,
+                "{end:?}"
+            );
         }
     }
 
-    /// An acknowledgement may be a heartbeat old, which leaves 39 % of the default profile's lease. A change of the
-    /// length takes a transaction, which must not happen at rest.
+    /// An acknowledgement may be a heartbeat old, which leaves 39 % of the default profile's lease.
+    /// A change of the length takes a transaction, which must not happen at rest.
     #[test]
     fn length_suits_fresh_and_old_acknowledgements() {
         let mut slots = Slots::new().unwrap();

@@ -1,4 +1,5 @@
-//! The sets and rules of the fence for virtual MAC addresses. `mac_filter` makes the network cards receive their frames.
+//! The sets and rules of the fence for virtual MAC addresses. `mac_filter` makes the network cards
+//! receive their frames.
 //!
 //! ```text
 //!  egress    a frame from a guarded address: accepted while the node holds it and the lease lasts, else dropped
@@ -7,11 +8,14 @@
 //!  ingress   a frame to an accepted address: counts as one to this host while a lease lasts
 //! ```
 //!
-//! No rule rewrites a frame, and the host gets no further interface. So firewalls and routes see the traffic where they did before.
+//! No rule rewrites a frame, and the host gets no further interface. So firewalls and routes see
+//! the traffic where they did before.
 
 use std::collections::BTreeSet;
 
-use super::{ARP, Batch, FAMILY_NETDEV, ND, ND_TARGET, PACKET, Step, address_udata, has_sets_of, ipv4_key};
+use super::{
+    ARP, Batch, FAMILY_NETDEV, ND, ND_TARGET, PACKET, Step, address_udata, has_sets_of, ipv4_key,
+};
 use crate::host::nft_messages::{
     DELSETELEM, Expressions, META_PKTTYPE, NEWSETELEM, REGISTER, Set, TYPE_INTEGER, put_elements,
 };
@@ -79,7 +83,12 @@ impl Batch {
         // nft prints the rules with raw offsets, and loads these only with sets of integers.
         let user_data = &address_udata(family, SOURCE, 6);
         for name in [GUARDED, HELD, MAY_BE_ALONE, ACCEPTED] {
-            self.for_step(Step::Set).set(&Set { name, key: (TYPE_INTEGER, 6), user_data, ..Set::default() });
+            self.for_step(Step::Set).set(&Set {
+                name,
+                key: (TYPE_INTEGER, 6),
+                user_data,
+                ..Set::default()
+            });
         }
     }
 
@@ -88,7 +97,9 @@ impl Batch {
         let [lease, alone] = self.leases;
         self.chain(FROM_MACS);
         self.rule(FROM_MACS, |e| e.frame(SOURCE, 6).in_set(HELD).within(lease).return_from_chain());
-        self.rule(FROM_MACS, |e| e.frame(SOURCE, 6).in_set(MAY_BE_ALONE).within(alone).return_from_chain());
+        self.rule(FROM_MACS, |e| {
+            e.frame(SOURCE, 6).in_set(MAY_BE_ALONE).within(alone).return_from_chain()
+        });
         self.rule(FROM_MACS, |e| e.drop_packet());
         self.chain(TO_MACS);
         for lease in self.leases {
@@ -114,7 +125,8 @@ impl Batch {
             e.frame(ARP_OPERATION, 2).equals(&ARP_REPLY.to_be_bytes()).arp_sender_in(WITH_MAC4);
             e.is_from_host().drop_packet();
         });
-        // After a bond's failover or a migration, the kernel announces each address in a request for the address itself.
+        // After a bond's failover or a migration, the kernel announces each address in a request
+        // for the address itself.
         self.rule(ARP, |e| {
             e.arp_sender_in(WITH_MAC4).frame(ARP_TARGET, 4).in_set(WITH_MAC4);
             e.is_from_host().drop_packet();
@@ -142,7 +154,8 @@ impl Batch {
 }
 
 impl Expressions<'_> {
-    /// Matches frames without a virtual source address. The output hooks see only those of the kernel.
+    /// Matches frames without a virtual source address. The output hooks see only those of the
+    /// kernel.
     fn is_from_host(&mut self) -> &mut Self {
         if self.family == FAMILY_NETDEV { self.frame(SOURCE, 6).not_in_set(HELD) } else { self }
     }

@@ -1,8 +1,8 @@
 //! Extends a lease by sending frames to the fence's rules on `lo`, without an nftables transaction.
 //!
-//! A transaction waits while another program loads rules, and it makes `iptables-save` and `nft list ruleset` start
-//! over. A frame does neither. The egress hook runs inside the system call that sends the frame, so no frame is ever in
-//! a queue when a transaction shortens the lease.
+//! A transaction waits while another program loads rules, and it makes `iptables-save` and
+//! `nft list ruleset` start over. A frame does neither. The egress hook runs inside the system call
+//! that sends the frame, so no frame is ever in a queue when a transaction shortens the lease.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,7 +14,8 @@ use crate::host::nft_reader::Reader;
 use crate::system::clock::LeaseEnd;
 use crate::system::packet_socket;
 
-/// A single renewal fails if it comes just after the lease has ended. This many in a row have another cause.
+/// A single renewal fails if it comes just after the lease has ended. This many in a row have
+/// another cause.
 const MAX_FAILURES: u32 = 5;
 
 /// The socket that sends renewals.
@@ -28,7 +29,11 @@ pub struct Renewer {
 
 impl Renewer {
     pub fn open() -> io::Result<Self> {
-        Ok(Self { socket: packet_socket::to_loopback()?, last_named: BTreeMap::new(), failures_in_a_row: 0 })
+        Ok(Self {
+            socket: packet_socket::to_loopback()?,
+            last_named: BTreeMap::new(),
+            failures_in_a_row: 0,
+        })
     }
 
     /// Extends the lease to this end. Returns false if that takes a transaction.
@@ -39,11 +44,13 @@ impl Renewer {
         }
         let mut last_slots = Vec::new();
         for frame in slots.frames(end) {
-            // The rules drop the frame, so even a good send fails. Only the sets show whether the frame has arrived.
+            // The rules drop the frame, so even a good send fails. Only the sets show whether the
+            // frame has arrived.
             let _ = self.socket.send(&frame.bytes);
             last_slots.push(frame.last_slot.to_ne_bytes());
         }
-        let has_arrived = table.has_keys(lease.slot_set, &last_slots) && table.has_keys(lease.name, &[TIMER_KEY]);
+        let has_arrived =
+            table.has_keys(lease.slot_set, &last_slots) && table.has_keys(lease.name, &[TIMER_KEY]);
         let Some(&last) = last_slots.last() else { return false };
         // A slot that an earlier renewal has added says nothing about these frames.
         let is_new = self.last_named.insert(lease.name, last) != Some(last);

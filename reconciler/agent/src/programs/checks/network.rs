@@ -1,9 +1,11 @@
 //! The probes of health checks that open a connection: TCP, HTTP and HTTPS.
 //!
-//! In: a check. Out: success, or the reason of the failure. Not here: when a probe runs, and its time limit (`checks`).
+//! In: a check. Out: success, or the reason of the failure. Not here: when a probe runs, and its
+//! time limit (`checks`).
 //!
-//! A probe judges a service like `curl --fail --insecure`. It sends no secret and reads only a status code, so it accepts any
-//! certificate, as the probes of Kubernetes do: that of a service rarely names `localhost`.
+//! A probe judges a service like `curl --fail --insecure`. It sends no secret and reads only a
+//! status code, so it accepts any certificate, as the probes of Kubernetes do: that of a service
+//! rarely names `localhost`.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -11,12 +13,16 @@ use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
+};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
+};
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
@@ -26,7 +32,8 @@ use rendezvip_core::manifest::check::{Check, Probe, default_port};
 /// Maximum length of a reply up to the end of its final status line.
 const MAX_HEAD: u64 = 16 << 10;
 
-/// Delay before the second address of `localhost` is tried beside the first. curl waits as long (RFC 8305, section 5).
+/// Delay before the second address of `localhost` is tried beside the first. curl waits as long
+/// (RFC 8305, section 5).
 const HEAD_START: Duration = Duration::from_millis(200);
 
 /// Runs the probe of a check that connects to `address`.
@@ -39,10 +46,19 @@ pub async fn probe(check: &Check, address: SocketAddr) -> io::Result<()> {
     }
     let name = ServerName::try_from("localhost").ok().filter(|_| check.is_localhost);
     let secured = TLS.connect(name.unwrap_or_else(|| address.ip().into()), stream).await;
-    get(secured.map_err(|error| io::Error::other(format!("TLS handshake failed: {error}")))?, host, path).await
+    get(
+        secured.map_err(|error| io::Error::other(format!("TLS handshake failed: {error}")))?,
+        host,
+        path,
+    )
+    .await
 }
 
-async fn connect(first: SocketAddr, second: Option<SocketAddr>, head_start: Duration) -> io::Result<TcpStream> {
+async fn connect(
+    first: SocketAddr,
+    second: Option<SocketAddr>,
+    head_start: Duration,
+) -> io::Result<TcpStream> {
     let mut first = pin!(TcpStream::connect(first));
     let Some(second) = second else { return first.await };
     match timeout(head_start, &mut first).await {
@@ -56,7 +72,11 @@ async fn connect(first: SocketAddr, second: Option<SocketAddr>, head_start: Dura
     }
 }
 
-async fn get(mut stream: impl AsyncRead + AsyncWrite + Unpin, host: &str, path: &str) -> io::Result<()> {
+async fn get(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    host: &str,
+    path: &str,
+) -> io::Result<()> {
     let request = format!(
         "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: rendezvip/{}\r\nAccept: */*\r\nConnection: close\r\n\r\n",
         env!("CARGO_PKG_VERSION")
@@ -66,8 +86,11 @@ async fn get(mut stream: impl AsyncRead + AsyncWrite + Unpin, host: &str, path: 
     let mut lines = BufReader::new(stream.take(MAX_HEAD)).split(b'\n');
     loop {
         match lines.next_segment().await?.as_deref().and_then(status) {
-            // An interim reply, such as 103 Early Hints, precedes the final one (RFC 9110, section 15.2).
-            Some(100 | 102..=199) => while lines.next_segment().await?.is_some_and(|it| !it.trim_ascii().is_empty()) {},
+            // An interim reply, such as 103 Early Hints, precedes the final one (RFC 9110, section
+            // 15.2).
+            Some(100 | 102..=199) => {
+                while lines.next_segment().await?.is_some_and(|it| !it.trim_ascii().is_empty()) {}
+            }
             Some(200..=399) => return Ok(()),
             Some(code) => return Err(io::Error::other(format!("HTTP {code}"))),
             None => return Err(io::Error::other("the answer is not HTTP")),
@@ -81,20 +104,25 @@ fn status(line: &[u8]) -> Option<u16> {
 
 /// Whether the kernel delivers packets for this address to the host itself. Sends nothing.
 pub fn is_local(address: SocketAddr) -> io::Result<bool> {
-    // A successful `bind` proves nothing under `ip_nonlocal_bind`, which hosts with VIPs often set. But IPv4 finds no route from a
-    // foreign source, and IPv6 chooses a local destination as its own source (RFC 6724, section 5, rule 1).
+    // A successful `bind` proves nothing under `ip_nonlocal_bind`, which hosts with VIPs often set.
+    // But IPv4 finds no route from a foreign source, and IPv6 chooses a local destination as its
+    // own source (RFC 6724, section 5, rule 1).
     let source = if address.is_ipv4() { address.ip() } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
-    let chosen =
-        UdpSocket::bind((source, 0)).and_then(|socket| socket.connect(address).and_then(|()| socket.local_addr()));
+    let chosen = UdpSocket::bind((source, 0))
+        .and_then(|socket| socket.connect(address).and_then(|()| socket.local_addr()));
     match chosen {
         Ok(chosen) => Ok(chosen.ip() == address.ip()),
-        Err(error) if matches!(error.raw_os_error(), Some(libc::EADDRNOTAVAIL | libc::ENETUNREACH)) => Ok(false),
+        Err(error)
+            if matches!(error.raw_os_error(), Some(libc::EADDRNOTAVAIL | libc::ENETUNREACH)) =>
+        {
+            Ok(false)
+        }
         Err(error) => Err(error),
     }
 }
 
-/// Signature schemes that ring lacks. A server refuses a client that offers none for its key, and a probe can offer these
-/// because it verifies no signature. rustls can use them only in TLS 1.3.
+/// Signature schemes that ring lacks. A server refuses a client that offers none for its key, and a
+/// probe can offer these because it verifies no signature. rustls can use them only in TLS 1.3.
 const MORE_SCHEMES: [SignatureScheme; 4] = [
     SignatureScheme::ECDSA_NISTP521_SHA512,
     // rsa_pss_pss with SHA-256, SHA-384 and SHA-512 (RFC 8446, section 4.2.3).
@@ -104,7 +132,10 @@ const MORE_SCHEMES: [SignatureScheme; 4] = [
 ];
 
 static TLS: LazyLock<TlsConnector> = LazyLock::new(|| {
-    #[allow(deprecated, reason = "ring has no post-quantum key exchange, and a probe sends no secret")]
+    #[allow(
+        deprecated,
+        reason = "ring has no post-quantum key exchange, and a probe sends no secret"
+    )]
     let provider = ring::default_provider();
     let mut schemes = provider.signature_verification_algorithms.supported_schemes();
     schemes.extend(MORE_SCHEMES);
@@ -173,7 +204,8 @@ mod tests {
         get(TLS.connect(address.ip().into(), stream).await?, "localhost", "/").await
     }
 
-    /// Sends a request to an OpenSSL server that has a new key of this type, and only this version of TLS.
+    /// Sends a request to an OpenSSL server that has a new key of this type, and only this version
+    /// of TLS.
     fn probe_openssl(key: &str, version: &str) -> io::Result<()> {
         let directory = tempfile::tempdir()?;
         let openssl = |arguments: String| {
@@ -182,12 +214,16 @@ mod tests {
             command
         };
         let created =
-            openssl(format!("req -x509 -nodes -subj /CN=web -out cert -keyout key -newkey {key}")).output()?;
+            openssl(format!("req -x509 -nodes -subj /CN=web -out cert -keyout key -newkey {key}"))
+                .output()?;
         assert!(created.status.success(), "{created:?}");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
 
-        let mut server = openssl(format!("s_server -www -accept 127.0.0.1:0 -cert cert -key key {version}")).spawn()?;
-        let mut lines = io::BufReader::new(server.stdout.take().unwrap()).lines().map_while(Result::ok);
+        let mut server =
+            openssl(format!("s_server -www -accept 127.0.0.1:0 -cert cert -key key {version}"))
+                .spawn()?;
+        let mut lines =
+            io::BufReader::new(server.stdout.take().unwrap()).lines().map_while(Result::ok);
         let result = match lines.find_map(|line| line.strip_prefix("ACCEPT ")?.parse().ok()) {
             Some(address) => runtime.block_on(get_by_tls(address)),
             None => Err(io::Error::other("the server did not start")),

@@ -2,19 +2,23 @@
 //!
 //! In: the time, signs of the gateway. Out: a MAC address. Not here: sockets (`next_hop`).
 //!
-//! Such a request has no source address. Sent to all hosts, it is a probe, by which a host says that it is about to take the address. A
-//! gateway that tests its own address at that time gives the address up, so nobody may probe periodically (RFC 5227, sections 2.1 and
-//! 2.1.1). The check therefore polls the gateway's MAC address (RFC 1122, section 2.3.2.1), and broadcasts only to find that address.
+//! Such a request has no source address. Sent to all hosts, it is a probe, by which a host says
+//! that it is about to take the address. A gateway that tests its own address at that time gives
+//! the address up, so nobody may probe periodically (RFC 5227, sections 2.1 and 2.1.1). The check
+//! therefore polls the gateway's MAC address (RFC 1122, section 2.3.2.1), and broadcasts only to
+//! find that address.
 
 use std::time::Duration;
 
 use rendezvip_core::time::Instant;
 use rendezvip_core::wire::ethernet::MacAddr;
 
-/// The time without a broadcast after a sign of the gateway. A gateway that restarts tests its address for up to 7 s.
+/// The time without a broadcast after a sign of the gateway. A gateway that restarts tests its
+/// address for up to 7 s.
 const RESTART: Duration = Duration::from_secs(15);
 
-/// Maximum time between two broadcasts for a silent gateway, which may have another MAC address by now.
+/// Maximum time between two broadcasts for a silent gateway, which may have another MAC address by
+/// now.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// The requests for one gateway on one interface.
@@ -55,10 +59,13 @@ impl AnonymousRequests {
 mod tests {
     use super::*;
 
-    /// The seconds with a broadcast, if the check runs each second for two minutes and gets no reply.
+    /// The seconds with a broadcast, if the check runs each second for two minutes and gets no
+    /// reply.
     fn broadcasts(requests: &mut AnonymousRequests) -> Vec<u64> {
         let at = |second: u64| Instant::ZERO + Duration::from_secs(second);
-        (0..120).filter(|second| requests.next_destination(at(*second)) == Some(MacAddr::BROADCAST)).collect()
+        (0..120)
+            .filter(|second| requests.next_destination(at(*second)) == Some(MacAddr::BROADCAST))
+            .collect()
     }
 
     #[test]

@@ -1,11 +1,13 @@
 //! Detects whether the host's `git` is still working although it prints nothing.
 //!
-//! In: /proc. Out: whether a `git` process of this process group has read or computed something since the last call.
-//! Not here: the consequence (`program` reports progress, and the parent kills a group without any).
+//! In: /proc. Out: whether a `git` process of this process group has read or computed something
+//! since the last call.
+//! Not here: the consequence (`program` reports progress, and the parent kills a group without
+//! any).
 //!
-//! A server that prepares a large pack sends only an empty packet every 5 s (git-config(1), `uploadpack.keepAlive`),
-//! and git prints nothing while it verifies a large pack. `ssh` does not count: it answers keep-alives even if the
-//! program behind it hangs.
+//! A server that prepares a large pack sends only an empty packet every 5 s (git-config(1),
+//! `uploadpack.keepAlive`), and git prints nothing while it verifies a large pack. `ssh` does not
+//! count: it answers keep-alives even if the program behind it hangs.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +39,8 @@ fn processes() -> BTreeMap<i32, (u64, u64)> {
     let seen = numbers.filter_map(|process| {
         let ticks = ticks(&std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?, group)?;
         let io = std::fs::read_to_string(format!("/proc/{process}/io")).unwrap_or_default();
-        let read = io.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok()).unwrap_or(0);
+        let read =
+            io.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok()).unwrap_or(0);
         Some((process, (read, ticks)))
     });
     seen.collect()
@@ -59,7 +62,9 @@ mod tests {
 
     #[test]
     fn only_git_of_the_group_counts() {
-        let stat = |name: &str| format!("7 ({name}) S 1 42 42 0 -1 4194304 99 0 0 0 30 12 0 0 20 0 1 0 5 0 0");
+        let stat = |name: &str| {
+            format!("7 ({name}) S 1 42 42 0 -1 4194304 99 0 0 0 30 12 0 0 20 0 1 0 5 0 0")
+        };
         assert_eq!(ticks(&stat("git-remote-http"), 42), Some(42));
         assert_eq!(ticks(&stat("git (x) y"), 42), Some(42));
         assert_eq!(ticks(&stat("git"), 43), None);

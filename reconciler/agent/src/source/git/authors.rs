@@ -1,11 +1,14 @@
-//! Decides which commits of the status branch come from nodes, and proves that for the node's own commits.
+//! Decides which commits of the status branch come from nodes, and proves that for the node's own
+//! commits.
 //!
-//! In: commits of the status branch, the keys in a [`Trust`]. Out: the newest commit that counts for a cluster; a seal. Not here: checking
-//! one signature (`signature`), the files in a commit (`commit`, `followers`, `recorded`).
+//! In: commits of the status branch, the keys in a [`Trust`]. Out: the newest commit that counts
+//! for a cluster; a seal. Not here: checking one signature (`signature`), the files in a commit
+//! (`commit`, `followers`, `recorded`).
 //!
-//! A commit counts if it has the signature of a trusted ssh key, or a seal: a trailer with an HMAC by a gossip key. The seal lets the nodes of
-//! one cluster sign with different keys without listing each other. A commit speaks only for the cluster in its trailer, because it merely
-//! copies the reports of the others. Without a `Trust`, every commit counts.
+//! A commit counts if it has the signature of a trusted ssh key, or a seal: a trailer with an HMAC
+//! by a gossip key. The seal lets the nodes of one cluster sign with different keys without listing
+//! each other. A commit speaks only for the cluster in its trailer, because it merely copies the
+//! reports of the others. Without a `Trust`, every commit counts.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -25,7 +28,8 @@ use rendezvip_core::source::problem::{Code, Problem};
 use rendezvip_core::status::message;
 use rendezvip_core::wire::key::{Key, KeyId, KeyRing};
 
-/// The last line of a sealed commit. The key's id and the HMAC of everything before the line follow.
+/// The last line of a sealed commit. The key's id and the HMAC of everything before the line
+/// follow.
 const SEAL: &str = "Rendezvip-Seal: ";
 
 /// The result of a search for a commit that counts.
@@ -60,10 +64,18 @@ impl<'r> Authors<'r> {
     /// Jobs that may run at the same time need different folders.
     pub fn new(repository: &'r Repository, trust: Option<&'r Trust>, folder: PathBuf) -> Self {
         let ring = trust.and_then(|trust| KeyFile::new(&trust.gossip_key_file).read().ok());
-        Self { repository, trust, ring, folder, keys: OnceCell::new(), verdicts: RefCell::default() }
+        Self {
+            repository,
+            trust,
+            ring,
+            folder,
+            keys: OnceCell::new(),
+            verdicts: RefCell::default(),
+        }
     }
 
-    /// The newest commit from `tip` on, by first parents, that a trusted node of `cluster` wrote, or of any cluster.
+    /// The newest commit from `tip` on, by first parents, that a trusted node of `cluster` wrote,
+    /// or of any cluster.
     pub fn latest(&self, tip: Oid, cluster: Option<&ClusterName>) -> Result<Latest, Problem> {
         if self.trust.is_none() {
             return Ok(Latest::At(tip));
@@ -77,7 +89,9 @@ impl<'r> Authors<'r> {
             };
             // Earlier releases name no cluster, and had one cluster on a branch.
             let writer = message::cluster_of(&String::from_utf8_lossy(commit.message_bytes()));
-            if cluster.zip(writer).is_none_or(|(cluster, writer)| *cluster == writer) && self.trusts(id)? {
+            if cluster.zip(writer).is_none_or(|(cluster, writer)| *cluster == writer)
+                && self.trusts(id)?
+            {
                 return Ok(Latest::At(id));
             }
             next = first_parent(&commit);
@@ -105,18 +119,25 @@ impl<'r> Authors<'r> {
     }
 
     fn judge(&self, trust: &Trust, commit: &Commit<'_>) -> Result<bool, Problem> {
-        // The branch also contains the commits of the source, which may have the signature of a trusted person.
+        // The branch also contains the commits of the source, which may have the signature of a
+        // trusted person.
         if message::scribe_of(&String::from_utf8_lossy(commit.message_bytes())).is_none() {
             return Ok(false);
         }
         if self.has_seal(commit.id())? {
             return Ok(true);
         }
-        let Ok((signature, content)) = self.repository.extract_signature(&commit.id(), None) else { return Ok(false) };
-        let keys =
-            self.keys.get_or_init(|| signature::status_keys(trust, &self.folder)).as_ref().map_err(Clone::clone)?;
+        let Ok((signature, content)) = self.repository.extract_signature(&commit.id(), None) else {
+            return Ok(false);
+        };
+        let keys = self
+            .keys
+            .get_or_init(|| signature::status_keys(trust, &self.folder))
+            .as_ref()
+            .map_err(Clone::clone)?;
         let signature = String::from_utf8_lossy(&signature);
-        Ok(keys.may_know(&signature) && keys.check(&signature, &content, commit.committer().when().seconds())?.is_ok())
+        Ok(keys.may_know(&signature)
+            && keys.check(&signature, &content, commit.committer().when().seconds())?.is_ok())
     }
 
     /// Whether a node of this cluster wrote a commit.
@@ -146,7 +167,10 @@ impl<'r> Authors<'r> {
                 Ok(format!("{content}{SEAL}{}:{code}\n", ring.sending().id()))
             }
             (None, Some(Trust { signing_key_file: None, gossip_key_file, .. })) => {
-                let message = format!("cannot seal the status: {} has no usable gossip key", gossip_key_file.display());
+                let message = format!(
+                    "cannot seal the status: {} has no usable gossip key",
+                    gossip_key_file.display()
+                );
                 Err(Problem::new(Code::PushFailed, message))
             }
             (None, _) => Ok(content),
@@ -155,11 +179,13 @@ impl<'r> Authors<'r> {
 }
 
 fn mac(key: &Key, content: &str) -> Hmac<Sha256> {
-    let mac = Hmac::<Sha256>::new_from_slice(&key.derive("status commit")).expect("HMAC takes keys of any length");
+    let mac = Hmac::<Sha256>::new_from_slice(&key.derive("status commit"))
+        .expect("HMAC takes keys of any length");
     mac.chain_update(content)
 }
 
-/// The parent as the commit itself names it. libgit2 hides those of a shallow commit, even if an earlier fetch brought them.
+/// The parent as the commit itself names it. libgit2 hides those of a shallow commit, even if an
+/// earlier fetch brought them.
 fn first_parent(commit: &Commit<'_>) -> Option<Oid> {
     let header = String::from_utf8_lossy(commit.raw_header_bytes());
     Oid::from_str(header.lines().nth(1)?.strip_prefix("parent ")?).ok()

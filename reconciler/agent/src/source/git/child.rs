@@ -1,7 +1,9 @@
-//! The child process of the daemon that runs git. It does one job, so that it can be killed at any time.
+//! The child process of the daemon that runs git. It does one job, so that it can be killed at any
+//! time.
 //!
-//! In: a [`Request`] on standard input. Out: [`Line`]s on standard output. Not here: time limits (the parent kills the
-//! process group), decisions (`source`, `status::scribe`), the connection to servers (`transport`).
+//! In: a [`Request`] on standard input. Out: [`Line`]s on standard output. Not here: time limits
+//! (the parent kills the process group), decisions (`source`, `status::scribe`), the connection to
+//! servers (`transport`).
 //!
 //! The child ends when its standard input closes, which also happens if the parent dies.
 
@@ -29,16 +31,23 @@ use rendezvip_core::source::problem::{Code, Problem};
 /// A reference that keeps the running commit in the mirror.
 const RUNNING: &str = "refs/rendezvip/running";
 
-/// Reads a request, does the job and answers. If git starts the command as a credential helper, `operation` is the
-/// helper's argument.
+/// Reads a request, does the job and answers. If git starts the command as a credential helper,
+/// `operation` is the helper's argument.
 pub fn main(operation: Option<&str>) -> ExitCode {
     if let Some(operation) = operation {
-        return if credentials::answer(operation).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
+        return if credentials::answer(operation).is_ok() {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        };
     }
-    // A new session has no terminal on which a program could ask for a password, and a single group to kill.
+    // A new session has no terminal on which a program could ask for a password, and a single group
+    // to kill.
     let _ = nix::unistd::setsid();
     let mut line = String::new();
-    if std::env::set_current_dir("/").is_err() || std::io::stdin().lock().read_line(&mut line).is_err() {
+    if std::env::set_current_dir("/").is_err()
+        || std::io::stdin().lock().read_line(&mut line).is_err()
+    {
         return ExitCode::FAILURE;
     }
     let Ok(request) = serde_json::from_str::<Request>(&line) else { return ExitCode::FAILURE };
@@ -58,20 +67,24 @@ fn end_with_parent() {
     let _ = nix::sys::signal::killpg(nix::unistd::getpgrp(), nix::sys::signal::Signal::SIGKILL);
 }
 
-#[expect(unsafe_code, reason = "libgit2's options are those of the whole process; nix has no call for `nice`")]
+#[expect(
+    unsafe_code,
+    reason = "libgit2's options are those of the whole process; nix has no call for `nice`"
+)]
 fn prepare(job: &Job) -> Result<(), Problem> {
-    // SAFETY: this sets a process-wide option of libgit2 before another thread of this process uses it. `nice` takes
-    // and returns integers.
+    // SAFETY: this sets a process-wide option of libgit2 before another thread of this process uses
+    // it. `nice` takes and returns integers.
     unsafe {
-        // A repository on this host may belong to another user. The node configuration names it explicitly, so it is
-        // trusted.
+        // A repository on this host may belong to another user. The node configuration names it
+        // explicitly, so it is trusted.
         git2::opts::set_verify_owner_validation(false).map_err(problem)?;
         // Unpacking a large repository must not slow down the daemon. VIPs wait for a ticket.
         libc::nice(if matches!(job, Job::Ticket(_)) { 0 } else { 10 });
     }
     // If memory runs out, the kernel must kill this process first.
     let _ = std::fs::write("/proc/self/oom_score_adj", "500");
-    // The mirror of an earlier version has one pack for each fetch, and every pack that is read is an open file.
+    // The mirror of an earlier version has one pack for each fetch, and every pack that is read is
+    // an open file.
     if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
         let _ = setrlimit(Resource::RLIMIT_NOFILE, most, most);
     }
@@ -80,7 +93,9 @@ fn prepare(job: &Job) -> Result<(), Problem> {
 
 fn run(request: &Request) -> Result<Answer, Problem> {
     match &request.job {
-        Job::Pull(pull) => in_mirror(request, |repository, is_new| do_pull(repository, &request.remote, pull, is_new)),
+        Job::Pull(pull) => in_mirror(request, |repository, is_new| {
+            do_pull(repository, &request.remote, pull, is_new)
+        }),
         Job::Descends { ancestor, descendant } => {
             let repository = open(&request.mirror)?;
             Ok(Answer::Descends(descends_from(&repository, oid(*descendant)?, ancestor)?))
@@ -90,12 +105,26 @@ fn run(request: &Request) -> Result<Answer, Problem> {
             history::walk(&repository, *commit, path, nodes).map(Answer::History)
         }
         Job::Voters(job) => in_mirror(request, |repository, _| {
-            recorded::voters(repository, &request.remote, &authors(repository, request, "voters"), job)
+            recorded::voters(
+                repository,
+                &request.remote,
+                &authors(repository, request, "voters"),
+                job,
+            )
         }),
         Job::Ticket(job) => in_mirror(request, |repository, _| {
             let gossip_key_file = job.gossip_key_file.clone();
-            let trust = Trust { signing_key_file: None, allowed_signers_files: Vec::new(), gossip_key_file };
-            ticket::ask(repository, &request.remote, &Authors::new(repository, Some(&trust), home::folder()), job)
+            let trust = Trust {
+                signing_key_file: None,
+                allowed_signers_files: Vec::new(),
+                gossip_key_file,
+            };
+            ticket::ask(
+                repository,
+                &request.remote,
+                &Authors::new(repository, Some(&trust), home::folder()),
+                job,
+            )
         }),
         Job::Way => Ok(Answer::Way(way::find(&create(&request.mirror)?, [&request.remote]))),
         Job::FetchStatus(branch) => in_mirror(request, |repository, _| {
@@ -107,17 +136,25 @@ fn run(request: &Request) -> Result<Answer, Problem> {
             followers::prove(&repository, &request.remote, &authors, job).map(Answer::Proofs)
         }
         Job::Commit(job) => in_mirror(request, |repository, _| {
-            commit::commit(repository, &request.remote, &authors(repository, request, "commit"), job)
+            commit::commit(
+                repository,
+                &request.remote,
+                &authors(repository, request, "commit"),
+                job,
+            )
         }),
         Job::Write { directory, snapshot, history } => commit::write(directory, snapshot, history),
         Job::Repack => transport::repack(&open(&request.mirror)?).map(|()| Answer::Repacked),
         Job::Prune => transport::prune(&open(&request.mirror)?).map(|()| Answer::Repacked),
-        Job::Ask(reference) => match transport::ask(&create(&request.mirror)?, &request.remote, reference)? {
-            true => Ok(Answer::Permitted),
-            false => Err(no_such(&request.remote, reference)),
-        },
+        Job::Ask(reference) => {
+            match transport::ask(&create(&request.mirror)?, &request.remote, reference)? {
+                true => Ok(Answer::Permitted),
+                false => Err(no_such(&request.remote, reference)),
+            }
+        }
         Job::AskToPush(branch) => {
-            transport::ask_to_push(&create(&request.mirror)?, &request.remote, branch).map(|()| Answer::Permitted)
+            transport::ask_to_push(&create(&request.mirror)?, &request.remote, branch)
+                .map(|()| Answer::Permitted)
         }
     }
 }
@@ -128,9 +165,13 @@ fn authors<'r>(repository: &'r Repository, request: &'r Request, job: &str) -> A
 
 /// Runs a job that fetches, and passes on whether the mirror is new.
 ///
-/// A host that loses power, and a git that is killed, leave damage of any kind. The mirror contains only what the servers have.
-/// So after a failure with no other known cause, the job runs again in a new mirror, which replaces the old one if that helps.
-fn in_mirror(request: &Request, job: impl Fn(&Repository, bool) -> Result<Answer, Failed>) -> Result<Answer, Problem> {
+/// A host that loses power, and a git that is killed, leave damage of any kind. The mirror contains
+/// only what the servers have. So after a failure with no other known cause, the job runs again in
+/// a new mirror, which replaces the old one if that helps.
+fn in_mirror(
+    request: &Request,
+    job: impl Fn(&Repository, bool) -> Result<Answer, Failed>,
+) -> Result<Answer, Problem> {
     let path = &request.mirror;
     if request.renewal != Renewal::Now {
         let is_new = !path.exists();
@@ -144,7 +185,8 @@ fn in_mirror(request: &Request, job: impl Fn(&Repository, bool) -> Result<Answer
         });
         match attempt {
             Ok(answer) => return Ok(answer),
-            Err(Failed { may_be_mirror: true, .. }) if !is_new && request.renewal == Renewal::AfterFailure => {}
+            Err(Failed { may_be_mirror: true, .. })
+                if !is_new && request.renewal == Renewal::AfterFailure => {}
             Err(Failed { problem, .. }) => return Err(problem),
         }
     }
@@ -161,11 +203,12 @@ fn in_mirror(request: &Request, job: impl Fn(&Repository, bool) -> Result<Answer
     answer.map_err(|failed| failed.problem)
 }
 
-/// Whether the history of `head` may replace the running one, because an operator accepted one of these commits.
+/// Whether the history of `head` may replace the running one, because an operator accepted one of
+/// these commits.
 fn is_accepted(repository: &Repository, head: Oid, pull: &Pull) -> Result<bool, Problem> {
     for accepted in &pull.accepted {
-        // A node that missed an acceptance on a peer may follow it later. But it must not return to that history from a
-        // newer one.
+        // A node that missed an acceptance on a peer may follow it later. But it must not return to
+        // that history from a newer one.
         let (hash, is_settled) =
             accepted.strip_prefix(IN_FORCE).map_or((accepted.as_str(), false), |hash| (hash, true));
         let runs = pull.activated.filter(|_| is_settled);
@@ -191,10 +234,18 @@ fn described(reference: &str) -> (&str, &str) {
 
 fn no_such(remote: &Remote, reference: &str) -> Problem {
     let (kind, name) = described(reference);
-    Problem::new(Code::BranchMissing, format!("{} has no {kind} `{name}`", without_credentials(&remote.url)))
+    Problem::new(
+        Code::BranchMissing,
+        format!("{} has no {kind} `{name}`", without_credentials(&remote.url)),
+    )
 }
 
-fn do_pull(repository: &Repository, remote: &Remote, pull: &Pull, is_new: bool) -> Result<Answer, Failed> {
+fn do_pull(
+    repository: &Repository,
+    remote: &Remote,
+    pull: &Pull,
+    is_new: bool,
+) -> Result<Answer, Failed> {
     // A pinned commit never changes, so there is nothing to fetch.
     if let Some(pin) = pull.pin
         && pull.known == Some(pin)
@@ -210,7 +261,10 @@ fn do_pull(repository: &Repository, remote: &Remote, pull: &Pull, is_new: bool) 
         Some(pin) if descends_from(repository, tip, &pin.to_string())? => oid(pin)?,
         Some(pin) => {
             let (kind, name) = described(&pull.reference);
-            let message = format!("{} has no commit {pin} in {kind} `{name}`", without_credentials(&remote.url));
+            let message = format!(
+                "{} has no commit {pin} in {kind} `{name}`",
+                without_credentials(&remote.url)
+            );
             return Err(Problem::new(Code::BranchMissing, message).into());
         }
     };
@@ -222,10 +276,12 @@ fn do_pull(repository: &Repository, remote: &Remote, pull: &Pull, is_new: bool) 
         Some(runs) => {
             let commit = repository.find_commit(oid(runs)?);
             if let Ok(commit) = &commit {
-                // After a rewrite no branch contains the commit, and a manual `git gc` would remove it.
+                // After a rewrite no branch contains the commit, and a manual `git gc` would remove
+                // it.
                 let _ = repository.reference(RUNNING, commit.id(), true, "runs");
             } else if !is_new {
-                // The commit was fetched once. Without it, a branch that only advanced would look rewritten.
+                // The commit was fetched once. Without it, a branch that only advanced would look
+                // rewritten.
                 commit.map_err(problem)?;
             }
             descends_from(repository, head, &runs.to_string())?
@@ -256,20 +312,34 @@ fn do_pull(repository: &Repository, remote: &Remote, pull: &Pull, is_new: bool) 
     Ok(Answer::Pulled { commit: hash(head), lineage: (from_activated, from_accepted), files, way })
 }
 
-/// The manifests in `commit`, and a refusal for each folder or file that was one in the running commit and can no longer be read.
-fn read(repository: &Repository, commit: Oid, path: &str, runs: Option<CommitHash>) -> Result<Vec<TreeFile>, Problem> {
+/// The manifests in `commit`, and a refusal for each folder or file that was one in the running
+/// commit and can no longer be read.
+fn read(
+    repository: &Repository,
+    commit: Oid,
+    path: &str,
+    runs: Option<CommitHash>,
+) -> Result<Vec<TreeFile>, Problem> {
     let unusable = |message: String| Problem::new(Code::TreeUnusable, message);
-    let root = |commit: Oid| repository.find_commit(commit).and_then(|it| it.tree()).map_err(problem);
+    let root =
+        |commit: Oid| repository.find_commit(commit).and_then(|it| it.tree()).map_err(problem);
     let survey = tree::survey(repository, &root(commit)?, path, &mut KnownClusters::new());
     let survey = survey.map_err(|error| match error.code() {
         ErrorCode::User => unusable(error.message().to_owned()),
         _ => problem(error),
     })?;
     let Some(tree::Survey { manifests: chosen, passed_over }) = survey else {
-        return Err(Problem::new(Code::BranchMissing, format!("the commit has no directory `{path}`")));
+        return Err(Problem::new(
+            Code::BranchMissing,
+            format!("the commit has no directory `{path}`"),
+        ));
     };
     if chosen.len() > manifest::MAX_FILES {
-        return Err(unusable(format!("{} manifests; at most {} are read", chosen.len(), manifest::MAX_FILES)));
+        return Err(unusable(format!(
+            "{} manifests; at most {} are read",
+            chosen.len(),
+            manifest::MAX_FILES
+        )));
     }
     let odb = repository.odb().map_err(problem)?;
     let (mut files, mut total) = (Vec::with_capacity(chosen.len()), 0);
@@ -281,7 +351,10 @@ fn read(repository: &Repository, commit: Oid, path: &str, runs: Option<CommitHas
                 let length = odb.read_header(id).map_err(problem)?.0;
                 total += length;
                 if total > manifest::MAX_BYTES {
-                    return Err(unusable(format!("the manifests are larger than {} MiB", manifest::MAX_BYTES >> 20)));
+                    return Err(unusable(format!(
+                        "the manifests are larger than {} MiB",
+                        manifest::MAX_BYTES >> 20
+                    )));
                 }
                 if length > MAX_FILE_BYTES {
                     Content::TooLong
@@ -304,7 +377,10 @@ fn read(repository: &Repository, commit: Oid, path: &str, runs: Option<CommitHas
             lost.any(|manifest| files.iter().all(|file| file.path != manifest.path))
         };
         let lost: Vec<_> = passed_over.into_iter().filter(is_lost).collect();
-        files.extend(lost.into_iter().map(|it| TreeFile { path: it.path, content: Content::Refused(it.refusal) }));
+        files.extend(
+            lost.into_iter()
+                .map(|it| TreeFile { path: it.path, content: Content::Refused(it.refusal) }),
+        );
     }
     Ok(files)
 }

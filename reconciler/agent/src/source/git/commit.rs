@@ -1,7 +1,9 @@
-//! Writes one status commit: the observed tree with the folder `status/`. The push fails if another node was faster.
+//! Writes one status commit: the observed tree with the folder `status/`. The push fails if another
+//! node was faster.
 //!
-//! In: a [`Commit`] job. Out: a commit on the status branch, or the reason why there is none. Not here: when to write
-//! (`status::scribe`), the content of the files (`status::files`), the push itself (`transport`).
+//! In: a [`Commit`] job. Out: a commit on the status branch, or the reason why there is none. Not
+//! here: when to write (`status::scribe`), the content of the files (`status::files`), the push
+//! itself (`transport`).
 
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
@@ -29,8 +31,8 @@ use rendezvip_core::status::{AddressBook, Snapshot, WallTime, message, rollout, 
 /// Attempts within one job if the server's branch is locked.
 const TRIES: u32 = 4;
 
-/// How long a job tries again while others push first. A commit that changes twenty clusters makes all of them report at once, and each round
-/// has one winner.
+/// How long a job tries again while others push first. A commit that changes twenty clusters makes
+/// all of them report at once, and each round has one winner.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Pauses between attempts grow up to this one.
@@ -39,14 +41,21 @@ const LONGEST_PAUSE: u32 = 8;
 /// Maximum number of commits that are read to find the times of the last ones.
 const RECENT: usize = 500;
 
-/// Period of the rate limit: four refills of its bucket, plus the maximum difference between two clocks.
+/// Period of the rate limit: four refills of its bucket, plus the maximum difference between two
+/// clocks.
 const WINDOW: Duration = Duration::from_secs(120);
 
 /// Maximum size of a file that is read from the status branch. Nodes write smaller ones.
 const LARGEST: usize = 64 << 20;
 
-/// Renders, commits and pushes the status. If another node was faster, repeats this on top of its commit.
-pub fn commit(repository: &Repository, remote: &Remote, authors: &Authors<'_>, job: &Commit) -> Result<Answer, Failed> {
+/// Renders, commits and pushes the status. If another node was faster, repeats this on top of its
+/// commit.
+pub fn commit(
+    repository: &Repository,
+    remote: &Remote,
+    authors: &Authors<'_>,
+    job: &Commit,
+) -> Result<Answer, Failed> {
     let (start, mut locked) = (Instant::now(), None);
     for attempt in 0.. {
         if attempt >= TRIES && (locked.is_some() || start.elapsed() >= PATIENCE) {
@@ -59,18 +68,30 @@ pub fn commit(repository: &Repository, remote: &Remote, authors: &Authors<'_>, j
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let desired = desired(repository, job)?;
         let path = own_folder(repository, job, desired).map_err(problem)?;
-        let report_in = |commit| report_in(repository, commit, desired, job, &path).map_err(problem);
+        let report_in =
+            |commit| report_in(repository, commit, desired, job, &path).map_err(problem);
         let last = tip.map(|tip| last_written(repository, authors, tip, &report_in(tip)?, now));
         let last = last.transpose()?.unwrap_or_default();
         check_cluster(&last, job)?;
         let read = |commit| read_files(repository, commit, &report_in(commit)?).map_err(problem);
         let own = tip.map(|tip| own_commit(authors, tip, job, &last)).transpose()?.flatten();
         let previous = own.map(read).transpose()?.unwrap_or_default();
-        let base = tip.map(|tip| trusted_base(repository, authors, tip, desired, job)).transpose()?.flatten();
+        let base = tip
+            .map(|tip| trusted_base(repository, authors, tip, desired, job))
+            .transpose()?
+            .flatten();
         let branch = base.as_ref().map(|(_, reports)| reports).zip(job.snapshot.cluster.as_ref());
-        let former = branch.map(|(reports, cluster)| reports.of(&job.path, cluster)).unwrap_or_default();
-        let mut files = render(&job.snapshot, &job.history, &previous, front_page::web_address(&remote.url).as_deref());
-        let asked = branch.map(|(reports, cluster)| followers::asks(repository, reports, cluster)).unwrap_or_default();
+        let former =
+            branch.map(|(reports, cluster)| reports.of(&job.path, cluster)).unwrap_or_default();
+        let mut files = render(
+            &job.snapshot,
+            &job.history,
+            &previous,
+            front_page::web_address(&remote.url).as_deref(),
+        );
+        let asked = branch
+            .map(|(reports, cluster)| followers::asks(repository, reports, cluster))
+            .unwrap_or_default();
         let rollout = rollout::render(&job.snapshot, &asked, &previous);
         files.extend(rollout.map(|text| (rollout::FILE.to_owned(), text)));
         let base = base.as_ref().map(|(commit, reports)| (*commit, reports));
@@ -78,26 +99,37 @@ pub fn commit(repository: &Repository, remote: &Remote, authors: &Authors<'_>, j
         if let Some(tip) = tip {
             let commit = repository.find_commit(tip).map_err(problem)?;
             let writer = message::cluster_of(&String::from_utf8_lossy(commit.message_bytes()));
-            // Two clusters that lack each other's keys disagree about the rest of the tree, and would correct each other for ever.
-            let is_of_stranger = writer.is_some() && writer != job.snapshot.cluster && !authors.trusts(tip)?;
-            if files == previous && (commit.tree_id() == tree || is_of_stranger && read(tip)? == files) {
+            // Two clusters that lack each other's keys disagree about the rest of the tree, and
+            // would correct each other for ever.
+            let is_of_stranger =
+                writer.is_some() && writer != job.snapshot.cluster && !authors.trusts(tip)?;
+            if files == previous
+                && (commit.tree_id() == tree || is_of_stranger && read(tip)? == files)
+            {
                 return Ok(Answer::Same);
             }
         }
         // A node that stops cannot wait, and writes only once.
-        let is_last =
-            job.snapshot.members.iter().any(|it| it.node == job.snapshot.node && it.state == MemberState::Left);
-        if !is_last && let Err(wait) = scribe::rate_limit(last.times, WallTime::from_millis(millis(now))) {
+        let is_last = job
+            .snapshot
+            .members
+            .iter()
+            .any(|it| it.node == job.snapshot.node && it.state == MemberState::Left);
+        if !is_last
+            && let Err(wait) = scribe::rate_limit(last.times, WallTime::from_millis(millis(now)))
+        {
             return Ok(Answer::Paced(wait));
         }
         tip.map_or(Ok(()), |tip| authors.report_untrusted(tip))?;
-        let parents = parents(repository, tip, desired, last.revision.as_ref(), &job.snapshot).map_err(problem)?;
+        let parents = parents(repository, tip, desired, last.revision.as_ref(), &job.snapshot)
+            .map_err(problem)?;
         let time = Time::new(i64::try_from(now.as_secs()).unwrap_or(0), 0);
         let author = Signature::new(&job.author.name, &job.author.email, &time).map_err(problem)?;
         let news = history::files::news(&previous, &files, &AddressBook::of(&job.snapshot));
         let causes = history::files::causes(&files);
         let text = message::message(&job.message_prefix, &previous, &job.snapshot, &news, &causes);
-        let content = authors.seal(content(repository, &author, &text, tree, &parents).map_err(problem)?)?;
+        let content =
+            authors.seal(content(repository, &author, &text, tree, &parents).map_err(problem)?)?;
         let made = store(repository, &content, job.signing_key_file.as_deref())?;
         let pushed = transport::push(repository, remote, &job.branch, made, &[]);
         match pushed {
@@ -119,7 +151,11 @@ pub fn mirrored(branch: &str) -> String {
 }
 
 /// Fetches the status branch. Returns its commit, if it exists.
-pub fn fetch(repository: &Repository, remote: &Remote, branch: &str) -> Result<Option<Oid>, Failed> {
+pub fn fetch(
+    repository: &Repository,
+    remote: &Remote,
+    branch: &str,
+) -> Result<Option<Oid>, Failed> {
     transport::fetch(repository, remote, &format!("refs/heads/{branch}"), &mirrored(branch))
 }
 
@@ -129,14 +165,21 @@ fn folder(path: &str) -> String {
 }
 
 /// The folder of the cluster in the commit that it runs.
-fn own_folder(repository: &Repository, job: &Commit, desired: Option<Oid>) -> Result<String, git2::Error> {
-    let (Some(desired), Some(cluster)) = (desired, &job.snapshot.cluster) else { return Ok(job.path.clone()) };
+fn own_folder(
+    repository: &Repository,
+    job: &Commit,
+    desired: Option<Oid>,
+) -> Result<String, git2::Error> {
+    let (Some(desired), Some(cluster)) = (desired, &job.snapshot.cluster) else {
+        return Ok(job.path.clone());
+    };
     // The mirror may lack the commit, which `tree` reports.
     let Ok(commit) = repository.find_commit(desired) else { return Ok(job.path.clone()) };
     folder_of(repository, &commit.tree()?, &job.path, cluster)
 }
 
-/// The folder `status/` of a cluster that reports in these folders: that in `path` if there are several or none.
+/// The folder `status/` of a cluster that reports in these folders: that in `path` if there are
+/// several or none.
 pub fn report_folder(folders: &[String], path: &str) -> String {
     folder(folders.iter().find(|it| *it == path).or(folders.first()).map_or(path, String::as_str))
 }
@@ -154,15 +197,22 @@ fn report_in(
     Ok(report_folder(&folders.unwrap_or_default(), path))
 }
 
-/// The commit with the last report of this cluster that counts. The cluster may have had another name then.
-fn own_commit(authors: &Authors<'_>, tip: Oid, job: &Commit, last: &LastWritten) -> Result<Option<Oid>, Problem> {
+/// The commit with the last report of this cluster that counts. The cluster may have had another
+/// name then.
+fn own_commit(
+    authors: &Authors<'_>,
+    tip: Oid,
+    job: &Commit,
+    last: &LastWritten,
+) -> Result<Option<Oid>, Problem> {
     match authors.latest(tip, job.snapshot.cluster.as_ref())?.commit() {
         None if last.cluster.is_some() => Ok(authors.latest(tip, last.cluster.as_ref())?.commit()),
         own => Ok(own),
     }
 }
 
-/// The commit and the tree that the next commit continues: the newest that counts. So a node signs nothing that others added since.
+/// The commit and the tree that the next commit continues: the newest that counts. So a node signs
+/// nothing that others added since.
 fn trusted_base<'r>(
     repository: &'r Repository,
     authors: &Authors<'_>,
@@ -171,13 +221,15 @@ fn trusted_base<'r>(
     job: &Commit,
 ) -> Result<Option<(Oid, Reports<'r>)>, Problem> {
     let running = desired.and_then(|desired| repository.find_commit(desired).ok());
-    let Some(base) = authors.latest(tip, None)?.commit().or(running.as_ref().map(git2::Commit::id)) else {
+    let Some(base) = authors.latest(tip, None)?.commit().or(running.as_ref().map(git2::Commit::id))
+    else {
         return Ok(None);
     };
     let mut reports = Reports::find(repository, base, desired).map_err(problem)?;
     if let Some(running) = running.filter(|_| base != tip) {
         let is_stranger = |cluster: &ClusterName| {
-            Ok(job.snapshot.cluster.as_ref() != Some(cluster) && authors.latest(tip, Some(cluster))?.commit().is_none())
+            Ok(job.snapshot.cluster.as_ref() != Some(cluster)
+                && authors.latest(tip, Some(cluster))?.commit().is_none())
         };
         let newest = Reports::find(repository, tip, desired).map_err(problem)?;
         reports.keep_strangers(&newest, &running.tree().map_err(problem)?, is_stranger)?;
@@ -185,19 +237,25 @@ fn trusted_base<'r>(
     Ok(Some((base, reports)))
 }
 
-/// The running commit, if the source still contains it. If its history was rewritten, somebody may have removed a secret from it, and a
-/// push would publish that again.
+/// The running commit, if the source still contains it. If its history was rewritten, somebody may
+/// have removed a secret from it, and a push would publish that again.
 fn desired(repository: &Repository, job: &Commit) -> Result<Option<Oid>, Problem> {
     let Some(Revision::Git { commit, .. }) = &job.snapshot.revision else { return Ok(None) };
     let running = oid(*commit)?;
-    let source = job.source.as_ref().and_then(|name| repository.find_reference(name).ok()?.peel_to_commit().ok());
-    let is_in = |head: Oid| head == running || repository.graph_descendant_of(head, running).unwrap_or(false);
+    let source = job
+        .source
+        .as_ref()
+        .and_then(|name| repository.find_reference(name).ok()?.peel_to_commit().ok());
+    let is_in = |head: Oid| {
+        head == running || repository.graph_descendant_of(head, running).unwrap_or(false)
+    };
     Ok(Some(running).filter(|_| source.is_none_or(|head| is_in(head.id()))))
 }
 
 /// Refuses to write if another cluster does so, too: each would remove what the other wrote.
 fn check_cluster(last: &LastWritten, job: &Commit) -> Result<(), Problem> {
-    let is_member = |name: &NodeName| job.snapshot.members.iter().any(|member| member.node == *name);
+    let is_member =
+        |name: &NodeName| job.snapshot.members.iter().any(|member| member.node == *name);
     match (&last.cluster, &last.scribe, &job.snapshot.cluster) {
         (Some(theirs), Some(scribe), Some(ours)) if theirs != ours && !is_member(scribe) => {
             let message = format!(
@@ -215,7 +273,9 @@ fn check_cluster(last: &LastWritten, job: &Commit) -> Result<(), Problem> {
 pub fn store(repository: &Repository, content: &str, key: Option<&Path>) -> Result<Oid, Problem> {
     let made = match key {
         None => repository.odb().and_then(|odb| odb.write(ObjectType::Commit, content.as_bytes())),
-        Some(key) => repository.commit_signed(content, &signature::sign(key, content.as_bytes())?, None),
+        Some(key) => {
+            repository.commit_signed(content, &signature::sign(key, content.as_bytes())?, None)
+        }
     };
     made.map_err(problem)
 }
@@ -228,7 +288,8 @@ pub fn content(
     tree: Oid,
     parents: &[Oid],
 ) -> Result<String, git2::Error> {
-    let parents = parents.iter().map(|id| repository.find_commit(*id)).collect::<Result<Vec<_>, _>>()?;
+    let parents =
+        parents.iter().map(|id| repository.find_commit(*id)).collect::<Result<Vec<_>, _>>()?;
     let parents: Vec<&git2::Commit<'_>> = parents.iter().collect();
     let tree = repository.find_tree(tree)?;
     let content = repository.commit_create_buffer(author, author, message, &tree, &parents)?;
@@ -258,7 +319,8 @@ struct LastWritten {
     cluster: Option<ClusterName>,
 }
 
-/// Looks at the trusted commits that changed `folder`: other clusters may report on the same branch.
+/// Looks at the trusted commits that changed `folder`: other clusters may report on the same
+/// branch.
 fn last_written(
     repository: &Repository,
     authors: &Authors<'_>,
@@ -296,8 +358,8 @@ fn last_written(
     Ok(last)
 }
 
-/// The parents: the previous status commit, and the desired commit if the revision changed. The first status commit has
-/// only the desired one.
+/// The parents: the previous status commit, and the desired commit if the revision changed. The
+/// first status commit has only the desired one.
 fn parents(
     repository: &Repository,
     base: Option<Oid>,
@@ -305,8 +367,11 @@ fn parents(
     last: Option<&Revision>,
     snapshot: &Snapshot,
 ) -> Result<Vec<Oid>, git2::Error> {
-    let (Some(base), Some(desired)) = (base, desired) else { return Ok(base.or(desired).into_iter().collect()) };
-    let moved = last.and_then(Revision::commit) != snapshot.revision.as_ref().and_then(Revision::commit);
+    let (Some(base), Some(desired)) = (base, desired) else {
+        return Ok(base.or(desired).into_iter().collect());
+    };
+    let moved =
+        last.and_then(Revision::commit) != snapshot.revision.as_ref().and_then(Revision::commit);
     let parents = if base != desired && (moved || !repository.graph_descendant_of(base, desired)?) {
         vec![base, desired]
     } else {
@@ -340,8 +405,8 @@ fn read_files(repository: &Repository, commit: Oid, folder: &str) -> Result<File
     Ok(files)
 }
 
-/// The desired tree, or an empty one, with our files as the status in the folder `path`. Reports of other clusters stay, and ours of other
-/// folders go.
+/// The desired tree, or an empty one, with our files as the status in the folder `path`. Reports of
+/// other clusters stay, and ours of other folders go.
 fn tree(
     repository: &Repository,
     base: Option<(Oid, &Reports<'_>)>,
@@ -352,14 +417,19 @@ fn tree(
 ) -> Result<Oid, Problem> {
     let missing = |desired: Oid| {
         move |error: git2::Error| {
-            let message = format!("the mirror has no commit {desired}, which runs: {}", error.message());
+            let message =
+                format!("the mirror has no commit {desired}, which runs: {}", error.message());
             Problem::new(Code::PushFailed, message)
         }
     };
-    let desired = desired.map(|desired| repository.find_commit(desired).map_err(missing(desired))).transpose()?;
-    let (root, mut folders) = neighbours::beside(repository, base, desired, path, former).map_err(problem)?;
+    let desired = desired
+        .map(|desired| repository.find_commit(desired).map_err(missing(desired)))
+        .transpose()?;
+    let (root, mut folders) =
+        neighbours::beside(repository, base, desired, path, former).map_err(problem)?;
     folders.push(path.to_owned());
-    let is_top_free = root.as_ref().is_none_or(|root| !front_page::is_taken(repository, root, &folders));
+    let is_top_free =
+        root.as_ref().is_none_or(|root| !front_page::is_taken(repository, root, &folders));
     let with_summary = |tree: Oid| {
         let summary = files.get(files::SUMMARY).map_or("", String::as_str);
         front_page::with_readme(repository, Some(&repository.find_tree(tree)?), summary)
@@ -398,11 +468,16 @@ fn folder_tree(repository: &Repository, files: &Files) -> Result<Oid, git2::Erro
 /// The files of the status and of the history.
 fn render(snapshot: &Snapshot, history: &Files, previous: &Files, web: Option<&str>) -> Files {
     let mut files = files::render_with_links(snapshot, previous, web);
-    history::files::add(&mut files, history::files::merge(previous, history), &AddressBook::of(snapshot));
+    history::files::add(
+        &mut files,
+        history::files::merge(previous, history),
+        &AddressBook::of(snapshot),
+    );
     files
 }
 
-/// Writes the files below `status/` in `directory`, each atomically, and removes those of deleted pools and nodes.
+/// Writes the files below `status/` in `directory`, each atomically, and removes those of deleted
+/// pools and nodes.
 pub fn write(directory: &Path, snapshot: &Snapshot, history: &Files) -> Result<Answer, Problem> {
     let root = directory.join(STATUS_FOLDER);
     let failed = |path: &Path, error: &std::io::Error| {

@@ -1,9 +1,10 @@
 //! Failures between git and a server: translates git's messages to error codes.
 //!
-//! In: the remote, and the output of git and ssh. Out: a [`Problem`]. Not here: running git (`transport`).
+//! In: the remote, and the output of git and ssh. Out: a [`Problem`]. Not here: running git
+//! (`transport`).
 //!
-//! git reports errors only as text. [`CAUSES`] lists the messages of git 2.30 to 2.52, OpenSSH 8 to 10 and curl (with
-//! OpenSSL and GnuTLS) for each cause. Any other text is passed on unchanged.
+//! git reports errors only as text. [`CAUSES`] lists the messages of git 2.30 to 2.52, OpenSSH 8 to
+//! 10 and curl (with OpenSSL and GnuTLS) for each cause. Any other text is passed on unchanged.
 
 use rendezvip_core::manifest::agent_file::Remote;
 use rendezvip_core::manifest::agent_file::without_credentials;
@@ -99,9 +100,15 @@ pub fn describe(remote: &Remote, printed: &str, otherwise: Code) -> Problem {
     let words = words(printed);
     let hosts = remote.known_hosts_file.display();
     let (code, text) = match cause {
-        Some(Cause::HostKeyChanged) => (Code::ServerNotTrusted, format!("its host key is another one than in {hosts}")),
-        Some(Cause::HostKeyRevoked) => (Code::ServerNotTrusted, format!("its host key is revoked by {hosts}")),
-        Some(Cause::HostKeyUnknown) => (Code::ServerNotTrusted, format!("its host key is not in {hosts}")),
+        Some(Cause::HostKeyChanged) => {
+            (Code::ServerNotTrusted, format!("its host key is another one than in {hosts}"))
+        }
+        Some(Cause::HostKeyRevoked) => {
+            (Code::ServerNotTrusted, format!("its host key is revoked by {hosts}"))
+        }
+        Some(Cause::HostKeyUnknown) => {
+            (Code::ServerNotTrusted, format!("its host key is not in {hosts}"))
+        }
         Some(Cause::KeyRefused) => (Code::NotAuthorized, refused_key(remote)),
         Some(Cause::NamelessUser) => {
             let user = nix::unistd::geteuid();
@@ -113,7 +120,9 @@ pub fn describe(remote: &Remote, printed: &str, otherwise: Code) -> Problem {
         Some(Cause::NoCredentials) => (Code::NotAuthorized, missing_credentials(remote)),
         Some(Cause::CredentialsRefused) => (Code::NotAuthorized, refused_credentials(remote)),
         Some(Cause::Forbidden) => (Code::NotAuthorized, words),
-        Some(Cause::CertificateExpired) => (Code::ServerNotTrusted, "its certificate has expired".to_owned()),
+        Some(Cause::CertificateExpired) => {
+            (Code::ServerNotTrusted, "its certificate has expired".to_owned())
+        }
         Some(Cause::CertificateOfAnother) => {
             (Code::ServerNotTrusted, "its certificate is that of another host".to_owned())
         }
@@ -125,13 +134,16 @@ pub fn describe(remote: &Remote, printed: &str, otherwise: Code) -> Problem {
             (Code::ServerNotTrusted, format!("its certificate is not signed by {authority}"))
         }
         Some(Cause::TimedOut) => (Code::TimedOut, words),
-        Some(Cause::DiskFull) => {
-            (Code::HelperFailed, format!("the disk of this node's state directory is full: {words}"))
-        }
+        Some(Cause::DiskFull) => (
+            Code::HelperFailed,
+            format!("the disk of this node's state directory is full: {words}"),
+        ),
         Some(Cause::Proxy | Cause::NoRepository | Cause::Unreachable) | None => (otherwise, words),
     };
     let way = match &remote.proxy {
-        Some(proxy) if remote.url.starts_with("https://") => format!(" by way of the proxy {proxy}"),
+        Some(proxy) if remote.url.starts_with("https://") => {
+            format!(" by way of the proxy {proxy}")
+        }
         _ => String::new(),
     };
     Problem::new(code, format!("{}{way}: {text}", without_credentials(&remote.url)))
@@ -157,9 +169,11 @@ fn missing_credentials(remote: &Remote) -> String {
 
 /// Bitbucket, and deploy tokens of GitLab, require a particular user name.
 fn refused_credentials(remote: &Remote) -> String {
-    let Some(file) = &remote.credentials_file else { return "the server refused the credentials".to_owned() };
-    let has_user =
-        std::fs::read_to_string(file).is_ok_and(|text| text.lines().next().is_some_and(|it| it.contains(':')));
+    let Some(file) = &remote.credentials_file else {
+        return "the server refused the credentials".to_owned();
+    };
+    let has_user = std::fs::read_to_string(file)
+        .is_ok_and(|text| text.lines().next().is_some_and(|it| it.contains(':')));
     let help = if has_user || remote.url.contains('@') {
         ""
     } else {
@@ -190,14 +204,19 @@ pub fn words(printed: &str) -> String {
     };
     let line = line.trim_start_matches("fatal: ").trim_start_matches("error: ");
     // `unable to access 'URL': why`
-    let line = line.strip_prefix("unable to access '").and_then(|rest| rest.split_once("': ")).map_or(line, |it| it.1);
+    let line = line
+        .strip_prefix("unable to access '")
+        .and_then(|rest| rest.split_once("': "))
+        .map_or(line, |it| it.1);
     printable(&without_duration(line)).into_owned()
 }
 
 /// curl says `after 12 ms`.
 fn without_duration(line: &str) -> String {
     let words: Vec<&str> = line.split(' ').collect();
-    let at = words.windows(3).position(|it| it[0] == "after" && it[1].parse::<u64>().is_ok() && it[2].starts_with('m'));
+    let at = words
+        .windows(3)
+        .position(|it| it[0] == "after" && it[1].parse::<u64>().is_ok() && it[2].starts_with('m'));
     let Some(at) = at else { return line.to_owned() };
     let colon = if words[at + 2].ends_with(':') { ":" } else { "" };
     let rest = &words[at + 3..];
@@ -230,7 +249,9 @@ mod tests {
         insta::assert_snapshot!(ssh("ERROR: Permission to a/b.git denied to deploy key"), @"RV0405: ssh://git@h/v: ERROR: Permission to a/b.git denied to deploy key");
         insta::assert_snapshot!(ssh("ssh: connect to host h port 22: Connection refused"), @"RV0401: ssh://git@h/v: ssh: connect to host h port 22: Connection refused");
         insta::assert_snapshot!(ssh("ssh: connect to host h port 22: Connection timed out"), @"RV0404: ssh://git@h/v: ssh: connect to host h port 22: Connection timed out");
-        let https = |text: &str| told("https://h/v", &format!("fatal: unable to access 'https://h/v/': {text}\n"));
+        let https = |text: &str| {
+            told("https://h/v", &format!("fatal: unable to access 'https://h/v/': {text}\n"))
+        };
         insta::assert_snapshot!(https("Failed to connect to h port 443 after 12 ms: Couldn't connect to server"), @"RV0401: https://h/v: Failed to connect to h port 443: Couldn't connect to server");
         insta::assert_snapshot!(https("server certificate verification failed. CAfile: none CRLfile: none"), @"RV0406: https://h/v: its certificate is not signed by an authority that this host trusts");
         insta::assert_snapshot!(https("SSL certificate problem: certificate has expired"), @"RV0406: https://h/v: its certificate has expired");

@@ -1,10 +1,11 @@
 //! Clusters that run a commit one after the other, as the status branch tells of them.
 //!
-//! In: a commit that waits, the status branch. Out: what the clusters say about it that run it first, and how long those that wait for
-//! this one want to see a commit run. Not here: whether the commit may run (`source::rollout`), the files (`status::rollout`).
+//! In: a commit that waits, the status branch. Out: what the clusters say about it that run it
+//! first, and how long those that wait for this one want to see a commit run. Not here: whether the
+//! commit may run (`source::rollout`), the files (`status::rollout`).
 //!
-//! A cluster names the commit that it runs. Another commit proves the same if it has the same manifests for that cluster. So no digests of
-//! different builds are compared.
+//! A cluster names the commit that it runs. Another commit proves the same if it has the same
+//! manifests for that cluster. So no digests of different builds are compared.
 
 use std::collections::BTreeMap;
 
@@ -40,12 +41,16 @@ pub fn prove(
         Some(branch) => {
             // The lane of the status has a reference of its own, and git locks each.
             let reference = format!("refs/rendezvip/neighbours/{branch}");
-            let fetched = transport::fetch(repository, remote, &format!("refs/heads/{branch}"), &reference);
+            let fetched =
+                transport::fetch(repository, remote, &format!("refs/heads/{branch}"), &reference);
             fetched.map_err(|failed| failed.problem.to_string())
         }
         None => Err("the node configuration names no branch in `status.git`".to_owned()),
     };
-    let proofs = job.after.iter().map(|cluster| Ok((cluster.clone(), proof(repository, authors, &tip, job, cluster)?)));
+    let proofs = job
+        .after
+        .iter()
+        .map(|cluster| Ok((cluster.clone(), proof(repository, authors, &tip, job, cluster)?)));
     proofs.collect::<Result<_, git2::Error>>().map_err(problem)
 }
 
@@ -58,7 +63,8 @@ fn proof(
 ) -> Result<Proof, git2::Error> {
     let wanted = manifests(repository, job.commit, cluster)?;
     let is_same = |other: CommitHash| -> Result<bool, git2::Error> {
-        Ok(other == job.commit || wanted.is_some() && manifests(repository, other, cluster)? == wanted)
+        Ok(other == job.commit
+            || wanted.is_some() && manifests(repository, other, cluster)? == wanted)
     };
     if job.runs.map_or(Ok(false), is_same)? {
         return Ok(Proof::Unchanged);
@@ -72,7 +78,9 @@ fn proof(
     let report = |commit: Oid| -> Result<_, git2::Error> {
         let reports = Reports::find(repository, commit, job.runs.and_then(|runs| oid(runs).ok()))?;
         let folder = reports.of("", cluster).into_iter().next();
-        Ok(folder.map(|folder| file(repository, &reports.root, &folder).as_deref().and_then(rollout::proven)))
+        Ok(folder.map(|folder| {
+            file(repository, &reports.root, &folder).as_deref().and_then(rollout::proven)
+        }))
     };
     let trusted = match authors.latest(tip, Some(cluster)) {
         Ok(latest) => latest.commit().map(report).transpose()?.flatten(),
@@ -97,11 +105,14 @@ pub fn asks(repository: &Repository, reports: &Reports<'_>, cluster: &ClusterNam
 /// The report of a folder's cluster about commits that wait.
 fn file(repository: &Repository, root: &Tree<'_>, folder: &str) -> Option<String> {
     let path = format!("{folder}/{STATUS_FOLDER}/{}", rollout::FILE);
-    let blob = repository.find_blob(root.get_path(path.trim_start_matches('/').as_ref()).ok()?.id()).ok()?;
+    let blob = repository
+        .find_blob(root.get_path(path.trim_start_matches('/').as_ref()).ok()?.id())
+        .ok()?;
     String::from_utf8(blob.content().to_vec()).ok()
 }
 
-/// The manifests that a commit gives a cluster. None if the mirror lacks the commit, as that of another branch.
+/// The manifests that a commit gives a cluster. None if the mirror lacks the commit, as that of
+/// another branch.
 fn manifests(
     repository: &Repository,
     commit: CommitHash,

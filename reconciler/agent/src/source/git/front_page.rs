@@ -1,10 +1,13 @@
-//! Makes the status the page that a forge shows for the status branch, without touching a README of the user.
+//! Makes the status the page that a forge shows for the status branch, without touching a README of
+//! the user.
 //!
-//! In: the tree of a status commit, the URL of its repository. Out: the tree with a `README.md`, and the repository's address in a
-//! browser. Not here: the text of the page (`status::files`), the table of several clusters (`neighbours`).
+//! In: the tree of a status commit, the URL of its repository. Out: the tree with a `README.md`,
+//! and the repository's address in a browser. Not here: the text of the page (`status::files`), the
+//! table of several clusters (`neighbours`).
 //!
-//! A merge of the status branch can be a fast-forward, after which both branches show the same front page. So the status
-//! takes the top only in a repository that has no README. Otherwise forges show it in the directory `status/`.
+//! A merge of the status branch can be a fast-forward, after which both branches show the same
+//! front page. So the status takes the top only in a repository that has no README. Otherwise
+//! forges show it in the directory `status/`.
 
 use std::path::Path;
 
@@ -23,42 +26,66 @@ pub const TABLE_HEAD: &str = "| cluster | status |\n| --- | --- |\n";
 /// The directories in which GitHub and Gitea also look for the README of a repository.
 const OTHER_PLACES: [&str; 3] = [".github", ".gitea", "docs"];
 
-/// Whether nodes wrote this file of the tree and nobody has edited it. It may have come back through a merge. `folders` are those
-/// of the clusters.
-pub fn is_generated(repository: &Repository, root: &Tree<'_>, file: Oid, folders: &[String]) -> bool {
-    let summary = |folder: &str| root.get_path(&Path::new(folder).join(STATUS_FOLDER).join(SUMMARY)).map(|it| it.id());
+/// Whether nodes wrote this file of the tree and nobody has edited it. It may have come back
+/// through a merge. `folders` are those of the clusters.
+pub fn is_generated(
+    repository: &Repository,
+    root: &Tree<'_>,
+    file: Oid,
+    folders: &[String],
+) -> bool {
+    let summary = |folder: &str| {
+        root.get_path(&Path::new(folder).join(STATUS_FOLDER).join(SUMMARY)).map(|it| it.id())
+    };
     let is_table = |text: &str| {
         let rows = text.strip_prefix(TABLE_HEAD);
-        rows.is_some_and(|rows| rows.lines().all(|row| row.contains(&format!("/{STATUS_FOLDER}/{SUMMARY}) | "))))
+        rows.is_some_and(|rows| {
+            rows.lines().all(|row| row.contains(&format!("/{STATUS_FOLDER}/{SUMMARY}) | ")))
+        })
     };
     folders.iter().map(String::as_str).chain([""]).any(|folder| summary(folder) == Ok(file))
-        || repository.find_blob(file).is_ok_and(|blob| is_table(&String::from_utf8_lossy(blob.content())))
+        || repository
+            .find_blob(file)
+            .is_ok_and(|blob| is_table(&String::from_utf8_lossy(blob.content())))
 }
 
 /// Whether the user has a README that a forge would show for the repository.
 pub fn is_taken(repository: &Repository, root: &Tree<'_>, folders: &[String]) -> bool {
-    let is_readme = |entry: &TreeEntry<'_>| entry.name_bytes().to_ascii_lowercase().starts_with(b"readme");
-    let is_ours =
-        |entry: &TreeEntry<'_>| entry.name() == Ok(README) && is_generated(repository, root, entry.id(), folders);
-    let mut others = OTHER_PLACES.iter().filter_map(|name| repository.find_tree(root.get_name(name)?.id()).ok());
+    let is_readme =
+        |entry: &TreeEntry<'_>| entry.name_bytes().to_ascii_lowercase().starts_with(b"readme");
+    let is_ours = |entry: &TreeEntry<'_>| {
+        entry.name() == Ok(README) && is_generated(repository, root, entry.id(), folders)
+    };
+    let mut others =
+        OTHER_PLACES.iter().filter_map(|name| repository.find_tree(root.get_name(name)?.id()).ok());
     root.iter().any(|entry| is_readme(&entry) && !is_ours(&entry))
         || others.any(|folder| folder.iter().any(|entry| is_readme(&entry)))
 }
 
 /// The tree with this page as its `README.md`.
-pub fn with_readme(repository: &Repository, tree: Option<&Tree<'_>>, page: &str) -> Result<Oid, git2::Error> {
+pub fn with_readme(
+    repository: &Repository,
+    tree: Option<&Tree<'_>>,
+    page: &str,
+) -> Result<Oid, git2::Error> {
     let mut builder = repository.treebuilder(tree)?;
     builder.insert(README, repository.blob(page.as_bytes())?, 0o100_644)?;
     builder.write()
 }
 
-/// The address of a repository in a browser. For ssh it is known only at GitHub: a forge of one's own may have any port.
+/// The address of a repository in a browser. For ssh it is known only at GitHub: a forge of one's
+/// own may have any port.
 pub fn web_address(url: &str) -> Option<String> {
     let url = without_credentials(url);
     let url = url.trim_end_matches('/').trim_end_matches(".git");
-    let at_github = ["git@github.com:", "ssh://git@github.com/"].iter().find_map(|start| url.strip_prefix(start));
-    let is_web = ["https://", "http://"].iter().any(|scheme| url.starts_with(scheme)) && !url.contains(['?', '#']);
-    at_github.map(|path| format!("https://github.com/{path}")).or_else(|| is_web.then(|| url.to_owned()))
+    let at_github = ["git@github.com:", "ssh://git@github.com/"]
+        .iter()
+        .find_map(|start| url.strip_prefix(start));
+    let is_web = ["https://", "http://"].iter().any(|scheme| url.starts_with(scheme))
+        && !url.contains(['?', '#']);
+    at_github
+        .map(|path| format!("https://github.com/{path}"))
+        .or_else(|| is_web.then(|| url.to_owned()))
 }
 
 #[cfg(test)]
@@ -68,7 +95,10 @@ mod tests {
     #[test]
     fn web_address_has_no_secret() {
         for (url, web) in [
-            ("https://bot:secret@git.example:3000/ops/vips.git", Some("https://git.example:3000/ops/vips")),
+            (
+                "https://bot:secret@git.example:3000/ops/vips.git",
+                Some("https://git.example:3000/ops/vips"),
+            ),
             ("git@github.com:ops/vips.git", Some("https://github.com/ops/vips")),
             ("https://git.example/ops/vips?token=secret", None),
             ("ssh://git@git.example:2222/ops/vips.git", None),

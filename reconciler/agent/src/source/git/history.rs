@@ -1,16 +1,16 @@
 //! Checks whether the history of a branch ever declared other nodes.
 //!
-//! In: a commit and the nodes that it declares. Out: [`History`]. Not here: who may form a cluster (`membership`),
-//! reading a file (`manifest::declared`).
+//! In: a commit and the nodes that it declares. Out: [`History`]. Not here: who may form a cluster
+//! (`membership`), reading a file (`manifest::declared`).
 //!
-//! A majority of the declared nodes may form a cluster only if no other set of nodes can have formed one before. So
-//! every commit in the history counts, whether it is valid today or not. All declared nodes together may form a cluster
-//! if every earlier set needed some of them for its majority, because a node that lost its state cannot vote for the
-//! earlier set. If an earlier set has a majority without them, its cluster may still run. They then wait until it
-//! includes them.
+//! A majority of the declared nodes may form a cluster only if no other set of nodes can have
+//! formed one before. So every commit in the history counts, whether it is valid today or not. All
+//! declared nodes together may form a cluster if every earlier set needed some of them for its
+//! majority, because a node that lost its state cannot vote for the earlier set. If an earlier set
+//! has a majority without them, its cluster may still run. They then wait until it includes them.
 //!
-//! An unreadable file makes the result uncertain, but does not end the search: an earlier cluster in other commits has
-//! priority.
+//! An unreadable file makes the result uncertain, but does not end the search: an earlier cluster
+//! in other commits has priority.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,14 +84,16 @@ fn search(
         for blob in found.iter().filter_map(|it| it.blob.as_ref().ok()) {
             files.entry(*blob).or_insert_with(|| read(repository, &odb, *blob));
         }
-        let found: Vec<(&str, Option<&Option<Declared>>)> =
-            found.iter().map(|it| (it.path.as_str(), it.blob.as_ref().ok().and_then(|blob| files.get(blob)))).collect();
+        let found: Vec<(&str, Option<&Option<Declared>>)> = found
+            .iter()
+            .map(|it| (it.path.as_str(), it.blob.as_ref().ok().and_then(|blob| files.get(blob))))
+            .collect();
         let own = cluster.sites(&found, now);
         let mut nodes = BTreeSet::new();
         let mut unread = None;
-        for (file, declared) in
-            found.iter().filter(|(file, _)| own.as_ref().is_none_or(|sites| sites.iter().any(|it| it.has(file))))
-        {
+        for (file, declared) in found.iter().filter(|(file, _)| {
+            own.as_ref().is_none_or(|sites| sites.iter().any(|it| it.has(file)))
+        }) {
             match declared {
                 None => _ = unread.get_or_insert(*file),
                 // This is refused as a whole too, whatever the other files contain.
@@ -108,7 +110,9 @@ fn search(
             return Ok(History::Replaced(hash(id)));
         }
         match unread {
-            Some(file) => _ = doubt.get_or_insert_with(|| format!("{file} cannot be read in {}", hash(id))),
+            Some(file) => {
+                _ = doubt.get_or_insert_with(|| format!("{file} cannot be read in {}", hash(id)))
+            }
             // No node ever ran a commit without nodes.
             None if !nodes.is_empty() && nodes != *now => _ = other.get_or_insert(hash(id)),
             None => {}
@@ -130,17 +134,27 @@ struct Lineage {
 }
 
 impl Lineage {
-    /// The sites of one commit that count for this node: by the cluster's name, else by its nodes. `None` if all files count.
-    fn sites(&mut self, files: &[(&str, Option<&Option<Declared>>)], now: &BTreeSet<String>) -> Option<Vec<Site>> {
-        let declared = |file: Option<&Option<Declared>>| file.and_then(Option::as_ref).cloned().unwrap_or_default();
+    /// The sites of one commit that count for this node: by the cluster's name, else by its nodes.
+    /// `None` if all files count.
+    fn sites(
+        &mut self,
+        files: &[(&str, Option<&Option<Declared>>)],
+        now: &BTreeSet<String>,
+    ) -> Option<Vec<Site>> {
+        let declared = |file: Option<&Option<Declared>>| {
+            file.and_then(Option::as_ref).cloned().unwrap_or_default()
+        };
         let declares_us = |site: &Site| {
             let mut own = files.iter().filter(|(path, _)| site.has(path));
             own.any(|(_, file)| !declared(*file).nodes.is_disjoint(now))
         };
-        let mut sites = sites::arrange(files.iter().map(|(path, file)| (*path, declared(*file).clusters)));
+        let mut sites =
+            sites::arrange(files.iter().map(|(path, file)| (*path, declared(*file).clusters)));
         match &sites[..] {
             // A repository begins with one cluster, which later becomes a neighbour of new sites.
-            [only] if self.neighbours.contains(&only.name) && !declares_us(only) => return Some(Vec::new()),
+            [only] if self.neighbours.contains(&only.name) && !declares_us(only) => {
+                return Some(Vec::new());
+            }
             [] | [_] => return None,
             _ => {}
         }
@@ -151,7 +165,11 @@ impl Lineage {
         let (own, others): (Vec<Site>, Vec<Site>) = sites.into_iter().partition(declares_us);
         if let ([only], None) = (&own[..], &self.name) {
             self.name = Some(only.name.clone());
-            self.neighbours = others.into_iter().map(|site| site.name).filter(|name| *name != only.name).collect();
+            self.neighbours = others
+                .into_iter()
+                .map(|site| site.name)
+                .filter(|name| *name != only.name)
+                .collect();
         }
         Some(own)
     }
@@ -162,5 +180,9 @@ fn read(repository: &Repository, odb: &Odb<'_>, blob: Oid) -> Option<Declared> {
     if odb.read_header(blob).is_ok_and(|it| it.0 > MAX_FILE_BYTES) {
         return None;
     }
-    Some(repository.find_blob(blob).map_or_else(|_| Declared::default(), |blob| declared::read(blob.content())))
+    Some(
+        repository
+            .find_blob(blob)
+            .map_or_else(|_| Declared::default(), |blob| declared::read(blob.content())),
+    )
 }

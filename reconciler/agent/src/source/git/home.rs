@@ -1,7 +1,9 @@
-//! The home folder for the host's git and ssh. It contains their whole configuration, besides the administrator's.
+//! The home folder for the host's git and ssh. It contains their whole configuration, besides the
+//! administrator's.
 //!
-//! In: a [`Remote`]. Out: a folder with `.gitconfig`, `ssh_config` and links to the files of the remote, and the
-//! command that runs git in it. Not here: the arguments of git (`transport`), passwords (`credentials`).
+//! In: a [`Remote`]. Out: a folder with `.gitconfig`, `ssh_config` and links to the files of the
+//! remote, and the command that runs git in it. Not here: the arguments of git (`transport`),
+//! passwords (`credentials`).
 //!
 //! ```text
 //!  HOME/.gitconfig ──▶ git ──▶ ssh -F ssh_config
@@ -9,8 +11,9 @@
 //!  /etc/rendezvip/gitconfig     /etc/rendezvip/ssh_config
 //! ```
 //!
-//! ssh ignores `$HOME`, and jump hosts use the same `-F` file but no options of the command line. So all options are in
-//! that file, with paths relative to the folder in which git and ssh run. No path needs quotes for a shell.
+//! ssh ignores `$HOME`, and jump hosts use the same `-F` file but no options of the command line.
+//! So all options are in that file, with paths relative to the folder in which git and ssh run. No
+//! path needs quotes for a shell.
 
 use std::fs::{File, Permissions};
 use std::io::{self, Write as _};
@@ -27,7 +30,8 @@ use super::program;
 use rendezvip_core::manifest::agent_file::Remote;
 use rendezvip_core::source::problem::{Code, Problem};
 
-/// The administrator's configuration of agents, jump hosts and credential helpers, in the node's configuration folder.
+/// The administrator's configuration of agents, jump hosts and credential helpers, in the node's
+/// configuration folder.
 const GIT_SETTINGS: &str = "gitconfig";
 const SSH_SETTINGS: &str = "ssh_config";
 
@@ -36,18 +40,24 @@ pub fn folder() -> PathBuf {
     std::env::var_os("HOME").map_or_else(std::env::temp_dir, PathBuf::from)
 }
 
-/// A `git` command for the mirror that can reach `remote`, and the URL for its arguments, which contains no password.
+/// A `git` command for the mirror that can reach `remote`, and the URL for its arguments, which
+/// contains no password.
 pub fn git(repository: &Repository, remote: &Remote) -> Result<(Command, String), Problem> {
     let home = folder();
     let failed = |error: io::Error| {
-        Problem::new(Code::HelperFailed, format!("cannot write the settings of git to {}: {error}", home.display()))
+        Problem::new(
+            Code::HelperFailed,
+            format!("cannot write the settings of git to {}: {error}", home.display()),
+        )
     };
     let (url, credentials) = Credentials::of(remote).map_err(failed)?;
     let nothing = home.join("nothing");
     std::fs::create_dir_all(&nothing).map_err(failed)?;
     let settings = remote.settings_dir.join(GIT_SETTINGS);
-    write(&home.join(".gitconfig"), &git_config(&settings, credentials.is_some())).map_err(failed)?;
-    write(&home.join("ssh_config"), &ssh_config(&remote.settings_dir, &remote.url)).map_err(failed)?;
+    write(&home.join(".gitconfig"), &git_config(&settings, credentials.is_some()))
+        .map_err(failed)?;
+    write(&home.join("ssh_config"), &ssh_config(&remote.settings_dir, &remote.url))
+        .map_err(failed)?;
     let key = &remote.ssh_key_file;
     // An unreadable key is reported when the server asks for one.
     let usable = private_key(key).unwrap_or_else(|_| key.clone());
@@ -78,13 +88,16 @@ pub fn git(repository: &Repository, remote: &Remote) -> Result<(Command, String)
     Ok((git, url))
 }
 
-/// `settings` is the administrator's file. It comes first, so the settings below have priority, and it may be missing.
+/// `settings` is the administrator's file. It comes first, so the settings below have priority, and
+/// it may be missing.
 fn git_config(settings: &Path, has_credentials: bool) -> String {
     let mut text = format!("[include]\n\tpath = \"{}\"\n", settings.display());
-    // A repository on this host may belong to another user. The node configuration names it, so it is trusted. If git
-    // starts a second process for the other side, it reads this setting only from a file.
+    // A repository on this host may belong to another user. The node configuration names it, so it
+    // is trusted. If git starts a second process for the other side, it reads this setting only
+    // from a file.
     text += "[safe]\n\tdirectory = *\n";
-    // Hooks of a repository on this host are for its owner. The mirror has none. It is repacked explicitly.
+    // Hooks of a repository on this host are for its owner. The mirror has none. It is repacked
+    // explicitly.
     text += "[core]\n\thooksPath = /dev/null\n[gc]\n\tauto = 0\n[maintenance]\n\tauto = false\n[receive]\n\tautogc = false\n";
     if has_credentials {
         // The empty value removes the credential helpers of the administrator.
@@ -113,10 +126,12 @@ fn host_without_user(url: &str) -> Option<&str> {
     (!host.is_empty() && host.chars().all(is_plain)).then_some(host)
 }
 
-/// ssh uses the first value of an option (ssh_config(5)), so these options have priority over the administrator's file.
+/// ssh uses the first value of an option (ssh_config(5)), so these options have priority over the
+/// administrator's file.
 fn ssh_config(settings_dir: &Path, url: &str) -> String {
     // Forges expect this user. Jump hosts have their own.
-    let user = host_without_user(url).map(|host| format!("Host {host}\n\tUser git\n")).unwrap_or_default();
+    let user =
+        host_without_user(url).map(|host| format!("Host {host}\n\tUser git\n")).unwrap_or_default();
     format!(
         "Host *\n\
          \tBatchMode yes\n\
@@ -137,7 +152,8 @@ fn ssh_config(settings_dir: &Path, url: &str) -> String {
 }
 
 fn write(path: &Path, text: &str) -> io::Result<()> {
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    let mut file =
+        File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     file.write_all(text.as_bytes())
 }
 
@@ -157,12 +173,14 @@ fn certificate(key: &Path) -> PathBuf {
     name.into()
 }
 
-/// The path of a private key that ssh accepts. ssh refuses keys that other users can read, keys with Windows line ends,
-/// and keys without a final line end. Other programs accept them, so they get a corrected copy in memory.
+/// The path of a private key that ssh accepts. ssh refuses keys that other users can read, keys
+/// with Windows line ends, and keys without a final line end. Other programs accept them, so they
+/// get a corrected copy in memory.
 pub fn private_key(path: &Path) -> io::Result<PathBuf> {
     let mode = std::fs::metadata(path)?;
     let text = std::fs::read(path)?;
-    let is_private = mode.uid() != nix::unistd::geteuid().as_raw() || mode.permissions().mode() & 0o077 == 0;
+    let is_private =
+        mode.uid() != nix::unistd::geteuid().as_raw() || mode.permissions().mode() & 0o077 == 0;
     if is_private && text.ends_with(b"\n") && !text.contains(&b'\r') {
         return Ok(path.to_owned());
     }

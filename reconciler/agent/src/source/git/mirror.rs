@@ -1,7 +1,7 @@
 //! The node's bare copy of the repository, as libgit2 opens it.
 //!
-//! In: its path, hashes of commits. Out: the repository, its ids and errors in the project's own types. Not here: fetching
-//! (`transport`), files in a commit (`tree`).
+//! In: its path, hashes of commits. Out: the repository, its ids and errors in the project's own
+//! types. Not here: fetching (`transport`), files in a commit (`tree`).
 
 use std::path::Path;
 
@@ -21,7 +21,10 @@ pub fn create(path: &Path) -> Result<Repository, Problem> {
 }
 
 pub fn unusable(path: &Path, error: &dyn std::fmt::Display) -> Problem {
-    Problem::new(Code::StateUnusable, format!("the mirror {} cannot be opened: {error}", path.display()))
+    Problem::new(
+        Code::StateUnusable,
+        format!("the mirror {} cannot be opened: {error}", path.display()),
+    )
 }
 
 pub fn oid(commit: CommitHash) -> Result<Oid, Problem> {
@@ -36,16 +39,26 @@ pub fn hash(oid: Oid) -> CommitHash {
 
 pub fn problem(error: git2::Error) -> Problem {
     // A full disk does not damage the mirror, and a new one would not fit either.
-    let code = if failure::is_disk_full(error.message()) { Code::HelperFailed } else { Code::StateUnusable };
+    let code = if failure::is_disk_full(error.message()) {
+        Code::HelperFailed
+    } else {
+        Code::StateUnusable
+    };
     Problem::new(code, format!("the mirror: {}", error.message()))
 }
 
-/// Whether `commit` is, or descends from, the commit whose hash starts with `ancestor`. The history is complete, so a
-/// commit that is missing is no ancestor.
-pub fn descends_from(repository: &Repository, commit: Oid, ancestor: &str) -> Result<bool, Problem> {
+/// Whether `commit` is, or descends from, the commit whose hash starts with `ancestor`. The history
+/// is complete, so a commit that is missing is no ancestor.
+pub fn descends_from(
+    repository: &Repository,
+    commit: Oid,
+    ancestor: &str,
+) -> Result<bool, Problem> {
     let ancestor = match repository.find_commit_by_prefix(ancestor) {
         Ok(ancestor) => ancestor.id(),
-        Err(error) if matches!(error.code(), ErrorCode::NotFound | ErrorCode::Ambiguous) => return Ok(false),
+        Err(error) if matches!(error.code(), ErrorCode::NotFound | ErrorCode::Ambiguous) => {
+            return Ok(false);
+        }
         Err(error) => return Err(problem(error)),
     };
     Ok(ancestor == commit || repository.graph_descendant_of(commit, ancestor).map_err(problem)?)

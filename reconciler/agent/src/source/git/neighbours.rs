@@ -1,6 +1,7 @@
 //! Other clusters that report on the same status branch, each in its own folder.
 //!
-//! In: the newest commit of the branch, the path of our manifests. Out: the tree to which our report is added, and a table of all clusters.
+//! In: the newest commit of the branch, the path of our manifests. Out: the tree to which our
+//! report is added, and a table of all clusters.
 //! Not here: our report (`commit`).
 
 use std::path::{Path, PathBuf};
@@ -29,24 +30,36 @@ pub struct Reports<'r> {
 }
 
 impl<'r> Reports<'r> {
-    /// Searches a commit. It has the manifests of the commit `desired`, or nearly so, and what both have in common contains no report.
-    pub fn find(repository: &'r Repository, commit: Oid, desired: Option<Oid>) -> Result<Self, git2::Error> {
+    /// Searches a commit. It has the manifests of the commit `desired`, or nearly so, and what both
+    /// have in common contains no report.
+    pub fn find(
+        repository: &'r Repository,
+        commit: Oid,
+        desired: Option<Oid>,
+    ) -> Result<Self, git2::Error> {
         let root = repository.find_commit(commit)?.tree()?;
-        let manifests = desired.and_then(|desired| repository.find_commit(desired).ok()?.tree().ok());
+        let manifests =
+            desired.and_then(|desired| repository.find_commit(desired).ok()?.tree().ok());
         let mut folders = Vec::new();
         search(repository, &root, manifests.as_ref(), "", &mut folders)?;
         Ok(Self { repository, root, folders })
     }
 
-    /// The folders at and below `path` in which a cluster reports. After a move of its manifests that is another folder than before.
+    /// The folders at and below `path` in which a cluster reports. After a move of its manifests
+    /// that is another folder than before.
     pub fn of(&self, path: &str, cluster: &ClusterName) -> Vec<String> {
-        let name = |folder: &str| heading(self.repository, &self.root, &status_of(folder)).map(|(name, _)| name);
-        let is_its = |folder: &&String| is_in(folder, path) && name(folder).is_some_and(|it| it == cluster.as_str());
+        let name = |folder: &str| {
+            heading(self.repository, &self.root, &status_of(folder)).map(|(name, _)| name)
+        };
+        let is_its = |folder: &&String| {
+            is_in(folder, path) && name(folder).is_some_and(|it| it == cluster.as_str())
+        };
         self.folders.iter().filter(is_its).cloned().collect()
     }
 
-    /// Adds the reports in `tip` of clusters that are strangers to this node, because it lacks their keys. They still need their reports,
-    /// and nobody acts on a copy. Only the folder `status/` of a cluster that `desired` declares there is copied.
+    /// Adds the reports in `tip` of clusters that are strangers to this node, because it lacks
+    /// their keys. They still need their reports, and nobody acts on a copy. Only the folder
+    /// `status/` of a cluster that `desired` declares there is copied.
     pub fn keep_strangers(
         &mut self,
         tip: &Self,
@@ -56,17 +69,22 @@ impl<'r> Reports<'r> {
         let repository = self.repository;
         for folder in tip.folders.iter().filter(|folder| !folder.is_empty()) {
             let status = status_of(folder).to_string_lossy().into_owned();
-            let name =
-                heading(repository, &tip.root, status.as_ref()).and_then(|(name, _)| ClusterName::new(&name).ok());
-            let Some((name, report)) = name.zip(at(repository, &tip.root, &status)) else { continue };
-            let is_known = at(repository, &self.root, &status).is_some_and(|known| known.id() == report.id());
-            let is_declared = || folder_of(repository, desired, "", &name).is_ok_and(|declared| declared == *folder);
+            let name = heading(repository, &tip.root, status.as_ref())
+                .and_then(|(name, _)| ClusterName::new(&name).ok());
+            let Some((name, report)) = name.zip(at(repository, &tip.root, &status)) else {
+                continue;
+            };
+            let is_known =
+                at(repository, &self.root, &status).is_some_and(|known| known.id() == report.id());
+            let is_declared = || {
+                folder_of(repository, desired, "", &name).is_ok_and(|declared| declared == *folder)
+            };
             if is_known || !is_declared() || !is_stranger(&name)? {
                 continue;
             }
             let parts: Vec<&str> = status.split('/').collect();
-            let root =
-                graft(repository, Some(&self.root), &parts, report.id()).and_then(|root| repository.find_tree(root));
+            let root = graft(repository, Some(&self.root), &parts, report.id())
+                .and_then(|root| repository.find_tree(root));
             self.root = root.map_err(problem)?;
             if !self.folders.contains(folder) {
                 self.folders.push(folder.clone());
@@ -117,8 +135,9 @@ fn status_of(folder: &str) -> PathBuf {
     Path::new(folder).join(STATUS_FOLDER)
 }
 
-/// The desired tree, with the reports of other clusters and the manifests that they run, and without our reports in `former` folders. `base` is
-/// the newest commit of the branch. Also returns the folders of these reports.
+/// The desired tree, with the reports of other clusters and the manifests that they run, and
+/// without our reports in `former` folders. `base` is the newest commit of the branch. Also returns
+/// the folders of these reports.
 pub fn beside<'r>(
     repository: &'r Repository,
     base: Option<(Oid, &Reports<'r>)>,
@@ -127,7 +146,9 @@ pub fn beside<'r>(
     former: &[String],
 ) -> Result<(Option<Tree<'r>>, Vec<String>), git2::Error> {
     let wanted = desired.as_ref().map(Commit::tree).transpose()?;
-    let Some((base, Reports { root: before, folders, .. })) = base else { return Ok((wanted, Vec::new())) };
+    let Some((base, Reports { root: before, folders, .. })) = base else {
+        return Ok((wanted, Vec::new()));
+    };
     let is_other = |folder: &&String| *folder != ours && !former.contains(folder);
     let others: Vec<String> = folders.iter().filter(is_other).cloned().collect();
     if others.is_empty() {
@@ -137,11 +158,13 @@ pub fn beside<'r>(
         let parts: Vec<&str> = path.split('/').collect();
         repository.find_tree(graft(repository, root, &parts, tree)?)
     };
-    let is_declared =
-        |folder: &str| wanted.as_ref().is_some_and(|it| folder.is_empty() || at(repository, it, folder).is_some());
+    let is_declared = |folder: &str| {
+        wanted.as_ref().is_some_and(|it| folder.is_empty() || at(repository, it, folder).is_some())
+    };
     // Another cluster may run a newer commit. What no cluster owns is that of the newest.
-    let is_known =
-        desired.is_none_or(|it| it.id() == base || repository.graph_descendant_of(base, it.id()) == Ok(true));
+    let is_known = desired.is_none_or(|it| {
+        it.id() == base || repository.graph_descendant_of(base, it.id()) == Ok(true)
+    });
     if is_known && !ours.is_empty() {
         let mut root = before.clone();
         for folder in former.iter().filter(|folder| *folder != ours) {
@@ -157,13 +180,20 @@ pub fn beside<'r>(
     let (mut root, mut kept) = (wanted.clone(), Vec::new());
     for folder in others {
         // A cluster above ours reports beside its own manifests only.
-        let is_above = folder.is_empty() || ours.strip_prefix(&*folder).is_some_and(|rest| rest.starts_with('/'));
+        let is_above = folder.is_empty()
+            || ours.strip_prefix(&*folder).is_some_and(|rest| rest.starts_with('/'));
         let status = status_of(&folder).to_string_lossy().into_owned();
         if wanted.is_some() && !is_declared(&folder) {
             // A cluster that moved to another folder still needs what it reported.
-            let report = at(repository, before, &status).zip(moved_to(repository, before, wanted.as_ref(), &folder)?);
+            let report = at(repository, before, &status).zip(moved_to(
+                repository,
+                before,
+                wanted.as_ref(),
+                &folder,
+            )?);
             if let Some((report, folder)) = report {
-                root = Some(add(root.as_ref(), &status_of(&folder).to_string_lossy(), report.id())?);
+                root =
+                    Some(add(root.as_ref(), &status_of(&folder).to_string_lossy(), report.id())?);
                 kept.push(folder);
             }
             continue;
@@ -177,22 +207,32 @@ pub fn beside<'r>(
     Ok((root, kept))
 }
 
-/// The folder that the cluster of `folder` has in the desired tree, if it has not reported there yet.
+/// The folder that the cluster of `folder` has in the desired tree, if it has not reported there
+/// yet.
 fn moved_to(
     repository: &Repository,
     before: &Tree<'_>,
     wanted: Option<&Tree<'_>>,
     folder: &str,
 ) -> Result<Option<String>, git2::Error> {
-    let name = heading(repository, before, &status_of(folder)).and_then(|(name, _)| ClusterName::new(&name).ok());
+    let name = heading(repository, before, &status_of(folder))
+        .and_then(|(name, _)| ClusterName::new(&name).ok());
     let Some((wanted, name)) = wanted.zip(name) else { return Ok(None) };
     let new = folder_of(repository, wanted, "", &name)?;
-    Ok(Some(new).filter(|new| !new.is_empty() && at(repository, before, &status_of(new).to_string_lossy()).is_none()))
+    Ok(Some(new).filter(|new| {
+        !new.is_empty() && at(repository, before, &status_of(new).to_string_lossy()).is_none()
+    }))
 }
 
 /// The tree without a file or folder, and without folders that this leaves empty.
-fn without<'r>(repository: &'r Repository, root: &Tree<'_>, path: &Path) -> Result<Tree<'r>, git2::Error> {
-    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return repository.find_tree(root.id()) };
+fn without<'r>(
+    repository: &'r Repository,
+    root: &Tree<'_>,
+    path: &Path,
+) -> Result<Tree<'r>, git2::Error> {
+    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+        return repository.find_tree(root.id());
+    };
     let folder = match parent.to_string_lossy().as_ref() {
         "" => repository.find_tree(root.id())?,
         parent => match at(repository, root, parent) {
@@ -215,7 +255,8 @@ fn without<'r>(repository: &'r Repository, root: &Tree<'_>, path: &Path) -> Resu
     repository.find_tree(graft(repository, Some(root), &parts, builder.write()?)?)
 }
 
-/// Adds a table of the clusters that report in these folders: to `status/`, and with `is_top_free` as the front page.
+/// Adds a table of the clusters that report in these folders: to `status/`, and with `is_top_free`
+/// as the front page.
 pub fn with_overview(
     repository: &Repository,
     tree: Oid,
@@ -231,10 +272,13 @@ pub fn with_overview(
     let table = |root: &Tree<'_>, top: &'static str| {
         let mut page = Markdown::new(TABLE_HEAD, &[]);
         for folder in &folders {
-            let (name, verdict) =
-                heading(repository, root, &status_of(folder)).unwrap_or_else(|| (folder.clone(), String::new()));
+            let (name, verdict) = heading(repository, root, &status_of(folder))
+                .unwrap_or_else(|| (folder.clone(), String::new()));
             let target = utf8_percent_encode(folder, NOT_IN_LINKS);
-            page.add("| [{}]({}{}/{}/{}) | {} |\n", &[&name, &top, &target, &STATUS_FOLDER, &SUMMARY, &verdict]);
+            page.add(
+                "| [{}]({}{}/{}/{}) | {} |\n",
+                &[&name, &top, &target, &STATUS_FOLDER, &SUMMARY, &verdict],
+            );
         }
         page.into_string()
     };
@@ -244,14 +288,25 @@ pub fn with_overview(
         let status = with_readme(repository, status.as_ref(), &table(&root, "../"))?;
         root = repository.find_tree(graft(repository, Some(&root), &[STATUS_FOLDER], status)?)?;
     }
-    if is_top_free { with_readme(repository, Some(&root), &table(&root, "")) } else { Ok(root.id()) }
+    if is_top_free {
+        with_readme(repository, Some(&root), &table(&root, ""))
+    } else {
+        Ok(root.id())
+    }
 }
 
-/// Whether a commit of `writer` changed the report in `status`. Another cluster may only have taken it along to a new folder.
-pub fn is_ours(repository: &Repository, commit: &Commit<'_>, status: &str, writer: Option<&ClusterName>) -> bool {
+/// Whether a commit of `writer` changed the report in `status`. Another cluster may only have taken
+/// it along to a new folder.
+pub fn is_ours(
+    repository: &Repository,
+    commit: &Commit<'_>,
+    status: &str,
+    writer: Option<&ClusterName>,
+) -> bool {
     let report = |tree: Tree<'_>| tree.get_path(status.as_ref()).ok().map(|entry| entry.id());
     let before = commit.parent(0).and_then(|parent| parent.tree()).ok().and_then(report);
     let name = || heading(repository, &commit.tree().ok()?, status.as_ref()).map(|(name, _)| name);
-    let is_by_neighbour = || writer.zip(name()).is_some_and(|(writer, name)| writer.as_str() != name);
+    let is_by_neighbour =
+        || writer.zip(name()).is_some_and(|(writer, name)| writer.as_str() != name);
     commit.tree().ok().and_then(report) != before && !is_by_neighbour()
 }

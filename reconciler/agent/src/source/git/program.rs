@@ -1,7 +1,7 @@
 //! Runs one program of the host, and reports progress to the daemon while it works.
 //!
-//! In: a command and its input. Out: [`Output`], or the missing package. Not here: the choice of the program
-//! (`transport`, `signature`), time limits (the parent kills the process group).
+//! In: a command and its input. Out: [`Output`], or the missing package. Not here: the choice of
+//! the program (`transport`, `signature`), time limits (the parent kills the process group).
 
 use std::ffi::OsStr;
 use std::io::{Read, Write as _};
@@ -15,8 +15,8 @@ use super::progress::{report_progress, ticker};
 use rendezvip_core::manifest::agent_file::{AgentFile, Source, StatusTarget};
 use rendezvip_core::source::problem::{Code, Problem};
 
-/// Maximum number of bytes that are kept of a program's output, from the end. A server can make git print without
-/// limit.
+/// Maximum number of bytes that are kept of a program's output, from the end. A server can make git
+/// print without limit.
 const KEPT: usize = 256 << 10;
 
 /// Interval between checks whether a silent program still works.
@@ -26,7 +26,8 @@ const LOOK: Duration = Duration::from_secs(1);
 const PROGRAMS: [(&str, &str); 4] =
     [("git", "git"), ("ssh", "openssh-client"), ("ssh-keygen", "openssh-client"), ("gpgv", "gpgv")];
 
-/// The programs that a node configuration requires and `path` does not contain, with their Debian packages.
+/// The programs that a node configuration requires and `path` does not contain, with their Debian
+/// packages.
 pub fn missing(file: &AgentFile, path: &OsStr) -> Vec<(&'static str, &'static str)> {
     let (mut urls, mut signs, mut openpgp) = (Vec::new(), false, false);
     if let Source::Git(git) = &file.source {
@@ -45,7 +46,8 @@ pub fn missing(file: &AgentFile, path: &OsStr) -> Vec<(&'static str, &'static st
         "ssh-keygen" => signs,
         _ => openpgp,
     };
-    let is_here = |program: &str| std::env::split_paths(path).any(|folder| folder.join(program).is_file());
+    let is_here =
+        |program: &str| std::env::split_paths(path).any(|folder| folder.join(program).is_file());
     PROGRAMS.into_iter().filter(|(program, _)| is_needed(program) && !is_here(program)).collect()
 }
 
@@ -70,10 +72,12 @@ pub fn command(name: &str) -> Command {
 /// Runs `command` and waits for its end.
 pub fn run(command: &mut Command, input: &[u8]) -> Result<Output, Problem> {
     let name = command.get_program().to_string_lossy().into_owned();
-    let failed = |error: std::io::Error| Problem::new(Code::HelperFailed, not_started(&name, &error));
+    let failed =
+        |error: std::io::Error| Problem::new(Code::HelperFailed, not_started(&name, &error));
     let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut process = command.spawn().map_err(failed)?;
-    let (stdin, stdout, stderr) = (process.stdin.take(), process.stdout.take(), process.stderr.take());
+    let (stdin, stdout, stderr) =
+        (process.stdin.take(), process.stdout.take(), process.stderr.take());
     std::thread::scope(|scope| {
         let (running, ended) = channel();
         scope.spawn(move || watch(&ended));
@@ -139,15 +143,23 @@ mod tests {
     fn missing_program_is_named_with_its_package() {
         let missing = std::io::Error::from(std::io::ErrorKind::NotFound);
         let message = not_started("ssh-keygen", &missing);
-        assert_eq!(message, "the program `ssh-keygen` is missing on this host: install the package `openssh-client`");
+        assert_eq!(
+            message,
+            "the program `ssh-keygen` is missing on this host: install the package `openssh-client`"
+        );
     }
 
     #[test]
     fn only_what_the_file_asks_for_is_missing() {
         let missing = |source: &str| {
             let text = format!("apiVersion: rendezvip/v1\nkind: Agent\nsource: {source}\n");
-            let file = rendezvip_core::manifest::agent_file::parse_agent(text.as_bytes(), "node.yaml").unwrap();
-            missing(&file, OsStr::new("/nonexistent")).into_iter().map(|it| it.0).collect::<Vec<_>>()
+            let file =
+                rendezvip_core::manifest::agent_file::parse_agent(text.as_bytes(), "node.yaml")
+                    .unwrap();
+            missing(&file, OsStr::new("/nonexistent"))
+                .into_iter()
+                .map(|it| it.0)
+                .collect::<Vec<_>>()
         };
         assert_eq!(missing("{directory: /srv}"), [""; 0]);
         assert_eq!(missing("{git: {url: \"https://git.example/v\"}}"), ["git"]);
@@ -162,7 +174,10 @@ mod tests {
         let input = "x".repeat(300_000);
         let mut cat = Command::new("sh");
         let output = run(cat.args(["-c", "tee /dev/stderr; exit 3"]), input.as_bytes()).unwrap();
-        assert_eq!((output.is_success, output.stdout.len(), output.stderr.len()), (false, 300_000, 300_000));
+        assert_eq!(
+            (output.is_success, output.stdout.len(), output.stderr.len()),
+            (false, 300_000, 300_000)
+        );
     }
 
     #[test]

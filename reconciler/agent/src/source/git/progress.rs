@@ -1,6 +1,7 @@
 //! The lines that the child process writes to the daemon.
 //!
-//! In: progress and answers of a job. Out: [`Line`]s on standard output. Not here: the jobs (`child`).
+//! In: progress and answers of a job. Out: [`Line`]s on standard output. Not here: the jobs
+//! (`child`).
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};

@@ -1,8 +1,8 @@
 //! The messages between the daemon and its git child, as lines of JSON.
 //!
-//! In: a [`Request`] on the child's standard input. Out: [`Line`]s on its standard output, of which the last is the
-//! answer. Not here: the two ends (`super`, [`super::child`]). Messages contain the paths of secret files, never
-//! secrets.
+//! In: a [`Request`] on the child's standard input. Out: [`Line`]s on its standard output, of which
+//! the last is the answer. Not here: the two ends (`super`, [`super::child`]). Messages contain the
+//! paths of secret files, never secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -68,7 +68,8 @@ pub enum Renewal {
 pub enum Job {
     /// Fetch the branch, compare it, and read the tree.
     Pull(Box<Pull>),
-    /// Check whether `descendant` is, or descends from, the commit whose hash starts with `ancestor`.
+    /// Check whether `descendant` is, or descends from, the commit whose hash starts with
+    /// `ancestor`.
     Descends {
         /// A hash or its first digits.
         ancestor: String,
@@ -124,7 +125,8 @@ pub struct Pull {
     pub pin: Option<CommitHash>,
     /// Which commits must be signed, and by whom.
     pub verify: Verify,
-    /// The folder of the manifests, without a leading or trailing `/`; empty for the whole repository.
+    /// The folder of the manifests, without a leading or trailing `/`; empty for the whole
+    /// repository.
     pub path: String,
     /// The known commit. Files are read only if the branch has moved.
     pub known: Option<CommitHash>,
@@ -221,10 +223,11 @@ pub enum Content {
 }
 
 impl Content {
-    /// Sorts bytes into text and others. JSON needs six characters for a control character, so text with those travels
-    /// as bytes.
+    /// Sorts bytes into text and others. JSON needs six characters for a control character, so text
+    /// with those travels as bytes.
     pub fn of(bytes: &[u8]) -> Self {
-        let is_plain = |text: &&str| !text.bytes().any(|byte| byte < b' ' && !b"\t\n\r".contains(&byte));
+        let is_plain =
+            |text: &&str| !text.bytes().any(|byte| byte < b' ' && !b"\t\n\r".contains(&byte));
         let text = std::str::from_utf8(bytes).ok().filter(is_plain);
         text.map_or_else(|| Self::Bytes(bytes.to_vec()), |text| Self::Text(text.to_owned()))
     }
@@ -235,7 +238,8 @@ impl Content {
 pub enum History {
     /// Every revision with nodes declares the same ones.
     Same,
-    /// An earlier revision declares other nodes, but every earlier set needs some of today's for a majority.
+    /// An earlier revision declares other nodes, but every earlier set needs some of today's for a
+    /// majority.
     Other(CommitHash),
     /// An earlier revision declares nodes of which a majority is not declared today.
     Replaced(CommitHash),

@@ -1,10 +1,10 @@
 //! Reads the recorded voters from the status branch, without fetching its history.
 //!
-//! In: a cluster. Out: the text of its file with the voters. Not here: the format (`status::voters`), what a node makes of them
-//! (`membership`).
+//! In: a cluster. Out: the text of its file with the voters. Not here: the format
+//! (`status::voters`), what a node makes of them (`membership`).
 //!
-//! A node with an empty disk serves nothing until it has this answer, and the branch grows for years. So the job has a shallow repository of
-//! its own: the mirror must stay complete.
+//! A node with an empty disk serves nothing until it has this answer, and the branch grows for
+//! years. So the job has a shallow repository of its own: the mirror must stay complete.
 
 use git2::{Oid, Repository};
 
@@ -21,12 +21,21 @@ use rendezvip_core::status::voters;
 /// The numbers of commits to fetch, until one of them counts. For git, the last one means all.
 const DEPTHS: [u32; 4] = [1, 100, 10_000, i32::MAX.unsigned_abs()];
 
-/// Fetches the newest commits of the status branch, and reads the voters in the latest one that counts.
-pub fn voters(repository: &Repository, remote: &Remote, authors: &Authors<'_>, job: &Voters) -> Result<Answer, Failed> {
+/// Fetches the newest commits of the status branch, and reads the voters in the latest one that
+/// counts.
+pub fn voters(
+    repository: &Repository,
+    remote: &Remote,
+    authors: &Authors<'_>,
+    job: &Voters,
+) -> Result<Answer, Failed> {
     let (wanted, reference) = (format!("refs/heads/{}", job.branch), commit::mirrored(&job.branch));
     let mut file = None;
     for depth in DEPTHS {
-        let Some(tip) = transport::fetch_newest(repository, remote, &wanted, &reference, depth)? else { break };
+        let Some(tip) = transport::fetch_newest(repository, remote, &wanted, &reference, depth)?
+        else {
+            break;
+        };
         if depth == DEPTHS[0] {
             authors.report_untrusted(tip)?;
         }
@@ -48,7 +57,8 @@ pub fn voters(repository: &Repository, remote: &Remote, authors: &Authors<'_>, j
 
 fn read(repository: &Repository, commit: Oid, job: &Voters) -> Result<Option<String>, git2::Error> {
     let folders = Reports::find(repository, commit, None)?.of(&job.path, &job.cluster);
-    let Some(folder) = tree_at(repository, commit, &commit::report_folder(&folders, &job.path))? else {
+    let Some(folder) = tree_at(repository, commit, &commit::report_folder(&folders, &job.path))?
+    else {
         return Ok(None);
     };
     let file = folder.get_name(voters::FILE).and_then(|file| repository.find_blob(file.id()).ok());

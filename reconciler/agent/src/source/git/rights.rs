@@ -1,12 +1,12 @@
 //! Withholds the daemon's network capabilities from the git child and all programs that it starts.
 //!
-//! In: the thread that starts them. Out: nothing; its children have only the capabilities for files. Not here: those that the
-//! daemon needs (`doctor`).
+//! In: the thread that starts them. Out: nothing; its children have only the capabilities for
+//! files. Not here: those that the daemon needs (`doctor`).
 //!
-//! The daemon has CAP_NET_ADMIN and CAP_NET_RAW as ambient capabilities, which every program would inherit
-//! (capabilities(7)). The child could drop them itself, but the sandbox of a service may forbid that, and git can ask it for
-//! credentials only if both have the same. Children of root keep the capabilities for files, because keys and repositories may
-//! belong to other users.
+//! The daemon has CAP_NET_ADMIN and CAP_NET_RAW as ambient capabilities, which every program would
+//! inherit (capabilities(7)). The child could drop them itself, but the sandbox of a service may
+//! forbid that, and git can ask it for credentials only if both have the same. Children of root
+//! keep the capabilities for files, because keys and repositories may belong to other users.
 
 use std::io;
 
@@ -15,10 +15,12 @@ use libc::c_int;
 /// CAP_CHOWN, CAP_DAC_OVERRIDE, CAP_DAC_READ_SEARCH and CAP_FOWNER.
 const FILES: std::ops::RangeInclusive<c_int> = 0..=3;
 
-/// Withholds the capabilities from all programs that this thread starts from now on. The thread itself keeps them.
+/// Withholds the capabilities from all programs that this thread starts from now on. The thread
+/// itself keeps them.
 #[expect(unsafe_code, reason = "nix has no calls for capabilities")]
 pub fn withhold() -> io::Result<()> {
-    // SAFETY: these operations of `prctl` take integers, and change or read only the calling thread's sets.
+    // SAFETY: these operations of `prctl` take integers, and change or read only the calling
+    // thread's sets.
     let call = |operation, argument: c_int| unsafe { libc::prctl(operation, argument, 0, 0, 0) };
     let change = |operation, argument| match call(operation, argument) {
         0 => Ok(()),
@@ -28,9 +30,11 @@ pub fn withhold() -> io::Result<()> {
     if !nix::unistd::geteuid().is_root() {
         return Ok(());
     }
-    // A program that root starts gets every capability in this set. The kernel knows no capability after the first error.
+    // A program that root starts gets every capability in this set. The kernel knows no capability
+    // after the first error.
     let known = (0..).take_while(|capability| call(libc::PR_CAPBSET_READ, *capability) >= 0);
-    let mut held =
-        known.filter(|capability| call(libc::PR_CAPBSET_READ, *capability) == 1 && !FILES.contains(capability));
+    let mut held = known.filter(|capability| {
+        call(libc::PR_CAPBSET_READ, *capability) == 1 && !FILES.contains(capability)
+    });
     held.try_for_each(|capability| change(libc::PR_CAPBSET_DROP, capability))
 }

@@ -1,20 +1,21 @@
 //! Converts the files with allowed keys into the form that `ssh-keygen` and `gpgv` read.
 //!
-//! In: an allowed signers file or a keyring from an administrator. Out: the same keys in a form that the two programs
-//! accept. Not here: checking signatures (`signature`).
+//! In: an allowed signers file or a keyring from an administrator. Out: the same keys in a form
+//! that the two programs accept. Not here: checking signatures (`signature`).
 //!
-//! `ssh-keygen` requires quotes around the value of each option, and reads times in the local time zone. Earlier
-//! versions accepted files without quotes and with a `Z` after times. `gpgv` reads no armoured files, which is the
-//! usual form of exported keys.
+//! `ssh-keygen` requires quotes around the value of each option, and reads times in the local time
+//! zone. Earlier versions accepted files without quotes and with a `Z` after times. `gpgv` reads no
+//! armoured files, which is the usual form of exported keys.
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
-/// An RSA key of 2048 bits has 372 characters in base64. Shorter keys are no longer trusted (NIST SP 800-131A).
+/// An RSA key of 2048 bits has 372 characters in base64. Shorter keys are no longer trusted (NIST
+/// SP 800-131A).
 const SHORTEST_RSA: usize = 372;
 
-/// Rewrites an allowed signers file line by line. An invalid line is an error, because its author expects it to have an
-/// effect.
+/// Rewrites an allowed signers file line by line. An invalid line is an error, because its author
+/// expects it to have an effect.
 pub fn allowed_signers(text: &str) -> Result<String, String> {
     let lines = (1..).zip(text.lines()).map(|(number, line)| {
         let line = line.trim();
@@ -29,14 +30,20 @@ pub fn allowed_signers(text: &str) -> Result<String, String> {
 }
 
 fn allowed(line: &str) -> Option<String> {
-    let words: Vec<&str> = split(line, char::is_whitespace).into_iter().filter(|word| !word.is_empty()).collect();
-    let is_type = |word: &&str| word.starts_with("ssh-") || word.starts_with("ecdsa-sha2-") || word.starts_with("sk-");
+    let words: Vec<&str> =
+        split(line, char::is_whitespace).into_iter().filter(|word| !word.is_empty()).collect();
+    let is_type = |word: &&str| {
+        word.starts_with("ssh-") || word.starts_with("ecdsa-sha2-") || word.starts_with("sk-")
+    };
     let at = words.iter().skip(1).position(is_type)? + 1;
     let (kind, key) = (words[at], words.get(at + 1)?);
     if kind == "ssh-rsa" && key.len() < SHORTEST_RSA {
         return Some("#\n".to_owned());
     }
-    let options = words[1..at].iter().flat_map(|words| split(words, |c| c == ',')).filter(|option| !option.is_empty());
+    let options = words[1..at]
+        .iter()
+        .flat_map(|words| split(words, |c| c == ','))
+        .filter(|option| !option.is_empty());
     let options = options.map(option).collect::<Vec<_>>().join(",");
     let space = if options.is_empty() { "" } else { " " };
     Some(format!("{}{space}{options} {kind} {key}\n", words[0]))
@@ -80,8 +87,9 @@ fn armoured(text: &str) -> Option<Vec<u8>> {
     let mut packets = Vec::new();
     let mut rest = text;
     while let Some((_, after)) = rest.split_once("-----BEGIN PGP ") {
-        let (body, after) =
-            after.strip_prefix("PUBLIC KEY BLOCK-----")?.split_once("-----END PGP PUBLIC KEY BLOCK-----")?;
+        let (body, after) = after
+            .strip_prefix("PUBLIC KEY BLOCK-----")?
+            .split_once("-----END PGP PUBLIC KEY BLOCK-----")?;
         // The headers end with an empty line. A line that begins with `=` is a checksum.
         let lines = body.lines().map(str::trim).skip(1).skip_while(|line| line.contains(": "));
         let digits: String = lines.filter(|line| !line.starts_with('=')).collect();
@@ -102,10 +110,17 @@ mod tests {
         let key = "ssh-ed25519 AAAA";
         for (line, right) in [
             (format!("a@x {key} comment"), format!("a@x {key}\n")),
-            (format!("a@x valid-before=20270101Z {key}"), format!("a@x valid-before=\"20270101\" {key}\n")),
             (
-                format!("\"a@x,*@y\" namespaces=\"file,git*\",valid-after=\"20260101\" cert-authority {key}"),
-                format!("\"a@x,*@y\" namespaces=\"file,git*\",valid-after=\"20260101\",cert-authority {key}\n"),
+                format!("a@x valid-before=20270101Z {key}"),
+                format!("a@x valid-before=\"20270101\" {key}\n"),
+            ),
+            (
+                format!(
+                    "\"a@x,*@y\" namespaces=\"file,git*\",valid-after=\"20260101\" cert-authority {key}"
+                ),
+                format!(
+                    "\"a@x,*@y\" namespaces=\"file,git*\",valid-after=\"20260101\",cert-authority {key}\n"
+                ),
             ),
             ("a@x ssh-rsa AAAA".to_owned(), "#\n".to_owned()),
             (String::new(), String::new()),
@@ -126,7 +141,11 @@ mod tests {
         let binary = include_bytes!("../../../../../tests/vectors/signatures/keyring.gpg");
         assert!(keyring(armoured).unwrap().len() > binary.len());
         assert_eq!(keyring(binary).unwrap(), binary);
-        for wrong in [&include_bytes!("../../../../../tests/vectors/signatures/alice.asc")[..], b"", b"hello"] {
+        for wrong in [
+            &include_bytes!("../../../../../tests/vectors/signatures/alice.asc")[..],
+            b"",
+            b"hello",
+        ] {
             assert!(keyring(wrong).is_err());
         }
     }

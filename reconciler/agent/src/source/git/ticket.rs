@@ -1,8 +1,10 @@
 //! Reads and replaces the ticket of a pair, which is the newest commit of its own branch.
 //!
-//! In: a [`TicketJob`]. Out: the branch afterwards. Not here: which ticket to write (`membership`), the push itself (`transport`).
+//! In: a [`TicketJob`]. Out: the branch afterwards. Not here: which ticket to write (`membership`),
+//! the push itself (`transport`).
 //!
-//! A ticket has no files. Its message has the content as a trailer, and a seal by the gossip key, so that others who may push cannot free it.
+//! A ticket has no files. Its message has the content as a trailer, and a seal by the gossip key,
+//! so that others who may push cannot free it.
 
 use std::time::SystemTime;
 
@@ -29,9 +31,20 @@ pub fn branch(status: &str, cluster: &ClusterName) -> String {
 }
 
 /// Carries out a request.
-pub fn ask(repository: &Repository, remote: &Remote, authors: &Authors<'_>, job: &TicketJob) -> Result<Answer, Failed> {
+pub fn ask(
+    repository: &Repository,
+    remote: &Remote,
+    authors: &Authors<'_>,
+    job: &TicketJob,
+) -> Result<Answer, Failed> {
     let read = || -> Result<(Option<Oid>, Found), Failed> {
-        let tip = transport::fetch_newest(repository, remote, &format!("refs/heads/{}", job.branch), NEWEST, 1)?;
+        let tip = transport::fetch_newest(
+            repository,
+            remote,
+            &format!("refs/heads/{}", job.branch),
+            NEWEST,
+            1,
+        )?;
         Ok((tip, tip.map_or(Ok(Found::Missing), |tip| found(repository, authors, tip))?))
     };
     let Request::Write(ticket, over) = &job.request else { return Ok(Answer::Ticket(read()?.1)) };
@@ -43,9 +56,13 @@ pub fn ask(repository: &Repository, remote: &Remote, authors: &Authors<'_>, job:
         }
     }
     let made = write(repository, authors, job, ticket, over)?;
-    // A plain push would also succeed on a branch that was deleted or put back. A `+` would switch the comparison off.
-    let lease =
-        format!("--force-with-lease=refs/heads/{}:{}", job.branch, over.map(|it| it.to_string()).unwrap_or_default());
+    // A plain push would also succeed on a branch that was deleted or put back. A `+` would switch
+    // the comparison off.
+    let lease = format!(
+        "--force-with-lease=refs/heads/{}:{}",
+        job.branch,
+        over.map(|it| it.to_string()).unwrap_or_default()
+    );
     let refusal = match transport::push(repository, remote, &job.branch, made, &[&lease]) {
         Ok(()) => {
             let _ = repository.reference(NEWEST, made, true, "ticket pushed");
@@ -54,7 +71,8 @@ pub fn ask(repository: &Repository, remote: &Remote, authors: &Authors<'_>, job:
         Err(Refused::Because(problem)) => return Err(problem.into()),
         Err(Refused::Locked(problem)) => problem,
         Err(Refused::Lost) => {
-            let message = format!("{} refused to update `{}`", without_credentials(&remote.url), job.branch);
+            let message =
+                format!("{} refused to update `{}`", without_credentials(&remote.url), job.branch);
             Problem::new(Code::PushFailed, message)
         }
     };
@@ -68,7 +86,8 @@ fn found(repository: &Repository, authors: &Authors<'_>, tip: Oid) -> Result<Fou
     }
     let commit = repository.find_commit(tip).map_err(problem)?;
     let message = String::from_utf8_lossy(commit.message_bytes());
-    let ticket = message.lines().find_map(|line| serde_json::from_str(line.strip_prefix(TRAILER)?).ok());
+    let ticket =
+        message.lines().find_map(|line| serde_json::from_str(line.strip_prefix(TRAILER)?).ok());
     Ok(ticket.map_or(Found::Foreign(hash(tip)), |ticket| Found::Ticket(hash(tip), ticket)))
 }
 
@@ -85,6 +104,7 @@ fn write(
     let content = serde_json::to_string(ticket).unwrap_or_default();
     let text = format!("{}{ticket} [skip ci]\n\n{TRAILER}{content}\n", job.message_prefix);
     let tree = repository.treebuilder(None).and_then(|empty| empty.write()).map_err(problem)?;
-    let content = commit::content(repository, &author, &text, tree, over.as_slice()).map_err(problem)?;
+    let content =
+        commit::content(repository, &author, &text, tree, over.as_slice()).map_err(problem)?;
     commit::store(repository, &authors.seal(content)?, job.signing_key_file.as_deref())
 }

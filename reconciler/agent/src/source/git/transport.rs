@@ -1,7 +1,8 @@
-//! Fetches and pushes with the host's `git`, so that ssh, proxies, agents and certificates work as usual.
+//! Fetches and pushes with the host's `git`, so that ssh, proxies, agents and certificates work as
+//! usual.
 //!
-//! In: the mirror, a [`Remote`], a branch. Out: a commit in the mirror, or the reason why there is none. Not here: the
-//! configuration of git (`home`), the meaning of its messages (`failure`).
+//! In: the mirror, a [`Remote`], a branch. Out: a commit in the mirror, or the reason why there is
+//! none. Not here: the configuration of git (`home`), the meaning of its messages (`failure`).
 
 use std::path::{Path, PathBuf};
 
@@ -29,13 +30,19 @@ impl From<Problem> for Failed {
     }
 }
 
-/// Fetches `wanted`, a branch or tag of `remote`, with its whole history into `reference` of the mirror. Returns its
-/// commit, or None if the remote has no such reference.
-pub fn fetch(repository: &Repository, remote: &Remote, wanted: &str, reference: &str) -> Result<Option<Oid>, Failed> {
+/// Fetches `wanted`, a branch or tag of `remote`, with its whole history into `reference` of the
+/// mirror. Returns its commit, or None if the remote has no such reference.
+pub fn fetch(
+    repository: &Repository,
+    remote: &Remote,
+    wanted: &str,
+    reference: &str,
+) -> Result<Option<Oid>, Failed> {
     fetch_with(repository, remote, wanted, reference, &[])
 }
 
-/// The same with only `depth` commits of the history, which makes the repository shallow. A plain web server can only send all.
+/// The same with only `depth` commits of the history, which makes the repository shallow. A plain
+/// web server can only send all.
 pub fn fetch_newest(
     repository: &Repository,
     remote: &Remote,
@@ -67,7 +74,13 @@ fn fetch_with(
         return Err(Problem::new(Code::FetchFailed, message).into());
     }
     let (mut git, url) = home::git(repository, remote)?;
-    git.args(["fetch", "--progress", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules"]);
+    git.args([
+        "fetch",
+        "--progress",
+        "--no-tags",
+        "--no-write-fetch-head",
+        "--no-recurse-submodules",
+    ]);
     git.args(options).arg("--");
     let output = program::run(git.arg(url).arg(format!("+{wanted}:{reference}")), &[])?;
     if !output.is_success {
@@ -79,10 +92,16 @@ fn fetch_with(
         }
         // git reports a damaged mirror in many ways, often like a problem with the server.
         let may_be_mirror = !failure::is_known(&output.stderr);
-        return Err(Failed { problem: failure::describe(remote, &output.stderr, Code::FetchFailed), may_be_mirror });
+        return Err(Failed {
+            problem: failure::describe(remote, &output.stderr, Code::FetchFailed),
+            may_be_mirror,
+        });
     }
     progress::send(&Line::IsLocal(true));
-    let commit = repository.find_reference(reference).and_then(|it| it.peel_to_commit()).map_err(mirror::problem)?;
+    let commit = repository
+        .find_reference(reference)
+        .and_then(|it| it.peel_to_commit())
+        .map_err(mirror::problem)?;
     Ok(Some(commit.id()))
 }
 
@@ -122,8 +141,8 @@ pub enum Refused {
     Because(Problem),
 }
 
-/// Pushes `commit` to a branch, without force: the server accepts it only as a descendant of the branch. `options` are further ones of
-/// git-push(1).
+/// Pushes `commit` to a branch, without force: the server accepts it only as a descendant of the
+/// branch. `options` are further ones of git-push(1).
 pub fn push(
     repository: &Repository,
     remote: &Remote,
@@ -133,7 +152,14 @@ pub fn push(
 ) -> Result<(), Refused> {
     let (mut git, url) = home::git(repository, remote).map_err(Refused::Because)?;
     progress::send(&Line::IsLocal(false));
-    git.args(["push", "--porcelain", "--progress", "--no-verify", "--no-follow-tags", "--recurse-submodules=no"]);
+    git.args([
+        "push",
+        "--porcelain",
+        "--progress",
+        "--no-verify",
+        "--no-follow-tags",
+        "--recurse-submodules=no",
+    ]);
     git.args(options).arg("--");
     let refspec = format!("{commit}:refs/heads/{branch}");
     let output = program::run(git.arg(url).arg(refspec), &[]).map_err(Refused::Because)?;
@@ -144,9 +170,12 @@ pub fn push(
         let message = format!("{lock} is in the way: remove it if no git is at work there");
         return Err(Refused::Locked(Problem::new(Code::PushFailed, message)));
     }
-    // git prints a line for each reference, with `!`, both names and the reason (git-push(1), OUTPUT).
+    // git prints a line for each reference, with `!`, both names and the reason (git-push(1),
+    // OUTPUT).
     let line = output.stdout.lines().find_map(|line| line.strip_prefix("!\t"));
-    let Some(why) = line.and_then(|line| line.rsplit_once('\t')).map(|(_, summary)| reason(summary)) else {
+    let Some(why) =
+        line.and_then(|line| line.rsplit_once('\t')).map(|(_, summary)| reason(summary))
+    else {
         // git names files of the mirror only if they are the problem.
         let code = if output.stderr.contains(&*repository.path().to_string_lossy()) {
             Code::StateUnusable
@@ -168,11 +197,15 @@ pub fn push(
     if moved.iter().any(|words| why.contains(words)) {
         return Err(Refused::Lost);
     }
-    let server = output.stderr.lines().filter_map(|line| line.strip_prefix("remote: ")).map(str::trim);
+    let server =
+        output.stderr.lines().filter_map(|line| line.strip_prefix("remote: ")).map(str::trim);
     let more = server.into_iter().find(|line| !line.is_empty() && !is_progress(line));
     let more = more.map_or_else(String::new, |line| format!(" ({})", printable(line)));
-    let message =
-        format!("{} refused the push to `{branch}`: {}{more}", without_credentials(&remote.url), printable(why));
+    let message = format!(
+        "{} refused the push to `{branch}`: {}{more}",
+        without_credentials(&remote.url),
+        printable(why)
+    );
     Err(Refused::Because(Problem::new(Code::PushFailed, message)))
 }
 
@@ -192,8 +225,8 @@ fn lock(printed: &str) -> Option<&str> {
     rest.split_once(".lock': File exists").map(|(path, _)| &rest[..path.len() + ".lock".len()])
 }
 
-/// Merges packs of the mirror, so that their number grows with the logarithm of its size. Nothing is pruned, because
-/// the running commit may no longer be in a branch.
+/// Merges packs of the mirror, so that their number grows with the logarithm of its size. Nothing
+/// is pruned, because the running commit may no longer be in a branch.
 pub fn repack(repository: &Repository) -> Result<(), Problem> {
     let repack = |options: &[&str]| {
         let (mut git, _) = home::git(repository, &Remote::default())?;
@@ -211,40 +244,48 @@ pub fn repack(repository: &Repository) -> Result<(), Problem> {
     Err(Problem::new(Code::StateUnusable, message))
 }
 
-/// Whether a shallow repository needs [`prune`]. Each fetch of a new commit adds a line to the file `shallow`, and git sends all these
-/// lines to the server with every fetch and push.
+/// Whether a shallow repository needs [`prune`]. Each fetch of a new commit adds a line to the file
+/// `shallow`, and git sends all these lines to the server with every fetch and push.
 pub fn has_old_commits(repository: &Path) -> bool {
     const MAX_LINES: u64 = 16;
     const LINE_BYTES: u64 = 41;
-    std::fs::metadata(repository.join("shallow")).is_ok_and(|file| file.len() > MAX_LINES * LINE_BYTES)
+    std::fs::metadata(repository.join("shallow"))
+        .is_ok_and(|file| file.len() > MAX_LINES * LINE_BYTES)
 }
 
-/// Removes all objects that no reference of a shallow repository reaches, and their lines in the file `shallow`. git does this in an
-/// order that survives a kill at any time.
+/// Removes all objects that no reference of a shallow repository reaches, and their lines in the
+/// file `shallow`. git does this in an order that survives a kill at any time.
 pub fn prune(repository: &Repository) -> Result<(), Problem> {
     // A killed git leaves this file.
     let _ = std::fs::remove_file(repository.path().join("shallow.lock"));
-    for arguments in
-        [&["repack", "-a", "-d", "-n", "--quiet", "--no-write-bitmap-index"][..], &["prune", "--expire=now"]]
-    {
+    for arguments in [
+        &["repack", "-a", "-d", "-n", "--quiet", "--no-write-bitmap-index"][..],
+        &["prune", "--expire=now"],
+    ] {
         let (mut git, _) = home::git(repository, &Remote::default())?;
         let output = program::run(git.args(arguments), &[])?;
         if !output.is_success {
-            let message = format!("cannot prune {}: {}", repository.path().display(), failure::words(&output.stderr));
+            let message = format!(
+                "cannot prune {}: {}",
+                repository.path().display(),
+                failure::words(&output.stderr)
+            );
             return Err(Problem::new(Code::StateUnusable, message));
         }
     }
     Ok(())
 }
 
-/// Removes obstacles to writing a reference. A killed git leaves its lock file. A lane runs one job at a time and no
-/// two lanes write the same reference, so an existing lock is stale. Also, `release` is a file where `release/1.0`
-/// needs a folder; the node no longer follows the former.
+/// Removes obstacles to writing a reference. A killed git leaves its lock file. A lane runs one job
+/// at a time and no two lanes write the same reference, so an existing lock is stale. Also,
+/// `release` is a file where `release/1.0` needs a folder; the node no longer follows the former.
 fn make_room(repository: &Repository, reference: &str) {
     let _ = std::fs::remove_file(repository.path().join(format!("{reference}.lock")));
     let Ok(others) = repository.references_glob("refs/rendezvip/*") else { return };
     let is_in_the_way = |other: &str| {
-        let below = |one: &str, other: &str| one.strip_prefix(other).is_some_and(|rest| rest.starts_with('/'));
+        let below = |one: &str, other: &str| {
+            one.strip_prefix(other).is_some_and(|rest| rest.starts_with('/'))
+        };
         below(reference, other) || below(other, reference)
     };
     for mut other in others.flatten() {
@@ -254,15 +295,17 @@ fn make_room(repository: &Repository, reference: &str) {
     }
 }
 
-/// Reads all objects that have a file of their own. git writes them without waiting for the disk, so a power failure cuts them off, and
-/// libgit2 never returns from reading such a file.
+/// Reads all objects that have a file of their own. git writes them without waiting for the disk,
+/// so a power failure cuts them off, and libgit2 never returns from reading such a file.
 pub fn check_loose_objects(repository: &Repository) -> Result<(), Problem> {
-    let folders = std::fs::read_dir(repository.path().join("objects")).into_iter().flatten().flatten();
+    let folders =
+        std::fs::read_dir(repository.path().join("objects")).into_iter().flatten().flatten();
     let mut names = String::new();
     for folder in folders.filter(|folder| folder.file_name().len() == 2) {
         let start = folder.file_name();
         for file in std::fs::read_dir(folder.path()).into_iter().flatten().flatten() {
-            names += &format!("{}{}\n", start.to_string_lossy(), file.file_name().to_string_lossy());
+            names +=
+                &format!("{}{}\n", start.to_string_lossy(), file.file_name().to_string_lossy());
         }
     }
     let (mut git, _) = home::git(repository, &Remote::default())?;
@@ -271,10 +314,14 @@ pub fn check_loose_objects(repository: &Repository) -> Result<(), Problem> {
     if output.is_success && !output.stderr.contains("error: ") {
         return Ok(());
     }
-    Err(Problem::new(Code::StateUnusable, format!("the mirror: {}", failure::words(&output.stderr))))
+    Err(Problem::new(
+        Code::StateUnusable,
+        format!("the mirror: {}", failure::words(&output.stderr)),
+    ))
 }
 
-/// The partial packs that a git left in the mirror when it was killed, or when a transfer broke off.
+/// The partial packs that a git left in the mirror when it was killed, or when a transfer broke
+/// off.
 pub fn partial_packs(mirror: &Path) -> Vec<PathBuf> {
     let packs = std::fs::read_dir(mirror.join("objects/pack")).into_iter().flatten().flatten();
     let is_partial = |path: &PathBuf| {
@@ -290,7 +337,10 @@ mod tests {
 
     #[test]
     fn push_is_refused_for_a_reason() {
-        assert_eq!(reason("[remote rejected] (pre-receive hook declined)"), "pre-receive hook declined");
+        assert_eq!(
+            reason("[remote rejected] (pre-receive hook declined)"),
+            "pre-receive hook declined"
+        );
         assert_eq!(reason("[rejected] (fetch first)"), "fetch first");
         let printed = "remote: error: cannot lock ref 'r': Unable to create '/srv/v.git/r.lock': File exists.";
         assert_eq!(lock(printed), Some("/srv/v.git/r.lock"));

@@ -1,7 +1,8 @@
 //! The manifests of a commit, selected by the same rules as in a directory.
 //!
-//! In: a repository and one of its trees. Out: the paths of manifests, each with its blob or the reason why it is
-//! refused. Not here: the rules (`manifest::listing`, `manifest::links`), size limits (the callers).
+//! In: a repository and one of its trees. Out: the paths of manifests, each with its blob or the
+//! reason why it is refused. Not here: the rules (`manifest::listing`, `manifest::links`), size
+//! limits (the callers).
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,14 +15,17 @@ use rendezvip_core::manifest::tree::{self, MAX_FILE_BYTES};
 use rendezvip_core::manifest::{MAX_FILES, declared, include, listing, sites};
 use rendezvip_core::name::ClusterName;
 
-/// The maximum length of the target of a symbolic link (PATH_MAX). Git cannot check out a longer one.
+/// The maximum length of the target of a symbolic link (PATH_MAX). Git cannot check out a longer
+/// one.
 const LONGEST_LINK: usize = 4096;
 
-/// Maximum number of folders that are read. A few small objects can refer to each other as an endless tree.
+/// Maximum number of folders that are read. A few small objects can refer to each other as an
+/// endless tree.
 const MOST_FOLDERS: usize = 100_000;
 
-/// Finds the repository that contains `dir`, whoever owns it, because a pipeline's container reads the checkout of its
-/// host. libgit2 refuses this by default, as a configuration may name programs. Reading objects runs none.
+/// Finds the repository that contains `dir`, whoever owns it, because a pipeline's container reads
+/// the checkout of its host. libgit2 refuses this by default, as a configuration may name programs.
+/// Reading objects runs none.
 pub fn repository_of(dir: &Path) -> Result<Repository, git2::Error> {
     #[expect(unsafe_code, reason = "libgit2's options are those of the whole process")]
     // SAFETY: this sets an option of libgit2 that no other thread of a command uses.
@@ -71,9 +75,14 @@ pub struct Survey {
 /// The clusters of each file, by blob: most files are the same in many commits.
 pub type KnownClusters = BTreeMap<Oid, Vec<declared::Cluster>>;
 
-/// The manifests of the folder at `place`, with those that its clusters include from elsewhere in the tree `root`. Paths are relative to the
-/// folder. None if there is no such folder. A tree that is too large is an error with the code [`ErrorCode::User`].
-pub fn manifests(repository: &Repository, root: &Tree<'_>, place: &str) -> Result<Option<Vec<Manifest>>, git2::Error> {
+/// The manifests of the folder at `place`, with those that its clusters include from elsewhere in
+/// the tree `root`. Paths are relative to the folder. None if there is no such folder. A tree that
+/// is too large is an error with the code [`ErrorCode::User`].
+pub fn manifests(
+    repository: &Repository,
+    root: &Tree<'_>,
+    place: &str,
+) -> Result<Option<Vec<Manifest>>, git2::Error> {
     Ok(survey(repository, root, place, &mut KnownClusters::new())?.map(|survey| survey.manifests))
 }
 
@@ -96,7 +105,9 @@ pub fn survey(
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(clusters(repository, *blob)?),
         };
-        included.extend(sites::included(path, clusters).filter_map(|path| include::in_repository(place, &path)));
+        included.extend(
+            sites::included(path, clusters).filter_map(|path| include::in_repository(place, &path)),
+        );
     }
     let mut shared = Survey::default();
     for path in included {
@@ -105,8 +116,12 @@ pub fn survey(
         shared.passed_over.extend(passed_over);
     }
     let seen = |path: &str| include::seen_from(place, path);
-    survey.manifests.extend(shared.manifests.into_iter().map(|it| Manifest { path: seen(&it.path), ..it }));
-    survey.passed_over.extend(shared.passed_over.into_iter().map(|it| PassedOver { path: seen(&it.path), ..it }));
+    survey
+        .manifests
+        .extend(shared.manifests.into_iter().map(|it| Manifest { path: seen(&it.path), ..it }));
+    survey
+        .passed_over
+        .extend(shared.passed_over.into_iter().map(|it| PassedOver { path: seen(&it.path), ..it }));
     survey.manifests.sort_by(|a, b| a.path.cmp(&b.path));
     // One entry of `include` may contain another.
     survey.manifests.dedup_by(|a, b| a.path == b.path);
@@ -151,8 +166,8 @@ fn site(
     Ok(sites::arrange(files).into_iter().find(|site| site.name == cluster.as_str()))
 }
 
-/// The manifests of a cluster, with those that it includes: the content of each by path. None if the tree does not declare the cluster, or
-/// is too large to tell.
+/// The manifests of a cluster, with those that it includes: the content of each by path. None if
+/// the tree does not declare the cluster, or is too large to tell.
 pub fn of_cluster(
     repository: &Repository,
     root: &Tree<'_>,
@@ -168,20 +183,31 @@ pub fn of_cluster(
 }
 
 /// The folder at `place` in a tree.
-pub fn folder<'r>(repository: &'r Repository, root: &Tree<'_>, place: &str) -> Result<Option<Tree<'r>>, git2::Error> {
+pub fn folder<'r>(
+    repository: &'r Repository,
+    root: &Tree<'_>,
+    place: &str,
+) -> Result<Option<Tree<'r>>, git2::Error> {
     if place.is_empty() {
         return repository.find_tree(root.id()).map(Some);
     }
     match root.get_path(Path::new(place)) {
-        Ok(entry) if entry.kind() == Some(ObjectType::Tree) => repository.find_tree(entry.id()).map(Some),
+        Ok(entry) if entry.kind() == Some(ObjectType::Tree) => {
+            repository.find_tree(entry.id()).map(Some)
+        }
         Ok(_) => Ok(None),
         Err(error) if error.code() == ErrorCode::NotFound => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// The relevant entries in the folder, or of the file, at `start`. Links count from the top of `tree`.
-fn survey_below(repository: &Repository, tree: &Tree<'_>, start: &str) -> Result<Survey, git2::Error> {
+/// The relevant entries in the folder, or of the file, at `start`. Links count from the top of
+/// `tree`.
+fn survey_below(
+    repository: &Repository,
+    tree: &Tree<'_>,
+    start: &str,
+) -> Result<Survey, git2::Error> {
     let mut files = BTreeMap::new();
     let mut others = BTreeMap::new();
     let mut folders = Vec::new();
@@ -194,7 +220,9 @@ fn survey_below(repository: &Repository, tree: &Tree<'_>, start: &str) -> Result
             }
         }
     }
-    for above in start.match_indices('/').map(|(at, _)| format!("{}/{}", &start[..at], listing::IGNORE_FILE)) {
+    for above in
+        start.match_indices('/').map(|(at, _)| format!("{}/{}", &start[..at], listing::IGNORE_FILE))
+    {
         if let Ok(entry) = tree.get_path(Path::new(&above)) {
             files.insert(above, (entry.id(), false));
         }
@@ -204,7 +232,10 @@ fn survey_below(repository: &Repository, tree: &Tree<'_>, start: &str) -> Result
     while let Some((prefix, folder)) = folders.pop() {
         looked_into += 1;
         if looked_into > MOST_FOLDERS || files.len() > MAX_FILES * 2 {
-            let message = format!("more than {MOST_FOLDERS} directories, or {} files, are in its tree", MAX_FILES * 2);
+            let message = format!(
+                "more than {MOST_FOLDERS} directories, or {} files, are in its tree",
+                MAX_FILES * 2
+            );
             return Err(git2::Error::new(ErrorCode::User, ErrorClass::Tree, message));
         }
         for entry in folder.iter().map(|entry| entry.to_owned()) {
@@ -213,7 +244,9 @@ fn survey_below(repository: &Repository, tree: &Tree<'_>, start: &str) -> Result
                 Some(ObjectType::Tree) if listing::is_input_folder(&name) => {
                     folders.push((format!("{prefix}{name}/"), repository.find_tree(entry.id())?));
                 }
-                Some(ObjectType::Blob) if name == listing::IGNORE_FILE || listing::is_input(&name) => {
+                Some(ObjectType::Blob)
+                    if name == listing::IGNORE_FILE || listing::is_input(&name) =>
+                {
                     files.insert(format!("{prefix}{name}"), (entry.id(), is_link(&entry)));
                 }
                 Some(ObjectType::Blob) if is_link(&entry) || listing::is_near_miss(&name) => {
@@ -230,11 +263,14 @@ fn survey_below(repository: &Repository, tree: &Tree<'_>, start: &str) -> Result
     let mut survey = Survey::default();
     for path in listing::select(files.keys().map(String::as_str)) {
         let (id, is_link) = files[path];
-        let blob =
-            links::named(path).and_then(|()| if is_link { follow(repository, tree, path, id) } else { Ok(Some(id)) });
-        survey.manifests.extend(blob.transpose().map(|blob| Manifest { path: path.to_owned(), blob }));
+        let blob = links::named(path)
+            .and_then(|()| if is_link { follow(repository, tree, path, id) } else { Ok(Some(id)) });
+        survey
+            .manifests
+            .extend(blob.transpose().map(|blob| Manifest { path: path.to_owned(), blob }));
     }
-    let ignores = files.keys().filter(|path| path.ends_with(listing::IGNORE_FILE)).map(String::as_str);
+    let ignores =
+        files.keys().filter(|path| path.ends_with(listing::IGNORE_FILE)).map(String::as_str);
     for path in listing::outside_ignored(others.keys().map(String::as_str), ignores) {
         let id = others[path].id();
         let (refusal, blob) = match others[path].kind() {
@@ -256,17 +292,25 @@ fn is_link(entry: &TreeEntry<'_>) -> bool {
 }
 
 /// The blob that a link leads to. None if it leads to a folder.
-fn follow(repository: &Repository, tree: &Tree<'_>, path: &str, link: Oid) -> Result<Option<Oid>, Refusal> {
+fn follow(
+    repository: &Repository,
+    tree: &Tree<'_>,
+    path: &str,
+    link: Oid,
+) -> Result<Option<Oid>, Refusal> {
     let at = |path: &str| tree.get_path(Path::new(path)).ok();
     let look = |path: &str| {
         let entry = at(path)?;
         Some(match entry.kind() {
-            Some(ObjectType::Blob) if is_link(&entry) => EntryKind::Link(target(repository, entry.id())?),
+            Some(ObjectType::Blob) if is_link(&entry) => {
+                EntryKind::Link(target(repository, entry.id())?)
+            }
             Some(ObjectType::Blob) => EntryKind::File,
             _ => EntryKind::Folder,
         })
     };
-    let unreadable = || Refusal::Unreadable("cannot read where this symbolic link leads".to_owned());
+    let unreadable =
+        || Refusal::Unreadable("cannot read where this symbolic link leads".to_owned());
     let target = target(repository, link).ok_or_else(unreadable)?;
     Ok(links::follow(path, &target, look)?.and_then(|path| at(&path)).map(|entry| entry.id()))
 }
@@ -279,15 +323,26 @@ fn target(repository: &Repository, link: Oid) -> Option<String> {
 }
 
 /// The tree of `commit` at `path`.
-pub fn tree_at<'r>(repository: &'r Repository, commit: Oid, path: &str) -> Result<Option<Tree<'r>>, git2::Error> {
+pub fn tree_at<'r>(
+    repository: &'r Repository,
+    commit: Oid,
+    path: &str,
+) -> Result<Option<Tree<'r>>, git2::Error> {
     folder(repository, &repository.find_commit(commit)?.tree()?, path)
 }
 
 /// `root` with the tree `ours` at the path `parts`.
-pub fn graft(repository: &Repository, root: Option<&Tree<'_>>, parts: &[&str], ours: Oid) -> Result<Oid, git2::Error> {
+pub fn graft(
+    repository: &Repository,
+    root: Option<&Tree<'_>>,
+    parts: &[&str],
+    ours: Oid,
+) -> Result<Oid, git2::Error> {
     let [name, rest @ ..] = parts else { return Ok(ours) };
     let below = match root.and_then(|root| root.get_name(name)) {
-        Some(entry) if entry.kind() == Some(ObjectType::Tree) => Some(repository.find_tree(entry.id())?),
+        Some(entry) if entry.kind() == Some(ObjectType::Tree) => {
+            Some(repository.find_tree(entry.id())?)
+        }
         _ => None,
     };
     let mut builder = repository.treebuilder(root)?;

@@ -1,12 +1,12 @@
 //! Checks that commits have the required signatures.
 //!
-//! In: the mirror, a commit, the running commit, the files with allowed keys. Out: nothing, or the first commit without
-//! a valid signature. Not here: checking a signature (`signature`).
+//! In: the mirror, a commit, the running commit, the files with allowed keys. Out: nothing, or the
+//! first commit without a valid signature. Not here: checking a signature (`signature`).
 //!
-//! A forge may add unsigned commits: GitHub does so for "Rebase and merge". They can never be signed, but a signer can
-//! vouch for them with an empty signed commit on top. Its message names its parent after [`VOUCHES`], and covers that
-//! parent and all commits before it. It must be empty and have a single parent, because forges copy text of other
-//! people into the messages of merges.
+//! A forge may add unsigned commits: GitHub does so for "Rebase and merge". They can never be
+//! signed, but a signer can vouch for them with an empty signed commit on top. Its message names
+//! its parent after [`VOUCHES`], and covers that parent and all commits before it. It must be empty
+//! and have a single parent, because forges copy text of other people into the messages of merges.
 
 use git2::{ErrorCode, Oid, Repository, Sort};
 
@@ -26,7 +26,12 @@ const MOST: usize = 10_000;
 pub const VOUCHES: &str = "Rendezvip-Vouches-For: ";
 
 /// Checks that `head` is signed, and with `strict` also every commit since `activated`.
-pub fn check(repository: &Repository, head: Oid, activated: Option<CommitHash>, rule: &Verify) -> Result<(), Problem> {
+pub fn check(
+    repository: &Repository,
+    head: Oid,
+    activated: Option<CommitHash>,
+    rule: &Verify,
+) -> Result<(), Problem> {
     let keys = Keys::read(rule, &home::folder())?;
     // Each signature takes a program some milliseconds, and there may be thousands.
     let (mut commits, mut tick) = (vec![head], ticker());
@@ -59,9 +64,14 @@ pub fn check(repository: &Repository, head: Oid, activated: Option<CommitHash>, 
     for commit in commits.into_iter().rev() {
         tick();
         if let Err(why) = judge(repository, &keys, commit)? {
-            let help = if rule.mode == VerifyMode::Strict { format!("; {}", way_out(head)) } else { String::new() };
+            let help = if rule.mode == VerifyMode::Strict {
+                format!("; {}", way_out(head))
+            } else {
+                String::new()
+            };
             let why = printable(&why);
-            let message = format!("commit {} is not trusted: {why}{help}", &commit.to_string()[..12]);
+            let message =
+                format!("commit {} is not trusted: {why}{help}", &commit.to_string()[..12]);
             return Err(Problem::new(Code::NotVerified, message));
         }
     }
@@ -75,7 +85,8 @@ fn way_out(head: Oid) -> String {
     )
 }
 
-/// The commits in the history of `head` and of none of `covered`, newest first. Returns at most one more than allowed.
+/// The commits in the history of `head` and of none of `covered`, newest first. Returns at most one
+/// more than allowed.
 fn since(repository: &Repository, head: Oid, covered: &[Oid]) -> Result<Vec<Oid>, Problem> {
     let commits = || -> Result<Vec<Oid>, git2::Error> {
         let mut walk = repository.revwalk()?;
@@ -95,9 +106,9 @@ fn vouches(repository: &Repository, commit: Oid) -> Result<Option<Oid>, Problem>
     }
     let parent = commit.parent(0).map_err(problem)?;
     let message = String::from_utf8_lossy(commit.message_bytes()).into_owned();
-    let names_it = message
-        .lines()
-        .any(|line| line.strip_prefix(VOUCHES).is_some_and(|named| named.trim() == parent.id().to_string()));
+    let names_it = message.lines().any(|line| {
+        line.strip_prefix(VOUCHES).is_some_and(|named| named.trim() == parent.id().to_string())
+    });
     Ok((names_it && parent.tree_id() == commit.tree_id()).then(|| parent.id()))
 }
 
@@ -105,7 +116,9 @@ fn vouches(repository: &Repository, commit: Oid) -> Result<Option<Oid>, Problem>
 fn judge(repository: &Repository, keys: &Keys, commit: Oid) -> Result<Result<(), String>, Problem> {
     let (signature, content) = match repository.extract_signature(&commit, None) {
         Ok(found) => found,
-        Err(error) if error.code() == ErrorCode::NotFound => return Ok(Err("it is not signed".to_owned())),
+        Err(error) if error.code() == ErrorCode::NotFound => {
+            return Ok(Err("it is not signed".to_owned()));
+        }
         Err(error) => return Ok(Err(error.message().to_owned())),
     };
     let Ok(signature) = std::str::from_utf8(&signature) else {

@@ -1,6 +1,8 @@
-//! Finds the addresses through which git reaches its servers: the servers, proxies, jump hosts, name servers and routers.
+//! Finds the addresses through which git reaches its servers: the servers, proxies, jump hosts,
+//! name servers and routers.
 //!
-//! In: the remotes, the host's settings of ssh and DNS. Out: a [`Way`]. Not here: what follows for VIPs (`host::lifelines`).
+//! In: the remotes, the host's settings of ssh and DNS. Out: a [`Way`]. Not here: what follows for
+//! VIPs (`host::lifelines`).
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs as _, UdpSocket};
@@ -14,7 +16,8 @@ use crate::host::lifelines::{Role, Way};
 use crate::host::netlink::Netlink;
 use rendezvip_core::manifest::agent_file::Remote;
 
-/// Maximum duration of the search. The C library waits 5 s for each name server that is down (resolv.conf(5)).
+/// Maximum duration of the search. The C library waits 5 s for each name server that is down
+/// (resolv.conf(5)).
 const LIMIT: Duration = Duration::from_secs(12);
 
 /// Time for which a name server may stay silent, in each of two attempts.
@@ -26,7 +29,8 @@ const MAX_JUMPS: usize = 8;
 /// The name servers of the host, and those behind the stub of systemd-resolved.
 const RESOLVERS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
-/// A DNS query for the name servers of the root zone, without recursion (RFC 1035, section 4.1). A refusal is an answer, too.
+/// A DNS query for the name servers of the root zone, without recursion (RFC 1035, section 4.1). A
+/// refusal is an answer, too.
 const QUERY: [u8; 17] = [0x72, 0x76, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 1];
 
 /// An address, or `None` for a lookup that failed.
@@ -61,26 +65,34 @@ pub fn find<'r>(repository: &Repository, remotes: impl IntoIterator<Item = &'r R
     }
     way.addresses.retain(|address, _| !address.is_loopback());
     if let Ok(mut netlink) = Netlink::open() {
-        let routers: Vec<IpAddr> = way.addresses.keys().filter_map(|address| netlink.gateway_to(*address)).collect();
-        routers.into_iter().for_each(|router| _ = way.addresses.entry(router).or_insert(Role::Router));
+        let routers: Vec<IpAddr> =
+            way.addresses.keys().filter_map(|address| netlink.gateway_to(*address)).collect();
+        routers
+            .into_iter()
+            .for_each(|router| _ = way.addresses.entry(router).or_insert(Role::Router));
     }
     way
 }
 
-/// The host to which git or ssh opens its connection. None for a repository on this host, and if ssh does not tell.
+/// The host to which git or ssh opens its connection. None for a repository on this host, and if
+/// ssh does not tell.
 fn first_hop(repository: &Repository, remote: &Remote) -> Option<(String, Role)> {
     if program::path_of(&remote.url).is_some() {
         return None;
     }
     let server = host_of(&remote.url);
-    let Some((scheme, _)) = remote.url.split_once("://").filter(|(scheme, _)| scheme.starts_with("http")) else {
+    let Some((scheme, _)) =
+        remote.url.split_once("://").filter(|(scheme, _)| scheme.starts_with("http"))
+    else {
         // This writes the settings that ssh reads.
         home::git(repository, remote).ok()?;
         return ssh_hop(server);
     };
-    let variable = |name: &str| std::env::var(name).or_else(|_| std::env::var(name.to_uppercase())).ok();
+    let variable =
+        |name: &str| std::env::var(name).or_else(|_| std::env::var(name.to_uppercase())).ok();
     let is_direct = variable("no_proxy").is_some_and(|list| is_listed(server, &list));
-    let of_environment = variable(&format!("{scheme}_proxy")).filter(|proxy| !proxy.is_empty() && !is_direct);
+    let of_environment =
+        variable(&format!("{scheme}_proxy")).filter(|proxy| !proxy.is_empty() && !is_direct);
     Some(match remote.proxy.clone().or(of_environment) {
         Some(proxy) => (host_of(&proxy).to_owned(), Role::Proxy),
         None => (server.to_owned(), Role::Server),
@@ -91,12 +103,14 @@ fn first_hop(repository: &Repository, remote: &Remote) -> Option<(String, Role)>
 fn is_listed(host: &str, list: &str) -> bool {
     list.split(',').map(|entry| entry.trim().trim_start_matches('.')).any(|entry| {
         let is_inside = entry.parse::<ipnet::IpNet>().ok().zip(host.parse::<IpAddr>().ok());
-        let is_below = host.strip_suffix(entry).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
+        let is_below =
+            host.strip_suffix(entry).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
         entry == "*" || is_below || is_inside.is_some_and(|(net, address)| net.contains(&address))
     })
 }
 
-/// Asks ssh for the real name of a host, or for that of its first jump host. `ssh -G` opens no connection.
+/// Asks ssh for the real name of a host, or for that of its first jump host. `ssh -G` opens no
+/// connection.
 fn ssh_hop(server: &str) -> Option<(String, Role)> {
     let (mut host, mut role) = (server.to_owned(), Role::Server);
     for _ in 0..MAX_JUMPS {
@@ -105,7 +119,9 @@ fn ssh_hop(server: &str) -> Option<(String, Role)> {
         let settings = program::run(&mut ssh, &[]).ok()?.stdout;
         let value = |key: &str| settings.lines().find_map(|line| line.strip_prefix(key));
         match value("proxyjump ") {
-            Some(jumps) => (host, role) = (host_of(jumps.split(',').next()?).to_owned(), Role::Proxy),
+            Some(jumps) => {
+                (host, role) = (host_of(jumps.split(',').next()?).to_owned(), Role::Proxy)
+            }
             None => return Some((value("hostname ")?.to_owned(), role)),
         }
     }
@@ -138,17 +154,22 @@ fn look_up((host, role): &(String, Role), found: &Sender<Found>) {
     for server in name_servers(&files.join("\n")) {
         let found = found.clone();
         // One that does not answer may be a VIP that the next commit brings.
-        std::thread::spawn(move || answers(server).then(|| found.send(Some((server, Role::NameServer)))));
+        std::thread::spawn(move || {
+            answers(server).then(|| found.send(Some((server, Role::NameServer))))
+        });
     }
 }
 
 fn name_servers(resolv_conf: &str) -> BTreeSet<IpAddr> {
-    let address = |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse::<IpAddr>().ok();
+    let address = |line: &str| {
+        line.strip_prefix("nameserver")?.split_whitespace().next()?.parse::<IpAddr>().ok()
+    };
     resolv_conf.lines().filter_map(address).filter(|address| !address.is_loopback()).collect()
 }
 
 fn answers(server: IpAddr) -> bool {
-    let any: IpAddr = if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any: IpAddr =
+        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let ask = || {
         let socket = UdpSocket::bind((any, 0))?;
         socket.connect((server, 53))?;
@@ -177,10 +198,15 @@ mod tests {
 
     #[test]
     fn settings_of_the_host_are_read() {
-        let servers =
-            name_servers("# nameserver 10.0.0.1\nnameserver 127.0.0.53\nnameserver\t10.99.0.53 # ours\nsearch lab\n");
+        let servers = name_servers(
+            "# nameserver 10.0.0.1\nnameserver 127.0.0.53\nnameserver\t10.99.0.53 # ours\nsearch lab\n",
+        );
         assert_eq!(servers, [IpAddr::from([10, 99, 0, 53])].into());
-        assert!(is_listed("git.lab", "other, .lab") && is_listed("10.99.0.7", "10.0.0.0/8") && is_listed("a", "*"));
+        assert!(
+            is_listed("git.lab", "other, .lab")
+                && is_listed("10.99.0.7", "10.0.0.0/8")
+                && is_listed("a", "*")
+        );
         assert!(!is_listed("gitlab", "lab") && !is_listed("git.lab", ""));
     }
 }

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::announce::backlog::Backlog;
-use crate::announce::conflict::{Claim, ClaimKind, Conflicts, DEFEND_INTERVAL, ForeignClaim, Verdict};
+use crate::announce::conflict::{
+    Claim, ClaimKind, Conflicts, DEFEND_INTERVAL, ForeignClaim, Verdict,
+};
 use crate::announce::frames::{announcement, own_addresses, probe, question};
 use crate::announce::probe::{PROBE_INTERVAL, PROBES, Prober};
 use crate::announce::repeats::{Contact, Repeats};
@@ -19,16 +21,19 @@ use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 use crate::wire::frame::Frame;
 
-/// How long a VIP counts as free after a probe without an answer. Another host may take it after that.
+/// How long a VIP counts as free after a probe without an answer. Another host may take it after
+/// that.
 const FREE_FOR: Duration = Duration::from_secs(1);
 
 /// Interval between probes of a VIP that a foreign host claims.
 const PROBE_AGAIN: Duration = Duration::from_secs(2);
 
-/// Limit for the average number of probes a second for VIPs of other owners, so that they are few among the frames at rest.
+/// Limit for the average number of probes a second for VIPs of other owners, so that they are few
+/// among the frames at rest.
 const OWNER_PROBES: u32 = 2;
 
-/// Maximum delay of these probes, so that they need no wake-up of their own. A node with hundreds of VIPs probes continuously.
+/// Maximum delay of these probes, so that they need no wake-up of their own. A node with hundreds
+/// of VIPs probes continuously.
 const OWNER_PROBES_WAIT: Duration = Duration::from_millis(200);
 
 /// Minimum time between two requests for VIPs of this node.
@@ -103,13 +108,17 @@ impl Announcer {
     }
 
     /// The interfaces changed: a new MAC address and a link that is back are announced.
-    pub fn set_interfaces(&mut self, now: Instant, interfaces: &BTreeMap<InterfaceName, LocalInterface>) {
+    pub fn set_interfaces(
+        &mut self,
+        now: Instant,
+        interfaces: &BTreeMap<InterfaceName, LocalInterface>,
+    ) {
         for (name, interface) in interfaces {
             let known = self.interfaces.get(name);
             let new_mac = known.is_some_and(|known| known.mac != interface.mac);
             if new_mac {
-                // Announce the node's own addresses first. Otherwise acknowledgements of peers go to the old MAC
-                // address.
+                // Announce the node's own addresses first. Otherwise acknowledgements of peers go
+                // to the old MAC address.
                 for frame in own_addresses(interface) {
                     self.backlog.add_urgent(name, frame);
                 }
@@ -124,7 +133,8 @@ impl Announcer {
         self.follow(now, verdicts);
     }
 
-    /// The virtual MAC addresses of the cluster. Returns whether they changed, so that [`Self::set_peers`] has to follow.
+    /// The virtual MAC addresses of the cluster. Returns whether they changed, so that
+    /// [`Self::set_peers`] has to follow.
     pub fn set_virtual_macs(&mut self, macs: BTreeSet<MacAddr>) -> bool {
         std::mem::replace(&mut self.virtual_macs, macs) != self.virtual_macs
     }
@@ -138,17 +148,17 @@ impl Announcer {
     /// An interface as the frames of a VIP show it.
     pub fn port(&self, interface: &InterfaceName, vip: Vip) -> Option<Cow<'_, LocalInterface>> {
         let port = self.interfaces.get(interface)?;
-        Some(
-            self.macs
-                .get(&vip)
-                .map_or(Cow::Borrowed(port), |mac| Cow::Owned(LocalInterface { mac: *mac, ..port.clone() })),
-        )
+        Some(self.macs.get(&vip).map_or(Cow::Borrowed(port), |mac| {
+            Cow::Owned(LocalInterface { mac: *mac, ..port.clone() })
+        }))
     }
 
     /// Announces a VIP in one frame, if that delays no start. The node serves this many VIPs.
     pub fn remind(&mut self, now: Instant, interface: &InterfaceName, vip: Vip, served: usize) {
         let what = Announcement { iface: interface.clone(), vip, form: Form::Request };
-        let Some(frame) = self.port(interface, vip).map(|port| announcement(&what, &port)) else { return };
+        let Some(frame) = self.port(interface, vip).map(|port| announcement(&what, &port)) else {
+            return;
+        };
         if self.spare_room(now, served) > 0 && self.inspection_room_on(now, interface) > 0 {
             self.send(now, interface.clone(), frame);
         }
@@ -184,7 +194,8 @@ impl Announcer {
         self.repeats.heard(now, name, contact);
     }
 
-    /// The host may be behind another switch port. The kernel teaches the switches the host's own MAC addresses, but no virtual one.
+    /// The host may be behind another switch port. The kernel teaches the switches the host's own
+    /// MAC addresses, but no virtual one.
     pub fn port_changed(&mut self, now: Instant) {
         self.repeats.port_changed(now, self.macs.keys().copied().collect());
     }
@@ -232,8 +243,17 @@ impl Announcer {
     }
 
     /// Asks for the address of another host at each of these MAC addresses, and not all hosts.
-    pub fn ask_host(&mut self, interface: &InterfaceName, address: Vip, macs: impl Iterator<Item = MacAddr>) {
-        let Some(question) = self.interfaces.get(interface).and_then(|port| question(address, port)) else { return };
+    pub fn ask_host(
+        &mut self,
+        interface: &InterfaceName,
+        address: Vip,
+        macs: impl Iterator<Item = MacAddr>,
+    ) {
+        let Some(question) =
+            self.interfaces.get(interface).and_then(|port| question(address, port))
+        else {
+            return;
+        };
         let questions = macs.map(|mac| Frame { destination: mac, ..question });
         self.backlog.ask(interface, address, questions);
     }
@@ -243,10 +263,13 @@ impl Announcer {
         self.backlog.asks_after(address, since)
     }
 
-    /// Asks whether another host has a VIP that this node serves, as often as the node may defend the VIP.
+    /// Asks whether another host has a VIP that this node serves, as often as the node may defend
+    /// the VIP.
     pub fn ask_for_own_vip(&mut self, now: Instant, interface: &InterfaceName, vip: Vip) {
         self.asked_own.retain(|_, at| now < *at + DEFEND_INTERVAL);
-        if self.asked_own.contains_key(&vip) || self.asked_own.values().any(|at| now < *at + OWN_VIP_INTERVAL) {
+        if self.asked_own.contains_key(&vip)
+            || self.asked_own.values().any(|at| now < *at + OWN_VIP_INTERVAL)
+        {
             return;
         }
         self.asked_own.insert(vip, now);
@@ -254,16 +277,24 @@ impl Announcer {
         self.backlog.ask(interface, vip, request.into_iter());
     }
 
-    /// A VRRP router sends from the virtual MAC address of a served VIP, and so draws the VIP's traffic to its own port.
-    pub fn heard_vrrp_router(&mut self, now: Instant, interface: &InterfaceName, vip: Vip, mac: MacAddr) {
+    /// A VRRP router sends from the virtual MAC address of a served VIP, and so draws the VIP's
+    /// traffic to its own port.
+    pub fn heard_vrrp_router(
+        &mut self,
+        now: Instant,
+        interface: &InterfaceName,
+        vip: Vip,
+        mac: MacAddr,
+    ) {
         let claim = Claim { iface: interface.clone(), vip, mac, kind: ClaimKind::Announced };
-        // Peers use this MAC address too, but send no VRRP. So the claim counts like the reply to a probe.
+        // Peers use this MAC address too, but send no VRRP. So the claim counts like the reply to a
+        // probe.
         let verdicts = self.conflicts.received(now, &claim, true, true);
         self.follow(now, verdicts);
     }
 
-    /// All frames that arrived before `now` have been processed. Only then does a missing answer count, because replies
-    /// may wait in the socket while the node is busy.
+    /// All frames that arrived before `now` have been processed. Only then does a missing answer
+    /// count, because replies may wait in the socket while the node is busy.
     pub fn frames_were_read(&mut self, now: Instant) {
         for (interface, vip) in self.prober.unanswered(now) {
             // A probe on a link without carrier reached no host.
@@ -312,7 +343,8 @@ impl Announcer {
         if self.interfaces.get(interface).is_some_and(|host| host.mac == request.destination) {
             request.destination = port.mac;
         }
-        // A reply counts towards the limits but never waits, because a flood of requests would keep it from the client that needs it.
+        // A reply counts towards the limits but never waits, because a flood of requests would keep
+        // it from the client that needs it.
         if let Some(reply) = answer(&request, &port, |_| true) {
             self.schedule.sent(now, interface);
             self.out.push((interface.clone(), reply));
@@ -362,9 +394,14 @@ impl Announcer {
                 if let Some(port) = self.interfaces.get(&interface) {
                     let mut frame = question(vip, port).unwrap_or_else(|| probe(vip, port));
                     // A hypervisor may pass frames from a virtual address and drop those to it.
-                    let expected = self.resolver.expected(vip).and_then(|it| it.macs.first()).map(|mac| MacAddr(*mac));
-                    frame.destination =
-                        expected.filter(|mac| self.virtual_macs.contains(mac)).unwrap_or(frame.destination);
+                    let expected = self
+                        .resolver
+                        .expected(vip)
+                        .and_then(|it| it.macs.first())
+                        .map(|mac| MacAddr(*mac));
+                    frame.destination = expected
+                        .filter(|mac| self.virtual_macs.contains(mac))
+                        .unwrap_or(frame.destination);
                     self.send(now, interface, frame);
                 }
             }
@@ -381,7 +418,8 @@ impl Announcer {
         self.schedule.begun()
     }
 
-    /// Number of other frames that may leave now and delay no start. The node serves this many VIPs.
+    /// Number of other frames that may leave now and delay no start. The node serves this many
+    /// VIPs.
     pub fn spare_room(&mut self, now: Instant, served: usize) -> usize {
         if self.prober.delays_a_start() { 0 } else { self.schedule.spare_room(now, served) }
     }
@@ -396,7 +434,8 @@ impl Announcer {
         self.schedule.inspection_room(now)
     }
 
-    /// Maximum number of requests a second for one neighbour, if this number of nodes may ask it at the same time.
+    /// Maximum number of requests a second for one neighbour, if this number of nodes may ask it at
+    /// the same time.
     pub fn rate_per_neighbour(&self, nodes: usize) -> u32 {
         u32::try_from(self.schedule.rate() / nodes.max(1)).unwrap_or(u32::MAX).max(1)
     }
@@ -420,9 +459,11 @@ impl Announcer {
             self.backlog.next_deadline(),
             self.repeats.next_deadline(),
             self.prober.next_deadline(has_room_at),
-            self.resolver
-                .next_deadline()
-                .map(|due| (due + OWNER_PROBES_WAIT).max(has_room_at).max(self.schedule.has_inspection_room_at())),
+            self.resolver.next_deadline().map(|due| {
+                (due + OWNER_PROBES_WAIT)
+                    .max(has_room_at)
+                    .max(self.schedule.has_inspection_room_at())
+            }),
         ];
         deadlines.into_iter().flatten().min().unwrap_or(Instant::NEVER)
     }
@@ -432,26 +473,33 @@ impl Announcer {
 mod tests {
     use super::*;
 
-    /// Probes and first announcements of a third of 10,000 VIPs exceed the limit of a second. ARP replies must not fill the next one.
+    /// Probes and first announcements of a third of 10,000 VIPs exceed the limit of a second. ARP
+    /// replies must not fill the next one.
     #[test]
     fn arp_replies_delay_no_start() {
         let mut announcer = Announcer::default();
         let eth0 = InterfaceName::new("eth0").unwrap();
         let interface = LocalInterface::with_mac(MacAddr([2, 0, 0, 0, 0, 1]));
         announcer.set_interfaces(Instant::ZERO, &BTreeMap::from([(eth0.clone(), interface)]));
-        let vip = |number: u32| format!("10.0.{}.{}", number / 200, number % 200 + 1).parse().unwrap();
+        let vip =
+            |number: u32| format!("10.0.{}.{}", number / 200, number % 200 + 1).parse().unwrap();
         let mut waiting: Vec<Vip> = (0..3_400).map(vip).collect();
         let (mut now, mut sent, mut last_start) = (Instant::ZERO, 0, Instant::ZERO);
         while now < Instant::ZERO + Duration::from_millis(2_500) {
             announcer.frames_were_read(now);
-            let free: Vec<Vip> = waiting.extract_if(.., |vip| announcer.probe_until_free(now, &eth0, *vip)).collect();
+            let free: Vec<Vip> = waiting
+                .extract_if(.., |vip| announcer.probe_until_free(now, &eth0, *vip))
+                .collect();
             announcer.announce(now, &eth0, &free);
             last_start = if free.is_empty() { last_start } else { now };
             sent += announcer.poll(now).len();
             assert!(announcer.next_deadline() > now, "the node would spin at {now:?}");
             now = announcer.next_deadline();
         }
-        assert!(waiting.is_empty() && last_start < Instant::ZERO + Duration::from_millis(1_450), "{last_start:?}");
+        assert!(
+            waiting.is_empty() && last_start < Instant::ZERO + Duration::from_millis(1_450),
+            "{last_start:?}"
+        );
         assert!(sent >= 3_400 * 5, "three probes and both forms: {sent}");
     }
 
@@ -472,6 +520,9 @@ mod tests {
         }
         assert_eq!(announcer.next_deadline(), Instant::NEVER);
         assert!(announcer.probe_until_free(now, &eth0, vip), "nobody answered");
-        assert!(!announcer.probe_until_free(now + FREE_FOR, &eth0, vip), "another host may have taken it since");
+        assert!(
+            !announcer.probe_until_free(now + FREE_FOR, &eth0, vip),
+            "another host may have taken it since"
+        );
     }
 }

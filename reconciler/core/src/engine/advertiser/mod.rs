@@ -1,6 +1,8 @@
 //! Everything that this node sends and learns by ARP and neighbour discovery.
 //!
-//! `announcer` schedules all frames within the rate limits, replies to requests and detects address conflicts. `neighbours` corrects hosts that ignore announcements, `owner_probes` checks other owners, and `virtual_macs` handles MAC addresses that move with VIPs.
+//! `announcer` schedules all frames within the rate limits, replies to requests and detects address
+//! conflicts. `neighbours` corrects hosts that ignore announcements, `owner_probes` checks other
+//! owners, and `virtual_macs` handles MAC addresses that move with VIPs.
 
 mod announcer;
 mod neighbours;
@@ -86,37 +88,55 @@ impl Advertiser {
         self.neighbours.lagging_routers()
     }
 
-    /// VIPs for which the network shows something else than the view says. Each text continues a sentence that begins with this node's name.
+    /// VIPs for which the network shows something else than the view says. Each text continues a
+    /// sentence that begins with this node's name.
     pub fn contradictions(&self, context: Context<'_>) -> BTreeMap<Vip, String> {
         let Context { cluster, health, .. } = context;
-        // An address on `lo` is normal for real servers behind a load balancer, so only the other interfaces count.
+        // An address on `lo` is normal for real servers behind a load balancer, so only the other
+        // interfaces count.
         let duplicates = health
             .foreign_vips()
             .iter()
-            .filter(|vip| health.interfaces().values().any(|port| port.own.contains(&vip.address())))
+            .filter(|vip| {
+                health.interfaces().values().any(|port| port.own.contains(&vip.address()))
+            })
             .filter(|vip| cluster.other_owner(**vip).is_some())
             .map(|vip| (*vip, "has the address as well, and not by rendezvip".to_owned()));
         let shared_macs = self
             .foreign_claims()
             .filter(|(_, claim)| self.virtual_macs().held.contains(&claim.mac))
-            .map(|(vip, claim)| (vip, format!("serves it, but a VRRP router also sends from {}", claim.mac)));
+            .map(|(vip, claim)| {
+                (vip, format!("serves it, but a VRRP router also sends from {}", claim.mac))
+            });
         let routers = self.lagging_routers().iter().filter(|(_, lag)| lag.until.is_none());
         let routers = routers.map(|((vip, router), _)| {
             (*vip, format!("serves it, but the router {router} sends its packets elsewhere"))
         });
-        let probed =
-            self.announcer.contradictions().map(|(vip, found)| (vip, owner_probes::describe(cluster, vip, found)));
-        duplicates.chain(shared_macs).chain(routers).chain(probed).take(MAX_CONTRADICTIONS).collect()
+        let probed = self
+            .announcer
+            .contradictions()
+            .map(|(vip, found)| (vip, owner_probes::describe(cluster, vip, found)));
+        duplicates
+            .chain(shared_macs)
+            .chain(routers)
+            .chain(probed)
+            .take(MAX_CONTRADICTIONS)
+            .collect()
     }
 
     // ---- The host ----
 
-    /// Sets the maximum numbers of all frames and of later announcements a second, on each interface.
+    /// Sets the maximum numbers of all frames and of later announcements a second, on each
+    /// interface.
     pub fn set_rates(&mut self, rate: u32, refresh: u32) {
         self.announcer.set_rates(rate, refresh);
     }
 
-    pub fn set_interfaces(&mut self, now: Instant, interfaces: &BTreeMap<InterfaceName, LocalInterface>) {
+    pub fn set_interfaces(
+        &mut self,
+        now: Instant,
+        interfaces: &BTreeMap<InterfaceName, LocalInterface>,
+    ) {
         self.announcer.set_interfaces(now, interfaces);
         self.owner_probes.choose_soon(now);
     }
@@ -127,7 +147,8 @@ impl Advertiser {
 
     // ---- This node's VIPs ----
 
-    /// Returns whether probes have shown that no other host has the VIP. Until then, each call keeps the probes going.
+    /// Returns whether probes have shown that no other host has the VIP. Until then, each call
+    /// keeps the probes going.
     pub fn probe_until_free(&mut self, now: Instant, interface: &InterfaceName, vip: Vip) -> bool {
         self.announcer.probe_until_free(now, interface, vip)
     }
@@ -160,7 +181,8 @@ impl Advertiser {
         self.announcer.forget(vip);
     }
 
-    /// Discards the results of probes after the end of the lease, because the node may have been cut off.
+    /// Discards the results of probes after the end of the lease, because the node may have been
+    /// cut off.
     pub fn forget_probes(&mut self) {
         self.announcer.forget_probes();
         self.owner_probes.choose_at_once();
@@ -171,7 +193,8 @@ impl Advertiser {
         self.owner_probes.choose_soon(context.now);
     }
 
-    /// Brings the virtual MAC addresses and the probes up to date, after the VIPs of a step are final.
+    /// Brings the virtual MAC addresses and the probes up to date, after the VIPs of a step are
+    /// final.
     pub fn update(&mut self, context: Context<'_>) {
         if let Some(declared) = self.macs.read_generations(context.cluster)
             && self.announcer.set_virtual_macs(declared)
@@ -207,7 +230,12 @@ impl Advertiser {
 
     // ---- Heartbeats ----
 
-    pub fn receive_heartbeat(&mut self, context: Context<'_>, received: Received<'_>, contact: Contact) {
+    pub fn receive_heartbeat(
+        &mut self,
+        context: Context<'_>,
+        received: Received<'_>,
+        contact: Contact,
+    ) {
         self.repeat_lost_announcements(context);
         self.announcer.heard_peer(context.now, received.from, contact);
         for content in received.messages(Kind::Users) {
@@ -218,7 +246,8 @@ impl Advertiser {
         }
     }
 
-    /// If no heartbeat arrived for a while, the switch may have dropped this node's announcements as well.
+    /// If no heartbeat arrived for a while, the switch may have dropped this node's announcements
+    /// as well.
     fn repeat_lost_announcements(&mut self, context: Context<'_>) {
         let timing = context.cluster.timing();
         let was_cut_off = context.now > self.heard_peer_at + timing.silence;
@@ -229,12 +258,15 @@ impl Advertiser {
         }
     }
 
-    /// Reads the MAC addresses in the peers' records, so that their frames never count as those of foreign hosts.
+    /// Reads the MAC addresses in the peers' records, so that their frames never count as those of
+    /// foreign hosts.
     fn learn_peer_macs(&mut self, context: Context<'_>) {
         let protocol = context.protocol();
         let records = protocol.peers().filter_map(|name| protocol.record_of(name));
-        self.announcer
-            .set_peers(context.now, records.flat_map(|record| record.macs.iter().copied().map(MacAddr)).collect());
+        self.announcer.set_peers(
+            context.now,
+            records.flat_map(|record| record.macs.iter().copied().map(MacAddr)).collect(),
+        );
         self.owner_probes.choose_soon(context.now);
     }
 
@@ -245,7 +277,8 @@ impl Advertiser {
 
     // ---- Frames ----
 
-    /// Notes a conflict if these bytes are the advertisement of a VRRP router that uses one of this node's virtual MAC addresses.
+    /// Notes a conflict if these bytes are the advertisement of a VRRP router that uses one of this
+    /// node's virtual MAC addresses.
     pub fn look_for_vrrp(&mut self, now: Instant, interface: &InterfaceName, bytes: &[u8]) {
         if let Some(mac) = vrrp::advertiser(bytes)
             && let Some(vip) = self.macs.served_with(interface, mac)
@@ -254,10 +287,22 @@ impl Advertiser {
         }
     }
 
-    pub fn receive_frame(&mut self, context: Context<'_>, interface: &InterfaceName, frame: &Frame) {
-        self.neighbours.receive_frame(context, &self.announcer, self.macs.on_host(), interface, frame);
-        let served_here =
-            |vip: Vip| context.vips().get(vip).filter(|serving| serving.attachment.interface == *interface);
+    pub fn receive_frame(
+        &mut self,
+        context: Context<'_>,
+        interface: &InterfaceName,
+        frame: &Frame,
+    ) {
+        self.neighbours.receive_frame(
+            context,
+            &self.announcer,
+            self.macs.on_host(),
+            interface,
+            frame,
+        );
+        let served_here = |vip: Vip| {
+            context.vips().get(vip).filter(|serving| serving.attachment.interface == *interface)
+        };
         if let Some(claim) = Claim::of(interface, frame)
             && neighbours::is_vip_on(context, interface, claim.vip)
         {
@@ -270,7 +315,8 @@ impl Advertiser {
         }
     }
 
-    /// Ends the probes whose time is over. Call this only when all received frames have been handled.
+    /// Ends the probes whose time is over. Call this only when all received frames have been
+    /// handled.
     pub fn frames_were_read(&mut self, now: Instant) {
         self.announcer.frames_were_read(now);
     }
@@ -286,8 +332,12 @@ impl Advertiser {
 /// Whether the daemon replies to requests for a served VIP, in place of the kernel.
 const fn does_daemon_reply(serving: &Serving) -> bool {
     match serving.attachment.attach {
-        // A VIP has a local route before its address. With the route alone, the kernel replies only for IPv4, and only without `arp_ignore`; two equal replies do no harm. The kernel also cannot reply with a virtual MAC address.
-        Attach::Interface => serving.announced && (!serving.attached || serving.attachment.mac.is_some()),
+        // A VIP has a local route before its address. With the route alone, the kernel replies only
+        // for IPv4, and only without `arp_ignore`; two equal replies do no harm. The kernel also
+        // cannot reply with a virtual MAC address.
+        Attach::Interface => {
+            serving.announced && (!serving.attached || serving.attachment.mac.is_some())
+        }
         Attach::Loopback | Attach::None => serving.attached,
     }
 }
@@ -312,11 +362,16 @@ mod tests {
     fn released_vip_is_not_announced() {
         let mut node = SingleNode::serving("addresses: [10.99.0.100, 10.99.0.101]");
         let mut advertiser = advertiser(&node);
-        advertiser.announce(node.now, node.ownership.mark_announced(vec![vip("10.99.0.100"), vip("10.99.0.101")]));
+        advertiser.announce(
+            node.now,
+            node.ownership.mark_announced(vec![vip("10.99.0.100"), vip("10.99.0.101")]),
+        );
         advertiser.release(vip("10.99.0.100"));
         let frames = advertiser.poll(node.context_after(0));
-        let claimed: BTreeSet<Vip> =
-            frames.iter().map(|(interface, frame)| Claim::of(interface, frame).unwrap().vip).collect();
+        let claimed: BTreeSet<Vip> = frames
+            .iter()
+            .map(|(interface, frame)| Claim::of(interface, frame).unwrap().vip)
+            .collect();
         assert_eq!(claimed, [vip("10.99.0.101")].into());
     }
 
@@ -324,15 +379,21 @@ mod tests {
     fn daemon_replies_where_kernel_does_not() {
         let vip = vip("10.99.0.100");
         let client = LocalInterface::with_mac(OTHER_HOST);
-        let request = request("10.99.0.200".parse().unwrap(), vip.address(), None, &client).unwrap();
-        for (attach, interface, replies) in [("interface", "eth0", 0), ("loopback", "eth0", 1), ("loopback", "eth1", 0)]
+        let request =
+            request("10.99.0.200".parse().unwrap(), vip.address(), None, &client).unwrap();
+        for (attach, interface, replies) in
+            [("interface", "eth0", 0), ("loopback", "eth0", 1), ("loopback", "eth1", 0)]
         {
             let mut node = SingleNode::serving(&format!("addresses: [{vip}], attach: {attach}"));
             node.ownership.mark_attached(&[vip]);
             node.ownership.mark_announced(vec![vip]);
             let mut advertiser = advertiser(&node);
             advertiser.receive_frame(node.context_after(0), &interface.parse().unwrap(), &request);
-            assert_eq!(advertiser.poll(node.context_after(0)).len(), replies, "{attach}, {interface}");
+            assert_eq!(
+                advertiser.poll(node.context_after(0)).len(),
+                replies,
+                "{attach}, {interface}"
+            );
         }
     }
 

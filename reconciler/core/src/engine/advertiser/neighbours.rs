@@ -1,6 +1,8 @@
 //! Makes the neighbours of a VIP follow it to its new owner.
 //!
-//! Some hosts ignore announcements, but learn from an ordinary request. So after each announcement the owner sends a request from the VIP to its routers and its known users. It then checks with echo requests whether the routers have followed.
+//! Some hosts ignore announcements, but learn from an ordinary request. So after each announcement
+//! the owner sends a request from the VIP to its routers and its known users. It then checks with
+//! echo requests whether the routers have followed.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,7 +29,8 @@ use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 use crate::wire::frame::{Body, Frame};
 
-/// Maximum numbers of VIPs to look up and of requests in one step, so that the next announcements do not wait for them.
+/// Maximum numbers of VIPs to look up and of requests in one step, so that the next announcements
+/// do not wait for them.
 const VIPS_AT_ONCE: usize = 256;
 const REQUESTS_AT_ONCE: usize = 64;
 /// Delay of the next step if more work is due.
@@ -72,7 +75,8 @@ impl Neighbours {
         self.requests.next_deadline().min(self.router_checks.next_deadline())
     }
 
-    /// The requests and echoes to send after the announcements of this step. They count towards the announcer's limits.
+    /// The requests and echoes to send after the announcements of this step. They count towards the
+    /// announcer's limits.
     pub fn poll(&mut self, context: Context<'_>, announcer: &mut Announcer) -> Frames {
         let now = context.now;
         self.just_announced.extend(announcer.begun());
@@ -105,15 +109,28 @@ impl Neighbours {
     }
 
     /// The requests that are due and within all limits, `room` at most.
-    fn due_requests(&mut self, context: Context<'_>, announcer: &mut Announcer, room: usize) -> Frames {
+    fn due_requests(
+        &mut self,
+        context: Context<'_>,
+        announcer: &mut Announcer,
+        room: usize,
+    ) -> Frames {
         let now = context.now;
         let rate = announcer.rate_per_neighbour(context.protocol().peers().count() + 1);
         let mut frames = Frames::new();
         for _ in 0..room {
-            match self.requests.poll(now, rate, |interface| announcer.inspection_room_on(now, interface)) {
+            match self
+                .requests
+                .poll(now, rate, |interface| announcer.inspection_room_on(now, interface))
+            {
                 Some(Due::Request((vip, neighbour), mac)) => {
-                    let Some(announced) = AnnouncedVip::of(context, announcer, vip) else { continue };
-                    let Some(frame) = request(vip.address(), neighbour, mac, &announced.port) else { continue };
+                    let Some(announced) = AnnouncedVip::of(context, announcer, vip) else {
+                        continue;
+                    };
+                    let Some(frame) = request(vip.address(), neighbour, mac, &announced.port)
+                    else {
+                        continue;
+                    };
                     let interface = announced.interface.clone();
                     announcer.count(now, &interface, &frame);
                     frames.push((interface, frame));
@@ -125,24 +142,36 @@ impl Neighbours {
         frames
     }
 
-    /// Queues a request to each router and each user of a VIP, and begins the checks of the routers.
+    /// Queues a request to each router and each user of a VIP, and begins the checks of the
+    /// routers.
     fn queue_for_all(&mut self, context: Context<'_>, announced: &AnnouncedVip<'_>) {
         let AnnouncedVip { vip, interface, .. } = *announced;
         let routers = announced.routers(context);
         for &router in &routers {
-            // The request is a broadcast, so other hosts with an entry for the VIP learn from it too.
+            // The request is a broadcast, so other hosts with an entry for the VIP learn from it
+            // too.
             self.requests.queue(interface, vip, true).ask(context.now, (vip, router), None);
             if let Some(own) = announced.control_address(context) {
                 self.router_checks.begin(context.now, (vip, router), own);
             }
         }
         for (user, mac) in self.users.of(vip) {
-            self.requests.queue(interface, vip, routers.contains(&user)).ask(context.now, (vip, user), Some(mac));
+            self.requests.queue(interface, vip, routers.contains(&user)).ask(
+                context.now,
+                (vip, user),
+                Some(mac),
+            );
         }
     }
 
     /// Queues a request to one neighbour, if this node has announced the VIP.
-    fn queue_for_one(&mut self, context: Context<'_>, announcer: &Announcer, pair: Pair, mac: MacAddr) {
+    fn queue_for_one(
+        &mut self,
+        context: Context<'_>,
+        announcer: &Announcer,
+        pair: Pair,
+        mac: MacAddr,
+    ) {
         let (vip, neighbour) = pair;
         let Some(announced) = AnnouncedVip::of(context, announcer, vip) else { return };
         let is_router = announced.routers(context).contains(&neighbour);
@@ -150,11 +179,17 @@ impl Neighbours {
     }
 
     /// The frames for one try of a router check.
-    fn check_router(&mut self, context: Context<'_>, announcer: &Announcer, attempt: Try) -> Frames {
+    fn check_router(
+        &mut self,
+        context: Context<'_>,
+        announcer: &Announcer,
+        attempt: Try,
+    ) -> Frames {
         let Try { pair: (vip, router), own, mac, corrects } = attempt;
         let announced = match AnnouncedVip::of(context, announcer, vip) {
             Some(announced)
-                if announced.control_address(context) == Some(own) && announced.routers(context).contains(&router) =>
+                if announced.control_address(context) == Some(own)
+                    && announced.routers(context).contains(&router) =>
             {
                 announced
             }
@@ -165,7 +200,9 @@ impl Neighbours {
             }
         };
         let interface = announced.interface;
-        let Some(host_port) = context.health.interfaces().get(interface) else { return Frames::new() };
+        let Some(host_port) = context.health.interfaces().get(interface) else {
+            return Frames::new();
+        };
         let mut frames = Vec::new();
         if corrects {
             frames.push(announcement(
@@ -192,9 +229,14 @@ impl Neighbours {
         interface: &InterfaceName,
         frame: &Frame,
     ) {
-        // Nodes probe each other's VIPs without using them, and a former gateway forwards what still reaches it.
+        // Nodes probe each other's VIPs without using them, and a former gateway forwards what
+        // still reaches it.
         let is_from_node = announcer.is_node(frame.source);
-        let is_for_host = context.health.interfaces().get(interface).is_some_and(|port| port.mac == frame.destination);
+        let is_for_host = context
+            .health
+            .interfaces()
+            .get(interface)
+            .is_some_and(|port| port.mac == frame.destination);
         // A switch floods frames for a dead host's MAC address, so the destination matters.
         if let Body::Echo(echo) = frame.body
             && echo.is_reply()
@@ -204,7 +246,9 @@ impl Neighbours {
             let (router, destination) = echo.ends();
             self.router_checks.replied(context.now, router, destination);
         }
-        let Some(Exchange { sender, mac, target, is_request }) = Exchange::of(frame) else { return };
+        let Some(Exchange { sender, mac, target, is_request }) = Exchange::of(frame) else {
+            return;
+        };
         if !is_request {
             self.router_checks.resolved(sender, mac, target);
         }
@@ -220,14 +264,18 @@ impl Neighbours {
         }
         let has_daemon_asked = self.requests.answered((vip, sender));
         if !has_daemon_asked && is_for_host && macs.vips.contains(&vip) {
-            // The kernel has asked from the VIP, and so gave the neighbour the host's own MAC address instead of the virtual one.
+            // The kernel has asked from the VIP, and so gave the neighbour the host's own MAC
+            // address instead of the virtual one.
             self.queue_for_one(context, announcer, (vip, sender), mac);
         }
     }
 
     /// Reads a peer's message. A new user of this node's VIP gets its request now.
     pub fn receive_users(&mut self, context: Context<'_>, announcer: &Announcer, content: &[u8]) {
-        for (pair, mac) in self.users.receive(context.now, content, |vip| context.ownership.guarded().contains(&vip)) {
+        for (pair, mac) in self
+            .users
+            .receive(context.now, content, |vip| context.ownership.guarded().contains(&vip))
+        {
             self.queue_for_one(context, announcer, pair, mac);
         }
     }
@@ -254,7 +302,8 @@ impl<'a> AnnouncedVip<'a> {
 
     /// The default gateways on the VIP's segment, and the neighbours there that its pool names.
     fn routers(&self, context: Context<'_>) -> BTreeSet<IpAddr> {
-        let mut routers: BTreeSet<IpAddr> = context.health.gateways_on(self.interface).copied().collect();
+        let mut routers: BTreeSet<IpAddr> =
+            context.health.gateways_on(self.interface).copied().collect();
         if let Some(pool) = declaring_pool(context.cluster, self.vip) {
             routers.extend(pool.neighbours.iter().filter(|host| self.port.reaches(**host)));
             if let Some(uplink) = pool.uplink_of(self.vip) {
@@ -262,11 +311,14 @@ impl<'a> AnnouncedVip<'a> {
                 routers.extend(pool.neighbours.iter().filter(|host| uplink.holds(**host)));
             }
         }
-        routers.retain(|router| router.is_ipv4() == self.vip.is_ipv4() && *router != self.vip.address());
+        routers.retain(|router| {
+            router.is_ipv4() == self.vip.is_ipv4() && *router != self.vip.address()
+        });
         routers
     }
 
-    /// The host's own address from which a second echo shows whether a router replies at all. `None` if routers are not checked.
+    /// The host's own address from which a second echo shows whether a router replies at all.
+    /// `None` if routers are not checked.
     fn control_address(&self, context: Context<'_>) -> Option<IpAddr> {
         if !declaring_pool(context.cluster, self.vip)?.verifies {
             return None;
@@ -275,7 +327,8 @@ impl<'a> AnnouncedVip<'a> {
     }
 }
 
-/// The pool of a VIP. A node without a view may serve a VIP that only its newest generation declares.
+/// The pool of a VIP. A node without a view may serve a VIP that only its newest generation
+/// declares.
 fn declaring_pool(cluster: &Cluster, vip: Vip) -> Option<&Pool> {
     cluster.pool_of(vip).or_else(|| cluster.newest()?.pool_of(vip))
 }

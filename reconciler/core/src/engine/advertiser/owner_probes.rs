@@ -1,4 +1,5 @@
-//! Checks on the network whether the owners of VIPs really answer. The first backup of each VIP probes it.
+//! Checks on the network whether the owners of VIPs really answer. The first backup of each VIP
+//! probes it.
 //!
 //! The result appears in the status. No placement depends on it.
 
@@ -67,7 +68,8 @@ fn vips_to_probe(context: Context<'_>, announcer: &Announcer) -> BTreeMap<Vip, E
         }
         let Some(record) = protocol.record_of(owner) else { continue };
         let Some(expected) = expected_reply(context, &view, vip, record) else { continue };
-        // While a view is new, the owner's record may still be on its way, so the previous probes continue.
+        // While a view is new, the owner's record may still be on its way, so the previous probes
+        // continue.
         let is_served = record.started == Some(view.id()) && !record.exceptions.contains_key(&vip);
         if is_served || announcer.probed_owner(vip) == Some(&expected) {
             wanted.insert(vip, expected);
@@ -77,14 +79,20 @@ fn vips_to_probe(context: Context<'_>, announcer: &Announcer) -> BTreeMap<Vip, E
 }
 
 /// The reply that the owner with this record should give. `None` if this node cannot probe the VIP.
-fn expected_reply(context: Context<'_>, view: &View, vip: Vip, owner: &NodeRecord) -> Option<Expected> {
+fn expected_reply(
+    context: Context<'_>,
+    view: &View,
+    vip: Vip,
+    owner: &NodeRecord,
+) -> Option<Expected> {
     let attachment = attachment_in(context.cluster, context.health, view, vip)?;
     let port = context.health.interfaces().get(&attachment.interface)?;
     // Hosts that share a MAC address cannot be told apart.
     if owner.macs.contains(&port.mac.0) {
         return None;
     }
-    // A request needs a source address. On an uplink only the owner has one, so an ARP probe from 0.0.0.0 has to do.
+    // A request needs a source address. On an uplink only the owner has one, so an ARP probe from
+    // 0.0.0.0 has to do.
     let has_source = port.own.iter().any(|own| own.is_ipv4() == vip.is_ipv4());
     let is_on_ipv4_uplink = vip.is_ipv4() && context.cluster.pool_of(vip)?.uplink_of(vip).is_some();
     if !has_source && !is_on_ipv4_uplink {
@@ -97,7 +105,8 @@ fn expected_reply(context: Context<'_>, view: &View, vip: Vip, owner: &NodeRecor
     Some(Expected { iface: attachment.interface, macs })
 }
 
-/// Probes this node's own VIPs for which a foreign host has replied to a peer. That host may never announce them and its replies are unicast, so the owner has to ask before it can defend the VIP.
+/// Probes this node's own VIPs for which a foreign host has replied to a peer. That host may never
+/// announce them and its replies are unicast, so the owner has to ask before it can defend the VIP.
 pub(super) fn look_for_rivals(context: Context<'_>, announcer: &mut Announcer) {
     let protocol = context.protocol();
     let peers = protocol.peers().filter(|name| protocol.hears(context.now, name));
@@ -112,7 +121,8 @@ pub(super) fn look_for_rivals(context: Context<'_>, announcer: &mut Announcer) {
     }
 }
 
-/// Whether a text of [`describe`] says that a foreign host answered. Records of all releases carry only this text.
+/// Whether a text of [`describe`] says that a foreign host answered. Records of all releases carry
+/// only this text.
 fn names_foreign_host(finding: &str) -> bool {
     let Some(before) = finding.strip_suffix(" answered") else { return false };
     before.rsplit(' ').next().and_then(MacAddr::parse).is_some()
@@ -121,13 +131,17 @@ fn names_foreign_host(finding: &str) -> bool {
 /// The text of a finding for the record.
 pub(super) fn describe(cluster: &Cluster, vip: Vip, contradiction: Contradiction) -> String {
     let result = if let Contradiction::Other(mac) = contradiction {
-        let has_mac = |name: &&NodeName| cluster.record_of(name).is_some_and(|record| record.macs.contains(&mac.0));
+        let has_mac = |name: &&NodeName| {
+            cluster.record_of(name).is_some_and(|record| record.macs.contains(&mac.0))
+        };
         match cluster.protocol().peers().find(has_mac) {
             Some(name) => format!("{name} answered ({mac})"),
             None => format!("{mac} answered"),
         }
     } else if let Some(mac) = cluster.pool_of(vip).and_then(|pool| pool.macs.get(&vip)) {
-        format!("nobody answered at {mac}; a switch or hypervisor may drop this virtual MAC address")
+        format!(
+            "nobody answered at {mac}; a switch or hypervisor may drop this virtual MAC address"
+        )
     } else {
         "nobody answered".to_owned()
     };

@@ -1,6 +1,9 @@
-//! Decides when this node tells its peers about the *users* of VIPs: the neighbours that have sent a request for one. A new owner needs them to correct their caches.
+//! Decides when this node tells its peers about the *users* of VIPs: the neighbours that have sent
+//! a request for one. A new owner needs them to correct their caches.
 //!
-//! An owner names all users of its VIPs now and then, and at once when a node joins. That node knows no users, and may get a VIP right away. So the other nodes also name the users of its VIPs, and of VIPs without an owner.
+//! An owner names all users of its VIPs now and then, and at once when a node joins. That node
+//! knows no users, and may get a VIP right away. So the other nodes also name the users of its
+//! VIPs, and of VIPs without an owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,18 +30,21 @@ pub(super) struct UserMessages {
     view: Option<ViewId>,
     /// The time of the next round, unless the view changes.
     next_round: Instant,
-    /// The epochs of the members in the last view that had a second round. These incarnations know all users.
+    /// The epochs of the members in the last view that had a second round. These incarnations know
+    /// all users.
     informed: BTreeMap<NodeName, u64>,
 }
 
 impl UserMessages {
-    /// The message for a heartbeat. Each one travels for two heartbeats, so that it survives a lost datagram.
+    /// The message for a heartbeat. Each one travels for two heartbeats, so that it survives a lost
+    /// datagram.
     pub fn next(&mut self, context: Context<'_>, users: &mut Users) -> Option<Vec<u8>> {
         let Context { now, cluster, .. } = context;
         self.begin_round_if_due(context, users);
         if self.current.as_ref().is_none_or(|(_, until)| now >= *until) {
             let until = now + cluster.timing().heartbeat * 2;
-            self.current = users.next_message().map(|content| (Kind::Users.message(&content), until));
+            self.current =
+                users.next_message().map(|content| (Kind::Users.message(&content), until));
         }
         let (message, _) = self.current.as_ref()?;
         if cluster.level(now) >= Level::SECOND { Some(message.clone()) } else { None }
@@ -72,7 +78,8 @@ impl UserMessages {
             self.view = Some(view.id());
             self.next_round = now + AFTER_VIEW;
         } else {
-            self.informed = view.members().iter().map(|(name, member)| (name.clone(), member.epoch)).collect();
+            self.informed =
+                view.members().iter().map(|(name, member)| (name.clone(), member.epoch)).collect();
             self.next_round = now + INTERVAL;
         }
     }

@@ -1,6 +1,7 @@
 //! The virtual MAC addresses from which this host may send, and for which it accepts frames.
 //!
-//! Only the daemon's frames have a virtual source address. All other traffic leaves from the host's own, so peers still recognise it.
+//! Only the daemon's frames have a virtual source address. All other traffic leaves from the host's
+//! own, so peers still recognise it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -18,10 +19,12 @@ use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 
-/// How long a former owner accepts frames for an address. Switches send them here until the next owner has announced it.
+/// How long a former owner accepts frames for an address. Switches send them here until the next
+/// owner has announced it.
 const HANDOVER: Duration = Duration::from_secs(2);
 
-/// Interval between two announcements that keep the addresses in the switches' tables, each address in turn.
+/// Interval between two announcements that keep the addresses in the switches' tables, each address
+/// in turn.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(1);
 
 type MacOnInterface = (InterfaceName, MacAddr);
@@ -83,7 +86,10 @@ impl OwnMacs {
             return None;
         }
         self.generations = digests;
-        let pools = generations.into_iter().flatten().flat_map(|generation| generation.desired.pools.values());
+        let pools = generations
+            .into_iter()
+            .flatten()
+            .flat_map(|generation| generation.desired.pools.values());
         self.declared = pools.flat_map(|pool| pool.macs.clone()).collect();
         Some(self.declared.iter().map(|(_, mac)| *mac).collect())
     }
@@ -125,13 +131,17 @@ impl OwnMacs {
 
         host.guarded = self.declared.iter().map(|(_, mac)| *mac).collect();
         for (vip, mac) in &self.declared {
-            // Another program that has a VIP on this host may use its MAC address too, as keepalived does during a migration.
+            // Another program that has a VIP on this host may use its MAC address too, as
+            // keepalived does during a migration.
             if !ownership.guarded().contains(vip) {
                 host.guarded.remove(mac);
             }
         }
         host.guarded.extend(host.accepted.iter().map(|(_, mac)| *mac));
-        debug_assert!(host.held.is_subset(&host.guarded), "the fence must be able to silence each address");
+        debug_assert!(
+            host.held.is_subset(&host.guarded),
+            "the fence must be able to silence each address"
+        );
         if host != *self.on_host {
             self.on_host = Arc::new(host);
         }

@@ -1,6 +1,7 @@
 //! Decides when this node leaves the cluster and when it returns.
 //!
-//! A node leaves because its daemon stops, because a commit removes it, or because it lags behind (`lag`). It first drains, and says goodbye once it holds nothing.
+//! A node leaves because its daemon stops, because a commit removes it, or because it lags behind
+//! (`lag`). It first drains, and says goodbye once it holds nothing.
 
 use super::generations::Generations;
 use super::lag::{Lag, Lagging};
@@ -47,7 +48,10 @@ impl Departure {
     pub fn notes(&self) -> Vec<Note> {
         let mut notes = Vec::new();
         if self.is_drained {
-            notes.push(Note::new(Reason::Drained, "drained by hand: it takes no VIP until `rendezvip resume`"));
+            notes.push(Note::new(
+                Reason::Drained,
+                "drained by hand: it takes no VIP until `rendezvip resume`",
+            ));
         }
         notes.extend(self.lag.note());
         notes
@@ -82,7 +86,8 @@ impl Departure {
         protocol.leave_at_once(now);
     }
 
-    /// Notes whether the newest generation declares this node. An undeclared node keeps its VIPs until that commit is active, and returns if it is declared again.
+    /// Notes whether the newest generation declares this node. An undeclared node keeps its VIPs
+    /// until that commit is active, and returns if it is declared again.
     pub fn set_declared(
         &mut self,
         now: Instant,
@@ -97,7 +102,8 @@ impl Departure {
         }
     }
 
-    /// Says goodbye if this node is leaving and has handed everything over. Returns the time of its goodbye, if it has said one.
+    /// Says goodbye if this node is leaving and has handed everything over. Returns the time of its
+    /// goodbye, if it has said one.
     pub fn say_goodbye_if_done(
         &mut self,
         now: Instant,
@@ -108,7 +114,8 @@ impl Departure {
             self.said_goodbye_at = None;
             return None;
         }
-        let is_view_pending = protocol.is_member() && protocol.lease().is_some() && !protocol.is_established(now);
+        let is_view_pending =
+            protocol.is_member() && protocol.lease().is_some() && !protocol.is_established(now);
         let waits_for_view = is_view_pending && !self.has_abandoned && !self.lag.has_left();
         protocol.say_goodbye_if_leaving(holds_nothing && !waits_for_view);
         if !protocol.said_goodbye() {
@@ -126,13 +133,20 @@ impl Departure {
         true
     }
 
-    /// Leaves if this node has lagged behind a majority for a minute, and returns once it has caught up.
-    pub fn leave_if_behind(&mut self, now: Instant, protocol: &mut Protocol, generations: &Generations) -> Handover {
+    /// Leaves if this node has lagged behind a majority for a minute, and returns once it has
+    /// caught up.
+    pub fn leave_if_behind(
+        &mut self,
+        now: Instant,
+        protocol: &mut Protocol,
+        generations: &Generations,
+    ) -> Handover {
         match self.judge_lag(now, protocol) {
             Lagging::No => {}
             Lagging::Leave if protocol.is_written() => protocol.leave_at_once(now),
             Lagging::Leave => {
-                // A node whose disk hangs can accept no view in which other nodes would take over its VIPs.
+                // A node whose disk hangs can accept no view in which other nodes would take over
+                // its VIPs.
                 self.has_abandoned = true;
                 protocol.leave_at_once(now);
                 return Handover::Impossible;
@@ -146,9 +160,12 @@ impl Departure {
     }
 
     fn judge_lag(&mut self, now: Instant, protocol: &Protocol) -> Lagging {
-        // A node that left because of its disk stays away until it can write, whatever its peers report.
-        let waits_for_disk = protocol.waits_for_disk(now) || (self.has_abandoned && !protocol.is_written());
-        let has_not_joined = protocol.accepted().is_none() && !self.has_abandoned && !self.lag.has_left();
+        // A node that left because of its disk stays away until it can write, whatever its peers
+        // report.
+        let waits_for_disk =
+            protocol.waits_for_disk(now) || (self.has_abandoned && !protocol.is_written());
+        let has_not_joined =
+            protocol.accepted().is_none() && !self.has_abandoned && !self.lag.has_left();
         if self.is_stopping || (has_not_joined && !waits_for_disk) {
             return Lagging::No;
         }
@@ -164,7 +181,8 @@ impl Departure {
             && voters.majority(|name| self.is_ahead(protocol, name))
         {
             is_behind = true;
-            hears_majority |= voters.majority(|name| self.is_ahead(protocol, name) && protocol.hears(now, name));
+            hears_majority |=
+                voters.majority(|name| self.is_ahead(protocol, name) && protocol.hears(now, name));
         }
         self.lag.decide(now, is_behind, hears_majority, protocol.is_member() || waits_for_disk)
     }
@@ -176,7 +194,8 @@ impl Departure {
         !is_in_force && protocol.loaded().first() != Some(newest) && self.lag.is_ahead(peer)
     }
 
-    /// Leaves once a view that leads to voters without this node is settled, and returns if that change is withdrawn.
+    /// Leaves once a view that leads to voters without this node is settled, and returns if that
+    /// change is withdrawn.
     pub fn follow_voters(
         &mut self,
         now: Instant,
@@ -202,7 +221,8 @@ impl Departure {
             protocol.leave(now);
         }
         // If the change takes this long, the old voters may lack their majority without this node.
-        let is_change_stuck = self.said_goodbye_at.is_some_and(|at| now >= at + protocol.timing().join);
+        let is_change_stuck =
+            self.said_goodbye_at.is_some_and(|at| now >= at + protocol.timing().join);
         if is_change_stuck && !self.is_stopping {
             self.said_goodbye_at = None;
             protocol.rejoin(now);
@@ -210,10 +230,18 @@ impl Departure {
         }
     }
 
-    /// Returns after a change of voters was withdrawn, or was completed and a later commit declares this node again.
-    fn end_needless_departure(&self, now: Instant, protocol: &mut Protocol, generations: &Generations) {
+    /// Returns after a change of voters was withdrawn, or was completed and a later commit declares
+    /// this node again.
+    fn end_needless_departure(
+        &self,
+        now: Instant,
+        protocol: &mut Protocol,
+        generations: &Generations,
+    ) {
         let should_return = if self.is_undeclared {
-            let is_voter = protocol.accepted().is_some_and(|view| view.configuration().contains(protocol.me()));
+            let is_voter = protocol
+                .accepted()
+                .is_some_and(|view| view.configuration().contains(protocol.me()));
             protocol.is_leaving() && is_voter && !protocol.is_outlived(now)
         } else {
             protocol.is_leaving() || protocol.is_draining() != self.is_drained
@@ -227,7 +255,8 @@ impl Departure {
         !self.is_stopping && !self.lag.has_left()
     }
 
-    /// Joins the cluster again. The node takes VIPs unless an operator drained it or a commit removed it.
+    /// Joins the cluster again. The node takes VIPs unless an operator drained it or a commit
+    /// removed it.
     fn rejoin(&self, now: Instant, protocol: &mut Protocol, generations: &Generations) {
         protocol.rejoin(now);
         protocol.set_draining(now, self.is_drained || self.is_removed(protocol, generations));

@@ -1,4 +1,5 @@
-//! The generations (desired states) that this node keeps loaded, and the owners in its last two views.
+//! The generations (desired states) that this node keeps loaded, and the owners in its last two
+//! views.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -105,16 +106,20 @@ impl Generations {
     /// Keeps only the generations that a view may name, or has named lately.
     pub fn forget_unused(&mut self, protocol: &Protocol) {
         self.loaded.retain(|digest, _| {
-            protocol.loaded().contains(digest) || last_two_views(protocol).any(|view| view.body().generation == *digest)
+            protocol.loaded().contains(digest)
+                || last_two_views(protocol).any(|view| view.body().generation == *digest)
         });
     }
 
-    /// Computes the owners in the last two views. The protocol may accept two views in one step, so both may be new.
+    /// Computes the owners in the last two views. The protocol may accept two views in one step, so
+    /// both may be new.
     pub fn place_views(&mut self, protocol: &Protocol) {
         self.placements.retain(|id, _| last_two_views(protocol).any(|view| view.id() == *id));
         for view in last_two_views(protocol) {
             let Some(generation) = self.loaded.get(&view.body().generation) else { continue };
-            self.placements.entry(view.id()).or_insert_with(|| Arc::new(place_view(protocol, view, generation)));
+            self.placements
+                .entry(view.id())
+                .or_insert_with(|| Arc::new(place_view(protocol, view, generation)));
         }
         debug_assert!(self.placements.len() <= 2);
     }

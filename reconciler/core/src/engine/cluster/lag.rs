@@ -1,8 +1,9 @@
-//! Detects that this node lags behind: a majority has a generation that it could not load or write to its disk.
+//! Detects that this node lags behind: a majority has a generation that it could not load or write
+//! to its disk.
 //!
-//! A view adopts a generation when all its members have it, and is settled when all have accepted it. So a node that
-//! cannot fetch, or whose disk hangs, delays all others. After a minute it says goodbye, and the others continue
-//! without it.
+//! A view adopts a generation when all its members have it, and is settled when all have accepted
+//! it. So a node that cannot fetch, or whose disk hangs, delays all others. After a minute it says
+//! goodbye, and the others continue without it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -62,14 +63,14 @@ impl Lag {
         }
     }
 
-    /// Whether the peer has loaded a generation since this node did. The time decides, not the generation, because a
-    /// revert is new as well.
+    /// Whether the peer has loaded a generation since this node did. The time decides, not the
+    /// generation, because a revert is new as well.
     pub fn is_ahead(&self, name: &NodeName) -> bool {
         self.peers.get(name).is_some_and(|(_, at)| *at > self.loaded_at)
     }
 
-    /// `behind`: a majority is ahead of this node, whether it can be heard now or not. `heard`: such a majority can be heard.
-    /// `member`: this node can delay a view.
+    /// `behind`: a majority is ahead of this node, whether it can be heard now or not. `heard`:
+    /// such a majority can be heard. `member`: this node can delay a view.
     pub fn decide(&mut self, now: Instant, behind: bool, heard: bool, member: bool) -> Lagging {
         if heard != self.hears_majority {
             self.hears_majority = heard;
@@ -126,7 +127,10 @@ mod tests {
         assert_eq!(lag.decide(at(10), true, true, true), Lagging::No);
         assert_eq!(lag.decide(at(30), false, false, true), Lagging::No);
         assert_eq!(lag.decide(at(40), true, true, true), Lagging::No);
-        assert_eq!((lag.next_deadline(at(99)), lag.decide(at(99), true, true, true)), (at(100), Lagging::No));
+        assert_eq!(
+            (lag.next_deadline(at(99)), lag.decide(at(99), true, true, true)),
+            (at(100), Lagging::No)
+        );
         assert_eq!(lag.decide(at(100), true, true, true), Lagging::Leave);
         assert_eq!(lag.decide(at(101), true, true, false), Lagging::No);
         assert!(lag.note().is_some());
@@ -146,9 +150,15 @@ mod tests {
         assert_eq!(lag.decide(at(70), true, false, false), Lagging::No);
         assert_eq!(lag.decide(at(71), true, true, false), Lagging::No);
         assert_eq!(lag.decide(at(80), true, false, false), Lagging::No);
-        assert_eq!((lag.next_deadline(at(80)), lag.decide(at(82), true, false, false)), (at(82), Lagging::Return));
+        assert_eq!(
+            (lag.next_deadline(at(80)), lag.decide(at(82), true, false, false)),
+            (at(82), Lagging::Return)
+        );
         assert_eq!(lag.decide(at(90), true, true, true), Lagging::No);
-        assert_eq!((lag.next_deadline(at(90)), lag.decide(at(92), true, true, true)), (at(92), Lagging::Leave));
+        assert_eq!(
+            (lag.next_deadline(at(90)), lag.decide(at(92), true, true, true)),
+            (at(92), Lagging::Leave)
+        );
     }
 
     #[test]
@@ -156,7 +166,10 @@ mod tests {
         let mut lag = Lag::default();
         let at = |seconds: u64| Instant::from_micros(seconds * 1_000_000);
         lag.decide(at(0), true, true, false);
-        assert_eq!((lag.decide(at(60), true, true, false), lag.next_deadline(at(60))), (Lagging::No, Instant::NEVER));
+        assert_eq!(
+            (lag.decide(at(60), true, true, false), lag.next_deadline(at(60))),
+            (Lagging::No, Instant::NEVER)
+        );
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The feature level of each peer's build. A node uses a feature only if its peers have it too; `wire::level` lists the features.
+//! The feature level of each peer's build. A node uses a feature only if its peers have it too;
+//! `wire::level` lists the features.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,8 @@ impl Levels {
         }
     }
 
-    /// The messages of the peers that this node hears. A message counts for one incarnation, because the next one may run an earlier build.
+    /// The messages of the peers that this node hears. A message counts for one incarnation,
+    /// because the next one may run an earlier build.
     fn of_heard_peers<'a>(
         &self,
         now: Instant,
@@ -51,7 +53,10 @@ impl Levels {
 
     /// This node's message.
     pub fn message(&self, now: Instant, protocol: &Protocol) -> Vec<u8> {
-        let heard = self.of_heard_peers(now, protocol).map(|(_, message)| message.own).fold(Level::OWN, Level::min);
+        let heard = self
+            .of_heard_peers(now, protocol)
+            .map(|(_, message)| message.own)
+            .fold(Level::OWN, Level::min);
         let message = LevelMessage { own: Level::OWN, heard };
         Kind::Level.message(&postcard::to_allocvec(&message).unwrap_or_default())
     }
@@ -61,7 +66,8 @@ impl Levels {
         now: Instant,
         protocol: &'a Protocol,
     ) -> impl Iterator<Item = (&'a NodeName, Level)> {
-        let running = self.of_heard_peers(now, protocol).filter(|(name, _)| !protocol.has_left(name));
+        let running =
+            self.of_heard_peers(now, protocol).filter(|(name, _)| !protocol.has_left(name));
         running.map(|(name, message)| (name, message.own.max(Level::FIRST)))
     }
 
@@ -78,8 +84,12 @@ impl Levels {
         lowest
     }
 
-    /// The level for a feature on which all members must agree. It also counts the nodes that only a peer hears, and those that have said goodbye: a node that leaves the voters must still accept the view that completes the change.
+    /// The level for a feature on which all members must agree. It also counts the nodes that only
+    /// a peer hears, and those that have said goodbye: a node that leaves the voters must still
+    /// accept the view that completes the change.
     pub fn common(&self, now: Instant, protocol: &Protocol) -> Level {
-        self.of_heard_peers(now, protocol).map(|(_, message)| message.heard).fold(Level::OWN, Level::min)
+        self.of_heard_peers(now, protocol)
+            .map(|(_, message)| message.heard)
+            .fold(Level::OWN, Level::min)
     }
 }

@@ -1,6 +1,8 @@
-//! Carries an eligibility that is too long for one heartbeat in several parts, or shortens it for peers that cannot receive parts.
+//! Carries an eligibility that is too long for one heartbeat in several parts, or shortens it for
+//! peers that cannot receive parts.
 //!
-//! A peer requests an eligibility until it has it. Each reply carries the next part, so a lost part only causes a delay.
+//! A peer requests an eligibility until it has it. Each reply carries the next part, so a lost part
+//! only causes a delay.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,13 +18,15 @@ use crate::placement::node_eligibility::NodeEligibility;
 use crate::wire::extension::Kind;
 use crate::wire::level::Level;
 
-/// Size of a part. A few datagrams of this size leave room for other heartbeats in a socket's default buffer of 208 KiB.
+/// Size of a part. A few datagrams of this size leave room for other heartbeats in a socket's
+/// default buffer of 208 KiB.
 const PART: usize = 16 << 10;
 
 /// Maximum number of parts. They hold 65,536 names of the maximum length.
 const MAX_PARTS: usize = 1_024;
 
-/// Maximum size without parts. It fits in one datagram of 65,507 bytes, with room for the rest of the heartbeat.
+/// Maximum size without parts. It fits in one datagram of 65,507 bytes, with room for the rest of
+/// the heartbeat.
 const MAX_UNSPLIT: usize = 56_000;
 
 pub(super) fn is_long(eligibility: &NodeEligibility) -> bool {
@@ -64,7 +68,8 @@ pub(super) struct LongEligibility {
 }
 
 impl LongEligibility {
-    /// Shortens this node's eligibility until a cluster of this level can carry it. Each step gives up more.
+    /// Shortens this node's eligibility until a cluster of this level can carry it. Each step gives
+    /// up more.
     pub fn fit(&mut self, eligibility: &mut NodeEligibility, commits: &Commits, level: Level) {
         let limit = if level >= Level::SECOND { PART * MAX_PARTS } else { MAX_UNSPLIT };
         self.is_shortened = eligibility.size() > limit;
@@ -95,9 +100,12 @@ impl LongEligibility {
         self.is_shortened.then(|| Note::new(Reason::NotOffered, message))
     }
 
-    /// Replaces the long eligibilities in a heartbeat by the next part of the first one. The peer requests the others again.
+    /// Replaces the long eligibilities in a heartbeat by the next part of the first one. The peer
+    /// requests the others again.
     pub fn split(&mut self, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
-        let Some(first) = heartbeat.eligibilities.iter().find(|eligibility| is_long(eligibility)).cloned() else {
+        let Some(first) =
+            heartbeat.eligibilities.iter().find(|eligibility| is_long(eligibility)).cloned()
+        else {
             return;
         };
         heartbeat.eligibilities.retain(|eligibility| !is_long(eligibility));
@@ -118,7 +126,8 @@ impl LongEligibility {
         self.encoded = Some(encoded);
     }
 
-    /// Reads a part. Returns the eligibility once it is complete, unless this node knows it already.
+    /// Reads a part. Returns the eligibility once it is complete, unless this node knows it
+    /// already.
     pub fn receive(
         &mut self,
         from: &NodeName,
@@ -150,13 +159,17 @@ mod tests {
 
     #[test]
     fn lost_parts_only_delay() {
-        let failing = (0..400).map(|check| format!("{}{check}", "check.".repeat(40)).parse().unwrap()).collect();
+        let failing = (0..400)
+            .map(|check| format!("{}{check}", "check.".repeat(40)).parse().unwrap())
+            .collect();
         let report = Arc::new(NodeEligibility { failing, ..NodeEligibility::default() });
         let (peer, mut here, mut there) =
             (NodeName::new("a").unwrap(), LongEligibility::default(), LongEligibility::default());
         let arrived = (0..20).find_map(|number| {
-            let mut heartbeat =
-                Heartbeat { eligibilities: vec![Arc::default(), report.clone()], ..Heartbeat::default() };
+            let mut heartbeat = Heartbeat {
+                eligibilities: vec![Arc::default(), report.clone()],
+                ..Heartbeat::default()
+            };
             there.split(Some(&peer), &mut heartbeat);
             assert!(heartbeat.to_bytes().len() < PART + 200 && heartbeat.eligibilities.len() == 1);
             let content = Kind::ReportPart.content(&heartbeat.gossip[0]).filter(|_| number != 2)?;

@@ -1,6 +1,8 @@
-//! This node as a member of its cluster: the view protocol, the loaded generations, and the owners that follow from them.
+//! This node as a member of its cluster: the view protocol, the loaded generations, and the owners
+//! that follow from them.
 //!
-//! The rules of agreement are in `membership`. This part feeds them, and knows nothing about the host or the VIPs on it.
+//! The rules of agreement are in `membership`. This part feeds them, and knows nothing about the
+//! host or the VIPs on it.
 
 mod departure;
 mod generations;
@@ -222,7 +224,8 @@ impl Cluster {
         self.protocol.eligibility_body(&member.eligibility).map(Arc::as_ref)
     }
 
-    /// Whether a view has a member's real eligibility. A node reports an empty one while it drains or has no lease.
+    /// Whether a view has a member's real eligibility. A node reports an empty one while it drains
+    /// or has no lease.
     pub fn is_eligible_in(&self, view: &View, name: &NodeName) -> bool {
         self.eligibility_in(view, name).is_some_and(|eligibility| !eligibility.is_empty())
     }
@@ -247,10 +250,12 @@ impl Cluster {
         self.members.reports(now.before(loss::span(self.timing().heartbeat) * loss::SPANS))
     }
 
-    /// Whether both this node and the peer declare `otherAddresses`, so that heartbeats arrive several times.
+    /// Whether both this node and the peer declare `otherAddresses`, so that heartbeats arrive
+    /// several times.
     pub fn has_several_paths_to(&self, peer: &NodeName) -> bool {
         let Some(newest) = self.newest() else { return false };
-        let has_others = |name| newest.desired.nodes.get(name).is_some_and(|node| !node.others.is_empty());
+        let has_others =
+            |name| newest.desired.nodes.get(name).is_some_and(|node| !node.others.is_empty());
         has_others(self.me()) && has_others(peer)
     }
 
@@ -303,7 +308,8 @@ impl Cluster {
         self.generations.forget_unused(&self.protocol);
     }
 
-    /// Gives the newest generation its other name if the level of the cluster has changed. The next view adopts that name as it would adopt a commit, and no VIP moves.
+    /// Gives the newest generation its other name if the level of the cluster has changed. The next
+    /// view adopts that name as it would adopt a commit, and no VIP moves.
     pub fn follow_level(&mut self, now: Instant) {
         let Some(newest) = self.newest().cloned() else { return };
         let (name, _) = self.names_of(now, &newest);
@@ -312,7 +318,9 @@ impl Cluster {
         }
     }
 
-    /// The name of a generation at the level of the cluster, and its name at other levels if that differs. The name is the digest, but a node of the first level computes an incomplete one for a few desired states.
+    /// The name of a generation at the level of the cluster, and its name at other levels if that
+    /// differs. The name is the digest, but a node of the first level computes an incomplete one
+    /// for a few desired states.
     fn names_of(&self, now: Instant, generation: &Generation) -> (Digest, Option<Digest>) {
         match generation.desired.incomplete_digest {
             Some(incomplete) if self.levels.common(now, &self.protocol) < Level::SECOND => {
@@ -349,7 +357,8 @@ impl Cluster {
 
     // ---- Views and the lease ----
 
-    /// Begins a step. Returns whether the lease has lapsed, in which case the node has a new incarnation.
+    /// Begins a step. Returns whether the lease has lapsed, in which case the node has a new
+    /// incarnation.
     pub fn check_lapse(&mut self, now: Instant) -> bool {
         self.protocol.begin(now)
     }
@@ -359,7 +368,8 @@ impl Cluster {
         self.protocol.routine_step(now);
     }
 
-    /// Proposes and accepts views, and renews the lease. Returns whether the node has accepted a view.
+    /// Proposes and accepts views, and renews the lease. Returns whether the node has accepted a
+    /// view.
     pub fn advance(&mut self, now: Instant) -> bool {
         if !self.protocol.advance(now) {
             return false;
@@ -378,7 +388,8 @@ impl Cluster {
         true
     }
 
-    /// Computes the owners in the accepted view and the one before it, and forgets older ones. Returns the accepted view.
+    /// Computes the owners in the accepted view and the one before it, and forgets older ones.
+    /// Returns the accepted view.
     pub fn place_views(&mut self) -> Option<PlacedView> {
         self.generations.place_views(&self.protocol);
         self.generations.forget_unused(&self.protocol);
@@ -390,7 +401,8 @@ impl Cluster {
         self.protocol.mark_clean();
     }
 
-    /// Sets this node's eligibility, shortened if peers could not receive it. Returns when to check its size again.
+    /// Sets this node's eligibility, shortened if peers could not receive it. Returns when to check
+    /// its size again.
     pub fn publish_eligibility(
         &mut self,
         now: Instant,
@@ -432,7 +444,8 @@ impl Cluster {
         self.protocol.allow_alone(is_allowed);
     }
 
-    /// Takes the length of this host's last pause from a peer. A paused guest cannot measure it, because its clocks stop too.
+    /// Takes the length of this host's last pause from a peer. A paused guest cannot measure it,
+    /// because its clocks stop too.
     pub fn was_missed_for(&mut self, now: Instant, length: Duration) {
         self.protocol.was_missed_for(now, length);
     }
@@ -481,9 +494,17 @@ impl Cluster {
         self.departure.leave_if_behind(now, &mut self.protocol, &self.generations)
     }
 
-    /// Says goodbye if this node is leaving and holds nothing. Adds [`Action::Left`] once the daemon may exit.
-    pub fn say_goodbye_if_done(&mut self, now: Instant, holds_nothing: bool, actions: &mut Vec<Action>) {
-        let Some(goodbye_at) = self.departure.say_goodbye_if_done(now, &mut self.protocol, holds_nothing) else {
+    /// Says goodbye if this node is leaving and holds nothing. Adds [`Action::Left`] once the
+    /// daemon may exit.
+    pub fn say_goodbye_if_done(
+        &mut self,
+        now: Instant,
+        holds_nothing: bool,
+        actions: &mut Vec<Action>,
+    ) {
+        let Some(goodbye_at) =
+            self.departure.say_goodbye_if_done(now, &mut self.protocol, holds_nothing)
+        else {
             return;
         };
         if !self.tie.delays_exit(now, &self.protocol, goodbye_at) && self.departure.take_exit() {
@@ -505,13 +526,25 @@ impl Cluster {
         self.tie.update_bid(now, &mut self.protocol, &self.generations, bidder);
     }
 
-    pub fn update_ticket(&mut self, now: Instant, is_source_stalled: bool, actions: &mut Vec<Action>) {
-        self.tie.update_ticket(now, &mut self.protocol, &self.generations, is_source_stalled, actions);
+    pub fn update_ticket(
+        &mut self,
+        now: Instant,
+        is_source_stalled: bool,
+        actions: &mut Vec<Action>,
+    ) {
+        self.tie.update_ticket(
+            now,
+            &mut self.protocol,
+            &self.generations,
+            is_source_stalled,
+            actions,
+        );
     }
 
     // ---- Heartbeats ----
 
-    /// Reads a heartbeat. Returns `None` if it is stale or from an unknown node; the other parts must then ignore it too.
+    /// Reads a heartbeat. Returns `None` if it is stale or from an unknown node; the other parts
+    /// must then ignore it too.
     pub fn receive_heartbeat(
         &mut self,
         now: Instant,
@@ -540,11 +573,14 @@ impl Cluster {
         Some(contact)
     }
 
-    /// Compares a heartbeat with this node's state. Call this before the protocol handles the heartbeat.
+    /// Compares a heartbeat with this node's state. Call this before the protocol handles the
+    /// heartbeat.
     fn describe_contact(&self, now: Instant, received: Received<'_>) -> Contact {
         let Received { from, epoch, heartbeat, .. } = received;
-        let is_left_out =
-            self.protocol.accepted().is_some_and(|view| heartbeat.accepted < Some(view.id()) && !view.has(from, epoch));
+        let is_left_out = self
+            .protocol
+            .accepted()
+            .is_some_and(|view| heartbeat.accepted < Some(view.id()) && !view.has(from, epoch));
         Contact {
             was_silent: !self.protocol.hears(now, from),
             view: heartbeat.accepted.map(|view| view.number),
@@ -596,7 +632,8 @@ impl Cluster {
         self.protocol.allow_bursts(self.level(now) >= Level::SECOND);
     }
 
-    /// The heartbeats that are due: one for all peers, and some for single peers. They have no extensions yet.
+    /// The heartbeats that are due: one for all peers, and some for single peers. They have no
+    /// extensions yet.
     pub fn take_heartbeats(&mut self, now: Instant) -> (Option<Multicast>, Vec<Outgoing>) {
         self.members.renew(now, self.protocol.epoch());
         self.members.tick(now);
@@ -616,14 +653,23 @@ impl Cluster {
         self.tie.message(now, &self.protocol, &self.generations)
     }
 
-    /// Moves the record and long eligibilities from a heartbeat's fixed fields into extensions, if all peers can read those.
-    pub fn encode_for_level(&mut self, now: Instant, to: Option<&NodeName>, heartbeat: &mut Heartbeat) {
+    /// Moves the record and long eligibilities from a heartbeat's fixed fields into extensions, if
+    /// all peers can read those.
+    pub fn encode_for_level(
+        &mut self,
+        now: Instant,
+        to: Option<&NodeName>,
+        heartbeat: &mut Heartbeat,
+    ) {
         if heartbeat.record.is_none() && heartbeat.eligibilities.is_empty() {
             return;
         }
         if self.level(now) < Level::SECOND {
-            // If the level has just dropped, the record has fields that do not fit. The next record will lack them.
-            heartbeat.record.take_if(|record| record.defined_checks.is_some() || record.failover.is_some());
+            // If the level has just dropped, the record has fields that do not fit. The next record
+            // will lack them.
+            heartbeat
+                .record
+                .take_if(|record| record.defined_checks.is_some() || record.failover.is_some());
             return;
         }
         if let Some(record) = heartbeat.record.take() {
@@ -677,7 +723,8 @@ mod tests {
     #[test]
     fn undeclared_sender_is_counted_and_ignored() {
         let SingleNode { now, mut cluster, .. } = SingleNode::new("addresses: [10.99.0.100]");
-        let received = Received { from: &peer(), epoch: 1, counter: 1, heartbeat: &Heartbeat::default() };
+        let received =
+            Received { from: &peer(), epoch: 1, counter: 1, heartbeat: &Heartbeat::default() };
         assert!(cluster.receive_heartbeat(now, received, &mut Vec::new()).is_none());
         assert_eq!(cluster.ignored_heartbeats(), 1);
     }

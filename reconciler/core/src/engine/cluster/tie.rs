@@ -1,6 +1,8 @@
 //! This node's bid in the tie of a pair, and what it reports about the ticket.
 //!
-//! When two nodes with `tieBreaker: git` lose each other, the first to push the ticket continues alone. The bid says how soon this node pushes, so that the better node usually wins. Safety does not depend on the bid; its rules are in `membership`.
+//! When two nodes with `tieBreaker: git` lose each other, the first to push the ticket continues
+//! alone. The bid says how soon this node pushes, so that the better node usually wins. Safety does
+//! not depend on the bid; its rules are in `membership`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -25,7 +27,8 @@ use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::extension::Kind;
 
-/// Maximum time for which a node that stops waits for its peer to win, or for its own ticket to be free.
+/// Maximum time for which a node that stops waits for its peer to win, or for its own ticket to be
+/// free.
 const MAX_EXIT_DELAY: Duration = Duration::from_secs(5);
 
 /// The facts about this host that decide its bid.
@@ -49,7 +52,8 @@ struct TieMessage {
     commit: Option<[u8; 20]>,
     /// The sender has not won, and expects to if the receiver stops.
     would_win: bool,
-    /// Changes whenever an operator asks the sender for a trial push. The receiver then makes one too.
+    /// Changes whenever an operator asks the sender for a trial push. The receiver then makes one
+    /// too.
     trials: u8,
 }
 
@@ -66,7 +70,14 @@ impl Ability {
         let NodeEligibility { interfaces, allowed, failing, refused, left_out, .. } =
             (**protocol.own_eligibility()).clone();
         Self {
-            host: NodeEligibility { interfaces, allowed, failing, refused, left_out, ..NodeEligibility::default() },
+            host: NodeEligibility {
+                interfaces,
+                allowed,
+                failing,
+                refused,
+                left_out,
+                ..NodeEligibility::default()
+            },
             generation: generations.newest().map(|newest| newest.digest()),
         }
     }
@@ -91,7 +102,8 @@ pub(super) struct Tie {
     has_logged_win: bool,
     /// Since when this node has won and serves nothing.
     useless_win_since: Option<Instant>,
-    /// The node gave up a win because it could serve nothing. It bids again once its ability changes.
+    /// The node gave up a win because it could serve nothing. It bids again once its ability
+    /// changes.
     gave_up_with: Option<Ability>,
 }
 
@@ -104,7 +116,8 @@ fn deciding_state<'a>(protocol: &Protocol, generations: &'a Generations) -> Opti
 /// The tie-breaker in effect.
 pub(super) fn tie_breaker(protocol: &Protocol, generations: &Generations) -> TieBreaker {
     let Some(desired) = deciding_state(protocol, generations) else { return TieBreaker::None };
-    // A winner may activate a commit that removes its peer together with the tie-breaker. It needs the ticket until the voters follow.
+    // A winner may activate a commit that removes its peer together with the tie-breaker. It needs
+    // the ticket until the voters follow.
     let is_peer_removed = protocol.partner().is_some_and(|peer| !desired.nodes.contains_key(peer));
     let (serial, _) = protocol.ticket_seen();
     if is_peer_removed && serial > 0 { TieBreaker::Git } else { desired.cluster.tie_breaker }
@@ -124,7 +137,12 @@ impl Tie {
     }
 
     /// Reads the message of a heartbeat, which may have none.
-    pub fn receive_message(&mut self, protocol: &mut Protocol, from: &NodeName, content: Option<&[u8]>) {
+    pub fn receive_message(
+        &mut self,
+        protocol: &mut Protocol,
+        from: &NodeName,
+        content: Option<&[u8]>,
+    ) {
         if protocol.partner() != Some(from) {
             return;
         }
@@ -141,12 +159,18 @@ impl Tie {
     }
 
     /// The message for the peer.
-    pub fn message(&self, now: Instant, protocol: &Protocol, generations: &Generations) -> Option<Vec<u8>> {
+    pub fn message(
+        &self,
+        now: Instant,
+        protocol: &Protocol,
+        generations: &Generations,
+    ) -> Option<Vec<u8>> {
         if protocol.partner().is_none() || tie_breaker(protocol, generations) != TieBreaker::Git {
             return None;
         }
         let (serial, commit) = protocol.ticket_seen();
-        let can_push = matches!(protocol.armed(now), Ok(_) | Err(Unarmed::HeldBy(_) | Unarmed::Untried));
+        let can_push =
+            matches!(protocol.armed(now), Ok(_) | Err(Unarmed::HeldBy(_) | Unarmed::Untried));
         let message = TieMessage {
             serial,
             commit: commit.map(|commit| commit.0),
@@ -161,7 +185,8 @@ impl Tie {
         self.gave_up_with = None;
     }
 
-    /// Tells the protocol how soon this node claims the ticket, and ends a win that serves no client.
+    /// Tells the protocol how soon this node claims the ticket, and ends a win that serves no
+    /// client.
     pub fn update_bid(
         &mut self,
         now: Instant,
@@ -214,11 +239,20 @@ impl Tie {
         }
     }
 
-    fn choose_bid(&self, now: Instant, protocol: &Protocol, generations: &Generations, bidder: &Bidder<'_>) -> Bid {
+    fn choose_bid(
+        &self,
+        now: Instant,
+        protocol: &Protocol,
+        generations: &Generations,
+        bidder: &Bidder<'_>,
+    ) -> Bid {
         let deciding = deciding_state(protocol, generations);
-        // The newest generation counts too, because only a winner can activate the commit that ends its cordon.
+        // The newest generation counts too, because only a winner can activate the commit that ends
+        // its cordon.
         let may_own = deciding.is_some_and(|desired| may_own_vips(desired, protocol.me()))
-            || generations.newest().is_some_and(|newest| may_own_vips(&newest.desired, protocol.me()));
+            || generations
+                .newest()
+                .is_some_and(|newest| may_own_vips(&newest.desired, protocol.me()));
         let has_link = bidder.interfaces.values().any(|interface| interface.usable);
         if !may_own || !has_link || protocol.is_draining() || self.gave_up_with.is_some() {
             return Bid::Never;
@@ -228,7 +262,9 @@ impl Tie {
             // There is no tie, so it only matters that this node would bid at all.
             return Bid::Second;
         }
-        if self.has_got_worse(protocol, bidder) || (bidder.served_vips == 0 && bidder.has_failing_checks) {
+        if self.has_got_worse(protocol, bidder)
+            || (bidder.served_vips == 0 && bidder.has_failing_checks)
+        {
             return Bid::Late;
         }
         if has_lease && bidder.is_gateway_silent {
@@ -243,11 +279,14 @@ impl Tie {
 
     /// Whether this node has lost a link or fails a further check since the last settled view.
     fn has_got_worse(&self, protocol: &Protocol, bidder: &Bidder<'_>) -> bool {
-        let Some(settled) = self.settled_eligibility.as_ref().filter(|settled| !settled.is_empty()) else {
+        let Some(settled) = self.settled_eligibility.as_ref().filter(|settled| !settled.is_empty())
+        else {
             return false;
         };
-        let has_lost_link =
-            settled.interfaces.keys().any(|name| bidder.interfaces.get(name).is_none_or(|interface| !interface.usable));
+        let has_lost_link = settled
+            .interfaces
+            .keys()
+            .any(|name| bidder.interfaces.get(name).is_none_or(|interface| !interface.usable));
         has_lost_link || !protocol.own_eligibility().failing.is_subset(&settled.failing)
     }
 
@@ -260,7 +299,8 @@ impl Tie {
         is_source_stalled: bool,
         actions: &mut Vec<Action>,
     ) {
-        // Polls of the source are more frequent than reads of the ticket, so they notice first that the server is down.
+        // Polls of the source are more frequent than reads of the ticket, so they notice first that
+        // the server is down.
         if is_source_stalled && !self.was_source_stalled {
             protocol.check_ticket();
         }
@@ -285,16 +325,23 @@ impl Tie {
         }
     }
 
-    /// Whether a daemon that has said goodbye must keep running for the ticket. Meanwhile it still acknowledges its peer.
+    /// Whether a daemon that has said goodbye must keep running for the ticket. Meanwhile it still
+    /// acknowledges its peer.
     pub fn delays_exit(&self, now: Instant, protocol: &Protocol, goodbye_at: Instant) -> bool {
-        let is_peer_running =
-            protocol.partner().is_some_and(|peer| protocol.hears(now, peer) && !protocol.has_left(peer));
+        let is_peer_running = protocol
+            .partner()
+            .is_some_and(|peer| protocol.hears(now, peer) && !protocol.has_left(peer));
         let awaits_peer = self.peer_would_win && is_peer_running;
         now < goodbye_at + MAX_EXIT_DELAY && (awaits_peer || protocol.may_hold_ticket())
     }
 
     /// This node's part in a tie, for the status. `None` unless it is one of a pair with a ticket.
-    pub fn record(&self, now: Instant, protocol: &Protocol, generations: &Generations) -> Option<TieRecord> {
+    pub fn record(
+        &self,
+        now: Instant,
+        protocol: &Protocol,
+        generations: &Generations,
+    ) -> Option<TieRecord> {
         let peer = protocol.partner()?;
         let won_with = protocol.won_with();
         if won_with.is_none() && tie_breaker(protocol, generations) != TieBreaker::Git {
@@ -302,21 +349,32 @@ impl Tie {
         }
         let armed = protocol.armed(now);
         let generation = generations.in_force(protocol).or(generations.newest());
-        let fragile_hop = generation.and_then(|generation| self.hop_that_fails_with(peer, generation));
-        let reason = if won_with.is_some() { None } else { self.why_unable_to_win(armed.as_ref().err(), fragile_hop) };
-        let push_millis =
-            armed.ok().map(|push| u32::try_from(push.as_millis().next_multiple_of(10)).unwrap_or(u32::MAX));
+        let fragile_hop =
+            generation.and_then(|generation| self.hop_that_fails_with(peer, generation));
+        let reason = if won_with.is_some() {
+            None
+        } else {
+            self.why_unable_to_win(armed.as_ref().err(), fragile_hop)
+        };
+        let push_millis = armed
+            .ok()
+            .map(|push| u32::try_from(push.as_millis().next_multiple_of(10)).unwrap_or(u32::MAX));
         Some(TieRecord { armed: reason.is_none(), reason, push_millis, won_with })
     }
 
     /// The most important reason why this node could not win a tie.
-    fn why_unable_to_win(&self, unarmed: Option<&Unarmed>, fragile_hop: Option<String>) -> Option<String> {
+    fn why_unable_to_win(
+        &self,
+        unarmed: Option<&Unarmed>,
+        fragile_hop: Option<String>,
+    ) -> Option<String> {
         Some(match (unarmed, fragile_hop) {
             (Some(Unarmed::HeldBy(holder)), _) => format!("{holder} holds the ticket"),
             (_, Some(hop)) => format!("it reaches the git server through {hop}"),
             (Some(Unarmed::Failure(why)), _) => why.clone(),
             (Some(Unarmed::NoTicket), _) => {
-                "its repository lacks the latest ticket; both nodes need the same `status.git`".to_owned()
+                "its repository lacks the latest ticket; both nodes need the same `status.git`"
+                    .to_owned()
             }
             (Some(Unarmed::OtherVoters), _) => "the ticket is for other voters".to_owned(),
             _ if self.bid == Bid::Never => "it takes no VIPs".to_owned(),
@@ -332,8 +390,12 @@ impl Tie {
                 return Some(format!("{address}, a VIP of this cluster"));
             }
         }
-        let address =
-            generation.desired.nodes.get(peer)?.addresses().find(|address| self.path_to_git.contains(address))?;
+        let address = generation
+            .desired
+            .nodes
+            .get(peer)?
+            .addresses()
+            .find(|address| self.path_to_git.contains(address))?;
         Some(format!("{address}, an address of {peer}"))
     }
 }

@@ -1,7 +1,9 @@
-//! VIPs that moved away from a node while some of their connections stayed there, as heartbeats carry them.
+//! VIPs that moved away from a node while some of their connections stayed there, as heartbeats
+//! carry them.
 //!
-//! A message has all VIPs in a range of addresses, in blocks of 256. Mostly one message is enough for all addresses. Each heartbeat
-//! to a peer carries the next one, so a lost message only delays. A build without this module drops them and goes by the flag.
+//! A message has all VIPs in a range of addresses, in blocks of 256. Mostly one message is enough
+//! for all addresses. Each heartbeat to a peer carries the next one, so a lost message only delays.
+//! A build without this module drops them and goes by the flag.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -70,7 +72,8 @@ pub(super) struct FormerVips {
 }
 
 impl FormerVips {
-    /// From now on, heartbeats report that these VIPs moved away from this node and have connections here.
+    /// From now on, heartbeats report that these VIPs moved away from this node and have
+    /// connections here.
     pub fn set(&mut self, vips: &BTreeSet<Vip>) {
         self.messages = messages(vips);
     }
@@ -84,7 +87,9 @@ impl FormerVips {
             report.says |= Says::HOLDS_CONNECTIONS;
         }
         let sent = self.sent.entry(to.cloned()).or_default();
-        heartbeat.gossip.push(Kind::FormerVips.message(&self.messages[*sent % self.messages.len()]));
+        heartbeat
+            .gossip
+            .push(Kind::FormerVips.message(&self.messages[*sent % self.messages.len()]));
         *sent += 1;
     }
 
@@ -94,7 +99,8 @@ impl FormerVips {
         if peer.epoch < epoch {
             *peer = OfPeer { epoch, ..OfPeer::default() };
         }
-        peer.has_any = heartbeat.peers.iter().any(|report| report.says.contains(Says::HOLDS_CONNECTIONS));
+        peer.has_any =
+            heartbeat.peers.iter().any(|report| report.says.contains(Says::HOLDS_CONNECTIONS));
     }
 
     /// Reads a message of the heartbeat that was last passed to [`Self::hear`].
@@ -109,9 +115,12 @@ impl FormerVips {
         self.of_peers.get(name).filter(|peer| peer.has_any).map(|peer| (peer.epoch, peer.changes))
     }
 
-    /// Those of these VIPs of which the peer may have connections. `has_left`: no further report will arrive.
+    /// Those of these VIPs of which the peer may have connections. `has_left`: no further report
+    /// will arrive.
     pub fn among(&self, name: &NodeName, vips: &BTreeSet<Vip>, has_left: bool) -> BTreeSet<Vip> {
-        let Some(peer) = self.of_peers.get(name).filter(|peer| peer.has_any) else { return BTreeSet::new() };
+        let Some(peer) = self.of_peers.get(name).filter(|peer| peer.has_any) else {
+            return BTreeSet::new();
+        };
         vips.iter().copied().filter(|vip| peer.may_include(*vip, has_left)).collect()
     }
 
@@ -143,7 +152,8 @@ impl OfPeer {
         let Ok((range, [])) = postcard::take_from_bytes::<Range>(bytes) else { return };
         let follows = range.from.is_empty() || Some(&range.from) == self.arrived_to.as_ref();
         let is_complete = self.is_complete || (follows && range.to.is_none());
-        let covers = |block: &Vec<u8>| *block >= range.from && range.to.as_ref().is_none_or(|to| block < to);
+        let covers =
+            |block: &Vec<u8>| *block >= range.from && range.to.as_ref().is_none_or(|to| block < to);
         let mut blocks = self.blocks.clone();
         blocks.retain(|block, _| !covers(block));
         blocks.extend(range.blocks.into_iter().filter(|(block, _)| covers(block)));
@@ -163,7 +173,9 @@ impl OfPeer {
             return true;
         }
         let (block, last) = place_of(vip);
-        self.blocks.get(&block).is_some_and(|lasts| lasts[usize::from(last / 8)] & 1 << (last % 8) != 0)
+        self.blocks
+            .get(&block)
+            .is_some_and(|lasts| lasts[usize::from(last / 8)] & 1 << (last % 8) != 0)
     }
 }
 
@@ -182,8 +194,11 @@ mod tests {
     /// VIPs from `count` blocks of each family, every `step`th address.
     fn some(count: u8, step: usize) -> BTreeSet<Vip> {
         let lasts = || (1..=254_u8).step_by(step);
-        let v4 = (0..count).flat_map(|block| lasts().map(move |last| vip(Ipv4Addr::new(10, 1, block, last))));
-        let v6 = |block: u8, last: u8| vip(Ipv6Addr::new(0xfd99, 0, 0, 0, 0, 0, block.into(), last.into()));
+        let v4 = (0..count)
+            .flat_map(|block| lasts().map(move |last| vip(Ipv4Addr::new(10, 1, block, last))));
+        let v6 = |block: u8, last: u8| {
+            vip(Ipv6Addr::new(0xfd99, 0, 0, 0, 0, 0, block.into(), last.into()))
+        };
         v4.chain((0..count).flat_map(|block| lasts().map(move |last| v6(block, last)))).collect()
     }
 
@@ -200,7 +215,8 @@ mod tests {
             let messages = messages(&vips);
             assert!(messages.iter().all(|message| message.len() < 330));
             let known = received(&messages);
-            let listed: BTreeSet<Vip> = all.iter().copied().filter(|vip| known.may_include(*vip, false)).collect();
+            let listed: BTreeSet<Vip> =
+                all.iter().copied().filter(|vip| known.may_include(*vip, false)).collect();
             assert_eq!(listed, vips);
         }
         assert_eq!(messages(&some(1, 100)).len(), 1);

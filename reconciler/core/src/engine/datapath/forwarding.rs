@@ -1,4 +1,5 @@
-//! Computes where the kernel sends packets of connections that this host does not know. The result is [`ForwardingTables`], whose fields explain each set.
+//! Computes where the kernel sends packets of connections that this host does not know. The result
+//! is [`ForwardingTables`], whose fields explain each set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +40,8 @@ impl Sources<'_> {
             self.add_known_elsewhere(generation, &mut result);
             result.owners = self.owners_for_resets(&result.known_elsewhere);
         } else {
-            // The node has had no view since it started. Neighbours may still send to it because it owned a VIP before, while another node serves the VIP by now.
+            // The node has had no view since it started. Neighbours may still send to it because it
+            // owned a VIP before, while another node serves the VIP by now.
             for vip in self.on_loopback.iter().filter(|vip| !self.vips.serves(**vip)) {
                 result.closed.insert(*vip);
                 result.known_elsewhere.insert(*vip);
@@ -56,12 +58,17 @@ impl Sources<'_> {
     /// Fills in `holders` and `spread`.
     fn add_destinations(&self, generation: &Generation, result: &mut ForwardingTables) {
         if !self.holders.is_empty() {
-            let receiving = self.with_clients().chain(self.kept.vips()).filter(|vip| has_linger(generation, *vip));
-            result.holders = self.holders.among(self.cluster.protocol(), generation, &receiving.collect());
+            let receiving = self
+                .with_clients()
+                .chain(self.kept.vips())
+                .filter(|vip| has_linger(generation, *vip));
+            result.holders =
+                self.holders.among(self.cluster.protocol(), generation, &receiving.collect());
         }
         // Until neighbours have heard of the next owner of a kept VIP, they send to this node.
         let receives = |vip: Vip| self.vips.serves(vip) || self.kept.contains(vip);
-        result.spread = self.spreads.tables(generation, self.cluster.me(), &result.holders, receives);
+        result.spread =
+            self.spreads.tables(generation, self.cluster.me(), &result.holders, receives);
         for vip in self.kept.vips().filter(|vip| has_linger(generation, *vip)) {
             // Some of these packets belong to connections of the new owner.
             if let Some(owner) = self.cluster.other_owner(vip) {
@@ -75,18 +82,29 @@ impl Sources<'_> {
         let known = &mut result.known_elsewhere;
         known.extend(result.holders.values().flatten());
         if self.spreads.has_moved() {
-            known
-                .extend(self.with_clients().filter(|vip| has_spread(generation, *vip) && has_linger(generation, *vip)));
+            known.extend(
+                self.with_clients()
+                    .filter(|vip| has_spread(generation, *vip) && has_linger(generation, *vip)),
+            );
         }
-        // With `spread`, packets that a peer forwards always go to the server of their bucket. Otherwise a connection would change its node whenever connections elsewhere begin or end.
-        result.owned =
-            self.vips.served_addresses().filter(|vip| has_spread(generation, *vip) || known.contains(vip)).collect();
+        // With `spread`, packets that a peer forwards always go to the server of their bucket.
+        // Otherwise a connection would change its node whenever connections elsewhere begin or end.
+        result.owned = self
+            .vips
+            .served_addresses()
+            .filter(|vip| has_spread(generation, *vip) || known.contains(vip))
+            .collect();
 
-        // A peer may forward a packet of any VIP that this host accepts, even before this node knows why.
-        let unattached_pools = generation.desired.pools.values().filter(|pool| pool.attach == Attach::None);
+        // A peer may forward a packet of any VIP that this host accepts, even before this node
+        // knows why.
+        let unattached_pools =
+            generation.desired.pools.values().filter(|pool| pool.attach == Attach::None);
         let unattached = unattached_pools.flat_map(|pool| pool.addresses.iter().copied());
         for vip in self.vips.lingering().chain(self.on_loopback.iter().copied()).chain(unattached) {
-            if !self.vips.serves(vip) && !self.spreads.own().contains(&vip) && has_linger(generation, vip) {
+            if !self.vips.serves(vip)
+                && !self.spreads.own().contains(&vip)
+                && has_linger(generation, vip)
+            {
                 known.insert(vip);
             }
         }
@@ -94,7 +112,8 @@ impl Sources<'_> {
 
     /// The owners that may forward packets to this host. They decide about resets.
     fn owners_for_resets(&self, known_elsewhere: &BTreeSet<Vip>) -> VipsByNode {
-        let moved_away = self.kept.vips().chain(self.kept.just_ended()).chain(self.vips.lingering());
+        let moved_away =
+            self.kept.vips().chain(self.kept.just_ended()).chain(self.vips.lingering());
         let mut owners = VipsByNode::new();
         for vip in moved_away.chain(self.spreads.own().iter().copied()) {
             let is_shared = known_elsewhere.contains(&vip) || self.kept.contains(vip);

@@ -1,6 +1,9 @@
 //! The peers that may have open connections of VIPs that they no longer own.
 //!
-//! A running peer reports such VIPs in its heartbeats (`former_vips`). A peer that lost its VIPs because it paused reports nothing, although its connections may survive. So it counts as a holder while its host replies to probes, and otherwise until the pool's patience is over. The hosts of nodes that have left are probed too, because they may be switched off later.
+//! A running peer reports such VIPs in its heartbeats (`former_vips`). A peer that lost its VIPs
+//! because it paused reports nothing, although its connections may survive. So it counts as a
+//! holder while its host replies to probes, and otherwise until the pool's patience is over. The
+//! hosts of nodes that have left are probed too, because they may be switched off later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,7 +31,8 @@ const REPORT_TIME: Duration = Duration::from_secs(1);
 /// The interval between probes of a host whose state does not change.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The host of a node that left counts as off after this number of unanswered probes in a row. One lost frame must not end its connections.
+/// The host of a node that left counts as off after this number of unanswered probes in a row. One
+/// lost frame must not end its connections.
 const MAX_MISSED: u8 = 3;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +47,8 @@ enum Liveness {
 
 #[derive(Debug, Default)]
 struct Holder {
-    /// The version of the list of VIPs in the node's heartbeats; `None` while it reports no connection.
+    /// The version of the list of VIPs in the node's heartbeats; `None` while it reports no
+    /// connection.
     reported: Option<(u64, u64)>,
     /// VIPs that the node has just lost. It may have connections of these that it has not reported.
     just_lost: BTreeSet<Vip>,
@@ -52,7 +57,8 @@ struct Holder {
     liveness: Liveness,
     /// Number of unanswered probes since the host's last reply; `None` before its first reply.
     missed: Option<u8>,
-    /// The longest patience that has passed without a sign of life. Pools with at most this patience no longer forward to the node.
+    /// The longest patience that has passed without a sign of life. Pools with at most this
+    /// patience no longer forward to the node.
     expired_patience: Option<Duration>,
 }
 
@@ -91,8 +97,10 @@ impl Holders {
 
     /// The holders that fell silent without reporting any connection.
     pub fn silent(&self) -> BTreeSet<NodeName> {
-        let silent =
-            self.by_node.iter().filter(|(_, holder)| holder.reported.is_none() && holder.liveness != Liveness::Heard);
+        let silent = self
+            .by_node
+            .iter()
+            .filter(|(_, holder)| holder.reported.is_none() && holder.liveness != Liveness::Heard);
         silent.map(|(name, _)| name.clone()).collect()
     }
 
@@ -109,7 +117,9 @@ impl Holders {
             held.extend(holder.just_lost.intersection(vips));
             if let Some(expired) = holder.expired_patience {
                 held.retain(|vip| {
-                    generation.pool_of(*vip).is_some_and(|pool| generation.desired.patience(pool) > expired)
+                    generation
+                        .pool_of(*vip)
+                        .is_some_and(|pool| generation.desired.patience(pool) > expired)
                 });
             }
             if !held.is_empty() {
@@ -119,7 +129,8 @@ impl Holders {
         by_node
     }
 
-    /// Sets the VIPs of which this node is itself a holder, and forgets the lists of nodes that are no longer peers.
+    /// Sets the VIPs of which this node is itself a holder, and forgets the lists of nodes that are
+    /// no longer peers.
     pub fn set_own_vips(&mut self, protocol: &Protocol, vips: &BTreeSet<Vip>) {
         self.former_vips.set(vips);
         let peers: BTreeSet<&NodeName> = protocol.peers().collect();
@@ -145,8 +156,10 @@ impl Holders {
             self.version += 1;
         }
         // No report follows a goodbye.
-        let reports_by = if heartbeat.flags.contains(Flags::GOODBYE) { now } else { now + REPORT_TIME };
-        holder.reports_by = Some(holder.reports_by.map_or(reports_by, |known| known.min(reports_by)));
+        let reports_by =
+            if heartbeat.flags.contains(Flags::GOODBYE) { now } else { now + REPORT_TIME };
+        holder.reports_by =
+            Some(holder.reports_by.map_or(reports_by, |known| known.min(reports_by)));
         holder.reported = reported;
         holder.liveness = Liveness::Heard;
         holder.missed = None;
@@ -154,8 +167,14 @@ impl Holders {
         self.probes.forget(from);
     }
 
-    /// Notes that a peer served these VIPs, or a share of their clients, until a moment ago. Returns the first probe if the peer is silent.
-    pub fn add_former_owner(&mut self, context: Context<'_>, node: &NodeName, vips: &[Vip]) -> Option<HostProbe> {
+    /// Notes that a peer served these VIPs, or a share of their clients, until a moment ago.
+    /// Returns the first probe if the peer is silent.
+    pub fn add_former_owner(
+        &mut self,
+        context: Context<'_>,
+        node: &NodeName,
+        vips: &[Vip],
+    ) -> Option<HostProbe> {
         let now = context.now;
         if context.protocol().has_left(node) {
             return None;
@@ -181,7 +200,10 @@ impl Holders {
         frame: &Frame,
         probed_after: ProbedAfter<'_>,
     ) {
-        let Some((node, result)) = self.probes.receive(context, interface, frame, probed_after) else { return };
+        let Some((node, result)) = self.probes.receive(context, interface, frame, probed_after)
+        else {
+            return;
+        };
         let Some(holder) = self.by_node.get_mut(node) else { return };
         if result == ProbeResult::Replied {
             holder.liveness = Liveness::Silent { next_check: context.now + PROBE_INTERVAL };
@@ -193,16 +215,23 @@ impl Holders {
     }
 
     /// Judges the silent holders whose check is due. Returns the next probes.
-    pub fn check_silent(&mut self, context: Context<'_>, probed_after: ProbedAfter<'_>) -> Vec<HostProbe> {
+    pub fn check_silent(
+        &mut self,
+        context: Context<'_>,
+        probed_after: ProbedAfter<'_>,
+    ) -> Vec<HostProbe> {
         let now = context.now;
         let mut due = Vec::new();
         for (node, holder) in &mut self.by_node {
-            let is_early = matches!(holder.liveness, Liveness::Silent { next_check } if now < next_check);
+            let is_early =
+                matches!(holder.liveness, Liveness::Silent { next_check } if now < next_check);
             if is_early || context.protocol().hears(now, node) {
                 continue;
             }
             match self.probes.result(now, node, probed_after) {
-                ProbeResult::Pending => holder.liveness = Liveness::Silent { next_check: now + REPLY_TIME },
+                ProbeResult::Pending => {
+                    holder.liveness = Liveness::Silent { next_check: now + REPLY_TIME }
+                }
                 result => due.push((node.clone(), result)),
             }
         }
@@ -218,7 +247,12 @@ impl Holders {
     }
 
     /// A node that said goodbye keeps its connections for as long as its host runs.
-    fn check_departed(&mut self, context: Context<'_>, node: &NodeName, result: ProbeResult) -> Option<HostProbe> {
+    fn check_departed(
+        &mut self,
+        context: Context<'_>,
+        node: &NodeName,
+        result: ProbeResult,
+    ) -> Option<HostProbe> {
         let holder = self.by_node.get_mut(node)?;
         let is_first_check = holder.liveness == Liveness::Heard;
         if is_first_check {
@@ -232,13 +266,20 @@ impl Holders {
             }
         }
         // A host that has never replied may be on or off, so quick probes would tell nothing.
-        let pause = if is_first_check || holder.missed.is_some() { REPLY_TIME } else { PROBE_INTERVAL };
+        let pause =
+            if is_first_check || holder.missed.is_some() { REPLY_TIME } else { PROBE_INTERVAL };
         holder.liveness = Liveness::Silent { next_check: context.now + pause };
         self.probes.begin(context, node, is_first_check)
     }
 
-    /// A node that fell silent may be paused. It stays a holder while its host replies, and otherwise for each pool's patience.
-    fn check_missing(&mut self, context: Context<'_>, node: &NodeName, result: ProbeResult) -> Option<HostProbe> {
+    /// A node that fell silent may be paused. It stays a holder while its host replies, and
+    /// otherwise for each pool's patience.
+    fn check_missing(
+        &mut self,
+        context: Context<'_>,
+        node: &NodeName,
+        result: ProbeResult,
+    ) -> Option<HostProbe> {
         let now = context.now;
         let holder = self.by_node.get_mut(node)?;
         let is_first_check = holder.liveness == Liveness::Heard;
@@ -267,10 +308,15 @@ impl Holders {
         // Further probes show when a paused host runs again, even if its daemon does not.
         let ProbeResult::Unanswered { asked_at } = result else { return None };
         let is_last_chance = silent_for + REPLY_TIME >= *next_patience;
-        if now >= asked_at + PROBE_INTERVAL || is_last_chance { self.probes.begin(context, node, false) } else { None }
+        if now >= asked_at + PROBE_INTERVAL || is_last_chance {
+            self.probes.begin(context, node, false)
+        } else {
+            None
+        }
     }
 
-    /// Forgets the nodes that have no connections any more, and those that left longer ago than any linger.
+    /// Forgets the nodes that have no connections any more, and those that left longer ago than any
+    /// linger.
     pub fn forget_finished(&mut self, now: Instant, cluster: &Cluster) {
         let protocol = cluster.protocol();
         let mut finished = Vec::new();
@@ -281,7 +327,8 @@ impl Holders {
             }
             let has_none = holder.reported.is_none() && holder.just_lost.is_empty();
             let is_finished = if protocol.has_left(node) {
-                has_none || now >= protocol.heard_at(node).unwrap_or_default() + longest_linger(cluster)
+                has_none
+                    || now >= protocol.heard_at(node).unwrap_or_default() + longest_linger(cluster)
             } else {
                 has_none && protocol.hears(now, node)
             };

@@ -10,10 +10,12 @@ use crate::manifest::desired::Attach;
 use crate::time::Instant;
 use crate::vip::Vip;
 
-/// How long this node still leaves resets to the owner after its own connections have ended. Peers may forward packets to it until they have heard of that.
+/// How long this node still leaves resets to the owner after its own connections have ended. Peers
+/// may forward packets to it until they have heard of that.
 pub(super) const RESET_DELAY: Duration = Duration::from_secs(10);
 
-/// A connection whose first packet was on its way during the move appears in the agent's count within this time.
+/// A connection whose first packet was on its way during the move appears in the agent's count
+/// within this time.
 const COUNTED_WITHIN: Duration = Duration::from_secs(1);
 
 /// How long a stopping daemon relies on the last count of connections.
@@ -78,14 +80,20 @@ impl KeptConnections {
         earliest(self.vips.values().map(|kept| kept.until).chain(self.ended.values().copied()))
     }
 
-    /// Keeps a VIP if its service can still answer its connections. Otherwise clients should connect again.
+    /// Keeps a VIP if its service can still answer its connections. Otherwise clients should
+    /// connect again.
     pub fn try_keep(&mut self, context: Context<'_>, vip: Vip, attachment: &Attachment) -> bool {
         let Context { now, cluster, health, .. } = context;
-        if attachment.linger.is_zero() || health.fails_for(cluster, vip) || !health.is_usable(&attachment.interface) {
+        if attachment.linger.is_zero()
+            || health.fails_for(cluster, vip)
+            || !health.is_usable(&attachment.interface)
+        {
             return false;
         }
-        // A stopped daemon cannot report later that it has no connection, so peers would forward packets in vain.
-        let has_no_connection = now < self.counted_at + COUNT_LIFETIME && !self.connected.contains(&vip);
+        // A stopped daemon cannot report later that it has no connection, so peers would forward
+        // packets in vain.
+        let has_no_connection =
+            now < self.counted_at + COUNT_LIFETIME && !self.connected.contains(&vip);
         if cluster.is_stopping() && has_no_connection {
             return false;
         }
@@ -105,7 +113,13 @@ impl KeptConnections {
         for (&vip, &until) in vips {
             self.vips.insert(
                 vip,
-                KeptVip { since: now, until, accepts_until: now, attach: Attach::Interface, is_closed: true },
+                KeptVip {
+                    since: now,
+                    until,
+                    accepts_until: now,
+                    attach: Attach::Interface,
+                    is_closed: true,
+                },
             );
         }
         self.version += 1;
@@ -126,7 +140,8 @@ impl KeptConnections {
         }
     }
 
-    /// Takes a new count. Removes and returns the VIPs without a connection, each with the time until which the host accepts its traffic.
+    /// Takes a new count. Removes and returns the VIPs without a connection, each with the time
+    /// until which the host accepts its traffic.
     pub fn set_connected(&mut self, now: Instant, connected: BTreeSet<Vip>) -> Vec<(Vip, Instant)> {
         let mut unused = Vec::new();
         for (vip, kept) in &self.vips {

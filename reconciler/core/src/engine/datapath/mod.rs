@@ -1,8 +1,14 @@
-//! The host's handling of packets: addresses on `lo`, routes, source addresses, and connections that outlive a move of their VIP.
+//! The host's handling of packets: addresses on `lo`, routes, source addresses, and connections
+//! that outlive a move of their VIP.
 //!
-//! An open connection continues at the node that accepted it, for the pool's `handover.linger` (`kept`). Its packets reach the new owner, which does not know it. So the owner forwards them to the VIP's *holders*: nodes that may have connections of a VIP that they no longer own (`holders`). No node needs to know the history of a VIP.
+//! An open connection continues at the node that accepted it, for the pool's `handover.linger`
+//! (`kept`). Its packets reach the new owner, which does not know it. So the owner forwards them to
+//! the VIP's *holders*: nodes that may have connections of a VIP that they no longer own
+//! (`holders`). No node needs to know the history of a VIP.
 //!
-//! A connection that no node knows must be reset, or its client waits for a quarter of an hour. Only the owner can tell, so the kernels of holders send their resets to the owner. It resets the connection once each holder has sent one.
+//! A connection that no node knows must be reset, or its client waits for a quarter of an hour.
+//! Only the owner can tell, so the kernels of holders send their resets to the owner. It resets the
+//! connection once each holder has sent one.
 
 mod former_vips;
 mod forwarding;
@@ -37,7 +43,8 @@ use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::frame::Frame;
 
-/// The versions of everything that the forwarding depends on. Computing it takes milliseconds with many VIPs.
+/// The versions of everything that the forwarding depends on. Computing it takes milliseconds with
+/// many VIPs.
 #[derive(Debug, Default, PartialEq)]
 struct ForwardingInputs {
     views: u64,
@@ -89,21 +96,29 @@ impl Datapath {
         self.kept.with_ends()
     }
 
-    /// Whether this node serves a share of the clients of a pool with `spread`, as its owner or not.
+    /// Whether this node serves a share of the clients of a pool with `spread`, as its owner or
+    /// not.
     pub fn serves_spread_clients(&self) -> bool {
         !self.spreads.own().is_empty()
     }
 
     pub fn next_deadline(&self) -> Instant {
-        earliest([self.kept.next_deadline(), self.holders.next_deadline(), self.spreads.next_deadline()])
+        earliest([
+            self.kept.next_deadline(),
+            self.holders.next_deadline(),
+            self.spreads.next_deadline(),
+        ])
     }
 
     // ---- Connections on this host ----
 
-    /// Lets the connections of a VIP that has just stopped continue here, if they can. Returns whether they do.
+    /// Lets the connections of a VIP that has just stopped continue here, if they can. Returns
+    /// whether they do.
     pub fn keep_connections(&mut self, context: Context<'_>, stopped: &Stopped) -> bool {
         match stopped.cause {
-            StopCause::Moved | StopCause::LeaseLost => self.kept.try_keep(context, stopped.vip, &stopped.attachment),
+            StopCause::Moved | StopCause::LeaseLost => {
+                self.kept.try_keep(context, stopped.vip, &stopped.attachment)
+            }
             StopCause::Restarts | StopCause::Released => false,
         }
     }
@@ -119,12 +134,14 @@ impl Datapath {
         self.kept.restore(now, vips);
     }
 
-    /// Takes the agent's count of the VIPs with open connections. Returns the kept VIPs that have none left, each with the time until which the host should still accept its traffic.
+    /// Takes the agent's count of the VIPs with open connections. Returns the kept VIPs that have
+    /// none left, each with the time until which the host should still accept its traffic.
     pub fn set_connected(&mut self, now: Instant, vips: BTreeSet<Vip>) -> Vec<(Vip, Instant)> {
         self.kept.set_connected(now, vips)
     }
 
-    /// Follows the end of the lease. Other nodes may now serve new clients of every VIP, so only open connections continue here.
+    /// Follows the end of the lease. Other nodes may now serve new clients of every VIP, so only
+    /// open connections continue here.
     pub fn refuse_new_clients(&mut self, context: Context<'_>) {
         for vip in self.spreads.clear() {
             if !self.kept.contains(vip) {
@@ -141,10 +158,17 @@ impl Datapath {
         placed: &PlacedView,
         were_vips_served: bool,
     ) -> Vec<HostProbe> {
-        let change = self.spreads.apply_view(context.now, context.cluster, placed, were_vips_served);
+        let change =
+            self.spreads.apply_view(context.now, context.cluster, placed, were_vips_served);
         let mut probes = Vec::new();
         for (node, pool) in &change.departed_peers {
-            let vips = placed.generation.desired.pools.get(pool).map(|pool| &pool.addresses[..]).unwrap_or_default();
+            let vips = placed
+                .generation
+                .desired
+                .pools
+                .get(pool)
+                .map(|pool| &pool.addresses[..])
+                .unwrap_or_default();
             probes.extend(self.holders.add_former_owner(context, node, vips));
         }
         for vip in change.lost_vips {
@@ -158,10 +182,13 @@ impl Datapath {
     /// Keeps the connections of a VIP of whose clients this node no longer has a share.
     fn keep_spread_connections(&mut self, context: Context<'_>, vip: Vip) {
         let Some(pool) = context.cluster.pool_of(vip) else { return };
-        let Some(interface) = interface_for(pool, context.protocol().own_eligibility(), vip) else { return };
+        let Some(interface) = interface_for(pool, context.protocol().own_eligibility(), vip) else {
+            return;
+        };
         let mut attachment = Attachment::new(interface, pool, vip);
         if self.on_loopback.contains(&vip) {
-            // A commit that ends `spread` may also change the attach mode, but the connections need the address where it is.
+            // A commit that ends `spread` may also change the attach mode, but the connections need
+            // the address where it is.
             attachment.attach = Attach::Loopback;
         }
         self.kept.try_keep(context, vip, &attachment);
@@ -170,7 +197,12 @@ impl Datapath {
     // ---- Connections on other hosts ----
 
     /// Forwards unknown connections of a VIP that has just started to its previous owner.
-    pub fn take_over_connections(&mut self, context: Context<'_>, from: &NodeName, vip: Vip) -> Option<HostProbe> {
+    pub fn take_over_connections(
+        &mut self,
+        context: Context<'_>,
+        from: &NodeName,
+        vip: Vip,
+    ) -> Option<HostProbe> {
         self.holders.add_former_owner(context, from, &[vip])
     }
 
@@ -183,8 +215,13 @@ impl Datapath {
         self.holders.add_own_vips(to, heartbeat);
     }
 
-    /// Checks whether the hosts of silent holders are alive. Call this only when all received frames have been handled.
-    pub fn probe_silent_hosts(&mut self, context: Context<'_>, probed_after: ProbedAfter<'_>) -> Vec<HostProbe> {
+    /// Checks whether the hosts of silent holders are alive. Call this only when all received
+    /// frames have been handled.
+    pub fn probe_silent_hosts(
+        &mut self,
+        context: Context<'_>,
+        probed_after: ProbedAfter<'_>,
+    ) -> Vec<HostProbe> {
         self.holders.check_silent(context, probed_after)
     }
 
@@ -213,7 +250,8 @@ impl Datapath {
         let vips = context.vips();
         self.holders.forget_finished(now, cluster);
         let have_buckets_moved = cluster.protocol().is_settled() && self.spreads.take_over();
-        // The holders' deadline is missing here, because it passes many times while a host is probed and changes nothing by itself.
+        // The holders' deadline is missing here, because it passes many times while a host is
+        // probed and changes nothing by itself.
         let has_expired = now >= self.kept.next_deadline().min(self.spreads.next_deadline());
         let inputs = ForwardingInputs {
             views: cluster.views_accepted(),
@@ -251,7 +289,8 @@ impl Datapath {
         }
     }
 
-    /// Determines the VIPs on `lo`. A VIP stays there while it is served or has connections here, even if its pool has changed.
+    /// Determines the VIPs on `lo`. A VIP stays there while it is served or has connections here,
+    /// even if its pool has changed.
     pub fn update_loopback(&mut self, context: Context<'_>) {
         let mut wanted = standby_on_loopback(context);
         for (vip, serving) in context.vips().served() {
@@ -267,7 +306,9 @@ impl Datapath {
     }
 }
 
-/// The VIPs of pools with `attach: loopback` are on every node that may own them, so that a takeover changes no address. They are there even before the first view: after a power failure, programs bind their VIPs before the other nodes are back.
+/// The VIPs of pools with `attach: loopback` are on every node that may own them, so that a
+/// takeover changes no address. They are there even before the first view: after a power failure,
+/// programs bind their VIPs before the other nodes are back.
 fn standby_on_loopback(context: Context<'_>) -> BTreeSet<Vip> {
     let mut vips = BTreeSet::new();
     let Some(generation) = context.cluster.in_force_or_newest() else { return vips };
@@ -277,7 +318,9 @@ fn standby_on_loopback(context: Context<'_>) -> BTreeSet<Vip> {
             vips.extend(&pool.addresses);
         }
     }
-    vips.retain(|vip| !context.health.foreign_vips().contains(vip) && !context.health.forbids(*vip));
+    vips.retain(|vip| {
+        !context.health.foreign_vips().contains(vip) && !context.health.forbids(*vip)
+    });
     vips
 }
 
@@ -302,7 +345,8 @@ mod tests {
 
     #[test]
     fn connections_continue_until_linger_ends() {
-        let (node, mut datapath, keeps) = after_lost_lease("addresses: [10.99.0.100], handover: {linger: 5s}");
+        let (node, mut datapath, keeps) =
+            after_lost_lease("addresses: [10.99.0.100], handover: {linger: 5s}");
         assert!(keeps);
         assert_eq!(datapath.forwarding().closed, [vip("10.99.0.100")].into());
         assert_eq!(datapath.next_deadline(), node.context_after(5_000).now);
@@ -312,7 +356,8 @@ mod tests {
 
     #[test]
     fn pool_without_linger_keeps_nothing() {
-        let (_, datapath, keeps) = after_lost_lease("addresses: [10.99.0.100], handover: {linger: 0s}");
+        let (_, datapath, keeps) =
+            after_lost_lease("addresses: [10.99.0.100], handover: {linger: 0s}");
         assert!(!keeps && datapath.forwarding().kept.is_empty());
     }
 

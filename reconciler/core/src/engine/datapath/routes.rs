@@ -1,4 +1,5 @@
-//! The routes that come and go with VIPs: source addresses for the host's own connections, and routes through uplinks. On an uplink, only the owner of a VIP has an address.
+//! The routes that come and go with VIPs: source addresses for the host's own connections, and
+//! routes through uplinks. On an uplink, only the owner of a VIP has an address.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -26,20 +27,25 @@ struct UplinkSubnet {
 }
 
 impl UplinkSubnet {
-    /// Adds the routes of this subnet, if the host serves one of its VIPs or still accepts traffic for one.
+    /// Adds the routes of this subnet, if the host serves one of its VIPs or still accepts traffic
+    /// for one.
     fn add_routes(&self, vips: &Vips, routes: &mut BTreeSet<UplinkRoute>) {
         let mut on_host = self.vips.iter().filter_map(|vip| vips.on_host().get(*vip)).peekable();
         if on_host.peek().is_none() {
             return;
         }
         let is_owner = on_host.any(|state| matches!(state, VipOnHost::Serving { .. }));
-        let route = |to, gateway| UplinkRoute { interface: self.interface.clone(), to, gateway, is_owner };
+        let route =
+            |to, gateway| UplinkRoute { interface: self.interface.clone(), to, gateway, is_owner };
         if self.subnet.prefix_len() < self.subnet.max_prefix_len() {
             routes.insert(route(self.subnet, None));
         }
         if let Some(gateway) = self.gateway {
-            let any: IpAddr =
-                if gateway.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+            let any: IpAddr = if gateway.is_ipv4() {
+                Ipv4Addr::UNSPECIFIED.into()
+            } else {
+                Ipv6Addr::UNSPECIFIED.into()
+            };
             routes.insert(route(IpNet::new_assert(any, 0), Some(gateway)));
         }
     }
@@ -96,8 +102,17 @@ fn uplink_subnets(desired: &Desired) -> Vec<UplinkSubnet> {
             subnets.push(UplinkSubnet {
                 interface: uplink.interface.clone(),
                 subnet,
-                gateway: uplink.gateways.iter().copied().find(|gateway| gateway.is_ipv4() == subnet.addr().is_ipv4()),
-                vips: pool.addresses.iter().copied().filter(|vip| subnet.contains(&vip.address())).collect(),
+                gateway: uplink
+                    .gateways
+                    .iter()
+                    .copied()
+                    .find(|gateway| gateway.is_ipv4() == subnet.addr().is_ipv4()),
+                vips: pool
+                    .addresses
+                    .iter()
+                    .copied()
+                    .filter(|vip| subnet.contains(&vip.address()))
+                    .collect(),
             });
         }
     }

@@ -1,6 +1,7 @@
 //! The present and earlier servers of each bucket of clients, for one pool with `spread`.
 //!
-//! After a planned change, a bucket may have another server. For the pool's `linger`, packets that do not open a connection then go to the earlier servers too.
+//! After a planned change, a bucket may have another server. For the pool's `linger`, packets that
+//! do not open a connection then go to the earlier servers too.
 
 use std::collections::BTreeSet;
 
@@ -23,11 +24,14 @@ pub(super) struct Servers {
     spread: Spread,
     /// The table of the accepted view.
     table: Table,
-    /// The table in use until every member has accepted the view, if it differs. A node that does not know yet that it serves a bucket would reset the bucket's connections.
+    /// The table in use until every member has accepted the view, if it differs. A node that does
+    /// not know yet that it serves a bucket would reset the bucket's connections.
     interim: Option<Table>,
     /// Earlier tables, and until when their connections may continue.
     earlier: Vec<(Table, Instant)>,
-    /// Until this time, this node may get packets of connections that others accepted. That is longer than owners remember earlier servers, because a node that forgot them first would reset connections.
+    /// Until this time, this node may get packets of connections that others accepted. That is
+    /// longer than owners remember earlier servers, because a node that forgot them first would
+    /// reset connections.
     no_resets_until: Option<Instant>,
 }
 
@@ -47,7 +51,11 @@ impl Servers {
 
     /// Replaces the history: any of these nodes may have connections of any bucket.
     pub fn remember_for_all_buckets(&mut self, nodes: BTreeSet<NodeName>, until: Instant) {
-        self.earlier = nodes.into_iter().take(MAX_EARLIER).map(|node| (vec![Some(node); BUCKETS], until)).collect();
+        self.earlier = nodes
+            .into_iter()
+            .take(MAX_EARLIER)
+            .map(|node| (vec![Some(node); BUCKETS], until))
+            .collect();
         self.no_resets_until = Some(until + RESET_DELAY);
     }
 
@@ -60,8 +68,14 @@ impl Servers {
         }
     }
 
-    /// Takes over the history from the servers of the previous view, whose connections continue until `until`.
-    pub fn succeed(&mut self, last: Self, until: Instant, can_still_serve: impl Fn(&NodeName) -> bool) {
+    /// Takes over the history from the servers of the previous view, whose connections continue
+    /// until `until`.
+    pub fn succeed(
+        &mut self,
+        last: Self,
+        until: Instant,
+        can_still_serve: impl Fn(&NodeName) -> bool,
+    ) {
         if last.spread != self.spread {
             // The kernel hashes other fields now, so the old buckets mean nothing.
             let tables = last.earlier.into_iter().map(|(table, _)| table).chain([last.table]);
@@ -108,7 +122,8 @@ impl Servers {
         self.no_resets_until = self.no_resets_until.filter(|until| now < *until);
     }
 
-    /// For each bucket, its server (or else `owner`), followed by those earlier servers that are in `with_connections`.
+    /// For each bucket, its server (or else `owner`), followed by those earlier servers that are in
+    /// `with_connections`.
     pub fn of_buckets<'a>(
         &'a self,
         owner: &'a NodeName,
@@ -141,7 +156,9 @@ mod tests {
         let old = me();
         let new = peer();
         let both = BTreeSet::from([&old, &new]);
-        let only = |node: &NodeName| Servers::new(Spread::Flows, vec![Some(node.clone())], [node.clone()].into());
+        let only = |node: &NodeName| {
+            Servers::new(Spread::Flows, vec![Some(node.clone())], [node.clone()].into())
+        };
         let mut servers = only(&new);
         servers.succeed(only(&old), at(1_000), |_| true);
         assert_eq!(servers.of_buckets(&old, &both), [[&old]]);

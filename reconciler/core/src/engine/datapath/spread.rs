@@ -1,4 +1,5 @@
-//! Pools with `spread`, whose clients several nodes serve. The owner of a VIP hashes each client into a bucket, and forwards its packets to the bucket's server.
+//! Pools with `spread`, whose clients several nodes serve. The owner of a VIP hashes each client
+//! into a bucket, and forwards its packets to the bucket's server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,7 +35,8 @@ impl Spreads {
         &self.own
     }
 
-    /// Whether a server may get packets of connections that another present server has. A server that went away is a holder instead.
+    /// Whether a server may get packets of connections that another present server has. A server
+    /// that went away is a holder instead.
     pub fn has_moved(&self) -> bool {
         self.pools.values().any(Servers::has_moved)
     }
@@ -50,7 +52,8 @@ impl Spreads {
         }
     }
 
-    /// Gives the new servers their buckets, because every member has accepted the view. Returns whether a bucket has moved.
+    /// Gives the new servers their buckets, because every member has accepted the view. Returns
+    /// whether a bucket has moved.
     pub fn take_over(&mut self) -> bool {
         let mut has_moved = false;
         for servers in self.pools.values_mut() {
@@ -59,7 +62,8 @@ impl Spreads {
         has_moved
     }
 
-    /// Forgets all servers, so that this node enters the next view as a newcomer. Returns the VIPs of which it had a share.
+    /// Forgets all servers, so that this node enters the next view as a newcomer. Returns the VIPs
+    /// of which it had a share.
     pub fn clear(&mut self) -> BTreeSet<Vip> {
         self.pools.clear();
         std::mem::take(&mut self.own)
@@ -76,24 +80,37 @@ impl Spreads {
         let PlacedView { view, generation, .. } = placed;
         let mut before = std::mem::take(self);
         let mut departed_peers = Vec::new();
-        for (name, pool) in generation.desired.pools.iter().filter(|(_, pool)| pool.spread != Spread::None) {
+        for (name, pool) in
+            generation.desired.pools.iter().filter(|(_, pool)| pool.spread != Spread::None)
+        {
             let Some(buckets) = generation.buckets() else { continue };
             let Some(&first_vip) = pool.addresses.first() else { continue };
-            let nodes = spread::servers(&generation.desired, name, |node| cluster.eligibility_in(view, node));
+            let nodes = spread::servers(&generation.desired, name, |node| {
+                cluster.eligibility_in(view, node)
+            });
             if nodes.contains(cluster.me()) {
                 self.own.extend(&pool.addresses);
             }
             let mut servers = Servers::new(pool.spread, table_of_rank(buckets, &nodes, 0), nodes);
             let linger_ends = now + pool.linger();
             if let Some(last) = before.pools.remove(name) {
-                departed_peers
-                    .extend(last.nodes().difference(servers.nodes()).map(|node| (node.clone(), name.clone())));
-                servers.succeed(last, linger_ends, |node| can_still_serve(now, cluster, placed, node, name, first_vip));
+                departed_peers.extend(
+                    last.nodes()
+                        .difference(servers.nodes())
+                        .map(|node| (node.clone(), name.clone())),
+                );
+                servers.succeed(last, linger_ends, |node| {
+                    can_still_serve(now, cluster, placed, node, name, first_vip)
+                });
             } else if were_vips_served && !pool.linger().is_zero() {
                 // If a commit has just set `spread`, the previous owners have all connections.
-                let mut candidates: BTreeSet<NodeName> =
-                    pool.addresses.iter().filter_map(|vip| cluster.previous_owner(*vip).cloned()).collect();
-                // If the daemon has just restarted, this host may have connections, and so may the substitute of each other server.
+                let mut candidates: BTreeSet<NodeName> = pool
+                    .addresses
+                    .iter()
+                    .filter_map(|vip| cluster.previous_owner(*vip).cloned())
+                    .collect();
+                // If the daemon has just restarted, this host may have connections, and so may the
+                // substitute of each other server.
                 candidates.insert(cluster.me().clone());
                 servers.remember_for_all_buckets(candidates, linger_ends);
                 servers.remember(table_of_rank(buckets, servers.nodes(), 1), linger_ends);
@@ -105,7 +122,10 @@ impl Spreads {
             departed_peers.extend(servers.nodes().iter().map(|node| (node.clone(), name.clone())));
         }
         departed_peers.retain(|(node, _)| node != cluster.me());
-        ServerChange { departed_peers, lost_vips: before.own.difference(&self.own).copied().collect() }
+        ServerChange {
+            departed_peers,
+            lost_vips: before.own.difference(&self.own).copied().collect(),
+        }
     }
 
     /// The kernel's tables for the VIPs whose packets this node `receives` from clients.
@@ -119,7 +139,8 @@ impl Spreads {
         let mut tables: Vec<Spreading> = Vec::new();
         for (name, servers) in &self.pools {
             let Some(pool) = generation.desired.pools.get(name) else { continue };
-            let vips: Vec<Vip> = pool.addresses.iter().copied().filter(|vip| receives(*vip)).collect();
+            let vips: Vec<Vip> =
+                pool.addresses.iter().copied().filter(|vip| receives(*vip)).collect();
             if vips.is_empty() {
                 continue;
             }
@@ -134,7 +155,8 @@ impl Spreads {
                 }
             }
             let table = encode(vips, pool.spread, me, &servers.of_buckets(me, &with_connections));
-            // The same nodes usually serve several pools, and each table costs the kernel an entry for every bucket.
+            // The same nodes usually serve several pools, and each table costs the kernel an entry
+            // for every bucket.
             match tables.iter_mut().find(|other| has_same_buckets(other, &table)) {
                 Some(same) => same.vips.extend(table.vips),
                 None => tables.push(table),
@@ -146,10 +168,14 @@ impl Spreads {
 
 /// For each bucket, the node among `nodes` that has this rank. The best rank is 0.
 fn table_of_rank(buckets: &Buckets, nodes: &BTreeSet<NodeName>, rank: usize) -> Table {
-    buckets.orders().map(|order| order.filter(|name| nodes.contains(*name)).nth(rank).cloned()).collect()
+    buckets
+        .orders()
+        .map(|order| order.filter(|name| nodes.contains(*name)).nth(rank).cloned())
+        .collect()
 }
 
-/// Whether a node that loses buckets can serve them for another moment, because it is running and nothing there has failed.
+/// Whether a node that loses buckets can serve them for another moment, because it is running and
+/// nothing there has failed.
 fn can_still_serve(
     now: Instant,
     cluster: &Cluster,
@@ -160,7 +186,8 @@ fn can_still_serve(
 ) -> bool {
     use Reason::{Cordoned, EligibleForNothing, NotDeclared, NotSelected, Witness};
     let protocol = cluster.protocol();
-    let is_running = node == cluster.me() || (protocol.hears(now, node) && !protocol.has_left(node));
+    let is_running =
+        node == cluster.me() || (protocol.hears(now, node) && !protocol.has_left(node));
     if !is_running || !cluster.is_in_view(node) {
         return false;
     }
@@ -168,7 +195,10 @@ fn can_still_serve(
     match eligibility(&placed.generation.desired, reported, node, pool, vip) {
         Eligibility::Eligible | Eligibility::Spare => true,
         Eligibility::No(reason) => {
-            matches!(reason, Cordoned | EligibleForNothing | NotDeclared | NotSelected { .. } | Witness)
+            matches!(
+                reason,
+                Cordoned | EligibleForNothing | NotDeclared | NotSelected { .. } | Witness
+            )
         }
         _ => false,
     }
@@ -197,5 +227,8 @@ fn encode(vips: Vec<Vip>, spread: Spread, me: &NodeName, buckets: &[Vec<&NodeNam
 }
 
 fn has_same_buckets(one: &Spreading, other: &Spreading) -> bool {
-    one.by_port == other.by_port && one.nodes == other.nodes && one.to == other.to && one.before == other.before
+    one.by_port == other.by_port
+        && one.nodes == other.nodes
+        && one.to == other.to
+        && one.before == other.before
 }

@@ -1,6 +1,9 @@
-//! Notices that the cable of this node loses packets, and keeps VIPs away until it has been sound for a while.
+//! Notices that the cable of this node loses packets, and keeps VIPs away until it has been sound
+//! for a while.
 //!
-//! Each node judges only itself, from its own counts (`loss`) and the reports that foca spreads. A node with a bad cable becomes a spare: its VIPs move with their connections, and stay if no other node can have them.
+//! Each node judges only itself, from its own counts (`loss`) and the reports that foca spreads. A
+//! node with a bad cable becomes a spare: its VIPs move with their connections, and stay if no
+//! other node can have them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,13 +18,15 @@ use crate::name::NodeName;
 use crate::note::{Note, Reason};
 use crate::time::Instant;
 
-/// How long a cable must be sound before its node is more than a spare. After that, `failback` delays the return, longer each time.
+/// How long a cable must be sound before its node is more than a spare. After that, `failback`
+/// delays the return, longer each time.
 const PROBATION: Duration = Duration::from_secs(120);
 /// How long a link must be bad before a node reports it without knowing which end is at fault.
 const REPORT_UNEXPLAINED_AFTER: Duration = Duration::from_secs(10);
 /// How long after its last loss such a link is still reported.
 const REPORT_UNEXPLAINED_FOR: Duration = Duration::from_secs(60);
-/// A reported loss changes only if it grows by this many percentage points. Each change travels to all nodes and into git.
+/// A reported loss changes only if it grows by this many percentage points. Each change travels to
+/// all nodes and into git.
 const MIN_GROWTH: u32 = 5;
 
 /// The verdict on this node's cable.
@@ -153,7 +158,8 @@ impl Cable {
         Some(LossFindings { multicast, report: self.next_report(cluster, &losses) })
     }
 
-    /// Records the members' interfaces while the view is new. A change and its reversal may both fall between two judgements.
+    /// Records the members' interfaces while the view is new. A change and its reversal may both
+    /// fall between two judgements.
     fn observe_interfaces(&mut self, now: Instant, cluster: &Cluster) {
         let Some(view) = cluster.protocol().accepted() else { return };
         if self.judged_at > cluster.protocol().accepted_at() + cluster.timing().heartbeat {
@@ -176,13 +182,15 @@ impl Cable {
 
     fn update_state(&mut self, now: Instant, losses: &Losses<'_>) {
         // The links to a peer with a bad cable say nothing about this node.
-        let sound_peers: Vec<&NodeName> = losses.inbound.keys().filter(|name| !losses.is_at_fault(name)).collect();
+        let sound_peers: Vec<&NodeName> =
+            losses.inbound.keys().filter(|name| !losses.is_at_fault(name)).collect();
         if sound_peers.len() < losses.inbound.len() {
             self.load.peer_at_fault = Some(now);
         }
         let has_sound_link = sound_peers.iter().any(|peer| losses.is_link_sound(peer));
         let found = fault_of(losses.me, &sound_peers, |from, to| losses.between(from, to));
-        let is_port_full = self.load.explains(now, !has_sound_link, found.is_some() && !self.is_bad());
+        let is_port_full =
+            self.load.explains(now, !has_sound_link, found.is_some() && !self.is_bad());
 
         let state = self.state.next(now, if is_port_full { None } else { found }, has_sound_link);
         let overflow = if is_port_full { self.overflow.or(found) } else { None };
@@ -206,8 +214,9 @@ impl Cable {
             link.percent = to_report(link.percent, loss.percent());
             link.last_seen = now;
         }
-        self.unexplained
-            .retain(|sender, link| !losses.is_at_fault(sender) && now < link.last_seen + REPORT_UNEXPLAINED_FOR);
+        self.unexplained.retain(|sender, link| {
+            !losses.is_at_fault(sender) && now < link.last_seen + REPORT_UNEXPLAINED_FOR
+        });
     }
 
     /// The report for the peers, if there is anything to say.
@@ -223,7 +232,8 @@ impl Cable {
         Some(report)
     }
 
-    /// The problems of this node's links. Each text continues a sentence that begins with this node's name.
+    /// The problems of this node's links. Each text continues a sentence that begins with this
+    /// node's name.
     pub fn notes(&self) -> Vec<Note> {
         if let Some(message) = self.describe_own_losses() {
             return vec![Note::new(Reason::BadLink, message)];
@@ -327,7 +337,11 @@ mod tests {
         assert!(note(losing).starts_with("loses 31 % of what it sends: "));
         let on_probation = losing.next(at(20_000), None, true);
         assert!(note(on_probation).starts_with("lost 31 % of what it sends, and nothing since"));
-        assert_eq!(on_probation.next(at(100_000), None, false), losing, "a single loss ends the probation");
+        assert_eq!(
+            on_probation.next(at(100_000), None, false),
+            losing,
+            "a single loss ends the probation"
+        );
         assert_eq!(on_probation.next(at(139_000), None, true), on_probation);
         assert_eq!(on_probation.next(at(140_000), None, true), CableState::Sound);
     }

@@ -1,6 +1,9 @@
-//! The health checks that fail on this host. The agent runs them, and this file decides when a result counts.
+//! The health checks that fail on this host. The agent runs them, and this file decides when a
+//! result counts.
 //!
-//! With fewer than a hundred pools, a result counts at once. With more, results are batched: each change makes a view, and a view costs time for each pool. A service that ends fails the checks of all its pools, so one view for each result would take quadratic time.
+//! With fewer than a hundred pools, a result counts at once. With more, results are batched: each
+//! change makes a view, and a view costs time for each pool. A service that ends fails the checks
+//! of all its pools, so one view for each result would take quadratic time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -41,7 +44,8 @@ impl Checks {
         self.queued.insert(check, passes);
     }
 
-    /// Applies all queued results in a cluster with this number of pools. Returns whether a check has begun to fail.
+    /// Applies all queued results in a cluster with this number of pools. Returns whether a check
+    /// has begun to fail.
     pub fn apply(&mut self, now: Instant, pools: usize) -> bool {
         if self.queued.is_empty() {
             return false;

@@ -30,9 +30,11 @@ pub(super) fn of_interfaces(links: &Links, commits: &Commits) -> NodeEligibility
     NodeEligibility { interfaces, down, ..NodeEligibility::default() }
 }
 
-/// Reports an interface whose link has returned as still down, until its VIPs may fail back. Otherwise a loose cable would move them each time. Returns the end of the next such delay.
+/// Reports an interface whose link has returned as still down, until its VIPs may fail back.
+/// Otherwise a loose cable would move them each time. Returns the end of the next such delay.
 ///
-/// This matters for pools with VIPs on several interfaces. If the node lost a whole pool, its claim waits instead (`ownership::stay`).
+/// This matters for pools with VIPs on several interfaces. If the node lost a whole pool, its claim
+/// waits instead (`ownership::stay`).
 pub(super) fn delay_returned_interfaces(
     now: Instant,
     eligibility: &mut NodeEligibility,
@@ -85,7 +87,8 @@ fn delay_of(
     longest
 }
 
-/// If the list of refused VIPs is too long, leaves out the pools that have most of them. Returns these pools with their numbers of refused VIPs.
+/// If the list of refused VIPs is too long, leaves out the pools that have most of them. Returns
+/// these pools with their numbers of refused VIPs.
 pub(super) fn withhold_refused_pools(
     eligibility: &mut NodeEligibility,
     commits: &Commits,
@@ -97,7 +100,9 @@ pub(super) fn withhold_refused_pools(
     }
     // A VIP that no view would assign to this node needs no refusal.
     let mut refused = std::mem::take(&mut eligibility.refused);
-    refused.retain(|vip| commits.iter().any(|generation| could_carry(eligibility, generation, me, *vip)));
+    refused.retain(|vip| {
+        commits.iter().any(|generation| could_carry(eligibility, generation, me, *vip))
+    });
 
     let mut by_pool: BTreeMap<&PoolName, Vec<Vip>> = BTreeMap::new();
     for vip in &refused {
@@ -121,7 +126,12 @@ pub(super) fn withhold_refused_pools(
     withheld
 }
 
-fn could_carry(eligibility: &NodeEligibility, generation: &Generation, me: &NodeName, vip: Vip) -> bool {
+fn could_carry(
+    eligibility: &NodeEligibility,
+    generation: &Generation,
+    me: &NodeName,
+    vip: Vip,
+) -> bool {
     let Some(pool) = generation.pool_of(vip) else { return false };
     generation.has_carrier(pool, me) && interface_for(pool, eligibility, vip).is_some()
 }

@@ -1,4 +1,5 @@
-//! Probes the default gateways by ARP and neighbour discovery while peers are missing, to learn on which side of a fault this node is.
+//! Probes the default gateways by ARP and neighbour discovery while peers are missing, to learn on
+//! which side of a fault this node is.
 //!
 //! A gateway may reply to both sides of a fault, so no safety rests on it.
 
@@ -91,8 +92,15 @@ impl Gateways {
         targets
     }
 
-    /// Whether a gateway has replied lately, and not before `since`. Without `interface`, the gateways of all interfaces count.
-    pub fn reach(&self, now: Instant, links: &Links, since: Instant, interface: Option<&InterfaceName>) -> Reach {
+    /// Whether a gateway has replied lately, and not before `since`. Without `interface`, the
+    /// gateways of all interfaces count.
+    pub fn reach(
+        &self,
+        now: Instant,
+        links: &Links,
+        since: Instant,
+        interface: Option<&InterfaceName>,
+    ) -> Reach {
         let mut reach = Reach::NoGateway;
         for target in self.targets(links) {
             if interface.is_some_and(|wanted| wanted != target.interface) {
@@ -106,11 +114,18 @@ impl Gateways {
         reach
     }
 
-    fn has_replied(&self, now: Instant, interface: &InterfaceName, since: Instant, max_age: Duration) -> bool {
+    fn has_replied(
+        &self,
+        now: Instant,
+        interface: &InterfaceName,
+        since: Instant,
+        max_age: Duration,
+    ) -> bool {
         self.replied_at.get(interface).is_some_and(|at| *at >= since && now < *at + max_age)
     }
 
-    /// Begins or continues a series, and returns the requests that are due. A reply from before `peers_overdue_since` says nothing about the fault.
+    /// Begins or continues a series, and returns the requests that are due. A reply from before
+    /// `peers_overdue_since` says nothing about the fault.
     pub fn probe(
         &mut self,
         now: Instant,
@@ -142,11 +157,19 @@ impl Gateways {
     }
 
     /// Notes a frame if it is a gateway's reply.
-    pub fn receive(&mut self, now: Instant, links: &Links, interface: &InterfaceName, frame: &Frame) {
+    pub fn receive(
+        &mut self,
+        now: Instant,
+        links: &Links,
+        interface: &InterfaceName,
+        frame: &Frame,
+    ) {
         if self.series.is_none() {
             return;
         }
-        let Some(Exchange { sender, target, is_request: false, .. }) = Exchange::of(frame) else { return };
+        let Some(Exchange { sender, target, is_request: false, .. }) = Exchange::of(frame) else {
+            return;
+        };
         if self.targets(links).contains(&Target { interface, gateway: sender, source: target }) {
             self.replied_at.insert(interface.clone(), now);
         }
@@ -179,7 +202,11 @@ mod tests {
         assert!(gateways.probe(at(20), &links, None).is_empty());
         assert_eq!(gateways.reach(at(3_000), &links, at(0), None), Reach::Replies);
         assert_eq!(gateways.reach(at(3_001), &links, at(0), None), Reach::Silent);
-        assert_eq!(gateways.reach(at(5), &links, at(2), None), Reach::Silent, "the reply is from before the fault");
+        assert_eq!(
+            gateways.reach(at(5), &links, at(2), None),
+            Reach::Silent,
+            "the reply is from before the fault"
+        );
     }
 
     #[test]

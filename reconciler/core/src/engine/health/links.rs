@@ -1,6 +1,8 @@
 //! The interfaces of this host, and the subnets for which they can carry VIPs.
 //!
-//! An interface that loses its link counts as unchanged for a short grace period. A switch that renegotiates, or `ip link set down` and `up`, takes less time than a move of the VIPs, so they stay.
+//! An interface that loses its link counts as unchanged for a short grace period. A switch that
+//! renegotiates, or `ip link set down` and `up`, takes less time than a move of the VIPs, so they
+//! stay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,7 +32,8 @@ pub(super) struct Links {
     /// The last subnets of each address family that each interface had.
     last_subnets: Subnets,
     in_grace: BTreeMap<InterfaceName, Grace>,
-    /// Interfaces whose link returned after the grace period, and when. Their VIPs may have moved to other nodes.
+    /// Interfaces whose link returned after the grace period, and when. Their VIPs may have moved
+    /// to other nodes.
     returned: BTreeMap<InterfaceName, Instant>,
 }
 
@@ -46,7 +49,8 @@ impl Links {
             } else {
                 self.note_down(name, now + grace);
             }
-            // An interface that goes down loses at least its IPv6 addresses. So only another subnet of the same family replaces one.
+            // An interface that goes down loses at least its IPv6 addresses. So only another subnet
+            // of the same family replaces one.
             let last = self.last_subnets.entry(name.clone()).or_default();
             if interface.usable {
                 last.retain(|subnet| !has_family_of(&interface.subnets, subnet));
@@ -61,7 +65,8 @@ impl Links {
         let mut new = Vec::new();
         for (name, interface) in interfaces {
             for subnet in &interface.subnets {
-                let is_known = self.interfaces.get(name).is_some_and(|known| known.subnets.contains(subnet));
+                let is_known =
+                    self.interfaces.get(name).is_some_and(|known| known.subnets.contains(subnet));
                 // A single address is no subnet. It may be the VIP itself, added by hand.
                 if !is_known && subnet.prefix_len() < subnet.max_prefix_len() {
                     new.push(*subnet);
@@ -84,7 +89,10 @@ impl Links {
         if let Some(before) = self.interfaces.get(name)
             && before.usable
         {
-            self.in_grace.insert(name.clone(), Grace { until: grace_until, subnets: before.subnets.clone() });
+            self.in_grace.insert(
+                name.clone(),
+                Grace { until: grace_until, subnets: before.subnets.clone() },
+            );
         }
     }
 
@@ -110,7 +118,8 @@ impl Links {
     /// The interface with the node's declared address.
     pub fn of_heartbeats(&self, generation: &Generation, me: &NodeName) -> Option<&InterfaceName> {
         let address = generation.desired.nodes.get(me)?.address.ip();
-        let (name, _) = self.interfaces.iter().find(|(_, interface)| interface.own.contains(&address))?;
+        let (name, _) =
+            self.interfaces.iter().find(|(_, interface)| interface.own.contains(&address))?;
         Some(name)
     }
 
@@ -122,7 +131,8 @@ impl Links {
     /// The MAC addresses of the interfaces, ascending.
     pub fn macs(&self) -> Vec<[u8; 6]> {
         let macs = self.interfaces.values().map(|interface| interface.mac);
-        let macs: BTreeSet<[u8; 6]> = macs.filter(|mac| mac.is_unicast()).map(|mac| mac.0).collect();
+        let macs: BTreeSet<[u8; 6]> =
+            macs.filter(|mac| mac.is_unicast()).map(|mac| mac.0).collect();
         macs.into_iter().collect()
     }
 
@@ -143,7 +153,9 @@ impl Links {
     pub fn down(&self, usable: &Subnets) -> Subnets {
         let mut down = self.last_subnets.clone();
         for (name, subnets) in &mut down {
-            subnets.retain(|subnet| !usable.get(name).is_some_and(|usable| has_family_of(usable, subnet)));
+            subnets.retain(|subnet| {
+                !usable.get(name).is_some_and(|usable| has_family_of(usable, subnet))
+            });
         }
         down.retain(|_, subnets| !subnets.is_empty());
         down
@@ -159,7 +171,8 @@ fn has_family_of(subnets: &BTreeSet<IpNet>, subnet: &IpNet) -> bool {
 mod tests {
     use super::*;
 
-    /// A bond is made anew, and DHCP gives it an IPv4 address after the router announced the IPv6 one.
+    /// A bond is made anew, and DHCP gives it an IPv4 address after the router announced the IPv6
+    /// one.
     #[test]
     fn new_subnets_are_reported_once() {
         let name = InterfaceName::new("eth0").unwrap();
@@ -167,7 +180,11 @@ mod tests {
         let mut gained = |subnets: &[&str]| {
             let subnets = subnets.iter().map(|subnet| subnet.parse().unwrap()).collect();
             let interface = LocalInterface { usable: true, subnets, ..LocalInterface::default() };
-            let gained = links.update(Instant::ZERO, BTreeMap::from([(name.clone(), interface)]), Duration::ZERO);
+            let gained = links.update(
+                Instant::ZERO,
+                BTreeMap::from([(name.clone(), interface)]),
+                Duration::ZERO,
+            );
             gained.iter().map(IpNet::to_string).collect::<Vec<_>>().join(" ")
         };
         assert_eq!(gained(&["10.99.0.0/16"]), "10.99.0.0/16");

@@ -1,6 +1,8 @@
-//! Facts about this host: its interfaces, health checks, cable and gateways, and the VIPs that it must not have.
+//! Facts about this host: its interfaces, health checks, cable and gateways, and the VIPs that it
+//! must not have.
 //!
-//! The main result is the node's eligibility, from which all nodes compute the owners. This part does not know which VIPs the node serves.
+//! The main result is the node's eligibility, from which all nodes compute the owners. This part
+//! does not know which VIPs the node serves.
 
 mod cable;
 mod checks;
@@ -42,14 +44,16 @@ pub(super) struct Health {
     cable: Cable,
     paths: Paths,
     gateways: Gateways,
-    /// Pools that the eligibility leaves out because the node refuses too many of their VIPs, with the number of these.
+    /// Pools that the eligibility leaves out because the node refuses too many of their VIPs, with
+    /// the number of these.
     withheld: BTreeMap<PoolName, usize>,
 }
 
 impl Health {
     // ---- Reading ----
 
-    /// A number that grows whenever this part changes a verdict about checks, the cable or the paths.
+    /// A number that grows whenever this part changes a verdict about checks, the cable or the
+    /// paths.
     pub const fn version(&self) -> u64 {
         self.checks.version() + self.cable.version() + self.paths.version()
     }
@@ -100,7 +104,9 @@ impl Health {
     pub fn lacks_next_hop(&self, cluster: &Cluster, vip: Vip) -> bool {
         let Some(pool) = cluster.pool_of(vip) else { return false };
         pool.gateway
-            && pool.checks.iter().any(|(name, check)| check.is_for_next_hop() && self.checks.failing().contains(name))
+            && pool.checks.iter().any(|(name, check)| {
+                check.is_for_next_hop() && self.checks.failing().contains(name)
+            })
     }
 
     /// VIPs that another program added to this host.
@@ -128,8 +134,14 @@ impl Health {
         self.cable.loss()
     }
 
-    /// The interfaces that VIPs should avoid because heartbeats get lost: the one with the node's declared address, and VLANs on the same card. If no interface has that address, as behind NAT, all are suspect.
-    pub fn bad_interfaces(&self, generation: &Generation, me: &NodeName) -> BTreeSet<InterfaceName> {
+    /// The interfaces that VIPs should avoid because heartbeats get lost: the one with the node's
+    /// declared address, and VLANs on the same card. If no interface has that address, as behind
+    /// NAT, all are suspect.
+    pub fn bad_interfaces(
+        &self,
+        generation: &Generation,
+        me: &NodeName,
+    ) -> BTreeSet<InterfaceName> {
         if !self.cable.is_bad() && !self.paths.is_cut_off() {
             return BTreeSet::new();
         }
@@ -140,15 +152,23 @@ impl Health {
         bad
     }
 
-    /// Whether the host has gateways, and none has replied within a lease or to the present series of probes.
+    /// Whether the host has gateways, and none has replied within a lease or to the present series
+    /// of probes.
     pub fn are_all_gateways_silent(&self, now: Instant, cluster: &Cluster) -> bool {
         let a_lease_ago = now.before(cluster.timing().lease);
-        let since = self.gateways.probing_since().map_or(a_lease_ago, |began| began.min(a_lease_ago));
+        let since =
+            self.gateways.probing_since().map_or(a_lease_ago, |began| began.min(a_lease_ago));
         self.gateways.reach(now, &self.links, since, None) == Reach::Silent
     }
 
-    /// Whether `tieBreaker: gateway` keeps this node from taking a VIP on this interface without a view.
-    pub fn lacks_gateway(&self, now: Instant, cluster: &Cluster, interface: &InterfaceName) -> bool {
+    /// Whether `tieBreaker: gateway` keeps this node from taking a VIP on this interface without a
+    /// view.
+    pub fn lacks_gateway(
+        &self,
+        now: Instant,
+        cluster: &Cluster,
+        interface: &InterfaceName,
+    ) -> bool {
         if cluster.tie_breaker() != TieBreaker::Gateway {
             return false;
         }
@@ -160,13 +180,17 @@ impl Health {
         }
     }
 
-    /// The problems that this part adds to the node's record. `first_refusal` is the kernel's reason for the first VIP that it refused.
+    /// The problems that this part adds to the node's record. `first_refusal` is the kernel's
+    /// reason for the first VIP that it refused.
     pub fn notes(&self, now: Instant, cluster: &Cluster, first_refusal: Option<&str>) -> Vec<Note> {
         let mut notes = self.cable.notes();
         notes.extend(self.paths.note(now, cluster));
         if !self.withheld.is_empty() {
-            let pools: Vec<String> =
-                self.withheld.iter().map(|(name, count)| format!("{name} ({count} VIPs)")).collect();
+            let pools: Vec<String> = self
+                .withheld
+                .iter()
+                .map(|(name, count)| format!("{name} ({count} VIPs)"))
+                .collect();
             let first_forbidden = self.forbidden_vips().values().next().map(String::as_str);
             let reason = first_refusal.or(first_forbidden).unwrap_or("somebody else has it");
             let message = format!(
@@ -181,7 +205,8 @@ impl Health {
 
     // ---- News from the agent and the cluster ----
 
-    /// Returns the subnets that are new on an interface, because the kernel may now accept VIPs that it refused before.
+    /// Returns the subnets that are new on an interface, because the kernel may now accept VIPs
+    /// that it refused before.
     pub fn set_interfaces(
         &mut self,
         now: Instant,
@@ -249,13 +274,18 @@ impl Health {
         self.paths.receive(now, cluster, received);
     }
 
-    /// The message that numbers a heartbeat to one peer, or to all, so that receivers can count losses.
+    /// The message that numbers a heartbeat to one peer, or to all, so that receivers can count
+    /// losses.
     pub fn number_heartbeat(&mut self, to: Option<&NodeName>) -> Vec<u8> {
         self.cable.number(to)
     }
 
     /// The message for a peer whose heartbeats arrive only through `otherAddresses`.
-    pub fn first_path_down_message(&self, cluster: &Cluster, to: Option<&NodeName>) -> Option<Vec<u8>> {
+    pub fn first_path_down_message(
+        &self,
+        cluster: &Cluster,
+        to: Option<&NodeName>,
+    ) -> Option<Vec<u8>> {
         self.paths.first_path_down_message(to?, cluster.timing().heartbeat)
     }
 
@@ -268,12 +298,14 @@ impl Health {
         self.cable.judge(now, cluster)
     }
 
-    /// Decides whether this node is cut off from its clients. Returns the peers that should send a heartbeat on all paths.
+    /// Decides whether this node is cut off from its clients. Returns the peers that should send a
+    /// heartbeat on all paths.
     pub fn judge_paths(&mut self, now: Instant, cluster: &Cluster) -> Vec<NodeName> {
         self.paths.judge(now, cluster, &self.links, &self.gateways)
     }
 
-    /// The requests to send to the gateways now. There are none unless a decision depends on the replies.
+    /// The requests to send to the gateways now. There are none unless a decision depends on the
+    /// replies.
     pub fn probe_gateways(
         &mut self,
         now: Instant,
@@ -285,7 +317,11 @@ impl Health {
             && cluster.tie_breaker() == TieBreaker::Gateway
             && !protocol.may_take_alone(now)
             && protocol.overdue_since(now).is_some();
-        if does_vip_wait || self.paths.are_first_paths_down() || protocol.doubts(now) || may_soon_be_alone {
+        if does_vip_wait
+            || self.paths.are_first_paths_down()
+            || protocol.doubts(now)
+            || may_soon_be_alone
+        {
             self.gateways.probe(now, &self.links, protocol.overdue_since(now))
         } else {
             self.gateways.stop_probing();
@@ -301,7 +337,8 @@ impl Health {
 
     /// This node's eligibility without its claims, and the time at which it changes by itself.
     ///
-    /// `failback_delay` says how long a VIP stays away from an interface whose link has returned. It gives `None` if no other node has the VIP.
+    /// `failback_delay` says how long a VIP stays away from an interface whose link has returned.
+    /// It gives `None` if no other node has the VIP.
     pub fn eligibility(
         &mut self,
         now: Instant,
@@ -313,7 +350,8 @@ impl Health {
         let next_grace_end = self.links.end_grace_periods(now);
         let mut facts = eligibility::of_interfaces(&self.links, commits);
         facts.allowed = self.restrictions.allowed_prefixes().cloned();
-        facts.refused = self.restrictions.refused().chain(refused_by_kernel.iter().copied()).collect();
+        facts.refused =
+            self.restrictions.refused().chain(refused_by_kernel.iter().copied()).collect();
         facts.refused.retain(|vip| commits.iter().any(|generation| generation.declares(*vip)));
         let next_failback = eligibility::delay_returned_interfaces(
             now,
@@ -324,7 +362,8 @@ impl Health {
             failback_delay,
         );
         self.withheld = eligibility::withhold_refused_pools(&mut facts, commits, me);
-        facts.failing = commits.pools().flat_map(|(_, pool)| self.failing_checks(pool)).cloned().collect();
+        facts.failing =
+            commits.pools().flat_map(|(_, pool)| self.failing_checks(pool)).cloned().collect();
         (facts, next_grace_end.min(next_failback))
     }
 }
@@ -387,7 +426,11 @@ mod tests {
         assert_eq!(state(&mut health, at(3_100)), (1, Instant::NEVER));
         health.links.update(at(4_000), interfaces(true), grace);
         health.links.update(at(5_000), BTreeMap::new(), grace);
-        assert_eq!(state(&mut health, at(5_000)), (0, Instant::NEVER), "it is gone, and does not flap");
+        assert_eq!(
+            state(&mut health, at(5_000)),
+            (0, Instant::NEVER),
+            "it is gone, and does not flap"
+        );
     }
 
     /// The other interface works, so the node never lost the whole pool.
@@ -396,14 +439,19 @@ mod tests {
         let generation = generation("addresses: [10.99.0.1, 10.98.0.1]");
         let moved = [vip("10.99.0.1")];
         let mut health = healthy();
-        let usable =
-            |health: &mut Health, now, theirs: &[Vip]| facts(health, now, &generation, theirs).0.interfaces.len();
+        let usable = |health: &mut Health, now, theirs: &[Vip]| {
+            facts(health, now, &generation, theirs).0.interfaces.len()
+        };
         assert_eq!(usable(&mut health, at(0), &[]), 2);
         for millis in [100_000, 120_000] {
             set_eth0(&mut health, at(millis), false);
             assert_eq!(usable(&mut health, at(millis), &[]), 1);
             set_eth0(&mut health, at(millis + 1_000), true);
-            assert_eq!(usable(&mut health, at(millis + 1_000), &moved), 1, "another node has its VIP");
+            assert_eq!(
+                usable(&mut health, at(millis + 1_000), &moved),
+                1,
+                "another node has its VIP"
+            );
             assert_eq!(usable(&mut health, at(millis + 11_000), &moved), 2, "the delay is over");
         }
         set_eth0(&mut health, at(200_000), false);
@@ -411,7 +459,8 @@ mod tests {
         assert_eq!(usable(&mut health, at(201_000), &[]), 2, "no other node has its VIP");
     }
 
-    /// No other node can serve the pool `db`, so it must not wait for another pool's VIP on the same interface.
+    /// No other node can serve the pool `db`, so it must not wait for another pool's VIP on the
+    /// same interface.
     #[test]
     fn returned_interface_serves_a_lost_pool_at_once() {
         let mut desired = (*generation("addresses: [10.99.0.1, 10.98.0.1]").desired).clone();
@@ -454,7 +503,11 @@ mod tests {
         };
         assert_eq!(carrier(interfaces(true), "10.99.0.1").as_deref(), Some("eth0"));
         assert_eq!(carrier(interfaces(false), "10.99.0.1"), None);
-        assert_eq!(carrier(interfaces(false), "192.0.2.1").as_deref(), Some("eth1"), "no interface has its subnet");
+        assert_eq!(
+            carrier(interfaces(false), "192.0.2.1").as_deref(),
+            Some("eth1"),
+            "no interface has its subnet"
+        );
         // The addresses of an interface may go before its link does.
         let mut without_addresses = interfaces(true);
         without_addresses.values_mut().next().unwrap().subnets.clear();
@@ -465,7 +518,8 @@ mod tests {
     fn many_refused_vips_withhold_their_pool() {
         let generation = generation("addresses: [10.99.1.0-10.99.1.199]");
         let mut health = healthy();
-        health.set_foreign_vips(generation.ranking.vips().iter().map(|ranked| ranked.vip).collect());
+        health
+            .set_foreign_vips(generation.ranking.vips().iter().map(|ranked| ranked.vip).collect());
         let (eligibility, _) = facts(&mut health, at(0), &generation, &[]);
         let web = PoolName::new("web").unwrap();
         assert_eq!(health.withheld, [(web.clone(), 200)].into());

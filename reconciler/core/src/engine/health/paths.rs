@@ -1,6 +1,9 @@
-//! The paths to peers with `otherAddresses`: which are down, and whether this node is cut off from its clients.
+//! The paths to peers with `otherAddresses`: which are down, and whether this node is cut off from
+//! its clients.
 //!
-//! The first path is the one between the `address` of two nodes. If the first path to every peer is down, and the gateway on that interface is silent too, this node is cut off and gives its VIPs away. Without a gateway it needs two peers to know that the fault is its own.
+//! The first path is the one between the `address` of two nodes. If the first path to every peer is
+//! down, and the gateway on that interface is silent too, this node is cut off and gives its VIPs
+//! away. Without a gateway it needs two peers to know that the fault is its own.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +24,8 @@ const FIRST_PATH: usize = 0;
 const FIRST_PATH_DOWN_BEATS: u32 = 3;
 /// Once all first paths are down, the gateway has this number of heartbeats to reply.
 const GATEWAY_REPLY_BEATS: u32 = 2;
-/// Number of heartbeats between two unicast requests to each peer. Multicast alone would test only the first path.
+/// Number of heartbeats between two unicast requests to each peer. Multicast alone would test only
+/// the first path.
 const TEST_INTERVAL_BEATS: u32 = 10;
 /// A note names a path after this number of heartbeats without a datagram.
 const NOTE_AFTER_BEATS: u32 = 35;
@@ -29,7 +33,8 @@ const NOTE_AFTER_BEATS: u32 = 35;
 /// The paths from one peer.
 #[derive(Debug)]
 struct PeerPaths {
-    /// The last arrival on each path. All are reset when a peer returns that was silent on every path.
+    /// The last arrival on each path. All are reset when a peer returns that was silent on every
+    /// path.
     heard_at: [Instant; MAX_OTHER_ADDRESSES + 1],
     /// When the peer last said that this node's heartbeats do not arrive on the first path.
     complained_at: Option<Instant>,
@@ -106,7 +111,13 @@ impl Paths {
     }
 
     /// Decides whether this node is cut off. Returns the peers whose paths are due for a test.
-    pub fn judge(&mut self, now: Instant, cluster: &Cluster, links: &Links, gateways: &Gateways) -> Vec<NodeName> {
+    pub fn judge(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        links: &Links,
+        gateways: &Gateways,
+    ) -> Vec<NodeName> {
         let mut to_test = Vec::new();
         if self.peers.is_empty() && !self.are_first_paths_down() {
             return to_test;
@@ -117,16 +128,19 @@ impl Paths {
             self.peers.retain(|name, _| cluster.protocol().epoch_of(name).is_some());
             to_test.extend(self.peers.keys().cloned());
         }
-        let heard: Vec<&NodeName> = cluster.protocol().peers_heard(now).map(|(name, _)| name).collect();
-        let are_all_down =
-            heard.iter().all(|name| self.peers.get(*name).is_some_and(|peer| peer.is_first_path_down(now, beat)));
+        let heard: Vec<&NodeName> =
+            cluster.protocol().peers_heard(now).map(|(name, _)| name).collect();
+        let are_all_down = heard.iter().all(|name| {
+            self.peers.get(*name).is_some_and(|peer| peer.is_first_path_down(now, beat))
+        });
         if heard.is_empty() || !are_all_down {
             self.first_paths_down_since = None;
             self.set_cut_off(false);
             return to_test;
         }
         let since = *self.first_paths_down_since.get_or_insert(now);
-        let interface = cluster.newest().and_then(|newest| links.of_heartbeats(newest, cluster.me()));
+        let interface =
+            cluster.newest().and_then(|newest| links.of_heartbeats(newest, cluster.me()));
         let is_own_fault = match gateways.reach(now, links, since, interface) {
             Reach::Replies => false,
             Reach::Silent => true,
@@ -143,7 +157,8 @@ impl Paths {
         }
     }
 
-    /// Names the paths that are down. The text continues a sentence that begins with this node's name.
+    /// Names the paths that are down. The text continues a sentence that begins with this node's
+    /// name.
     pub fn note(&self, now: Instant, cluster: &Cluster) -> Option<Note> {
         if self.is_cut_off {
             let message = "reaches its peers only by `otherAddresses`: check its cable and its \
@@ -152,7 +167,9 @@ impl Paths {
         }
         let nodes = &cluster.newest()?.desired.nodes;
         let mut down = Vec::new();
-        for (name, peer) in self.peers.iter().filter(|(name, _)| cluster.protocol().hears(now, name)) {
+        for (name, peer) in
+            self.peers.iter().filter(|(name, _)| cluster.protocol().hears(now, name))
+        {
             let Some(node) = nodes.get(name) else { continue };
             for (path, address) in node.addresses().take(peer.heard_at.len()).enumerate() {
                 if peer.silence(path) >= cluster.timing().heartbeat * NOTE_AFTER_BEATS {
@@ -163,7 +180,8 @@ impl Paths {
         if down.is_empty() {
             return None;
         }
-        let message = format!("does not hear {}: that path is down, and another one works", some(&down, 3));
+        let message =
+            format!("does not hear {}: that path is down, and another one works", some(&down, 3));
         Some(Note::new(Reason::PathDown, message))
     }
 }

@@ -1,4 +1,5 @@
-//! The VIPs that this host must not have: those that its limits forbid, and those that another program has added.
+//! The VIPs that this host must not have: those that its limits forbid, and those that another
+//! program has added.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,8 @@ const MAX_PREFIXES: usize = 32;
 #[derive(Debug, Default)]
 pub(super) struct Restrictions {
     limits: Limits,
-    /// The prefixes that must contain all VIPs, if they fit in a heartbeat. Otherwise the eligibility names each VIP outside of them.
+    /// The prefixes that must contain all VIPs, if they fit in a heartbeat. Otherwise the
+    /// eligibility names each VIP outside of them.
     allowed_prefixes: Option<BTreeSet<IpNet>>,
     /// VIPs that another program added to the host.
     foreign: BTreeSet<Vip>,
@@ -45,7 +47,8 @@ impl Restrictions {
         self.without_owner.iter().filter_map(|vip| Some((*vip, self.forbidden.get(vip)?.clone())))
     }
 
-    /// The VIPs that the eligibility must name one by one, because the allowed prefixes do not exclude them.
+    /// The VIPs that the eligibility must name one by one, because the allowed prefixes do not
+    /// exclude them.
     pub fn refused(&self) -> impl Iterator<Item = Vip> {
         let forbidden = self.forbidden.keys().filter(|vip| self.is_in_allowed_prefix(**vip));
         self.foreign.iter().chain(forbidden).copied()
@@ -62,14 +65,17 @@ impl Restrictions {
 
     pub fn set_limits(&mut self, cluster: &Cluster, limits: Limits) {
         self.allowed_prefixes = match limits.prefixes.as_ref().map(IpNet::aggregate) {
-            Some(prefixes) if prefixes.len() <= MAX_PREFIXES => Some(prefixes.into_iter().collect()),
+            Some(prefixes) if prefixes.len() <= MAX_PREFIXES => {
+                Some(prefixes.into_iter().collect())
+            }
             _ => None,
         };
         self.limits = limits;
         self.find_forbidden(cluster);
     }
 
-    /// Follows a view that was just accepted. A failover must be quick and changes no generation, so it does not compare all VIPs.
+    /// Follows a view that was just accepted. A failover must be quick and changes no generation,
+    /// so it does not compare all VIPs.
     pub fn apply_view(&mut self, cluster: &Cluster) {
         if cluster.has_view_changed_generation() {
             self.find_forbidden(cluster);
@@ -79,7 +85,10 @@ impl Restrictions {
     }
 
     pub fn find_forbidden(&mut self, cluster: &Cluster) {
-        self.forbidden = cluster.declared_vips().filter_map(|vip| Some((vip, self.limits.forbids(vip)?))).collect();
+        self.forbidden = cluster
+            .declared_vips()
+            .filter_map(|vip| Some((vip, self.limits.forbids(vip)?)))
+            .collect();
         self.find_unowned(cluster);
     }
 
@@ -87,7 +96,8 @@ impl Restrictions {
         self.without_owner.clear();
         // Without a view, the owners are unknown.
         if cluster.protocol().accepted().is_some() {
-            self.without_owner.extend(self.forbidden.keys().filter(|vip| cluster.owner(**vip).is_none()));
+            self.without_owner
+                .extend(self.forbidden.keys().filter(|vip| cluster.owner(**vip).is_none()));
         }
     }
 }

@@ -1,8 +1,12 @@
 //! Keeps VIPs free for an owner that is silent, but may be merely paused.
 //!
-//! A view leaves a silent member out at once, and gives its VIPs to others. The new owner of a single-instance pool then waits for `failover.patience` before it starts; other pools have a wait of zero. After a lost quorum, even those wait a moment for the nodes that return with it. Claims treat the awaited node as the owner, so the view after its return gives it the same VIPs.
+//! A view leaves a silent member out at once, and gives its VIPs to others. The new owner of a
+//! single-instance pool then waits for `failover.patience` before it starts; other pools have a
+//! wait of zero. After a lost quorum, even those wait a moment for the nodes that return with it.
+//! Claims treat the awaited node as the owner, so the view after its return gives it the same VIPs.
 //!
-//! The absent node keeps an absence of itself, and learns from its peers' heartbeats which of their waits are over.
+//! The absent node keeps an absence of itself, and learns from its peers' heartbeats which of their
+//! waits are over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,13 +26,15 @@ use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::extension::Kind;
 
-/// After a longer absence, an operator may have put a VIP on another host. So its owner probes it first.
+/// After a longer absence, an operator may have put a VIP on another host. So its owner probes it
+/// first.
 const PROBE_AFTER: Duration = Duration::from_secs(30);
 
 /// Limit for the length of an absence that a peer reports.
 const MAX_MISSED: Duration = Duration::from_secs(86_400);
 
-/// The waits for an absent node that are over. Each pool has its own length of wait, so the shorter ones end first.
+/// The waits for an absent node that are over. Each pool has its own length of wait, so the shorter
+/// ones end first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "Option<Duration>", into = "Option<Duration>")]
 enum Expired {
@@ -84,7 +90,8 @@ struct Absence {
     /// The node's last sign of life.
     since: Instant,
     expired: Expired,
-    /// The longest wait that is over by the clock alone. That suffices for `available` pools, which nodes take without a view.
+    /// The longest wait that is over by the clock alone. That suffices for `available` pools, which
+    /// nodes take without a view.
     longest_elapsed: Duration,
     /// No wait ends before this time, while the node is not back.
     waits_at_least_until: Instant,
@@ -102,9 +109,11 @@ impl Absence {
         let mut waiting = Vec::new();
         for pool in desired.pools.values() {
             let wait = desired.wait(pool);
-            let may_be_taken_alone = pool.partition == Partition::Available && wait <= self.longest_elapsed;
+            let may_be_taken_alone =
+                pool.partition == Partition::Available && wait <= self.longest_elapsed;
             if !self.expired.includes(wait) && !may_be_taken_alone {
-                let owned = pool.addresses.iter().filter(|vip| self.last.owner(**vip) == Some(&self.node));
+                let owned =
+                    pool.addresses.iter().filter(|vip| self.last.owner(**vip) == Some(&self.node));
                 waiting.extend(owned.map(|vip| (*vip, wait)));
             }
         }
@@ -129,19 +138,24 @@ impl Absence {
             // The node's claims may follow its first eligibility by a moment.
             self.forget_at = self.forget_at.min(now + protocol.timing().heartbeat);
         }
-        let is_back =
-            if self.node == *cluster.me() { protocol.is_member() } else { protocol.is_back(now, &self.node, epoch) };
+        let is_back = if self.node == *cluster.me() {
+            protocol.is_member()
+        } else {
+            protocol.is_back(now, &self.node, epoch)
+        };
         if is_back {
             self.back_at.get_or_insert(now);
         }
         let away_for = self.back_at.unwrap_or(now).since(self.since);
-        self.longest_elapsed = self.waits().filter(|wait| *wait <= away_for).max().unwrap_or_default();
+        self.longest_elapsed =
+            self.waits().filter(|wait| *wait <= away_for).max().unwrap_or_default();
     }
 
     /// Ends this node's waits for a peer that are over. Returns when to look again.
     fn expire_by_time(&mut self, now: Instant, protocol: &Protocol) -> Instant {
         // A peer that is back gets the time to rejoin.
-        let not_before = self.back_at.map_or(self.waits_at_least_until, |at| at + protocol.return_time());
+        let not_before =
+            self.back_at.map_or(self.waits_at_least_until, |at| at + protocol.return_time());
         while let Some(wait) = self.shortest_open_wait() {
             let end = (self.since + wait).max(not_before);
             if now < end {
@@ -158,7 +172,8 @@ impl Absence {
         self.waits().filter(|wait| !self.expired.includes(*wait)).min()
     }
 
-    /// For this node's own absence: a VIP is still its own only if no peer may have started it. Returns when to look again.
+    /// For this node's own absence: a VIP is still its own only if no peer may have started it.
+    /// Returns when to look again.
     fn expire_by_peers(
         &mut self,
         now: Instant,
@@ -229,7 +244,8 @@ impl Absences {
         let mut entries = Vec::new();
         for (node, absence) in &self.by_node {
             if node != me && to.is_none_or(|to| to == node) {
-                let missed_for = absence.back_at.map_or(Duration::ZERO, |at| at.since(absence.since));
+                let missed_for =
+                    absence.back_at.map_or(Duration::ZERO, |at| at.since(absence.since));
                 entries.push(Awaiting { node: node.clone(), expired: absence.expired, missed_for });
             }
         }
@@ -239,8 +255,14 @@ impl Absences {
         Some(Kind::Awaiting.message(&postcard::to_allocvec(&entries).unwrap_or_default()))
     }
 
-    /// Reads the message of a heartbeat, which may have none. If the peer waits for this node, returns for how long it has missed it.
-    pub fn receive(&mut self, me: &NodeName, from: &NodeName, content: Option<&[u8]>) -> Option<Duration> {
+    /// Reads the message of a heartbeat, which may have none. If the peer waits for this node,
+    /// returns for how long it has missed it.
+    pub fn receive(
+        &mut self,
+        me: &NodeName,
+        from: &NodeName,
+        content: Option<&[u8]>,
+    ) -> Option<Duration> {
         self.waiting_peers.remove(from);
         let entries: Vec<Awaiting> = postcard::from_bytes(content?).ok()?;
         let own = entries.into_iter().find(|entry| entry.node == *me)?;
@@ -267,9 +289,12 @@ impl Absences {
                 // Other members may have heard the peer for longer than this node did.
                 since = since.max(now.before(protocol.silence_for(name)));
             }
-            // After a lost quorum the peer is probably alive, and the view has only overtaken its heartbeat.
-            let is_probably_alive = protocol.lost_quorum_recently(now) || protocol.lease().is_none();
-            let expired = if is_probably_alive { Expired::Nothing } else { Expired::UpTo(Duration::ZERO) };
+            // After a lost quorum the peer is probably alive, and the view has only overtaken its
+            // heartbeat.
+            let is_probably_alive =
+                protocol.lost_quorum_recently(now) || protocol.lease().is_none();
+            let expired =
+                if is_probably_alive { Expired::Nothing } else { Expired::UpTo(Duration::ZERO) };
             self.begin(cluster, &before, name, since, expired);
             if let Some(absence) = self.by_node.get_mut(name) {
                 absence.waits_at_least_until =
@@ -278,17 +303,33 @@ impl Absences {
         }
     }
 
-    /// Begins this node's own absence from a view. Returns its VIPs that wait, each with the length of its wait.
+    /// Begins this node's own absence from a view. Returns its VIPs that wait, each with the length
+    /// of its wait.
     pub fn begin_own(&mut self, cluster: &Cluster, view: &Arc<View>) -> Vec<(Vip, Duration)> {
-        self.begin(cluster, view, cluster.me(), cluster.protocol().last_leased_at(), Expired::Nothing);
+        self.begin(
+            cluster,
+            view,
+            cluster.me(),
+            cluster.protocol().last_leased_at(),
+            Expired::Nothing,
+        );
         self.by_node.get(cluster.me()).map(Absence::waiting_vips).unwrap_or_default()
     }
 
-    fn begin(&mut self, cluster: &Cluster, view: &Arc<View>, node: &NodeName, since: Instant, expired: Expired) {
+    fn begin(
+        &mut self,
+        cluster: &Cluster,
+        view: &Arc<View>,
+        node: &NodeName,
+        since: Instant,
+        expired: Expired,
+    ) {
         let Some(last) = cluster.placed(view) else { return };
         let has_patience = !last.generation.desired.longest_patience().is_zero();
-        let could_own =
-            view.members().get(node).is_some_and(|member| member.eligibility != NodeEligibility::default().digest());
+        let could_own = view
+            .members()
+            .get(node)
+            .is_some_and(|member| member.eligibility != NodeEligibility::default().digest());
         let is_still_absent = self.by_node.get(node).is_some_and(|absence| !absence.has_rejoined);
         if !has_patience || !could_own || is_still_absent {
             return;
@@ -320,7 +361,8 @@ impl Absences {
             } else {
                 deadlines.push(absence.expire_by_time(now, protocol));
             }
-            self.has_changed |= absence.expired != expired || absence.longest_elapsed != longest_elapsed;
+            self.has_changed |=
+                absence.expired != expired || absence.longest_elapsed != longest_elapsed;
         }
         self.next_deadline = deadlines.into_iter().min();
         let count = self.by_node.len();
@@ -332,13 +374,15 @@ impl Absences {
     }
 
     fn derive_awaited(&mut self, me: &NodeName, vips: &Vips) {
-        // The successor of an absent node may be absent too. The earliest absence counts, so it is inserted last.
+        // The successor of an absent node may be absent too. The earliest absence counts, so it is
+        // inserted last.
         let mut latest_first: Vec<&Absence> = self.by_node.values().collect();
         latest_first.sort_by_key(|absence| std::cmp::Reverse(absence.last.view.id()));
         let mut awaited = BTreeMap::new();
         for absence in latest_first {
             for (vip, _) in absence.waiting_vips() {
-                // Without a view, this node may have taken over from a daemon that said goodbye and is back.
+                // Without a view, this node may have taken over from a daemon that said goodbye and
+                // is back.
                 if absence.node == *me || !vips.alone().contains(&vip) {
                     awaited.insert(vip, absence.node.clone());
                 }

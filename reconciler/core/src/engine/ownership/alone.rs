@@ -1,6 +1,10 @@
-//! Serves the VIPs of pools with `partition: available` without a quorum. This file never starts a VIP of a strict pool.
+//! Serves the VIPs of pools with `partition: available` without a quorum. This file never starts a
+//! VIP of a strict pool.
 //!
-//! A node without a view is *alone*. Nodes that are alone and hear each other share the VIPs by the usual placement. Each gives itself a lease of the usual length, so that a hanging daemon still falls silent. The kernel answers under either lease, so a node that joins a view keeps its VIPs without a gap.
+//! A node without a view is *alone*. Nodes that are alone and hear each other share the VIPs by the
+//! usual placement. Each gives itself a lease of the usual length, so that a hanging daemon still
+//! falls silent. The kernel answers under either lease, so a node that joins a view keeps its VIPs
+//! without a gap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -104,7 +108,8 @@ struct SplitWatch {
 }
 
 impl SplitWatch {
-    /// Returns whether a split has just ended. That happens twice: when the peer returns, and when it has surely stopped.
+    /// Returns whether a split has just ended. That happens twice: when the peer returns, and when
+    /// it has surely stopped.
     fn observe(&mut self, now: Instant, protocol: &Protocol) -> bool {
         let has_settled = self.awaits_settled_view && is_settled_with_all_peers(now, protocol);
         if has_settled {
@@ -112,7 +117,8 @@ impl SplitWatch {
         }
         let heard: BTreeMap<NodeName, bool> =
             protocol.peers_heard(now).map(|(name, is_alone)| (name.clone(), is_alone)).collect();
-        let has_returned = heard.iter().any(|(name, is_alone)| !is_alone && !self.heard.contains_key(name));
+        let has_returned =
+            heard.iter().any(|(name, is_alone)| !is_alone && !self.heard.contains_key(name));
         let is_no_longer_alone =
             self.heard.iter().any(|(name, was_alone)| *was_alone && heard.get(name) != Some(&true));
         self.heard = heard;
@@ -132,7 +138,8 @@ fn is_settled_with_all_peers(now: Instant, protocol: &Protocol) -> bool {
 
 #[derive(Debug, Default)]
 pub(super) struct Alone {
-    /// VIPs of `available` pools in the newest generation, except those that are strict in the one in force.
+    /// VIPs of `available` pools in the newest generation, except those that are strict in the one
+    /// in force.
     allowed: Arc<BTreeSet<Vip>>,
     /// The end of the lease that the node gives itself.
     lease: Option<Instant>,
@@ -140,7 +147,8 @@ pub(super) struct Alone {
     group: Option<Group>,
     /// Since when the node is no longer alone, but still serves VIPs under its own lease.
     joining_since: Option<Instant>,
-    /// This node has met peers that were alone, and no view has named owners since. So these peers still serve the allowed VIPs.
+    /// This node has met peers that were alone, and no view has named owners since. So these peers
+    /// still serve the allowed VIPs.
     do_others_serve: bool,
     /// A VIP of a silent peer waits for a reply from this node's gateway.
     waits_for_gateway: bool,
@@ -184,10 +192,13 @@ impl Alone {
         let Some(newest) = cluster.newest() else { return };
         let in_force = cluster.last_in_force();
         let mut allowed = BTreeSet::new();
-        for pool in newest.desired.pools.values().filter(|pool| pool.partition == Partition::Available) {
+        for pool in
+            newest.desired.pools.values().filter(|pool| pool.partition == Partition::Available)
+        {
             for vip in &pool.addresses {
                 let pool_in_force = in_force.and_then(|generation| generation.pool_of(*vip));
-                let is_still_strict = pool_in_force.is_some_and(|pool| pool.partition == Partition::Strict);
+                let is_still_strict =
+                    pool_in_force.is_some_and(|pool| pool.partition == Partition::Strict);
                 if guarded.contains(vip) && !is_still_strict {
                     allowed.insert(*vip);
                 }
@@ -218,8 +229,9 @@ impl Alone {
         let mut changes = Vec::new();
         if !self.allowed.is_empty() && self.split_watch.observe(now, cluster.protocol()) {
             // Otherwise clients would send to the peer until their caches expire.
-            changes
-                .push(Change::Contested(self.allowed.iter().copied().filter(|vip| vips.is_announced(*vip)).collect()));
+            changes.push(Change::Contested(
+                self.allowed.iter().copied().filter(|vip| vips.is_announced(*vip)).collect(),
+            ));
         }
         if cluster.protocol().is_alone() {
             self.joining_since = None;
@@ -241,7 +253,9 @@ impl Alone {
     /// Computes the owners among the nodes that are alone, if an input has changed.
     fn update_group(&mut self, now: Instant, cluster: &Cluster, vips: &Vips) -> Option<Change> {
         let protocol = cluster.protocol();
-        let Some(generation) = protocol.alone_generation(now).and_then(|digest| cluster.generation(&digest)) else {
+        let Some(generation) =
+            protocol.alone_generation(now).and_then(|digest| cluster.generation(&digest))
+        else {
             self.group = None;
             return None;
         };
@@ -256,16 +270,25 @@ impl Alone {
             }
             has_met_peer = eligibilities.keys().any(|name| !last.eligibilities.contains_key(name));
         }
-        let group = self.group.insert(Group::new(protocol, generation, eligibilities, &self.allowed));
+        let group =
+            self.group.insert(Group::new(protocol, generation, eligibilities, &self.allowed));
         if !has_met_peer {
             return None;
         }
         // Both nodes have served these VIPs until now.
-        Some(Change::Contested(vips.alone().iter().copied().filter(|vip| group.own.contains_key(vip)).collect()))
+        Some(Change::Contested(
+            vips.alone().iter().copied().filter(|vip| group.own.contains_key(vip)).collect(),
+        ))
     }
 
-    /// A node that is no longer alone keeps its VIPs for a limited time, in case the next view assigns them to it.
-    fn hand_over_to_view(&mut self, now: Instant, cluster: &Cluster, vips: &mut Vips) -> Vec<Change> {
+    /// A node that is no longer alone keeps its VIPs for a limited time, in case the next view
+    /// assigns them to it.
+    fn hand_over_to_view(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        vips: &mut Vips,
+    ) -> Vec<Change> {
         let protocol = cluster.protocol();
         if vips.alone().is_empty() {
             self.joining_since = None;
@@ -276,14 +299,20 @@ impl Alone {
         }
         let since = *self.joining_since.get_or_insert(now);
         let is_time_over = now >= since + protocol.timing().join;
-        if is_time_over || protocol.is_draining() || protocol.said_goodbye() || protocol.must_yield(now) {
+        if is_time_over
+            || protocol.is_draining()
+            || protocol.said_goodbye()
+            || protocol.must_yield(now)
+        {
             return stop_all(vips);
         }
         if !protocol.is_established(now) {
             return Vec::new();
         }
         let mut moved: Vec<Vip> = vips.alone().iter().copied().collect();
-        moved.retain(|vip| cluster.owner(*vip) != Some(cluster.me()) && !keeps_while_joining(cluster, vips, *vip));
+        moved.retain(|vip| {
+            cluster.owner(*vip) != Some(cluster.me()) && !keeps_while_joining(cluster, vips, *vip)
+        });
         release(vips, moved)
     }
 
@@ -315,11 +344,15 @@ impl Alone {
         to_take
     }
 
-    /// Renews the node's own lease, at most ten times in a heartbeat. It exists only while the node serves VIPs under it.
+    /// Renews the node's own lease, at most ten times in a heartbeat. It exists only while the node
+    /// serves VIPs under it.
     pub fn renew_lease(&mut self, now: Instant, timing: &Timing, vips: &Vips) {
         if vips.alone().is_empty() {
             self.lease = None;
-        } else if self.lease.is_none_or(|end| end.since(now) + timing.heartbeat / 10 <= timing.lease) {
+        } else if self
+            .lease
+            .is_none_or(|end| end.since(now) + timing.heartbeat / 10 <= timing.lease)
+        {
             self.lease = Some(now + timing.lease);
         }
     }
@@ -331,7 +364,8 @@ pub(super) fn stop_all(vips: &mut Vips) -> Vec<Change> {
     release(vips, all)
 }
 
-/// Whether the node may keep a VIP under its own lease because the accepted view names no owner, and still lacks this node's eligibility.
+/// Whether the node may keep a VIP under its own lease because the accepted view names no owner,
+/// and still lacks this node's eligibility.
 pub(super) fn keeps_while_joining(cluster: &Cluster, vips: &Vips, vip: Vip) -> bool {
     let Some(view) = cluster.protocol().accepted() else { return false };
     vips.alone().contains(&vip)
@@ -340,7 +374,8 @@ pub(super) fn keeps_while_joining(cluster: &Cluster, vips: &Vips, vip: Vip) -> b
         && !cluster.protocol().is_draining()
 }
 
-/// Whether the VIP's patience for its last owner still runs. If the last view names no owner, any peer may have served it.
+/// Whether the VIP's patience for its last owner still runs. If the last view names no owner, any
+/// peer may have served it.
 fn waits_for_paused_owner(now: Instant, cluster: &Cluster, vip: Vip) -> bool {
     let Some(generation) = cluster.in_force() else { return false };
     let Some(pool) = generation.pool_of(vip) else { return false };
@@ -350,7 +385,9 @@ fn waits_for_paused_owner(now: Instant, cluster: &Cluster, vip: Vip) -> bool {
     }
     let owner = cluster.owner(vip);
     let protocol = cluster.protocol();
-    protocol.peers().any(|peer| owner.is_none_or(|owner| owner == peer) && may_be_paused(now, protocol, peer, wait))
+    protocol.peers().any(|peer| {
+        owner.is_none_or(|owner| owner == peer) && may_be_paused(now, protocol, peer, wait)
+    })
 }
 
 fn may_be_paused(now: Instant, protocol: &Protocol, peer: &NodeName, wait: Duration) -> bool {

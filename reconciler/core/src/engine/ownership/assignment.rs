@@ -1,6 +1,8 @@
 //! The conditions for starting a VIP that the accepted view assigns to this node.
 //!
-//! The previous owner must have stopped. In a new cluster the members must have reported their eligibility, so that VIPs do not move again at once. A VIP that no node served until now needs a probe.
+//! The previous owner must have stopped. In a new cluster the members must have reported their
+//! eligibility, so that VIPs do not move again at once. A VIP that no node served until now needs a
+//! probe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,23 +21,27 @@ use crate::placement::interface_for;
 use crate::time::Instant;
 use crate::vip::Vip;
 
-/// Maximum time for which a cluster that serves nothing waits until all members have reported their eligibility.
+/// Maximum time for which a cluster that serves nothing waits until all members have reported their
+/// eligibility.
 const ELIGIBILITY_WAIT: Duration = Duration::from_secs(1);
 
-/// Maximum time between the two views of a handover. A pool whose checks fail everywhere has no owner in the first one.
+/// Maximum time between the two views of a handover. A pool whose checks fail everywhere has no
+/// owner in the first one.
 const BETWEEN_OWNERS: Duration = Duration::from_secs(1);
 
 /// Minimum pause between two rounds with the same inputs.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 
-/// The pause is at least this long for each waiting VIP. More VIPs wait for longer, so a fixed pause would cost quadratic time.
+/// The pause is at least this long for each waiting VIP. More VIPs wait for longer, so a fixed
+/// pause would cost quadratic time.
 const ROUND_PAUSE_PER_VIP: Duration = Duration::from_micros(50);
 
 /// One pass over the VIPs that this node must start.
 #[derive(Debug)]
 pub struct Round {
     pub starts: Vec<VipStart>,
-    /// Each assigned VIP is in `starts` or waits for an absent peer. So a VIP that does not start now needs other inputs first.
+    /// Each assigned VIP is in `starts` or waits for an absent peer. So a VIP that does not start
+    /// now needs other inputs first.
     pub(super) is_complete: bool,
     pub(super) inputs: RoundInputs,
 }
@@ -51,7 +57,8 @@ pub(super) struct RoundInputs {
 #[derive(Debug, Default)]
 pub(super) struct Assignment {
     unserved: Unserved,
-    /// VIPs that a node served until just before a view named their owner, and until when that owner needs no probe.
+    /// VIPs that a node served until just before a view named their owner, and until when that
+    /// owner needs no probe.
     handed_over: BTreeMap<Vip, Instant>,
     /// The end of [`ELIGIBILITY_WAIT`], while the node waits.
     eligibility_wait_ends: Option<Instant>,
@@ -71,7 +78,8 @@ impl Assignment {
         self.eligibility_wait_ends.is_some_and(|end| now < end)
     }
 
-    /// Whether a node served this VIP until a moment ago, although the previous view names no owner.
+    /// Whether a node served this VIP until a moment ago, although the previous view names no
+    /// owner.
     pub fn is_handed_over(&self, now: Instant, vip: Vip) -> bool {
         self.handed_over.get(&vip).is_some_and(|until| now < *until)
     }
@@ -105,7 +113,9 @@ impl Assignment {
             }
             let Some(before) = before else { continue };
             match before.owner(vip) {
-                Some(previous) if !has_owner && is_in_both(&before.view, &placed.view, previous) => {
+                Some(previous)
+                    if !has_owner && is_in_both(&before.view, &placed.view, previous) =>
+                {
                     self.handed_over.insert(vip, now + BETWEEN_OWNERS);
                 }
                 None if has_owner && !self.is_handed_over(now, vip) => self.unserved.insert(vip),
@@ -115,7 +125,13 @@ impl Assignment {
     }
 
     /// Begins or ends [`ELIGIBILITY_WAIT`] after a new view.
-    pub fn await_eligibilities(&mut self, now: Instant, cluster: &Cluster, view: &View, are_vips_served: bool) {
+    pub fn await_eligibilities(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        view: &View,
+        are_vips_served: bool,
+    ) {
         let has_all = view.members().keys().all(|name| cluster.is_eligible_in(view, name));
         if has_all || self.eligibility_wait_ends.is_some_and(|end| now >= end) {
             self.eligibility_wait_ends = None;
@@ -135,8 +151,11 @@ impl Assignment {
 
     /// Ends a round after which this number of VIPs still wait.
     pub fn end_round(&mut self, now: Instant, round: &Round, waiting: usize) {
-        let pause = ROUND_PAUSE_PER_VIP.saturating_mul(u32::try_from(waiting).unwrap_or(u32::MAX)).max(ROUND_PAUSE);
-        self.last_round = Freshness::new(round.inputs, if round.is_complete { now + pause } else { now });
+        let pause = ROUND_PAUSE_PER_VIP
+            .saturating_mul(u32::try_from(waiting).unwrap_or(u32::MAX))
+            .max(ROUND_PAUSE);
+        self.last_round =
+            Freshness::new(round.inputs, if round.is_complete { now + pause } else { now });
     }
 }
 
@@ -145,7 +164,8 @@ fn is_in_both(before: &View, view: &View, name: &NodeName) -> bool {
     before.members().get(name).is_some_and(|member| view.has(name, member.epoch))
 }
 
-/// The assigned VIPs for which no other node can answer any more. This is the rule that prevents two owners.
+/// The assigned VIPs for which no other node can answer any more. This is the rule that prevents
+/// two owners.
 pub(super) fn released_vips(
     now: Instant,
     cluster: &Cluster,
@@ -159,8 +179,11 @@ pub(super) fn released_vips(
         Start::All => starting.collect(),
         Start::After(before) => {
             let is_released = |vip: &Vip| match cluster.owner_in(&before, *vip) {
-                // The lease of an owner that the view left out is over. A member must report that it has stopped.
-                Some(owner) => !is_in_both(&before, view, owner) || cluster.protocol().is_known_clean(owner),
+                // The lease of an owner that the view left out is over. A member must report that
+                // it has stopped.
+                Some(owner) => {
+                    !is_in_both(&before, view, owner) || cluster.protocol().is_known_clean(owner)
+                }
                 // A node without a view may still serve a VIP that had no owner.
                 None => !may_be_alone.contains(vip),
             };
@@ -170,8 +193,14 @@ pub(super) fn released_vips(
 }
 
 /// How this node would attach a VIP of a view. `None` if it cannot have the VIP.
-pub fn attachment_in(cluster: &Cluster, health: &Health, view: &View, vip: Vip) -> Option<Attachment> {
-    // The eligibility excludes a forbidden VIP already. Check again, so that no repository can assign it.
+pub fn attachment_in(
+    cluster: &Cluster,
+    health: &Health,
+    view: &View,
+    vip: Vip,
+) -> Option<Attachment> {
+    // The eligibility excludes a forbidden VIP already. Check again, so that no repository can
+    // assign it.
     if health.forbids(vip) {
         return None;
     }

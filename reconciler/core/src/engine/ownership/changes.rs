@@ -10,7 +10,8 @@ pub enum Change {
     Stopped(Stopped),
     /// A VIP has changed its attach mode, and is still served.
     Reattached,
-    /// Another node may have answered for these VIPs until now, so neighbours need new announcements.
+    /// Another node may have answered for these VIPs until now, so neighbours need new
+    /// announcements.
     Contested(Vec<Vip>),
 }
 
@@ -29,7 +30,8 @@ pub enum StopCause {
     /// The VIP starts again on this node, on another interface or with another MAC address.
     Restarts,
     LeaseLost,
-    /// The VIP is no longer declared, or was served without a view. Nothing of it stays on the host.
+    /// The VIP is no longer declared, or was served without a view. Nothing of it stays on the
+    /// host.
     Released,
 }
 
@@ -39,7 +41,8 @@ pub struct VipStart {
     pub vip: Vip,
     pub attachment: Attachment,
     pub lease: Lease,
-    /// No node is known to have served the VIP until now, so a host outside the cluster may have it.
+    /// No node is known to have served the VIP until now, so a host outside the cluster may have
+    /// it.
     pub needs_probe: bool,
     /// The previous owner, which may be this node.
     pub from: Option<NodeName>,

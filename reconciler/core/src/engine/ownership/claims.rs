@@ -1,10 +1,13 @@
-//! Adds this node's claims to its eligibility. All nodes compute the owners from the eligibilities, so a claim is how one node's memory reaches the placement.
+//! Adds this node's claims to its eligibility. All nodes compute the owners from the eligibilities,
+//! so a claim is how one node's memory reaches the placement.
 //!
 //! - `spare`: pools that the node takes only if no other can, for example during a failback delay.
 //! - `despite`: pools that it keeps although their checks fail here.
 //! - `kept`: VIPs of suspended pools that stay here.
 //!
-//! Only the generation in force decides. A pending one gets a preview of the same rule (`stay`), so that its first view has the right owners. The preview changes no state, and adds only claims that the generation in force ignores.
+//! Only the generation in force decides. A pending one gets a preview of the same rule (`stay`), so
+//! that its first view has the right owners. The preview changes no state, and adds only claims
+//! that the generation in force ignores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -84,7 +87,8 @@ impl Claims {
         self.version += 1;
     }
 
-    /// The time until which each pool must not return to this node, if that has changed since the last call.
+    /// The time until which each pool must not return to this node, if that has changed since the
+    /// last call.
     pub fn take_unsaved_damping(&mut self, now: Instant) -> Option<BTreeMap<PoolName, Instant>> {
         if !self.is_damping_unsaved {
             return None;
@@ -109,7 +113,11 @@ impl Claims {
     }
 
     /// The node's eligibility with its claims, and the time at which a claim changes by itself.
-    pub fn decide(&mut self, situation: &Situation<'_>, commits: &Commits) -> (NodeEligibility, Instant) {
+    pub fn decide(
+        &mut self,
+        situation: &Situation<'_>,
+        commits: &Commits,
+    ) -> (NodeEligibility, Instant) {
         self.observe_mac_moves(situation, &commits.current);
         let claims = self.advance(situation, &commits.current);
         let mut eligibility = situation.host.clone();
@@ -135,13 +143,22 @@ impl Claims {
 
     /// This node's state in each pool of a generation, in the order of the pools.
     fn states_in(&self, generation: &Generation) -> BTreeMap<PoolName, PoolState> {
-        let states = continued(&self.pools, self.generation.as_ref().map(|last| &last.ranking), &generation.desired);
+        let states = continued(
+            &self.pools,
+            self.generation.as_ref().map(|last| &last.ranking),
+            &generation.desired,
+        );
         debug_assert!(states.keys().eq(generation.desired.pools.keys()));
         states
     }
 
-    /// Applies the rule to each pool. Returns the claims, without the pools to which this node has none.
-    fn advance(&mut self, situation: &Situation<'_>, generation: &Arc<Generation>) -> BTreeMap<PoolName, Readiness> {
+    /// Applies the rule to each pool. Returns the claims, without the pools to which this node has
+    /// none.
+    fn advance(
+        &mut self,
+        situation: &Situation<'_>,
+        generation: &Arc<Generation>,
+    ) -> BTreeMap<PoolName, Readiness> {
         let facts = PoolFacts::current(situation, generation);
         let mut states = self.states_in(generation);
         let mut claims = BTreeMap::new();
@@ -173,10 +190,16 @@ impl Claims {
     ) {
         let Some(pending) = &commits.pending else { return };
         let facts = PoolFacts::pending(situation, pending);
-        for ((name, pool), mut state) in pending.desired.pools.iter().zip(self.states_in(pending).into_values()) {
+        for ((name, pool), mut state) in
+            pending.desired.pools.iter().zip(self.states_in(pending).into_values())
+        {
             let claim = state.decide(situation.now, pool, facts.of(name, pool, state.phase));
-            let fails_already =
-                commits.current.desired.pools.get(name).is_some_and(|pool| situation.health.fails(pool));
+            let fails_already = commits
+                .current
+                .desired
+                .pools
+                .get(name)
+                .is_some_and(|pool| situation.health.fails(pool));
             if claim != Readiness::None && situation.health.fails(pool) && !fails_already {
                 eligibility.despite.insert(name.clone());
             }
@@ -189,7 +212,10 @@ impl Claims {
     /// Notes the owners of the virtual MAC addresses, and a pause of this host.
     fn observe_mac_moves(&mut self, situation: &Situation<'_>, generation: &Generation) {
         let macs = generation.desired.pools.values().flat_map(|pool| &pool.macs);
-        self.mac_moves.note_owners(situation.now, &macs.map(|(vip, mac)| (*mac, situation.owner(*vip))).collect());
+        self.mac_moves.note_owners(
+            situation.now,
+            &macs.map(|(vip, mac)| (*mac, situation.owner(*vip))).collect(),
+        );
         if let (Some(pause), ..) = situation.cluster.protocol().pauses()
             && pause.is_own
             && pause.length > situation.cluster.timing().lease

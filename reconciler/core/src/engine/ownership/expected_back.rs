@@ -1,6 +1,9 @@
-//! The VIPs of single-instance pools that this node has lost with its lease, while its peers keep them free for it (`absences`).
+//! The VIPs of single-instance pools that this node has lost with its lease, while its peers keep
+//! them free for it (`absences`).
 //!
-//! The fence is closed for such a VIP, but the host accepts its traffic and no hook runs. So a short pause does not stop the service. The node gives the VIP up before any successor's wait ends.
+//! The fence is closed for such a VIP, but the host accepts its traffic and no hook runs. So a
+//! short pause does not stop the service. The node gives the VIP up before any successor's wait
+//! ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,7 +46,12 @@ impl ExpectedBack {
     }
 
     /// Removes and returns the VIPs that are back in the kernel, and those that the node gives up.
-    pub fn update(&mut self, now: Instant, vips: &Vips, will_return: impl Fn(Vip) -> bool) -> Vec<Vip> {
+    pub fn update(
+        &mut self,
+        now: Instant,
+        vips: &Vips,
+        will_return: impl Fn(Vip) -> bool,
+    ) -> Vec<Vip> {
         let mut over = Vec::new();
         for (&vip, &end) in &self.ends {
             let is_over = match vips.get(vip) {

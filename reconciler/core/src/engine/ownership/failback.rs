@@ -8,8 +8,9 @@ use crate::name::NodeName;
 use crate::time::Instant;
 use crate::wire::ethernet::MacAddr;
 
-/// A pool returns to a node at most once in this time. So a VIP moves at most three times, with one death before and
-/// one after, however often the node fails. The time doubles with each return, up to [`LONGEST_DAMPING`].
+/// A pool returns to a node at most once in this time. So a VIP moves at most three times, with one
+/// death before and one after, however often the node fails. The time doubles with each return, up
+/// to [`LONGEST_DAMPING`].
 const DAMPING: Duration = Duration::from_secs(180);
 
 /// The maximum of [`DAMPING`]. After as long without a return, damping starts over.
@@ -31,8 +32,8 @@ impl Damped {
         Self { until: now + length, length }
     }
 
-    /// A time that an earlier run of the daemon saved. A clock that was set since then extends it to at most
-    /// [`LONGEST_DAMPING`].
+    /// A time that an earlier run of the daemon saved. A clock that was set since then extends it
+    /// to at most [`LONGEST_DAMPING`].
     pub fn restored(now: Instant, until: Instant) -> Self {
         Self { until: until.min(now + LONGEST_DAMPING), length: DAMPING }
     }
@@ -49,11 +50,13 @@ pub(super) fn delay(pool: &Pool) -> Duration {
 /// An EVPN fabric freezes a MAC address that moves five times within this time.
 const MOBILITY_WINDOW: Duration = Duration::from_secs(180);
 
-/// The recent moves of the virtual MAC addresses, between any nodes. A failover cannot wait, so failbacks leave room for it.
+/// The recent moves of the virtual MAC addresses, between any nodes. A failover cannot wait, so
+/// failbacks leave room for it.
 #[derive(Debug, Default)]
 pub(super) struct MacMoves {
     by_mac: BTreeMap<MacAddr, Moves>,
-    /// The end of this host's last pause. It stays known after [`MacMoves::forgive`], so that the pause counts only once.
+    /// The end of this host's last pause. It stays known after [`MacMoves::forgive`], so that the
+    /// pause counts only once.
     paused_at: Instant,
     /// Until then this host may pause again, as a guest does when its snapshot is removed.
     unsteady_until: Instant,
@@ -94,10 +97,14 @@ impl MacMoves {
         }
     }
 
-    /// The earliest failback of a pool with these addresses. It is at most the second move of each within the window.
+    /// The earliest failback of a pool with these addresses. It is at most the second move of each
+    /// within the window.
     pub fn earliest_failback<'a>(&self, macs: impl Iterator<Item = &'a MacAddr>) -> Instant {
         let known = macs.filter_map(|mac| self.by_mac.get(mac));
-        known.map(|moves| moves.previous_expires.max(self.unsteady_until)).max().unwrap_or(Instant::ZERO)
+        known
+            .map(|moves| moves.previous_expires.max(self.unsteady_until))
+            .max()
+            .unwrap_or(Instant::ZERO)
     }
 
     /// An operator wants the pools back now.
@@ -129,7 +136,11 @@ mod tests {
         assert_eq!(failback_after(&mut moves, 0, Some("a")), Instant::ZERO);
         assert_eq!(failback_after(&mut moves, 10, Some("b")), Instant::ZERO);
         assert_eq!(failback_after(&mut moves, 11, None), Instant::ZERO);
-        assert_eq!(failback_after(&mut moves, 12, Some("b")), Instant::ZERO, "an outage is no move");
+        assert_eq!(
+            failback_after(&mut moves, 12, Some("b")),
+            Instant::ZERO,
+            "an outage is no move"
+        );
         assert_eq!(failback_after(&mut moves, 20, Some("c")), at(190));
     }
 

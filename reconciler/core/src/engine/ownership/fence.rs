@@ -1,4 +1,5 @@
-//! The VIPs that the kernel's fence covers. The fence drops the host's ARP and NDP replies for them unless the node has a lease.
+//! The VIPs that the kernel's fence covers. The fence drops the host's ARP and NDP replies for them
+//! unless the node has a lease.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,13 +10,15 @@ use crate::engine::cluster::Cluster;
 use crate::time::Instant;
 use crate::vip::Vip;
 
-/// How long the fence still covers a VIP that is no longer declared. Even a busy host has removed the address by then.
+/// How long the fence still covers a VIP that is no longer declared. Even a busy host has removed
+/// the address by then.
 const RELEASE_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Fence {
     guarded: Arc<BTreeSet<Vip>>,
-    /// Whether a generation was loaded. Until then the kernel keeps covering the VIPs of the daemon's last run.
+    /// Whether a generation was loaded. Until then the kernel keeps covering the VIPs of the
+    /// daemon's last run.
     is_known: bool,
     /// When the undeclared VIPs leave `guarded`, if there are any.
     release_at: Option<Instant>,
@@ -34,10 +37,18 @@ impl Fence {
         self.release_at.unwrap_or(Instant::NEVER)
     }
 
-    /// Covers every declared VIP, except the `foreign` ones that another program added to this host. Returns the VIPs that are no longer covered.
-    pub fn update(&mut self, now: Instant, cluster: &Cluster, foreign: &BTreeSet<Vip>, vips: &Vips) -> Vec<Vip> {
+    /// Covers every declared VIP, except the `foreign` ones that another program added to this
+    /// host. Returns the VIPs that are no longer covered.
+    pub fn update(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        foreign: &BTreeSet<Vip>,
+        vips: &Vips,
+    ) -> Vec<Vip> {
         let mut guarded: BTreeSet<Vip> = cluster.declared_vips().collect();
-        let may_release = now >= self.next_deadline() && vips.served_addresses().all(|vip| guarded.contains(&vip));
+        let may_release = now >= self.next_deadline()
+            && vips.served_addresses().all(|vip| guarded.contains(&vip));
         if may_release || self.guarded.is_subset(&guarded) {
             self.release_at = None;
         } else {

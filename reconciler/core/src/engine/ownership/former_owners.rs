@@ -1,6 +1,9 @@
-//! Remembers the last owner of each VIP whose pool sticks to its owners, as with `failback: manual`.
+//! Remembers the last owner of each VIP whose pool sticks to its owners, as with
+//! `failback: manual`.
 //!
-//! A view may name no owners, and a restart forgets all views. This memory outlives both. It never travels: each node derives it from the views that it accepts, and only the resulting claims enter a view. So nodes whose memories differ still compute the same owners.
+//! A view may name no owners, and a restart forgets all views. This memory outlives both. It never
+//! travels: each node derives it from the views that it accepts, and only the resulting claims
+//! enter a view. So nodes whose memories differ still compute the same owners.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,7 +84,8 @@ impl FormerOwners {
         self.version
     }
 
-    /// Restores the owners that an earlier run of the daemon saved. The first view with owners corrects them.
+    /// Restores the owners that an earlier run of the daemon saved. The first view with owners
+    /// corrects them.
     pub fn restore(&mut self, owners: Owners) {
         *self = Self { owners, version: self.version + 1, ..Self::default() };
     }
@@ -108,15 +112,21 @@ impl FormerOwners {
         let Some(in_force) = cluster.in_force() else { return };
         let Some(newest) = cluster.newest() else { return };
         let progress = Progress::of(now, cluster.protocol(), are_owners_provisional);
-        let inputs =
-            Inputs { view: view.id(), progress, newest_generation: newest.digest(), absences: absences.version() };
+        let inputs = Inputs {
+            view: view.id(),
+            progress,
+            newest_generation: newest.digest(),
+            absences: absences.version(),
+        };
         if self.last_inputs == Some(inputs) {
             return;
         }
         self.last_inputs = Some(inputs);
 
-        let takes_part = cluster.protocol().is_member() && cluster.is_eligible_in(view, cluster.me());
-        let succession = Succession { cluster, health, view, generation: in_force, progress, takes_part };
+        let takes_part =
+            cluster.protocol().is_member() && cluster.is_eligible_in(view, cluster.me());
+        let succession =
+            Succession { cluster, health, view, generation: in_force, progress, takes_part };
         let mut owners = BTreeMap::new();
         for (_, pool) in Commits::new(in_force, newest).pools().filter(|(_, pool)| sticks(pool)) {
             for &vip in &pool.addresses {
@@ -153,18 +163,31 @@ struct Succession<'a> {
 impl<'a> Succession<'a> {
     fn next_owner(&self, vip: Vip, remembered: Option<&'a NodeName>) -> Option<&'a NodeName> {
         let me = self.cluster.me();
-        let owner = if self.progress == Progress::Provisional { None } else { self.cluster.owner(vip) };
+        let owner =
+            if self.progress == Progress::Provisional { None } else { self.cluster.owner(vip) };
         match owner {
             Some(owner) if owner == me && self.progress < Progress::Clean => remembered,
-            // One node must always remember itself as the owner, so this one waits until its successor does.
-            Some(_) if remembered == Some(me) && self.takes_part && self.progress < Progress::Settled => remembered,
+            // One node must always remember itself as the owner, so this one waits until its
+            // successor does.
+            Some(_)
+                if remembered == Some(me)
+                    && self.takes_part
+                    && self.progress < Progress::Settled =>
+            {
+                remembered
+            }
             Some(owner) => Some(owner),
-            None if self.takes_part && remembered.is_some_and(|former| self.inherits(former, vip)) => Some(me),
+            None if self.takes_part
+                && remembered.is_some_and(|former| self.inherits(former, vip)) =>
+            {
+                Some(me)
+            }
             None => remembered,
         }
     }
 
-    /// Whether this node succeeds the last owner of a VIP with `ifAllFail: keep` whose checks fail everywhere.
+    /// Whether this node succeeds the last owner of a VIP with `ifAllFail: keep` whose checks fail
+    /// everywhere.
     fn inherits(&self, former: &NodeName, vip: Vip) -> bool {
         // The VIP of a dead node stays unserved.
         let Some(member) = self.view.members().get(former) else { return false };
@@ -174,17 +197,22 @@ impl<'a> Succession<'a> {
         if pool.if_all_fail != IfAllFail::Keep || !self.health.fails(pool) {
             return false;
         }
-        // The last owner is alive and has not claimed the VIP, so it has forgotten it. Version 0.1.0 does so at a restart.
+        // The last owner is alive and has not claimed the VIP, so it has forgotten it. Version
+        // 0.1.0 does so at a restart.
         if self.progress == Progress::Lasting {
             return true;
         }
         // The last owner hands the VIP over when it drains or can no longer carry it.
-        let took_part = self
-            .cluster
-            .protocol()
-            .before()
-            .is_some_and(|before| before.has(former, member.epoch) && self.cluster.is_eligible_in(before, former));
-        match eligibility(desired, self.cluster.eligibility_in(self.view, former), former, name, vip) {
+        let took_part = self.cluster.protocol().before().is_some_and(|before| {
+            before.has(former, member.epoch) && self.cluster.is_eligible_in(before, former)
+        });
+        match eligibility(
+            desired,
+            self.cluster.eligibility_in(self.view, former),
+            former,
+            name,
+            vip,
+        ) {
             Eligibility::No(Reason::CheckFails(_)) => false,
             Eligibility::No(_) => took_part,
             _ => false,

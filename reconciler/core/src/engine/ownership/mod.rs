@@ -1,6 +1,9 @@
 //! Decides when a VIP starts and stops on this node, and which pools the node claims.
 //!
-//! A view names the owner of each VIP. Before that owner starts, the previous one must have stopped (`assignment`), and a paused one must have had time to return (`absences`). Pools with `partition: available` are also served without a view (`alone`). The node influences the next view through its claims (`claims`). `vips` has the resulting state of each VIP.
+//! A view names the owner of each VIP. Before that owner starts, the previous one must have stopped
+//! (`assignment`), and a paused one must have had time to return (`absences`). Pools with
+//! `partition: available` are also served without a view (`alone`). The node influences the next
+//! view through its claims (`claims`). `vips` has the resulting state of each VIP.
 
 mod absences;
 mod alone;
@@ -54,7 +57,8 @@ use crate::vip::Vip;
 use crate::wire::extension::Kind;
 use crate::wire::level::Level;
 
-/// Maximum time for which the host accepts traffic of a VIP that moved away from a failing service. Meanwhile the host's own programs cannot reach the new owner.
+/// Maximum time for which the host accepts traffic of a VIP that moved away from a failing service.
+/// Meanwhile the host's own programs cannot reach the new owner.
 const MAX_LINGER_IF_FAILING: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -153,17 +157,31 @@ impl Ownership {
     /// Ends the waits for absent nodes that are over, and updates the other inputs of the claims.
     pub fn update_waits(&mut self, now: Instant, cluster: &Cluster, health: &Health) {
         self.absences.update(now, cluster, &self.vips);
-        self.former_owners.update(now, cluster, health, &self.absences, self.are_owners_provisional(now));
+        self.former_owners.update(
+            now,
+            cluster,
+            health,
+            &self.absences,
+            self.are_owners_provisional(now),
+        );
         self.claims.observe_lease(cluster, health);
     }
 
-    /// Whether the first eligibilities are still arriving and no node serves anything, so that the view's owners may still change.
+    /// Whether the first eligibilities are still arriving and no node serves anything, so that the
+    /// view's owners may still change.
     fn are_owners_provisional(&self, now: Instant) -> bool {
         !self.alone.do_others_serve() && self.assignment.awaits_eligibilities(now)
     }
 
-    /// How long a VIP stays away from an interface whose link has returned. `None` if no other node has the VIP.
-    pub fn failback_delay(&self, cluster: &Cluster, name: &PoolName, pool: &Pool, vip: Vip) -> Option<Duration> {
+    /// How long a VIP stays away from an interface whose link has returned. `None` if no other node
+    /// has the VIP.
+    pub fn failback_delay(
+        &self,
+        cluster: &Cluster,
+        name: &PoolName,
+        pool: &Pool,
+        vip: Vip,
+    ) -> Option<Duration> {
         if !pool_facts::is_with_peer(cluster, &self.absences, &self.alone, vip) {
             return None;
         }
@@ -171,7 +189,8 @@ impl Ownership {
         Some(if self.claims.has_full_claim(name) { failback::delay(pool) } else { Duration::ZERO })
     }
 
-    /// Completes the facts about this host with its claims. Also returns when the result may change by itself.
+    /// Completes the facts about this host with its claims. Also returns when the result may change
+    /// by itself.
     pub fn add_claims(
         &mut self,
         now: Instant,
@@ -208,7 +227,8 @@ impl Ownership {
         self.absences.update(now, cluster, &self.vips);
     }
 
-    /// Notes the VIPs that a new view gives to this node. Returns whether nodes may have served VIPs before this view.
+    /// Notes the VIPs that a new view gives to this node. Returns whether nodes may have served
+    /// VIPs before this view.
     pub fn assign(&mut self, now: Instant, cluster: &Cluster, placed: &PlacedView) -> bool {
         let protocol = cluster.protocol();
         let before = protocol.before().and_then(|before| cluster.placed(before));
@@ -226,14 +246,16 @@ impl Ownership {
         let has_owners = placed.placement.has_owners();
         let had_owners = before.is_some_and(|before| before.placement.has_owners());
         self.alone.apply_view(now, protocol, &self.vips, has_owners);
-        // A node that has just become a voter sees its first view while others already have the VIPs.
+        // A node that has just become a voter sees its first view while others already have the
+        // VIPs.
         let is_newcomer = has_owners && !placed.view.configuration().current.contains(cluster.me());
         self.assignment.await_eligibilities(now, cluster, &placed.view, had_owners || is_newcomer);
         // A node that has just started does not know whether others served before.
         had_owners || (has_owners && protocol.before().is_none())
     }
 
-    /// Drops the addresses that a commit has removed, because another host may get them soon. Returns those that were lingering.
+    /// Drops the addresses that a commit has removed, because another host may get them soon.
+    /// Returns those that were lingering.
     pub fn forget_undeclared(&mut self, now: Instant, generation: &Generation) -> Vec<Vip> {
         self.assignment.forget_undeclared(generation);
         self.vips.shorten_lingers(now, |vip| !generation.declares(vip))
@@ -246,19 +268,35 @@ impl Ownership {
 
     // ---- Starting ----
 
-    /// The assigned VIPs for which no other node can answer any more. `free_vips` counts the probes that have found a VIP free.
-    pub fn plan_starts(&mut self, now: Instant, cluster: &Cluster, health: &Health, free_vips: u64) -> Option<Round> {
+    /// The assigned VIPs for which no other node can answer any more. `free_vips` counts the probes
+    /// that have found a VIP free.
+    pub fn plan_starts(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+        free_vips: u64,
+    ) -> Option<Round> {
         if self.vips.starting().is_empty() {
             return None;
         }
         let view = cluster.protocol().accepted();
-        let inputs = RoundInputs { view: view.map(|view| view.id()), absences: self.absences.version(), free_vips };
+        let inputs = RoundInputs {
+            view: view.map(|view| view.id()),
+            absences: self.absences.version(),
+            free_vips,
+        };
         if !self.assignment.begin_round(now, inputs) {
             return None;
         }
         let view = view?;
-        let released = assignment::released_vips(now, cluster, view, &self.vips, self.alone.allowed());
-        let mut round = Round { starts: Vec::new(), is_complete: released.len() == self.vips.starting().len(), inputs };
+        let released =
+            assignment::released_vips(now, cluster, view, &self.vips, self.alone.allowed());
+        let mut round = Round {
+            starts: Vec::new(),
+            is_complete: released.len() == self.vips.starting().len(),
+            inputs,
+        };
         for vip in released {
             if self.waits_for_peer(cluster.me(), vip) {
                 continue;
@@ -280,10 +318,15 @@ impl Ownership {
         Some(round)
     }
 
-    /// If this node already serves the VIP without a view, it continues under the view's lease without a gap. If the view wants another attachment, the VIP stops, so that it can start again.
+    /// If this node already serves the VIP without a view, it continues under the view's lease
+    /// without a gap. If the view wants another attachment, the VIP stops, so that it can start
+    /// again.
     pub fn switch_to_view_lease(&mut self, start: &VipStart) -> Vec<Change> {
         let Some(serving) = self.vips.get(start.vip) else { return Vec::new() };
-        debug_assert!(self.vips.alone().contains(&start.vip), "a VIP under the view's lease is not planned");
+        debug_assert!(
+            self.vips.alone().contains(&start.vip),
+            "a VIP under the view's lease is not planned"
+        );
         if !serving.attachment.is_same(&start.attachment) {
             return changes::release(&mut self.vips, vec![start.vip]);
         }
@@ -306,14 +349,19 @@ impl Ownership {
 
     // ---- Stopping ----
 
-    /// Makes the served VIPs agree with the accepted view: stops those of other owners, and adapts the attachment of the rest.
+    /// Makes the served VIPs agree with the accepted view: stops those of other owners, and adapts
+    /// the attachment of the rest.
     pub fn stop_moved(&mut self, cluster: &Cluster, health: &Health) -> Vec<Change> {
         let mut changes = Vec::new();
         let Some(view) = cluster.protocol().accepted() else { return changes };
         let served: Vec<Vip> = self.vips.served_addresses().collect();
         for vip in served {
             if cluster.owner(vip) == Some(cluster.me()) {
-                changes.extend(self.adapt_attachment(cluster, vip, attachment_in(cluster, health, view, vip)));
+                changes.extend(self.adapt_attachment(
+                    cluster,
+                    vip,
+                    attachment_in(cluster, health, view, vip),
+                ));
             } else if !alone::keeps_while_joining(cluster, &self.vips, vip) {
                 let is_declared = cluster.pool_of(vip).is_some();
                 changes.extend(self.stop(
@@ -326,8 +374,14 @@ impl Ownership {
         changes
     }
 
-    /// A VIP that stays on this node changes its attach mode without a gap. For another interface or MAC address, it stops and starts again.
-    fn adapt_attachment(&mut self, cluster: &Cluster, vip: Vip, wanted: Option<Attachment>) -> Option<Change> {
+    /// A VIP that stays on this node changes its attach mode without a gap. For another interface
+    /// or MAC address, it stops and starts again.
+    fn adapt_attachment(
+        &mut self,
+        cluster: &Cluster,
+        vip: Vip,
+        wanted: Option<Attachment>,
+    ) -> Option<Change> {
         let present = &self.vips.get(vip)?.attachment;
         match wanted {
             Some(wanted) if wanted.is_same(present) => None,
@@ -345,7 +399,8 @@ impl Ownership {
 
     /// Stops all VIPs that need the lease of a view.
     pub fn stop_leased(&mut self, cluster: &Cluster) -> Vec<Change> {
-        let leased: Vec<Vip> = self.vips.served_addresses().filter(|vip| !self.vips.alone().contains(vip)).collect();
+        let leased: Vec<Vip> =
+            self.vips.served_addresses().filter(|vip| !self.vips.alone().contains(vip)).collect();
         let mut changes = Vec::new();
         for vip in leased {
             changes.extend(self.stop(cluster, vip, StopCause::LeaseLost));
@@ -364,9 +419,12 @@ impl Ownership {
         Some(Change::Stopped(Stopped { vip, attachment, cause }))
     }
 
-    /// Forgets the assignments and claims of an incarnation that has ended. Only VIPs that have open connections or are expected back keep lingering.
+    /// Forgets the assignments and claims of an incarnation that has ended. Only VIPs that have
+    /// open connections or are expected back keep lingering.
     pub fn start_over(&mut self, has_connections: impl Fn(Vip) -> bool) {
-        self.vips.cancel_lingers(|vip| !has_connections(vip) && !self.expected_back.vips().contains(&vip));
+        self.vips.cancel_lingers(|vip| {
+            !has_connections(vip) && !self.expected_back.vips().contains(&vip)
+        });
         self.vips.unassign_all();
         self.claims.start_over();
     }
@@ -411,7 +469,12 @@ impl Ownership {
     }
 
     /// Shortens the linger of VIPs whose service fails here, and returns them.
-    pub fn end_linger_of_failing(&mut self, now: Instant, cluster: &Cluster, health: &Health) -> Vec<Vip> {
+    pub fn end_linger_of_failing(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+    ) -> Vec<Vip> {
         self.vips.shorten_lingers(now + MAX_LINGER_IF_FAILING, |vip| health.fails_for(cluster, vip))
     }
 
@@ -424,7 +487,8 @@ impl Ownership {
         has_connections: impl Fn(Vip) -> bool,
     ) {
         let will_return = |vip: Vip| {
-            let is_own = self.absences.awaited_node(vip) == Some(cluster.me()) || self.vips.starting().contains(&vip);
+            let is_own = self.absences.awaited_node(vip) == Some(cluster.me())
+                || self.vips.starting().contains(&vip);
             is_own && !health.fails_for(cluster, vip)
         };
         for vip in self.expected_back.update(now, &self.vips, will_return) {
@@ -442,7 +506,10 @@ impl Ownership {
         let protocol = cluster.protocol();
         let Some(view) = protocol.accepted() else { return };
         // A peer of the first level waits for no node.
-        if self.vips.serves_nothing() || protocol.is_draining() || cluster.level_of(view) < Level::SECOND {
+        if self.vips.serves_nothing()
+            || protocol.is_draining()
+            || cluster.level_of(view) < Level::SECOND
+        {
             return;
         }
         for (vip, wait) in self.absences.begin_own(cluster, view) {
@@ -457,8 +524,13 @@ impl Ownership {
         self.absences.clear();
     }
 
-    /// Reads whether a peer waits for this node. If so, returns for how long the peer has missed it.
-    pub fn receive_heartbeat(&mut self, cluster: &Cluster, received: Received<'_>) -> Option<Duration> {
+    /// Reads whether a peer waits for this node. If so, returns for how long the peer has missed
+    /// it.
+    pub fn receive_heartbeat(
+        &mut self,
+        cluster: &Cluster,
+        received: Received<'_>,
+    ) -> Option<Duration> {
         self.absences.receive(cluster.me(), received.from, received.messages(Kind::Awaiting).next())
     }
 
@@ -469,7 +541,8 @@ impl Ownership {
 
     // ---- Without a quorum ----
 
-    /// After a lapse of the view's lease, keeps the served VIPs of `available` pools under the node's own lease.
+    /// After a lapse of the view's lease, keeps the served VIPs of `available` pools under the
+    /// node's own lease.
     pub fn continue_without_quorum(&mut self, now: Instant, cluster: &Cluster) {
         if cluster.protocol().keeps_vips_after_lapse(now) {
             self.vips.switch_to_own_lease(self.alone.allowed());
@@ -477,12 +550,22 @@ impl Ownership {
     }
 
     /// Stops the VIPs that this node should no longer serve without a view.
-    pub fn update_alone(&mut self, now: Instant, cluster: &Cluster, actions: &mut Vec<Action>) -> Vec<Change> {
+    pub fn update_alone(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        actions: &mut Vec<Action>,
+    ) -> Vec<Change> {
         self.alone.update(now, cluster, &mut self.vips, actions)
     }
 
     /// The VIPs that this node should start without a view.
-    pub fn plan_starts_alone(&mut self, now: Instant, cluster: &Cluster, health: &Health) -> Vec<VipStart> {
+    pub fn plan_starts_alone(
+        &mut self,
+        now: Instant,
+        cluster: &Cluster,
+        health: &Health,
+    ) -> Vec<VipStart> {
         let mut starts = Vec::new();
         for (vip, attachment) in self.alone.vips_to_take(now, cluster, health, &self.vips) {
             let from = cluster.owner(vip).cloned();
@@ -496,7 +579,10 @@ impl Ownership {
     pub fn serves_alone_note(&self, me: &NodeName) -> action::Note {
         let mut others = self.served_alone().map(|served| served.nodes).unwrap_or_default();
         others.remove(me);
-        action::Note::ServesAlone { vips: self.vips.alone().len(), with: others.into_iter().collect() }
+        action::Note::ServesAlone {
+            vips: self.vips.alone().len(),
+            with: others.into_iter().collect(),
+        }
     }
 
     pub fn renew_own_lease(&mut self, now: Instant, cluster: &Cluster) {
@@ -547,7 +633,8 @@ impl Ownership {
         self.vips.refuse(now, refused);
     }
 
-    /// Starts VIPs again that the kernel refused a while ago, unless a view has moved them to another node.
+    /// Starts VIPs again that the kernel refused a while ago, unless a view has moved them to
+    /// another node.
     pub fn end_refusals(&mut self, now: Instant) {
         for vip in self.vips.end_refusals(now) {
             if !self.vips.attached().contains(&vip) {
@@ -558,10 +645,12 @@ impl Ownership {
 
     /// Ends the delay of refused VIPs in these subnets.
     pub fn retry_refused_in(&mut self, now: Instant, subnets: &[IpNet]) {
-        self.vips.retry_refused(now, |vip| subnets.iter().any(|subnet| subnet.contains(&vip.address())));
+        self.vips
+            .retry_refused(now, |vip| subnets.iter().any(|subnet| subnet.contains(&vip.address())));
     }
 
-    /// Ends the delays that earlier faults have caused, because an operator wants the VIPs back now.
+    /// Ends the delays that earlier faults have caused, because an operator wants the VIPs back
+    /// now.
     pub fn end_backoffs(&mut self, now: Instant) {
         self.vips.retry_refused(now, |_| true);
         self.claims.end_damping();
@@ -569,7 +658,8 @@ impl Ownership {
 
     // ---- The disk ----
 
-    /// Adds an action for each thing that has changed and that the next run of the daemon should know.
+    /// Adds an action for each thing that has changed and that the next run of the daemon should
+    /// know.
     pub fn save(&mut self, now: Instant, actions: &mut Vec<Action>) {
         actions.extend(self.claims.take_unsaved_damping(now).map(Action::Damped));
         actions.extend(self.former_owners.take_unsaved().map(Action::Owners));
@@ -627,17 +717,25 @@ mod tests {
     fn removed_vip_stops_and_stays_fenced() {
         let mut node = SingleNode::serving(POOL);
         let changes = node.commit("addresses: [10.99.0.101]");
-        assert!(matches!(changes[..], [Change::Stopped(Stopped { cause: StopCause::Released, .. })]), "{changes:?}");
+        assert!(
+            matches!(changes[..], [Change::Stopped(Stopped { cause: StopCause::Released, .. })]),
+            "{changes:?}"
+        );
         assert!(node.ownership.guarded().contains(&vip("10.99.0.100")));
         let later = node.ownership.next_deadline();
-        assert_eq!(node.ownership.update_fence(later, &node.cluster, &node.health), [vip("10.99.0.100")]);
+        assert_eq!(
+            node.ownership.update_fence(later, &node.cluster, &node.health),
+            [vip("10.99.0.100")]
+        );
     }
 
     #[test]
     fn lost_lease_lingers_only_for_connections() {
         for has_connections in [false, true] {
             let SingleNode { now, cluster, health, mut ownership } = SingleNode::serving(POOL);
-            let [Change::Stopped(stopped)] = &ownership.stop_leased(&cluster)[..] else { panic!("one VIP stops") };
+            let [Change::Stopped(stopped)] = &ownership.stop_leased(&cluster)[..] else {
+                panic!("one VIP stops")
+            };
             ownership.begin_linger(now, &cluster, &health, stopped, has_connections);
             ownership.start_over(|_| has_connections);
             assert!(ownership.vips().holds_nothing());

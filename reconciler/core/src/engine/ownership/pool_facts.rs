@@ -33,12 +33,19 @@ pub(super) struct Situation<'a> {
     pub host: &'a NodeEligibility,
     /// The interfaces whose cable loses packets.
     pub bad_interfaces: BTreeSet<InterfaceName>,
-    /// The owners in the accepted view do not count yet, because the first eligibilities are still arriving.
+    /// The owners in the accepted view do not count yet, because the first eligibilities are still
+    /// arriving.
     pub are_owners_provisional: bool,
 }
 
-/// Whether the VIP waits for a peer, or a peer owns it in the accepted view, or a peer serves it without a view.
-pub(super) fn is_with_peer(cluster: &Cluster, absences: &Absences, alone: &Alone, vip: Vip) -> bool {
+/// Whether the VIP waits for a peer, or a peer owns it in the accepted view, or a peer serves it
+/// without a view.
+pub(super) fn is_with_peer(
+    cluster: &Cluster,
+    absences: &Absences,
+    alone: &Alone,
+    vip: Vip,
+) -> bool {
     match absences.awaited_node(vip).or_else(|| cluster.owner(vip)) {
         Some(owner) => owner != cluster.me(),
         None => alone.is_served_by_others(vip),
@@ -46,7 +53,8 @@ pub(super) fn is_with_peer(cluster: &Cluster, absences: &Absences, alone: &Alone
 }
 
 impl Situation<'_> {
-    /// The node that the VIP waits for, or else its owner in the accepted view, unless that is provisional.
+    /// The node that the VIP waits for, or else its owner in the accepted view, unless that is
+    /// provisional.
     pub fn owner(&self, vip: Vip) -> Option<&NodeName> {
         match self.absences.awaited_node(vip) {
             Some(awaited) => Some(awaited),
@@ -64,7 +72,8 @@ impl Situation<'_> {
         match self.owner(vip) {
             Some(owner) => owner == self.cluster.me(),
             None => {
-                self.vips.alone().contains(&vip) || (self.is_last_owner(vip) && !self.alone.is_served_by_others(vip))
+                self.vips.alone().contains(&vip)
+                    || (self.is_last_owner(vip) && !self.alone.is_served_by_others(vip))
             }
         }
     }
@@ -77,14 +86,17 @@ impl Situation<'_> {
         if self.alone.is_served_by_others(vip) {
             return true;
         }
-        let is_last_owner_back =
-            self.former_owners.of(vip).is_some_and(|last| last != self.cluster.me() && self.cluster.is_in_view(last));
+        let is_last_owner_back = self
+            .former_owners
+            .of(vip)
+            .is_some_and(|last| last != self.cluster.me() && self.cluster.is_in_view(last));
         is_frozen(pool) && is_last_owner_back && !self.vips.alone().contains(&vip)
     }
 
     fn is_on_bad_interface(&self, pool: &Pool, vip: Vip) -> bool {
         !self.bad_interfaces.is_empty()
-            && interface_for(pool, self.host, vip).is_some_and(|interface| self.bad_interfaces.contains(interface))
+            && interface_for(pool, self.host, vip)
+                .is_some_and(|interface| self.bad_interfaces.contains(interface))
     }
 
     /// Whether this node keeps a VIP of a suspended pool.
@@ -110,7 +122,9 @@ impl Situation<'_> {
         rivals
     }
 
-    /// A node of the first level hides the failing checks of a pool that it keeps, and yields to any node that claims the pool. If this node yielded at the same time, both would claim the pool again. So it waits, longer for each node before it by name.
+    /// A node of the first level hides the failing checks of a pool that it keeps, and yields to
+    /// any node that claims the pool. If this node yielded at the same time, both would claim the
+    /// pool again. So it waits, longer for each node before it by name.
     fn yield_delay(&self) -> Duration {
         if !self.health.has_failing_checks() || self.cluster.level(self.now) >= Level::SECOND {
             return Duration::ZERO;
@@ -119,11 +133,15 @@ impl Situation<'_> {
             .cluster
             .peer_levels(self.now)
             .filter(|(name, level)| *name < self.cluster.me() && *level >= Level::SECOND);
-        self.cluster.timing().settle.saturating_mul(u32::try_from(earlier.count() + 1).unwrap_or(u32::MAX))
+        self.cluster
+            .timing()
+            .settle
+            .saturating_mul(u32::try_from(earlier.count() + 1).unwrap_or(u32::MAX))
     }
 }
 
-/// A peer with two eligibilities. It must be healthier by both before this node yields, because the view could not give it the pool earlier.
+/// A peer with two eligibilities. It must be healthier by both before this node yields, because the
+/// view could not give it the pool earlier.
 struct Rival<'a> {
     name: &'a NodeName,
     latest: &'a NodeEligibility,
@@ -159,7 +177,8 @@ impl<'a> PoolFacts<'a> {
         Self { situation, generation, rivals, may_hand_over: true, yield_delay: Duration::ZERO }
     }
 
-    /// The facts of a pool in which this node has this phase. `None` if the node cannot carry the pool.
+    /// The facts of a pool in which this node has this phase. `None` if the node cannot carry the
+    /// pool.
     pub fn of(&self, name: &PoolName, pool: &Pool, phase: Phase) -> Option<Facts> {
         let situation = self.situation;
         let vips = &pool.addresses;
@@ -171,17 +190,25 @@ impl<'a> PoolFacts<'a> {
         }
         let health = match situation.health.failing_checks(pool).count() {
             // A full claim does not depend on the owners, so skip the search.
-            0 if phase >= Phase::Full => stay::CheckState::Passes { is_chosen: false, others_own: false },
+            0 if phase >= Phase::Full => {
+                stay::CheckState::Passes { is_chosen: false, others_own: false }
+            }
             0 => stay::CheckState::Passes {
                 // A VIP that only this node can serve does not bring the others back.
-                is_chosen: vips.iter().any(|vip| situation.is_own(*vip) && self.can_peer_serve(name, *vip)),
+                is_chosen: vips
+                    .iter()
+                    .any(|vip| situation.is_own(*vip) && self.can_peer_serve(name, *vip)),
                 others_own: vips.iter().any(|vip| situation.belongs_to_peer(pool, *vip)),
             },
             failing => stay::CheckState::Fails {
                 is_last_owner: vips.iter().any(|vip| situation.is_last_owner(*vip)),
-                is_outdone: self.rivals.iter().any(|rival| self.is_rival_healthier(rival, name, pool, failing)),
+                is_outdone: self
+                    .rivals
+                    .iter()
+                    .any(|rival| self.is_rival_healthier(rival, name, pool, failing)),
                 yield_delay: self.yield_delay,
-                is_needed: !self.may_hand_over && vips.iter().any(|vip| situation.vips.serves(*vip)),
+                is_needed: !self.may_hand_over
+                    && vips.iter().any(|vip| situation.vips.serves(*vip)),
             },
         };
         Some(Facts {
@@ -191,10 +218,18 @@ impl<'a> PoolFacts<'a> {
         })
     }
 
-    fn is_rival_healthier(&self, rival: &Rival<'_>, name: &PoolName, pool: &Pool, failing_here: usize) -> bool {
+    fn is_rival_healthier(
+        &self,
+        rival: &Rival<'_>,
+        name: &PoolName,
+        pool: &Pool,
+        failing_here: usize,
+    ) -> bool {
         [rival.latest, rival.in_view].into_iter().all(|eligibility| {
-            let failing_there = failing_count(&self.generation.desired, eligibility, rival.name, name);
-            failing_there.is_some_and(|failing_there| is_healthier(pool, failing_there, failing_here))
+            let failing_there =
+                failing_count(&self.generation.desired, eligibility, rival.name, name);
+            failing_there
+                .is_some_and(|failing_there| is_healthier(pool, failing_there, failing_here))
         })
     }
 
@@ -203,7 +238,10 @@ impl<'a> PoolFacts<'a> {
         let cluster = self.situation.cluster;
         let Some(view) = cluster.protocol().accepted() else { return false };
         view.members().keys().filter(|name| *name != cluster.me()).any(|name| {
-            let offer = cluster.protocol().reported_eligibility_of(name).or_else(|| cluster.eligibility_in(view, name));
+            let offer = cluster
+                .protocol()
+                .reported_eligibility_of(name)
+                .or_else(|| cluster.eligibility_in(view, name));
             eligibility(&self.generation.desired, offer, name, pool, vip).is_able()
         })
     }

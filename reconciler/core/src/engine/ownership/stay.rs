@@ -1,6 +1,9 @@
-//! The rule by which a node keeps a pool, waits for its failback, or leaves it to others. `rendezvip plan` calls the same rule, with facts from the status branch.
+//! The rule by which a node keeps a pool, waits for its failback, or leaves it to others.
+//! `rendezvip plan` calls the same rule, with facts from the status branch.
 //!
-//! A claim changes the owners, and the owners are among the facts. That loop cannot oscillate, because owning a pool only ever starts a claim. Only checks, interfaces and the end of an incarnation end one.
+//! A claim changes the owners, and the owners are among the facts. That loop cannot oscillate,
+//! because owning a pool only ever starts a claim. Only checks, interfaces and the end of an
+//! incarnation end one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -57,7 +60,8 @@ pub enum Phase {
 /// This node's state for one pool that it can carry.
 #[derive(Debug, Clone, Copy)]
 pub struct Facts {
-    /// The node has a lease and does not drain. Otherwise it may not know the owners, and makes no lasting decision.
+    /// The node has a lease and does not drain. Otherwise it may not know the owners, and makes no
+    /// lasting decision.
     pub counts: bool,
     /// The cable of an interface that the pool needs loses packets.
     pub has_bad_cable: bool,
@@ -105,8 +109,8 @@ pub enum Readiness {
 /// The claim of a spare whose wait ends only when the facts change.
 const SPARE_FOR_NOW: Readiness = Readiness::Spare { until: Instant::NEVER };
 
-/// A node's standings for the pools of `desired`, after those for the pools of `before`. A pool with a new name continues those that
-/// had its addresses.
+/// A node's standings for the pools of `desired`, after those for the pools of `before`. A pool
+/// with a new name continues those that had its addresses.
 pub fn continued(
     pool_states: &BTreeMap<PoolName, PoolState>,
     before: Option<&Ranking>,
@@ -117,7 +121,10 @@ pub fn continued(
         let state = match pool_states.get(name) {
             Some(state) => *state,
             None => {
-                let earlier = pool.addresses.iter().filter_map(|vip| pool_states.get(before?.declaring(*vip)?));
+                let earlier = pool
+                    .addresses
+                    .iter()
+                    .filter_map(|vip| pool_states.get(before?.declaring(*vip)?));
                 earlier.copied().reduce(PoolState::merged).unwrap_or_default()
             }
         };
@@ -132,7 +139,8 @@ impl PoolState {
         Self { phase, damped: None, macs_stay_until: Instant::ZERO }
     }
 
-    /// Advances the phase, and returns the claim. `facts` is `None` if the node cannot carry the pool.
+    /// Advances the phase, and returns the claim. `facts` is `None` if the node cannot carry the
+    /// pool.
     pub fn decide(&mut self, now: Instant, pool: &Pool, facts: Option<Facts>) -> Readiness {
         let Some(Facts { counts, has_bad_cable, health }) = facts else { return self.leave() };
         let strongest = if has_bad_cable { SPARE_FOR_NOW } else { Readiness::Full };
@@ -158,11 +166,15 @@ impl PoolState {
                 self.phase = Phase::BadCable;
                 SPARE_FOR_NOW
             }
-            CheckState::Passes { is_chosen, .. } if self.phase >= Phase::Full || (is_chosen && counts) => {
+            CheckState::Passes { is_chosen, .. }
+                if self.phase >= Phase::Full || (is_chosen && counts) =>
+            {
                 self.phase = Phase::Full;
                 Readiness::Full
             }
-            CheckState::Passes { others_own, .. } => self.await_failback(now, pool, counts, others_own),
+            CheckState::Passes { others_own, .. } => {
+                self.await_failback(now, pool, counts, others_own)
+            }
         }
     }
 
@@ -172,7 +184,13 @@ impl PoolState {
     }
 
     /// Only a failback waits and is damped. The node takes a pool without an owner at once.
-    fn await_failback(&mut self, now: Instant, pool: &Pool, counts: bool, others_own: bool) -> Readiness {
+    fn await_failback(
+        &mut self,
+        now: Instant,
+        pool: &Pool,
+        counts: bool,
+        others_own: bool,
+    ) -> Readiness {
         let since = if let Phase::Waiting { since } = self.phase { since } else { now };
         self.phase = Phase::Waiting { since };
         let damped_until = self.damped.map_or(Instant::ZERO, |damped| damped.until);
@@ -189,7 +207,8 @@ impl PoolState {
         Readiness::Full
     }
 
-    /// The standing for a pool that unites the addresses of two: the weaker phase, and the longer damping.
+    /// The standing for a pool that unites the addresses of two: the weaker phase, and the longer
+    /// damping.
     fn merged(self, other: Self) -> Self {
         Self {
             phase: self.phase.min(other.phase),
@@ -208,11 +227,25 @@ mod tests {
         Instant::from_micros(seconds * 1_000_000)
     }
 
-    fn decide(pool_state: &mut PoolState, now: Instant, counts: bool, health: CheckState) -> Readiness {
-        pool_state.decide(now, &Pool::default(), Some(Facts { counts, has_bad_cable: false, health }))
+    fn decide(
+        pool_state: &mut PoolState,
+        now: Instant,
+        counts: bool,
+        health: CheckState,
+    ) -> Readiness {
+        pool_state.decide(
+            now,
+            &Pool::default(),
+            Some(Facts { counts, has_bad_cable: false, health }),
+        )
     }
 
-    fn spare_until(pool_state: &mut PoolState, now: Instant, others_own: bool, counts: bool) -> Option<Instant> {
+    fn spare_until(
+        pool_state: &mut PoolState,
+        now: Instant,
+        others_own: bool,
+        counts: bool,
+    ) -> Option<Instant> {
         match decide(pool_state, now, counts, CheckState::Passes { is_chosen: false, others_own }) {
             Readiness::Spare { until } => Some(until),
             Readiness::Full => None,
@@ -229,13 +262,18 @@ mod tests {
         let until = pool_state.damped.unwrap().until;
         assert_eq!(until, at(1_190));
         // The node dies and comes back with the same disk.
-        let mut pool_state = PoolState { damped: Some(Damped::restored(at(1_015), until)), ..PoolState::default() };
+        let mut pool_state =
+            PoolState { damped: Some(Damped::restored(at(1_015), until)), ..PoolState::default() };
         assert_eq!(spare_until(&mut pool_state, at(1_020), true, true), Some(at(1_190)));
         assert_eq!(spare_until(&mut pool_state, at(1_100), true, true), Some(at(1_190)));
         assert_eq!(spare_until(&mut pool_state, at(1_190), true, true), None);
         // The other owner is dead, and damping does not delay a takeover.
         pool_state.phase = Phase::Out;
-        assert_eq!(spare_until(&mut pool_state, at(1_200), true, true), Some(at(1_550)), "twice as long");
+        assert_eq!(
+            spare_until(&mut pool_state, at(1_200), true, true),
+            Some(at(1_550)),
+            "twice as long"
+        );
         assert_eq!(spare_until(&mut pool_state, at(1_201), false, true), None);
     }
 
@@ -248,7 +286,8 @@ mod tests {
             now = now + pause;
             let next = |_| {
                 pool_state.phase = Phase::Out;
-                let until = spare_until(&mut pool_state, now, true, true).expect("others own the pool");
+                let until =
+                    spare_until(&mut pool_state, now, true, true).expect("others own the pool");
                 let waited = until.since(now).as_secs();
                 now = until;
                 assert_eq!(spare_until(&mut pool_state, now, true, true), None);
@@ -260,12 +299,17 @@ mod tests {
         assert_eq!(waits(LONGEST_DAMPING * 2, 2), [10, 180], "it was sound for an hour");
     }
 
-    /// A node that has just booted knows no view, and a draining node gets no VIPs. Neither may use up its failback.
+    /// A node that has just booted knows no view, and a draining node gets no VIPs. Neither may use
+    /// up its failback.
     #[test]
     fn eligibility_without_lease_decides_nothing() {
         let mut pool_state = PoolState::default();
         assert_eq!(spare_until(&mut pool_state, at(0), false, false), None);
-        assert_eq!(spare_until(&mut pool_state, at(1), true, true), Some(at(10)), "others own the pool");
+        assert_eq!(
+            spare_until(&mut pool_state, at(1), true, true),
+            Some(at(10)),
+            "others own the pool"
+        );
         assert_eq!(spare_until(&mut pool_state, at(100), true, false), None);
         assert_eq!(pool_state.damped, None);
         assert_eq!(spare_until(&mut pool_state, at(101), true, true), None);
@@ -292,7 +336,11 @@ mod tests {
         let mut pool_state = PoolState::default();
         assert_eq!(decide(&mut pool_state, at(0), true, fails(false, false, 0)), Readiness::None);
         assert_eq!(decide(&mut pool_state, at(1), true, fails(true, false, 0)), Readiness::Full);
-        assert_eq!(decide(&mut pool_state, at(2), true, fails(false, false, 0)), Readiness::Full, "it lost its VIPs");
+        assert_eq!(
+            decide(&mut pool_state, at(2), true, fails(false, false, 0)),
+            Readiness::Full,
+            "it lost its VIPs"
+        );
         let mut patient = pool_state;
         assert_eq!(decide(&mut pool_state, at(3), true, fails(true, true, 0)), Readiness::None);
         assert_eq!(decide(&mut patient, at(3), true, fails(true, true, 2)), Readiness::Full);

@@ -1,6 +1,9 @@
-//! VIPs that no node is known to serve. A host outside the cluster may have such a VIP, so each new owner probes it first.
+//! VIPs that no node is known to serve. A host outside the cluster may have such a VIP, so each new
+//! owner probes it first.
 //!
-//! A VIP is unserved when it first gets an owner, and whenever its owner's record lists it as an exception. It is served once its owner's record says that it has started everything in the accepted view. Until then it may pass through several owners.
+//! A VIP is unserved when it first gets an owner, and whenever its owner's record lists it as an
+//! exception. It is served once its owner's record says that it has started everything in the
+//! accepted view. Until then it may pass through several owners.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,7 +40,8 @@ impl Unserved {
     pub fn read_records(&mut self, cluster: &Cluster) {
         let Some(view) = cluster.protocol().accepted() else { return };
         let names = cluster.protocol().peers().chain([cluster.me()]);
-        let records: Vec<Arc<NodeRecord>> = names.filter_map(|name| cluster.record_of(name).cloned()).collect();
+        let records: Vec<Arc<NodeRecord>> =
+            names.filter_map(|name| cluster.record_of(name).cloned()).collect();
         // Thousands of VIPs may wait for days until a foreign host gives them up.
         if self.has_read(view.id(), &records) {
             return;
@@ -50,7 +54,9 @@ impl Unserved {
             && let Some(generation) = cluster.in_force()
         {
             for ranked in generation.ranking.vips() {
-                if record_of_owner(cluster, ranked.vip).is_some_and(|record| may_be_exception(record, ranked.vip)) {
+                if record_of_owner(cluster, ranked.vip)
+                    .is_some_and(|record| may_be_exception(record, ranked.vip))
+                {
                     self.vips.insert(ranked.vip);
                 }
             }
@@ -60,7 +66,8 @@ impl Unserved {
 
     fn has_read(&self, view: ViewId, records: &[Arc<NodeRecord>]) -> bool {
         let Some((last_view, last_records)) = &self.last_read else { return false };
-        *last_view == view && last_records.iter().map(Arc::as_ptr).eq(records.iter().map(Arc::as_ptr))
+        *last_view == view
+            && last_records.iter().map(Arc::as_ptr).eq(records.iter().map(Arc::as_ptr))
     }
 }
 

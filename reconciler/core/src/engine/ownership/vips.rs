@@ -7,8 +7,8 @@
 //!    └───────────── Lingering ◀─────────────┘
 //! ```
 //!
-//! A refusal by the kernel is stored beside the phase. The VIP stays with this node until a view moves it, and the node
-//! reports it as refused for a while after that.
+//! A refusal by the kernel is stored beside the phase. The VIP stays with this node until a view
+//! moves it, and the node reports it as refused for a while after that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,8 @@ use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 
-/// Delay before the node tries a refused VIP again. It doubles with each further refusal, up to the maximum.
+/// Delay before the node tries a refused VIP again. It doubles with each further refusal, up to the
+/// maximum.
 const FIRST_RETRY: Duration = Duration::from_secs(10);
 const MAX_RETRY: Duration = Duration::from_secs(600);
 
@@ -30,7 +31,8 @@ const MAX_RETRY: Duration = Duration::from_secs(600);
 struct VipState {
     phase: Phase,
     refusal: Option<Refusal>,
-    /// The delay after the last refusal. It is kept after the refusal has expired, so that another one doubles it.
+    /// The delay after the last refusal. It is kept after the refusal has expired, so that another
+    /// one doubles it.
     backoff: Option<Backoff>,
 }
 
@@ -40,15 +42,16 @@ enum Phase {
     /// This node neither has the VIP nor must take it.
     #[default]
     Idle,
-    /// The accepted view assigns the VIP to this node. It waits for the last owner, or for the answer to a probe.
+    /// The accepted view assigns the VIP to this node. It waits for the last owner, or for the
+    /// answer to a probe.
     Starting {
         /// The node has just stopped the VIP and still accepts traffic for it.
         lingers_until: Option<Instant>,
     },
     /// This node answers for the VIP.
     Serving(Serving),
-    /// The VIP moved away. The node accepts packets that are still on their way, and does not answer ARP or neighbour
-    /// discovery.
+    /// The VIP moved away. The node accepts packets that are still on their way, and does not
+    /// answer ARP or neighbour discovery.
     Lingering {
         /// When the node stops accepting the traffic.
         until: Instant,
@@ -75,7 +78,8 @@ enum Authority {
     View,
     /// The lease that a node without a view gives itself, for pools with `partition: available`.
     Alone,
-    /// The node's own lease, but a view now assigns the VIP to this node, which will switch to the lease of the view.
+    /// The node's own lease, but a view now assigns the VIP to this node, which will switch to the
+    /// lease of the view.
     AloneAndAssigned,
 }
 
@@ -98,7 +102,13 @@ impl Attachment {
     /// A VIP on this interface, as its pool says.
     pub fn new(interface: &InterfaceName, pool: &Pool, vip: Vip) -> Self {
         let mac = pool.macs.get(&vip).copied();
-        Self { interface: interface.clone(), attach: pool.attach, mac, linger: pool.linger(), accepts: pool.accepts() }
+        Self {
+            interface: interface.clone(),
+            attach: pool.attach,
+            mac,
+            linger: pool.linger(),
+            accepts: pool.accepts(),
+        }
     }
 
     /// Whether both are the same for the kernel. The times may differ.
@@ -158,10 +168,15 @@ impl VipState {
     }
 
     fn keys(&self) -> Keys {
-        let keys = Keys { retry_at: self.refusal.as_ref().map(|refusal| refusal.retry_at), ..Keys::default() };
+        let keys = Keys {
+            retry_at: self.refusal.as_ref().map(|refusal| refusal.retry_at),
+            ..Keys::default()
+        };
         match &self.phase {
             Phase::Idle => keys,
-            Phase::Starting { lingers_until } => Keys { starting: true, linger_end: *lingers_until, ..keys },
+            Phase::Starting { lingers_until } => {
+                Keys { starting: true, linger_end: *lingers_until, ..keys }
+            }
             Phase::Lingering { until } => Keys { linger_end: Some(*until), ..keys },
             Phase::Serving(serving) => Keys {
                 starting: serving.authority == Authority::AloneAndAssigned,
@@ -189,8 +204,8 @@ struct Keys {
     retry_at: Option<Instant>,
 }
 
-/// The state of every VIP that concerns this node. The indexes are derived from the states, so that no step has to
-/// search thousands of VIPs.
+/// The state of every VIP that concerns this node. The indexes are derived from the states, so that
+/// no step has to search thousands of VIPs.
 #[derive(Debug, Default)]
 pub struct Vips {
     states: BTreeMap<Vip, VipState>,
@@ -230,7 +245,9 @@ impl Vips {
     }
 
     fn index(&mut self, vip: Vip, before: Keys, after: Keys) {
-        let keep = |set: &mut BTreeSet<Vip>, is_in: bool| if is_in { set.insert(vip) } else { set.remove(&vip) };
+        let keep = |set: &mut BTreeSet<Vip>, is_in: bool| {
+            if is_in { set.insert(vip) } else { set.remove(&vip) }
+        };
         if before.starting != after.starting {
             keep(&mut self.starting, after.starting);
         }
@@ -241,7 +258,8 @@ impl Vips {
             keep(Arc::make_mut(&mut self.alone), after.alone);
         }
         self.serving = self.serving + usize::from(after.serving) - usize::from(before.serving);
-        self.answered_here = self.answered_here + usize::from(after.answered_here) - usize::from(before.answered_here);
+        self.answered_here = self.answered_here + usize::from(after.answered_here)
+            - usize::from(before.answered_here);
         self.version += u64::from(before.serving != after.serving);
         reschedule(&mut self.linger_ends, vip, before.linger_end, after.linger_end);
         reschedule(&mut self.retries, vip, before.retry_at, after.retry_at);
@@ -259,7 +277,9 @@ impl Vips {
     pub fn assign(&mut self, vip: Vip) {
         self.change(vip, |state| match &mut state.phase {
             Phase::Idle => state.phase = Phase::Starting { lingers_until: None },
-            Phase::Lingering { until } => state.phase = Phase::Starting { lingers_until: Some(*until) },
+            Phase::Lingering { until } => {
+                state.phase = Phase::Starting { lingers_until: Some(*until) }
+            }
             Phase::Serving(serving) if serving.authority == Authority::Alone => {
                 serving.authority = Authority::AloneAndAssigned;
             }
@@ -271,7 +291,9 @@ impl Vips {
     pub fn unassign_all(&mut self) {
         for vip in self.starting.clone() {
             self.change(vip, |state| match &mut state.phase {
-                Phase::Starting { lingers_until: Some(until) } => state.phase = Phase::Lingering { until: *until },
+                Phase::Starting { lingers_until: Some(until) } => {
+                    state.phase = Phase::Lingering { until: *until }
+                }
                 Phase::Starting { lingers_until: None } => state.phase = Phase::Idle,
                 Phase::Serving(serving) => serving.authority = Authority::Alone,
                 Phase::Idle | Phase::Lingering { .. } => {}
@@ -286,7 +308,11 @@ impl Vips {
 
     /// Like [`Vips::start`], under the lease that the node gives itself.
     pub fn start_alone(&mut self, vip: Vip, attachment: Attachment) {
-        let authority = if self.starting.contains(&vip) { Authority::AloneAndAssigned } else { Authority::Alone };
+        let authority = if self.starting.contains(&vip) {
+            Authority::AloneAndAssigned
+        } else {
+            Authority::Alone
+        };
         self.serve(vip, attachment, authority);
     }
 
@@ -294,7 +320,13 @@ impl Vips {
         self.version += 1;
         let start = self.version;
         self.change(vip, |state| {
-            state.phase = Phase::Serving(Serving { attachment, announced: false, attached: false, authority, start });
+            state.phase = Phase::Serving(Serving {
+                attachment,
+                announced: false,
+                attached: false,
+                authority,
+                start,
+            });
         });
     }
 
@@ -314,7 +346,8 @@ impl Vips {
         self.get(vip)?;
         self.change(vip, |state| {
             let is_assigned = state.keys().starting;
-            let next = if is_assigned { Phase::Starting { lingers_until: None } } else { Phase::Idle };
+            let next =
+                if is_assigned { Phase::Starting { lingers_until: None } } else { Phase::Idle };
             match std::mem::replace(&mut state.phase, next) {
                 Phase::Serving(serving) => Some(serving.attachment),
                 _ => None,
@@ -334,7 +367,9 @@ impl Vips {
     /// A VIP that lingers accepts traffic no longer than that.
     pub fn end_linger_by(&mut self, vip: Vip, by: Instant) {
         self.change(vip, |state| match &mut state.phase {
-            Phase::Starting { lingers_until: Some(until) } | Phase::Lingering { until } => *until = by.min(*until),
+            Phase::Starting { lingers_until: Some(until) } | Phase::Lingering { until } => {
+                *until = by.min(*until)
+            }
             Phase::Starting { lingers_until: None } | Phase::Idle | Phase::Serving(_) => {}
         });
     }
@@ -459,8 +494,8 @@ impl Vips {
         self.attached.len() == self.serving
     }
 
-    /// The kernel has added the address of the VIP, or no longer has it. A detached VIP is announced again when it
-    /// returns.
+    /// The kernel has added the address of the VIP, or no longer has it. A detached VIP is
+    /// announced again when it returns.
     pub fn set_attached(&mut self, vip: Vip, attached: bool) {
         // The VIP may have been stopped meanwhile.
         if !self.serves(vip) {
@@ -484,9 +519,11 @@ impl Vips {
         });
     }
 
-    /// Marks the VIP as announced. Returns its attachment if this is the first announcement since the start.
+    /// Marks the VIP as announced. Returns its attachment if this is the first announcement since
+    /// the start.
     pub fn announce(&mut self, vip: Vip) -> Option<&Attachment> {
-        let serving = self.states.get_mut(&vip)?.serving_mut().filter(|serving| !serving.announced)?;
+        let serving =
+            self.states.get_mut(&vip)?.serving_mut().filter(|serving| !serving.announced)?;
         serving.announced = true;
         Some(&serving.attachment)
     }
@@ -498,11 +535,15 @@ impl Vips {
         &self.alone
     }
 
-    /// The lease of the view is lost. The node keeps the VIPs of `may_be_alone` under the lease that it gives itself.
+    /// The lease of the view is lost. The node keeps the VIPs of `may_be_alone` under the lease
+    /// that it gives itself.
     pub fn switch_to_own_lease(&mut self, may_be_alone: &BTreeSet<Vip>) {
         let served: Vec<Vip> = self.served().map(|(vip, _)| vip).collect();
         for vip in served {
-            self.set_authority(vip, if may_be_alone.contains(&vip) { Authority::Alone } else { Authority::View });
+            self.set_authority(
+                vip,
+                if may_be_alone.contains(&vip) { Authority::Alone } else { Authority::View },
+            );
         }
     }
 
@@ -521,7 +562,8 @@ impl Vips {
 
     // ---- refused by the kernel ----
 
-    /// The kernel refused these VIPs. Each retry moves a VIP here and away again, so the delay doubles.
+    /// The kernel refused these VIPs. Each retry moves a VIP here and away again, so the delay
+    /// doubles.
     pub fn refuse(&mut self, now: Instant, refused: Vec<(Vip, String)>) {
         self.states.retain(|_, state| {
             state.backoff = state.backoff.filter(|backoff| !backoff.is_over(now));
@@ -529,7 +571,8 @@ impl Vips {
         });
         for (vip, reason) in refused {
             self.change(vip, |state| {
-                let delay = state.backoff.map_or(FIRST_RETRY, |last| (last.delay * 2).min(MAX_RETRY));
+                let delay =
+                    state.backoff.map_or(FIRST_RETRY, |last| (last.delay * 2).min(MAX_RETRY));
                 let retry_at = now + delay;
                 state.backoff = Some(Backoff { delay, until: retry_at });
                 state.refusal = Some(Refusal { reason, retry_at });
@@ -539,7 +582,10 @@ impl Vips {
 
     /// After a change the kernel may accept these refused VIPs, so they are tried at once.
     pub fn retry_refused(&mut self, now: Instant, which: impl Fn(Vip) -> bool) {
-        let refused = self.states.iter().filter(|(_, state)| state.refusal.is_some() || state.backoff.is_some());
+        let refused = self
+            .states
+            .iter()
+            .filter(|(_, state)| state.refusal.is_some() || state.backoff.is_some());
         let chosen: Vec<Vip> = refused.map(|(vip, _)| *vip).filter(|vip| which(*vip)).collect();
         for vip in chosen {
             self.change(vip, |state| {
@@ -555,7 +601,9 @@ impl Vips {
     pub fn refused(&self) -> Vec<(Vip, &Refusal)> {
         let mut vips: Vec<Vip> = self.retries.iter().map(|(_, vip)| *vip).collect();
         vips.sort_unstable();
-        vips.into_iter().filter_map(|vip| Some((vip, self.states.get(&vip)?.refusal.as_ref()?))).collect()
+        vips.into_iter()
+            .filter_map(|vip| Some((vip, self.states.get(&vip)?.refusal.as_ref()?)))
+            .collect()
     }
 
     /// The first retry of a refused VIP.
@@ -574,7 +622,12 @@ impl Vips {
 }
 
 /// Changes the deadline of a VIP in a queue.
-fn reschedule(queue: &mut BTreeSet<(Instant, Vip)>, vip: Vip, from: Option<Instant>, to: Option<Instant>) {
+fn reschedule(
+    queue: &mut BTreeSet<(Instant, Vip)>,
+    vip: Vip,
+    from: Option<Instant>,
+    to: Option<Instant>,
+) {
     if let Some(from) = from {
         queue.remove(&(from, vip));
     }
@@ -585,7 +638,8 @@ fn reschedule(queue: &mut BTreeSet<(Instant, Vip)>, vip: Vip, from: Option<Insta
 
 /// VIPs whose deadline has passed, in order.
 fn due(queue: &BTreeSet<(Instant, Vip)>, now: Instant) -> Vec<Vip> {
-    let mut vips: Vec<Vip> = queue.iter().take_while(|(at, _)| *at <= now).map(|(_, vip)| *vip).collect();
+    let mut vips: Vec<Vip> =
+        queue.iter().take_while(|(at, _)| *at <= now).map(|(_, vip)| *vip).collect();
     vips.sort_unstable();
     vips
 }
@@ -599,7 +653,11 @@ mod tests {
     }
 
     fn attachment() -> Attachment {
-        Attachment::new(&InterfaceName::new("eth0").unwrap(), &Pool::default(), "10.0.0.1".parse().unwrap())
+        Attachment::new(
+            &InterfaceName::new("eth0").unwrap(),
+            &Pool::default(),
+            "10.0.0.1".parse().unwrap(),
+        )
     }
 
     const fn at(seconds: u64) -> Instant {
@@ -611,7 +669,9 @@ mod tests {
     fn indexes_agree_with_states() {
         let mut random = 7_u64;
         let mut draw = |below: u64| {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            random = random
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             (random >> 33) % below
         };
         let mut vips = Vips::default();
@@ -632,10 +692,14 @@ mod tests {
                 12 => vips.retry_refused(now, |one| one == vip),
                 _ => _ = vips.end_refusals(now),
             }
-            let keys: Vec<(Vip, Keys)> = vips.states.iter().map(|(vip, state)| (*vip, state.keys())).collect();
-            let with = |has: fn(&Keys) -> bool| keys.iter().filter(move |(_, keys)| has(keys)).map(|(vip, _)| *vip);
-            let queue =
-                |at: fn(&Keys) -> Option<Instant>| keys.iter().filter_map(move |(vip, keys)| Some((at(keys)?, *vip)));
+            let keys: Vec<(Vip, Keys)> =
+                vips.states.iter().map(|(vip, state)| (*vip, state.keys())).collect();
+            let with = |has: fn(&Keys) -> bool| {
+                keys.iter().filter(move |(_, keys)| has(keys)).map(|(vip, _)| *vip)
+            };
+            let queue = |at: fn(&Keys) -> Option<Instant>| {
+                keys.iter().filter_map(move |(vip, keys)| Some((at(keys)?, *vip)))
+            };
             assert_eq!(vips.starting, with(|keys| keys.starting).collect());
             assert_eq!(*vips.attached, with(|keys| keys.attached).collect());
             assert_eq!(*vips.alone, with(|keys| keys.alone).collect());
@@ -655,7 +719,10 @@ mod tests {
                 seen.retry_at = seen.retry_at.or(keys.retry_at.filter(|_| keys.serving));
             }
         }
-        assert!(seen.attached && seen.starting && seen.linger_end.is_some() && seen.retry_at.is_some(), "{seen:?}");
+        assert!(
+            seen.attached && seen.starting && seen.linger_end.is_some() && seen.retry_at.is_some(),
+            "{seen:?}"
+        );
     }
 
     #[test]
@@ -669,7 +736,8 @@ mod tests {
         assert_eq!(refuse(100), at(110));
         assert_eq!(refuse(110), at(130));
         assert_eq!(refuse(140), at(180));
-        // The VIP was accepted for as long as the last delay, so the next refusal counts as the first.
+        // The VIP was accepted for as long as the last delay, so the next refusal counts as the
+        // first.
         assert_eq!(refuse(220), at(230));
     }
 }

@@ -1,6 +1,7 @@
 //! Every field of a node configuration (`kind: Agent`): its reader, default and documentation.
 //!
-//! In: a document. Out: the values in a [`Draft`], or problems. The JSON schema and the manual come from the same table.
+//! In: a document. Out: the values in a [`Draft`], or problems. The JSON schema and the manual come
+//! from the same table.
 //! Not here: how one value is read (`values`), rules across fields (the module above).
 
 use std::time::Duration;
@@ -12,8 +13,8 @@ use super::super::reader::Reader;
 use super::super::table::{Row, keep, row};
 use super::super::tree::{Key, Node};
 use super::values::{
-    absolute_path, author, checks, commit, listen, message_prefix, one_place, one_revision, optional, prefix, programs,
-    proxy, rate, reference, relative_path, repository_path, url,
+    absolute_path, author, checks, commit, listen, message_prefix, one_place, one_revision,
+    optional, prefix, programs, proxy, rate, reference, relative_path, repository_path, url,
 };
 use super::{Draft, StatusTarget, VerifyMode, Webhook};
 use crate::name::InterfaceName;
@@ -23,7 +24,8 @@ use Absent::{Means, Null, Required, Value};
 /// Takes a value into the draft, or reports a problem.
 type Read = fn(&mut Reader<'_>, &Key, &Node, &mut Draft);
 
-/// For mappings whose fields have rows of their own, and for checks, which `checks` reads as a whole.
+/// For mappings whose fields have rows of their own, and for checks, which `checks` reads as a
+/// whole.
 const NOTHING: Read = |_, _, _, _| {};
 
 /// Fields that `status.git` takes from `source.git`.

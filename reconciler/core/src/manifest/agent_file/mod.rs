@@ -1,7 +1,8 @@
 //! The node configuration (`kind: Agent`): the source, addresses, limits and checks of one host.
 //!
 //! In: the file's text. Out: [`AgentFile`] with all defaults, or all problems.
-//! Not here: each field with its reader and documentation (`fields`), reading the file from disk (`agent`).
+//! Not here: each field with its reader and documentation (`fields`), reading the file from disk
+//! (`agent`).
 
 pub(super) mod fields;
 mod secrets;
@@ -38,7 +39,8 @@ pub struct AgentFile {
     pub node: Option<NodeName>,
     /// `source`: the repository or directory of the manifests.
     pub source: Source,
-    /// `status`: the place for the status. `None` if the source is a directory and the file names no place.
+    /// `status`: the place for the status. `None` if the source is a directory and the file names
+    /// no place.
     pub status: Option<StatusTarget>,
     /// `gossip`: the datagrams between nodes.
     pub gossip: Gossip,
@@ -90,7 +92,8 @@ pub struct Remote {
     pub ca_file: Option<PathBuf>,
     /// For https: the proxy. `None` means the one of the environment.
     pub proxy: Option<String>,
-    /// The directory with the administrator's `gitconfig` and `ssh_config`, if they exist. The file has no field for it.
+    /// The directory with the administrator's `gitconfig` and `ssh_config`, if they exist. The file
+    /// has no field for it.
     pub settings_dir: PathBuf,
 }
 
@@ -119,7 +122,8 @@ pub struct GitSource {
     pub tag: Option<String>,
     /// The commit of the branch to stay at.
     pub commit: Option<String>,
-    /// Folder of the manifests in the repository, without a leading or trailing `/`; empty is all of it.
+    /// Folder of the manifests in the repository, without a leading or trailing `/`; empty is all
+    /// of it.
     pub path: String,
     /// The time between two fetches.
     pub poll: Duration,
@@ -306,8 +310,9 @@ fn parse(text: &[u8], path: &str) -> Result<AgentFile, Vec<Diagnostic>> {
     let parsed = tree::text(&file, text).map_err(|diagnostic| vec![diagnostic])?;
     let tree = tree::read(&file, &parsed);
     let not_one = |message: &str| {
-        Diagnostic::new(Code::NotAnAgentFile, &file, Span::FIRST, message)
-            .help("it is one document that begins with `apiVersion: rendezvip/v1` and `kind: Agent`")
+        Diagnostic::new(Code::NotAnAgentFile, &file, Span::FIRST, message).help(
+            "it is one document that begins with `apiVersion: rendezvip/v1` and `kind: Agent`",
+        )
     };
     let mut documents = tree.documents.into_iter().filter(|document| !is_null(&document.root));
     let agent = match (tree.broken, documents.next(), documents.next()) {
@@ -384,7 +389,8 @@ impl Draft {
         self.git().webhook.get_or_insert_default()
     }
 
-    /// The status branch, which takes from the source whatever it does not set itself. The source is read first.
+    /// The status branch, which takes from the source whatever it does not set itself. The source
+    /// is read first.
     fn status(&mut self) -> &mut GitStatus {
         let git = &self.git;
         self.status.get_or_insert_with(|| GitStatus {
@@ -422,7 +428,8 @@ impl Draft {
         file.control = file.state_dir.join(file.control);
         file.source = match self.git {
             Some(git) => {
-                let has_keys = git.verify.allowed_signers_file.is_some() || git.verify.keyring_file.is_some();
+                let has_keys =
+                    git.verify.allowed_signers_file.is_some() || git.verify.keyring_file.is_some();
                 if git.verify.mode != VerifyMode::None && !has_keys {
                     let help = "give it `allowedSignersFile` (ssh) or `keyringFile` (OpenPGP)";
                     r.error(
@@ -443,11 +450,13 @@ impl Draft {
 fn read(r: &mut Reader<'_>, root: &Node) -> Option<AgentFile> {
     // In a document of another kind every key would be unknown: one error says more than a list.
     for (key, right) in [("apiVersion", "rendezvip/v1"), ("kind", "Agent")] {
-        if let Some((node, Value::Scalar { text, .. })) = root.get(key).map(|node| (node, &node.value))
+        if let Some((node, Value::Scalar { text, .. })) =
+            root.get(key).map(|node| (node, &node.value))
             && text != right
         {
             let message = format!("{key} is {}, not `{right}`", quoted(text));
-            let help = "a node configuration has `kind: Agent`; other kinds belong in the repository";
+            let help =
+                "a node configuration has `kind: Agent`; other kinds belong in the repository";
             r.error(Code::NotAnAgentFile, node.span, message, help);
             return None;
         }
@@ -488,7 +497,10 @@ mod tests {
         problems
             .iter()
             .map(|problem| {
-                format!("{}:{} {}", problem.place.span.start.line, problem.place.span.start.column, problem.code)
+                format!(
+                    "{}:{} {}",
+                    problem.place.span.start.line, problem.place.span.start.column, problem.code
+                )
             })
             .collect()
     }
@@ -497,7 +509,10 @@ mod tests {
     fn minimal_file_gets_all_defaults() {
         let file = good("source: {git: {url: /srv/vips.git}}\n");
         let Source::Git(git) = &file.source else { panic!("git") };
-        assert_eq!((git.branch.as_str(), git.path.as_str(), git.poll), ("main", "", Duration::from_secs(15)));
+        assert_eq!(
+            (git.branch.as_str(), git.path.as_str(), git.poll),
+            ("main", "", Duration::from_secs(15))
+        );
         assert_eq!(git.verify, Verify::default());
         assert_eq!(
             file.status,
@@ -531,7 +546,8 @@ mod tests {
         };
         let one = Some("http://p.example:3128".to_owned());
         let other = Some("https://q.example/".to_owned());
-        let source = "source: {git: {url: \"https://git.example/v\", proxy: \"http://p.example:3128\"}}\n";
+        let source =
+            "source: {git: {url: \"https://git.example/v\", proxy: \"http://p.example:3128\"}}\n";
         assert_eq!(proxies(source), (one.clone(), one.clone()));
         let status = "status: {git: {proxy: \"https://q.example/\"}}\n";
         assert_eq!(proxies(&format!("{source}{status}")), (one, other));
@@ -539,7 +555,9 @@ mod tests {
             let body = format!("source: {{git: {{url: /srv/v.git, proxy: \"{wrong}\"}}}}\n");
             assert_eq!(bad(&body), ["3:40 RV0508"], "{wrong}");
         }
-        let body = format!("{HEAD}source: {{git: {{url: /srv/v.git, proxy: \"http://me:secret@p.example\"}}}}\n");
+        let body = format!(
+            "{HEAD}source: {{git: {{url: /srv/v.git, proxy: \"http://me:secret@p.example\"}}}}\n"
+        );
         let problems = parse_agent(body.as_bytes(), "node.yaml").unwrap_err();
         assert_eq!(problems[0].message, "proxy cannot be `http://p.example`");
     }
@@ -618,7 +636,9 @@ status: {git: {author: {name: VIP bot, email: bot@example.org}, messagePrefix: '
 ",
         );
         let Source::Git(git) = &file.source else { panic!("git") };
-        assert!(git.commit.is_some() && git.webhook.as_ref().is_some_and(|it| it.bind.port() == 9748));
+        assert!(
+            git.commit.is_some() && git.webhook.as_ref().is_some_and(|it| it.bind.port() == 9748)
+        );
         let Some(StatusTarget::Git(status)) = &file.status else { panic!("git") };
         assert_eq!(status.message_prefix.as_deref(), Some("OPS-17:"));
         assert_eq!(status.author.as_ref().map(|it| it.email.as_str()), Some("bot@example.org"));
@@ -628,11 +648,17 @@ status: {git: {author: {name: VIP bot, email: bot@example.org}, messagePrefix: '
         assert_eq!(git.tag.as_deref(), Some("v1"));
         assert_eq!(bad("source: {git: {url: /a, tag: v1, branch: main}}\n"), ["3:42 RV0502"]);
         assert_eq!(bad("source: {git: {url: /a, commit: 01234abc}}\n"), ["3:33 RV0511"]);
-        assert_eq!(bad("source: {git: {url: /a, webhook: {bind: \"0.0.0.0:9748\"}}}\n"), ["3:34 RV0121"]);
-        let nameless = "source: {git: {url: /a}}\nstatus: {git: {author: {name: \"<>\", email: a@b}}}\n";
+        assert_eq!(
+            bad("source: {git: {url: /a, webhook: {bind: \"0.0.0.0:9748\"}}}\n"),
+            ["3:34 RV0121"]
+        );
+        let nameless =
+            "source: {git: {url: /a}}\nstatus: {git: {author: {name: \"<>\", email: a@b}}}\n";
         assert_eq!(bad(nameless), ["4:31 RV0502"]);
         for prefix in ["' '", "\"a\\nb\""] {
-            let text = format!("source: {{git: {{url: /a}}}}\nstatus: {{git: {{messagePrefix: {prefix}}}}}\n");
+            let text = format!(
+                "source: {{git: {{url: /a}}}}\nstatus: {{git: {{messagePrefix: {prefix}}}}}\n"
+            );
             assert_eq!(bad(&text), ["4:31 RV0502"], "{prefix}");
         }
     }
@@ -642,8 +668,15 @@ status: {git: {author: {name: VIP bot, email: bot@example.org}, messagePrefix: '
         assert_eq!(bad("source: {}\n"), ["3:9 RV0502"]);
         assert_eq!(bad("source: {git: {url: /a}, directory: /b}\n"), ["3:9 RV0502"]);
         assert_eq!(bad("source: {directory: /b}\nstatus: {git: {}}\n"), ["4:15 RV0502"]);
-        assert_eq!(bad("source: {git: {url: /a}}\nstatus: {git: {branch: main}}\n"), ["4:15 RV0502"]);
-        assert_eq!(bad("source: {git: {url: /a, branch: rendezvip/status}}\n"), ["3:9 RV0502"], "by default, too");
+        assert_eq!(
+            bad("source: {git: {url: /a}}\nstatus: {git: {branch: main}}\n"),
+            ["4:15 RV0502"]
+        );
+        assert_eq!(
+            bad("source: {git: {url: /a, branch: rendezvip/status}}\n"),
+            ["3:9 RV0502"],
+            "by default, too"
+        );
         assert_eq!(good("source: {directory: /b}\n").status, None);
         let status = good("source: {directory: /b}\nstatus: {directory: /c}\n").status;
         assert_eq!(status, Some(StatusTarget::Directory("/c".into())));
@@ -651,7 +684,9 @@ status: {git: {author: {name: VIP bot, email: bot@example.org}, messagePrefix: '
 
     #[test]
     fn http_check_has_address_and_path() {
-        let file = good("source: {directory: /b}\nchecks: {a: {http: \"http://localhost:8080/healthz?x=1\"}}\n");
+        let file = good(
+            "source: {directory: /b}\nchecks: {a: {http: \"http://localhost:8080/healthz?x=1\"}}\n",
+        );
         let probe = &file.checks[&CheckName::new("a").unwrap()].probe;
         let Probe::Http { address, host, path, .. } = probe else { panic!("http") };
         assert_eq!(

@@ -1,12 +1,14 @@
 //! Passwords and tokens in URLs of the node configuration, and how they stay out of every message.
 //!
-//! In: a URL, or the text of the file. Out: the same without user and password. Not here: handing a password to git (`agent`).
+//! In: a URL, or the text of the file. Out: the same without user and password. Not here: handing a
+//! password to git (`agent`).
 
 use std::ops::Range;
 
 use super::super::diagnostic::Diagnostic;
 
-/// Pieces of a password from this length on are removed from messages. Shorter ones are also parts of words.
+/// Pieces of a password from this length on are removed from messages. Shorter ones are also parts
+/// of words.
 const SHORTEST: usize = 3;
 
 /// A URL without user and password, for logs, status and messages: there may be a token.
@@ -15,7 +17,10 @@ pub fn without_credentials(url: &str) -> String {
     let end = if hides_password(url) { rest.len() } else { rest.find('/').unwrap_or(rest.len()) };
     match rest[..end].rfind('@') {
         // The user of ssh is no secret, but a password is.
-        Some(_) if matches!(scheme, "ssh://" | "") && rest.split('@').next().is_some_and(|it| !it.contains(':')) => {
+        Some(_)
+            if matches!(scheme, "ssh://" | "")
+                && rest.split('@').next().is_some_and(|it| !it.contains(':')) =>
+        {
             url.to_owned()
         }
         Some(at) => format!("{scheme}{}", &rest[at + 1..]),
@@ -23,7 +28,8 @@ pub fn without_credentials(url: &str) -> String {
     }
 }
 
-/// Whether git would take a password in the URL for something else, such as a port and a path, and so pass it on in its arguments.
+/// Whether git would take a password in the URL for something else, such as a port and a path, and
+/// so pass it on in its arguments.
 pub(super) fn hides_password(url: &str) -> bool {
     let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
     if scheme == "file" || url.starts_with('/') {
@@ -41,7 +47,8 @@ pub(super) fn hides_password(url: &str) -> bool {
     if authority.len() == before.len() {
         return scheme == "ssh" && before.contains(':');
     }
-    // The last `@` follows a `/`. It is part of the path only if what precedes it reads as a server.
+    // The last `@` follows a `/`. It is part of the path only if what precedes it reads as a
+    // server.
     let place = authority.rsplit('@').next().unwrap_or(authority);
     let port = place.rsplit(']').next().unwrap_or(place).split_once(':');
     let is_server = port.is_none_or(|(_, port)| port.parse::<u16>().is_ok());
@@ -55,18 +62,27 @@ fn credentials_in(line: &str, from: usize) -> Option<Range<usize>> {
     let start = ["url:", "proxy:", "://"].into_iter().filter_map(after).min()?;
     let start = line.len() - line[start..].trim_start_matches([' ', '\t', '"', '\'']).len();
     let word = line[start..].split_whitespace().next().unwrap_or_default();
-    let scheme = word.find("://").filter(|at| !word[..*at].contains(['@', ':'])).map_or(0, |at| at + "://".len());
+    let scheme = word
+        .find("://")
+        .filter(|at| !word[..*at].contains(['@', ':']))
+        .map_or(0, |at| at + "://".len());
     // A password may contain a space.
     let has_password = word[scheme..].split('/').next().and_then(|it| it.split_once(':'));
-    let has_password = scheme > 0 && has_password.is_some_and(|(_, port)| port.parse::<u16>().is_err());
+    let has_password =
+        scheme > 0 && has_password.is_some_and(|(_, port)| port.parse::<u16>().is_err());
     let at_sign = match word.rfind('@') {
         None if has_password => line[start..].find('@'),
         found => found,
     };
     let end = at_sign.unwrap_or(scheme).max(scheme);
-    let is_ssh_user = !line[..start + scheme].ends_with("://") || line[..start + scheme].ends_with("ssh://");
+    let is_ssh_user =
+        !line[..start + scheme].ends_with("://") || line[..start + scheme].ends_with("ssh://");
     let found = start + scheme..start + end;
-    Some(if is_ssh_user && !line[found.clone()].contains(':') { found.end..found.end } else { found })
+    Some(if is_ssh_user && !line[found.clone()].contains(':') {
+        found.end..found.end
+    } else {
+        found
+    })
 }
 
 fn all_credentials(line: &str) -> impl Iterator<Item = Range<usize>> {
@@ -86,15 +102,18 @@ pub fn masked(text: &str) -> String {
     masked
 }
 
-/// Removes the passwords of a file from the problems with it. YAML may have split one into a value and keys, which messages quote.
+/// Removes the passwords of a file from the problems with it. YAML may have split one into a value
+/// and keys, which messages quote.
 pub(super) fn remove_from(diagnostics: &mut [Diagnostic], text: &str) {
     let secrets = text.lines().flat_map(|line| all_credentials(line).map(|range| &line[range]));
-    let pieces: Vec<&str> = secrets.flat_map(|secret| secret.split(|sign: char| !sign.is_alphanumeric())).collect();
+    let pieces: Vec<&str> =
+        secrets.flat_map(|secret| secret.split(|sign: char| !sign.is_alphanumeric())).collect();
     for diagnostic in diagnostics {
         // Only the odd parts are quotations.
         let mut parts: Vec<String> = diagnostic.message.split('`').map(str::to_owned).collect();
         for part in parts.iter_mut().skip(1).step_by(2) {
-            if part.contains(['@', '…']) || part.contains("://") || pieces.contains(&part.as_str()) {
+            if part.contains(['@', '…']) || part.contains("://") || pieces.contains(&part.as_str())
+            {
                 *part = without_pieces(part, &pieces);
             }
         }
@@ -109,8 +128,9 @@ fn without_pieces(quotation: &str, pieces: &[&str]) -> String {
         let word = part.trim_end_matches(|sign: char| !sign.is_alphanumeric());
         let separator = &part[word.len()..];
         let is_piece = !word.is_empty() && pieces.contains(&word);
-        let is_cut_piece =
-            separator == "…" && word.len() >= SHORTEST && pieces.iter().any(|piece| piece.starts_with(word));
+        let is_cut_piece = separator == "…"
+            && word.len() >= SHORTEST
+            && pieces.iter().any(|piece| piece.starts_with(word));
         cleaned += if is_piece || is_cut_piece { "***" } else { word };
         cleaned += separator;
     }
@@ -141,7 +161,11 @@ mod tests {
             ("bot:PASS/WORD@git.example:a.git", "git.example:a.git", true),
             ("https:/bot:PASS@git.example/a.git", "git.example/a.git", true),
         ] {
-            assert_eq!((without_credentials(url).as_str(), hides_password(url)), (shown, is_refused), "{url}");
+            assert_eq!(
+                (without_credentials(url).as_str(), hides_password(url)),
+                (shown, is_refused),
+                "{url}"
+            );
         }
     }
 

@@ -1,7 +1,7 @@
 //! How single values of a node configuration are read.
 //!
-//! In: a value of the document. Out: the same as a path, an address, a reference, or a problem. Not here: which field takes which
-//! form (`fields`).
+//! In: a value of the document. Out: the same as a path, an address, a reference, or a problem. Not
+//! here: which field takes which form (`fields`).
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -34,7 +34,12 @@ pub fn absolute_path(r: &mut Reader<'_>, node: &Node, what: &str) -> Option<Path
         return Some(PathBuf::from(text));
     }
     let message = format!("{what} is {}, not an absolute path", quoted(text));
-    r.error(Code::BadPath, node.span, message, "begin it with `/`: the daemon has no working directory");
+    r.error(
+        Code::BadPath,
+        node.span,
+        message,
+        "begin it with `/`: the daemon has no working directory",
+    );
     None
 }
 
@@ -60,17 +65,28 @@ pub fn programs(r: &mut Reader<'_>, key: &Key, node: &Node) -> Vec<PathBuf> {
 }
 
 /// An address and a port.
-pub fn listen(r: &mut Reader<'_>, node: &Node, what: &str, default_port: Option<u16>) -> Option<SocketAddr> {
+pub fn listen(
+    r: &mut Reader<'_>,
+    node: &Node,
+    what: &str,
+    default_port: Option<u16>,
+) -> Option<SocketAddr> {
     let text = r.spelled(node, what)?;
     let help = "write IP:port, an IPv6 address in brackets and quotes, such as 127.0.0.1:9747 or \"[::1]:9747\"";
     let address = text.parse::<SocketAddr>().ok().or_else(|| {
         let bare = text.strip_prefix('[').and_then(|t| t.strip_suffix(']')).unwrap_or(text);
-        default_port.and_then(|port| bare.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, port)))
+        default_port
+            .and_then(|port| bare.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, port)))
     });
     match address {
         Some(address) if address.port() != 0 => Some(address),
         _ => {
-            r.error(Code::BadListen, node.span, format!("{what} is {}, not an address and a port", quoted(text)), help);
+            r.error(
+                Code::BadListen,
+                node.span,
+                format!("{what} is {}, not an address and a port", quoted(text)),
+                help,
+            );
             None
         }
     }
@@ -105,11 +121,18 @@ pub fn reference(r: &mut Reader<'_>, node: &Node, what: &str, folder: &str) -> O
 /// The full hash of a commit.
 pub fn commit(r: &mut Reader<'_>, node: &Node) -> Option<String> {
     let text = r.text(node, "commit")?;
-    if text.len() == 40 && text.bytes().all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte)) {
+    if text.len() == 40
+        && text.bytes().all(|byte| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte))
+    {
         return Some(text.to_owned());
     }
     let message = format!("commit cannot be {}", quoted(text));
-    r.error(Code::BadBranch, node.span, message, "write the 40 digits of its hash, as `git rev-parse` prints them");
+    r.error(
+        Code::BadBranch,
+        node.span,
+        message,
+        "write the 40 digits of its hash, as `git rev-parse` prints them",
+    );
     None
 }
 
@@ -127,7 +150,9 @@ pub fn one_revision(r: &mut Reader<'_>, git: &Node) {
 pub fn one_place(r: &mut Reader<'_>, node: &Node, what: &str) {
     let message = match (node.get("git"), node.get("directory")) {
         (Some(_), Some(_)) => format!("{what} has both `git` and `directory`"),
-        (None, None) if matches!(node.value, Value::Mapping(_)) => format!("{what} has neither `git` nor `directory`"),
+        (None, None) if matches!(node.value, Value::Mapping(_)) => {
+            format!("{what} has neither `git` nor `directory`")
+        }
         _ => return,
     };
     r.error(Code::BadSource, node.span, message, "give it exactly one of them");
@@ -136,16 +161,17 @@ pub fn one_place(r: &mut Reader<'_>, node: &Node, what: &str) {
 /// The URL of a repository.
 pub fn url(r: &mut Reader<'_>, node: &Node) -> Option<String> {
     let text = r.text(node, "url")?;
-    let scheme = text.split_once("://").map(|(scheme, rest)| (scheme, !rest.trim_matches('/').is_empty()));
+    let scheme =
+        text.split_once("://").map(|(scheme, rest)| (scheme, !rest.trim_matches('/').is_empty()));
     let fine = match scheme {
         Some(("ssh" | "https" | "file", rest)) => rest,
         Some(_) => false,
         // A path, or scp's way: user@host:path.
         None => {
             text.starts_with('/')
-                || text
-                    .split_once(':')
-                    .is_some_and(|(host, path)| !host.is_empty() && !path.is_empty() && !host.contains('/'))
+                || text.split_once(':').is_some_and(|(host, path)| {
+                    !host.is_empty() && !path.is_empty() && !host.contains('/')
+                })
         }
     };
     if fine && !text.contains(char::is_whitespace) && !hides_password(text) {
@@ -159,7 +185,12 @@ pub fn url(r: &mut Reader<'_>, node: &Node) -> Option<String> {
         None => "write ssh://…, https://…, file://… or an absolute path",
         _ => "write ssh://user@host/path, https://host/path, file:///path or an absolute path",
     };
-    r.error(Code::BadUrl, node.span, format!("url cannot be {}", quoted(&without_credentials(text))), help);
+    r.error(
+        Code::BadUrl,
+        node.span,
+        format!("url cannot be {}", quoted(&without_credentials(text))),
+        help,
+    );
     None
 }
 
@@ -169,12 +200,15 @@ pub fn proxy(r: &mut Reader<'_>, node: &Node) -> Option<String> {
     let place = text.strip_prefix("http://").or(text.strip_prefix("https://"));
     let place = place.map(|place| place.strip_suffix('/').unwrap_or(place));
     if place.is_some_and(|place| {
-        !place.is_empty() && !place.contains(['/', '@', '?', '#']) && !place.contains(char::is_whitespace)
+        !place.is_empty()
+            && !place.contains(['/', '@', '?', '#'])
+            && !place.contains(char::is_whitespace)
     }) {
         return Some(text.to_owned());
     }
     let message = format!("proxy cannot be {}", quoted(&without_credentials(text)));
-    let help = "write http://host:port; user and password only in the environment, as `https_proxy`";
+    let help =
+        "write http://host:port; user and password only in the environment, as `https_proxy`";
     r.error(Code::BadUrl, node.span, message, help);
     None
 }
@@ -182,7 +216,8 @@ pub fn proxy(r: &mut Reader<'_>, node: &Node) -> Option<String> {
 /// A directory of the repository; the empty path is all of it.
 pub fn repository_path(r: &mut Reader<'_>, node: &Node) -> Option<String> {
     let text = r.text(node, "path")?;
-    let parts: Vec<&str> = text.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
+    let parts: Vec<&str> =
+        text.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
     if text.starts_with('/') || parts.contains(&"..") {
         r.error(
             Code::BadPath,
@@ -201,7 +236,12 @@ pub fn author(r: &mut Reader<'_>, key: &Key, node: &Node) -> Option<String> {
     // git removes these characters from a signature (ident.c), and refuses an empty one.
     if text.trim().is_empty() || text.contains(['<', '>', '\n']) {
         let message = format!("{} cannot be {}", key.text, quoted(text));
-        r.error(Code::BadSource, node.span, message, "write it as `git config user.name` and `user.email` have it");
+        r.error(
+            Code::BadSource,
+            node.span,
+            message,
+            "write it as `git config user.name` and `user.email` have it",
+        );
         return None;
     }
     Some(text.to_owned())
@@ -212,7 +252,12 @@ pub fn message_prefix(r: &mut Reader<'_>, node: &Node) -> Option<String> {
     let text = r.text(node, "messagePrefix")?.trim();
     if text.is_empty() || text.contains(char::is_control) {
         let message = format!("messagePrefix cannot be {}", quoted(text));
-        r.error(Code::BadSource, node.span, message, "write one line, such as the number of a ticket");
+        r.error(
+            Code::BadSource,
+            node.span,
+            message,
+            "write one line, such as the number of a ticket",
+        );
         return None;
     }
     Some(text.to_owned())
@@ -245,7 +290,9 @@ pub fn prefix(r: &mut Reader<'_>, node: &Node) -> Option<IpNet> {
 /// The checks of the node, by name.
 pub fn checks(r: &mut Reader<'_>, node: &Node) -> BTreeMap<CheckName, Check> {
     let mut checks = BTreeMap::new();
-    let Some(fields) = r.open_mapping(node, "checks", "a name for each check") else { return checks };
+    let Some(fields) = r.open_mapping(node, "checks", "a name for each check") else {
+        return checks;
+    };
     let known = keys(FIELDS.iter().map(|row| &row.field), "checks.*");
     for (key, value) in fields.entries() {
         let check = check::read(r, value, &known, check::IN_FILE);
@@ -263,11 +310,18 @@ pub fn checks(r: &mut Reader<'_>, node: &Node) -> BTreeMap<CheckName, Check> {
 /// A number of frames a second.
 pub fn rate(r: &mut Reader<'_>, key: &Key, node: &Node) -> Option<u32> {
     let text = r.spelled(node, &key.text)?;
-    let rate = text.strip_suffix("/s").filter(|n| n.bytes().all(|b| b.is_ascii_digit()) && !n.starts_with('0'));
+    let rate = text
+        .strip_suffix("/s")
+        .filter(|n| n.bytes().all(|b| b.is_ascii_digit()) && !n.starts_with('0'));
     let rate = rate.and_then(|number| number.parse::<u32>().ok()).filter(|rate| *rate <= 1_000_000);
     if rate.is_none() {
         let message = format!("{} {} is not a rate", key.text, quoted(text));
-        r.error(Code::BadRate, node.span, message, "write an integer from 1 to 1000000 and /s, such as `15/s`");
+        r.error(
+            Code::BadRate,
+            node.span,
+            message,
+            "write an integer from 1 to 1000000 and /s, such as `15/s`",
+        );
     }
     rate
 }

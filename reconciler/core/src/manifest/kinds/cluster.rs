@@ -1,6 +1,7 @@
 //! `kind: Cluster`: the settings that all nodes share.
 //!
-//! In: a document. Out: [`Cluster`]. Not here: reading by a table (`table`), a second Cluster (`cross`).
+//! In: a document. Out: [`Cluster`]. Not here: reading by a table (`table`), a second Cluster
+//! (`cross`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,11 +39,12 @@ pub struct Cluster {
     /// The third party that decides which of two nodes continues.
     #[serde(default, skip_serializing_if = "TieBreaker::is_none")]
     pub tie_breaker: TieBreaker,
-    /// The repository may leave the cluster without a VIP. Only the check of a change reads it (`change`), so it is in no digest and
-    /// in nothing that is stored.
+    /// The repository may leave the cluster without a VIP. Only the check of a change reads it
+    /// (`change`), so it is in no digest and in nothing that is stored.
     #[serde(skip)]
     pub allow_empty: bool,
-    /// When the nodes load the commit. The rollout affects no VIP, so it is neither digested nor stored.
+    /// When the nodes load the commit. The rollout affects no VIP, so it is neither digested nor
+    /// stored.
     #[serde(skip)]
     pub rollout: Rollout,
 }
@@ -105,7 +107,11 @@ impl Word for TieBreaker {
     const WORDS: &'static [(&'static str, Self, &'static str)] = &[
         ("none", Self::None, "Two nodes need each other for a quorum."),
         ("git", Self::Git, "The git server lets one of two nodes continue. Never two owners."),
-        ("gateway", Self::Gateway, "For `available` pools: take over only while the default gateway answers."),
+        (
+            "gateway",
+            Self::Gateway,
+            "For `available` pools: take over only while the default gateway answers.",
+        ),
     ];
 }
 
@@ -141,7 +147,12 @@ impl Failover {
 
 impl Default for Failover {
     fn default() -> Self {
-        Self { heartbeat: Duration::from_millis(100), profile: Profile::Default, adapts: true, patience: PATIENCE }
+        Self {
+            heartbeat: Duration::from_millis(100),
+            profile: Profile::Default,
+            adapts: true,
+            patience: PATIENCE,
+        }
     }
 }
 
@@ -200,7 +211,12 @@ fn include(r: &mut Reader<'_>, node: &Node) -> Vec<(String, Span)> {
         let Some(text) = r.text(item, "an entry of include") else { continue };
         if !is_relative(text) {
             let help = "write a path relative to the directory of this file, such as `../common`";
-            r.error(Code::BadInclude, item.span, format!("{} is not a relative path", quoted(text)), help);
+            r.error(
+                Code::BadInclude,
+                item.span,
+                format!("{} is not a relative path", quoted(text)),
+                help,
+            );
             continue;
         }
         entries.extend(r.once(&mut seen, text.to_owned(), item.span, "include"));

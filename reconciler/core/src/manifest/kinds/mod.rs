@@ -1,7 +1,7 @@
 //! The three kinds of a repository, each document by itself.
 //!
-//! In: a document's tree. Out: a draft of it: all that could be read, with places, so that the checks
-//! across documents (`cross`) know what its author meant in spite of an error elsewhere.
+//! In: a document's tree. Out: a draft of it: all that could be read, with places, so that the
+//! checks across documents (`cross`) know what its author meant in spite of an error elsewhere.
 //! Not here: anything that needs two documents.
 
 pub mod cluster;
@@ -23,8 +23,7 @@ pub const API_VERSION: &str = "rendezvip/v1";
 pub(super) const GROUP: &str = "rendezvip";
 const KINDS: [&str; 3] = ["Cluster", "Node", "VipPool"];
 pub(super) const STATUS_KINDS: [&str; 3] = ["PoolStatus", "NodeStatus", "ClusterStatus"];
-const ELSEWHERE: &str =
-    "files that are not manifests belong outside `source.git.path`, or in a directory with a `.rendezvipignore`";
+const ELSEWHERE: &str = "files that are not manifests belong outside `source.git.path`, or in a directory with a `.rendezvipignore`";
 
 /// All documents, before they are checked against each other.
 #[derive(Debug, Default)]
@@ -33,7 +32,8 @@ pub(super) struct Draft {
     pub clusters: Vec<(Location, cluster::Draft)>,
     pub nodes: Vec<NodeDraft>,
     pub pools: Vec<vip_pool::Draft>,
-    /// Nodes without a valid name. Their other fields count, so that a pool that means them is not wrong too.
+    /// Nodes without a valid name. Their other fields count, so that a pool that means them is not
+    /// wrong too.
     pub nameless: Vec<node::Draft>,
     /// Whether a part was unreadable. Objects that seem to be missing may be in that part.
     pub incomplete: bool,
@@ -64,9 +64,11 @@ impl Draft {
     /// Notes that something with this text could not be read.
     pub fn lacks(&mut self, text: &str) {
         self.incomplete = true;
-        let kinds = text.split("kind").skip(1).map(|rest| rest.trim_start_matches(['"', '\'', ' ', ':']));
-        let mut words =
-            kinds.map(|rest| rest.split(|sign: char| !sign.is_ascii_alphanumeric()).next().unwrap_or_default());
+        let kinds =
+            text.split("kind").skip(1).map(|rest| rest.trim_start_matches(['"', '\'', ' ', ':']));
+        let mut words = kinds.map(|rest| {
+            rest.split(|sign: char| !sign.is_ascii_alphanumeric()).next().unwrap_or_default()
+        });
         self.hides_nodes |= words.any(|word| meant(word, &["Node"]).is_some());
     }
 
@@ -74,7 +76,13 @@ impl Draft {
         match draft.name.take() {
             Some((name, place)) => {
                 let node::Draft { address, others, fields, .. } = draft;
-                self.nodes.push(NodeDraft { place, name, address_place: address, other_places: others, fields });
+                self.nodes.push(NodeDraft {
+                    place,
+                    name,
+                    address_place: address,
+                    other_places: others,
+                    fields,
+                });
             }
             None => {
                 self.incomplete = true;
@@ -92,7 +100,12 @@ enum Kind<'n> {
 }
 
 /// Reads one document into the draft.
-pub(super) fn read(file: &Arc<str>, document: Document, draft: &mut Draft, out: &mut Vec<Diagnostic>) {
+pub(super) fn read(
+    file: &Arc<str>,
+    document: Document,
+    draft: &mut Draft,
+    out: &mut Vec<Diagnostic>,
+) {
     let before = out.len();
     let mut r = Reader { file, out };
     if let Some(start) = second_manifest(&document.root) {
@@ -102,7 +115,8 @@ pub(super) fn read(file: &Arc<str>, document: Document, draft: &mut Draft, out: 
         return;
     }
     let Some(kind) = kind(&mut r, &document) else {
-        // With warnings alone the document belongs to another program. With an error it may have been any kind.
+        // With warnings alone the document belongs to another program. With an error it may have
+        // been any kind.
         if r.out[before..].iter().any(Diagnostic::is_error) {
             draft.incomplete = true;
             draft.hides_nodes |= may_be_a_node(&document.root);
@@ -136,7 +150,9 @@ pub(super) fn read(file: &Arc<str>, document: Document, draft: &mut Draft, out: 
 /// The first key of a second manifest in the same document, if one of the two is ours.
 fn second_manifest(root: &Node) -> Option<Span> {
     let Value::Mapping(entries) = &root.value else { return None };
-    let values = |name: &'static str| entries.iter().filter(move |(key, _)| key.text == name).map(|(_, value)| value);
+    let values = |name: &'static str| {
+        entries.iter().filter(move |(key, _)| key.text == name).map(|(_, value)| value)
+    };
     let is_ours = values("apiVersion").any(|version| group_of(text_of(version)) == GROUP);
     if !is_ours || values("kind").count() < 2 || values("metadata").count() < 2 {
         return None;
@@ -165,7 +181,12 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
     let Value::Mapping(entries) = &root.value else {
         // Nothing but comments, or the space after a last `---`.
         if !is_null(root) {
-            r.error(Code::NotAManifest, root.span, "this document is not a mapping, so not a manifest", ELSEWHERE);
+            r.error(
+                Code::NotAManifest,
+                root.span,
+                "this document is not a mapping, so not a manifest",
+                ELSEWHERE,
+            );
         }
         return None;
     };
@@ -175,20 +196,32 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
         _ => None,
     });
     // Only our manifests report a duplicate key. So of two values of `apiVersion`, ours counts.
-    let is_ours = |node: &&Node| matches!(&node.value, Value::Scalar { text, .. } if group_of(text) == GROUP);
-    let mut versions = entries.iter().filter(|(key, _)| key.text == "apiVersion").map(|(_, value)| value);
+    let is_ours =
+        |node: &&Node| matches!(&node.value, Value::Scalar { text, .. } if group_of(text) == GROUP);
+    let mut versions =
+        entries.iter().filter(|(key, _)| key.text == "apiVersion").map(|(_, value)| value);
     let Some(version) = versions.clone().find(is_ours).or_else(|| versions.next()) else {
         let ours = kind_text.is_some_and(|kind| KINDS.contains(&kind) || kind == "Agent");
         let help = if ours { "begin it with `apiVersion: rendezvip/v1`" } else { ELSEWHERE };
         let first = entries.first().map_or(root.span, |(key, _)| key.span);
-        r.error(Code::NotAManifest, first, "this mapping has no `apiVersion`, so it is not a manifest", help);
+        r.error(
+            Code::NotAManifest,
+            first,
+            "this mapping has no `apiVersion`, so it is not a manifest",
+            help,
+        );
         return None;
     };
     let text = r.text(version, "apiVersion")?;
     let group = group_of(text);
     if text.is_empty() {
         let help = format!("write `apiVersion: {API_VERSION}`");
-        r.error(Code::NotAManifest, version.span, "apiVersion is empty, so this is not a manifest", help);
+        r.error(
+            Code::NotAManifest,
+            version.span,
+            "apiVersion is empty, so this is not a manifest",
+            help,
+        );
         return None;
     }
     if group != GROUP {
@@ -199,7 +232,9 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
             // Skipping one of our kinds would take a pool or a node out of the cluster.
             let (code, problem) = match kind_text.and_then(|kind| meant(kind, &KINDS)) {
                 Some(kind) => (Code::NearGroup, format!("is not that of a {kind}")),
-                None => (Code::PassedOver, "is another group's, so this document is skipped".to_owned()),
+                None => {
+                    (Code::PassedOver, "is another group's, so this document is skipped".to_owned())
+                }
             };
             let message = format!("apiVersion {} {problem}", quoted(text));
             r.error(code, version.span, message, format!("did you mean `{API_VERSION}`?"));
@@ -208,12 +243,22 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
     }
     if text != API_VERSION {
         let message = format!("apiVersion {} is not known", quoted(text));
-        r.error(Code::UnknownVersion, version.span, message, format!("write `apiVersion: {API_VERSION}`"));
+        r.error(
+            Code::UnknownVersion,
+            version.span,
+            message,
+            format!("write `apiVersion: {API_VERSION}`"),
+        );
         return None;
     }
     let Some(kind_node) = value("kind") else {
         let first = entries.first().map_or(root.span, |(key, _)| key.span);
-        r.error(Code::MissingKey, first, "this manifest has no `kind`", format!("write {}", one_of(&KINDS)));
+        r.error(
+            Code::MissingKey,
+            first,
+            "this manifest has no `kind`",
+            format!("write {}", one_of(&KINDS)),
+        );
         return None;
     };
     let kind = r.text(kind_node, "kind")?;
@@ -231,10 +276,16 @@ fn kind<'n>(r: &mut Reader<'_>, document: &'n Document) -> Option<Kind<'n>> {
             Some(meant) => format!("did you mean `{meant}`? {ELSEWHERE}"),
             None => format!("write {}; {ELSEWHERE}", one_of(&KINDS)),
         };
-        r.error(Code::UnknownKind, kind_node.span, format!("kind {} is not known", quoted(kind)), help);
+        r.error(
+            Code::UnknownKind,
+            kind_node.span,
+            format!("kind {} is not known", quoted(kind)),
+            help,
+        );
         return None;
     }
-    let fields = r.mapping(root, &format!("a {kind}"), &["apiVersion", "kind", "metadata", "spec"])?;
+    let fields =
+        r.mapping(root, &format!("a {kind}"), &["apiVersion", "kind", "metadata", "spec"])?;
     Some(match kind {
         "Cluster" => Kind::Cluster(fields, kind_node.span),
         "Node" => Kind::Node(fields),
@@ -254,19 +305,32 @@ pub(super) fn text_of(node: &Node) -> &str {
     }
 }
 
-/// Labels as Kubernetes has them: `[prefix/]name`, 63 characters of letters, digits, `-`, `_` and `.`.
+/// Labels as Kubernetes has them: `[prefix/]name`, 63 characters of letters, digits, `-`, `_` and
+/// `.`.
 fn labels(r: &mut Reader<'_>, node: &Node, what: &str) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
-    let Some(fields) = r.open_mapping(node, what, "labels such as `rack: r1`") else { return labels };
+    let Some(fields) = r.open_mapping(node, what, "labels such as `rack: r1`") else {
+        return labels;
+    };
     for (key, value) in fields.entries() {
         let rule = "at most 63 letters, digits, `-`, `_` and `.`, a letter or digit first and last";
         if !is_label_key(&key.text) {
-            r.error(Code::BadLabel, key.span, format!("{} cannot be a label's key", quoted(&key.text)), rule);
+            r.error(
+                Code::BadLabel,
+                key.span,
+                format!("{} cannot be a label's key", quoted(&key.text)),
+                rule,
+            );
             continue;
         }
         let Some(text) = r.text(value, &format!("label {}", quoted(&key.text))) else { continue };
         if !is_label(text) {
-            r.error(Code::BadLabel, value.span, format!("{} cannot be a label's value", quoted(text)), rule);
+            r.error(
+                Code::BadLabel,
+                value.span,
+                format!("{} cannot be a label's value", quoted(text)),
+                rule,
+            );
             continue;
         }
         labels.insert(key.text.clone(), text.to_owned());

@@ -1,6 +1,7 @@
 //! `kind: Node`: a machine that votes and may own VIPs.
 //!
-//! In: a document. Out: a draft of [`Node`]. Not here: reading by a table (`table`), two nodes with one name (`cross`).
+//! In: a document. Out: a draft of [`Node`]. Not here: reading by a table (`table`), two nodes with
+//! one name (`cross`).
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -70,7 +71,13 @@ pub(in super::super) struct Draft {
 impl Default for Draft {
     fn default() -> Self {
         let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, DEFAULT_PORT));
-        Self { written_name: String::new(), name: None, address: None, others: Vec::new(), fields: Node::at(address) }
+        Self {
+            written_name: String::new(),
+            name: None,
+            address: None,
+            others: Vec::new(),
+            fields: Node::at(address),
+        }
     }
 }
 
@@ -157,7 +164,12 @@ fn other_addresses(r: &mut Reader<'_>, _: &tree::Key, node: &tree::Node, draft: 
     let items = r.list(node, "otherAddresses").unwrap_or_default();
     if items.len() > MAX_OTHER_ADDRESSES {
         let message = format!("otherAddresses has more than {MAX_OTHER_ADDRESSES} addresses");
-        return r.error(Code::OutOfRange, node.span, message, "name one address for each further network");
+        return r.error(
+            Code::OutOfRange,
+            node.span,
+            message,
+            "name one address for each further network",
+        );
     }
     let mut found = Vec::new();
     for item in items {
@@ -184,7 +196,12 @@ fn address(r: &mut Reader<'_>, node: &tree::Node) -> Option<SocketAddr> {
     let form = "write IP:port or IP, an IPv6 address in brackets and quotes: 10.0.0.1:7847, \"[fd00::1]:7847\"";
     if let Value::List(_) | Value::Mapping(_) = &node.value {
         let message = "address is a text, not a list or a mapping";
-        r.error(Code::WrongType, node.span, message, "an IPv6 address in brackets needs quotes: \"[fd00::1]:7847\"");
+        r.error(
+            Code::WrongType,
+            node.span,
+            message,
+            "an IPv6 address in brackets needs quotes: \"[fd00::1]:7847\"",
+        );
         return None;
     }
     let text = r.text(node, "address")?;
@@ -206,12 +223,17 @@ fn address(r: &mut Reader<'_>, node: &tree::Node) -> Option<SocketAddr> {
         (host.ends_with(']') || !host.contains(':')) && port.len() > 1 && port.starts_with('0')
     });
     if zeros {
-        return refuse(format!("address {} has a port with leading zeros", quoted(text)), form.to_owned());
+        return refuse(
+            format!("address {} has a port with leading zeros", quoted(text)),
+            form.to_owned(),
+        );
     }
     // `fd00::10:7847` is a valid address, but hardly the one that its writer meant.
-    if bracketed.is_none() && address.is_ipv6() && !text.starts_with('[') && text.ends_with(":7847") {
+    if bracketed.is_none() && address.is_ipv6() && !text.starts_with('[') && text.ends_with(":7847")
+    {
         let ip = text.trim_end_matches(":7847");
-        let help = format!("write \"[{ip}]:7847\" if the end is the port, or \"[{text}]\" if it is not");
+        let help =
+            format!("write \"[{ip}]:7847\" if the end is the port, or \"[{text}]\" if it is not");
         return refuse(format!("address {} can be read in two ways", quoted(text)), help);
     }
     let scope = matches!(address, SocketAddr::V6(v6) if v6.scope_id() != 0);

@@ -1,7 +1,7 @@
 //! `kind: VipPool`: addresses that move between nodes.
 //!
-//! In: a document. Out: a draft of [`Pool`], its addresses not yet expanded. Not here: reading by a table (`table`), addresses that
-//! two pools claim (`cross`).
+//! In: a document. Out: a draft of [`Pool`], its addresses not yet expanded. Not here: reading by a
+//! table (`table`), addresses that two pools claim (`cross`).
 //!
 //! A new field is a member of [`Pool`], its default, and a row of the table.
 
@@ -31,11 +31,12 @@ use crate::name::{CheckName, HostName, InterfaceName, NodeName, PoolName};
 use crate::vip::Vip;
 use crate::wire::level::Level;
 
-/// `handover.linger` of a pool that does not set it: a working day, so that an SSH session and the connections of a database pool
-/// survive an upgrade.
+/// `handover.linger` of a pool that does not set it: a working day, so that an SSH session and the
+/// connections of a database pool survive an upgrade.
 pub const LINGER: Duration = Duration::from_secs(10 * 3600);
 
-/// How long the old owner accepts traffic by default without any connection, for clients that ignore announcements.
+/// How long the old owner accepts traffic by default without any connection, for clients that
+/// ignore announcements.
 const ACCEPTS: Duration = Duration::from_secs(30);
 
 /// `kind: VipPool`.
@@ -43,7 +44,8 @@ const ACCEPTS: Duration = Duration::from_secs(30);
 pub struct Pool {
     /// All addresses, expanded, ascending, each once.
     pub addresses: Vec<Vip>,
-    /// Interfaces that may carry the VIPs, in order of preference. Empty: the interface whose subnet holds the address.
+    /// Interfaces that may carry the VIPs, in order of preference. Empty: the interface whose
+    /// subnet holds the address.
     pub interfaces: Vec<InterfaceName>,
     /// An interface without addresses of the nodes, for the VIPs in its subnets.
     pub uplink: Option<Uplink>,
@@ -63,11 +65,13 @@ pub struct Pool {
     pub failback: Failback,
     /// `handover.linger`, if the pool sets it. See [`Pool::linger`].
     pub linger: Option<Duration>,
-    /// `handover.finish`: how long services on the old owner may take to stop before they start on the new one.
+    /// `handover.finish`: how long services on the old owner may take to stop before they start on
+    /// the new one.
     pub finish: Duration,
     /// `failover.patience`, if the pool sets it.
     pub patience: Option<Duration>,
-    /// Hosts use the VIPs as their gateway: connections that the owner routes also survive a planned move.
+    /// Hosts use the VIPs as their gateway: connections that the owner routes also survive a
+    /// planned move.
     pub gateway: bool,
     /// `source.to`: networks to which the owner sends from the VIP.
     pub sends_to: BTreeSet<IpNet>,
@@ -79,7 +83,8 @@ pub struct Pool {
     pub partition: Partition,
     /// Checks that have to pass on the owner.
     pub health: Vec<CheckName>,
-    /// The checks of `health` that the pool itself declares. The node configurations define the others.
+    /// The checks of `health` that the pool itself declares. The node configurations define the
+    /// others.
     pub checks: BTreeMap<CheckName, Check>,
     /// The pool's owner while its checks fail everywhere.
     pub if_all_fail: IfAllFail,
@@ -87,7 +92,8 @@ pub struct Pool {
     pub suspend: bool,
     /// The description and the annotations. No decision depends on them.
     pub about: About,
-    /// The names of the VIPs in DNS, the one for reverse lookups first. No decision depends on them.
+    /// The names of the VIPs in DNS, the one for reverse lookups first. No decision depends on
+    /// them.
     pub names: BTreeMap<Vip, Vec<HostName>>,
 }
 
@@ -139,7 +145,8 @@ impl Pool {
         self.interfaces.iter().chain(self.uplink.as_ref().map(|uplink| &uplink.interface))
     }
 
-    /// Nodes that serve a VIP at the same time all have its address, so a pool with `spread` uses `lo`.
+    /// Nodes that serve a VIP at the same time all have its address, so a pool with `spread` uses
+    /// `lo`.
     pub(in super::super) fn place_spread(&mut self) {
         if self.spread != Spread::None && self.attach == Attach::Interface {
             self.attach = Attach::Loopback;
@@ -156,8 +163,8 @@ impl Pool {
         self.linger().is_zero() || !self.finish.is_zero()
     }
 
-    /// How long the old owner accepts traffic after a move, with or without a connection. A declared `linger` other than
-    /// the default applies in full.
+    /// How long the old owner accepts traffic after a move, with or without a connection. A
+    /// declared `linger` other than the default applies in full.
     pub fn accepts(&self) -> Duration {
         self.linger.filter(|linger| *linger != LINGER).unwrap_or(ACCEPTS)
     }
@@ -247,9 +254,17 @@ pub enum IfAllFail {
 
 impl Word for IfAllFail {
     const WORDS: &'static [(&'static str, Self, &'static str)] = &[
-        ("keep", Self::Keep, "The last owner keeps the VIPs. If it dies, no node serves them until a check passes."),
+        (
+            "keep",
+            Self::Keep,
+            "The last owner keeps the VIPs. If it dies, no node serves them until a check passes.",
+        ),
         ("release", Self::Release, "No node serves the VIPs until a check passes."),
-        ("takeOver", Self::TakeOver, "The last owner keeps the VIPs. If it dies, another node takes them over."),
+        (
+            "takeOver",
+            Self::TakeOver,
+            "The last owner keeps the VIPs. If it dies, another node takes them over.",
+        ),
     ];
 }
 

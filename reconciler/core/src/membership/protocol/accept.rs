@@ -1,4 +1,5 @@
-//! Decides which views this node accepts, and computes its lease from the acknowledgements of the view's voters.
+//! Decides which views this node accepts, and computes its lease from the acknowledgements of the
+//! view's voters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use crate::time::Instant;
 pub(super) enum Refusal {
     /// This node cannot vote in the view, or still lacks something that the view needs.
     Unfit,
-    /// The view goes against what this node knows: it counts by outdated voters, or leaves out a member that is not gone.
+    /// The view goes against what this node knows: it counts by outdated voters, or leaves out a
+    /// member that is not gone.
     Contradicted,
 }
 
@@ -27,9 +29,10 @@ impl Protocol {
         if Some(view.id()) <= self.accepted_id() || !self.has_outwaited_old_acks(now) {
             return Err(Refusal::Unfit);
         }
-        let has_vote = voters.contains(&self.me) && (self.disk().is_some() || self.are_latest(now, voters));
-        let has_quorum =
-            self.majority(voters, |name| members.contains_key(name)) || self.is_view_of_tie_winner(now, view);
+        let has_vote =
+            voters.contains(&self.me) && (self.disk().is_some() || self.are_latest(now, voters));
+        let has_quorum = self.majority(voters, |name| members.contains_key(name))
+            || self.is_view_of_tie_winner(now, view);
         if !has_vote || !has_quorum {
             return Err(Refusal::Unfit);
         }
@@ -60,32 +63,38 @@ impl Protocol {
     /// Whether `view` leaves out a member of the accepted view that is not gone.
     fn omits_live_member(&self, now: Instant, view: &View) -> bool {
         let Some(accepted) = self.accepted() else { return false };
-        accepted
-            .members()
-            .iter()
-            .any(|(name, member)| !view.has(name, member.epoch) && !self.is_gone(now, name, member.epoch))
+        accepted.members().iter().any(|(name, member)| {
+            !view.has(name, member.epoch) && !self.is_gone(now, name, member.epoch)
+        })
     }
 
     /// The highest view that a peer accepted or proposes, and that this node can accept too.
     pub(super) fn acceptable_view(&self, now: Instant) -> Option<Arc<View>> {
         let floor = self.accepted_id();
-        let accepted = self.peers.values().filter_map(|peer| self.bodies.views.get(&peer.reported.accepted?));
+        let accepted =
+            self.peers.values().filter_map(|peer| self.bodies.views.get(&peer.reported.accepted?));
         let held_back = self.heard(now).filter_map(|peer| peer.reported.views.first());
-        let mut higher: Vec<_> = accepted.chain(held_back).filter(|view| Some(view.id()) > floor).collect();
+        let mut higher: Vec<_> =
+            accepted.chain(held_back).filter(|view| Some(view.id()) > floor).collect();
         higher.sort_unstable_by_key(|view| view.id());
         higher.dedup_by_key(|view| view.id());
         for view in higher.into_iter().rev() {
-            // A node that discarded an outdated view does not take it back from a peer that is about to discard it too.
+            // A node that discarded an outdated view does not take it back from a peer that is
+            // about to discard it too.
             let was_discarded = self.started_over && self.is_left_behind(now, view);
-            if !was_discarded && !self.lacks_new_majority(now, view) && self.check_view(now, view).is_ok() {
+            if !was_discarded
+                && !self.lacks_new_majority(now, view)
+                && self.check_view(now, view).is_ok()
+            {
                 return Some(view.clone());
             }
         }
         None
     }
 
-    /// Whether `view` begins a change to voters that have no majority yet, and has given no peer a lease. An old voter without a lease
-    /// must then wait: the new voters may never get a majority, and a node that has written them cannot go back.
+    /// Whether `view` begins a change to voters that have no majority yet, and has given no peer a
+    /// lease. An old voter without a lease must then wait: the new voters may never get a majority,
+    /// and a node that has written them cannot go back.
     pub(super) fn lacks_new_majority(&self, now: Instant, view: &View) -> bool {
         if self.lease.is_some() {
             return false;
@@ -101,7 +110,11 @@ impl Protocol {
         }
         !self.majority(&new_voters, |name| {
             let is_old_voter = view.configuration().current.contains(name);
-            if is_old_voter { self.is_present(now, name) } else { self.peer_has_reached(now, name, view) }
+            if is_old_voter {
+                self.is_present(now, name)
+            } else {
+                self.peer_has_reached(now, name, view)
+            }
         })
     }
 
@@ -110,13 +123,16 @@ impl Protocol {
         self.reachable(now, name).is_some_and(|peer| peer.has_reached(view))
     }
 
-    /// Whether accepting this view now would cost this node its lease. A majority of the next voters may need new
-    /// nodes, which acknowledge nobody before they have accepted a view. So they accept first. This node follows anyway
-    /// once too few nodes remain for a majority of the old voters.
+    /// Whether accepting this view now would cost this node its lease. A majority of the next
+    /// voters may need new nodes, which acknowledge nobody before they have accepted a view. So
+    /// they accept first. This node follows anyway once too few nodes remain for a majority of the
+    /// old voters.
     pub(super) fn costs_the_lease(&self, now: Instant, view: &View) -> bool {
         let old = self.accepted().map(|accepted| accepted.configuration());
         let Some(old) = old.filter(|old| *old != view.configuration()) else { return false };
-        if self.lease.is_none() || self.majority_ack(view.configuration()) > now + self.times().slack() {
+        if self.lease.is_none()
+            || self.majority_ack(view.configuration()) > now + self.times().slack()
+        {
             return false;
         }
         if self.waits.held_back_since.is_none_or(|since| now < since + self.timing.heartbeat * 2) {
@@ -132,27 +148,39 @@ impl Protocol {
     pub(super) fn accept(&mut self, now: Instant, view: Arc<View>) {
         debug_assert!(Some(view.id()) > self.accepted_id(), "accepted views only rise");
         debug_assert_eq!(self.disk(), Some(view.configuration()), "the voters are written first");
-        // Before its first view since boot, a node has acknowledged nobody, so it acknowledges the members at once,
-        // and continues to do so in later views. Afterwards, an acknowledgement in the last view counts until the
-        // peer's lease is over. In a pair, no third node relies on what this one said before.
-        let acks_expire_at = self.peers.values().map(|peer| peer.contact.counts_until).max().unwrap_or(now);
+        // Before its first view since boot, a node has acknowledged nobody, so it acknowledges the
+        // members at once, and continues to do so in later views. Afterwards, an acknowledgement in
+        // the last view counts until the peer's lease is over. In a pair, no third node relies on
+        // what this one said before.
+        let acks_expire_at =
+            self.peers.values().map(|peer| peer.contact.counts_until).max().unwrap_or(now);
         let acks_at_once = match self.accepted() {
             None => true,
-            Some(before) => before.configuration() == view.configuration() && view.configuration().is_pair(),
+            Some(before) => {
+                before.configuration() == view.configuration() && view.configuration().is_pair()
+            }
         };
-        let first_ack_at = if acks_at_once { Instant::ZERO } else { acks_expire_at.max(now + self.timing.silence) };
+        let first_ack_at = if acks_at_once {
+            Instant::ZERO
+        } else {
+            acks_expire_at.max(now + self.timing.silence)
+        };
         let earlier = std::mem::take(&mut self.current.acked_from);
         for (name, member) in view.members() {
             let kept = earlier.get(name).filter(|(epoch, _)| *epoch == member.epoch);
-            self.current.acked_from.insert(name.clone(), kept.copied().unwrap_or((member.epoch, first_ack_at)));
+            self.current
+                .acked_from
+                .insert(name.clone(), kept.copied().unwrap_or((member.epoch, first_ack_at)));
         }
         if self.accepted().is_none_or(|before| before.configuration() != view.configuration()) {
             self.forget_confirmation();
         }
         self.note_owned(now);
         self.loaded.in_force = Some(view.body().generation);
-        self.later_voters =
-            self.later_voters.take().filter(|configuration| configuration.number > view.configuration().number);
+        self.later_voters = self
+            .later_voters
+            .take()
+            .filter(|configuration| configuration.number > view.configuration().number);
         self.bodies.highest = self.bodies.highest.max(view.id().number);
         self.current.before = self.current.view.replace(view.clone());
         self.current.accepted_at = now;
@@ -183,7 +211,8 @@ impl Protocol {
         let members = views.values().flat_map(|view| view.members().values());
         let mut named: BTreeSet<_> = members.map(|member| member.eligibility).collect();
         self.bodies.views = views;
-        self.current.settled = self.current.settled.iter().copied().filter(|id| self.is_in_use(id)).collect();
+        self.current.settled =
+            self.current.settled.iter().copied().filter(|id| self.is_in_use(id)).collect();
         named.extend(self.peers.values().map(|peer| peer.reported.eligibility));
         named.extend([self.own.digest, self.bodies.empty_eligibility]);
         self.bodies.eligibilities.retain(|digest, _| named.contains(digest));
@@ -196,8 +225,14 @@ impl Protocol {
             return;
         };
         // A single voter needs no acknowledgement. It renews its lease with its own heartbeat.
-        let until = self.majority_ack(view.configuration()).min(now + self.timing.lease.max(self.asked_lease()));
-        let until = if self.keeps(Rule::LeaseFollowsVoters) { until } else { until.max(self.lease.unwrap_or(until)) };
+        let until = self
+            .majority_ack(view.configuration())
+            .min(now + self.timing.lease.max(self.asked_lease()));
+        let until = if self.keeps(Rule::LeaseFollowsVoters) {
+            until
+        } else {
+            until.max(self.lease.unwrap_or(until))
+        };
         if self.lease.is_none() && until <= now {
             return;
         }
@@ -216,7 +251,8 @@ impl Protocol {
             self.tell_all();
         }
         // A short lease stops the answers early, but lapses only when the long one would.
-        let lapses_at = until + self.timing.lease.saturating_sub(self.asked_lease()).min(self.lapse_delay());
+        let lapses_at =
+            until + self.timing.lease.saturating_sub(self.asked_lease()).min(self.lapse_delay());
         let is_shorter = self.lease.replace(until) > Some(until);
         self.lapses_at = if is_shorter { lapses_at } else { lapses_at.max(self.lapses_at) };
         self.wake(until);
@@ -228,7 +264,11 @@ impl Protocol {
     }
 
     /// The latest instant that `until` reaches for a majority of each set. This node always counts.
-    pub(super) fn majority_until(&self, configuration: &Configuration, until: impl Fn(&Peer) -> Instant) -> Instant {
+    pub(super) fn majority_until(
+        &self,
+        configuration: &Configuration,
+        until: impl Fn(&Peer) -> Instant,
+    ) -> Instant {
         if self.has_won(configuration) {
             return Instant::NEVER;
         }
@@ -245,14 +285,21 @@ impl Protocol {
     }
 
     /// Do more than half of each set satisfy `holds`? The winner of a tie is a majority by itself.
-    pub(super) fn majority(&self, configuration: &Configuration, mut holds: impl FnMut(&NodeName) -> bool) -> bool {
+    pub(super) fn majority(
+        &self,
+        configuration: &Configuration,
+        mut holds: impl FnMut(&NodeName) -> bool,
+    ) -> bool {
         if self.has_won(configuration) {
             return holds(&self.me);
         }
         self.sets_of(configuration).all(|set| is_majority(set, &mut holds))
     }
 
-    fn sets_of<'a>(&self, configuration: &'a Configuration) -> impl Iterator<Item = &'a BTreeSet<NodeName>> {
+    fn sets_of<'a>(
+        &self,
+        configuration: &'a Configuration,
+    ) -> impl Iterator<Item = &'a BTreeSet<NodeName>> {
         configuration.sets().take(if self.keeps(Rule::BothMajorities) { 2 } else { 1 })
     }
 }
@@ -282,7 +329,8 @@ mod tests {
     use super::*;
     use crate::membership::protocol::fixture::{at, name, names, node, view};
 
-    /// After a stall, the node has some time to ask for its lease. An old ack that waited in the socket must not take that time away.
+    /// After a stall, the node has some time to ask for its lease. An old ack that waited in the
+    /// socket must not take that time away.
     #[test]
     fn late_ack_hastens_no_lapse() {
         let voters = Configuration::first(names("a b c"));
@@ -294,6 +342,9 @@ mod tests {
             here.peers.get_mut(&name("b")).unwrap().ack_until = Some(at(until));
             here.renew_lease(at(now));
         }
-        assert_eq!((here.lease(), here.lapses_at), (Some(at(601)), at(599) + here.timing.retry * 3));
+        assert_eq!(
+            (here.lease(), here.lapses_at),
+            (Some(at(601)), at(599) + here.timing.retry * 3)
+        );
     }
 }

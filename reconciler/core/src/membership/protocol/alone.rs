@@ -1,7 +1,9 @@
-//! Decides when this node is *alone*: it has no lease and hears no node with one. It may then serve the VIPs of `available` pools
-//! without a quorum, and shares them with the other nodes that are alone.
+//! Decides when this node is *alone*: it has no lease and hears no node with one. It may then serve
+//! the VIPs of `available` pools without a quorum, and shares them with the other nodes that are
+//! alone.
 //!
-//! Nothing here changes views, acknowledgements or the lease. To the rest of the protocol, a node that is alone simply has no lease.
+//! Nothing here changes views, acknowledgements or the lease. To the rest of the protocol, a node
+//! that is alone simply has no lease.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +26,8 @@ impl Protocol {
         self.alone.is_alone
     }
 
-    /// Whether this node may take VIPs without a quorum. It first waits a moment to hear of peers that lost their lease
-    /// at the same time, or both would take the same VIPs.
+    /// Whether this node may take VIPs without a quorum. It first waits a moment to hear of peers
+    /// that lost their lease at the same time, or both would take the same VIPs.
     pub fn may_take_alone(&self, now: Instant) -> bool {
         self.alone.is_alone && now >= self.alone.since + self.timing.retry
     }
@@ -36,8 +38,10 @@ impl Protocol {
             self.alone.company_at = now;
             self.alone.had_company = true;
         }
-        let may_be_alone =
-            self.alone.may_serve && self.lease.is_none() && !self.own.goodbye && self.knows_its_cluster();
+        let may_be_alone = self.alone.may_serve
+            && self.lease.is_none()
+            && !self.own.goodbye
+            && self.knows_its_cluster();
         let at = self.alone_at();
         let alone = may_be_alone && now >= at;
         if alone != self.alone.is_alone {
@@ -53,40 +57,51 @@ impl Protocol {
 
     /// When this node begins to count as alone.
     ///
-    /// A node that has heard no lease since it booted first waits for as long as a majority takes for its first view. One of two
-    /// waits only for the silence of the other, as no third node could have a lease.
+    /// A node that has heard no lease since it booted first waits for as long as a majority takes
+    /// for its first view. One of two waits only for the silence of the other, as no third node
+    /// could have a lease.
     fn alone_at(&self) -> Instant {
         let is_silent = |peer: &Peer| peer.contact.silent_since.is_some();
-        if self.alone.had_company && self.partner().is_some() && self.peers.values().all(is_silent) {
+        if self.alone.had_company && self.partner().is_some() && self.peers.values().all(is_silent)
+        {
             return self.alone.stalled_at + self.timing.silence + self.timing.heartbeat;
         }
-        let first = if self.disk.configuration.is_some() { self.timing.join } else { self.timing.form };
-        let earliest = if self.alone.had_company { Instant::ZERO } else { self.incarnation.boot + first };
+        let first =
+            if self.disk.configuration.is_some() { self.timing.join } else { self.timing.form };
+        let earliest =
+            if self.alone.had_company { Instant::ZERO } else { self.incarnation.boot + first };
         self.alone.company_at.max(earliest) + self.timing.silence + self.timing.heartbeat
     }
 
-    /// Whether this node can rule out that its cluster runs under other names. If it was never in a view, the git history decides.
+    /// Whether this node can rule out that its cluster runs under other names. If it was never in a
+    /// view, the git history decides.
     fn knows_its_cluster(&self) -> bool {
-        self.disk.configuration.is_some() || self.loaded.forming().is_some_and(|forming| forming != Forming::ByHand)
+        self.disk.configuration.is_some()
+            || self.loaded.forming().is_some_and(|forming| forming != Forming::ByHand)
     }
 
     /// All nodes that are alone and hear each other, this one included, with their eligibilities.
     pub fn alone_eligibilities(&self, now: Instant) -> BTreeMap<NodeName, Digest> {
-        let others = self.others_alone(now).map(|(name, peer)| (name.clone(), peer.reported.eligibility));
+        let others =
+            self.others_alone(now).map(|(name, peer)| (name.clone(), peer.reported.eligibility));
         others
             .filter(|(_, eligibility)| self.bodies.eligibilities.contains_key(eligibility))
             .chain([(self.me.clone(), self.reported_eligibility())])
             .collect()
     }
 
-    /// The generation by which nodes that are alone place VIPs: the newest that all of them have loaded.
+    /// The generation by which nodes that are alone place VIPs: the newest that all of them have
+    /// loaded.
     pub fn alone_generation(&self, now: Instant) -> Option<Digest> {
-        let mut lists: Vec<&Vec<Digest>> = self.others_alone(now).map(|(_, peer)| &peer.reported.loaded).collect();
+        let mut lists: Vec<&Vec<Digest>> =
+            self.others_alone(now).map(|(_, peer)| &peer.reported.loaded).collect();
         lists.push(&self.loaded.order);
-        // If the nodes disagree on the newest, all take the one with the lowest sum of positions in their lists.
+        // If the nodes disagree on the newest, all take the one with the lowest sum of positions in
+        // their lists.
         let mut common = Vec::new();
         for generation in &self.loaded.order {
-            let positions = lists.iter().map(|loaded| loaded.iter().position(|known| known == generation));
+            let positions =
+                lists.iter().map(|loaded| loaded.iter().position(|known| known == generation));
             if let Some(age) = positions.sum::<Option<usize>>() {
                 common.push((age, *generation));
             }
@@ -105,7 +120,8 @@ impl Protocol {
     /// The reachable peers in order, and whether each is alone.
     pub fn peers_heard(&self, now: Instant) -> impl Iterator<Item = (&NodeName, bool)> {
         let heard = self.peers.iter().filter(move |(_, peer)| self.is_heard(now, peer));
-        heard.map(|(name, peer)| (name, peer.reported.flags.contains(Flags::ALONE) && !peer.goodbye))
+        heard
+            .map(|(name, peer)| (name, peer.reported.flags.contains(Flags::ALONE) && !peer.goodbye))
     }
 
     /// Did any reachable peer report that it is alone?
@@ -113,8 +129,8 @@ impl Protocol {
         self.others_alone(now).next().is_some()
     }
 
-    /// Whether a node outside the view is about to stop the VIPs that it serves alone. It stops them when it hears of
-    /// this node's new lease.
+    /// Whether a node outside the view is about to stop the VIPs that it serves alone. It stops
+    /// them when it hears of this node's new lease.
     pub(super) fn awaits_yield(&self, now: Instant, view: &View) -> bool {
         now < self.own.changed_at + self.timing.heartbeat
             && self.others_alone(now).any(|(name, _)| !view.members().contains_key(name))
@@ -122,23 +138,27 @@ impl Protocol {
 
     /// The latest time at which this node heard a peer that is overdue now.
     pub fn overdue_since(&self, now: Instant) -> Option<Instant> {
-        let heard_at = self.peers.values().map(|peer| peer.contact.heard_at.unwrap_or(self.incarnation.boot));
+        let heard_at =
+            self.peers.values().map(|peer| peer.contact.heard_at.unwrap_or(self.incarnation.boot));
         heard_at.filter(|at| now >= *at + self.timing.late + self.timing.retry).max()
     }
 
     /// Whether this node may serve alone and every majority needs it, as in a two-node cluster.
     pub(super) fn is_needed_by_all(&self) -> bool {
-        self.alone.may_serve && self.disk().is_some_and(|voters| !voters.majority(|name| *name != self.me))
+        self.alone.may_serve
+            && self.disk().is_some_and(|voters| !voters.majority(|name| *name != self.me))
     }
 
-    /// Whether this node keeps its VIPs although its lease has just lapsed. A node of a pair does, unless it stalled: nobody can
-    /// have a lease without it, and the death of the other node should not interrupt its own VIPs.
+    /// Whether this node keeps its VIPs although its lease has just lapsed. A node of a pair does,
+    /// unless it stalled: nobody can have a lease without it, and the death of the other node
+    /// should not interrupt its own VIPs.
     pub fn keeps_vips_after_lapse(&self, now: Instant) -> bool {
         self.is_needed_by_all() && !self.own.draining && self.alone.company_at != now
     }
 
-    /// Whether this node of a pair has lost its lease and does not count as alone yet. It keeps its VIPs meanwhile: a
-    /// peer with a lease in the same view leaves them alone, and no later view can be established without this node.
+    /// Whether this node of a pair has lost its lease and does not count as alone yet. It keeps its
+    /// VIPs meanwhile: a peer with a lease in the same view leaves them alone, and no later view
+    /// can be established without this node.
     pub fn awaits_serving_alone(&self, now: Instant) -> bool {
         let last = self.accepted_id();
         let mut leased = self.leased(now);
@@ -148,8 +168,9 @@ impl Protocol {
             && leased.all(|peer| peer.reported.accepted == last)
     }
 
-    /// Whether this node must at once stop the VIPs that it serves alone. It must if a peer has a lease in a view without this node.
-    /// A node that is being readmitted continues until the view names an owner.
+    /// Whether this node must at once stop the VIPs that it serves alone. It must if a peer has a
+    /// lease in a view without this node. A node that is being readmitted continues until the view
+    /// names an owner.
     pub fn must_yield(&self, now: Instant) -> bool {
         if self.leased(now).next().is_none() {
             return !self.is_member();
@@ -160,8 +181,8 @@ impl Protocol {
         })
     }
 
-    /// The eligibility in heartbeats: the present one, or the one that the node will have with a lease. Nodes
-    /// that are alone place VIPs by it.
+    /// The eligibility in heartbeats: the present one, or the one that the node will have with a
+    /// lease. Nodes that are alone place VIPs by it.
     pub(super) fn reported_eligibility(&self) -> Digest {
         let awaits_lease = self.lease.is_none() && !self.own.draining && !self.own.goodbye;
         if awaits_lease { self.own.digest } else { self.effective_eligibility() }
@@ -184,8 +205,8 @@ mod tests {
     use crate::membership::protocol::fixture::{at, name, names, node};
     use crate::membership::view::Configuration;
 
-    /// It serves until a view gives its VIPs to others, and reports that it is no longer alone as soon as it hears
-    /// of a lease, before it has its own (seed 0x386 of five nodes, after 4 h).
+    /// It serves until a view gives its VIPs to others, and reports that it is no longer alone as
+    /// soon as it hears of a lease, before it has its own (seed 0x386 of five nodes, after 4 h).
     #[test]
     fn readmitted_node_keeps_its_vips() {
         let disk = Configuration::first(names("a b"));

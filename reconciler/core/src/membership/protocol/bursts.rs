@@ -1,8 +1,11 @@
-//! Times the multicast heartbeats of a three-node cluster in bursts: the nodes exchange one round at once, and sleep until the next.
+//! Times the multicast heartbeats of a three-node cluster in bursts: the nodes exchange one round
+//! at once, and sleep until the next.
 //!
-//! One node opens, both others reply, and the first one closes with a datagram that acknowledges both replies. The next node by name
-//! opens the next burst. Four datagrams in two thirds of a heartbeat are as many as with turns, and acknowledgements get no older. But
-//! a node wakes from a long sleep once a round instead of three times, and after a death the silence began earlier on average.
+//! One node opens, both others reply, and the first one closes with a datagram that acknowledges
+//! both replies. The next node by name opens the next burst. Four datagrams in two thirds of a
+//! heartbeat are as many as with turns, and acknowledgements get no older. But a node wakes from a
+//! long sleep once a round instead of three times, and after a death the silence began earlier on
+//! average.
 //!
 //! Safety does not depend on this file.
 
@@ -84,19 +87,22 @@ impl Burst {
         self.is_owed = true;
     }
 
-    /// Whether this node can close the burst, given that all peers have echoed what it sent at `echoed_at`.
+    /// Whether this node can close the burst, given that all peers have echoed what it sent at
+    /// `echoed_at`.
     pub fn can_close(&self, now: Instant, round: Round, echoed_at: Instant) -> bool {
         self.is_owed && self.running(now, round).is_some_and(|opening| echoed_at >= opening.at)
     }
 
-    /// Records that this node replies or closes now, and returns when it opens the next burst. `None` if it owes no datagram.
+    /// Records that this node replies or closes now, and returns when it opens the next burst.
+    /// `None` if it owes no datagram.
     pub fn finish(&mut self, now: Instant, round: Round, own_position: usize) -> Option<Instant> {
         let opening = self.opened?;
         if !self.is_owed || !self.is_recent(now, round) {
             return None;
         }
         self.is_owed = false;
-        // If the next opener fails, both other nodes open a moment later, and each replies to the other.
+        // If the next opener fails, both other nodes open a moment later, and each replies to the
+        // other.
         let is_next_opener = own_position == (opening.opener + 1) % NODES;
         let delay = if is_next_opener { Duration::ZERO } else { round.retry };
         Some(opening.at + round.interval() + delay)
@@ -108,8 +114,11 @@ mod tests {
     use super::*;
     use crate::membership::protocol::fixture::at;
 
-    const ROUND: Round =
-        Round { heartbeat: Duration::from_millis(90), retry: Duration::from_millis(6), has_bursts: true };
+    const ROUND: Round = Round {
+        heartbeat: Duration::from_millis(90),
+        retry: Duration::from_millis(6),
+        has_bursts: true,
+    };
 
     #[test]
     fn next_node_by_name_opens_first() {

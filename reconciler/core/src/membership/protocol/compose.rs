@@ -1,4 +1,5 @@
-//! Fills in the content of heartbeats, including the acknowledgements on which the peers' leases rest.
+//! Fills in the content of heartbeats, including the acknowledgements on which the peers' leases
+//! rest.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +17,8 @@ fn in_micros(time: Duration) -> u32 {
 }
 
 impl Protocol {
-    /// The flags [`Says::STEADY`] and [`Says::THERE`], which say for how long this node has heard the peer without a gap.
+    /// The flags [`Says::STEADY`] and [`Says::THERE`], which say for how long this node has heard
+    /// the peer without a gap.
     pub(super) fn steadiness(&self, now: Instant, peer: &Peer) -> Says {
         let heard_for = self.heard_without_gap(now, peer);
         let mut says = Says::empty();
@@ -30,7 +32,8 @@ impl Protocol {
         if !self.is_heard(now, peer) || peer.goodbye {
             return Duration::ZERO;
         }
-        let has_only_paused = peer.trusted.is_some_and(|(epoch, until)| peer.epoch > epoch && now < until);
+        let has_only_paused =
+            peer.trusted.is_some_and(|(epoch, until)| peer.epoch > epoch && now < until);
         // A daemon that has just started has no view, and knows no owners yet.
         if has_only_paused && peer.reported.accepted.is_some() {
             return self.timing.join;
@@ -40,16 +43,27 @@ impl Protocol {
 
     /// This node's findings about the latest known incarnation of a peer.
     fn report_on(&self, now: Instant, name: &NodeName, peer: &Peer) -> PeerReport {
-        let epoch_in_view = self.accepted().and_then(|view| view.members().get(name)).map_or(0, |member| member.epoch);
+        let epoch_in_view = self
+            .accepted()
+            .and_then(|view| view.members().get(name))
+            .map_or(0, |member| member.epoch);
         let epoch = peer.epoch.max(epoch_in_view);
         let heard = peer.epoch == epoch && peer.contact.heard_at.is_some();
         let mut says = if heard { self.steadiness(now, peer) } else { Says::empty() };
         says.set(Says::GONE, self.is_gone(now, name, epoch));
         says.set(Says::ACK, heard && self.acks(now, name, epoch));
         says.set(Says::MULTICAST, heard && self.hears_multicast(now, peer));
-        says.set(Says::NEXT_WRITTEN, self.is_written() && self.disk().is_some_and(|voters| voters.next.is_some()));
+        says.set(
+            Says::NEXT_WRITTEN,
+            self.is_written() && self.disk().is_some_and(|voters| voters.next.is_some()),
+        );
         says.set(Says::CONTENDS, self.contends());
-        PeerReport { name: name.clone(), epoch, counter: if heard { peer.counter } else { 0 }, says }
+        PeerReport {
+            name: name.clone(),
+            epoch,
+            counter: if heard { peer.counter } else { 0 },
+            says,
+        }
     }
 
     /// The part of the heartbeat that is the same for all peers in this step.
@@ -77,10 +91,15 @@ impl Protocol {
         }
     }
 
-    /// The heartbeat that the cleanup helper sends for a dead daemon: a goodbye, and nothing else, because all other
-    /// knowledge is old by then. It stays the same for a whole incarnation, so it is encrypted only once.
+    /// The heartbeat that the cleanup helper sends for a dead daemon: a goodbye, and nothing else,
+    /// because all other knowledge is old by then. It stays the same for a whole incarnation, so it
+    /// is encrypted only once.
     pub fn last_words(&self) -> Heartbeat {
-        Heartbeat { flags: Flags::GOODBYE, eligibility: self.bodies.empty_eligibility, ..Heartbeat::default() }
+        Heartbeat {
+            flags: Flags::GOODBYE,
+            eligibility: self.bodies.empty_eligibility,
+            ..Heartbeat::default()
+        }
     }
 
     /// Does this node acknowledge this incarnation?
@@ -106,8 +125,15 @@ impl Protocol {
         digests
     }
 
-    /// Builds the datagram for one peer: the common part, the bodies that the peer may lack, and requests for missing bodies.
-    pub(super) fn compose(&mut self, now: Instant, common: &Heartbeat, to: NodeName, owed: Owed) -> Outgoing {
+    /// Builds the datagram for one peer: the common part, the bodies that the peer may lack, and
+    /// requests for missing bodies.
+    pub(super) fn compose(
+        &mut self,
+        now: Instant,
+        common: &Heartbeat,
+        to: NodeName,
+        owed: Owed,
+    ) -> Outgoing {
         let mut heartbeat = common.clone();
         let peer = &self.peers[&to];
         heartbeat.flags.set(Flags::ANSWER_ME, owed.beat || owed.ask);
@@ -129,7 +155,8 @@ impl Protocol {
             eligibilities.insert(self.reported_eligibility());
         }
         // A peer that is not heard may have lost its disk, and then knows only the declared nodes.
-        if let Some(disk) = self.disk.stored.configuration.as_ref().or(self.disk.configuration.as_ref())
+        if let Some(disk) =
+            self.disk.stored.configuration.as_ref().or(self.disk.configuration.as_ref())
             && (peer.reported.disk != heartbeat.disk || !self.is_heard(now, peer))
         {
             heartbeat.configuration = Some(disk.clone());
@@ -143,9 +170,9 @@ impl Protocol {
         heartbeat.want_eligibilities.extend(self.missing_eligibilities(peer));
         heartbeat.views.extend(views.iter().filter_map(|id| self.bodies.views.get(id).cloned()));
         heartbeat.views.extend(self.waits.held_back.clone().filter(|view| !peer.has_reached(view)));
-        heartbeat
-            .eligibilities
-            .extend(eligibilities.iter().filter_map(|digest| self.eligibility_body(digest).cloned()));
+        heartbeat.eligibilities.extend(
+            eligibilities.iter().filter_map(|digest| self.eligibility_body(digest).cloned()),
+        );
         let counter = self.next_counter(now);
         if (owed.beat || owed.ask)
             && let Some(peer) = self.peers.get_mut(&to)

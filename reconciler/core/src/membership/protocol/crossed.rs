@@ -1,19 +1,24 @@
-//! Resolves crossed changes of the voters. If several changes of the declared nodes race with lost heartbeats, nodes may write different
-//! next voters for the same odd configuration. This file decides which version wins.
+//! Resolves crossed changes of the voters. If several changes of the declared nodes race with lost
+//! heartbeats, nodes may write different next voters for the same odd configuration. This file
+//! decides which version wins.
 //!
-//! One version wins: the one that a majority of the old voters wrote, as this node or a peer knows. If every disk is
-//! known and no version has a majority, the one with the highest tag wins. Nodes with another version replace
-//! it. That is safe, because their version had no majority and never gets one.
+//! One version wins: the one that a majority of the old voters wrote, as this node or a peer knows.
+//! If every disk is known and no version has a majority, the one with the highest tag wins. Nodes
+//! with another version replace it. That is safe, because their version had no majority and never
+//! gets one.
 //!
-//! A node that has written none, and has no view 4 s after its start, writes the highest version that can get a
-//! majority. If none can, it writes voters that lead back to the old names. These have the highest tag.
+//! A node that has written none, and has no view 4 s after its start, writes the highest version
+//! that can get a majority. If none can, it writes voters that lead back to the old names. These
+//! have the highest tag.
 //!
-//! If a change was interrupted early, a few nodes may have written voters that never get a majority, because the new
-//! nodes are down. A majority that wrote nothing continues without those few. It changes to other voters for the same
-//! configuration, if necessary from the old names to the same names (`voters`). The few adopt these and return.
+//! If a change was interrupted early, a few nodes may have written voters that never get a
+//! majority, because the new nodes are down. A majority that wrote nothing continues without those
+//! few. It changes to other voters for the same configuration, if necessary from the old names to
+//! the same names (`voters`). The few adopt these and return.
 //!
-//! If only lost disks could decide between two versions, either may have won. The nodes then skip the decision: the next odd
-//! configuration needs a majority of the new voters of both. `docs/internals/changes.md` names the limits.
+//! If only lost disks could decide between two versions, either may have won. The nodes then skip
+//! the decision: the next odd configuration needs a majority of the new voters of both.
+//! `docs/internals/changes.md` names the limits.
 
 use std::sync::Arc;
 
@@ -24,12 +29,14 @@ use crate::membership::view::{Configuration, View, ViewBody};
 use crate::name::NodeName;
 use crate::time::Instant;
 
-/// The version of the odd configuration `number` on which all nodes converge. `on_disk` has an entry for each current voter, which is
-/// `None` if that disk is unknown.
+/// The version of the odd configuration `number` on which all nodes converge. `on_disk` has an
+/// entry for each current voter, which is `None` if that disk is unknown.
 ///
-/// The version that a majority has written wins. If every voter has written one and none has a majority, the highest tag wins.
+/// The version that a majority has written wins. If every voter has written one and none has a
+/// majority, the highest tag wins.
 fn winning_version(number: u64, on_disk: &[Option<Tag>]) -> Option<Tag> {
-    let written: Vec<Tag> = on_disk.iter().flatten().copied().filter(|tag| tag.0 == number).collect();
+    let written: Vec<Tag> =
+        on_disk.iter().flatten().copied().filter(|tag| tag.0 == number).collect();
     for tag in &written {
         let copies = written.iter().filter(|other| *other == tag).count();
         if copies * 2 > on_disk.len() {
@@ -51,8 +58,8 @@ enum KnownView<'a> {
 }
 
 impl Protocol {
-    /// Replaces this node's next voters by the winning version, once that is known. This is safe, because the node's own version never
-    /// had a majority and never gets one.
+    /// Replaces this node's next voters by the winning version, once that is known. This is safe,
+    /// because the node's own version never had a majority and never gets one.
     pub(super) fn resolve_crossed_change(&mut self, now: Instant) {
         let Some(mine) = &self.disk.configuration else { return };
         let Some(own) = self.disk.tag else { return };
@@ -60,10 +67,18 @@ impl Protocol {
         if self.is_completed(mine) {
             return;
         }
-        if mine.next.is_none() && self.current.view.is_none() && now >= self.incarnation.boot + self.timing.join * 2 {
+        if mine.next.is_none()
+            && self.current.view.is_none()
+            && now >= self.incarnation.boot + self.timing.join * 2
+        {
             return self.choose_next_voters(now);
         }
-        if !self.peers.values().filter_map(|peer| peer.reported.disk).any(|disk| are_rivals(disk, own)) {
+        if !self
+            .peers
+            .values()
+            .filter_map(|peer| peer.reported.disk)
+            .any(|disk| are_rivals(disk, own))
+        {
             return;
         }
         if let Some(winner) = self.winning_rival(mine, own) {
@@ -78,7 +93,10 @@ impl Protocol {
         for peer in self.peers.values() {
             let Some(theirs) = &peer.reported.configuration else { continue };
             let tag = tag_of(theirs);
-            if theirs.current != mine.current || peer.reported.disk != Some(tag) || !are_rivals(tag, own) {
+            if theirs.current != mine.current
+                || peer.reported.disk != Some(tag)
+                || !are_rivals(tag, own)
+            {
                 continue;
             }
             // A node that does not hear the whole majority relies on a peer that does.
@@ -92,11 +110,14 @@ impl Protocol {
         winner
     }
 
-    /// Whether this node and a majority have written the same next voters, so that no rival version can win.
+    /// Whether this node and a majority have written the same next voters, so that no rival version
+    /// can win.
     pub(super) fn has_final_next_voters(&self) -> bool {
         let Some(mine) = self.disk() else { return false };
         let Some(tag) = self.disk.tag else { return false };
-        mine.next.is_some() && self.is_written() && (self.is_completed(mine) || self.majority_has(mine, tag))
+        mine.next.is_some()
+            && self.is_written()
+            && (self.is_completed(mine) || self.majority_has(mine, tag))
     }
 
     /// Did a peer report the voters that complete this change?
@@ -104,46 +125,58 @@ impl Protocol {
         self.later_voters.is_some() && self.later_voters == configuration.completed()
     }
 
-    /// Writes one of the versions of the next voters that peers report. This node has written none yet, and the peers may be waiting
-    /// for its choice.
+    /// Writes one of the versions of the next voters that peers report. This node has written none
+    /// yet, and the peers may be waiting for its choice.
     fn choose_next_voters(&mut self, now: Instant) {
         let Some(mine) = &self.disk.configuration else { return };
         // A majority without next voters continues with the current ones.
-        let can_continue =
-            self.majority(mine, |name| self.can_vote(now, name) && self.can_accept_configuration(name, mine.number));
+        let can_continue = self.majority(mine, |name| {
+            self.can_vote(now, name) && self.can_accept_configuration(name, mine.number)
+        });
         if can_continue || !self.majority(mine, |name| self.can_vote(now, name)) {
             return;
         }
-        let has_ready_majority =
-            |configuration: &&Configuration| self.majority(configuration, |name| self.is_present(now, name));
-        let follows = |next: &&Configuration| next.number == mine.number + 1 && next.current == mine.current;
+        let has_ready_majority = |configuration: &&Configuration| {
+            self.majority(configuration, |name| self.is_present(now, name))
+        };
+        let follows =
+            |next: &&Configuration| next.number == mine.number + 1 && next.current == mine.current;
         let mut next: Vec<&Configuration> = self.reported_voters(now).filter(follows).collect();
-        // If none of these can get a majority, everything is taken back. That is not allowed while an unreachable
-        // node may have given one of them its majority, nor after somebody continued from there.
+        // If none of these can get a majority, everything is taken back. That is not allowed while
+        // an unreachable node may have given one of them its majority, nor after somebody continued
+        // from there.
         let back = mine.towards((*mine.current).clone());
-        let are_known = self.on_disk(mine).all(|disk| disk.is_some_and(|(number, _)| number <= back.number));
+        let are_known =
+            self.on_disk(mine).all(|disk| disk.is_some_and(|(number, _)| number <= back.number));
         if are_known && !next.is_empty() && !next.iter().any(has_ready_majority) {
             next.push(&back);
         }
-        if let Some(highest) = next.into_iter().filter(has_ready_majority).max_by_key(|next| tag_of(next)) {
+        if let Some(highest) =
+            next.into_iter().filter(has_ready_majority).max_by_key(|next| tag_of(next))
+        {
             self.adopt_voters(highest.clone());
         }
     }
 
-    /// Writes the new voters of both versions, once all leases that rest on earlier voters have ended.
+    /// Writes the new voters of both versions, once all leases that rest on earlier voters have
+    /// ended.
     pub(super) fn join_both_versions(&mut self, now: Instant) {
         let Some(both) = self.both_versions(now) else {
             self.waits.undecidable_since = None;
             return;
         };
         let since = *self.waits.undecidable_since.get_or_insert(now);
-        if self.waited_until(now, since + self.timing.join.max(self.silence_outlasting(self.disk.longest))) {
+        if self.waited_until(
+            now,
+            since + self.timing.join.max(self.silence_outlasting(self.disk.longest)),
+        ) {
             self.adopt_voters(both);
         }
     }
 
-    /// The configuration that skips the decision between two versions, if only lost disks could decide it. Whichever
-    /// version won, its next change has the same number and needs one of the two majorities.
+    /// The configuration that skips the decision between two versions, if only lost disks could
+    /// decide it. Whichever version won, its next change has the same number and needs one of the
+    /// two majorities.
     fn both_versions(&self, now: Instant) -> Option<Configuration> {
         let mine = self.disk()?;
         if !self.is_written() {
@@ -163,17 +196,27 @@ impl Protocol {
         let is_undecidable = disks.iter().flatten().all(|disk| *disk == first || *disk == last)
             && disks.iter().flatten().count() * 2 > mine.current.len()
             && winning_version(number, &disks).is_none()
-            && self.heard(now).all(|peer| peer.reported.disk.is_none_or(|(theirs, _)| theirs <= number));
-        let has_quorum = both.contains(&self.me) && both.majority(|name| self.is_present(now, name));
+            && self
+                .heard(now)
+                .all(|peer| peer.reported.disk.is_none_or(|(theirs, _)| theirs <= number));
+        let has_quorum =
+            both.contains(&self.me) && both.majority(|name| self.is_present(now, name));
         if !is_undecidable || !has_quorum {
             return None;
         }
-        let are_quiescent = mine.current.iter().all(|name| self.is_quiescent(now, name, mine, number));
+        let are_quiescent =
+            mine.current.iter().all(|name| self.is_quiescent(now, name, mine, number));
         are_quiescent.then_some(both)
     }
 
-    /// Finds the voters behind `tag`, among `mine` and the peers' versions that have the same current voters.
-    fn version_with_tag<'a>(&'a self, now: Instant, mine: &'a Configuration, tag: Tag) -> Option<&'a Configuration> {
+    /// Finds the voters behind `tag`, among `mine` and the peers' versions that have the same
+    /// current voters.
+    fn version_with_tag<'a>(
+        &'a self,
+        now: Instant,
+        mine: &'a Configuration,
+        tag: Tag,
+    ) -> Option<&'a Configuration> {
         let mut versions = self.reported_voters(now).chain([mine]);
         versions.find(|version| version.current == mine.current && tag_of(version) == tag)
     }
@@ -188,13 +231,24 @@ impl Protocol {
         self.bodies.views.get(&id).map_or(KnownView::Unknown, KnownView::Accepted)
     }
 
-    /// Whether this old voter can no longer switch to a third version, or renew a lease that rests on earlier voters.
-    fn is_quiescent(&self, now: Instant, name: &NodeName, old: &Configuration, number: u64) -> bool {
+    /// Whether this old voter can no longer switch to a third version, or renew a lease that rests
+    /// on earlier voters.
+    fn is_quiescent(
+        &self,
+        now: Instant,
+        name: &NodeName,
+        old: &Configuration,
+        number: u64,
+    ) -> bool {
         let is_fresh = self.peers.get(name).is_none_or(|peer| {
             peer.echo_until.is_some_and(|until| now < until + self.timing.lease)
-                && (peer.reported.disk.is_none() || peer.says(&self.me, self.epoch(), Says::NEXT_WRITTEN))
+                && (peer.reported.disk.is_none()
+                    || peer.says(&self.me, self.epoch(), Says::NEXT_WRITTEN))
         });
-        let hears_all = old.current.iter().all(|other| other == name || self.does_hear(now, name, other) == Some(true));
+        let hears_all = old
+            .current
+            .iter()
+            .all(|other| other == name || self.does_hear(now, name, other) == Some(true));
         if !is_fresh || !hears_all {
             return false;
         }
@@ -203,7 +257,8 @@ impl Protocol {
             KnownView::NoView => return true,
             KnownView::Accepted(view) => view,
         };
-        // A node that serves `available` pools keeps an outdated view. That is harmless once all its members are gone.
+        // A node that serves `available` pools keeps an outdated view. That is harmless once all
+        // its members are gone.
         view.members().iter().all(|(other, member)| {
             let has_left_earlier_voters = match self.view_of(now, other) {
                 KnownView::Unknown => false,
@@ -214,10 +269,13 @@ impl Protocol {
         })
     }
 
-    /// The tag that a node reports while it writes its very first voters. The tag shows that voters exist, so that peers form no second
-    /// cluster. It does not show next voters, because a crash may still undo the write.
+    /// The tag that a node reports while it writes its very first voters. The tag shows that voters
+    /// exist, so that peers form no second cluster. It does not show next voters, because a crash
+    /// may still undo the write.
     pub(super) fn provisional_tag(&self) -> Option<Tag> {
-        self.disk.tag.map(|(number, tag)| if number % 2 == 0 { (number, tag) } else { (number - 1, [0; 8]) })
+        self.disk
+            .tag
+            .map(|(number, tag)| if number % 2 == 0 { (number, tag) } else { (number - 1, [0; 8]) })
     }
 
     /// Writes these voters to disk, and tells all peers.
@@ -234,7 +292,8 @@ impl Protocol {
         view.configuration().number == disk.number && view.configuration() != disk
     }
 
-    /// The view from which proposals start: the accepted one, with the winning voters if this node's version lost.
+    /// The view from which proposals start: the accepted one, with the winning voters if this
+    /// node's version lost.
     pub(super) fn proposal_base(&self) -> Option<Arc<View>> {
         let view = self.current.view.clone()?;
         if !self.gave_up_its_configuration() {
@@ -244,12 +303,14 @@ impl Protocol {
         Some(Arc::new(View::new(ViewBody { configuration: disk.clone(), ..view.body().clone() })))
     }
 
-    /// Whether this node's next voters crossed with a peer's, and the deciding node is unreachable or cannot write. Proposing ever higher
-    /// views does not help then.
+    /// Whether this node's next voters crossed with a peer's, and the deciding node is unreachable
+    /// or cannot write. Proposing ever higher views does not help then.
     pub(super) fn is_undecided(&self, now: Instant) -> bool {
         let Some(mine) = self.disk() else { return false };
         let Some(own) = self.disk.tag else { return false };
-        self.hears_rival_voters(now, own) && self.winning_tag(mine).is_none() && !self.can_have_majority(now, mine)
+        self.hears_rival_voters(now, own)
+            && self.winning_tag(mine).is_none()
+            && !self.can_have_majority(now, mine)
     }
 
     /// Does a reachable peer have other voters for this configuration on disk?
@@ -264,16 +325,22 @@ impl Protocol {
 
     /// Whether a majority of the current voters has written the version with this tag.
     pub(super) fn majority_has(&self, configuration: &Configuration, tag: Tag) -> bool {
-        self.on_disk(configuration).filter(|disk| *disk == Some(tag)).count() * 2 > configuration.current.len()
+        self.on_disk(configuration).filter(|disk| *disk == Some(tag)).count() * 2
+            > configuration.current.len()
     }
 
     fn on_disk(&self, configuration: &Configuration) -> impl Iterator<Item = Option<Tag>> {
         configuration.current.iter().map(move |name| self.disk_of(name))
     }
 
-    /// The voters on a node's disk, if they are known. Those of this node may still be on their way there.
+    /// The voters on a node's disk, if they are known. Those of this node may still be on their way
+    /// there.
     pub(super) fn disk_of(&self, name: &NodeName) -> Option<Tag> {
-        if *name == self.me { self.disk.tag } else { self.peers.get(name).and_then(|peer| peer.reported.disk) }
+        if *name == self.me {
+            self.disk.tag
+        } else {
+            self.peers.get(name).and_then(|peer| peer.reported.disk)
+        }
     }
 
     /// Whether `disk` is a rival version of this node's next voters, and has lost against them.
@@ -291,8 +358,8 @@ mod tests {
     use super::*;
     use crate::membership::protocol::fixture::{at, names, node};
 
-    /// A member that did not hear one of the others could not tell what a majority had written, and never accepted
-    /// their view. So no view was ever settled (seed 0x4f40170, 5 nodes, 3 VIPs).
+    /// A member that did not hear one of the others could not tell what a majority had written, and
+    /// never accepted their view. So no view was ever settled (seed 0x4f40170, 5 nodes, 3 VIPs).
     #[test]
     fn peers_report_the_remaining_voters() {
         let old = Configuration::first(names("a b d e"));
@@ -302,16 +369,24 @@ mod tests {
             let mut here = node("e", Some(&own), "a b c d e");
             for millis in (500..1_000).step_by(10) {
                 let heartbeats = ["b", "c", "d"].map(|peer| {
-                    let mut heartbeat = node(peer, Some(&theirs), "a b c d e").common_heartbeat(at(millis));
+                    let mut heartbeat =
+                        node(peer, Some(&theirs), "a b c d e").common_heartbeat(at(millis));
                     heartbeat.configuration = Some(theirs.clone());
                     heartbeat.flags.set(Flags::CONFIGURATION_STAYS, do_know);
                     (peer, heartbeat)
                 });
-                here.step(millis, &heartbeats.each_ref().map(|(peer, heartbeat)| (*peer, 7, heartbeat)));
+                here.step(
+                    millis,
+                    &heartbeats.each_ref().map(|(peer, heartbeat)| (*peer, 7, heartbeat)),
+                );
             }
             here.disk().cloned()
         };
-        assert_eq!(wrote_after(false), Some(own.clone()), "the fourth may have written the same as this node");
+        assert_eq!(
+            wrote_after(false),
+            Some(own.clone()),
+            "the fourth may have written the same as this node"
+        );
         assert_eq!(wrote_after(true), Some(theirs));
     }
 
@@ -322,7 +397,8 @@ mod tests {
         (1, [choice; 8])
     }
 
-    /// The choices that each node wrote, one after the other, and the last one that each other node heard of.
+    /// The choices that each node wrote, one after the other, and the last one that each other node
+    /// heard of.
     #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
     struct State {
         wrote: [Vec<u8>; NODES],
@@ -330,8 +406,8 @@ mod tests {
     }
 
     impl State {
-        /// The possible next steps: a node writes its first choice, gives way by what it heard or to a choice with a
-        /// majority, or hears of an earlier choice of another node.
+        /// The possible next steps: a node writes its first choice, gives way by what it heard or
+        /// to a choice with a majority, or hears of an earlier choice of another node.
         fn next(&self) -> Vec<Self> {
             let mut next = Vec::new();
             let mut write = |node: usize, choice: u8| {
@@ -346,16 +422,23 @@ mod tests {
                     }
                     continue;
                 };
-                let heard = |other: usize| self.heard[node][other].checked_sub(1).map(|last| self.wrote[other][last]);
-                let on_disk = (0..NODES).map(|other| if other == node { Some(*own) } else { heard(other) }.map(tag));
-                if let Some(stay) = winning_version(1, &on_disk.collect::<Vec<_>>()).filter(|stay| *stay != tag(*own)) {
+                let heard = |other: usize| {
+                    self.heard[node][other].checked_sub(1).map(|last| self.wrote[other][last])
+                };
+                let on_disk = (0..NODES)
+                    .map(|other| if other == node { Some(*own) } else { heard(other) }.map(tag));
+                if let Some(stay) = winning_version(1, &on_disk.collect::<Vec<_>>())
+                    .filter(|stay| *stay != tag(*own))
+                {
                     write(node, stay.1[0]);
                 }
                 for choice in self.with_a_majority().filter(|choice| choice != own) {
                     write(node, choice);
                 }
             }
-            for (node, other) in (0..NODES).flat_map(|node| (0..NODES).map(move |other| (node, other))) {
+            for (node, other) in
+                (0..NODES).flat_map(|node| (0..NODES).map(move |other| (node, other)))
+            {
                 for news in self.heard[node][other] + 1..=self.wrote[other].len() {
                     let mut after = self.clone();
                     after.heard[node][other] = news;
@@ -367,7 +450,9 @@ mod tests {
 
         /// The choices that a majority had, each node at some time.
         fn with_a_majority(&self) -> impl Iterator<Item = u8> {
-            let had = |choice: &u8| self.wrote.iter().filter(|wrote| wrote.contains(choice)).count() * 2 > NODES;
+            let had = |choice: &u8| {
+                self.wrote.iter().filter(|wrote| wrote.contains(choice)).count() * 2 > NODES
+            };
             (1..=CHOICES).filter(had)
         }
     }

@@ -15,26 +15,42 @@ pub fn names(text: &str) -> BTreeSet<NodeName> {
     text.split(' ').map(name).collect()
 }
 
-/// A node that booted at 0 with these voters on its disk, and has loaded a generation that declares these nodes.
+/// A node that booted at 0 with these voters on its disk, and has loaded a generation that declares
+/// these nodes.
 pub(super) fn node(me: &str, disk: Option<&Configuration>, declared: &str) -> Protocol {
     let on_disk = OnDisk { configuration: disk.cloned(), ..OnDisk::default() };
-    let startup = Startup { me: name(me), epoch: 7, on_disk, at: Instant::ZERO, without: Vec::new() };
+    let startup =
+        Startup { me: name(me), epoch: 7, on_disk, at: Instant::ZERO, without: Vec::new() };
     let mut node = Protocol::new(startup, Timing::default());
     node.load(Digest::of(b"one"), names(declared));
     node
 }
 
-pub(super) fn view(number: u64, configuration: &Configuration, generation: &str, members: &str) -> Arc<View> {
+pub(super) fn view(
+    number: u64,
+    configuration: &Configuration,
+    generation: &str,
+    members: &str,
+) -> Arc<View> {
     let member = Member { epoch: 7, eligibility: NodeEligibility::default().digest() };
     let members = names(members).into_iter().map(|name| (name, member)).collect();
     let generation = Digest::of(generation.as_bytes());
-    Arc::new(View::new(ViewBody { number, configuration: configuration.clone(), generation, members }))
+    Arc::new(View::new(ViewBody {
+        number,
+        configuration: configuration.clone(),
+        generation,
+        members,
+    }))
 }
 
 impl Protocol {
     /// The heartbeat of a node like this one that has accepted the view.
     pub(super) fn accepting(&self, view: &Arc<View>) -> Heartbeat {
-        Heartbeat { accepted: Some(view.id()), views: vec![view.clone()], ..self.common_heartbeat(at(0)) }
+        Heartbeat {
+            accepted: Some(view.id()),
+            views: vec![view.clone()],
+            ..self.common_heartbeat(at(0))
+        }
     }
 
     /// A step in which these nodes are heard, each with its epoch.

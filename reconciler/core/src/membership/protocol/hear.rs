@@ -26,7 +26,8 @@ impl Protocol {
         heartbeat: &Heartbeat,
     ) -> Result<(), Unheard> {
         let lease = Duration::from_micros(heartbeat.lease.into());
-        // No cluster can declare such a lease, so the sender is broken. Accepting the lease would delay the failover for as long.
+        // No cluster can declare such a lease, so the sender is broken. Accepting the lease would
+        // delay the failover for as long.
         if lease > LONGEST_LEASE {
             return Err(Unheard::Stale);
         }
@@ -54,8 +55,11 @@ impl Protocol {
             && peer.contact.multicast_at.is_none_or(|at| now >= at + self.timing.heartbeat * 3);
         let has_new_view = peer.reported.accepted != heartbeat.accepted;
         let is_back = epoch > peer.epoch || peer.contact.silent_since.is_some();
-        let was_alone = peer.reported.flags.contains(Flags::ALONE) && peer.contact.silent_since.is_none();
-        if epoch > peer.epoch && self.current.view.as_ref().is_some_and(|view| view.has(from, peer.epoch)) {
+        let was_alone =
+            peer.reported.flags.contains(Flags::ALONE) && peer.contact.silent_since.is_none();
+        if epoch > peer.epoch
+            && self.current.view.as_ref().is_some_and(|view| view.has(from, peer.epoch))
+        {
             peer.replaced = (!peer.goodbye).then_some((peer.epoch, peer.contact.counts_until));
         }
         peer.hear(now, epoch, counter, heartbeat);
@@ -67,14 +71,20 @@ impl Protocol {
             self.alone.company_at = now;
             self.alone.had_company = true;
         }
-        // A peer that is no longer alone was heard by a node with a lease. It serves its VIPs until a view gives
-        // them to others.
+        // A peer that is no longer alone was heard by a node with a lease. It serves its VIPs until
+        // a view gives them to others.
         if was_alone && !peer.reported.flags.contains(Flags::ALONE) && !peer.goodbye {
             self.alone.since = now;
         }
-        peer.owed.views.extend(heartbeat.want_views.iter().copied().filter(|id| self.bodies.views.contains_key(id)));
+        peer.owed.views.extend(
+            heartbeat.want_views.iter().copied().filter(|id| self.bodies.views.contains_key(id)),
+        );
         peer.owed.eligibilities.extend(
-            heartbeat.want_eligibilities.iter().copied().filter(|id| self.bodies.eligibilities.contains_key(id)),
+            heartbeat
+                .want_eligibilities
+                .iter()
+                .copied()
+                .filter(|id| self.bodies.eligibilities.contains_key(id)),
         );
 
         if heartbeat.configuration.as_ref().is_some_and(|voters| voters.next.is_some()) {
@@ -85,8 +95,8 @@ impl Protocol {
         }
         self.handle_report_on_me(from, now);
         self.bodies.receive(heartbeat);
-        // Numbers start again after a restart of all nodes. So views are kept because they are in use, not because
-        // they are high.
+        // Numbers start again after a restart of all nodes. So views are kept because they are in
+        // use, not because they are high.
         let settled = heartbeat.settled.iter().copied().filter(|id| self.is_in_use(id));
         self.current.settled.extend(settled.collect::<Vec<_>>());
         self.handle_clean_reports(now, from, epoch, heartbeat);
@@ -108,8 +118,9 @@ impl Protocol {
         Ok(())
     }
 
-    /// Learns voters of a higher configuration from a node that may be unknown: the cluster continued under other names while
-    /// this node was away, or this node is to replace one of them.
+    /// Learns voters of a higher configuration from a node that may be unknown: the cluster
+    /// continued under other names while this node was away, or this node is to replace one of
+    /// them.
     pub(super) fn learn_later_voters(&mut self, from: &NodeName, heartbeat: &Heartbeat) {
         let Some(configuration) = &heartbeat.configuration else { return };
         let known = self.newest_configuration().map(|newest| newest.number);
@@ -122,7 +133,8 @@ impl Protocol {
         }
     }
 
-    /// Applies the peer's last report on this node: acknowledgements, round trips, later incarnations.
+    /// Applies the peer's last report on this node: acknowledgements, round trips, later
+    /// incarnations.
     pub(super) fn handle_report_on_me(&mut self, from: &NodeName, now: Instant) {
         let are_on_disk = self.keeps(Rule::LeasesAreOnDisk);
         let Some(peer) = self.peers.get_mut(from) else { return };
@@ -143,8 +155,12 @@ impl Protocol {
         let sent = self.sent_log.sent_at(counter);
         peer.round_trips.echoed(now, counter, sent.map(|(at, _)| at));
         let Some((at, lease)) = sent else { return };
-        let until =
-            at + if are_on_disk { lease.min(Duration::from_micros(peer.reported.longest.into())) } else { lease };
+        let until = at
+            + if are_on_disk {
+                lease.min(Duration::from_micros(peer.reported.longest.into()))
+            } else {
+                lease
+            };
         peer.echo_until = peer.echo_until.max(Some(until));
         if acked && until > now {
             peer.ack_until = peer.ack_until.max(Some(until));
@@ -180,7 +196,11 @@ impl Protocol {
                 if peer.contact.heard_at.is_some() {
                     lost.push(name.clone());
                 }
-                news |= self.current.view.as_ref().is_some_and(|view| view.members().contains_key(name));
+                news |= self
+                    .current
+                    .view
+                    .as_ref()
+                    .is_some_and(|view| view.members().contains_key(name));
             }
         }
         self.wake(wake);
@@ -190,13 +210,16 @@ impl Protocol {
         lost
     }
 
-    /// Extends deadlines after this node has stalled, because the silence of peers during the stall means nothing.
+    /// Extends deadlines after this node has stalled, because the silence of peers during the stall
+    /// means nothing.
     ///
-    /// A peer that is about to count as silent also gets time to reply to a request. It gets that time only once, as stalls may recur.
-    /// The lease gets the same time before it lapses, unless the node may continue without one.
+    /// A peer that is about to count as silent also gets time to reply to a request. It gets that
+    /// time only once, as stalls may recur. The lease gets the same time before it lapses, unless
+    /// the node may continue without one.
     pub(super) fn compensate_stall(&mut self, now: Instant, stall: Duration) {
         let replies_due = now + self.timing.retry * 3;
-        // After a longer stall, a peer may serve this node's VIPs alone, or an operator may have formed the cluster again.
+        // After a longer stall, a peer may serve this node's VIPs alone, or an operator may have
+        // formed the cluster again.
         let longest = if self.alone.may_serve { self.timing.lease } else { self.timing.join };
         if self.lease >= Some(self.due) && stall <= longest && !self.is_needed_by_all() {
             self.lapses_at = self.lapses_at.max(replies_due);
@@ -208,16 +231,23 @@ impl Protocol {
         }
     }
 
-    /// Keeps the longest lease in use on disk. After a restart, nobody else knows for how long earlier
-    /// acknowledgements count.
+    /// Keeps the longest lease in use on disk. After a restart, nobody else knows for how long
+    /// earlier acknowledgements count.
     pub(super) fn update_longest_lease(&mut self, now: Instant) {
-        // Only one write is in flight at a time. The reported value is then safe whether or not a crash undoes the write.
+        // Only one write is in flight at a time. The reported value is then safe whether or not a
+        // crash undoes the write.
         if self.disk.stored.longest != self.disk.longest {
             return;
         }
-        let told = self.peers.values().filter(|peer| peer.contact.counts_until > now).map(|peer| peer.contact.lease);
+        let told = self
+            .peers
+            .values()
+            .filter(|peer| peer.contact.counts_until > now)
+            .map(|peer| peer.contact.lease);
         let longest = told.fold(self.timing.lease, Duration::max);
-        if longest > self.disk.longest || (longest < self.disk.longest && self.has_outwaited_old_acks(now)) {
+        if longest > self.disk.longest
+            || (longest < self.disk.longest && self.has_outwaited_old_acks(now))
+        {
             self.disk.longest = longest;
             self.disk.changed = true;
         }
@@ -227,9 +257,12 @@ impl Protocol {
         now >= peer.contact.counts_until.max(self.incarnation.boot + self.timing.silence)
     }
 
-    /// Whether the peer has been heard and is not silent. A stall of this node extends deadlines, but revives no peer that was silent.
+    /// Whether the peer has been heard and is not silent. A stall of this node extends deadlines,
+    /// but revives no peer that was silent.
     pub(super) fn is_heard(&self, now: Instant, peer: &Peer) -> bool {
-        peer.contact.heard_at.is_some() && peer.contact.silent_since.is_none() && !self.is_silent(now, peer)
+        peer.contact.heard_at.is_some()
+            && peer.contact.silent_since.is_none()
+            && !self.is_silent(now, peer)
     }
 
     /// The peer of this name, if it is heard.
@@ -244,7 +277,10 @@ impl Protocol {
 
     /// The views of reachable peers that are higher than the accepted one.
     pub(super) fn higher_views(&self, now: Instant) -> impl Iterator<Item = &Arc<View>> {
-        let higher = self.heard(now).map(|peer| peer.reported.accepted).filter(|id| *id > self.accepted_id());
+        let higher = self
+            .heard(now)
+            .map(|peer| peer.reported.accepted)
+            .filter(|id| *id > self.accepted_id());
         higher.filter_map(|id| self.bodies.views.get(&id?))
     }
 
@@ -260,13 +296,14 @@ impl Protocol {
         {
             return Some(view.body().generation);
         }
-        let of_peers = self.leased(now).filter_map(|peer| self.bodies.views.get(&peer.reported.accepted?));
+        let of_peers =
+            self.leased(now).filter_map(|peer| self.bodies.views.get(&peer.reported.accepted?));
         let highest = of_peers.max_by_key(|view| view.id())?;
         Some(highest.body().generation)
     }
 
-    /// Is this incarnation silent, or has it said goodbye? A later epoch of the same name does not prove that it ended: the later
-    /// incarnation may run on a clone of the machine.
+    /// Is this incarnation silent, or has it said goodbye? A later epoch of the same name does not
+    /// prove that it ended: the later incarnation may run on a clone of the machine.
     pub(super) fn is_gone(&self, now: Instant, name: &NodeName, epoch: u64) -> bool {
         if *name == self.me {
             return epoch < self.incarnation.epoch;
@@ -276,7 +313,8 @@ impl Protocol {
         if peer.epoch > epoch {
             return peer.replaced.is_none_or(|(replaced, until)| replaced != epoch || now >= until);
         }
-        // This node has not heard the incarnation since it booted. A host that lost its disk may continue with an earlier epoch.
+        // This node has not heard the incarnation since it booted. A host that lost its disk may
+        // continue with an earlier epoch.
         if peer.epoch < epoch && peer.contact.heard_at.is_some() {
             return self.has_outwaited_old_acks(now);
         }
@@ -290,16 +328,21 @@ impl Protocol {
 
     /// The epoch under which a name runs now.
     pub(super) fn present_epoch(&self, name: &NodeName) -> u64 {
-        if *name == self.me { self.incarnation.epoch } else { self.peers.get(name).map_or(0, |peer| peer.epoch) }
+        if *name == self.me {
+            self.incarnation.epoch
+        } else {
+            self.peers.get(name).map_or(0, |peer| peer.epoch)
+        }
     }
 
     /// Whether all acknowledgements that this node may have sent before it booted have expired.
     pub(super) fn has_outwaited_old_acks(&self, now: Instant) -> bool {
-        !self.keeps(Rule::WaitAfterBoot) || now >= self.incarnation.boot + self.silence_outlasting(self.disk.longest)
+        !self.keeps(Rule::WaitAfterBoot)
+            || now >= self.incarnation.boot + self.silence_outlasting(self.disk.longest)
     }
 
-    /// The silence timeout (D) that outlasts a peer's lease. That lease may differ from this node's own, as it comes with the desired
-    /// state, which nodes load at different times.
+    /// The silence timeout (D) that outlasts a peer's lease. That lease may differ from this node's
+    /// own, as it comes with the desired state, which nodes load at different times.
     pub(super) fn silence_outlasting(&self, lease: Duration) -> Duration {
         if !self.keeps(Rule::SilenceOutlastsLease) || !self.keeps(Rule::LeasesAreTold) {
             return self.timing.silence;
@@ -326,8 +369,9 @@ mod tests {
         assert!(here.hears(at(600), &b) && !here.hears(at(700), &b));
     }
 
-    /// A host lost its disk, and with it the epoch that its clock was behind. Peers that booted since heard only the earlier
-    /// epoch, and took the member of the view for alive as long as they heard the host (seed 0x422 with 4 nodes).
+    /// A host lost its disk, and with it the epoch that its clock was behind. Peers that booted
+    /// since heard only the earlier epoch, and took the member of the view for alive as long as
+    /// they heard the host (seed 0x422 with 4 nodes).
     #[test]
     fn later_epoch_that_nobody_heard_is_gone() {
         let mut here = node("b", Some(&Configuration::first(names("a b c"))), "a b c");

@@ -1,5 +1,6 @@
-//! Decides when this node begins a new incarnation, because the current one blocks its peers or could never get a lease. A new
-//! incarnation has a higher epoch, for which no earlier acknowledgement counts. `Protocol::begin` also starts one when a lease lapses.
+//! Decides when this node begins a new incarnation, because the current one blocks its peers or
+//! could never get a lease. A new incarnation has a higher epoch, for which no earlier
+//! acknowledgement counts. `Protocol::begin` also starts one when a lease lapses.
 
 use std::time::Duration;
 
@@ -36,19 +37,23 @@ impl Protocol {
         self.tell_all();
     }
 
-    /// The epoch after this one. If the clock is behind, several incarnations may begin below the epoch that peers
-    /// know, and end before anything is on disk. Each of them skips another distance, so that peers tell them apart.
+    /// The epoch after this one. If the clock is behind, several incarnations may begin below the
+    /// epoch that peers know, and end before anything is on disk. Each of them skips another
+    /// distance, so that peers tell them apart.
     fn epoch_after_this(&self, now: Instant) -> u64 {
         const DISTANCES: u64 = 1 << 20;
-        if self.incarnation.heard_epoch <= self.incarnation.epoch || now < self.incarnation.yields_until {
+        if self.incarnation.heard_epoch <= self.incarnation.epoch
+            || now < self.incarnation.yields_until
+        {
             return self.incarnation.epoch.saturating_add(1);
         }
         self.incarnation.heard_epoch.saturating_add(1 + self.incarnation.epoch % DISTANCES)
     }
 
-    /// Peers know this node under a later epoch. If that incarnation is gone, this host's clock was behind at its start, and the
-    /// node continues above it. Otherwise another machine uses the same name. A machine that had a lease takes the name back from
-    /// one that had none. If both had one, each waits longer from turn to turn, so that one of them is a member meanwhile.
+    /// Peers know this node under a later epoch. If that incarnation is gone, this host's clock was
+    /// behind at its start, and the node continues above it. Otherwise another machine uses the
+    /// same name. A machine that had a lease takes the name back from one that had none. If both
+    /// had one, each waits longer from turn to turn, so that one of them is a member meanwhile.
     pub(super) fn hear_of_later_epoch(&mut self, now: Instant, epoch: u64, is_gone: bool) {
         let incarnation = &mut self.incarnation;
         incarnation.heard_epoch = incarnation.heard_epoch.max(epoch);
@@ -63,13 +68,15 @@ impl Protocol {
         self.begin_incarnation(now);
         if !is_gone {
             let incarnation = &mut self.incarnation;
-            incarnation.yields_for = (incarnation.yields_for * 2).clamp(SHORTEST_YIELD, LONGEST_YIELD);
+            incarnation.yields_for =
+                (incarnation.yields_for * 2).clamp(SHORTEST_YIELD, LONGEST_YIELD);
             incarnation.yields_until = now + incarnation.yields_for;
         }
     }
 
-    /// Whether this incarnation keeps a higher view from settling, or can never join it. Peers may not leave out a
-    /// reachable member, even one that cannot accept their view, so this node has to end the incarnation itself.
+    /// Whether this incarnation keeps a higher view from settling, or can never join it. Peers may
+    /// not leave out a reachable member, even one that cannot accept their view, so this node has
+    /// to end the incarnation itself.
     pub(super) fn blocks_peers(&mut self, now: Instant) -> bool {
         if self.higher_views(now).any(|view| self.is_shut_out_by(view)) {
             return true;
@@ -78,12 +85,14 @@ impl Protocol {
             self.waits.lacking_since = None;
             return false;
         }
-        // After restarts the peers may have only later generations. This node gets some time to load theirs.
+        // After restarts the peers may have only later generations. This node gets some time to
+        // load theirs.
         let since = *self.waits.lacking_since.get_or_insert(now);
         self.waited_until(now, since + self.timing.join * 2)
     }
 
-    /// Whether a higher view names this incarnation without giving it a vote, or has dropped it while it has no lease.
+    /// Whether a higher view names this incarnation without giving it a vote, or has dropped it
+    /// while it has no lease.
     fn is_shut_out_by(&self, view: &View) -> bool {
         if view.has(&self.me, self.epoch()) {
             !view.configuration().contains(&self.me) && !self.own.goodbye
@@ -92,16 +101,18 @@ impl Protocol {
         }
     }
 
-    /// Whether a majority has accepted a view that names this node, and this node has not loaded the view's generation.
+    /// Whether a majority has accepted a view that names this node, and this node has not loaded
+    /// the view's generation.
     fn blocks_for_lack_of_generation(&self, now: Instant, view: &View) -> bool {
         view.has(&self.me, self.epoch())
             && !self.has_loaded(&self.me, &view.body().generation)
             && self.majority(view.configuration(), |name| self.peer_has_reached(now, name, view))
     }
 
-    /// Whether this node has lost contact with a majority before it got a lease. `lost` are the peers that have just
-    /// become silent. A view may already name this incarnation, and would never settle. The next incarnation is named
-    /// only once it exchanges heartbeats with a majority.
+    /// Whether this node has lost contact with a majority before it got a lease. `lost` are the
+    /// peers that have just become silent. A view may already name this incarnation, and would
+    /// never settle. The next incarnation is named only once it exchanges heartbeats with a
+    /// majority.
     pub(super) fn is_cut_off(&self, now: Instant, lost: &[NodeName]) -> bool {
         if self.lease.is_some() || self.own.goodbye || !self.keeps(Rule::LapseIsFinal) {
             return false;
@@ -110,7 +121,8 @@ impl Protocol {
             lost.iter().any(|name| voters.contains(name))
                 && !self.majority(voters, |name| *name == self.me || self.hears(now, name))
         };
-        // The others may have completed a change of which this node knows only the beginning, or have begun one.
+        // The others may have completed a change of which this node knows only the beginning, or
+        // have begun one.
         for voters in self.disk().into_iter().chain(&self.later_voters) {
             if is_lost(voters) || voters.completed().is_some_and(|next| is_lost(&next)) {
                 return true;
@@ -129,17 +141,20 @@ impl Protocol {
         self.accepted().is_some_and(|view| self.is_left_behind(now, view))
     }
 
-    /// Whether a peer has later voters than `view`, and the view's own voters can no longer form a majority.
+    /// Whether a peer has later voters than `view`, and the view's own voters can no longer form a
+    /// majority.
     pub(super) fn is_left_behind(&self, now: Instant, view: &View) -> bool {
         self.peers.keys().any(|name| self.is_ahead(now, view, name))
             && !self.can_have_majority(now, view.configuration())
     }
 
-    /// Forgets the accepted view of a node that serves nothing, if others have left its configuration behind or may have
-    /// done so out of reach, or if this node gave up its voters. Such a view can name members that are reachable and that
-    /// the present views leave out, so the node could never continue from it, and its proposals would disturb the others.
+    /// Forgets the accepted view of a node that serves nothing, if others have left its
+    /// configuration behind or may have done so out of reach, or if this node gave up its voters.
+    /// Such a view can name members that are reachable and that the present views leave out, so the
+    /// node could never continue from it, and its proposals would disturb the others.
     pub(super) fn start_over_if_outlived(&mut self, now: Instant) {
-        let is_superseded = self.accepted().is_some_and(|view| self.is_superseded(now, view.configuration()));
+        let is_superseded =
+            self.accepted().is_some_and(|view| self.is_superseded(now, view.configuration()));
         let is_outlived = is_superseded || self.is_outlived(now);
         let is_over = self.gave_up_its_configuration() || (is_outlived && !self.alone.is_alone);
         if !is_over || self.lease.is_some() {
@@ -153,7 +168,8 @@ impl Protocol {
         }
     }
 
-    /// Forgets all views and peers. That is as safe as a restart of the host, and costs the same wait.
+    /// Forgets all views and peers. That is as safe as a restart of the host, and costs the same
+    /// wait.
     pub(super) fn start_over(&mut self, now: Instant) {
         self.peers.clear();
         self.forget_confirmation();
@@ -188,12 +204,13 @@ mod tests {
             here.epoch()
         };
         assert_eq!(epoch_after(&both), 7, "it is named, and can accept that");
-        // The others cannot leave it out, because it is not gone, and it can never accept the view. That view would never be settled.
+        // The others cannot leave it out, because it is not gone, and it can never accept the view.
+        // That view would never be settled.
         assert_eq!(epoch_after(&both.completed().unwrap()), 8);
     }
 
-    /// A majority restarted, and continued by the next commit alone with a member that could not fetch it. Nothing was
-    /// ever settled (seed 0x50aec92 with 5 nodes).
+    /// A majority restarted, and continued by the next commit alone with a member that could not
+    /// fetch it. Nothing was ever settled (seed 0x50aec92 with 5 nodes).
     #[test]
     fn member_without_generation_makes_room() {
         let view = view(48, &Configuration::first(names("a b c")), "two", "a b c");
@@ -209,8 +226,9 @@ mod tests {
         assert_eq!(epoch_at(6_500), 8);
     }
 
-    /// After a restart of all nodes, view numbers start again, and an isolated node had a higher one. A node that
-    /// remembered it began a new incarnation each time it was named (seed 7 with 5 nodes, after 24 h).
+    /// After a restart of all nodes, view numbers start again, and an isolated node had a higher
+    /// one. A node that remembered it began a new incarnation each time it was named (seed 7 with 5
+    /// nodes, after 24 h).
     #[test]
     fn silent_peers_view_ends_no_incarnation() {
         let configuration = Configuration::first(names("a b c"));
@@ -221,21 +239,23 @@ mod tests {
         let after = here.accepting(&new);
         here.step(500, &[("c", 7, &before)]);
         for millis in (510..1_100).step_by(10) {
-            let heartbeat = if millis > 900 { after.clone() } else { here.common_heartbeat(at(millis)) };
+            let heartbeat =
+                if millis > 900 { after.clone() } else { here.common_heartbeat(at(millis)) };
             here.step(millis, &[("a", 7, &heartbeat)]);
         }
         assert_eq!((here.accepted().map(|view| view.id()), here.epoch()), (Some(new.id()), 7));
     }
 
-    /// The second of two incarnations had the same epoch as the first, whose last datagram a peer had heard, and so
-    /// was never heard.
+    /// The second of two incarnations had the same epoch as the first, whose last datagram a peer
+    /// had heard, and so was never heard.
     #[test]
     fn early_incarnations_get_distinct_epochs() {
         let epoch_after = |epoch: u64| {
             let mut here = node("a", None, "a b");
             here.incarnation.epoch = epoch;
             let mut heartbeat = here.common_heartbeat(at(500));
-            heartbeat.peers = vec![PeerReport { name: name("a"), epoch: 1_000, counter: 1, says: Says::GONE }];
+            heartbeat.peers =
+                vec![PeerReport { name: name("a"), epoch: 1_000, counter: 1, says: Says::GONE }];
             here.hear(at(500), &name("b"), 8, 1, &heartbeat).unwrap();
             here.epoch()
         };
@@ -243,8 +263,8 @@ mod tests {
         assert_ne!(epoch_after(5), epoch_after(9));
     }
 
-    /// Two machines with one name and the same peers took each other's place hundreds of times a second, and no majority ever had both
-    /// of its members.
+    /// Two machines with one name and the same peers took each other's place hundreds of times a
+    /// second, and no majority ever had both of its members.
     #[test]
     fn machines_with_one_name_take_few_turns() {
         let epochs = |had_lease: bool, says: Says| {
@@ -254,7 +274,8 @@ mod tests {
             for millis in (500..60_000).step_by(10) {
                 let mut heartbeat = here.common_heartbeat(at(millis));
                 // The other machine has just chosen a later epoch.
-                heartbeat.peers = vec![PeerReport { name: name("a"), epoch: here.epoch() + 9, counter: 1, says }];
+                heartbeat.peers =
+                    vec![PeerReport { name: name("a"), epoch: here.epoch() + 9, counter: 1, says }];
                 here.step(millis, &[("b", 8, &heartbeat)]);
                 epochs.insert(here.epoch());
             }
@@ -284,7 +305,8 @@ mod tests {
         assert!(!run(2_400..9_000, true), "b cannot take it back, and a still offers it");
     }
 
-    /// The disk of a node may name voters that were retired long ago. Then it never hears a majority of them.
+    /// The disk of a node may name voters that were retired long ago. Then it never hears a
+    /// majority of them.
     #[test]
     fn only_silent_voters_end_an_incarnation() {
         let epoch_after = |silent: &str| {

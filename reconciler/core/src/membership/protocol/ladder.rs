@@ -1,8 +1,10 @@
-//! Adapts the lease duration (L). Each node asks for the shortest lease that its recent stalls, losses and round trips allow. The
-//! possible durations are the rungs of a ladder. The file also derives the time after which a peer is silent (D) from the peer's lease.
+//! Adapts the lease duration (L). Each node asks for the shortest lease that its recent stalls,
+//! losses and round trips allow. The possible durations are the rungs of a ladder. The file also
+//! derives the time after which a peer is silent (D) from the peer's lease.
 //!
-//! Each datagram names the L that counts for it, and D for a peer outlasts every L that the peer named. So each node
-//! changes its own L from one datagram to the next, and needs no vote. Nodes of earlier builds follow, too.
+//! Each datagram names the L that counts for it, and D for a peer outlasts every L that the peer
+//! named. So each node changes its own L from one datagram to the next, and needs no vote. Nodes of
+//! earlier builds follow, too.
 
 use std::fmt;
 use std::time::Duration;
@@ -16,16 +18,20 @@ use crate::membership::rule::Rule;
 use crate::membership::timing::Timing;
 use crate::time::Instant;
 
-/// The lease durations, in per cent of a heartbeat. The cluster's `patience` cuts off the upper ones.
-const RUNGS: [u32; 12] = [107, 165, 270, 400, 650, 1_000, 1_600, 2_500, 4_000, 7_000, 15_000, 30_000];
+/// The lease durations, in per cent of a heartbeat. The cluster's `patience` cuts off the upper
+/// ones.
+const RUNGS: [u32; 12] =
+    [107, 165, 270, 400, 650, 1_000, 1_600, 2_500, 4_000, 7_000, 15_000, 30_000];
 /// The rung of a node that multicast connects with all others.
 const MULTICAST_RUNG: usize = 0;
 /// The lowest rung without multicast.
 const UNICAST_RUNG: usize = 1;
-/// The highest rung to which a single event leads. Short stalls come from a busy host and recur; long ones are snapshots and migrations.
+/// The highest rung to which a single event leads. Short stalls come from a busy host and recur;
+/// long ones are snapshots and migrations.
 const SINGLE_EVENT_RUNG: usize = 3;
 
-/// How long the view must stay the same before a node goes below [`UNICAST_RUNG`]. Faults rarely come alone.
+/// How long the view must stay the same before a node goes below [`UNICAST_RUNG`]. Faults rarely
+/// come alone.
 const STABLE_VIEW: Duration = Duration::from_secs(10);
 
 /// A series of events that the next lower rung would not have survived.
@@ -46,7 +52,8 @@ impl Strain {
     const GAP: Duration = Duration::from_secs(2 * 3_600);
     /// Events that are closer together are one.
     const SAME: Duration = Duration::from_secs(1);
-    /// The number of events that counts as frequent. One backup pauses a guest twice: for the snapshot, and for its removal.
+    /// The number of events that counts as frequent. One backup pauses a guest twice: for the
+    /// snapshot, and for its removal.
     const FREQUENT: u32 = 3;
     /// The shortest time for which a rung is held.
     const SHORTEST: Duration = Duration::from_secs(15 * 60);
@@ -59,13 +66,14 @@ impl Strain {
         Self { ends: convert(self.ends), held_until: convert(self.held_until), ..self }
     }
 
-    /// The part of the series that is worth a write to disk: a capped count, and the minute of `ends`. A lossy network has an event
-    /// every second.
+    /// The part of the series that is worth a write to disk: a capped count, and the minute of
+    /// `ends`. A lossy network has an event every second.
     fn trend(&self) -> (u32, u64) {
         (self.count.min(Self::FREQUENT), self.ends.as_micros() / 60_000_000)
     }
 
-    /// Counts an event. A frequent one holds the rung for four times as long as the series has lasted.
+    /// Counts an event. A frequent one holds the rung for four times as long as the series has
+    /// lasted.
     fn note(&mut self, now: Instant, holds_at_once: bool) {
         if now >= self.ends.max(self.held_until) {
             *self = Self { count: 1, ends: now + Self::GAP, ..Self::default() };
@@ -140,7 +148,8 @@ pub(super) struct Ladder {
     round_trip: Duration,
     strains: [Strain; RUNGS.len()],
     is_unsaved: bool,
-    /// The lease does not grow before this time, because a returning node is acknowledged only after the longest lease in use.
+    /// The lease does not grow before this time, because a returning node is acknowledged only
+    /// after the longest lease in use.
     rises_at: Instant,
     /// Since when multicast connects this node with all that it hears.
     connected_since: Option<Instant>,
@@ -170,12 +179,18 @@ impl Protocol {
         Some(self.ladder.strains.to_vec())
     }
 
-    /// Restores the strains that an earlier run of the daemon saved. A clock that was set since then extends none beyond its limit.
+    /// Restores the strains that an earlier run of the daemon saved. A clock that was set since
+    /// then extends none beyond its limit.
     pub fn restore_strains(&mut self, now: Instant, strains: &[Strain]) {
         for (own, saved) in self.ladder.strains.iter_mut().zip(strains) {
             let ends = saved.ends.min(now + Strain::GAP);
             let held_until = saved.held_until.min(now + Strain::LONGEST);
-            *own = Strain { ends, held_until, span: saved.span.min(Strain::LONGEST), count: saved.count };
+            *own = Strain {
+                ends,
+                held_until,
+                span: saved.span.min(Strain::LONGEST),
+                count: saved.count,
+            };
         }
     }
 
@@ -194,20 +209,29 @@ impl Protocol {
     pub(super) fn times(&self) -> Timing {
         let lease = self.asked_lease();
         let base = if lease < self.timing.lease { self.timing.close() } else { self.timing };
-        Timing { lease, risk: base.risk + self.ladder.round_trip.min(lease.saturating_sub(base.risk) * 3 / 4), ..base }
+        Timing {
+            lease,
+            risk: base.risk + self.ladder.round_trip.min(lease.saturating_sub(base.risk) * 3 / 4),
+            ..base
+        }
     }
 
-    /// Remaining validity of a peer's acknowledgement when this node asks for a new one. Its disk may not have a longer lease yet.
+    /// Remaining validity of a peer's acknowledgement when this node asks for a new one. Its disk
+    /// may not have a longer lease yet.
     pub(super) fn slack_of(&self, times: &Timing, peer: &Peer) -> Duration {
         let granted = Duration::from_micros(peer.reported.longest.into()).max(self.timing.lease);
         times.lease.min(granted).saturating_sub(times.risk)
     }
 
     fn rung_for(&self, lease: Duration) -> usize {
-        RUNGS.iter().position(|percent| self.timing.heartbeat * *percent / 100 >= lease).unwrap_or(RUNGS.len() - 1)
+        RUNGS
+            .iter()
+            .position(|percent| self.timing.heartbeat * *percent / 100 >= lease)
+            .unwrap_or(RUNGS.len() - 1)
     }
 
-    /// The lease to ask for: the ladder's rung, or a longer one if the tie-breaker needs time for a push.
+    /// The lease to ask for: the ladder's rung, or a longer one if the tie-breaker needs time for a
+    /// push.
     fn choose_lease(&self, now: Instant, is_view_stable: bool) -> (Duration, Cause) {
         let (lease, cause) = self.choose_rung(now, is_view_stable);
         match self.tie_lease(lease) {
@@ -232,7 +256,8 @@ impl Protocol {
             cause = Cause::Calm;
         }
         if !ladder.round_trip.is_zero() {
-            let needed = self.rung_for(self.timing.risk + ladder.round_trip + self.timing.stall * 2);
+            let needed =
+                self.rung_for(self.timing.risk + ladder.round_trip + self.timing.stall * 2);
             if needed > rung {
                 rung = needed;
                 cause = Cause::RoundTrip;
@@ -242,7 +267,11 @@ impl Protocol {
             && held > rung
         {
             rung = held;
-            cause = if ladder.strains[held].count < Strain::FREQUENT { Cause::Recent } else { Cause::Frequent };
+            cause = if ladder.strains[held].count < Strain::FREQUENT {
+                Cause::Recent
+            } else {
+                Cause::Frequent
+            };
         }
         let lease = self.timing.heartbeat * RUNGS[rung] / 100;
         (lease.min(longest), cause)
@@ -250,8 +279,9 @@ impl Protocol {
 
     /// Chooses the lease for the next datagrams. No datagram of this step may be composed yet.
     pub(super) fn adapt_lease(&mut self, now: Instant) {
-        let connected =
-            |peer: &Peer| peer.goodbye || !self.is_heard(now, peer) || self.is_served_by_multicast(now, peer);
+        let connected = |peer: &Peer| {
+            peer.goodbye || !self.is_heard(now, peer) || self.is_served_by_multicast(now, peer)
+        };
         if self.schedule.uses_multicast() && self.peers.values().all(connected) {
             self.ladder.connected_since.get_or_insert(now);
         } else {
@@ -269,7 +299,8 @@ impl Protocol {
         self.ladder.asked = if lease == self.timing.lease { None } else { Some(lease) };
     }
 
-    /// Limits earlier acknowledgements to a shorter lease. Peers learn of that lease now, and may then forget the longer one.
+    /// Limits earlier acknowledgements to a shorter lease. Peers learn of that lease now, and may
+    /// then forget the longer one.
     pub(super) fn shorten_to(&mut self, now: Instant, lease: Duration) {
         self.ladder.asked = None;
         if !self.keeps(Rule::ShorterFromNowOn) {
@@ -288,13 +319,15 @@ impl Protocol {
         if !matches!(self.ladder.tuning, Tuning::UpTo(_)) || !self.peers.values().any(is_far) {
             return Duration::ZERO;
         }
-        let mut times: Vec<Duration> = self.heard(now).map(|peer| peer.round_trips.typical()).collect();
+        let mut times: Vec<Duration> =
+            self.heard(now).map(|peer| peer.round_trips.typical()).collect();
         times.sort_unstable();
         let needed = times.get(self.peers.len().div_ceil(2)).or(times.last());
         needed.copied().filter(|time| *time > NEAR).unwrap_or_default()
     }
 
-    /// Lengthens the lease if a quorum's confirmation came late. `age` is how old the previous confirmation had become.
+    /// Lengthens the lease if a quorum's confirmation came late. `age` is how old the previous
+    /// confirmation had become.
     pub(super) fn note_confirmation_age(&mut self, now: Instant, age: Duration) {
         let Tuning::UpTo(most) = self.ladder.tuning else { return };
         let Timing { heartbeat, retry, risk, settle, .. } = self.timing;
@@ -326,20 +359,30 @@ impl Protocol {
     }
 
     fn is_multicast_lease(&self, lease: Duration) -> bool {
-        self.ladder.tuning != Tuning::Declared && !lease.is_zero() && lease <= self.timing.close().lease
+        self.ladder.tuning != Tuning::Declared
+            && !lease.is_zero()
+            && lease <= self.timing.close().lease
     }
 
     /// The time after which a peer that asks for this lease is silent (D).
     pub(super) fn silence_of(&self, lease: Duration) -> Duration {
         let close = self.timing.close();
         let is_close = self.is_multicast_lease(lease) && self.keeps(Rule::LeasesAreTold);
-        if is_close { lease + (close.silence - close.lease) } else { self.silence_outlasting(lease) }
+        if is_close {
+            lease + (close.silence - close.lease)
+        } else {
+            self.silence_outlasting(lease)
+        }
     }
 
     /// Time without a datagram after which this node asks the peer.
     pub(super) fn late_after(&self, peer: &Peer) -> Duration {
         let is_close = self.is_multicast_lease(peer.contact.lease);
-        if is_close { self.multicast_interval() + self.timing.heartbeat * 12 / 100 } else { self.timing.late }
+        if is_close {
+            self.multicast_interval() + self.timing.heartbeat * 12 / 100
+        } else {
+            self.timing.late
+        }
     }
 }
 

@@ -1,11 +1,13 @@
-//! Handles draining and leaving: a node gives its VIPs away, says goodbye once it serves nothing, and may rejoin later.
+//! Handles draining and leaving: a node gives its VIPs away, says goodbye once it serves nothing,
+//! and may rejoin later.
 
 use super::Protocol;
 use crate::membership::rule::Rule;
 use crate::time::Instant;
 
 impl Protocol {
-    /// Starts or ends a drain. A draining node takes no new VIPs, and gives its own away as soon as peers may start them.
+    /// Starts or ends a drain. A draining node takes no new VIPs, and gives its own away as soon as
+    /// peers may start them.
     pub fn set_draining(&mut self, now: Instant, draining: bool) {
         if self.own.draining != draining {
             self.own.draining = draining;
@@ -16,16 +18,20 @@ impl Protocol {
         self.give_away_when_ready(now);
     }
 
-    /// Whether peers could soon start the VIPs that this node gives away. They cannot before the view is settled, nor
-    /// while new voters are being written, because the next view waits for all disks.
+    /// Whether peers could soon start the VIPs that this node gives away. They cannot before the
+    /// view is settled, nor while new voters are being written, because the next view waits for all
+    /// disks.
     pub fn may_hand_over(&self) -> bool {
         self.is_settled() && !self.accepted().is_some_and(|view| self.has_later_voters_than(view))
     }
 
-    /// Gives the VIPs of a draining node away, unless no peer could start them yet. The engine deals with members that keep a view from
-    /// settling.
+    /// Gives the VIPs of a draining node away, unless no peer could start them yet. The engine
+    /// deals with members that keep a view from settling.
     pub(super) fn give_away_when_ready(&mut self, now: Instant) {
-        if self.own.draining && !self.own.gives_away && (self.lease.is_none() || self.may_hand_over()) {
+        if self.own.draining
+            && !self.own.gives_away
+            && (self.lease.is_none() || self.may_hand_over())
+        {
             self.give_away(now);
         }
     }
@@ -42,7 +48,8 @@ impl Protocol {
         self.set_draining(now, true);
     }
 
-    /// Leaves without waiting until peers can start the VIPs, because the peers are waiting for this node.
+    /// Leaves without waiting until peers can start the VIPs, because the peers are waiting for
+    /// this node.
     pub fn leave_at_once(&mut self, now: Instant) {
         self.leave(now);
         self.give_away(now);

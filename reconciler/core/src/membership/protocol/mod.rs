@@ -1,4 +1,5 @@
-//! The view protocol: how nodes agree on the members, and when a node may start a VIP that another one had.
+//! The view protocol: how nodes agree on the members, and when a node may start a VIP that another
+//! one had.
 //!
 //! | term | meaning |
 //! | --- | --- |
@@ -32,9 +33,10 @@
 //! | `alone` | what a node may do while it is alone |
 //! | `tie` | when one of two nodes claims the ticket on the git server, and when its win ends |
 //!
-//! Call order in one step: first [`Protocol::begin`], which finds stalls and lapses before anything can revive a
-//! lease; then the events; then [`Protocol::advance`] until it reports no change; then [`Protocol::multicast`] and
-//! [`Protocol::flush`]. `docs/internals/protocol.md` has the rules and the argument for their safety.
+//! Call order in one step: first [`Protocol::begin`], which finds stalls and lapses before anything
+//! can revive a lease; then the events; then [`Protocol::advance`] until it reports no change; then
+//! [`Protocol::multicast`] and [`Protocol::flush`]. `docs/internals/protocol.md` has the rules and
+//! the argument for their safety.
 
 mod accept;
 mod alone;
@@ -116,27 +118,30 @@ pub struct Startup {
     pub without: Vec<Rule>,
 }
 
-/// The state that a node must not forget, however it ends. The node follows it as soon as it is to be written, and
-/// relies on it only once it is on disk.
+/// The state that a node must not forget, however it ends. The node follows it as soon as it is to
+/// be written, and relies on it only once it is on disk.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OnDisk {
-    /// The highest epoch so far, as a host may boot with a clock that is behind. Nothing waits for this write.
+    /// The highest epoch so far, as a host may boot with a clock that is behind. Nothing waits for
+    /// this write.
     pub epoch: u64,
     /// The voters of the highest configuration that the node followed.
     pub configuration: Option<Configuration>,
-    /// The longest lease that was in use: after a restart, earlier acknowledgements may count for as long.
+    /// The longest lease that was in use: after a restart, earlier acknowledgements may count for
+    /// as long.
     pub longest: Duration,
 }
 
-/// The epoch of a new incarnation: the time in milliseconds since 1970, so that a node that lost its disk gets
-/// another epoch than before. If the clock is behind, the epoch follows the last one on disk. `draw` then skips some,
-/// as an incarnation may have ended before its epoch was written.
+/// The epoch of a new incarnation: the time in milliseconds since 1970, so that a node that lost
+/// its disk gets another epoch than before. If the clock is behind, the epoch follows the last one
+/// on disk. `draw` then skips some, as an incarnation may have ended before its epoch was written.
 pub fn next_epoch(last: u64, wall_ms: u64, draw: u32) -> u64 {
     if wall_ms > last { wall_ms } else { last.saturating_add(1 + u64::from(draw >> 12)) }
 }
 
-/// Whether a member's daemon has kept running between two of its epochs. A lost lease adds one to the epoch, and a restart adds the
-/// milliseconds since the last start. Only the history may rely on this, because a clock that was set can mislead it.
+/// Whether a member's daemon has kept running between two of its epochs. A lost lease adds one to
+/// the epoch, and a restart adds the milliseconds since the last start. Only the history may rely
+/// on this, because a clock that was set can mislead it.
 pub const fn is_same_run(earlier: u64, later: u64) -> bool {
     /// No daemon becomes a member and restarts within this many milliseconds.
     const SHORTEST_RUN: u64 = 100;
@@ -150,11 +155,13 @@ pub enum Forming {
     Majority,
     /// All declared nodes.
     All,
-    /// An operator decides: earlier nodes have a majority without the present ones, and may still run.
+    /// An operator decides: earlier nodes have a majority without the present ones, and may still
+    /// run.
     ByHand,
 }
 
-/// Do the nodes `before` have a majority without any of the nodes `now`? Then they may still run as a cluster.
+/// Do the nodes `before` have a majority without any of the nodes `now`? Then they may still run as
+/// a cluster.
 pub fn outlives<T: Ord>(before: &BTreeSet<T>, now: &BTreeSet<T>) -> bool {
     before.difference(now).count() * 2 > before.len()
 }
@@ -181,8 +188,8 @@ pub enum Unheard {
     Stale,
 }
 
-/// The protocol of one node. Its serialized form is its whole state, so that a model checker can copy it and tell
-/// states apart.
+/// The protocol of one node. Its serialized form is its whole state, so that a model checker can
+/// copy it and tell states apart.
 #[derive(Debug, Clone, Serialize)]
 pub struct Protocol {
     me: NodeName,
@@ -199,11 +206,13 @@ pub struct Protocol {
     loaded: Loaded,
     current: Current,
     bodies: Bodies,
-    /// This node forgot a view of a configuration that others have left behind, and has accepted none since.
+    /// This node forgot a view of a configuration that others have left behind, and has accepted
+    /// none since.
     started_over: bool,
     /// When the lease ends. `None` before the first lease and after a lapse.
     lease: Option<Instant>,
-    /// A lease that has ended may be renewed until this time. The node answers for no VIP meanwhile.
+    /// A lease that has ended may be renewed until this time. The node answers for no VIP
+    /// meanwhile.
     lapses_at: Instant,
     own: OwnEligibility,
     waits: Waits,
@@ -211,7 +220,8 @@ pub struct Protocol {
     sent_log: SentLog,
     /// When the protocol must be stepped next.
     due: Instant,
-    /// Until this time no peer is late, and the lease is not at risk. The value follows from the other state.
+    /// Until this time no peer is late, and the lease is not at risk. The value follows from the
+    /// other state.
     #[serde(skip)]
     on_time_until: Instant,
     record: Arc<NodeRecord>,
@@ -235,7 +245,11 @@ impl Protocol {
             timing,
             ladder: Ladder::default(),
             pauses: Pauses::default(),
-            incarnation: Incarnation { epoch: startup.epoch, boot: startup.at, ..Incarnation::default() },
+            incarnation: Incarnation {
+                epoch: startup.epoch,
+                boot: startup.at,
+                ..Incarnation::default()
+            },
             peers: BTreeMap::new(),
             disk: Disk::new(startup.on_disk),
             later_voters: None,
@@ -328,7 +342,8 @@ impl Protocol {
         self.bodies.eligibilities.insert(eligibility.digest(), Arc::new(eligibility));
     }
 
-    /// The VIPs that a peer can serve, or could serve with a lease, according to its last heartbeat.
+    /// The VIPs that a peer can serve, or could serve with a lease, according to its last
+    /// heartbeat.
     pub fn reported_eligibility_of(&self, name: &NodeName) -> Option<&NodeEligibility> {
         self.eligibility_body(&self.peers.get(name)?.reported.eligibility).map(|offer| &**offer)
     }
@@ -340,7 +355,11 @@ impl Protocol {
 
     /// The voters of the highest configuration that this node knows.
     pub fn newest_configuration(&self) -> Option<&Configuration> {
-        self.disk.configuration.iter().chain(&self.later_voters).max_by_key(|configuration| configuration.number)
+        self.disk
+            .configuration
+            .iter()
+            .chain(&self.later_voters)
+            .max_by_key(|configuration| configuration.number)
     }
 
     /// The voters on disk, or on their way there.
@@ -358,7 +377,8 @@ impl Protocol {
         })
     }
 
-    /// Whether the node `name` can still accept a view of configuration `number`, as far as its disk is known.
+    /// Whether the node `name` can still accept a view of configuration `number`, as far as its
+    /// disk is known.
     fn can_accept_configuration(&self, name: &NodeName, number: u64) -> bool {
         self.disk_of(name).is_none_or(|(on_disk, _)| on_disk <= number)
     }
@@ -422,7 +442,8 @@ impl Protocol {
     pub fn peer_now(&self, name: &NodeName) -> Option<(u64, Option<&Arc<NodeEligibility>>)> {
         let peer = self.peers.get(name).filter(|peer| peer.contact.heard_at.is_some())?;
         let is_alone = peer.reported.flags.contains(Flags::ALONE);
-        let eligibility = if is_alone { peer.reported.eligibility } else { self.eligibility_of(peer) };
+        let eligibility =
+            if is_alone { peer.reported.eligibility } else { self.eligibility_of(peer) };
         Some((peer.epoch, self.bodies.eligibilities.get(&eligibility)))
     }
 
@@ -431,8 +452,8 @@ impl Protocol {
         self.reachable(now, name).is_some()
     }
 
-    /// The generation of the last accepted view. Before the first view, it is the generation that was loaded first,
-    /// which came from the disk.
+    /// The generation of the last accepted view. Before the first view, it is the generation that
+    /// was loaded first, which came from the disk.
     pub const fn last_in_force(&self) -> Option<&Digest> {
         self.loaded.in_force.as_ref()
     }
@@ -442,10 +463,16 @@ impl Protocol {
         self.peers.get(name).is_some_and(|peer| peer.is_leased())
     }
 
-    /// The number of reachable voters, including this node, and the number of all voters. `None` if the reachable ones
-    /// are a majority.
-    pub fn hears_too_few(&self, now: Instant, configuration: &Configuration) -> Option<(usize, usize)> {
-        let hears = |name: &NodeName| (*name == self.me || self.hears(now, name)) && self.disk_of(name).is_some();
+    /// The number of reachable voters, including this node, and the number of all voters. `None` if
+    /// the reachable ones are a majority.
+    pub fn hears_too_few(
+        &self,
+        now: Instant,
+        configuration: &Configuration,
+    ) -> Option<(usize, usize)> {
+        let hears = |name: &NodeName| {
+            (*name == self.me || self.hears(now, name)) && self.disk_of(name).is_some()
+        };
         if self.majority(configuration, hears) {
             return None;
         }
@@ -454,8 +481,8 @@ impl Protocol {
         Some((heard, names.len()))
     }
 
-    /// The eligibility of this node in views: none without a lease, once it gives its VIPs away, or after a
-    /// goodbye.
+    /// The eligibility of this node in views: none without a lease, once it gives its VIPs away, or
+    /// after a goodbye.
     fn effective_eligibility(&self) -> Digest {
         if self.lease.is_some() && !self.own.gives_away && !self.own.goodbye {
             self.own.digest
@@ -487,7 +514,8 @@ impl Protocol {
         now >= at
     }
 
-    /// Begins a step by checking for a stall of this node and for the end of its lease. Returns whether the lease lapsed.
+    /// Begins a step by checking for a stall of this node and for the end of its lease. Returns
+    /// whether the lease lapsed.
     pub fn begin(&mut self, now: Instant) -> bool {
         let late = now.since(self.due);
         if late > self.timing.stall {
@@ -495,7 +523,8 @@ impl Protocol {
         }
         self.pauses.stall = self.pauses.stall.max(late);
         self.notice_overdue_quorum(now);
-        // After such a stall, the lease of a node that serves alone is over too. Peers that came meanwhile must be heard first.
+        // After such a stall, the lease of a node that serves alone is over too. Peers that came
+        // meanwhile must be heard first.
         if late > self.timing.lease {
             self.alone.company_at = now;
             self.alone.stalled_at = now;
@@ -516,15 +545,18 @@ impl Protocol {
     /// Records a newly loaded generation, which declares the nodes `names`, as the newest one.
     pub fn load(&mut self, generation: Digest, names: BTreeSet<NodeName>) {
         let in_force = self.accepted().map(|view| view.body().generation);
-        // If others die, this node may have to continue with a peer that cannot fetch, by the generation of that peer.
+        // If others die, this node may have to continue with a peer that cannot fetch, by the
+        // generation of that peer.
         let live = self.peers.values().filter(|peer| peer.contact.silent_since.is_none());
-        let of_peers: BTreeSet<Digest> = live.filter_map(|peer| peer.reported.loaded.first().copied()).collect();
+        let of_peers: BTreeSet<Digest> =
+            live.filter_map(|peer| peer.reported.loaded.first().copied()).collect();
         self.loaded.load(generation, names, in_force, &of_peers);
         self.track_peers();
         self.tell_all();
     }
 
-    /// Stores the content of a loaded generation. The voters change only once other nodes can own the VIPs of those that leave.
+    /// Stores the content of a loaded generation. The voters change only once other nodes can own
+    /// the VIPs of those that leave.
     pub fn set_generation(&mut self, name: Digest, generation: Arc<Generation>) {
         self.loaded.generations.insert(name, generation);
     }
@@ -541,16 +573,19 @@ impl Protocol {
         self.timing = timing;
     }
 
-    /// Sets which of the declared nodes `names` must be reachable before they form their first cluster.
+    /// Sets which of the declared nodes `names` must be reachable before they form their first
+    /// cluster.
     pub fn allow_forming(&mut self, names: BTreeSet<NodeName>, forming: Forming) {
         self.loaded.forming = Some((names, forming));
     }
 
-    /// Forms a new cluster of the nodes `names`, with a configuration above all known ones. The operator vouches that
-    /// no other node still runs. All earlier agreements are discarded.
+    /// Forms a new cluster of the nodes `names`, with a configuration above all known ones. The
+    /// operator vouches that no other node still runs. All earlier agreements are discarded.
     pub fn force_form(&mut self, now: Instant, names: BTreeSet<NodeName>) {
-        let told = self.peers.values().filter_map(|peer| peer.reported.disk).map(|(number, _)| number);
-        let known = self.disk.configuration.iter().chain(&self.recorded.voters).map(|known| known.number);
+        let told =
+            self.peers.values().filter_map(|peer| peer.reported.disk).map(|(number, _)| number);
+        let known =
+            self.disk.configuration.iter().chain(&self.recorded.voters).map(|known| known.number);
         let configuration = Configuration::formed(names, self.epoch(), told.chain(known).max());
         self.disk.write(configuration);
         self.second_cluster.end_yield();
@@ -562,12 +597,15 @@ impl Protocol {
         self.disk.tag == self.disk.stored_tag
     }
 
-    /// Whether a majority has accepted a view that this node cannot accept until its disk has written the voters.
+    /// Whether a majority has accepted a view that this node cannot accept until its disk has
+    /// written the voters.
     pub fn waits_for_disk(&self, now: Instant) -> bool {
         if self.is_written() {
             return false;
         }
-        self.higher_views(now).any(|view| view.configuration().majority(|name| self.peer_has_reached(now, name, view)))
+        self.higher_views(now).any(|view| {
+            view.configuration().majority(|name| self.peer_has_reached(now, name, view))
+        })
     }
 
     /// The state to write to disk, if it changed. [`Protocol::persisted`] confirms it.
@@ -618,7 +656,8 @@ impl Protocol {
         waiting.push(message);
     }
 
-    /// Acts on all that this node knows now, by accepting a view or proposing one. Returns whether the accepted view changed.
+    /// Acts on all that this node knows now, by accepting a view or proposing one. Returns whether
+    /// the accepted view changed.
     pub fn advance(&mut self, now: Instant) -> bool {
         let lost = self.notice_silence(now);
         self.break_tie(now);
@@ -631,7 +670,8 @@ impl Protocol {
         }
         self.start_over_if_outlived(now);
         let mut changed = false;
-        // Each round raises the number of the accepted view, and a second proposal needs news, so this ends.
+        // Each round raises the number of the accepted view, and a second proposal needs news, so
+        // this ends.
         for _ in 0..4 {
             let Some(view) = self.next_view(now) else { break };
             if self.disk.configuration.as_ref() != Some(view.configuration()) {
@@ -656,11 +696,13 @@ impl Protocol {
             return theirs;
         }
         let own = self.proposal(now).map(|own| self.unless_repeated(now, own, earlier));
-        if own.as_ref().is_some_and(|view| !self.costs_the_lease(now, view) && !self.lacks_new_majority(now, view)) {
+        if own.as_ref().is_some_and(|view| {
+            !self.costs_the_lease(now, view) && !self.lacks_new_majority(now, view)
+        }) {
             return own;
         }
-        // A peer's view is dropped once a member can no longer accept it. Otherwise two nodes that propose it to each other would not
-        // notice that the new member has written other voters.
+        // A peer's view is dropped once a member can no longer accept it. Otherwise two nodes that
+        // propose it to each other would not notice that the new member has written other voters.
         self.waits.held_back = theirs.filter(|view| self.suits_members(view)).or(own);
         if self.waits.held_back.is_none() {
             self.waits.held_back_since = None;
@@ -671,23 +713,29 @@ impl Protocol {
         None
     }
 
-    /// Can every member still accept this view? A node that restarted, left, or wrote other voters for this configuration
-    /// cannot.
+    /// Can every member still accept this view? A node that restarted, left, or wrote other voters
+    /// for this configuration cannot.
     fn suits_members(&self, view: &View) -> bool {
         let tag = tag_of(view.configuration());
         view.members().iter().all(|(name, member)| {
             let Some(peer) = self.peers.get(name) else { return true };
-            peer.epoch <= member.epoch && !peer.goodbye && !peer.reported.disk.is_some_and(|disk| are_rivals(disk, tag))
+            peer.epoch <= member.epoch
+                && !peer.goodbye
+                && !peer.reported.disk.is_some_and(|disk| are_rivals(disk, tag))
         })
     }
 
-    /// Updates the set of peers: all nodes that are declared, voters in any version, recorded voters, or members of the accepted view.
+    /// Updates the set of peers: all nodes that are declared, voters in any version, recorded
+    /// voters, or members of the accepted view.
     fn track_peers(&mut self) {
-        let known = self.disk.configuration.iter().chain(&self.later_voters).chain(&self.recorded.voters);
+        let known =
+            self.disk.configuration.iter().chain(&self.later_voters).chain(&self.recorded.voters);
         let newest = self.newest_configuration().map(|newest| newest.number);
         let reported = self.peers.values().filter_map(|peer| peer.reported.configuration.as_ref());
         let known = known.chain(reported.filter(|rival| Some(rival.number) == newest));
-        let voters = known.chain(self.accepted().map(|view| view.configuration())).flat_map(Configuration::sets);
+        let voters = known
+            .chain(self.accepted().map(|view| view.configuration()))
+            .flat_map(Configuration::sets);
         let mut names: BTreeSet<NodeName> = voters.flatten().cloned().collect();
         if let Some(declared) = self.loaded.newest_names() {
             names.extend(declared.iter().cloned());
@@ -710,9 +758,14 @@ impl Protocol {
         }
     }
 
-    /// The number of present voters that come before this node by name. The first one proposes first.
+    /// The number of present voters that come before this node by name. The first one proposes
+    /// first.
     fn rank(&self, now: Instant, configuration: &Configuration) -> u32 {
-        let before = configuration.names().range(..self.me.clone()).filter(|name| self.is_present(now, name)).count();
+        let before = configuration
+            .names()
+            .range(..self.me.clone())
+            .filter(|name| self.is_present(now, name))
+            .count();
         u32::try_from(before).unwrap_or(u32::MAX)
     }
 }
@@ -722,8 +775,8 @@ mod tests {
     use super::*;
     use crate::membership::protocol::fixture::{at, name, names, node, view};
 
-    /// Two nodes that waited for a new member proposed to each other, for ever, a view that named its earlier
-    /// incarnation (seed 0x4692682).
+    /// Two nodes that waited for a new member proposed to each other, for ever, a view that named
+    /// its earlier incarnation (seed 0x4692682).
     #[test]
     fn view_of_earlier_incarnation_is_dropped() {
         let mut here = node("a", None, "a b");

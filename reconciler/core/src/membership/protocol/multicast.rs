@@ -1,15 +1,18 @@
-//! Replaces the unicast heartbeats of each pair of nodes by one multicast datagram, where the network allows it. This file decides which
-//! peers multicast reaches, and passes those facts to the send schedule.
+//! Replaces the unicast heartbeats of each pair of nodes by one multicast datagram, where the
+//! network allows it. This file decides which peers multicast reaches, and passes those facts to
+//! the send schedule.
 //!
-//! Each node sends one datagram to all others every half heartbeat, and nobody answers it: a peer's next one acknowledges
-//! it. That replaces the pairs of a node once it reaches two peers, and costs no more datagrams. The nodes take turns at
-//! even distances. So half of the peers have sent a quarter of a heartbeat after this node, and the acknowledgements of a
-//! majority are never older than three quarters of a heartbeat. In a pair they get one heartbeat old. Three nodes that are near each
-//! other send in `bursts` instead.
+//! Each node sends one datagram to all others every half heartbeat, and nobody answers it: a peer's
+//! next one acknowledges it. That replaces the pairs of a node once it reaches two peers, and costs
+//! no more datagrams. The nodes take turns at even distances. So half of the peers have sent a
+//! quarter of a heartbeat after this node, and the acknowledgements of a majority are never older
+//! than three quarters of a heartbeat. In a pair they get one heartbeat old. Three nodes that are
+//! near each other send in `bursts` instead.
 //!
-//! Switches may drop multicast, some only after minutes (IGMP snooping without a querier, RFC 4541), and earlier builds
-//! listen for it only from nine nodes on. So each node reports whose multicast it receives, and two nodes that it does not
-//! connect in both directions continue with unicast. Where it connects too few, the node probes it with exponential backoff.
+//! Switches may drop multicast, some only after minutes (IGMP snooping without a querier, RFC
+//! 4541), and earlier builds listen for it only from nine nodes on. So each node reports whose
+//! multicast it receives, and two nodes that it does not connect in both directions continue with
+//! unicast. Where it connects too few, the node probes it with exponential backoff.
 
 use std::time::Duration;
 
@@ -25,7 +28,8 @@ use crate::time::Instant;
 
 /// Number of nodes from which multicast saves datagrams.
 pub const MULTICAST_FROM: usize = 3;
-/// Replaces [`MULTICAST_FROM`] if the repository declares a heartbeat, which is then the interval between the datagrams of each pair.
+/// Replaces [`MULTICAST_FROM`] if the repository declares a heartbeat, which is then the interval
+/// between the datagrams of each pair.
 const DECLARED_FROM: usize = 9;
 /// Number of connected peers from which multicast costs no more datagrams than pairs.
 const MIN_CONNECTED_PEERS: usize = 2;
@@ -44,9 +48,11 @@ pub struct Multicast {
 }
 
 impl Protocol {
-    /// Returns the multicast datagram that is due now. Call this before [`Protocol::flush`], which then skips the peers that it reaches.
+    /// Returns the multicast datagram that is due now. Call this before [`Protocol::flush`], which
+    /// then skips the peers that it reaches.
     pub fn multicast(&mut self, now: Instant) -> Option<Multicast> {
-        let min_nodes = if self.ladder.tuning == Tuning::Declared { DECLARED_FROM } else { MULTICAST_FROM };
+        let min_nodes =
+            if self.ladder.tuning == Tuning::Declared { DECLARED_FROM } else { MULTICAST_FROM };
         if self.peers.len() + 1 < min_nodes {
             self.schedule.disable_multicast();
             self.adapt_lease(now);
@@ -54,24 +60,42 @@ impl Protocol {
         }
         self.schedule.enable_multicast(now);
         if self.schedule.is_multicast_due(now) || !self.schedule.uses_multicast() {
-            let connected =
-                self.peers.values().filter(|peer| self.is_connected(now, peer)).take(MIN_CONNECTED_PEERS).count();
+            let connected = self
+                .peers
+                .values()
+                .filter(|peer| self.is_connected(now, peer))
+                .take(MIN_CONNECTED_PEERS)
+                .count();
             self.schedule.set_multicast_works(now, connected == MIN_CONNECTED_PEERS);
             self.adapt_lease(now);
         }
         let mut turn = None;
         if self.schedule.is_multicast_due(now) {
-            let are_peers_near = self.peers.values().all(|peer| peer.round_trips.typical() <= bursts::MAX_ROUND_TRIP);
-            turn = Some(self.schedule.take_turn(now, self.round(), self.position_of(&self.me), are_peers_near));
+            let are_peers_near = self
+                .peers
+                .values()
+                .all(|peer| peer.round_trips.typical() <= bursts::MAX_ROUND_TRIP);
+            turn = Some(self.schedule.take_turn(
+                now,
+                self.round(),
+                self.position_of(&self.me),
+                are_peers_near,
+            ));
         }
         if let Some(due) = self.schedule.next_multicast() {
             self.wake(due);
         }
-        // `flush` says goodbye for the last incarnation first. A datagram of the next one must not overtake it.
+        // `flush` says goodbye for the last incarnation first. A datagram of the next one must not
+        // overtake it.
         if self.incarnation.ended.is_some() {
             return None;
         }
-        if turn.is_none() && !self.peers.values().any(|peer| peer.owed.tell && self.is_served_by_multicast(now, peer)) {
+        if turn.is_none()
+            && !self
+                .peers
+                .values()
+                .any(|peer| peer.owed.tell && self.is_served_by_multicast(now, peer))
+        {
             return None;
         }
         let mut datagram = self.compose_for_all(now);
@@ -100,7 +124,9 @@ impl Protocol {
         }
         heartbeat.views.extend(self.waits.held_back.clone());
         if now < self.own.changed_at + spreading {
-            heartbeat.eligibilities.extend(self.bodies.eligibilities.get(&heartbeat.eligibility).cloned());
+            heartbeat
+                .eligibilities
+                .extend(self.bodies.eligibilities.get(&heartbeat.eligibility).cloned());
         }
         let mut room = MAX_GOSSIP_BYTES;
         for name in &reached {
@@ -137,7 +163,11 @@ impl Protocol {
     }
 
     fn round(&self) -> Round {
-        Round { heartbeat: self.timing.heartbeat, retry: self.timing.retry, has_bursts: self.has_bursts() }
+        Round {
+            heartbeat: self.timing.heartbeat,
+            retry: self.timing.retry,
+            has_bursts: self.has_bursts(),
+        }
     }
 
     /// The longest regular interval between two multicast datagrams of a node.
@@ -147,7 +177,8 @@ impl Protocol {
 
     /// Does the peer's multicast arrive?
     pub(super) fn hears_multicast(&self, now: Instant, peer: &Peer) -> bool {
-        now >= peer.unicast_until && peer.contact.multicast_at.is_some_and(|at| now < at + self.timing.heartbeat * 3)
+        now >= peer.unicast_until
+            && peer.contact.multicast_at.is_some_and(|at| now < at + self.timing.heartbeat * 3)
     }
 
     /// Uses unicast with a peer until `until`, because its multicast arrives only in part.
@@ -198,7 +229,8 @@ impl Protocol {
                 self.schedule.handle_burst_reply(now, round, echoed_at);
             }
         }
-        // Outside of bursts the nodes take turns, beginning with the first node by name whose multicast arrives.
+        // Outside of bursts the nodes take turns, beginning with the first node by name whose
+        // multicast arrives.
         let mut earlier = self.peers.iter().take_while(|(name, _)| **name < self.me);
         let leader = earlier.find(|(_, peer)| self.hears_multicast(now, peer));
         if leader.is_some_and(|(name, _)| name == from) {

@@ -1,10 +1,11 @@
 //! Keeps a node from reviving an outdated cluster, using the voters that the status branch records.
 //!
-//! After an operator has formed the cluster from the nodes that were left, the others remember voters that no longer count,
-//! and an empty disk remembers none. Behind a partition they would continue with the old voters, or form a second cluster.
+//! After an operator has formed the cluster from the nodes that were left, the others remember
+//! voters that no longer count, and an empty disk remembers none. Behind a partition they would
+//! continue with the old voters, or form a second cluster.
 //!
-//! Recorded voters only ever keep a node from reviving a cluster, never from joining one that runs, and a node with a lease
-//! forgets them. So wrong ones cost a running cluster nothing.
+//! Recorded voters only ever keep a node from reviving a cluster, never from joining one that runs,
+//! and a node with a lease forgets them. So wrong ones cost a running cluster nothing.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use crate::membership::view::Configuration;
 use crate::name::NodeName;
 use crate::time::Instant;
 
-/// How long the first view waits for the recorded voters. With an empty disk, it waits until the agent has read them, or failed to.
+/// How long the first view waits for the recorded voters. With an empty disk, it waits until the
+/// agent has read them, or failed to.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// The voters according to the status branch.
@@ -43,7 +45,8 @@ impl Protocol {
     pub fn set_recorded(&mut self, recorded: Recorded) {
         self.recorded.is_awaited = recorded == Recorded::Awaited;
         if let Recorded::Voters(voters) = recorded {
-            self.recorded.voters = voters.filter(|voters| voters.is_sound() && self.lease.is_none());
+            self.recorded.voters =
+                voters.filter(|voters| voters.is_sound() && self.lease.is_none());
             // The recorded voters admit this node once it hears a majority of them.
             self.track_peers();
         }
@@ -66,7 +69,8 @@ impl Protocol {
         self.incarnation.boot + PATIENCE
     }
 
-    /// Later voters on the status branch that keep this node from continuing with its own, or from forming a cluster.
+    /// Later voters on the status branch that keep this node from continuing with its own, or from
+    /// forming a cluster.
     pub fn superseded_by(&self, now: Instant) -> Option<&Configuration> {
         let is_superseded = match &self.disk.configuration {
             Some(disk) => self.is_superseded(now, disk),
@@ -75,8 +79,9 @@ impl Protocol {
         if is_superseded { self.recorded.voters.as_ref() } else { None }
     }
 
-    /// The tag of the voters that this node reports to have on disk. If the recorded voters supersede its own, it
-    /// reports the recorded ones, so that no peer counts on its vote for an outdated view.
+    /// The tag of the voters that this node reports to have on disk. If the recorded voters
+    /// supersede its own, it reports the recorded ones, so that no peer counts on its vote for an
+    /// outdated view.
     pub(super) fn reported_disk(&self, now: Instant) -> Option<Tag> {
         if self.disk.configuration.is_some()
             && let Some(later) = self.superseded_by(now)
@@ -86,34 +91,43 @@ impl Protocol {
         self.disk.stored_tag.or(self.provisional_tag())
     }
 
-    /// Whether the status branch records later voters than `configuration` that may still run. Only a peer with a lease
-    /// under earlier voters disproves that. Empty disks of recorded voters prove nothing: a single node could bring
-    /// them back, or they had successors that the branch does not name yet.
+    /// Whether the status branch records later voters than `configuration` that may still run. Only
+    /// a peer with a lease under earlier voters disproves that. Empty disks of recorded voters
+    /// prove nothing: a single node could bring them back, or they had successors that the branch
+    /// does not name yet.
     pub(super) fn is_superseded(&self, now: Instant, configuration: &Configuration) -> bool {
-        let recorded = self.recorded.voters.as_ref().filter(|voters| voters.number > configuration.number);
+        let recorded =
+            self.recorded.voters.as_ref().filter(|voters| voters.number > configuration.number);
         let Some(recorded) = recorded else { return false };
         let mut disks = self.disks_with_a_lease(now);
         self.keeps(Rule::RecordedVotersGoOn) && !disks.any(|(number, _)| number < recorded.number)
     }
 
-    /// Whether the recorded voters may run where this node does not hear them. A node with an empty disk then adopts no
-    /// other voters, and forms no cluster.
+    /// Whether the recorded voters may run where this node does not hear them. A node with an empty
+    /// disk then adopts no other voters, and forms no cluster.
     pub(super) fn is_run_elsewhere(&self, now: Instant) -> bool {
         let is_run = self
             .recorded
             .voters
             .as_ref()
             .is_some_and(|voters| !voters.majority(|name| self.has_fresh_report(now, name)));
-        is_run && self.disks_with_a_lease(now).next().is_none() && self.keeps(Rule::RecordedVotersGoOn)
+        is_run
+            && self.disks_with_a_lease(now).next().is_none()
+            && self.keeps(Rule::RecordedVotersGoOn)
     }
 
     fn disks_with_a_lease(&self, now: Instant) -> impl Iterator<Item = Tag> {
-        let leased = self.peers.iter().filter(move |(name, peer)| peer.is_leased() && self.has_fresh_report(now, name));
+        let leased = self
+            .peers
+            .iter()
+            .filter(move |(name, peer)| peer.is_leased() && self.has_fresh_report(now, name));
         leased.filter_map(|(_, peer)| peer.reported.disk)
     }
 
-    /// Whether the node's last report describes its present disk. A late datagram does not, nor the goodbye of a dead daemon.
+    /// Whether the node's last report describes its present disk. A late datagram does not, nor the
+    /// goodbye of a dead daemon.
     fn has_fresh_report(&self, now: Instant, name: &NodeName) -> bool {
-        self.is_present(now, name) && self.peers.get(name).is_none_or(|peer| peer.echo_until > Some(now))
+        self.is_present(now, name)
+            && self.peers.get(name).is_none_or(|peer| peer.echo_until > Some(now))
     }
 }

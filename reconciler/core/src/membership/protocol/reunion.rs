@@ -1,8 +1,10 @@
-//! Ends a split brain after `rendezvip form`. This file recognises the heartbeats of a second cluster, replies to removed nodes, and
-//! adopts the other cluster's voters. `second_cluster` decides when the evidence is sufficient.
+//! Ends a split brain after `rendezvip form`. This file recognises the heartbeats of a second
+//! cluster, replies to removed nodes, and adopts the other cluster's voters. `second_cluster`
+//! decides when the evidence is sufficient.
 //!
-//! In one cluster, a node that an established view leaves out has no lease. So a lease outside that view, by other voters, belongs to a
-//! second cluster. Both sides order their voters in the same way, and only the side with the earlier ones stops.
+//! In one cluster, a node that an established view leaves out has no lease. So a lease outside that
+//! view, by other voters, belongs to a second cluster. Both sides order their voters in the same
+//! way, and only the side with the earlier ones stops.
 
 use super::second_cluster::{Evidence, Outcome};
 use super::tag::tag_of;
@@ -13,7 +15,8 @@ use crate::membership::view::{Configuration, View};
 use crate::name::NodeName;
 use crate::time::Instant;
 
-/// Voters that are this many numbers ahead are no change in progress. `rendezvip form` skips at least twice as many.
+/// Voters that are this many numbers ahead are no change in progress. `rendezvip form` skips at
+/// least twice as many.
 const FAR_AHEAD: u64 = 100;
 
 /// The sender of a heartbeat, with the epoch and the counter that the reply echoes.
@@ -36,7 +39,13 @@ const fn is_far_ahead(number: u64, of: u64) -> bool {
 
 impl Protocol {
     /// Whether a heartbeat comes from a second cluster. Its sender need not be a peer.
-    fn evidence<'h>(&self, now: Instant, from: &NodeName, epoch: u64, heartbeat: &'h Heartbeat) -> Evidence<'h> {
+    fn evidence<'h>(
+        &self,
+        now: Instant,
+        from: &NodeName,
+        epoch: u64,
+        heartbeat: &'h Heartbeat,
+    ) -> Evidence<'h> {
         if !reports_lease(heartbeat) || *from == self.me || !self.keeps(Rule::EarlierVotersYield) {
             return Evidence::Harmless;
         }
@@ -48,23 +57,34 @@ impl Protocol {
         if own == theirs {
             return Evidence::Unclear;
         }
-        // A sender that does not know this node may belong to an unrelated cluster with the same name and key.
+        // A sender that does not know this node may belong to an unrelated cluster with the same
+        // name and key.
         let Some(report) = heartbeat.peers.iter().find(|report| report.name == self.me) else {
             return Evidence::Unclear;
         };
         let echo = if report.epoch == self.epoch() { report.counter } else { 0 };
-        let voters = heartbeat.configuration.as_ref().filter(|voters| voters.is_sound() && tag_of(voters) == theirs);
+        let voters = heartbeat
+            .configuration
+            .as_ref()
+            .filter(|voters| voters.is_sound() && tag_of(voters) == theirs);
         if self.lease.is_some() {
             let later = if theirs > own { voters } else { None };
-            return if self.is_established(now) { Evidence::SecondLease { later, echo } } else { Evidence::Unclear };
+            return if self.is_established(now) {
+                Evidence::SecondLease { later, echo }
+            } else {
+                Evidence::Unclear
+            };
         }
         match voters {
-            Some(voters) if echo > 0 && self.was_formed_without_me(now, voters) => Evidence::FormedWithout(voters),
+            Some(voters) if echo > 0 && self.was_formed_without_me(now, voters) => {
+                Evidence::FormedWithout(voters)
+            }
             _ => Evidence::Unclear,
         }
     }
 
-    /// Whether these voters of a running cluster leave this node out, and cannot have followed from its own by an ordinary change.
+    /// Whether these voters of a running cluster leave this node out, and cannot have followed from
+    /// its own by an ordinary change.
     fn was_formed_without_me(&self, now: Instant, voters: &Configuration) -> bool {
         let Some(own) = self.disk() else { return false };
         if voters.next.is_some() || voters.contains(&self.me) || voters.number < own.number {
@@ -73,15 +93,18 @@ impl Protocol {
         if is_far_ahead(voters.number, own.number) {
             return true;
         }
-        // After a `form` on both sides the numbers are close. An ordinary change would have left the own voters without a majority.
+        // After a `form` on both sides the numbers are close. An ordinary change would have left
+        // the own voters without a majority.
         let is_running = self.leased(now).any(|peer| peer.reported.disk == self.disk.tag);
         own.next.is_none() && !is_running && self.can_have_majority(now, own)
     }
 
-    /// Yields once heartbeats prove a second cluster with later voters: the node writes these, forgets all views, and joins like a new one.
-    /// With those voters on its disk, neither a restart nor another partition revives its former cluster.
+    /// Yields once heartbeats prove a second cluster with later voters: the node writes these,
+    /// forgets all views, and joins like a new one. With those voters on its disk, neither a
+    /// restart nor another partition revives its former cluster.
     ///
-    /// Returns whether both clusters still run. The heartbeat must then count as lost, or they would mix their views and voters.
+    /// Returns whether both clusters still run. The heartbeat must then count as lost, or they
+    /// would mix their views and voters.
     pub(super) fn watch_for_second_cluster(
         &mut self,
         now: Instant,
@@ -90,7 +113,9 @@ impl Protocol {
         heartbeat: &Heartbeat,
     ) -> bool {
         let evidence = self.evidence(now, from, epoch, heartbeat);
-        let Some(voters) = self.second_cluster.observe(now, from, epoch, evidence, self.sent_log.last_counter()) else {
+        let Some(voters) =
+            self.second_cluster.observe(now, from, epoch, evidence, self.sent_log.last_counter())
+        else {
             return matches!(evidence, Evidence::SecondLease { .. });
         };
         self.disk.write(voters.clone());
@@ -113,9 +138,15 @@ impl Protocol {
         self.second_cluster.yielded_to()
     }
 
-    /// Plans a reply to a node whose heartbeats do not count, if it runs a second cluster or could revive one. Without the reply, a
-    /// removed node would never learn of this cluster.
-    pub(super) fn note_stranger(&mut self, from: &NodeName, epoch: u64, counter: u64, heartbeat: &Heartbeat) {
+    /// Plans a reply to a node whose heartbeats do not count, if it runs a second cluster or could
+    /// revive one. Without the reply, a removed node would never learn of this cluster.
+    pub(super) fn note_stranger(
+        &mut self,
+        from: &NodeName,
+        epoch: u64,
+        counter: u64,
+        heartbeat: &Heartbeat,
+    ) {
         let Some(own) = self.disk.stored_tag else { return };
         let Some(theirs) = heartbeat.disk else { return };
         if own == theirs || self.lease.is_none() || !heartbeat.flags.contains(Flags::ANSWER_ME) {
@@ -129,7 +160,12 @@ impl Protocol {
     }
 
     /// A heartbeat that names this node's voters. It acknowledges nothing.
-    pub(super) fn reply_to_stranger(&mut self, now: Instant, common: &Heartbeat, request: Request) -> Outgoing {
+    pub(super) fn reply_to_stranger(
+        &mut self,
+        now: Instant,
+        common: &Heartbeat,
+        request: Request,
+    ) -> Outgoing {
         let Request { from, epoch, counter, is_beat } = request;
         // This node may be the one that must yield, so it needs an echo too.
         let mut flags = common.flags;
@@ -148,7 +184,8 @@ impl Protocol {
         Outgoing { to: from, epoch: self.epoch(), counter: self.next_counter(now), heartbeat }
     }
 
-    /// Whether this node has just got its lease beside a second cluster. One of the two is about to stop.
+    /// Whether this node has just got its lease beside a second cluster. One of the two is about to
+    /// stop.
     pub(super) fn awaits_reunion(&self, now: Instant, view: &View) -> bool {
         if !self.second_cluster.may_delay_start(now) || !self.keeps(Rule::EarlierVotersYield) {
             return false;
@@ -158,7 +195,10 @@ impl Protocol {
         }
         self.peers.iter().any(|(name, peer)| {
             let has_other_voters = peer.reported.disk != self.disk.tag;
-            has_other_voters && peer.is_leased() && self.is_heard(now, peer) && !view.has(name, peer.epoch)
+            has_other_voters
+                && peer.is_leased()
+                && self.is_heard(now, peer)
+                && !view.has(name, peer.epoch)
         })
     }
 }

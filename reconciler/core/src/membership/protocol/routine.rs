@@ -1,5 +1,5 @@
-//! Recognises routine steps, in which nothing is to be agreed and every heartbeat arrives on time. The engine may then call the cheap
-//! [`Protocol::routine_step`] instead of [`Protocol::advance`].
+//! Recognises routine steps, in which nothing is to be agreed and every heartbeat arrives on time.
+//! The engine may then call the cheap [`Protocol::routine_step`] instead of [`Protocol::advance`].
 
 use super::Protocol;
 use crate::membership::heartbeat::Heartbeat;
@@ -7,10 +7,14 @@ use crate::name::NodeName;
 use crate::time::{Instant, micros};
 
 impl Protocol {
-    /// Whether this node has a lease, and its view needs no change. Only new information or a delay ends this state.
+    /// Whether this node has a lease, and its view needs no change. Only new information or a delay
+    /// ends this state.
     pub fn is_steady_state(&self, now: Instant) -> bool {
         self.lease > Some(now)
-            && !(self.own.draining || self.own.leaving || self.lost_quorum_recently(now) || self.tie.is_in_use())
+            && !(self.own.draining
+                || self.own.leaving
+                || self.lost_quorum_recently(now)
+                || self.tie.is_in_use())
             && self.own_view().is_some_and(|view| self.needs_no_change(now, view))
     }
 
@@ -19,15 +23,20 @@ impl Protocol {
         now < self.on_time_until && now <= self.due + self.timing.stall && self.lease > Some(now)
     }
 
-    /// Does the heartbeat say the same as the peer's last one, apart from counters and the messages of the engine?
+    /// Does the heartbeat say the same as the peer's last one, apart from counters and the messages
+    /// of the engine?
     pub fn is_repeat(&self, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) -> bool {
-        let Some(peer) = self.peers.get(from).filter(|peer| peer.contact.silent_since.is_none()) else { return false };
+        let Some(peer) = self.peers.get(from).filter(|peer| peer.contact.silent_since.is_none())
+        else {
+            return false;
+        };
         peer.epoch == epoch
             && micros(peer.contact.lease) == u64::from(heartbeat.lease)
             && peer.is_repeated_by(heartbeat)
     }
 
-    /// Does what remains of [`Protocol::advance`] while [`Protocol::is_steady_state`] and [`Protocol::is_on_time`] hold.
+    /// Does what remains of [`Protocol::advance`] while [`Protocol::is_steady_state`] and
+    /// [`Protocol::is_on_time`] hold.
     pub fn routine_step(&mut self, now: Instant) {
         self.renew_lease(now);
         self.update_alone(now);

@@ -1,7 +1,7 @@
 //! Decides when this node's regular heartbeats are due, by unicast and by multicast.
 //!
-//! The schedule sees only times and positions. It has no access to peers, views or the lease, so a mistake here can delay a heartbeat
-//! but cannot give a VIP two owners.
+//! The schedule sees only times and positions. It has no access to peers, views or the lease, so a
+//! mistake here can delay a heartbeat but cannot give a VIP two owners.
 
 use std::time::Duration;
 
@@ -110,13 +110,18 @@ impl SendSchedule {
         self.multicast = MulticastState::Disabled;
     }
 
-    /// Switches between using multicast and probing it. After a switch a datagram is due at once, so that the peers learn of it.
+    /// Switches between using multicast and probing it. After a switch a datagram is due at once,
+    /// so that the peers learn of it.
     pub fn set_multicast_works(&mut self, now: Instant, works: bool) {
         debug_assert_ne!(self.multicast, MulticastState::Disabled);
         if works == self.uses_multicast() {
             return;
         }
-        self.multicast = if works { MulticastState::InUse { due: now } } else { MulticastState::Probing { due: now } };
+        self.multicast = if works {
+            MulticastState::InUse { due: now }
+        } else {
+            MulticastState::Probing { due: now }
+        };
         self.tried_since = now;
         self.tries = 0;
         self.burst = Burst::default();
@@ -131,7 +136,8 @@ impl SendSchedule {
         }
     }
 
-    /// Restarts the probes after a peer's probe, unless they began recently. All nodes have to hear each other within a few heartbeats.
+    /// Restarts the probes after a peer's probe, unless they began recently. All nodes have to hear
+    /// each other within a few heartbeats.
     pub fn join_probes(&mut self, now: Instant, heartbeat: Duration) {
         if now >= self.tried_since + heartbeat * REJOIN_HEARTBEATS {
             self.restart_probes(now);
@@ -146,9 +152,15 @@ impl SendSchedule {
         self.allows_bursts
     }
 
-    /// Returns the role of the multicast datagram that is due now, and schedules the next one. `own_position` is this node's
-    /// position among the sorted names.
-    pub fn take_turn(&mut self, now: Instant, round: Round, own_position: usize, are_peers_near: bool) -> Turn {
+    /// Returns the role of the multicast datagram that is due now, and schedules the next one.
+    /// `own_position` is this node's position among the sorted names.
+    pub fn take_turn(
+        &mut self,
+        now: Instant,
+        round: Round,
+        own_position: usize,
+        are_peers_near: bool,
+    ) -> Turn {
         debug_assert!(self.is_multicast_due(now));
         let is_in_use = self.uses_multicast();
         let due = match &mut self.multicast {
@@ -180,7 +192,8 @@ impl SendSchedule {
         }
     }
 
-    /// Schedules the closing datagram once all peers have replied. They have all echoed what this node sent at `echoed_at`.
+    /// Schedules the closing datagram once all peers have replied. They have all echoed what this
+    /// node sent at `echoed_at`.
     pub fn handle_burst_reply(&mut self, now: Instant, round: Round, echoed_at: Instant) {
         if let MulticastState::InUse { due } = &mut self.multicast
             && self.burst.can_close(now, round, echoed_at)
@@ -189,7 +202,8 @@ impl SendSchedule {
         }
     }
 
-    /// Moves this node's multicast towards its turn, which is `turns_behind` turns after the leader's datagram that has just arrived.
+    /// Moves this node's multicast towards its turn, which is `turns_behind` turns after the
+    /// leader's datagram that has just arrived.
     pub fn align_turn(&mut self, now: Instant, round: Round, turns_behind: usize, nodes: usize) {
         debug_assert!(turns_behind < nodes);
         let MulticastState::InUse { due } = &mut self.multicast else { return };
@@ -208,13 +222,19 @@ fn next_period(due: Instant, now: Instant, period: Duration) -> Instant {
     if now.since(due) < period { due + period } else { now + period }
 }
 
-/// Moves the periodic deadline `due` by at most a tenth of `period` towards the phase `now + offset`. The result may be in the past:
-/// the datagram then leaves now, and the one after it comes earlier.
+/// Moves the periodic deadline `due` by at most a tenth of `period` towards the phase
+/// `now + offset`. The result may be in the past: the datagram then leaves now, and the one after
+/// it comes earlier.
 fn shift_phase(due: Instant, now: Instant, offset: Duration, period: Duration) -> Instant {
     let max_step = period / 10;
-    let lag_micros = (due.since(now).as_micros() + (period - offset).as_micros()) % period.as_micros();
+    let lag_micros =
+        (due.since(now).as_micros() + (period - offset).as_micros()) % period.as_micros();
     let lag = Duration::from_micros(lag_micros as u64);
-    if lag > period / 2 { due + (period - lag).min(max_step) } else { due.before(lag.min(max_step)) }
+    if lag > period / 2 {
+        due + (period - lag).min(max_step)
+    } else {
+        due.before(lag.min(max_step))
+    }
 }
 
 #[cfg(test)]
@@ -223,7 +243,8 @@ mod tests {
     use crate::membership::protocol::fixture::at;
 
     const HEARTBEAT: Duration = Duration::from_millis(120);
-    const TURNS: Round = Round { heartbeat: HEARTBEAT, retry: Duration::from_millis(6), has_bursts: false };
+    const TURNS: Round =
+        Round { heartbeat: HEARTBEAT, retry: Duration::from_millis(6), has_bursts: false };
     const BURSTS: Round = Round { has_bursts: true, ..TURNS };
 
     fn with_multicast(works: bool) -> SendSchedule {

@@ -1,7 +1,8 @@
-//! Watches nodes that seem to run a second cluster, as after a mistaken `rendezvip form`, and decides when this node yields to them.
-//! `reunion` extracts the [`Evidence`] from heartbeats.
+//! Watches nodes that seem to run a second cluster, as after a mistaken `rendezvip form`, and
+//! decides when this node yields to them. `reunion` extracts the [`Evidence`] from heartbeats.
 //!
-//! One heartbeat is no proof: it may be late or replayed, or its sender may just have woken from a pause.
+//! One heartbeat is no proof: it may be late or replayed, or its sender may just have woken from a
+//! pause.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use crate::time::Instant;
 /// How long one incarnation must report its lease before this node yields.
 const CONFIRMATION: Duration = Duration::from_millis(500);
 
-/// How long a node with a new lease starts no VIP beside a second cluster. Nodes of earlier versions may never stop.
+/// How long a node with a new lease starts no VIP beside a second cluster. Nodes of earlier
+/// versions may never stop.
 const START_DELAY: Duration = Duration::from_secs(2);
 
 /// What a heartbeat shows about its sender.
@@ -48,7 +50,8 @@ pub enum Outcome {
 struct Sighting {
     epoch: u64,
     at: Instant,
-    /// This node's last counter at that time. The echo of a higher one proves that a heartbeat is no replay.
+    /// This node's last counter at that time. The echo of a higher one proves that a heartbeat is
+    /// no replay.
     own_counter: u64,
 }
 
@@ -65,8 +68,8 @@ pub(super) struct SecondCluster {
 }
 
 impl SecondCluster {
-    /// Handles the evidence of one heartbeat. `own_counter` belongs to the last datagram that this node sent.
-    /// Returns the voters to which this node must yield now.
+    /// Handles the evidence of one heartbeat. `own_counter` belongs to the last datagram that this
+    /// node sent. Returns the voters to which this node must yield now.
     pub fn observe<'h>(
         &mut self,
         now: Instant,
@@ -86,7 +89,8 @@ impl SecondCluster {
             Evidence::FormedWithout(voters) => voters,
             Evidence::SecondLease { later, echo } => {
                 self.heard_at = now;
-                let Some(first) = self.sightings.get(from).filter(|first| first.epoch == epoch) else {
+                let Some(first) = self.sightings.get(from).filter(|first| first.epoch == epoch)
+                else {
                     self.sightings.insert(from.clone(), Sighting { epoch, at: now, own_counter });
                     return None;
                 };
@@ -102,7 +106,8 @@ impl SecondCluster {
         Some(voters)
     }
 
-    /// The time of the last heartbeat with a second lease, unless all nodes that had one have stopped.
+    /// The time of the last heartbeat with a second lease, unless all nodes that had one have
+    /// stopped.
     pub fn last_heard_at(&self) -> Option<Instant> {
         (!self.sightings.is_empty()).then_some(self.heard_at)
     }
@@ -127,7 +132,8 @@ impl SecondCluster {
         self.yielded_to.as_ref()
     }
 
-    /// Forgets to whom this node yielded, because it has accepted a view or an operator has formed the cluster here.
+    /// Forgets to whom this node yielded, because it has accepted a view or an operator has formed
+    /// the cluster here.
     pub fn end_yield(&mut self) {
         self.yielded_to = None;
     }
@@ -142,7 +148,12 @@ mod tests {
     }
 
     /// This node sends one datagram each millisecond.
-    fn observe(watch: &mut SecondCluster, millis: u64, epoch: u64, evidence: Evidence<'_>) -> Option<Outcome> {
+    fn observe(
+        watch: &mut SecondCluster,
+        millis: u64,
+        epoch: u64,
+        evidence: Evidence<'_>,
+    ) -> Option<Outcome> {
         watch.observe(Instant::from_micros(millis * 1_000), &peer(), epoch, evidence, millis);
         watch.take_outcome()
     }
@@ -164,7 +175,10 @@ mod tests {
     fn later_voters_stay_and_announce_once() {
         let mut watch = SecondCluster::default();
         for millis in [100, 5_000] {
-            assert_eq!(observe(&mut watch, millis, 1, Evidence::SecondLease { later: None, echo: millis }), None);
+            assert_eq!(
+                observe(&mut watch, millis, 1, Evidence::SecondLease { later: None, echo: millis }),
+                None
+            );
         }
         assert_eq!(observe(&mut watch, 5_100, 2, Evidence::Harmless), Some(Outcome::OtherStopped));
         assert_eq!(observe(&mut watch, 5_200, 2, Evidence::Harmless), None);

@@ -1,4 +1,5 @@
-//! Numbers outgoing datagrams and remembers when they left. A lease runs from the send of the datagram that a peer acknowledges.
+//! Numbers outgoing datagrams and remembers when they left. A lease runs from the send of the
+//! datagram that a peer acknowledges.
 
 use std::collections::VecDeque;
 use std::time::Duration;

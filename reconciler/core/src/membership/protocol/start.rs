@@ -1,7 +1,7 @@
 //! Decides which VIPs may start in the accepted view.
 //!
-//! A view is *established* once a majority has accepted it. A member is *clean* once it has stopped all VIPs that it does not own in
-//! the view. The view is *settled* once all members are clean.
+//! A view is *established* once a majority has accepted it. A member is *clean* once it has stopped
+//! all VIPs that it does not own in the view. The view is *settled* once all members are clean.
 
 use std::sync::Arc;
 
@@ -20,19 +20,22 @@ pub enum Start {
     Nothing,
     /// All VIPs of this node may start: every member is clean, so no other node serves them.
     All,
-    /// A VIP may start if it had no owner in this earlier settled view, or if that owner is excluded or clean.
+    /// A VIP may start if it had no owner in this earlier settled view, or if that owner is
+    /// excluded or clean.
     After(Arc<View>),
 }
 
 impl Protocol {
-    /// Whether a majority has accepted the view, according to replies to datagrams of the last lease duration.
+    /// Whether a majority has accepted the view, according to replies to datagrams of the last
+    /// lease duration.
     pub fn is_established(&self, now: Instant) -> bool {
         self.is_accepted_by(|peer| {
             peer.echo_until.is_some_and(|until| now < until) || !self.keeps(Rule::EvidenceIsFresh)
         })
     }
 
-    /// Do this node and the members that satisfy `holds` make up a majority that has accepted the view?
+    /// Do this node and the members that satisfy `holds` make up a majority that has accepted the
+    /// view?
     fn is_accepted_by(&self, holds: impl Fn(&Peer) -> bool) -> bool {
         let Some(view) = self.own_view() else { return false };
         self.majority(view.configuration(), |name| {
@@ -73,14 +76,21 @@ impl Protocol {
         self.current.known_clean.contains(name)
     }
 
-    pub(super) fn handle_clean_reports(&mut self, now: Instant, from: &NodeName, epoch: u64, heartbeat: &Heartbeat) {
+    pub(super) fn handle_clean_reports(
+        &mut self,
+        now: Instant,
+        from: &NodeName,
+        epoch: u64,
+        heartbeat: &Heartbeat,
+    ) {
         let Some(view) = &self.current.view else { return };
-        let is_news =
-            heartbeat.clean == Some(view.id()) && view.has(from, epoch) && !self.current.known_clean.contains(from);
+        let is_news = heartbeat.clean == Some(view.id())
+            && view.has(from, epoch)
+            && !self.current.known_clean.contains(from);
         if is_news {
             self.current.known_clean.insert(from.clone());
-            // A peer that does not hear that member learns this from others alone, and may be waiting to start a VIP
-            // of it.
+            // A peer that does not hear that member learns this from others alone, and may be
+            // waiting to start a VIP of it.
             let lacks_it = |peer: &Peer| {
                 peer.reported.accepted == Some(view.id())
                     && !peer.says_heard(from, epoch)
@@ -92,7 +102,8 @@ impl Protocol {
             }
         }
         if heartbeat.accepted == Some(view.id()) {
-            let members = heartbeat.known_clean.iter().filter(|name| view.members().contains_key(*name));
+            let members =
+                heartbeat.known_clean.iter().filter(|name| view.members().contains_key(*name));
             self.current.known_clean.extend(members.cloned());
         }
         self.note_settled();
@@ -120,7 +131,10 @@ impl Protocol {
     /// The VIPs that may start at this instant.
     pub fn may_start(&self, now: Instant) -> Start {
         let Some(view) = &self.current.view else { return Start::Nothing };
-        if self.own.goodbye || self.lease.is_none_or(|until| now >= until) || !self.is_established(now) {
+        if self.own.goodbye
+            || self.lease.is_none_or(|until| now >= until)
+            || !self.is_established(now)
+        {
             return Start::Nothing;
         }
         if self.awaits_yield(now, view) || self.awaits_reunion(now, view) {
@@ -137,7 +151,13 @@ impl Protocol {
         {
             return Start::Nothing;
         }
-        let came_directly = |peer: &Peer| peer.reported.before == Some(before.id()) || !self.keeps(Rule::StraightAfter);
-        if self.is_accepted_by(came_directly) { Start::After(before.clone()) } else { Start::Nothing }
+        let came_directly = |peer: &Peer| {
+            peer.reported.before == Some(before.id()) || !self.keeps(Rule::StraightAfter)
+        };
+        if self.is_accepted_by(came_directly) {
+            Start::After(before.clone())
+        } else {
+            Start::Nothing
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Groups the fields of the protocol's state by what changes together. The other files of this module take the decisions.
+//! Groups the fields of the protocol's state by what changes together. The other files of this
+//! module take the decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,7 +80,8 @@ impl Disk {
 
     /// Records a completed write. Returns whether peers have to learn the new content.
     pub fn confirm(&mut self, stored: OnDisk) -> bool {
-        let news = stored.configuration != self.stored.configuration || stored.longest != self.stored.longest;
+        let news = stored.configuration != self.stored.configuration
+            || stored.longest != self.stored.longest;
         self.stored_tag = stored.configuration.as_ref().map(tag_of);
         self.stored = stored;
         news
@@ -106,7 +108,8 @@ impl Loaded {
         self.order.first().and_then(|newest| self.declared.get(newest))
     }
 
-    /// The nodes that must be reachable before the declared ones form their first cluster, if that is known.
+    /// The nodes that must be reachable before the declared ones form their first cluster, if that
+    /// is known.
     pub fn forming(&self) -> Option<Forming> {
         let names = self.newest_names()?;
         self.forming.as_ref().filter(|(known, _)| *known == **names).map(|(_, forming)| *forming)
@@ -125,7 +128,8 @@ impl Loaded {
         self.order.insert(0, generation);
         while self.order.len() > GENERATIONS_KEPT {
             let is_full = self.order.len() > GENERATIONS_KEPT * 2;
-            let may_go = |known: &Digest| Some(*known) != in_force && (is_full || !of_peers.contains(known));
+            let may_go =
+                |known: &Digest| Some(*known) != in_force && (is_full || !of_peers.contains(known));
             let Some(oldest) = self.order.iter().rposition(may_go) else { break };
             let forgotten = self.order.remove(oldest);
             self.declared.remove(&forgotten);
@@ -201,7 +205,15 @@ impl OwnEligibility {
     pub fn new(now: Instant) -> Self {
         let body = Arc::new(NodeEligibility::default());
         let digest = body.digest();
-        Self { body, digest, changed_at: now, draining: false, gives_away: false, leaving: false, goodbye: false }
+        Self {
+            body,
+            digest,
+            changed_at: now,
+            draining: false,
+            gives_away: false,
+            leaving: false,
+            goodbye: false,
+        }
     }
 
     pub fn set(&mut self, now: Instant, eligibility: NodeEligibility) {
@@ -227,7 +239,8 @@ pub(super) struct Waits {
     pub undecidable_since: Option<Instant>,
     /// The accepted view has no majority any more.
     pub lost_since: Option<Instant>,
-    /// A majority has a view that names this node, and that it cannot accept because it lacks the generation.
+    /// A majority has a view that names this node, and that it cannot accept because it lacks the
+    /// generation.
     pub lacking_since: Option<Instant>,
 }
 

@@ -1,5 +1,5 @@
-//! Delays a commit that replaces all possible owners of a pool until a new node, a *successor*, can own the pool. Until then the VIPs stay
-//! where they are.
+//! Delays a commit that replaces all possible owners of a pool until a new node, a *successor*, can
+//! own the pool. Until then the VIPs stay where they are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,8 +30,8 @@ struct Transition<'a> {
 }
 
 impl Protocol {
-    /// For a generation that declares other nodes: the pools that had a possible owner until now, and that no
-    /// remaining node could own, each with the nodes that could.
+    /// For a generation that declares other nodes: the pools that had a possible owner until now,
+    /// and that no remaining node could own, each with the nodes that could.
     pub(super) fn missing_successors(
         &self,
         now: Instant,
@@ -41,14 +41,18 @@ impl Protocol {
     ) -> BTreeMap<&PoolName, Vec<&NodeName>> {
         let mut missing = BTreeMap::new();
         let Some(next) = self.loaded.generations.get(generation) else { return missing };
-        let Some(in_force) = self.loaded.generations.get(&view.body().generation) else { return missing };
+        let Some(in_force) = self.loaded.generations.get(&view.body().generation) else {
+            return missing;
+        };
         if next.desired.nodes.keys().eq(in_force.desired.nodes.keys()) {
             return missing;
         }
         let transition = Transition { view, members, in_force, next };
         let all_subnets = members.keys().flat_map(|node| self.subnets_of(members, node)).collect();
         for (name, pool) in &next.desired.pools {
-            if self.has_successors(&transition, name, pool, &all_subnets) || !self.loses_owner(now, &transition, pool) {
+            if self.has_successors(&transition, name, pool, &all_subnets)
+                || !self.loses_owner(now, &transition, pool)
+            {
                 continue;
             }
             let carriers: Vec<&NodeName> = next.carriers(pool).collect();
@@ -59,7 +63,8 @@ impl Protocol {
         missing
     }
 
-    /// Whether the members that remain voters can take over a pool of the next generation. `all_subnets` are those of all members.
+    /// Whether the members that remain voters can take over a pool of the next generation.
+    /// `all_subnets` are those of all members.
     fn has_successors(
         &self,
         transition: &Transition<'_>,
@@ -70,7 +75,8 @@ impl Protocol {
         let Transition { view, members, in_force, next } = *transition;
         let mut successors = Vec::new();
         for node in members.keys() {
-            let stays = view.configuration().next.as_ref().is_none_or(|voters| voters.contains(node));
+            let stays =
+                view.configuration().next.as_ref().is_none_or(|voters| voters.contains(node));
             if !stays || !self.is_able(members, next, name, node) {
                 continue;
             }
@@ -82,93 +88,147 @@ impl Protocol {
         if successors.is_empty() {
             return false;
         }
-        // A node without the link of one interface can take only some VIPs. Each VIP that can be served now needs a successor.
+        // A node without the link of one interface can take only some VIPs. Each VIP that can be
+        // served now needs a successor.
         pool.addresses.iter().all(|vip| {
             successors.iter().any(|node| self.can_serve(members, next, node, *vip))
                 || !members.keys().any(|node| self.can_serve(members, in_force, node, *vip))
         })
     }
 
-    /// Whether the transition takes a possible owner from VIPs of `pool` that are in service. They may be in other pools so far.
+    /// Whether the transition takes a possible owner from VIPs of `pool` that are in service. They
+    /// may be in other pools so far.
     fn loses_owner(&self, now: Instant, transition: &Transition<'_>, pool: &Pool) -> bool {
         let Transition { in_force, next, .. } = *transition;
         let old_pools: BTreeSet<&PoolName> =
             pool.addresses.iter().filter_map(|vip| in_force.ranking.declaring(*vip)).collect();
         old_pools.into_iter().any(|old| {
-            let loses_carrier =
-                in_force.carriers(&in_force.desired.pools[old]).any(|node| !next.has_carrier(pool, node));
+            let loses_carrier = in_force
+                .carriers(&in_force.desired.pools[old])
+                .any(|node| !next.has_carrier(pool, node));
             loses_carrier && self.is_in_service(now, transition, old, pool)
         })
     }
 
-    /// Whether the pool `old`, whose VIPs go to the pool `new`, has a possible owner or should get one back.
-    fn is_in_service(&self, now: Instant, transition: &Transition<'_>, old: &PoolName, new: &Pool) -> bool {
+    /// Whether the pool `old`, whose VIPs go to the pool `new`, has a possible owner or should get
+    /// one back.
+    fn is_in_service(
+        &self,
+        now: Instant,
+        transition: &Transition<'_>,
+        old: &PoolName,
+        new: &Pool,
+    ) -> bool {
         let Transition { view, members, in_force, next } = *transition;
-        // A node that has just lost its cable should find its VIPs again. Nobody knows the owners before a restart.
+        // A node that has just lost its cable should find its VIPs again. Nobody knows the owners
+        // before a restart.
         let owned_at = self.loaded.owned_at.get(old).copied();
         if now < owned_at.unwrap_or(self.incarnation.boot) + OWNER_GRACE {
             return true;
         }
-        if self.has_able_member(members, in_force, old) || self.has_able_member(view.members(), in_force, old) {
+        if self.has_able_member(members, in_force, old)
+            || self.has_able_member(view.members(), in_force, old)
+        {
             return true;
         }
-        // If a commit replaces all possible owners, they may be away for longer, for example drained by hand.
+        // If a commit replaces all possible owners, they may be away for longer, for example
+        // drained by hand.
         owned_at.is_some()
-            && in_force.carriers(&in_force.desired.pools[old]).any(|node| members.contains_key(node))
+            && in_force
+                .carriers(&in_force.desired.pools[old])
+                .any(|node| members.contains_key(node))
             && !next.carriers(new).any(|node| members.contains_key(node))
     }
 
-    fn has_able_member(&self, members: &BTreeMap<NodeName, Member>, by: &Generation, pool: &PoolName) -> bool {
+    fn has_able_member(
+        &self,
+        members: &BTreeMap<NodeName, Member>,
+        by: &Generation,
+        pool: &PoolName,
+    ) -> bool {
         members.keys().any(|node| self.is_able(members, by, pool, node))
     }
 
-    fn member_eligibility(&self, members: &BTreeMap<NodeName, Member>, node: &NodeName) -> Option<&NodeEligibility> {
+    fn member_eligibility(
+        &self,
+        members: &BTreeMap<NodeName, Member>,
+        node: &NodeName,
+    ) -> Option<&NodeEligibility> {
         let member = members.get(node)?;
         self.eligibility_body(&member.eligibility).map(AsRef::as_ref)
     }
 
-    fn subnets_of(&self, members: &BTreeMap<NodeName, Member>, node: &NodeName) -> BTreeSet<&IpNet> {
+    fn subnets_of(
+        &self,
+        members: &BTreeMap<NodeName, Member>,
+        node: &NodeName,
+    ) -> BTreeSet<&IpNet> {
         match self.member_eligibility(members, node) {
             Some(report) => report.interfaces.values().flatten().collect(),
             None => BTreeSet::new(),
         }
     }
 
-    fn can_serve(&self, members: &BTreeMap<NodeName, Member>, by: &Generation, node: &NodeName, vip: Vip) -> bool {
+    fn can_serve(
+        &self,
+        members: &BTreeMap<NodeName, Member>,
+        by: &Generation,
+        node: &NodeName,
+        vip: Vip,
+    ) -> bool {
         let Some(pool) = by.ranking.declaring(vip) else { return false };
         eligibility(&by.desired, self.member_eligibility(members, node), node, pool, vip).is_able()
     }
 
-    /// Would a pool lose its possible owners because none of them exchanges heartbeats with a majority of these voters?
-    pub(super) fn strands_a_pool(&self, now: Instant, view: &View, next: &Configuration, by: &Digest) -> bool {
+    /// Would a pool lose its possible owners because none of them exchanges heartbeats with a
+    /// majority of these voters?
+    pub(super) fn strands_a_pool(
+        &self,
+        now: Instant,
+        view: &View,
+        next: &Configuration,
+        by: &Digest,
+    ) -> bool {
         let Some(generation) = self.loaded.generations.get(by) else { return false };
         let there = next.sets().flatten().filter(|name| self.is_present(now, name));
-        let (stay, drop_out): (Vec<_>, Vec<_>) = there.partition(|name| self.hears_majority(now, name, next, by));
+        let (stay, drop_out): (Vec<_>, Vec<_>) =
+            there.partition(|name| self.hears_majority(now, name, next, by));
         generation.desired.pools.keys().any(|pool| {
             drop_out.iter().any(|node| self.is_able(view.members(), generation, pool, node))
                 && !stay.iter().any(|node| self.could_own(generation, pool, node))
         })
     }
 
-    /// Could this node own VIPs of the pool once it is a member, by the eligibility that it reports?
+    /// Could this node own VIPs of the pool once it is a member, by the eligibility that it
+    /// reports?
     fn could_own(&self, by: &Generation, pool: &PoolName, name: &NodeName) -> bool {
-        let reported = self.peers.get(name).map_or(self.reported_eligibility(), |peer| peer.reported.eligibility);
-        self.eligibility_body(&reported).is_some_and(|eligibility| is_able(&by.desired, eligibility, name, pool))
+        let reported = self
+            .peers
+            .get(name)
+            .map_or(self.reported_eligibility(), |peer| peer.reported.eligibility);
+        self.eligibility_body(&reported)
+            .is_some_and(|eligibility| is_able(&by.desired, eligibility, name, pool))
     }
 
-    /// Records the pools that have had a possible owner until now. Call this before accepting another view.
+    /// Records the pools that have had a possible owner until now. Call this before accepting
+    /// another view.
     pub(super) fn note_owned(&mut self, now: Instant) {
         let Some(view) = self.current.view.clone() else { return };
-        let Some(in_force) = self.loaded.generations.get(&view.body().generation).cloned() else { return };
+        let Some(in_force) = self.loaded.generations.get(&view.body().generation).cloned() else {
+            return;
+        };
         let pools = &in_force.desired.pools;
-        let owned: Vec<PoolName> =
-            pools.keys().filter(|pool| self.has_able_member(view.members(), &in_force, pool)).cloned().collect();
+        let owned: Vec<PoolName> = pools
+            .keys()
+            .filter(|pool| self.has_able_member(view.members(), &in_force, pool))
+            .cloned()
+            .collect();
         self.loaded.owned_at.retain(|pool, _| pools.contains_key(pool));
         self.loaded.owned_at.extend(owned.into_iter().map(|pool| (pool, now)));
     }
 
-    /// Pools that keep the newest generation from taking effect, because no member could own them by it, each with
-    /// the nodes that could.
+    /// Pools that keep the newest generation from taking effect, because no member could own them
+    /// by it, each with the nodes that could.
     pub fn waits_for(&self, now: Instant) -> BTreeMap<&PoolName, Vec<&NodeName>> {
         let Some(view) = self.accepted() else { return BTreeMap::new() };
         let Some(newest) = self.loaded.order.first() else { return BTreeMap::new() };
@@ -187,8 +247,8 @@ impl Protocol {
         eligibility.is_some_and(|eligibility| is_able(&by.desired, eligibility, name, pool))
     }
 
-    /// The members, together with the nodes for which the newest generation waits, once these can join. They may know
-    /// only that generation, which takes effect with them.
+    /// The members, together with the nodes for which the newest generation waits, once these can
+    /// join. They may know only that generation, which takes effect with them.
     pub(super) fn with_successors(
         &self,
         now: Instant,
@@ -199,16 +259,19 @@ impl Protocol {
         let newest = self.loaded.order.first()?;
         let by = self.loaded.generations.get(newest)?;
         let missing = self.missing_successors(now, view, members, newest);
-        // A member that lacks this generation could not accept the view, and a change of the generation moves VIPs.
+        // A member that lacks this generation could not accept the view, and a change of the
+        // generation moves VIPs.
         if missing.is_empty() || !self.is_settled() || !self.present_have(now, members, newest) {
             return None;
         }
         let mut joined = members.clone();
         self.admit_members(now, view, configuration, &mut joined, false, newest);
-        // The commit takes effect as soon as the new nodes are members, so they must cover every pool.
+        // The commit takes effect as soon as the new nodes are members, so they must cover every
+        // pool.
         for (pool, carriers) in missing {
-            let mut newcomers =
-                carriers.into_iter().filter(|node| joined.contains_key(*node) && !members.contains_key(*node));
+            let mut newcomers = carriers
+                .into_iter()
+                .filter(|node| joined.contains_key(*node) && !members.contains_key(*node));
             if !newcomers.any(|node| self.could_own(by, pool, node)) {
                 return None;
             }

@@ -6,8 +6,9 @@ use crate::membership::view::Configuration;
 /// The number of a configuration, and a hash of its voters.
 pub(super) type Tag = (u64, [u8; 8]);
 
-/// Computes the tag of a configuration. A change that leads back to the current voters gets the highest hash, so that all nodes can
-/// choose it if several changes have crossed and cannot complete.
+/// Computes the tag of a configuration. A change that leads back to the current voters gets the
+/// highest hash, so that all nodes can choose it if several changes have crossed and cannot
+/// complete.
 pub(super) fn tag_of(configuration: &Configuration) -> Tag {
     let digest = Digest::of(&postcard::to_allocvec(configuration).expect("names serialize"));
     let mut hash = [0; 8];

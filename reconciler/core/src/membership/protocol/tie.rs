@@ -1,5 +1,5 @@
-//! Breaks the tie of a two-node cluster. A node that its peer does not acknowledge claims the ticket on the git server, and a successful
-//! claim counts as a third vote.
+//! Breaks the tie of a two-node cluster. A node that its peer does not acknowledge claims the
+//! ticket on the git server, and a successful claim counts as a third vote.
 //!
 //! `docs/internals/ties.md` has the rules and the argument for their safety.
 
@@ -98,7 +98,9 @@ impl Protocol {
 
     /// The other voter, if the voters on disk are a pair with this node.
     pub fn partner(&self) -> Option<&NodeName> {
-        let voters = self.disk().filter(|voters| voters.is_pair() && voters.contains(&self.me) && self.is_written())?;
+        let voters = self
+            .disk()
+            .filter(|voters| voters.is_pair() && voters.contains(&self.me) && self.is_written())?;
         voters.current.iter().find(|name| **name != self.me)
     }
 
@@ -108,14 +110,17 @@ impl Protocol {
 
     /// The latest ticket, if it is for the voters on disk.
     fn ticket(&self) -> Option<(CommitHash, &Ticket)> {
-        let is_ours = |ticket: &Ticket| Some(&ticket.voters) == self.disk() || !self.keeps(Rule::TicketNamesVoters);
+        let is_ours = |ticket: &Ticket| {
+            Some(&ticket.voters) == self.disk() || !self.keeps(Rule::TicketNamesVoters)
+        };
         self.tie.branch.current().filter(|(_, ticket)| is_ours(ticket))
     }
 
     /// The time of a push, or the reason why this node could not win now.
     pub fn armed(&self, now: Instant) -> Result<Duration, Unarmed> {
         let branch = &self.tie.branch;
-        // A trial of the peer replaces the ticket, and this node reads the next one within a moment.
+        // A trial of the peer replaces the ticket, and this node reads the next one within a
+        // moment.
         let holder = self.ticket().and_then(|(_, ticket)| ticket.holder());
         if let Some(holder) = holder
             && *holder != self.me
@@ -137,22 +142,26 @@ impl Protocol {
         branch.push.ok_or(Unarmed::Untried)
     }
 
-    /// Whether the peer may have to wait for this node after a stop, because it holds the ticket or its claim may have arrived.
+    /// Whether the peer may have to wait for this node after a stop, because it holds the ticket or
+    /// its claim may have arrived.
     pub fn may_hold_ticket(&self) -> bool {
         let holds = self.ticket().is_some_and(|(_, ticket)| ticket.holder() == Some(&self.me));
         self.tie.win.is_some() || holds || self.tie.branch.may_have_claim
     }
 
-    /// The highest serial number that this node has heard of, and the commit that it has read with it.
+    /// The highest serial number that this node has heard of, and the commit that it has read with
+    /// it.
     pub fn ticket_seen(&self) -> (u64, Option<CommitHash>) {
         (self.tie.branch.highest(), self.tie.branch.current().map(|(commit, _)| commit))
     }
 
-    /// Records a ticket that the peer or an earlier run has seen. Two commits with one number come from two repositories, so neither counts.
+    /// Records a ticket that the peer or an earlier run has seen. Two commits with one number come
+    /// from two repositories, so neither counts.
     pub fn hear_of_ticket(&mut self, serial: u64, commit: Option<CommitHash>) {
         let (highest, own) = self.ticket_seen();
         // A winner may push its claim twice.
-        let is_free = self.tie.branch.current().is_some_and(|(_, ticket)| ticket.holder().is_none());
+        let is_free =
+            self.tie.branch.current().is_some_and(|(_, ticket)| ticket.holder().is_none());
         let differs = serial == highest && own.zip(commit).is_some_and(|(own, other)| own != other);
         self.tie.branch.hear_of(serial.saturating_add(u64::from(differs && is_free)));
     }
@@ -179,7 +188,12 @@ impl Protocol {
     }
 
     /// Handles the git server's reply to a request.
-    pub fn ticket_answered(&mut self, now: Instant, request: Request, found: Result<Found, String>) {
+    pub fn ticket_answered(
+        &mut self,
+        now: Instant,
+        request: Request,
+        found: Result<Found, String>,
+    ) {
         let Tie { branch, times, is_claiming, .. } = &mut self.tie;
         branch.answered(now, request, found, times, *is_claiming);
         // A clone of this machine or an operator may have replaced the ticket.
@@ -215,36 +229,48 @@ impl Protocol {
         let push = branch.push?;
         let needed = rung + self.timing.heartbeat + push * 3 / 2 + times.margin;
         let step = self.timing.heartbeat / 2;
-        let steps = u32::try_from(needed.as_micros().div_ceil(step.as_micros().max(1))).unwrap_or(u32::MAX);
+        let steps =
+            u32::try_from(needed.as_micros().div_ceil(step.as_micros().max(1))).unwrap_or(u32::MAX);
         Some(step.saturating_mul(steps).min(times.longest))
     }
 
-    /// Whether this node handles the datagram. The winner of a tie ignores a peer that does not hear it, which then falls silent and is no longer
-    /// acknowledged.
+    /// Whether this node handles the datagram. The winner of a tie ignores a peer that does not
+    /// hear it, which then falls silent and is no longer acknowledged.
     pub(super) fn listens_to(&self, heartbeat: &Heartbeat) -> bool {
         if self.tie.win.is_none() || heartbeat.flags.contains(Flags::GOODBYE) {
             return true;
         }
-        let Some(report) = heartbeat.peers.iter().find(|report| report.name == self.me) else { return true };
-        let is_recent_echo = report.epoch == self.epoch() && self.sent_log.sent_at(report.counter).is_some();
+        let Some(report) = heartbeat.peers.iter().find(|report| report.name == self.me) else {
+            return true;
+        };
+        let is_recent_echo =
+            report.epoch == self.epoch() && self.sent_log.sent_at(report.counter).is_some();
         is_recent_echo || report.epoch > self.epoch()
     }
 
     /// Is this the view in which the peer of a pair serves alone?
     pub(super) fn is_view_of_tie_winner(&self, now: Instant, view: &View) -> bool {
         let serves = |name: &NodeName| {
-            self.reachable(now, name).is_some_and(|peer| peer.is_leased() && peer.reported.accepted == Some(view.id()))
+            self.reachable(now, name)
+                .is_some_and(|peer| peer.is_leased() && peer.reported.accepted == Some(view.id()))
         };
-        view.configuration().is_pair() && view.members().len() == 1 && view.members().keys().all(serves)
+        view.configuration().is_pair()
+            && view.members().len() == 1
+            && view.members().keys().all(serves)
     }
 
     /// Do both nodes have a lease under one settled view, and is the peer's acknowledgement fresh?
     fn is_paired(&self, now: Instant) -> bool {
         let Some(view) = self.own_view() else { return false };
         let Some((name, peer)) = self.partner_state() else { return false };
-        let agrees = view.has(name, peer.epoch) && peer.is_leased() && peer.reported.accepted == Some(view.id());
+        let agrees = view.has(name, peer.epoch)
+            && peer.is_leased()
+            && peer.reported.accepted == Some(view.id());
         let is_settled = (agrees && self.is_settled()) || !self.keeps(Rule::WinLastsUntilSettled);
-        is_settled && !peer.goodbye && self.lease.is_some() && now < peer.acked_at + self.times().risk
+        is_settled
+            && !peer.goodbye
+            && self.lease.is_some()
+            && now < peer.acked_at + self.times().risk
     }
 
     /// Ends the win, claims the ticket, or notices a win.
@@ -256,8 +282,11 @@ impl Protocol {
                 return;
             }
             self.tie.win = None;
-            // The peer was only slow. The ladder delays later claims, so that a busy pair does not push all the time.
-            if let Some(since) = self.tie.doubt_since.take().filter(|since| self.current.accepted_at < *since) {
+            // The peer was only slow. The ladder delays later claims, so that a busy pair does not
+            // push all the time.
+            if let Some(since) =
+                self.tie.doubt_since.take().filter(|since| self.current.accepted_at < *since)
+            {
                 self.note_confirmation_age(now, now.since(since) + self.timing.risk);
             }
             self.renew_lease(now);
@@ -272,13 +301,16 @@ impl Protocol {
         }
         let Some((commit, ticket)) = self.ticket() else { return };
         let is_own = ticket.holder() == Some(&self.me);
-        if self.tie.attempt.as_ref() == Some(ticket) || (is_own && !self.keeps(Rule::WinNeedsThisAttempt)) {
+        if self.tie.attempt.as_ref() == Some(ticket)
+            || (is_own && !self.keeps(Rule::WinNeedsThisAttempt))
+        {
             self.tie.win = Some((commit, ticket.clone()));
             self.stop_claiming();
             self.trust_silence();
             return;
         }
-        let may_claim = ticket.holder().is_none() || is_own || !self.keeps(Rule::ClaimOnlyFreeOrOwn);
+        let may_claim =
+            ticket.holder().is_none() || is_own || !self.keeps(Rule::ClaimOnlyFreeOrOwn);
         let serial = ticket.serial.saturating_add(1);
         if !may_claim {
             self.tie.attempt = None;
@@ -304,7 +336,8 @@ impl Protocol {
         let has_stopped = self.has_stopped(name);
         let fresh_until = peer.acked_at + self.times().risk;
         let is_heard = peer.contact.heard_at.is_some_and(|at| now < at + self.timing.late);
-        let is_echoed = peer.echo_until.is_some_and(|until| now < until) && now < peer.echoed_at + self.timing.lease;
+        let is_echoed = peer.echo_until.is_some_and(|until| now < until)
+            && now < peer.echoed_at + self.timing.lease;
         if self.lease.is_some() && !has_stopped && !self.waited_until(now, fresh_until) {
             self.tie.doubt_since = None;
             return None;
@@ -341,28 +374,39 @@ impl Protocol {
         Some(Ticket { serial, voters, writer: self.me.clone(), epoch: self.epoch(), purpose })
     }
 
-    /// Whether this node replaces a ticket that is missing or outdated. Only the first voter does. So two nodes that use different
-    /// repositories never have a ticket each.
+    /// Whether this node replaces a ticket that is missing or outdated. Only the first voter does.
+    /// So two nodes that use different repositories never have a ticket each.
     fn renews_tickets(&self, now: Instant) -> bool {
-        let Some(view) = self.own_view().filter(|view| Some(view.configuration()) == self.disk()) else { return false };
-        let contends =
-            |peer: &Peer| peer.report_of(&self.me).is_some_and(|report| report.says.contains(Says::CONTENDS));
+        let Some(view) = self.own_view().filter(|view| Some(view.configuration()) == self.disk())
+        else {
+            return false;
+        };
+        let contends = |peer: &Peer| {
+            peer.report_of(&self.me).is_some_and(|report| report.says.contains(Says::CONTENDS))
+        };
         let agrees = match self.partner_state() {
             Some((_, peer)) => self.is_paired(now) && !contends(peer),
-            None => view.configuration().next.is_none() && self.is_settled() && self.is_established(now),
+            None => {
+                view.configuration().next.is_none() && self.is_settled() && self.is_established(now)
+            }
         };
         agrees && view.members().keys().next() == Some(&self.me)
     }
 
-    /// The request that follows from the present knowledge. `None` if the ticket does not apply to this node.
+    /// The request that follows from the present knowledge. `None` if the ticket does not apply to
+    /// this node.
     fn wanted_request(&self, now: Instant) -> Option<Request> {
         let Tie { is_declared, attempt, win, branch, .. } = &self.tie;
-        let write = |purpose, over| self.next_ticket(purpose).map(|ticket| Request::Write(ticket, over));
+        let write =
+            |purpose, over| self.next_ticket(purpose).map(|ticket| Request::Write(ticket, over));
         if let Some((commit, win)) = win {
-            if !self.keeps(Rule::ReleaseAfterWin) && self.partner().is_some_and(|peer| self.hears(now, peer)) {
+            if !self.keeps(Rule::ReleaseAfterWin)
+                && self.partner().is_some_and(|peer| self.hears(now, peer))
+            {
                 return write(Purpose::Release, Some(*commit));
             }
-            // If the server has lost the claim, the winner pushes it again. Otherwise the peer might read a free ticket.
+            // If the server has lost the claim, the winner pushes it again. Otherwise the peer
+            // might read a free ticket.
             return Some(match branch.behind {
                 Some(tip) => Request::Write(win.clone(), tip.commit()),
                 None => Request::Read,
@@ -378,7 +422,8 @@ impl Protocol {
                 return write(Purpose::Release, Some(commit));
             }
         }
-        // An existing ticket is kept up to date, because a former winner may return with a commit that still declares the tie-breaker.
+        // An existing ticket is kept up to date, because a former winner may return with a commit
+        // that still declares the tie-breaker.
         if !is_declared && branch.highest() == 0 {
             return None;
         }
@@ -390,7 +435,9 @@ impl Protocol {
         {
             return write(Purpose::Renewal, tip.commit());
         }
-        let is_trial_due = is_pair && (now >= branch.trial_at || branch.refused.is_some()) && branch.behind.is_none();
+        let is_trial_due = is_pair
+            && (now >= branch.trial_at || branch.refused.is_some())
+            && branch.behind.is_none();
         if is_trial_due
             && let Some((commit, ticket)) = self.ticket()
             && ticket.holder().is_none()
@@ -403,7 +450,8 @@ impl Protocol {
         if is_pair || is_unread { Some(Request::Read) } else { None }
     }
 
-    /// The tip of the branch, if it lacks the latest ticket or has one for earlier voters than `voters`.
+    /// The tip of the branch, if it lacks the latest ticket or has one for earlier voters than
+    /// `voters`.
     fn tip_to_renew(&self, voters: &Configuration) -> Option<StaleTip> {
         if let Some(tip) = self.tie.branch.behind {
             return Some(tip);
@@ -413,12 +461,15 @@ impl Protocol {
         is_outdated.then_some(StaleTip::Commit(commit))
     }
 
-    /// The request to make now. Call this after [`Protocol::advance`]. The kernel must have the present lease before it leaves.
+    /// The request to make now. Call this after [`Protocol::advance`]. The kernel must have the
+    /// present lease before it leaves.
     pub fn take_ticket_request(&mut self, now: Instant) -> Option<Request> {
         let wanted = self.wanted_request(now)?;
         let Tie { branch, times, is_claiming, .. } = &self.tie;
-        let is_at_rest = wanted == Request::Read && self.lease.is_some() && !is_claiming && !self.contends();
-        let due = if is_at_rest { branch.read_due_at_rest(times) } else { branch.due(&wanted, times) };
+        let is_at_rest =
+            wanted == Request::Read && self.lease.is_some() && !is_claiming && !self.contends();
+        let due =
+            if is_at_rest { branch.read_due_at_rest(times) } else { branch.due(&wanted, times) };
         if !self.waited_until(now, due) {
             return None;
         }

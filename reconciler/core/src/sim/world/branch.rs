@@ -1,9 +1,12 @@
-//! The branch of the simulated repository, and the real [`Source`] by which each node follows it: holds, soaks, rewritten history.
+//! The branch of the simulated repository, and the real [`Source`] by which each node follows it:
+//! holds, soaks, rewritten history.
 //!
-//! In: commits, orders of an operator, the nodes' records. Out: generations that a node loads, and commits that ran too early.
+//! In: commits, orders of an operator, the nodes' records. Out: generations that a node loads, and
+//! commits that ran too early.
 //! Not here: the content of commits (`commits`).
 //!
-//! Without a [`Branch`], each node simply loads the commit that reaches it. Here, an order reaches a node once it hears a peer.
+//! Without a [`Branch`], each node simply loads the commit that reaches it. Here, an order reaches
+//! a node once it hears a peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,7 +39,8 @@ pub(super) struct Branch {
     /// The commits that begin a new history.
     roots: BTreeSet<u64>,
     order: Option<Order>,
-    /// The other cluster has proved the commits up to this one, and an operator has accepted their history.
+    /// The other cluster has proved the commits up to this one, and an operator has accepted their
+    /// history.
     cleared: u64,
     /// The last commit that an operator let pass.
     passed: u64,
@@ -71,7 +75,8 @@ impl Branch {
 
     /// An operator holds new commits, or lets this one pass.
     pub fn give_order(&mut self, hold: bool, newest: u64) {
-        self.order = Some(if hold { Order::Hold(String::new()) } else { Order::Pass(revision(newest)) });
+        self.order =
+            Some(if hold { Order::Hold(String::new()) } else { Order::Pass(revision(newest)) });
         if !hold {
             self.held_at = None;
             self.passed = newest;
@@ -116,7 +121,10 @@ impl World {
     /// A daemon starts to follow the branch.
     pub(super) fn begin_to_follow(&mut self, node: usize) {
         let (machine, Some(branch)) = (&self.machines[node], &mut self.branch) else { return };
-        let last = machine.last_good.as_ref().and_then(|it| Some((it.revision.parse().ok()?, &*it.desired)));
+        let last = machine
+            .last_good
+            .as_ref()
+            .and_then(|it| Some((it.revision.parse().ok()?, &*it.desired)));
         let config = Config::git(Duration::from_secs(15));
         let source = Source::new(config, self.order, last, machine.clock.local(self.now));
         branch.followers.insert(node, Follower { source, reported: None });
@@ -132,7 +140,11 @@ impl World {
     }
 
     /// Calls the source of a running node, and carries out what it asks for.
-    fn with_source(&mut self, node: usize, call: impl FnOnce(&mut Source, Instant) -> Option<Load>) {
+    fn with_source(
+        &mut self,
+        node: usize,
+        call: impl FnOnce(&mut Source, Instant) -> Option<Load>,
+    ) {
         let machine = &self.machines[node];
         if machine.engine.is_none() {
             return;
@@ -150,7 +162,11 @@ impl World {
             reported.clone_from(&report);
         }
         if let Some(Load { revision, desired, .. }) = load {
-            self.load(node, number(&revision), Arc::new(Generation::new(desired, revision.to_string())));
+            self.load(
+                node,
+                number(&revision),
+                Arc::new(Generation::new(desired, revision.to_string())),
+            );
         }
         if let Some(report) = report {
             self.step(node, Event::AgentReport(Box::new(report)));
@@ -167,20 +183,34 @@ impl World {
         let edition = attempt.at.map_or(self.commit.edition, edition_of);
         let is_on_branch = branch.descends(self.commit.edition, edition);
         let seen = match branch.commits.get(&edition).filter(|_| is_on_branch) {
-            _ if self.machines[node].git_away => Seen::Failed(Problem::new(Code::TimedOut, "no answer")),
+            _ if self.machines[node].git_away => {
+                Seen::Failed(Problem::new(Code::TimedOut, "no answer"))
+            }
             None => Seen::Failed(Problem::new(Code::BranchMissing, "no such commit")),
             Some(_) if attempt.known.map(edition_of) == Some(edition) => {
                 let calm_seconds = if edition <= branch.cleared { u64::MAX } else { 0 };
-                let soak = Soak { since: WallTime::default(), ready_since: None, calm_seconds, problem: None };
+                let soak = Soak {
+                    since: WallTime::default(),
+                    ready_since: None,
+                    calm_seconds,
+                    problem: None,
+                };
                 let proof = Proof::Runs(Proven { revision: revision(edition), soak });
-                let proofs: BTreeMap<_, _> = attempt.after.iter().map(|it| (it.clone(), proof.clone())).collect();
+                let proofs: BTreeMap<_, _> =
+                    attempt.after.iter().map(|it| (it.clone(), proof.clone())).collect();
                 if proofs.is_empty() { Seen::Unchanged } else { Seen::Proofs(proofs) }
             }
             Some(generation) => {
                 let accepted = |hash: &String| u64::from_str_radix(hash.get(..12)?, 16).ok();
                 let lineage = Lineage {
-                    activated: attempt.activated.is_none_or(|hash| branch.descends(edition, edition_of(hash))),
-                    accepted: attempt.accepted.iter().filter_map(accepted).any(|it| branch.descends(edition, it)),
+                    activated: attempt
+                        .activated
+                        .is_none_or(|hash| branch.descends(edition, edition_of(hash))),
+                    accepted: attempt
+                        .accepted
+                        .iter()
+                        .filter_map(accepted)
+                        .any(|it| branch.descends(edition, it)),
                 };
                 let parsed = Ok(self.machines[node].reads(generation).desired.clone());
                 Seen::Revision { revision: revision(edition), lineage, parsed }
@@ -189,11 +219,14 @@ impl World {
         self.with_source(node, |source, now| source.observe(now, attempt.id, seen));
     }
 
-    /// A node without a desired state takes the newest commit. A view of such nodes runs it, and the others follow.
+    /// A node without a desired state takes the newest commit. A view of such nodes runs it, and
+    /// the others follow.
     fn judge_activation(&mut self, node: usize, generation: &Generation) {
-        let view = self.machines[node].engine.as_ref().and_then(|engine| engine.protocol().accepted());
+        let view =
+            self.machines[node].engine.as_ref().and_then(|engine| engine.protocol().accepted());
         let mut members = view.into_iter().flat_map(|view| view.members().keys());
-        let has_state = members.any(|member| self.machines[self.indices[member]].last_good.is_some());
+        let has_state =
+            members.any(|member| self.machines[self.indices[member]].last_good.is_some());
         let Some(branch) = &mut self.branch else { return };
         branch.is_bypassed |= !has_state;
         if !branch.is_bypassed && branch.forbids(generation) {
@@ -201,7 +234,8 @@ impl World {
         }
     }
 
-    /// Tells the source what the cluster runs, the latest order, and what the peers have loaded, as the agent does.
+    /// Tells the source what the cluster runs, the latest order, and what the peers have loaded, as
+    /// the agent does.
     pub(super) fn reconcile(&mut self, node: usize) {
         let nodes = self.machines.len();
         let machine = &self.machines[node];
@@ -225,11 +259,15 @@ impl World {
         let order = branch.orders.get(&node).cloned();
         let cleared = branch.cleared;
         let Some(Follower { source, .. }) = branch.followers.get_mut(&node) else { return };
-        let activated = engine.in_force().filter(|generation| source.activated(generation.digest()).is_some()).cloned();
+        let activated = engine
+            .in_force()
+            .filter(|generation| source.activated(generation.digest()).is_some())
+            .cloned();
         if let Some(digest) = protocol.generation_of_leased(now) {
             source.cluster_runs(digest);
         }
-        let is_rewritten = source.problem().is_some_and(|problem| problem.code == Code::HistoryRewritten);
+        let is_rewritten =
+            source.problem().is_some_and(|problem| problem.code == Code::HistoryRewritten);
         if is_rewritten && !source.accepts(&revision(cleared).hex()) {
             source.accept_history(now, &revision(cleared).hex()).expect("a hash");
         }

@@ -1,10 +1,11 @@
-//! Hosts on the simulated segments that ignore announcements. They learn only from requests for their own address.
+//! Hosts on the simulated segments that ignore announcements. They learn only from requests for
+//! their own address.
 //!
-//! In: frames on a segment. Out: replies, and the MAC address to which each host sends for a VIP. Not here: the ordinary client
-//! (`frames`), the verdict (`verdict`).
+//! In: frames on a segment. Out: replies, and the MAC address to which each host sends for a VIP.
+//! Not here: the ordinary client (`frames`), the verdict (`verdict`).
 //!
-//! Nodes always know the router. A cluster may forget the client, and a commit may drop the named host. So these two have entries only
-//! during a trial.
+//! Nodes always know the router. A cluster may forget the client, and a commit may drop the named
+//! host. So these two have entries only during a trial.
 
 use std::time::Duration;
 
@@ -19,8 +20,12 @@ use crate::wire::frame::{Body, Frame};
 impl World {
     /// The default gateways of each node.
     pub(super) fn routers() -> Event {
-        let on =
-            |segment| (interface_name(segment).clone(), Deaf::Router.interface(segment).own.iter().copied().collect());
+        let on = |segment| {
+            (
+                interface_name(segment).clone(),
+                Deaf::Router.interface(segment).own.iter().copied().collect(),
+            )
+        };
         Event::Routers((0..SEGMENTS).map(on).collect())
     }
 
@@ -59,7 +64,10 @@ impl World {
             && self.network.loss == 0;
         if is_told && let Some(frame) = question(vip, Deaf::Client.interface(segment)) {
             self.neighbours.deaf.insert((Deaf::Client, vip), mac);
-            self.after(Duration::ZERO, Occurrence::Frame { host: owner, segment, frame: frame.into() });
+            self.after(
+                Duration::ZERO,
+                Occurrence::Frame { host: owner, segment, frame: frame.into() },
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Episodes: faults for a while, then healing, then a check that every VIP is answered for.
 //!
-//! In: the options of the run. Out: when faults come and end, and VIPs that stay unanswered. Not here: what a fault does
-//! (`injection`).
+//! In: the options of the run. Out: when faults come and end, and VIPs that stay unanswered. Not
+//! here: what a fault does (`injection`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,7 +23,8 @@ use crate::vip::Vip;
 /// The length of an episode of [`Faults::Stalls`].
 const STALLS: Duration = Duration::from_secs(3_600);
 
-/// Maximum number of views for each node after the faults have ended. Nodes that undo each other's proposals accept thousands.
+/// Maximum number of views for each node after the faults have ended. Nodes that undo each other's
+/// proposals accept thousands.
 const MAX_VIEWS: u64 = 200;
 
 impl World {
@@ -60,7 +61,10 @@ impl World {
             }
             Faults::Cables => {
                 let calm = Duration::from_secs(self.random.below(600));
-                self.after(calm, Occurrence::UnexcusedFault(Fault::WearOut(WORN.min(self.machines.len() - 1))));
+                self.after(
+                    calm,
+                    Occurrence::UnexcusedFault(Fault::WearOut(WORN.min(self.machines.len() - 1))),
+                );
                 let worn = Duration::from_secs(self.random.between(30, 300));
                 self.after(calm + worn, Occurrence::Heal);
             }
@@ -70,10 +74,18 @@ impl World {
                 let mut stalls = Vec::new();
                 let mut after = Duration::from_micros(draws.below(mean * 2));
                 while after < STALLS {
-                    // Each length up to a quarter of a second is half as frequent as half that length.
+                    // Each length up to a quarter of a second is half as frequent as half that
+                    // length.
                     let most = 1_000 << draws.between(2, 8);
                     let span = Duration::from_micros(draws.between(most / 2, most));
-                    stalls.push((after, Fault::Pause { node: draws.pick(self.machines.len()), span, in_step: false }));
+                    stalls.push((
+                        after,
+                        Fault::Pause {
+                            node: draws.pick(self.machines.len()),
+                            span,
+                            in_step: false,
+                        },
+                    ));
                     after += Duration::from_micros(draws.below(mean * 2));
                 }
                 for (after, stall) in stalls {
@@ -89,14 +101,19 @@ impl World {
     pub(super) fn wear_out(&mut self, node: usize) {
         let wear = self.network.draw_wear();
         if self.explains() {
-            println!("{:?} {} loses {wear:?} per mille of what it sends and receives", self.now, name(node));
+            println!(
+                "{:?} {} loses {wear:?} per mille of what it sends and receives",
+                self.now,
+                name(node)
+            );
         }
         self.disturbed_at = self.now;
         self.excuse(node, Duration::from_secs(600));
         self.network.wear_out(node, self.machines.len(), wear);
     }
 
-    /// VIPs that a node still has although its cable has been bad for half a minute, and others could have them.
+    /// VIPs that a node still has although its cable has been bad for half a minute, and others
+    /// could have them.
     fn judge_worn(&mut self) {
         let worn = WORN.min(self.machines.len() - 1);
         if self.options.faults == Faults::Cables && self.machines.len() > 2 {
@@ -130,7 +147,12 @@ impl World {
         if let Some(branch) = &mut self.branch {
             branch.clear(self.commit.edition, self.machines.len());
         }
-        let patience = self.lasting.faulty.first().cloned().map_or(Duration::ZERO, |faulty| self.make_faulty(faulty));
+        let patience = self
+            .lasting
+            .faulty
+            .first()
+            .cloned()
+            .map_or(Duration::ZERO, |faulty| self.make_faulty(faulty));
         // In some episodes an operator resumes every node, else only the drained ones.
         let impatient = self.random.below(2) == 0 && self.options.faults != Faults::Cables;
         for node in 0..self.machines.len() {
@@ -152,12 +174,20 @@ impl World {
                 self.after(Duration::from_millis(100), Occurrence::Boot { node });
                 continue;
             }
-            let drained = |machine: &Machine| machine.engine.as_ref().is_some_and(|it| it.protocol().is_draining());
-            if (impatient || drained(&self.machines[node])) && !self.lasting.has(&Fault::Drain { node, on: true }) {
+            let drained = |machine: &Machine| {
+                machine.engine.as_ref().is_some_and(|it| it.protocol().is_draining())
+            };
+            if (impatient || drained(&self.machines[node]))
+                && !self.lasting.has(&Fault::Drain { node, on: true })
+            {
                 self.step(node, Event::Resume);
             }
             for trouble in self.machines[node].troubles.clone() {
-                self.set_trouble(node, trouble, self.lasting.has(&Fault::Trouble { node, trouble, on: true }));
+                self.set_trouble(
+                    node,
+                    trouble,
+                    self.lasting.has(&Fault::Trouble { node, trouble, on: true }),
+                );
             }
             let delay = Duration::from_millis(self.random.below(500));
             self.load_after(delay, node);
@@ -181,19 +211,24 @@ impl World {
         patience
     }
 
-    /// Time for healing. All times of a cluster scale with its heartbeat, which may double where commits change it.
+    /// Time for healing. All times of a cluster scale with its heartbeat, which may double where
+    /// commits change it.
     fn healing(&self) -> Duration {
         HEALING * if self.commit.changes_pace { 2 } else { 1 }
     }
 
-    /// One machine is dead and there was no other fault: checks that the survivors serve what they may serve alone.
+    /// One machine is dead and there was no other fault: checks that the survivors serve what they
+    /// may serve alone.
     pub(super) fn judge_alone(&mut self, dead: usize, since: Instant) {
         let disturbed = self.disturbed_at != since || !self.network.is_whole();
         if disturbed || self.machines[dead].engine.is_some() || self.neighbours.stranger.is_some() {
             return;
         }
-        let wanted: Vec<Vip> =
-            self.commit.available().filter(|vip| self.must_be_served_alone(index_of(*vip))).collect();
+        let wanted: Vec<Vip> = self
+            .commit
+            .available()
+            .filter(|vip| self.must_be_served_alone(index_of(*vip)))
+            .collect();
         let unanswered = self.checker.unanswered(self.now, &wanted, &self.kernels);
         if self.explains() && !unanswered.is_empty() {
             self.show_all();
@@ -203,7 +238,8 @@ impl World {
         }
     }
 
-    /// Whether a VIP of an `available` pool is declared, waits for no paused owner, and has a node that can serve it.
+    /// Whether a VIP of an `available` pool is declared, waits for no paused owner, and has a node
+    /// that can serve it.
     fn must_be_served_alone(&self, index: usize) -> bool {
         index < self.commit.vips
             && self.commit.carriers(index).any(|node| self.takes_any_vip(node))
@@ -223,7 +259,8 @@ impl World {
             && self.runs_newest(node)
     }
 
-    /// Checks that the healed cluster answers for every VIP that a node may own, and goes on without a faulty node where it can.
+    /// Checks that the healed cluster answers for every VIP that a node may own, and goes on
+    /// without a faulty node where it can.
     pub(super) fn judge(&mut self) {
         if self.explains() {
             self.show_all();
@@ -235,10 +272,11 @@ impl World {
         }
         self.lasting.formed = false;
         let faulty: BTreeSet<usize> = self.lasting.faulty.iter().map(|(node, _)| *node).collect();
-        let is_wanted = |index: &usize| self.commit.carriers(*index).any(|node| !faulty.contains(&node));
+        let is_wanted =
+            |index: &usize| self.commit.carriers(*index).any(|node| !faulty.contains(&node));
         // A commit as a whole waits for the nodes that could carry its VIPs.
-        let waits =
-            (0..self.commit.vips).any(|index| !is_wanted(&index) && self.commit.carriers(index).next().is_some());
+        let waits = (0..self.commit.vips)
+            .any(|index| !is_wanted(&index) && self.commit.carriers(index).next().is_some());
         let silent: BTreeSet<usize> = self
             .lasting
             .faulty
@@ -247,10 +285,14 @@ impl World {
             .map(|(node, _)| *node)
             .collect();
         let continues = self.has_quorum_without(&silent);
-        let is_judged = !waits && (silent.is_empty() || (continues && self.agrees_without(&silent)));
-        let mut wanted: BTreeSet<usize> = (0..self.commit.vips).filter(|index| is_judged && is_wanted(index)).collect();
+        let is_judged =
+            !waits && (silent.is_empty() || (continues && self.agrees_without(&silent)));
+        let mut wanted: BTreeSet<usize> =
+            (0..self.commit.vips).filter(|index| is_judged && is_wanted(index)).collect();
         let kept = std::mem::take(&mut self.lasting.kept);
-        wanted.extend(kept.iter().filter(|index| continues && self.commit.carriers(**index).next().is_some()));
+        wanted.extend(
+            kept.iter().filter(|index| continues && self.commit.carriers(**index).next().is_some()),
+        );
         self.judge_owners(wanted.iter().copied());
         let wanted: Vec<Vip> = wanted.into_iter().map(vip).collect();
         let node = faulty.first().copied().unwrap_or(0);
@@ -298,14 +340,19 @@ impl World {
     }
 
     fn highest_view(&self) -> u64 {
-        let views = self.machines.iter().filter_map(|machine| machine.engine.as_ref()?.protocol().accepted());
+        let views = self
+            .machines
+            .iter()
+            .filter_map(|machine| machine.engine.as_ref()?.protocol().accepted());
         views.map(|view| view.id().number).max().unwrap_or(0)
     }
 
     /// Do the latest voters lack a majority of their disks? Nobody else can tell what was on them.
     fn needs_operator(&self) -> bool {
         let full = self.with_disks();
-        self.latest_voters().into_iter().any(|configuration| !self.has_enough_disks(configuration, &full))
+        self.latest_voters()
+            .into_iter()
+            .any(|configuration| !self.has_enough_disks(configuration, &full))
     }
 
     /// An operator makes sure that all nodes run and hear each other, and forms the cluster again.
@@ -326,8 +373,8 @@ impl World {
         self.commit.declared.difference(silent).count() * 2 > self.commit.declared.len()
     }
 
-    /// Are the other nodes a majority of all voters that any node has on disk? Next voters without a possible majority do not
-    /// count if a majority never wrote any.
+    /// Are the other nodes a majority of all voters that any node has on disk? Next voters without
+    /// a possible majority do not count if a majority never wrote any.
     fn has_quorum_without(&self, silent: &BTreeSet<usize>) -> bool {
         let mut remaining = BTreeMap::new();
         for (node, machine) in self.machines.iter().enumerate() {
@@ -340,8 +387,10 @@ impl World {
         for machine in &self.machines {
             let Some(voters) = &machine.disk.holds.configuration else { continue };
             let has_quorum = voters.majority(|voter| remaining.contains_key(voter));
-            let can_give_up_change = Configuration { next: None, ..voters.clone() }
-                .majority(|voter| remaining.get(voter).is_some_and(|written| written.number < voters.number));
+            let can_give_up_change =
+                Configuration { next: None, ..voters.clone() }.majority(|voter| {
+                    remaining.get(voter).is_some_and(|written| written.number < voters.number)
+                });
             if !has_quorum && !can_give_up_change {
                 return false;
             }
@@ -375,18 +424,29 @@ impl World {
             }
             2 => self.apply(Fault::Leave { node: one, down: Duration::from_millis(700) }),
             _ => {
-                let mut commit = self.commit.changed(&mut self.lasting.draws, self.machines.len(), self.options.vips);
+                let mut commit = self.commit.changed(
+                    &mut self.lasting.draws,
+                    self.machines.len(),
+                    self.options.vips,
+                );
                 if self.lasting.draws.below(2) == 0 {
                     commit.replace_few(faulty);
                 }
-                // Only a commit that declares other nodes waits for a node, but not for one with a hanging disk, which can
-                // have VIPs until the voters change.
-                let names: BTreeSet<NodeName> = commit.declared.iter().map(|node| name(*node)).collect();
-                let waits = |engine: &Engine| engine.in_force().is_some_and(|in_force| in_force.names() != names);
-                let waits = well.iter().all(|node| self.machines[*node].engine.as_ref().is_some_and(waits));
-                let answers = |index: usize| well.iter().any(|node| self.kernels[*node].answers(self.now, vip(index)));
+                // Only a commit that declares other nodes waits for a node, but not for one with a
+                // hanging disk, which can have VIPs until the voters change.
+                let names: BTreeSet<NodeName> =
+                    commit.declared.iter().map(|node| name(*node)).collect();
+                let waits = |engine: &Engine| {
+                    engine.in_force().is_some_and(|in_force| in_force.names() != names)
+                };
+                let waits =
+                    well.iter().all(|node| self.machines[*node].engine.as_ref().is_some_and(waits));
+                let answers = |index: usize| {
+                    well.iter().any(|node| self.kernels[*node].answers(self.now, vip(index)))
+                };
                 let waits = waits && lasting != Fault::DiskHangs(faulty);
-                self.lasting.kept = (0..commit.vips).filter(|index| waits && answers(*index)).collect();
+                self.lasting.kept =
+                    (0..commit.vips).filter(|index| waits && answers(*index)).collect();
                 self.push_to_all(commit);
             }
         }
@@ -398,14 +458,15 @@ impl World {
     }
 }
 
-/// Do these nodes have different next voters for one configuration, none of them with a majority of the old voters? Then only the
-/// other nodes could decide.
+/// Do these nodes have different next voters for one configuration, none of them with a majority of
+/// the old voters? Then only the other nodes could decide.
 fn is_undecided(mut written: BTreeMap<NodeName, &Configuration>) -> bool {
     let latest = written.values().map(|voters| voters.number).max();
     written.retain(|_, voters| Some(voters.number) == latest);
     for voters in written.values() {
         let is_unanimous = written.values().all(|other| other == voters);
-        let supporters = voters.current.iter().filter(|voter| written.get(*voter) == Some(voters)).count();
+        let supporters =
+            voters.current.iter().filter(|voter| written.get(*voter) == Some(voters)).count();
         if is_unanimous || supporters * 2 > voters.current.len() {
             return false;
         }

@@ -1,7 +1,7 @@
 //! The git server as the tie-breaker of a pair: pushes and answers are late or lost, and reads lag.
 //!
-//! In: requests of nodes. Out: their answers. Not here: the branch itself (`tickets`), the branches for commits and voters (`branch`,
-//! `recorded`).
+//! In: requests of nodes. Out: their answers. Not here: the branch itself (`tickets`), the branches
+//! for commits and voters (`branch`, `recorded`).
 
 use std::time::Duration;
 
@@ -35,7 +35,8 @@ impl Forge {
 
     /// The time for one way.
     fn delay(&mut self) -> Duration {
-        let most = if self.draws.per_mille(self.faults) { 6_000_000 } else { micros(self.takes) * 6 / 10 };
+        let most =
+            if self.draws.per_mille(self.faults) { 6_000_000 } else { micros(self.takes) * 6 / 10 };
         Duration::from_micros(self.draws.between(micros(self.takes) * 4 / 10, most))
     }
 }
@@ -46,10 +47,16 @@ impl World {
         let machine = &self.machines[node];
         let delay = self.forge.delay();
         let since = machine.up_since;
-        if machine.git_away || machine.has_first_level || self.forge.draws.per_mille(self.forge.faults) {
+        if machine.git_away
+            || machine.has_first_level
+            || self.forge.draws.per_mille(self.forge.faults)
+        {
             return self.answer(node, since, *request, Err("no connection".to_owned()));
         }
-        self.at(self.now.max(self.network.silent_until) + delay, Occurrence::Ticket { node, since, request });
+        self.at(
+            self.now.max(self.network.silent_until) + delay,
+            Occurrence::Ticket { node, since, request },
+        );
     }
 
     /// A request arrives.
@@ -58,15 +65,27 @@ impl World {
         let before = tickets.written.len();
         let mut found = tickets.serve(&request);
         let is_taken = tickets.written.len() > before;
-        self.report.wins += u64::from(is_taken && matches!(&found, Found::Ticket(_, it) if it.holder().is_some()));
+        self.report.wins +=
+            u64::from(is_taken && matches!(&found, Found::Ticket(_, it) if it.holder().is_some()));
         if !is_taken && draws.per_mille(*faults) {
             found = tickets.earlier(1 + draws.pick(3));
         }
         let is_lost = draws.per_mille(*faults);
-        self.answer(node, since, request, if is_lost { Err("the connection broke".to_owned()) } else { Ok(found) });
+        self.answer(
+            node,
+            since,
+            request,
+            if is_lost { Err("the connection broke".to_owned()) } else { Ok(found) },
+        );
     }
 
-    fn answer(&mut self, node: usize, since: Instant, request: Request, found: Result<Found, String>) {
+    fn answer(
+        &mut self,
+        node: usize,
+        since: Instant,
+        request: Request,
+        found: Result<Found, String>,
+    ) {
         let delay = self.forge.delay();
         let event = Event::Ticket(Box::new(News::Answer(request, found)));
         self.after(delay, Occurrence::Report { node, since, event });

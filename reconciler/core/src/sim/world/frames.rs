@@ -1,9 +1,12 @@
-//! ARP and neighbour discovery on the simulated segments: the nodes' kernels, a client's cache, and a foreign host.
+//! ARP and neighbour discovery on the simulated segments: the nodes' kernels, a client's cache, and
+//! a foreign host.
 //!
-//! In: frames that engines send. Out: frames that engines receive, and the MAC address to which the client sends for each VIP.
+//! In: frames that engines send. Out: frames that engines receive, and the MAC address to which the
+//! client sends for each VIP.
 //! Not here: datagrams (`network`), the verdict on the client's cache (`verdict`).
 //!
-//! The client misses no frame while the switch works, and never asks again by itself. So only announcements correct it.
+//! The client misses no frame while the switch works, and never asks again by itself. So only
+//! announcements correct it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +46,9 @@ pub(super) struct Neighbours {
 
 impl Neighbours {
     pub fn new(nodes: usize) -> Self {
-        let interfaces = (0..=nodes).map(|host| std::array::from_fn(|segment| interface(host, segment))).collect();
+        let interfaces = (0..=nodes)
+            .map(|host| std::array::from_fn(|segment| interface(host, segment)))
+            .collect();
         Self {
             interfaces,
             cache: BTreeMap::new(),
@@ -67,7 +72,8 @@ impl World {
     pub(super) fn interfaces(&self, node: usize) -> Event {
         let troubles = &self.machines[node].troubles;
         let now = |(segment, interface): (usize, &LocalInterface)| {
-            let mut interface = LocalInterface { usable: self.has_link(node, segment), ..interface.clone() };
+            let mut interface =
+                LocalInterface { usable: self.has_link(node, segment), ..interface.clone() };
             if troubles.contains(&Trouble::Renumbered) {
                 (interface.subnets, interface.own) = Default::default();
             }
@@ -77,24 +83,31 @@ impl World {
     }
 
     pub(super) fn has_link(&self, host: usize, segment: usize) -> bool {
-        self.machines.get(host).is_none_or(|machine| !machine.troubles.contains(&Trouble::NoLink(segment)))
+        self.machines
+            .get(host)
+            .is_none_or(|machine| !machine.troubles.contains(&Trouble::NoLink(segment)))
     }
 
-    /// A daemon sends frames. Its fence drops those that claim a VIP for which the node may not answer.
+    /// A daemon sends frames. Its fence drops those that claim a VIP for which the node may not
+    /// answer.
     pub(super) fn transmit(&mut self, node: usize, frames: Vec<(InterfaceName, Vec<u8>)>) {
         for (name, bytes) in frames {
             let frame = Frame::parse(&bytes).expect("an engine sends valid frames");
             let kernel = &self.kernels[node];
             let is_fenced = |vip: Vip| {
-                kernel.wanted.guarded.as_ref().is_some_and(|vips| vips.contains(&vip)) && !kernel.answers(self.now, vip)
+                kernel.wanted.guarded.as_ref().is_some_and(|vips| vips.contains(&vip))
+                    && !kernel.answers(self.now, vip)
             };
             let macs = &kernel.wanted.macs;
-            let has_lease =
-                self.now < kernel.until || (macs.may_be_alone.contains(&frame.source) && self.now < kernel.alone_until);
-            let may_send = !macs.guarded.contains(&frame.source) || (macs.held.contains(&frame.source) && has_lease);
+            let has_lease = self.now < kernel.until
+                || (macs.may_be_alone.contains(&frame.source) && self.now < kernel.alone_until);
+            let may_send = !macs.guarded.contains(&frame.source)
+                || (macs.held.contains(&frame.source) && has_lease);
             let claimed = Claim::of(&name, &frame).map(|claim| claim.vip);
             if may_send && !claimed.is_some_and(is_fenced) {
-                if let Some(vip) = claimed.filter(|vip| vip.is_link_local() && name != *interface_name(0)) {
+                if let Some(vip) =
+                    claimed.filter(|vip| vip.is_link_local() && name != *interface_name(0))
+                {
                     self.breach(Breach::Unreached, vip, node);
                 }
                 self.switch(node, usize::from(name != *interface_name(0)), frame);
@@ -102,7 +115,8 @@ impl World {
         }
     }
 
-    /// The foreign host announces its VIP for the last time, so that a node which missed it knows. False if there is none.
+    /// The foreign host announces its VIP for the last time, so that a node which missed it knows.
+    /// False if there is none.
     pub(super) fn remove_stranger(&mut self) -> bool {
         if let Some(index) = self.neighbours.stranger {
             self.add_stranger(index);
@@ -110,12 +124,17 @@ impl World {
         self.neighbours.stranger.take().is_some()
     }
 
-    /// The foreign host adds the VIP at this index unless it has one, and announces its VIP. No node misses its frames.
+    /// The foreign host adds the VIP at this index unless it has one, and announces its VIP. No
+    /// node misses its frames.
     pub(super) fn add_stranger(&mut self, index: usize) {
         let index = *self.neighbours.stranger.get_or_insert(index);
         let host = self.machines.len();
         let segment = segment_of(index);
-        let what = Announcement { iface: interface_name(segment).clone(), vip: vip(index), form: Form::Request };
+        let what = Announcement {
+            iface: interface_name(segment).clone(),
+            vip: vip(index),
+            form: Form::Request,
+        };
         self.switch(host, segment, announcement(&what, &self.neighbours.interfaces[host][segment]));
     }
 
@@ -124,7 +143,9 @@ impl World {
         if !self.has_link(from, segment) || self.now < self.network.silent_until {
             return;
         }
-        if from < self.machines.len() && frame.source != self.neighbours.interfaces[from][segment].mac {
+        if from < self.machines.len()
+            && frame.source != self.neighbours.interfaces[from][segment].mac
+        {
             self.neighbours.ports.insert((segment, frame.source), from);
         }
         let to_all = frame.destination.is_multicast();
@@ -147,9 +168,11 @@ impl World {
                 continue;
             }
             let is_stranger = from == self.machines.len();
-            if let Some(delay) =
-                if is_stranger { Some(Duration::ZERO) } else { self.network.carry(self.now, from, host).0 }
-            {
+            if let Some(delay) = if is_stranger {
+                Some(Duration::ZERO)
+            } else {
+                self.network.carry(self.now, from, host).0
+            } {
                 self.after(delay, Occurrence::Frame { host, segment, frame: frame.clone() });
             }
         }
@@ -170,15 +193,24 @@ impl World {
             return;
         }
         match self.machines.get_mut(host) {
-            Some(machine) if machine.frozen_since.is_some() => machine.queued_frames.push((segment, *frame)),
+            Some(machine) if machine.frozen_since.is_some() => {
+                machine.queued_frames.push((segment, *frame))
+            }
             _ => self.answer_as_kernel(host, segment, frame),
         }
         if host < self.machines.len() {
-            self.step(host, Event::Frame { interface: interface_name(segment).clone(), bytes: frame.to_bytes() });
+            self.step(
+                host,
+                Event::Frame {
+                    interface: interface_name(segment).clone(),
+                    bytes: frame.to_bytes(),
+                },
+            );
         }
     }
 
-    /// The kernel of a woken guest answers the requests that waited, before its daemon can end the lease.
+    /// The kernel of a woken guest answers the requests that waited, before its daemon can end the
+    /// lease.
     pub(super) fn answer_queued_frames(&mut self, node: usize) {
         for (segment, frame) in std::mem::take(&mut self.machines[node].queued_frames) {
             self.answer_as_kernel(node, segment, &frame);
@@ -201,7 +233,8 @@ impl World {
         }
     }
 
-    /// A guest migrates. The switch sends frames for its virtual MAC addresses to the old port until it sends from them again.
+    /// A guest migrates. The switch sends frames for its virtual MAC addresses to the old port
+    /// until it sends from them again.
     pub(super) fn migrate(&mut self, node: usize) {
         self.neighbours.ports.retain(|_, host| *host != node);
         self.step(node, Event::PortChanged);

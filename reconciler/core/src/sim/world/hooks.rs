@@ -1,7 +1,7 @@
 //! Judges when the hooks of single-instance pools would run.
 //!
-//! A node runs the service behind a VIP while it serves the VIP, or while the VIP rests there after a lost lease. The agent runs a
-//! hook when the service has to start or to stop.
+//! A node runs the service behind a VIP while it serves the VIP, or while the VIP rests there after
+//! a lost lease. The agent runs a hook when the service has to start or to stop.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,10 @@ impl World {
         let host = &self.kernels[node].wanted;
         let mut stopped = Vec::new();
         for (owner, vip) in &self.hooks.protected {
-            if *owner == node && host.vips.attachment(*vip).is_none() && !host.expected_back.contains(vip) {
+            if *owner == node
+                && host.vips.attachment(*vip).is_none()
+                && !host.expected_back.contains(vip)
+            {
                 stopped.push(*vip);
             }
         }
@@ -41,9 +44,11 @@ impl World {
         }
     }
 
-    /// The node starts a VIP. The former owner must have stopped the service by now, unless it is paused and cannot.
+    /// The node starts a VIP. The former owner must have stopped the service by now, unless it is
+    /// paused and cannot.
     pub(super) fn judge_started_service(&mut self, node: usize, vip: Vip) {
-        // The wait for an absent owner is kept in memory. It is promised for one fault, but not across a restart or a commit.
+        // The wait for an absent owner is kept in memory. It is promised for one fault, but not
+        // across a restart or a commit.
         if !self.is_single_fault || self.were_available.contains(&vip) {
             return;
         }

@@ -1,7 +1,8 @@
-//! The host of a simulated node beside its fence: checks, links, addresses, open connections, and its clocks.
+//! The host of a simulated node beside its fence: checks, links, addresses, open connections, and
+//! its clocks.
 //!
-//! In: troubles, VIPs that start and stop. Out: the events by which the agent reports them. Not here: the fence (`world`), frames
-//! (`frames`).
+//! In: troubles, VIPs that start and stop. Out: the events by which the agent reports them. Not
+//! here: the fence (`world`), frames (`frames`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,14 +43,16 @@ impl World {
         let soon = Duration::from_micros(50);
         let later = Duration::from_micros(500);
         if self.machines[node].troubles.contains(&Trouble::Refusing) {
-            let refused = vips.into_iter().map(|vip| (vip, "no buffer space available".to_owned())).collect();
+            let refused =
+                vips.into_iter().map(|vip| (vip, "no buffer space available".to_owned())).collect();
             return self.report_after(soon, node, Event::Refused(refused));
         }
         self.report_after(soon, node, Event::Accepts(vips.clone()));
         self.report_after(later, node, Event::Attached(vips));
     }
 
-    /// The connections of VIPs that moved away end after a while. Where flows are judged, they stay open.
+    /// The connections of VIPs that moved away end after a while. Where flows are judged, they stay
+    /// open.
     pub(super) fn end_connections(&mut self, node: usize) {
         if self.flows.is_none() {
             let after = Duration::from_millis(self.draws.between(100, 5_000));
@@ -66,7 +69,10 @@ impl World {
     /// A hypervisor stops the machine with its clocks, and with them the end of its lease.
     pub(super) fn freeze(&mut self, node: usize, span: Duration) {
         let machine = &mut self.machines[node];
-        if machine.engine.is_some() && machine.paused_until.is_none() && machine.clock.offset > micros(span) * 2 {
+        if machine.engine.is_some()
+            && machine.paused_until.is_none()
+            && machine.clock.offset > micros(span) * 2
+        {
             machine.frozen_since = Some(self.now);
             self.kernels[node].until = Instant::ZERO;
             self.kernels[node].alone_until = Instant::ZERO;
@@ -78,14 +84,16 @@ impl World {
     pub(super) fn thaw(&mut self, node: usize) {
         let machine = &mut self.machines[node];
         let Some(since) = machine.frozen_since.take() else { return };
-        machine.clock.offset -= micros(machine.clock.local(self.now).since(machine.clock.local(since)));
+        machine.clock.offset -=
+            micros(machine.clock.local(self.now).since(machine.clock.local(since)));
         let clock = machine.clock;
         let kernel = &mut self.kernels[node];
         let end = |until: Option<Instant>| until.map_or(Instant::ZERO, |until| clock.world(until));
         kernel.until = end(kernel.wanted.lease);
         kernel.alone_until = end(kernel.wanted.alone);
         let protocol = machine.engine.as_ref().map(Engine::protocol);
-        let lease = protocol.map_or(Duration::ZERO, |protocol| protocol.timing().lease.max(protocol.asked_lease()));
+        let lease = protocol
+            .map_or(Duration::ZERO, |protocol| protocol.timing().lease.max(protocol.asked_lease()));
         let overlaps_until = end(Some(clock.local(self.now) + lease));
         kernel.overlaps_until = overlaps_until;
         self.at(overlaps_until, Occurrence::JudgeKernel(node));

@@ -1,7 +1,7 @@
 //! Faults, attacks and commits, as they hit the simulated machines.
 //!
-//! In: a [`Fault`]. Out: changes of machines, links and the repository. Not here: when they come (`episodes`),
-//! how they are drawn (`faults`, `attacks`, `commits`).
+//! In: a [`Fault`]. Out: changes of machines, links and the repository. Not here: when they come
+//! (`episodes`), how they are drawn (`faults`, `attacks`, `commits`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,12 +42,14 @@ impl World {
         if self.options.faults != Faults::All {
             return;
         }
-        let node = if self.random.below(2) == 0 { node } else { self.random.pick(self.machines.len()) };
+        let node =
+            if self.random.below(2) == 0 { node } else { self.random.pick(self.machines.len()) };
         self.inject_at(node);
     }
 
     fn inject_at(&mut self, node: usize) {
-        let fault = self.rates.fault(&mut self.random, node, self.machines.len(), self.options.vips);
+        let fault =
+            self.rates.fault(&mut self.random, node, self.machines.len(), self.options.vips);
         self.inject(fault);
     }
 
@@ -55,7 +57,8 @@ impl World {
     pub(super) fn inject(&mut self, fault: Fault) {
         let quiet = |since: Instant| self.now.since(since) > Duration::from_secs(4);
         // A node that has just booted waits, and the others wait for it.
-        let calm = quiet(self.disturbed_at) && self.machines.iter().all(|m| m.engine.is_some() && quiet(m.up_since));
+        let calm = quiet(self.disturbed_at)
+            && self.machines.iter().all(|m| m.engine.is_some() && quiet(m.up_since));
         let Fault::KillHost { node, down } = fault else { return self.strike(fault) };
         let lost = self.kernels[node].held.clone();
         self.strike(fault);
@@ -109,7 +112,10 @@ impl World {
                     let epoch = engine.protocol().epoch();
                     let words = engine.protocol().last_words();
                     let after = Duration::from_micros(self.random.between(200, 30_000));
-                    self.after(after, Occurrence::CleanupHelper { node, epoch, words: Arc::new(words) });
+                    self.after(
+                        after,
+                        Occurrence::CleanupHelper { node, epoch, words: Arc::new(words) },
+                    );
                 }
                 self.restart(node, false, down);
             }
@@ -133,9 +139,13 @@ impl World {
             Fault::Cut(links) => self.network.cut(&links),
             Fault::Mend(links) => self.network.mend_some(&links),
             Fault::WearOut(node) => self.wear_out(node),
-            Fault::Drain { node, on } => self.step(node, if on { Event::Drain } else { Event::Resume }),
+            Fault::Drain { node, on } => {
+                self.step(node, if on { Event::Drain } else { Event::Resume })
+            }
             Fault::Trouble { node, trouble, on } => self.set_trouble(node, trouble, on),
-            Fault::Flush(node) => self.step(node, Event::Removed(self.kernels[node].held.iter().copied().collect())),
+            Fault::Flush(node) => {
+                self.step(node, Event::Removed(self.kernels[node].held.iter().copied().collect()))
+            }
             Fault::Stranger(index) => self.add_stranger(index),
             Fault::Freeze { node, span } => self.freeze(node, span),
             Fault::OtherBuild { node, down } => {
@@ -143,7 +153,9 @@ impl World {
                 machine.boots_first_level = self.has_other_builds && !machine.has_first_level;
                 self.apply(Fault::Leave { node, down });
             }
-            Fault::Hiccup(span) => self.network.silent_until = self.network.silent_until.max(self.now + span),
+            Fault::Hiccup(span) => {
+                self.network.silent_until = self.network.silent_until.max(self.now + span)
+            }
             Fault::Hold(hold) => {
                 if let Some(branch) = &mut self.branch {
                     branch.give_order(hold, self.commit.edition);
@@ -152,7 +164,10 @@ impl World {
             Fault::WaitingCommit { soaks } => {
                 let mut commit = self.commit.changed(&mut self.random, nodes, self.options.vips);
                 commit.rollout.hold = !soaks;
-                commit.rollout.after.extend(soaks.then(|| ClusterName::new("staging").expect("a name")));
+                commit
+                    .rollout
+                    .after
+                    .extend(soaks.then(|| ClusterName::new("staging").expect("a name")));
                 self.push_to_all(commit);
             }
             Fault::Rewrite => {
@@ -162,7 +177,9 @@ impl World {
                 self.apply(Fault::Commit);
             }
             Fault::Speak(node) => {
-                if let Some(generation) = self.machines[node].engine.as_ref().and_then(|it| it.newest().cloned()) {
+                if let Some(generation) =
+                    self.machines[node].engine.as_ref().and_then(|it| it.newest().cloned())
+                {
                     self.step(node, Event::Loaded(generation));
                 }
             }
@@ -192,8 +209,10 @@ impl World {
                 self.push_to(commit, &by, within);
             }
             Fault::Form { node, names } => {
-                // The operator makes sure that all others are off and stay off. An earlier fault may have started one, or may do so soon.
-                let others: BTreeSet<usize> = (0..nodes).filter(|other| !names.contains(other)).collect();
+                // The operator makes sure that all others are off and stay off. An earlier fault
+                // may have started one, or may do so soon.
+                let others: BTreeSet<usize> =
+                    (0..nodes).filter(|other| !names.contains(other)).collect();
                 if others.iter().all(|other| self.machines[*other].engine.is_none()) {
                     self.kept_off = others;
                     self.step(node, Event::Form(names.into_iter().map(name).collect()));
@@ -214,7 +233,8 @@ impl World {
 
     /// The latest voters on any disk, in several versions if changes crossed.
     pub(super) fn latest_voters(&self) -> Vec<&Configuration> {
-        let on_disk = || self.machines.iter().filter_map(|machine| machine.disk.holds.configuration.as_ref());
+        let on_disk =
+            || self.machines.iter().filter_map(|machine| machine.disk.holds.configuration.as_ref());
         let latest = on_disk().map(|configuration| configuration.number).max();
         on_disk().filter(|configuration| Some(configuration.number) == latest).collect()
     }
@@ -222,11 +242,13 @@ impl World {
     /// The machines whose disks are not empty.
     pub(super) fn with_disks(&self) -> BTreeSet<NodeName> {
         let all = self.machines.iter().enumerate();
-        all.filter(|(_, machine)| machine.disk.holds.configuration.is_some()).map(|(node, _)| name(node)).collect()
+        all.filter(|(_, machine)| machine.disk.holds.configuration.is_some())
+            .map(|(node, _)| name(node))
+            .collect()
     }
 
-    /// Do the latest voters, and those that follow, keep a majority of their disks without this one? Otherwise an operator would
-    /// have to decide.
+    /// Do the latest voters, and those that follow, keep a majority of their disks without this
+    /// one? Otherwise an operator would have to decide.
     pub(super) fn can_do_without_disk(&self, node: usize) -> bool {
         let mut full = self.with_disks();
         full.remove(&name(node));
@@ -236,9 +258,14 @@ impl World {
     }
 
     /// Whether these disks decide who the voters are. One of a pair teaches the other.
-    pub(super) fn has_enough_disks(&self, voters: &Configuration, full: &BTreeSet<NodeName>) -> bool {
+    pub(super) fn has_enough_disks(
+        &self,
+        voters: &Configuration,
+        full: &BTreeSet<NodeName>,
+    ) -> bool {
         let is_pair = voters.is_pair() && self.first_commit.tie_breaker == TieBreaker::Git;
-        voters.majority(|voter| full.contains(voter)) || (is_pair && !voters.current.is_disjoint(full))
+        voters.majority(|voter| full.contains(voter))
+            || (is_pair && !voters.current.is_disjoint(full))
     }
 
     /// A machine that is down gets an empty disk.
@@ -274,13 +301,16 @@ impl World {
 
     /// Plans an attack on a healthy cluster of all nodes, and the healing after it.
     pub(super) fn begin_attack(&mut self, attack: Option<Attack>) {
-        let is_drawn = |attack: &Attack| attack.nodes() <= self.machines.len() && *attack != Attack::MistakenForm;
+        let is_drawn = |attack: &Attack| {
+            attack.nodes() <= self.machines.len() && *attack != Attack::MistakenForm
+        };
         let fit: Vec<Attack> = Attack::ALL.into_iter().filter(is_drawn).collect();
         if fit.is_empty() {
             return self.after(Duration::from_secs(1), Occurrence::Heal);
         }
         let attack = attack.unwrap_or_else(|| match fit[self.random.pick(fit.len())] {
-            // Both attacks with `form` share a draw, so that the seeds in tests and comments keep their other attacks.
+            // Both attacks with `form` share a draw, so that the seeds in tests and comments keep
+            // their other attacks.
             Attack::FormedWithout if self.draws.below(2) == 0 => Attack::MistakenForm,
             drawn => drawn,
         });
@@ -298,7 +328,8 @@ impl World {
         self.after(end + Duration::from_millis(1500), Occurrence::Heal);
     }
 
-    /// Does the lease of a healthy node outlast this stall if the nodes exchange heartbeats in pairs? Then its end counts.
+    /// Does the lease of a healthy node outlast this stall if the nodes exchange heartbeats in
+    /// pairs? Then its end counts.
     fn is_survived(&self, stall: Duration) -> bool {
         stall < Timing::new(self.commit.failover).slack()
     }
@@ -329,13 +360,18 @@ impl World {
             branch.push(self.commit.edition, self.generation.clone());
         }
         self.history.declared.insert(self.commit.edition, self.commit.declared.clone());
-        self.history.first_declared.entry(self.commit.declared.clone()).or_insert(self.commit.edition);
+        self.history
+            .first_declared
+            .entry(self.commit.declared.clone())
+            .or_insert(self.commit.edition);
     }
 
     pub(super) fn push_to_all(&mut self, commit: Commit) {
         self.push(commit);
         for node in 0..self.machines.len() {
-            let delay = Duration::from_millis([0, 5, 300, 3000][self.random.pick(4)] + self.random.below(50));
+            let delay = Duration::from_millis(
+                [0, 5, 300, 3000][self.random.pick(4)] + self.random.below(50),
+            );
             self.load_after(delay, node);
         }
     }
@@ -344,10 +380,17 @@ impl World {
     pub(super) fn may_form(&self, edition: u64, generation: &Generation) -> Event {
         let now = &self.history.declared[&edition];
         let mut forming = Forming::Majority;
-        for (before, _) in
-            self.history.first_declared.iter().filter(|(before, first)| *before != now && **first < edition)
+        for (before, _) in self
+            .history
+            .first_declared
+            .iter()
+            .filter(|(before, first)| *before != now && **first < edition)
         {
-            forming = if outlives(before, now) || forming == Forming::ByHand { Forming::ByHand } else { Forming::All };
+            forming = if outlives(before, now) || forming == Forming::ByHand {
+                Forming::ByHand
+            } else {
+                Forming::All
+            };
         }
         Event::MayForm(generation.names(), forming)
     }

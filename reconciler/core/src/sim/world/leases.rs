@@ -19,7 +19,8 @@ const FREE_LEASES: u64 = 3;
 const TIME_PER_LEASE: Duration = Duration::from_secs(4 * 3_600);
 
 impl World {
-    /// The time in which all nodes notice a fault: twice the longest lease, and the time for the news to spread.
+    /// The time in which all nodes notice a fault: twice the longest lease, and the time for the
+    /// news to spread.
     pub(super) fn detection_time(&self) -> Duration {
         let mut longest = Duration::ZERO;
         for machine in &self.machines {
@@ -43,21 +44,26 @@ impl World {
         }
     }
 
-    /// Whether all hosts and the network work, and the nodes have had time to recover from the last fault.
+    /// Whether all hosts and the network work, and the nodes have had time to recover from the last
+    /// fault.
     pub(super) fn is_flawless(&self) -> bool {
         self.now > self.impaired_at.max(self.changed_at) + self.detection_time()
     }
 
-    /// The node has lost a lease long after the last fault. That must never happen in a flawless cluster, and seldom with stalls.
+    /// The node has lost a lease long after the last fault. That must never happen in a flawless
+    /// cluster, and seldom with stalls.
     pub(super) fn judge_lost_lease(&mut self, node: usize) {
         // An episode may have begun since the last probe.
         self.note_impairments();
-        if self.is_flawless() || self.max_lost_leases().is_some_and(|max| self.report.false_takeovers > max) {
+        if self.is_flawless()
+            || self.max_lost_leases().is_some_and(|max| self.report.false_takeovers > max)
+        {
             self.breach(Breach::LostLease, vip(0), node);
         }
     }
 
-    /// The bound on lost leases so far. Runs with loss, cuts or another heartbeat have none, because they can lose hundreds.
+    /// The bound on lost leases so far. Runs with loss, cuts or another heartbeat have none,
+    /// because they can lose hundreds.
     fn max_lost_leases(&self) -> Option<u64> {
         let options = &self.options;
         let is_default = options.loss.unwrap_or(0) == 0 && options.failover == Failover::default();

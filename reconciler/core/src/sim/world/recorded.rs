@@ -1,7 +1,7 @@
 //! The status branch, as far as it names the voters.
 //!
-//! In: views of the nodes. Out: the voters that a node reads there after a while. Not here: what the node makes of them
-//! (`membership::protocol`).
+//! In: views of the nodes. Out: the voters that a node reads there after a while. Not here: what
+//! the node makes of them (`membership::protocol`).
 
 use std::time::Duration;
 
@@ -58,7 +58,9 @@ impl World {
 
     pub(super) fn read_voters(&mut self, node: usize, since: Instant) {
         let machine = &self.machines[node];
-        let Some(engine) = machine.engine.as_ref().filter(|_| machine.up_since == since) else { return };
+        let Some(engine) = machine.engine.as_ref().filter(|_| machine.up_since == since) else {
+            return;
+        };
         let is_first = self.now < since + INTERVAL;
         let reads = is_first || !engine.protocol().is_established(machine.local(self.now));
         let recorded = if machine.git_away {

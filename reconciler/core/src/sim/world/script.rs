@@ -1,4 +1,5 @@
-//! A simulated cluster whose faults a test chooses. A script keeps its meaning when the engine changes, and a seed does not.
+//! A simulated cluster whose faults a test chooses. A script keeps its meaning when the engine
+//! changes, and a seed does not.
 
 use std::time::Duration;
 
@@ -15,13 +16,15 @@ use crate::sim::{Faults, Options, Report};
 /// Time in which a cluster forms or activates a commit, and comes to rest.
 const SETTLING: Duration = Duration::from_secs(15);
 
-/// The simulator's world with its continuous checks, but without episodes. Nodes and VIPs are given by their indices.
+/// The simulator's world with its continuous checks, but without episodes. Nodes and VIPs are given
+/// by their indices.
 pub struct Script {
     world: World,
 }
 
 impl Script {
-    /// A cluster at rest, whose nodes follow a branch. `options.faults` and `options.span` are ignored.
+    /// A cluster at rest, whose nodes follow a branch. `options.faults` and `options.span` are
+    /// ignored.
     pub fn new(options: &Options) -> Self {
         let mut world = World::new(&Options { faults: Faults::None, ..options.clone() });
         world.has_episodes = false;
@@ -95,12 +98,14 @@ impl Script {
         self.world.strike(Fault::Trouble { node, trouble: Trouble::NoLink(segment), on: true });
     }
 
-    /// The node's port on a segment stops forwarding and keeps its carrier, so the node gets no event. Heartbeats still arrive.
+    /// The node's port on a segment stops forwarding and keeps its carrier, so the node gets no
+    /// event. Heartbeats still arrive.
     pub fn block_port(&mut self, node: usize, segment: usize) {
         self.world.machines[node].troubles.insert(Trouble::NoLink(segment));
     }
 
-    /// The host pauses. From now on, VIPs whose patience covers the pause must stay, and run no hook.
+    /// The host pauses. From now on, VIPs whose patience covers the pause must stay, and run no
+    /// hook.
     pub fn pause(&mut self, node: usize, span: Duration) {
         self.world.expect_patience(span, false);
         self.world.strike(Fault::Pause { node, span, in_step: false });

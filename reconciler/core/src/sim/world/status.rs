@@ -1,6 +1,8 @@
-//! Compares what the nodes tell an operator with what a client sees: `Ready`, and the answer of `may-stop`.
+//! Compares what the nodes tell an operator with what a client sees: `Ready`, and the answer of
+//! `may-stop`.
 //!
-//! The client's probes only read the world. They draw no random numbers and add no events, so they change no trace.
+//! The client's probes only read the world. They draw no random numbers and add no events, so they
+//! change no trace.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,7 +43,8 @@ pub(super) struct StatusWatch {
 }
 
 impl StatusWatch {
-    /// Something else has happened since the last planned stop, so an outage no longer counts against `may-stop`.
+    /// Something else has happened since the last planned stop, so an outage no longer counts
+    /// against `may-stop`.
     pub fn forget_stop(&mut self) {
         self.approved_stop = None;
     }
@@ -59,7 +62,8 @@ impl World {
     /// Whether a node with a link to the VIP's segment answers for the VIP.
     pub(super) fn is_reachable(&self, vip: Vip) -> bool {
         let segment = segment_of(index_of(vip));
-        (0..self.kernels.len()).any(|node| self.kernels[node].answers(self.now, vip) && self.has_link(node, segment))
+        (0..self.kernels.len())
+            .any(|node| self.kernels[node].answers(self.now, vip) && self.has_link(node, segment))
     }
 
     fn probed_vips(&self) -> impl Iterator<Item = Vip> + use<> {
@@ -105,7 +109,8 @@ impl World {
         }
     }
 
-    /// The unreachable VIPs over which the node says `Ready=True`, each with the time for which it may wait for a paused owner.
+    /// The unreachable VIPs over which the node says `Ready=True`, each with the time for which it
+    /// may wait for a paused owner.
     fn hidden_outages(&self, node: usize) -> Vec<(Vip, Duration)> {
         let machine = &self.machines[node];
         let Some(engine) = machine.running_engine() else { return Vec::new() };
@@ -128,14 +133,20 @@ impl World {
         let Some(engine) = machine.running_engine() else { return false };
         let obstacles = obstacles_to_stop(&engine.report(machine.local(self.now)));
         if self.explains() {
-            println!("{:?} {} has these obstacles to a stop: {obstacles:?}", self.now, engine.protocol().me());
+            println!(
+                "{:?} {} has these obstacles to a stop: {obstacles:?}",
+                self.now,
+                engine.protocol().me()
+            );
         }
         obstacles.is_empty()
     }
 
-    /// Asks `may-stop` just before a planned stop. After a yes, the probes watch the VIPs until the next fault.
+    /// Asks `may-stop` just before a planned stop. After a yes, the probes watch the VIPs until the
+    /// next fault.
     pub(super) fn ask_before_stop(&mut self, node: usize) {
-        let is_approved = self.is_predictable() && !self.has_unseen_obstacle(node) && self.may_stop(node);
+        let is_approved =
+            self.is_predictable() && !self.has_unseen_obstacle(node) && self.may_stop(node);
         self.note_change();
         if is_approved {
             let vips = self.probed_vips().filter(|vip| self.is_reachable(*vip)).collect();
@@ -144,19 +155,23 @@ impl World {
         }
     }
 
-    /// Whether a node can know the effect of its stop: the last fault has had time to show, and nothing fails at random or at
-    /// first use.
+    /// Whether a node can know the effect of its stop: the last fault has had time to show, and
+    /// nothing fails at random or at first use.
     fn is_predictable(&self) -> bool {
         self.now > self.changed_at.max(self.network.silent_until) + self.detection_time()
             && !self.network.is_lossy()
             && self.forge.faults == 0
             && self.neighbours.stranger.is_none()
-            && self.machines.iter().all(|machine| machine.paused_until.is_none() && machine.pause_in_step.is_none())
+            && self
+                .machines
+                .iter()
+                .all(|machine| machine.paused_until.is_none() && machine.pause_in_step.is_none())
             && self.machines.iter().all(|machine| !machine.troubles.contains(&Trouble::Refusing))
     }
 
-    /// Whether `may-stop` is known to be wrong on this node (docs/internals/evidence.md, "Open faults"). It overlooks a cut between
-    /// two peers that the node hears, and a partner that has lost the git server since its last request.
+    /// Whether `may-stop` is known to be wrong on this node (docs/internals/evidence.md, "Open
+    /// faults"). It overlooks a cut between two peers that the node hears, and a partner that has
+    /// lost the git server since its last request.
     fn has_unseen_obstacle(&self, node: usize) -> bool {
         let Some(engine) = &self.machines[node].engine else { return false };
         if let Some(partner) = engine.protocol().partner()
@@ -164,9 +179,12 @@ impl World {
         {
             return true;
         }
-        let heard: Vec<usize> =
-            (0..self.machines.len()).filter(|peer| *peer != node && !self.network.is_cut(*peer, node)).collect();
-        heard.iter().any(|from| heard.iter().any(|to| from != to && self.network.is_cut(*from, *to)))
+        let heard: Vec<usize> = (0..self.machines.len())
+            .filter(|peer| *peer != node && !self.network.is_cut(*peer, node))
+            .collect();
+        heard
+            .iter()
+            .any(|from| heard.iter().any(|to| from != to && self.network.is_cut(*from, *to)))
     }
 
     fn judge_approved_stop(&mut self) {
@@ -184,9 +202,11 @@ impl World {
         self.status.approved_stop = Some(stop);
     }
 
-    /// In a healed cluster with a voter to spare and a second carrier for each VIP, every node may stop.
+    /// In a healed cluster with a voter to spare and a second carrier for each VIP, every node may
+    /// stop.
     pub(super) fn judge_refusals(&mut self) {
-        let has_successors = (0..self.commit.vips).all(|index| self.commit.carriers(index).count() > 1);
+        let has_successors =
+            (0..self.commit.vips).all(|index| self.commit.carriers(index).count() > 1);
         if self.commit.declared.len() < 3 || !has_successors || !self.is_predictable() {
             return;
         }

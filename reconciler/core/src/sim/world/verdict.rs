@@ -1,16 +1,20 @@
-//! The verdict on a calm cluster: a client reaches a healthy owner of each VIP, and no VIP moves without a reason.
+//! The verdict on a calm cluster: a client reaches a healthy owner of each VIP, and no VIP moves
+//! without a reason.
 //!
-//! In: the fences, the hosts' troubles, the client's cache. Out: [`Breach`]es. Not here: two owners (`checker`), whether a VIP
-//! must have an owner (`episodes`).
+//! In: the fences, the hosts' troubles, the client's cache. Out: [`Breach`]es. Not here: two owners
+//! (`checker`), whether a VIP must have an owner (`episodes`).
 //!
-//! After an episode that ends well, one small change follows, whose effect the manual promises exactly.
+//! After an episode that ends well, one small change follows, whose effect the manual promises
+//! exactly.
 
 use std::time::Duration;
 
 use super::hooks::HookWatch;
 use super::{Occurrence, World};
 use crate::manifest::desired::{IfAllFail, Partition};
-use crate::sim::addresses::{CHECKS, Deaf, LINK_LOCAL, check, index_of, interface_name, mac, name, segment_of, vip};
+use crate::sim::addresses::{
+    CHECKS, Deaf, LINK_LOCAL, check, index_of, interface_name, mac, name, segment_of, vip,
+};
 use crate::sim::clients::LossyClient;
 use crate::sim::faults::Fault;
 use crate::sim::node::Trouble;
@@ -25,7 +29,8 @@ const SETTLING: Duration = Duration::from_secs(6);
 /// Time in which owners tell their peers of a new client.
 const TELLING: Duration = Duration::from_secs(1);
 
-/// A pause is within the patience if it ends this much earlier. The owner needs that time to get its lease back.
+/// A pause is within the patience if it ends this much earlier. The owner needs that time to get
+/// its lease back.
 const RECOVERY: Duration = Duration::from_millis(400);
 
 /// Maximum time for which a woken guest keeps a client from the owner.
@@ -56,7 +61,8 @@ impl World {
         }
     }
 
-    /// The node has started a VIP. Notes the other nodes that have the VIP too, if its pool allows that.
+    /// The node has started a VIP. Notes the other nodes that have the VIP too, if its pool allows
+    /// that.
     pub(super) fn note_split(&mut self, node: usize, vip: Vip) {
         for (other, kernel) in self.kernels.iter().enumerate() {
             if other != node && kernel.held.contains(&vip) && self.were_available.contains(&vip) {
@@ -74,7 +80,8 @@ impl World {
     pub(super) fn passes(&self, node: usize, index: usize) -> bool {
         let troubles = &self.machines[node].troubles;
         let health = &self.commit.pool(index).health;
-        (0..CHECKS).all(|at| !troubles.contains(&Trouble::Check(at)) || !health.contains(&check(at)))
+        (0..CHECKS)
+            .all(|at| !troubles.contains(&Trouble::Check(at)) || !health.contains(&check(at)))
     }
 
     /// Whether the node runs the newest commit.
@@ -88,9 +95,11 @@ impl World {
         for index in indices {
             let Some(owner) = self.owner(index) else { continue };
             let pool = self.commit.pool(index);
-            let is_able =
-                |node: usize| self.passes(node, index) && self.lasting.faulty.iter().all(|(it, _)| *it != node);
-            let must_pass = pool.if_all_fail == IfAllFail::Release || self.commit.carriers(index).any(is_able);
+            let is_able = |node: usize| {
+                self.passes(node, index) && self.lasting.faulty.iter().all(|(it, _)| *it != node)
+            };
+            let must_pass =
+                pool.if_all_fail == IfAllFail::Release || self.commit.carriers(index).any(is_able);
             if must_pass && !self.passes(owner, index) && self.runs_newest(owner) {
                 self.breach(Breach::Unhealthy, vip(index), owner);
             }
@@ -127,13 +136,20 @@ impl World {
 
     /// Whether the VIP is on an uplink, and its owner has no default route there.
     fn lacks_route(&self, owner: usize, index: usize) -> bool {
-        let is_on_uplink = self.generation.pool_of(vip(index)).is_some_and(|pool| pool.uplink_of(vip(index)).is_some());
+        let is_on_uplink = self
+            .generation
+            .pool_of(vip(index))
+            .is_some_and(|pool| pool.uplink_of(vip(index)).is_some());
         is_on_uplink
-            && !self.kernels[owner].wanted.uplinks.iter().any(|route| route.is_owner && route.gateway.is_some())
+            && !self.kernels[owner]
+                .wanted
+                .uplinks
+                .iter()
+                .any(|route| route.is_owner && route.gateway.is_some())
     }
 
-    /// Whether a client with this entry sends to a host that does not answer for the VIP. Without an entry it asks, and only the owner
-    /// answers.
+    /// Whether a client with this entry sends to a host that does not answer for the VIP. Without
+    /// an entry it asks, and only the owner answers.
     fn misleads(&self, index: usize, cached: MacAddr) -> bool {
         !self.gets_answer(index, cached) && !self.is_from_unseen_split(index, cached)
     }
@@ -148,11 +164,12 @@ impl World {
         accepts && kernel.answers(self.now, vip(index))
     }
 
-    /// Whether a client's entry names a node that served the VIP beside its owner, and the owner cannot know. Such a node is
-    /// removed, is still out of reach, or went by an earlier commit.
+    /// Whether a client's entry names a node that served the VIP beside its owner, and the owner
+    /// cannot know. Such a node is removed, is still out of reach, or went by an earlier commit.
     fn is_from_unseen_split(&self, index: usize, cached: MacAddr) -> bool {
         let Some(node) = self.neighbours.host_at(segment_of(index), cached) else { return false };
-        if !self.splits.contains(&(vip(index), node)) || !self.were_available.contains(&vip(index)) {
+        if !self.splits.contains(&(vip(index), node)) || !self.were_available.contains(&vip(index))
+        {
             return false;
         }
         !self.commit.declared.contains(&node)
@@ -160,8 +177,9 @@ impl World {
             || self.commit.pool(index).partition == Partition::Strict
     }
 
-    /// Makes the small change: a short loss of the link that has the link-local VIP, a pause, a commit that is no reason to move
-    /// (with a migration), or checks that fail on some nodes or on all.
+    /// Makes the small change: a short loss of the link that has the link-local VIP, a pause, a
+    /// commit that is no reason to move (with a migration), or checks that fail on some nodes or on
+    /// all.
     pub(super) fn begin_trial(&mut self) {
         self.neighbours.newcomer.take_entries();
         if self.report.judged.len() < KEPT {
@@ -174,7 +192,14 @@ impl World {
             && self.draws.below(3) == 0
         {
             for (on, after) in [(true, Duration::ZERO), (false, Duration::from_millis(500))] {
-                self.after(after, Occurrence::UnexcusedFault(Fault::Trouble { node, trouble: Trouble::NoLink(0), on }));
+                self.after(
+                    after,
+                    Occurrence::UnexcusedFault(Fault::Trouble {
+                        node,
+                        trouble: Trouble::NoLink(0),
+                        on,
+                    }),
+                );
             }
         } else if drawn == 2 && self.machines.iter().all(|machine| !machine.has_first_level) {
             self.begin_pause();
@@ -206,9 +231,12 @@ impl World {
         self.after(SETTLING, Occurrence::JudgeTrial { served });
     }
 
-    /// A host pauses, and its single-instance pools must wait for it. Or the switch does, and all strict pools must.
+    /// A host pauses, and its single-instance pools must wait for it. Or the switch does, and all
+    /// strict pools must.
     fn begin_pause(&mut self) {
-        let span = Duration::from_millis([30, 70, 100, 150, 400, 2_000][self.draws.pick(6)] + self.draws.below(80));
+        let span = Duration::from_millis(
+            [30, 70, 100, 150, 400, 2_000][self.draws.pick(6)] + self.draws.below(80),
+        );
         let node = self.draws.pick(self.machines.len());
         let kind = self.draws.below(3);
         let fault = match kind {
@@ -218,7 +246,10 @@ impl World {
         };
         self.expect_patience(span, matches!(fault, Fault::Hiccup(_)));
         self.strike(fault);
-        if self.machines[node].frozen_since.is_some() && self.network.is_whole() && self.lasting.faulty.is_empty() {
+        if self.machines[node].frozen_since.is_some()
+            && self.network.is_whole()
+            && self.lasting.faulty.is_empty()
+        {
             for index in 0..self.commit.vips {
                 self.ask_as_newcomer(span / 2, index);
             }
@@ -226,7 +257,8 @@ impl World {
         }
     }
 
-    /// Notes the VIPs that must not move, and the services that must not stop, because of a pause or a hiccup of this length.
+    /// Notes the VIPs that must not move, and the services that must not stop, because of a pause
+    /// or a hiccup of this length.
     pub(super) fn expect_patience(&mut self, span: Duration, is_hiccup: bool) {
         let desired = self.generation.desired.clone();
         for pool in desired.pools.values().filter(|pool| pool.partition == Partition::Strict) {
@@ -249,14 +281,18 @@ impl World {
     pub(super) fn judge_newcomer(&mut self) {
         for (vip, cached) in self.neighbours.newcomer.take_entries() {
             let Some(owner) = self.owner(index_of(vip)) else { continue };
-            let has_announced = self.machines[owner].engine.as_ref().is_some_and(|engine| engine.has_announced(vip));
+            let has_announced = self.machines[owner]
+                .engine
+                .as_ref()
+                .is_some_and(|engine| engine.has_announced(vip));
             if has_announced && self.misleads(index_of(vip), cached) {
                 self.breach(Breach::Unreached, vip, owner);
             }
         }
     }
 
-    /// Judges the small change after an episode. The VIPs at the indices `served` had owners before the change.
+    /// Judges the small change after an episode. The VIPs at the indices `served` had owners before
+    /// the change.
     pub(super) fn judge_trial(&mut self, served: Vec<usize>) {
         if self.explains() {
             self.show_all();
@@ -264,11 +300,17 @@ impl World {
         self.must_stay = false;
         self.must_wait.clear();
         self.hooks = HookWatch::default();
-        for index in served.iter().copied().filter(|index| self.owner(*index).is_none()).collect::<Vec<_>>() {
+        for index in
+            served.iter().copied().filter(|index| self.owner(*index).is_none()).collect::<Vec<_>>()
+        {
             let is_released = self.commit.pool(index).if_all_fail == IfAllFail::Release
                 && !self.commit.carriers(index).any(|node| self.passes(node, index));
             if !is_released && self.commit.carriers(index).next().is_some() {
-                self.report.unanswered.push(Violation { at: self.now, vip: vip(index), nodes: [0; 2] });
+                self.report.unanswered.push(Violation {
+                    at: self.now,
+                    vip: vip(index),
+                    nodes: [0; 2],
+                });
             }
         }
         self.judge_owners(served);

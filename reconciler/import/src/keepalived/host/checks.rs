@@ -1,10 +1,11 @@
 //! Scripts, processes, files and interfaces that instances track, as checks of a node.
 //!
-//! In: `vrrp_script`, `vrrp_track_process`, `track_file` and the `track_*` blocks. Out: checks in the node configuration. Not here: the
-//! checks of a pool, which all its hosts need (`health`), and the test for a script (`probe`).
+//! In: `vrrp_script`, `vrrp_track_process`, `track_file` and the `track_*` blocks. Out: checks in
+//! the node configuration. Not here: the checks of a pool, which all its hosts need (`health`), and
+//! the test for a script (`probe`).
 //!
-//! A weight changes the priority and so, perhaps, the master. rendezvip has no weights: a node with a failing check releases its VIPs, and
-//! takes them only if the check fails everywhere.
+//! A weight changes the priority and so, perhaps, the master. rendezvip has no weights: a node with
+//! a failing check releases its VIPs, and takes them only if the check fails everywhere.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,8 @@ use crate::keepalived::{command, probe};
 use crate::shell::{hidden_files, quoted};
 use rendezvip_core::name::{CheckName, InterfaceName};
 
-/// `weight N [reverse]`. With `reverse`, the script fails the instance, or lowers its priority, while it succeeds.
+/// `weight N [reverse]`. With `reverse`, the script fails the instance, or lowers its priority,
+/// while it succeeds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Weight {
     amount: i32,
@@ -122,8 +124,9 @@ impl Script {
     }
 }
 
-/// The test of a tracked file. Without a weight, a number other than 0 fails the instance. With one, the product of both changes the
-/// priority, and the check fails while it is negative. A missing or empty file counts as 0.
+/// The test of a tracked file. Without a weight, a number other than 0 fails the instance. With
+/// one, the product of both changes the priority, and the check fails while it is negative. A
+/// missing or empty file counts as 0.
 fn number_in(path: &str, weight: Weight) -> ProbeDraft {
     let Weight { amount, is_reverse } = weight;
     let path = quoted(path);
@@ -165,17 +168,26 @@ pub fn tracked(block: &Statement, interfaces: &Interfaces, draft: &mut Draft) ->
     let mut entries = Vec::new();
     for entry in &block.block {
         if entry.word(1).is_some_and(|word| word != "weight") {
-            lost(entry, "keepalived ignores this line, as only `weight` may follow a name; one name a line", draft);
+            lost(
+                entry,
+                "keepalived ignores this line, as only `weight` may follow a name; one name a line",
+                draft,
+            );
             continue;
         }
-        let interface: Option<InterfaceName> = if kind == Kind::Link { entry.keyword().parse().ok() } else { None };
+        let interface: Option<InterfaceName> =
+            if kind == Kind::Link { entry.keyword().parse().ok() } else { None };
         if kind == Kind::Link && interface.is_none() {
             lost(entry, "not the name of an interface", draft);
             continue;
         }
         let amount = entry.word(2).and_then(|word| word.parse().ok());
         if entry.word(1).is_some() && amount.is_none() {
-            lost(entry, "its weight is not a valid number; using that of its definition, or 0", draft);
+            lost(
+                entry,
+                "its weight is not a valid number; using that of its definition, or 0",
+                draft,
+            );
         }
         entries.push(Tracked {
             kind,
@@ -189,7 +201,8 @@ pub fn tracked(block: &Statement, interfaces: &Interfaces, draft: &mut Draft) ->
     entries
 }
 
-/// Makes a check of an entry, for this instance. `is_ignored`: keepalived ignores entries with a weight.
+/// Makes a check of an entry, for this instance. `is_ignored`: keepalived ignores entries with a
+/// weight.
 pub fn track(
     tracked: Tracked,
     is_ignored: bool,
@@ -222,7 +235,8 @@ pub fn track(
         return draft.note(Fate::Lost, place.at(), message);
     }
     let check = script.weighed(weight);
-    // Another entry may use the same script the other way round, so each direction needs its own name.
+    // Another entry may use the same script the other way round, so each direction needs its own
+    // name.
     let prefix = match (check == script.weighed(script.weight), weight.is_reverse) {
         (true, _) => "",
         (false, true) => "no-",
@@ -243,7 +257,8 @@ pub fn track(
              database there, see docs/services.md"
         );
         draft.note(Fate::Differs, place.at(), message);
-        // A positive weight is added while all is well, a negative one is subtracted in trouble. `reverse` exchanges them.
+        // A positive weight is added while all is well, a negative one is subtracted in trouble.
+        // `reverse` exchanges them.
         let is_bonus = (weight.amount > 0) != weight.is_reverse;
         let weighted = Weighted {
             name: name.clone(),
@@ -267,7 +282,8 @@ fn link(interface: &InterfaceName, place: &Location) -> Script {
     Script { name, check, file: None, weight: Weight::default(), place: place.clone() }
 }
 
-/// Gives each definition a name that no other has. keepalived tells `up_1` from `up-1`, and the name of a check has no `_`.
+/// Gives each definition a name that no other has. keepalived tells `up_1` from `up-1`, and the
+/// name of a check has no `_`.
 pub fn name_checks(scripts: &mut Scripts) {
     let mut taken: BTreeSet<CheckName> = BTreeSet::new();
     for ((kind, name), script) in scripts {
@@ -298,9 +314,12 @@ pub fn script(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: 
     for statement in &block.block {
         match statement.keyword() {
             "script" => {
-                command = Some(statement).filter(|it| it.words.iter().skip(1).any(|word| !word.trim().is_empty()))
+                command = Some(statement)
+                    .filter(|it| it.words.iter().skip(1).any(|word| !word.trim().is_empty()))
             }
-            "interval" => interval = time(statement, "using 1 s", INTERVAL, draft).unwrap_or(interval),
+            "interval" => {
+                interval = time(statement, "using 1 s", INTERVAL, draft).unwrap_or(interval)
+            }
             "timeout" => timeout = time(statement, "using the interval", TIMEOUT, draft),
             "fall" => fall = value(statement, "using 1", draft).unwrap_or(fall),
             "rise" => rise = value(statement, "using 1", draft).unwrap_or(rise),
@@ -316,7 +335,11 @@ pub fn script(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: 
         );
     };
     if statement.words.len() > 2 {
-        differs(statement, "keepalived ignores the arguments, as the command has no quotes; here they count", draft);
+        differs(
+            statement,
+            "keepalived ignores the arguments, as the command has no quotes; here they count",
+            draft,
+        );
     }
     let command = command::read(statement, &statement.command(), draft);
     let text = command.text();
@@ -337,13 +360,21 @@ pub fn script(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: 
         draft.note(Fate::Lost, block.place.at(), message);
     }
     let check = CheckDraft { probe: probe::of(&command), interval, timeout, fall, rise };
-    let script = Script { name: named(name, "script"), check, file: None, weight, place: block.place.clone() };
+    let script = Script {
+        name: named(name, "script"),
+        check,
+        file: None,
+        weight,
+        place: block.place.clone(),
+    };
     define((Kind::Script, name.to_owned()), script, scripts, draft);
 }
 
 /// Is it a script that somebody wrote for this host?
 fn is_own_script(command: &str) -> bool {
-    let is_own = |word: &str| word.ends_with(".sh") || word.starts_with("/etc/") || word.starts_with("/usr/local/");
+    let is_own = |word: &str| {
+        word.ends_with(".sh") || word.starts_with("/etc/") || word.starts_with("/usr/local/")
+    };
     command.split_whitespace().take(2).any(is_own)
 }
 
@@ -351,7 +382,12 @@ fn is_own_script(command: &str) -> bool {
 const INTERVAL: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(3600)];
 const TIMEOUT: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(600)];
 
-fn time(statement: &Statement, instead: &str, [least, most]: [Duration; 2], draft: &mut Draft) -> Option<Duration> {
+fn time(
+    statement: &Statement,
+    instead: &str,
+    [least, most]: [Duration; 2],
+    draft: &mut Draft,
+) -> Option<Duration> {
     let Some(time) = statement.word(1).and_then(seconds) else {
         lost(statement, &format!("not a time in seconds; {instead}"), draft);
         return None;
@@ -374,8 +410,7 @@ pub fn seconds(text: &str) -> Option<Duration> {
 
 /// Reads a `vrrp_track_process`.
 pub fn process(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: &mut Draft) {
-    const WHOLE: &str =
-        "the check finds the process by its name only; an `exec` check with `pgrep -f` can look at the whole command";
+    const WHOLE: &str = "the check finds the process by its name only; an `exec` check with `pgrep -f` can look at the whole command";
     let name = block.word(1).unwrap_or_default();
     let mut process = name;
     let mut weight = Weight::default();
@@ -396,7 +431,11 @@ pub fn process(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft:
         }
     }
     if let Some(number) = most.filter(|most| (1..least).contains(most)) {
-        lost(block, &format!("keepalived ignores `quorum_max {number}`, as it is less than the quorum"), draft);
+        lost(
+            block,
+            &format!("keepalived ignores `quorum_max {number}`, as it is less than the quorum"),
+            draft,
+        );
         most = None;
     }
     let second = Duration::from_secs(1);
@@ -407,7 +446,13 @@ pub fn process(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft:
         fall: 1,
         rise: 1,
     };
-    let script = Script { name: named(name, "process"), check, file: None, weight, place: block.place.clone() };
+    let script = Script {
+        name: named(name, "process"),
+        check,
+        file: None,
+        weight,
+        place: block.place.clone(),
+    };
     define((Kind::Process, name.to_owned()), script, scripts, draft);
 }
 
@@ -417,7 +462,9 @@ pub fn file(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: &m
     let mut weight = Weight { amount: 1, is_reverse: false };
     for statement in &block.block {
         match statement.keyword() {
-            "file" => path = statement.word(1).filter(|path| path.starts_with('/')).map(str::to_owned),
+            "file" => {
+                path = statement.word(1).filter(|path| path.starts_with('/')).map(str::to_owned)
+            }
             "weight" => weight = Weight::read(statement, draft),
             _ => host.note(FILE, statement, draft),
         }
@@ -435,6 +482,12 @@ pub fn file(block: &Statement, scripts: &mut Scripts, host: &mut Host, draft: &m
     let probe = number_in(&path, weight);
     let check = CheckDraft { probe, interval: second, timeout: second / 2, fall: 1, rise: 1 };
     let name = block.word(1).unwrap_or_default();
-    let script = Script { name: named(name, "file"), check, file: Some(path), weight, place: block.place.clone() };
+    let script = Script {
+        name: named(name, "file"),
+        check,
+        file: Some(path),
+        weight,
+        place: block.place.clone(),
+    };
     define((Kind::File, name.to_owned()), script, scripts, draft);
 }

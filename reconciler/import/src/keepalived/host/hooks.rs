@@ -1,10 +1,11 @@
 //! The programs that keepalived runs on a new master or backup, as hooks of the node configuration.
 //!
-//! In: `notify*`, `virtual_routes` and `virtual_rules` of instances and groups. Out: commands for [`HostDraft`](crate::draft::HostDraft).
+//! In: `notify*`, `virtual_routes` and `virtual_rules` of instances and groups. Out: commands for
+//! [`HostDraft`](crate::draft::HostDraft).
 //! Not here: the scripts made of them (`draft`).
 //!
-//! A hook runs once for all VIPs that move together, with these VIPs as arguments. So a command that belongs to one instance among
-//! several first looks for a VIP of that instance.
+//! A hook runs once for all VIPs that move together, with these VIPs as arguments. So a command
+//! that belongs to one instance among several first looks for a VIP of that instance.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,15 +36,22 @@ pub struct Call {
 
 /// Parts of words that point to a database or a replicated disk.
 const OF_DATABASES: [&str; 14] = [
-    "promot", "primary", "replica", "slaveof", "postgres", "pg_", "pgsql", "psql", "repmgr", "mysql", "maria", "redis",
-    "valkey", "drbd",
+    "promot", "primary", "replica", "slaveof", "postgres", "pg_", "pgsql", "psql", "repmgr",
+    "mysql", "maria", "redis", "valkey", "drbd",
 ];
 
 impl Call {
-    /// Whether this command probably makes a database of the instance the primary, by its own text or the names of the checks.
-    pub fn promotes<'a>(&'a self, instance: &str, checks: impl IntoIterator<Item = &'a CheckName>) -> bool {
+    /// Whether this command probably makes a database of the instance the primary, by its own text
+    /// or the names of the checks.
+    pub fn promotes<'a>(
+        &'a self,
+        instance: &str,
+        checks: impl IntoIterator<Item = &'a CheckName>,
+    ) -> bool {
         let texts = checks.into_iter().map(CheckName::as_str).chain([self.command.as_str()]);
-        let is_database = texts.map(str::to_lowercase).any(|text| OF_DATABASES.iter().any(|word| text.contains(word)));
+        let is_database = texts
+            .map(str::to_lowercase)
+            .any(|text| OF_DATABASES.iter().any(|word| text.contains(word)));
         self.is_start
             && self.statement.keyword().starts_with("notify")
             && self.instances.contains(instance)
@@ -61,7 +69,8 @@ pub struct Block<'a> {
     pub instances: BTreeSet<String>,
 }
 
-/// Programs that do nothing without root. The service has no way to get it, so `sudo` fails as well.
+/// Programs that do nothing without root. The service has no way to get it, so `sudo` fails as
+/// well.
 const OF_ROOT: [&str; 12] = [
     "systemctl",
     "service",
@@ -81,7 +90,8 @@ const OF_ROOT: [&str; 12] = [
 fn needs_root(text: &str) -> bool {
     let mut is_start = true;
     text.split_whitespace().any(|word| {
-        let program = word.trim_start_matches(['(', '`', '!']).rsplit('/').next().unwrap_or_default();
+        let program =
+            word.trim_start_matches(['(', '`', '!']).rsplit('/').next().unwrap_or_default();
         let found = is_start && OF_ROOT.contains(&program.trim_end_matches([';', ')']));
         is_start = word.ends_with(';') || ["&&", "||", "|", "&", "!", "("].contains(&word);
         found
@@ -97,27 +107,39 @@ pub fn is_farewell(statement: &Statement) -> bool {
 pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, draft: &mut Draft) {
     /// In order of preference. `notify_backup` runs when another node takes over.
     const RELEASED: [&str; 4] = ["notify_backup", "notify_fault", "notify_stop", "notify_deleted"];
-    const HOW: &str =
-        "runs from `hooks` in the node configuration, as the daemon's user; if it needs root, see docs/install.md";
+    const HOW: &str = "runs from `hooks` in the node configuration, as the daemon's user; if it needs root, see docs/install.md";
     // `notify_deleted` alone changes only what other scripts are told.
-    let with_command = |name: &&str| statements.iter().find(|it| it.keyword() == *name && it.words.len() > 1);
+    let with_command =
+        |name: &&str| statements.iter().find(|it| it.keyword() == *name && it.words.len() > 1);
     let released = RELEASED.iter().find_map(with_command);
     for (at, statement) in statements.iter().enumerate() {
-        if let Some(first) = statements[..at].iter().find(|it| it.keyword() == statement.keyword()) {
-            let why =
-                format!("keepalived ignores it, as line {} has a `{}` already", first.place.line, first.keyword());
+        if let Some(first) = statements[..at].iter().find(|it| it.keyword() == statement.keyword())
+        {
+            let why = format!(
+                "keepalived ignores it, as line {} has a `{}` already",
+                first.place.line,
+                first.keyword()
+            );
             lost(statement, &why, draft);
             continue;
         }
         let command = statement.word(1).unwrap_or_default();
         let (starts, how): (&[bool], String) = match statement.keyword() {
             "notify_master" => (&[true], HOW.to_owned()),
-            "notify" => (&[true, false], format!("{HOW}; its state is MASTER or BACKUP, never FAULT or STOP")),
-            keyword if released.is_some_and(|it| it.keyword() == keyword) => {
-                (&[false], format!("{HOW}; it runs after the node loses the VIPs, and not when the node starts"))
-            }
+            "notify" => (
+                &[true, false],
+                format!("{HOW}; its state is MASTER or BACKUP, never FAULT or STOP"),
+            ),
+            keyword if released.is_some_and(|it| it.keyword() == keyword) => (
+                &[false],
+                format!(
+                    "{HOW}; it runs after the node loses the VIPs, and not when the node starts"
+                ),
+            ),
             keyword if RELEASED.contains(&keyword) => {
-                if let Some(chosen) = released.filter(|it| !command.is_empty() && it.word(1) != Some(command)) {
+                if let Some(chosen) =
+                    released.filter(|it| !command.is_empty() && it.word(1) != Some(command))
+                {
                     let why = format!(
                         "a hook does not know why the VIPs leave, so only `{}` is carried over",
                         chosen.keyword()
@@ -132,7 +154,9 @@ pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, dra
             }
         };
         if let Some(user) = statement.word(2).filter(|_| statement.keyword() != "notify") {
-            let how = format!("`{user}` is the user here, not an argument; put a command with arguments in quotes");
+            let how = format!(
+                "`{user}` is the user here, not an argument; put a command with arguments in quotes"
+            );
             differs(statement, &how, draft);
         }
         let command = command::read(statement, command, draft);
@@ -158,26 +182,36 @@ pub fn notify(block: &Block<'_>, statements: &[&Statement], host: &mut Host, dra
     }
 }
 
-/// Marks the routes and rules that hooks add, so that `ip route del` matches none of the host's own. The daemon itself uses 118 and
-/// 119, and removes routes with those numbers.
+/// Marks the routes and rules that hooks add, so that `ip route del` matches none of the host's
+/// own. The daemon itself uses 118 and 119, and removes routes with those numbers.
 const MARK: &str = "protocol 120 ";
 
 /// Reads `virtual_routes` or `virtual_rules` of an instance.
 pub fn routes(block: &Statement, instance: &str, host: &mut Host, draft: &mut Draft) {
-    let (object, add) = if block.keyword() == "virtual_routes" { ("route", "prepend") } else { ("rule", "add") };
+    let (object, add) =
+        if block.keyword() == "virtual_routes" { ("route", "prepend") } else { ("rule", "add") };
     for entry in &block.block {
         let Some(words) = arguments(entry, object, &host.interfaces) else {
-            lost(entry, &format!("not imported; set it with `ip {object}` in a hook of the node configuration"), draft);
+            lost(
+                entry,
+                &format!(
+                    "not imported; set it with `ip {object}` in a hook of the node configuration"
+                ),
+                draft,
+            );
             continue;
         };
         let is_ipv6 = words.contains(':') || entry.words.iter().any(|word| word == "inet6");
         let family = if is_ipv6 { " -6" } else { "" };
-        let mut how = "`hooks` in the node configuration set it while the node has the VIPs".to_owned();
+        let mut how =
+            "`hooks` in the node configuration set it while the node has the VIPs".to_owned();
         // A routing daemon may select routes by the protocol that the entry names.
         let has_protocol = entry.words.iter().any(|word| word == "proto" || word == "protocol");
         let mark = if has_protocol { "" } else { MARK };
         if has_protocol {
-            how += &format!("; if the host has the same {object} with this protocol, they delete that too");
+            how += &format!(
+                "; if the host has the same {object} with this protocol, they delete that too"
+            );
         }
         for (is_start, verb) in [(true, add), (false, "del")] {
             host.calls.push(Call {
@@ -195,7 +229,8 @@ pub fn routes(block: &Statement, instance: &str, host: &mut Host, draft: &mut Dr
 /// The arguments for ip(8), whose syntax keepalived has extended.
 fn arguments(entry: &Statement, object: &str, interfaces: &Interfaces) -> Option<String> {
     let is_plain = |word: &str| {
-        !word.is_empty() && word.chars().all(|sign| sign.is_ascii_alphanumeric() || ".:/_-%".contains(sign))
+        !word.is_empty()
+            && word.chars().all(|sign| sign.is_ascii_alphanumeric() || ".:/_-%".contains(sign))
     };
     let mut words: Vec<String> = Vec::new();
     let mut all = entry.words.iter().map(String::as_str);
@@ -211,8 +246,9 @@ fn arguments(entry: &Statement, object: &str, interfaces: &Interfaces) -> Option
             "gw" => words.push("via".to_owned()),
             "dev" | "iif" | "oif" => {
                 let name = all.next()?;
-                let lasting =
-                    name.parse().map_or_else(|_| name.to_owned(), |name| interfaces.lasting(&name).to_string());
+                let lasting = name
+                    .parse()
+                    .map_or_else(|_| name.to_owned(), |name| interfaces.lasting(&name).to_string());
                 words.extend([word.to_owned(), lasting]);
             }
             _ => words.push(word.to_owned()),
@@ -231,7 +267,8 @@ fn arguments(entry: &Statement, object: &str, interfaces: &Interfaces) -> Option
 
 /// Puts the commands into the node configuration, once `pools` has the pool of each VIP.
 ///
-/// The VIPs of a pool move together, so one of them stands for all. The VIPs of an instance may be in several pools.
+/// The VIPs of a pool move together, so one of them stands for all. The VIPs of an instance may be
+/// in several pools.
 pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, draft: &mut Draft) {
     let mut own: BTreeMap<&str, BTreeMap<&PoolName, Vip>> = BTreeMap::new();
     for instance in &host.instances {
@@ -243,8 +280,11 @@ pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, dra
     }
     // An instance without VIPs moves with its group.
     let vips_of = |name: &String| -> BTreeMap<&PoolName, Vip> {
-        let of_group =
-            || host.groups_of(name).flat_map(|group| &group.members).filter_map(|member| own.get(member.as_str()));
+        let of_group = || {
+            host.groups_of(name)
+                .flat_map(|group| &group.members)
+                .filter_map(|member| own.get(member.as_str()))
+        };
         own.get(name.as_str()).or_else(|| of_group().next()).cloned().unwrap_or_default()
     };
     let mut calls: Vec<(Call, BTreeMap<&PoolName, Vip>)> = Vec::new();
@@ -252,17 +292,30 @@ pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, dra
     for call in &host.calls {
         let vips: BTreeMap<&PoolName, Vip> = call.instances.iter().flat_map(vips_of).collect();
         if vips.is_empty() {
-            lost(&call.statement, "no VIP here moves with it, so no node runs it; keep keepalived for it", draft);
-            left.insert(format!("`{}` ({}:{})", call.command, call.statement.place.file, call.statement.place.line));
+            lost(
+                &call.statement,
+                "no VIP here moves with it, so no node runs it; keep keepalived for it",
+                draft,
+            );
+            left.insert(format!(
+                "`{}` ({}:{})",
+                call.command, call.statement.place.file, call.statement.place.line
+            ));
             continue;
         }
         differs(&call.statement, &call.how, draft);
         if needs_root(&call.command) {
             for pool in vips.keys() {
-                draft.without_root.entry((*pool).clone()).or_default().insert(format!("`{}`", call.command));
+                draft
+                    .without_root
+                    .entry((*pool).clone())
+                    .or_default()
+                    .insert(format!("`{}`", call.command));
             }
         }
-        let is_same = |it: &Call| (it.is_start, &it.command, &it.block) == (call.is_start, &call.command, &call.block);
+        let is_same = |it: &Call| {
+            (it.is_start, &it.command, &it.block) == (call.is_start, &call.command, &call.block)
+        };
         match calls.iter_mut().find(|(known, _)| is_same(known)) {
             Some((known, all)) => {
                 known.instances.extend(call.instances.iter().cloned());
@@ -273,15 +326,17 @@ pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, dra
     }
     if !left.is_empty() {
         let left = left.into_iter().collect::<Vec<_>>().join(", ");
-        let task =
-            format!("keep keepalived with the instances that run {left}: they have no VIP that a node could serve.");
+        let task = format!(
+            "keep keepalived with the instances that run {left}: they have no VIP that a node could serve."
+        );
         draft.decisions.push(Action { node: Some(node.clone()), task, commands: Vec::new() });
     }
     let all: BTreeSet<&PoolName> = own.values().flat_map(BTreeMap::keys).copied().collect();
     for (Call { is_start, mut command, instances, block, .. }, vips) in calls {
         if let Some((kind, name)) = block {
             let state = if is_start { "MASTER" } else { "BACKUP" };
-            let members = host.instances.iter().filter(|instance| instances.contains(&instance.name));
+            let members =
+                host.instances.iter().filter(|instance| instances.contains(&instance.name));
             let priority = members.map(|instance| instance.priority).max().unwrap_or(0);
             command = format!("{command} {kind} {} {state} {priority}", quoted(&name));
         }

@@ -1,6 +1,7 @@
 //! A `vrrp_instance` of one host.
 //!
-//! In: its block. Out: [`Instance`], and notes. Not here: the pool that the instances of several hosts become (`keepalived`).
+//! In: its block. Out: [`Instance`], and notes. Not here: the pool that the instances of several
+//! hosts become (`keepalived`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -73,7 +74,8 @@ pub struct Instance {
     pub checks: BTreeSet<CheckName>,
     /// Those of them that have a weight.
     pub weighted: Vec<Weighted>,
-    /// Whether a check lowers its priority, so that the host still takes the VIPs if it is the last one.
+    /// Whether a check lowers its priority, so that the host still takes the VIPs if it is the last
+    /// one.
     pub is_lowered: bool,
 }
 
@@ -93,7 +95,8 @@ pub struct Weighted {
 impl Instance {
     /// The virtual MAC address that keepalived gives one of its VIPs.
     pub fn mac_of(&self, vip: Vip) -> Option<MacAddr> {
-        let is_elsewhere = self.vips.get(&vip)?.0.as_ref().is_some_and(|dev| *dev != self.interface);
+        let is_elsewhere =
+            self.vips.get(&vip)?.0.as_ref().is_some_and(|dev| *dev != self.interface);
         self.virtual_macs.mac_of(vip, is_elsewhere, self.with_mac.contains(&vip))
     }
 
@@ -161,8 +164,9 @@ pub fn read(block: &Statement, host: &mut Host, draft: &mut Draft) {
         match statement.keyword() {
             // vrrp_parser.c: "state previously set as MASTER - ignoring BACKUP".
             "state" => {
-                found.state =
-                    Some(state(statement, draft)).filter(|_| found.state != Some(State::Master)).or(found.state)
+                found.state = Some(state(statement, draft))
+                    .filter(|_| found.state != Some(State::Master))
+                    .or(found.state)
             }
             "interface" => {
                 if let Some(interface) = value(statement, "the default interface counts", draft) {
@@ -170,8 +174,12 @@ pub fn read(block: &Statement, host: &mut Host, draft: &mut Draft) {
                     has_interface = true;
                 }
             }
-            "virtual_router_id" => found.router = value(statement, "it counts as 0", draft).unwrap_or(0),
-            "priority" => found.priority = value(statement, "the default counts", draft).unwrap_or(0),
+            "virtual_router_id" => {
+                found.router = value(statement, "it counts as 0", draft).unwrap_or(0)
+            }
+            "priority" => {
+                found.priority = value(statement, "the default counts", draft).unwrap_or(0)
+            }
             "virtual_ipaddress" | "virtual_ipaddress_excluded" => {
                 links.extend(addresses(statement, &mut found, host, draft))
             }
@@ -185,7 +193,9 @@ pub fn read(block: &Statement, host: &mut Host, draft: &mut Draft) {
             "nopreempt" => no_preempt = Some(statement),
             "preempt" => no_preempt = None,
             "preempt_delay" => preempt_delay = Some(statement),
-            "virtual_routes" | "virtual_rules" => hooks::routes(statement, &found.name, host, draft),
+            "virtual_routes" | "virtual_rules" => {
+                hooks::routes(statement, &found.name, host, draft)
+            }
             "track_script" | "track_process" | "track_file" | "track_interface" => {
                 found.tracked.extend(checks::tracked(statement, &host.interfaces, draft))
             }
@@ -197,7 +207,8 @@ pub fn read(block: &Statement, host: &mut Host, draft: &mut Draft) {
             _ => host.note(INSTANCE, statement, draft),
         }
     }
-    // keepalived gives up all VIPs of an instance if one of its links is down, and a node only those on that link.
+    // keepalived gives up all VIPs of an instance if one of its links is down, and a node only
+    // those on that link.
     let own = found.interface.clone();
     let mut links: BTreeSet<InterfaceName> =
         links.into_iter().map(|link| link.unwrap_or_else(|| own.clone())).collect();
@@ -218,10 +229,14 @@ pub fn read(block: &Statement, host: &mut Host, draft: &mut Draft) {
         // vrrp.c: the default for the initial master is that of the addresses' owner.
         found.priority = if is_master { u8::MAX } else { 100 };
     }
-    // vrrp.c: "will not work with initial state MASTER - clearing"; the addresses' owner always takes them back.
+    // vrrp.c: "will not work with initial state MASTER - clearing"; the addresses' owner always
+    // takes them back.
     if is_master || found.priority == u8::MAX {
         let how = "keepalived ignores it with `state MASTER` or priority 255, so the host takes its VIPs back here too";
-        [no_preempt, preempt_delay].into_iter().flatten().for_each(|ignored| differs(ignored, how, draft));
+        [no_preempt, preempt_delay]
+            .into_iter()
+            .flatten()
+            .for_each(|ignored| differs(ignored, how, draft));
     } else {
         found.no_preempt = no_preempt.is_some();
         found.preempt_delay = preempt_delay.and_then(|statement| seconds(statement.word(1)?));
@@ -287,9 +302,13 @@ fn addresses(
                 let keep = "keep its `vrrp_instance` with this address alone";
                 let why = match other {
                     Ok(_) => {
-                        format!("link-local, as VRRP demands; if other hosts use it, add it to the pool, or {keep}")
+                        format!(
+                            "link-local, as VRRP demands; if other hosts use it, add it to the pool, or {keep}"
+                        )
                     }
-                    Err(why) => format!("not a possible VIP, as it is {why}; if other hosts use it, {keep}"),
+                    Err(why) => {
+                        format!("not a possible VIP, as it is {why}; if other hosts use it, {keep}")
+                    }
                 };
                 draft.leave_out(address, statement.place.at(), why);
                 instance.impossible.push(address.to_owned());
@@ -307,11 +326,13 @@ fn addresses(
         let mut words = statement.words[1..].iter().map(String::as_str);
         while let Some(word) = words.next() {
             let has_value =
-                ["dev", "brd", "broadcast", "scope", "label", "peer", "preferred_lft", "metric"].contains(&word);
+                ["dev", "brd", "broadcast", "scope", "label", "peer", "preferred_lft", "metric"]
+                    .contains(&word);
             let value = if has_value { words.next() } else { None };
             let option = value.map_or_else(|| word.to_owned(), |value| format!("{word} {value}"));
-            let mut lost =
-                |why: &str| draft.note(Fate::Lost, statement.place.at(), format!("{option} of {vip}: {why}"));
+            let mut lost = |why: &str| {
+                draft.note(Fate::Lost, statement.place.at(), format!("{option} of {vip}: {why}"))
+            };
             match (word, find(SETTINGS, ADDRESS, word)) {
                 ("dev", _) if value == Some("lo") => lost(
                     "nobody announces an address that is only on `lo`, so it goes to the interface of the instance; set `attach: loopback` if \
@@ -323,7 +344,11 @@ fn addresses(
                 },
                 ("use_vmac", Some(Outcome::Differs(how))) => {
                     instance.with_mac.insert(vip);
-                    draft.note(Fate::Differs, statement.place.at(), format!("use_vmac of {vip}: {how}"));
+                    draft.note(
+                        Fate::Differs,
+                        statement.place.at(),
+                        format!("use_vmac of {vip}: {how}"),
+                    );
                 }
                 (_, Some(Outcome::Lost(why) | Outcome::Differs(why))) => lost(why),
                 (_, Some(Outcome::Idle | Outcome::Kept(_))) => {}

@@ -1,7 +1,7 @@
 //! Services, whose addresses MetalLB announces.
 //!
-//! In: Services of a cluster or a repository. Out: the addresses in use, and the Services whose address no file has. Not here: the pools
-//! with these addresses (`pool`).
+//! In: Services of a cluster or a repository. Out: the addresses in use, and the Services whose
+//! address no file has. Not here: the pools with these addresses (`pool`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -29,19 +29,23 @@ impl Reader<'_> {
         let word = |key| at(root, &["spec", key]).and_then(text);
         let own_namespace = at(root, &["metadata", "namespace"]).and_then(text);
         let service = (own_namespace.unwrap_or("default").to_owned(), called.to_owned());
-        // Objects that `kubectl` prints have a UID. `kubectl create --dry-run` writes an empty `status.loadBalancer`.
-        let is_live =
-            at(root, &["metadata", "uid"]).is_some() || at(root, &["status", "loadBalancer", "ingress"]).is_some();
+        // Objects that `kubectl` prints have a UID. `kubectl create --dry-run` writes an empty
+        // `status.loadBalancer`.
+        let is_live = at(root, &["metadata", "uid"]).is_some()
+            || at(root, &["status", "loadBalancer", "ingress"]).is_some();
         if is_live {
             // Every cluster has this Service, so a list without it is of other namespaces only.
-            self.objects.has_all_services |= service == ("default".to_owned(), "kubernetes".to_owned());
+            self.objects.has_all_services |=
+                service == ("default".to_owned(), "kubernetes".to_owned());
             self.objects.live.insert(service.clone());
         }
         if word("type").is_some_and(|kind| kind != "LoadBalancer") {
             return;
         }
         let ips = addresses_of(root);
-        if let Some(class) = word("loadBalancerClass").filter(|class| !class.to_lowercase().contains("metallb")) {
+        if let Some(class) =
+            word("loadBalancerClass").filter(|class| !class.to_lowercase().contains("metallb"))
+        {
             let message = format!(
                 "Service {called}: its loadBalancerClass {class} is not MetalLB's, so its address is left out; if MetalLB runs with that \
                  class, add the address to a pool"
@@ -52,8 +56,10 @@ impl Reader<'_> {
         if ips.is_empty() && is_live {
             return;
         }
-        let policy = at(root, &["spec", "externalTrafficPolicy"]).filter(|it| text(it) == Some("Local"));
-        let health_port: Option<u16> = policy.and_then(|_| word("healthCheckNodePort")?.parse().ok());
+        let policy =
+            at(root, &["spec", "externalTrafficPolicy"]).filter(|it| text(it) == Some("Local"));
+        let health_port: Option<u16> =
+            policy.and_then(|_| word("healthCheckNodePort")?.parse().ok());
         if let Some(node) = policy.filter(|_| health_port.is_none()) {
             let message = format!(
                 "externalTrafficPolicy of Service {called}: MetalLB announces only from nodes with an endpoint; here any node of the \
@@ -66,7 +72,12 @@ impl Reader<'_> {
             if word("type").is_some() {
                 let pool = annotation(root, "address-pool").map(str::to_owned);
                 let (namespace, place) = (own_namespace.map(str::to_owned), self.origin.of(root));
-                self.objects.unaddressed.push(Unaddressed { namespace, name: called.to_owned(), place, pool });
+                self.objects.unaddressed.push(Unaddressed {
+                    namespace,
+                    name: called.to_owned(),
+                    place,
+                    pool,
+                });
             }
             return;
         };
@@ -81,8 +92,14 @@ impl Reader<'_> {
         let place = self.origin.of(root);
         for ip in ips {
             let (place, service) = (place.clone(), service.clone());
-            let used =
-                || Used { first, labels: Vec::new(), place, service, is_local: false, health_ports: BTreeSet::new() };
+            let used = || Used {
+                first,
+                labels: Vec::new(),
+                place,
+                service,
+                is_local: false,
+                health_ports: BTreeSet::new(),
+            };
             let used = self.objects.used.entry(ip).or_insert_with(used);
             used.labels.push(labels.clone());
             used.is_local |= policy.is_some();
@@ -101,10 +118,15 @@ fn annotation<'n>(service: &'n Node, name: &str) -> Option<&'n str> {
 /// The addresses of a Service, or those that it requests: in a repository, it has no status.
 fn addresses_of(service: &Node) -> Vec<IpAddr> {
     let ingress = items(at(service, &["status", "loadBalancer", "ingress"]));
-    let has: Vec<IpAddr> = ingress.iter().filter_map(|node| text(get(node, "ip")?)?.parse().ok()).collect();
+    let has: Vec<IpAddr> =
+        ingress.iter().filter_map(|node| text(get(node, "ip")?)?.parse().ok()).collect();
     if !has.is_empty() {
         return has;
     }
-    let asks = annotation(service, "loadBalancerIPs").or_else(|| text(at(service, &["spec", "loadBalancerIP"])?));
-    asks.into_iter().flat_map(|list| list.split(',')).filter_map(|address| address.trim().parse().ok()).collect()
+    let asks = annotation(service, "loadBalancerIPs")
+        .or_else(|| text(at(service, &["spec", "loadBalancerIP"])?));
+    asks.into_iter()
+        .flat_map(|list| list.split(','))
+        .filter_map(|address| address.trim().parse().ok())
+        .collect()
 }

@@ -1,7 +1,7 @@
 //! The settings of MetalLB's speakers.
 //!
-//! In: the speakers' DaemonSet, the values of a chart or the operator's object. Out: their selectors and tolerations. Not here: the nodes
-//! that these leave without a speaker (`speakers`).
+//! In: the speakers' DaemonSet, the values of a chart or the operator's object. Out: their
+//! selectors and tolerations. Not here: the nodes that these leave without a speaker (`speakers`).
 
 use super::{Reader, namespace_of};
 use crate::draft::Fate;
@@ -18,16 +18,19 @@ impl Reader<'_> {
         if image.is_none() && called != "speaker" && !called.ends_with("metallb-speaker") {
             return false;
         }
-        let minor = image.and_then(|image| image.rsplit_once(":v0.")?.1.split('.').next()?.parse().ok());
+        let minor =
+            image.and_then(|image| image.rsplit_once(":v0.")?.1.split('.').next()?.parse().ok());
         let arguments = containers.iter().flat_map(|one| texts(get(one, "args")));
-        let ignores_excluded =
-            arguments.into_iter().any(|it| it.starts_with("--ignore-exclude-lb") && !it.ends_with("=false"));
+        let ignores_excluded = arguments
+            .into_iter()
+            .any(|it| it.starts_with("--ignore-exclude-lb") && !it.ends_with("=false"));
         let speakers = &mut self.objects.speakers;
         speakers.daemon_set = Some((namespace_of(root).to_owned(), called.to_owned()));
         speakers.is_complete = true;
         speakers.ignores_excluded |= ignores_excluded;
         speakers.minor = minor;
-        let fields = ["nodeSelector", "tolerations", "affinity"].map(|field| format!("spec.template.spec.{field}"));
+        let fields = ["nodeSelector", "tolerations", "affinity"]
+            .map(|field| format!("spec.template.spec.{field}"));
         self.placement(root, fields.each_ref().map(String::as_str));
         true
     }
@@ -37,18 +40,25 @@ impl Reader<'_> {
         self.placement(values, ["speaker.nodeSelector", "speaker.tolerations", "speaker.affinity"]);
         let flag = |name| at(values, &["speaker", name]).filter(|node| text(node).is_some());
         let speakers = &mut self.objects.speakers;
-        speakers.avoids_control_plane |= flag("tolerateMaster").is_some_and(|node| !is_true(Some(node)));
+        speakers.avoids_control_plane |=
+            flag("tolerateMaster").is_some_and(|node| !is_true(Some(node)));
         speakers.ignores_excluded |= is_true(flag("ignoreExcludeLB"));
     }
 
-    /// Reads the node selector, the tolerations and the affinity of the speakers from the fields with these paths.
+    /// Reads the node selector, the tolerations and the affinity of the speakers from the fields
+    /// with these paths.
     pub fn placement(&mut self, root: &Node, fields: [&str; 3]) {
-        let [selector, tolerations, affinity] = fields.map(|field| at(root, &field.split('.').collect::<Vec<_>>()));
+        let [selector, tolerations, affinity] =
+            fields.map(|field| at(root, &field.split('.').collect::<Vec<_>>()));
         let mut wanted = mapping(selector);
         // Every node here runs Linux.
         wanted.retain(|key, value| !(OS.contains(&key.as_str()) && value == "linux"));
         if let Some(node) = selector.filter(|_| !wanted.is_empty()) {
-            self.objects.speakers.selectors.push((fields[0].to_owned(), self.origin.of(node), wanted));
+            self.objects.speakers.selectors.push((
+                fields[0].to_owned(),
+                self.origin.of(node),
+                wanted,
+            ));
         }
         let toleration = |node: &Node| {
             let word = |key| get(node, key).and_then(text).map(str::to_owned);
@@ -56,8 +66,8 @@ impl Reader<'_> {
             [word("key"), (!is_any).then(|| word("value").unwrap_or_default()), word("effect")]
         };
         self.objects.speakers.tolerations.extend(items(tolerations).iter().map(toleration));
-        if let Some(node) =
-            affinity.filter(|node| matches!(&node.value, Value::Mapping(entries) if !entries.is_empty()))
+        if let Some(node) = affinity
+            .filter(|node| matches!(&node.value, Value::Mapping(entries) if !entries.is_empty()))
         {
             self.note(Fate::Lost, node, some_nodes(fields[2]));
         }
