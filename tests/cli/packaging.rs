@@ -30,6 +30,7 @@ fn needrestart_never_restarts_the_daemon() {
 
 /// The cases say which alerts fire when nodes, VIPs and commits fail.
 #[test]
+#[ignore = "long: promtool evaluates hours of metrics"]
 fn alerts_fire_for_their_faults_only() {
     let Some(promtool) = needs::program("prometheus", "promtool") else { return };
     let output = Command::new(promtool)

@@ -8,7 +8,7 @@ use regex::Regex;
 
 use crate::{none, sources};
 
-type Module = Vec<String>;
+pub type Module = Vec<String>;
 
 /// The paths that a `use` declaration names: `a::{b, c::d}` gives `a::b` and `a::c::d`.
 fn paths(tree: &str) -> Vec<String> {
@@ -48,19 +48,34 @@ fn target(from: &Module, path: &str, files: &BTreeMap<Module, String>) -> Module
     module
 }
 
-/// The groups of more than two files in which each reaches all others by imports.
-fn circles(files: &BTreeMap<Module, String>) -> BTreeSet<String> {
+/// The files that each file imports from, apart from its own parents and children.
+pub fn imports(files: &BTreeMap<Module, String>) -> BTreeMap<&Module, BTreeSet<Module>> {
     let path =
         Regex::new(r"(?m)^[^/\n]*?\b((?:crate|super)::(?:\w+::)*(?:\{[^;]*\}|\w+))").unwrap();
-    let imports = |from: &Module| -> BTreeSet<Module> {
-        let named = path.captures_iter(&files[from]).flat_map(|found| paths(&found[1]));
-        named
+    let mut imports = BTreeMap::new();
+    for (from, code) in files {
+        let named = path.captures_iter(code).flat_map(|found| paths(&found[1]));
+        let targets = named
             .map(|path| target(from, &path, files))
-            .filter(|to| !from.starts_with(to) && !to.starts_with(from))
-            .collect()
-    };
-    let imports: BTreeMap<&Module, BTreeSet<Module>> =
-        files.keys().map(|from| (from, imports(from))).collect();
+            .filter(|to| !from.starts_with(to) && !to.starts_with(from));
+        imports.insert(from, targets.collect());
+    }
+    imports
+}
+
+/// The code of each file of a crate, without its unit tests.
+pub fn code_of(src: &str) -> BTreeMap<Module, String> {
+    let mut files = BTreeMap::new();
+    for file in sources(src) {
+        let code = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        files.insert(module(&file.path[src.len()..]), code.to_owned());
+    }
+    files
+}
+
+/// The groups of more than two files in which each reaches all others by imports.
+fn circles(files: &BTreeMap<Module, String>) -> BTreeSet<String> {
+    let imports = imports(files);
     let reached = |from: &Module| {
         let (mut seen, mut next) = (BTreeSet::new(), vec![from.clone()]);
         while let Some(one) = next.pop() {
@@ -85,7 +100,7 @@ fn circles(files: &BTreeMap<Module, String>) -> BTreeSet<String> {
         .collect()
 }
 
-fn module(path: &str) -> Module {
+pub fn module(path: &str) -> Module {
     let parts = path.trim_end_matches(".rs").split('/');
     parts.filter(|part| !["mod", "lib", "main"].contains(part)).map(str::to_owned).collect()
 }
@@ -95,12 +110,7 @@ fn no_circle_has_three_files() {
     for src in
         ["agent", "cli", "core", "import", "lab"].map(|name| format!("reconciler/{name}/src/"))
     {
-        let files =
-            sources(&src).into_iter().filter(|file| !file.path.ends_with("tests.rs")).map(|file| {
-                let code = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-                (module(&file.path[src.len()..]), code.to_owned())
-            });
-        none(&circles(&files.collect()).into_iter().collect::<Vec<_>>(), "circles of imports");
+        none(&circles(&code_of(&src)).into_iter().collect::<Vec<_>>(), "circles of imports");
     }
 }
 

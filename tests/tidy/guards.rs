@@ -9,7 +9,9 @@ use crate::{files, none, read};
 #[test]
 fn guards_name_existing_tests() {
     // A Rust test, a function of tests/rollout, or a case of ansible/tests.
-    let definition = Regex::new(r"#\[test\]\s+fn (\w+)\(|\bdef (\w+)\(|\bcase: (\w+)").unwrap();
+    let definition =
+        Regex::new(r"#\[test\]\s+(?:#\[ignore.*\]\s+)?fn (\w+)\(|\bdef (\w+)\(|\bcase: (\w+)")
+            .unwrap();
     let mut tests = BTreeSet::new();
     for file in ["reconciler", "tests", "ansible/tests"].into_iter().flat_map(files) {
         tests.extend(

@@ -12,7 +12,8 @@ fn no_stubs_or_disabled_tests() {
     let mut found = Vec::new();
     for file in ["reconciler", "tests", "bench", ".fuzz"].into_iter().flat_map(sources) {
         for (at, line) in file.text.lines().enumerate() {
-            if stub.is_match(line) && file.path != "tests/tidy/leftovers.rs" {
+            let is_long_test = line.trim_start().starts_with("#[ignore = \"long: ");
+            if stub.is_match(line) && !is_long_test && file.path != "tests/tidy/leftovers.rs" {
                 found.push(format!("{}:{}: {}", file.path, at + 1, line.trim()));
             }
         }

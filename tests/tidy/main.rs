@@ -1,11 +1,12 @@
 //! Rules of this source tree, and statements about it in `ARCHITECTURE.md` and the manual.
 //!
-//! `modules`, `circles`: headers, imports, and the limits of the core. `manual`: error codes,
-//! paths, tests and fields that the documentation names. `leftovers`: text that must not be
+//! `modules`, `circles`, `engine`: headers, imports, and the limits of the core. `manual`: error
+//! codes, paths, tests and fields that the documentation names. `leftovers`: text that must not be
 //! committed. `install`: the packages that `cargo install --git` finds. `guards`: the tests in
 //! which each guard refuses.
 
 mod circles;
+mod engine;
 mod guards;
 mod install;
 mod leftovers;

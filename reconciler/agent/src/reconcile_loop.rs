@@ -189,7 +189,7 @@ impl ReconcileLoop {
     }
 
     /// Renews the status after a new record. The record may be an operator's order, which must not
-    /// wait for a quiet node's next report.
+    /// wait for the next periodic report.
     fn follow_journal(&mut self) {
         let changes = self.shared.journal().changes();
         if std::mem::replace(&mut self.state.journal_changes, changes) != changes {

@@ -24,7 +24,7 @@ fn single_instance() -> (Script, usize) {
 }
 
 fn has_resting_vips(script: &Script, node: usize) -> bool {
-    !script.engine(node).unwrap().host().resting.is_empty()
+    !script.engine(node).unwrap().host().expected_back.is_empty()
 }
 
 #[test]

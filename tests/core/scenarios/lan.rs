@@ -492,7 +492,7 @@ impl Lan {
 
     /// Whether a node serves this VIP or keeps its service running.
     pub fn runs_service(&self, node: usize, vip: Vip) -> bool {
-        self.held[node].contains(&vip) || self.wanted[node].resting.contains(&vip)
+        self.held[node].contains(&vip) || self.wanted[node].expected_back.contains(&vip)
     }
 
     /// The first instant from `at` on at which the node runs.

@@ -183,11 +183,11 @@ mod tests {
         fn arbitrary_parts_are_harmless(index: usize, count in 0..3_usize, bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
             let (peer, mut parts) = (NodeName::new("a").unwrap(), LongEligibility::default());
             for index in [index, 0, 1] {
-                let header = postcard::to_allocvec(&Header { report: Digest::default(), index, count }).unwrap();
+                let header = postcard::to_allocvec(&Header { digest: Digest::default(), index, count }).unwrap();
                 parts.receive(&peer, &[&header[..], &bytes].concat(), |_| false);
             }
             parts.receive(&peer, &bytes, |_| false);
-            prop_assert!(parts.arriving.values().all(|(_, parts)| parts.len() < MAX_PARTS));
+            prop_assert!(parts.arriving.values().all(|arriving| arriving.parts.len() < MAX_PARTS));
         }
     }
 }
