@@ -274,6 +274,7 @@ impl Absences {
         self.by_node.clear();
         self.awaited = Owners::default();
         self.last_view = None;
+        self.version += 1;
     }
 
     /// Begins an absence for each peer that a new view lacks, unless the peer has said goodbye.

@@ -402,7 +402,6 @@ impl Vips {
     pub fn expire_lingers(&mut self, now: Instant) {
         for vip in due(&self.linger_ends, now) {
             self.end_linger(vip);
-            self.ended_lingers += 1;
         }
     }
 
@@ -415,6 +414,7 @@ impl Vips {
     }
 
     fn end_linger(&mut self, vip: Vip) {
+        self.ended_lingers += 1;
         self.change(vip, |state| match &mut state.phase {
             Phase::Starting { lingers_until } => *lingers_until = None,
             Phase::Lingering { .. } => state.phase = Phase::Idle,
