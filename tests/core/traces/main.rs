@@ -52,3 +52,13 @@ fn simulation_repeats_recorded_traces() {
     }
     insta::assert_snapshot!(format!("{seeds}_seeds_of_{seconds}_seconds"), traces);
 }
+
+/// Routine steps only save CPU time: a full step in their place would have decided nothing.
+#[test]
+fn routine_steps_miss_no_decision() {
+    for seed in 1..=setting("TRACE_SEEDS", 13) {
+        let traced = options(seed, setting("TRACE_SECONDS", 120));
+        let report = run(&Options { full_trace: false, verify_routine_steps: true, ..traced });
+        assert_eq!(report.breaches, [], "seed {seed}");
+    }
+}

@@ -109,6 +109,7 @@ pub struct Engine {
     eligibility: Freshness<EligibilityInputs>,
     record: OwnRecord,
     routine: Routine,
+    verifies_routine_steps: bool,
     timers: Timers,
     next_deadline: Instant,
 }
@@ -127,6 +128,7 @@ impl Engine {
             eligibility: Freshness::new(EligibilityInputs::default(), Instant::NEVER),
             record: OwnRecord::default(),
             routine: Routine::default(),
+            verifies_routine_steps: false,
             timers: Timers::new(),
         }
     }
@@ -135,6 +137,14 @@ impl Engine {
     #[must_use]
     pub fn announcing(mut self, rate: u32, refresh: u32) -> Self {
         self.advertiser.set_rates(rate, refresh);
+        self
+    }
+
+    /// Makes each routine step panic if a full step would have decided anything. Only the simulator
+    /// calls this.
+    #[must_use]
+    pub(crate) const fn verifying_routine_steps(mut self, verifies: bool) -> Self {
+        self.verifies_routine_steps = verifies;
         self
     }
 
@@ -188,6 +198,9 @@ impl Engine {
         self.handle_event(now, event, actions);
         if was_routine && !is_frame && self.is_routine(now) {
             self.routine_step(now, actions);
+            if self.verifies_routine_steps {
+                self.verify_routine_step(now, before, actions);
+            }
         } else {
             self.full_step(now, before, is_frame, actions);
             self.plan_routine_steps(now, actions);
@@ -199,6 +212,24 @@ impl Engine {
         self.cluster.renew_lease(now);
         self.send_heartbeats(now, actions);
         self.timers.set(Timer::Protocol, self.protocol().due());
+    }
+
+    /// Takes a full step after a routine one. It may only bring the record up to date, and send it.
+    fn verify_routine_step(
+        &mut self,
+        now: Instant,
+        before: BeforeEvent,
+        actions: &mut Vec<Action>,
+    ) {
+        let host = self.host();
+        let eligibility = self.protocol().own_eligibility().clone();
+        self.full_step(now, before, false, actions);
+        assert_eq!(host, self.host(), "a routine step missed a change of the host");
+        assert_eq!(eligibility, *self.protocol().own_eligibility(), "a routine step missed it");
+        for action in actions {
+            let is_heartbeat = matches!(action, Action::Send(_) | Action::Multicast(_));
+            assert!(is_heartbeat, "a routine step missed {action:?}");
+        }
     }
 
     /// Makes every decision.

@@ -53,6 +53,9 @@ pub struct Options {
     /// The trace covers all output of the engines, and not only views and owners. This slows the
     /// run.
     pub full_trace: bool,
+    /// A full step follows each routine step of an engine, and the run panics if it decides
+    /// anything.
+    pub verify_routine_steps: bool,
     /// Loss in per mille; drawn for each episode if not set.
     pub loss: Option<u32>,
     /// One VIP in this number belongs to a pool with `partition: available`, 0 is none; drawn if
@@ -85,6 +88,7 @@ impl Default for Options {
             span: Duration::from_secs(3600),
             seed: 1,
             full_trace: false,
+            verify_routine_steps: false,
             loss: None,
             available: None,
             faults: Faults::All,

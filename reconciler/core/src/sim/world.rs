@@ -597,7 +597,8 @@ impl World {
             timing: Timing::new(self.options.failover),
             rates: (10_000, 15),
         };
-        machine.engine = Some(config.build());
+        machine.engine =
+            Some(config.build().verifying_routine_steps(self.options.verify_routine_steps));
         if self.options.record == Some(node) {
             let writer = Writer::begin(Vec::new(), &config).expect("memory takes it");
             self.recording = Some((Tape::new(&config), writer));
