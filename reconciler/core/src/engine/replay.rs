@@ -11,7 +11,7 @@ use super::recording::{
 };
 use crate::time::Instant;
 
-/// No clock of a host gets as far, 140,000 years. A later time is invalid, and must not overflow.
+/// About 146,000 years. The player rejects later times, so that time arithmetic cannot overflow.
 const LATEST: Instant = Instant::from_micros(1 << 62);
 /// Minimum heartbeat. A shorter one is invalid, and would make the engine spin.
 const MIN_HEARTBEAT: Duration = Duration::from_millis(1);
@@ -39,7 +39,7 @@ pub struct Played {
     pub then: Option<Vec<Decided>>,
     /// The decisions of this engine. None if it panics.
     pub now: Option<Vec<Decided>>,
-    /// Decisions of this engine that help to find a cause, with notes for the log.
+    /// This engine's decisions and log notes as text, without datagrams and lease renewals.
     pub shown: String,
 }
 
@@ -47,11 +47,11 @@ impl Played {
     /// Whether this engine decides the same. A panic at the event that crashed the recorded engine
     /// counts as the same.
     pub fn is_same(&self) -> bool {
-        // Descriptions may differ between versions.
-        let checks = |decided: &Option<Vec<Decided>>| {
+        // Compare only the checksums, because descriptions may differ between versions.
+        let checksums = |decided: &Option<Vec<Decided>>| {
             decided.as_ref().map(|decided| decided.iter().map(|one| one.check).collect::<Vec<_>>())
         };
-        checks(&self.then) == checks(&self.now)
+        checksums(&self.then) == checksums(&self.now)
     }
 }
 
@@ -107,16 +107,18 @@ impl<R: Read> Player<R> {
         let before = self.engine.host();
         let step = catch_unwind(AssertUnwindSafe(|| self.engine.step(self.now, event))).ok();
         let has_host_states = self.reader.has_host_states();
-        let compared = step.as_ref().map(|step| {
-            let before = if has_host_states { &before } else { &step.host };
-            decided(self.now, before, step)
+        let replayed = step.as_ref().map(|step| {
+            // Formats 1 and 2 record no host states. Comparing the new state with itself leaves
+            // only the actions.
+            let baseline = if has_host_states { &before } else { &step.host };
+            decided(self.now, baseline, step)
         });
         Ok(Next::Step(Box::new(Played {
             number: self.steps,
             at: self.span(),
             event: description,
             then,
-            now: compared,
+            now: replayed,
             shown: step.map(|step| describe_step(self.now, &before, &step)).unwrap_or_default(),
         })))
     }

@@ -12,8 +12,8 @@ pub(super) enum Timer {
     Departure,
     /// Queued results of health checks count, or the next probe of the gateways is due.
     Health,
-    /// The node's eligibility changes by itself: a failback delay is over, or a refused VIP may be
-    /// tried again.
+    /// The node's eligibility changes by itself: a link's grace period or a failback delay is over,
+    /// or a refused VIP may be tried again.
     Eligibility,
     /// A VIP stops waiting for a node, stops lingering, or leaves the fence.
     Ownership,

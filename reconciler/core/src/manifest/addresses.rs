@@ -53,7 +53,7 @@ pub(super) fn step(address: IpAddr, steps: i8) -> Option<IpAddr> {
 }
 
 impl Range {
-    /// The number of addresses. The range of all IPv6 addresses counts one less.
+    /// The number of addresses. Saturates at `u128::MAX` for `::/0`.
     pub fn size(&self) -> u128 {
         (number(self.last) - number(self.first)).saturating_add(1)
     }
@@ -101,7 +101,7 @@ pub(super) fn confuses_buggy_firmware(address: IpAddr) -> bool {
 
 /// Reads an entry.
 pub fn parse(text: &str) -> Result<Range, Fault> {
-    if let Some(fault) = typeset(text) {
+    if let Some(fault) = non_ascii_fault(text) {
         return Err(fault);
     }
     let range = if let Some((address, length)) = text.split_once('/') {
@@ -137,6 +137,7 @@ pub fn parse(text: &str) -> Result<Range, Fault> {
         let address = address(text)?;
         Range { first: address, last: address }
     };
+    // `avoidBuggyIPs` may still skip addresses, so this bound is loose. `cross` has the exact one.
     if range.size() > 2 * MAX_VIPS as u128 {
         let message = format!("{} has more than {MAX_VIPS} addresses", quoted(text));
         return Err(fault(
@@ -145,19 +146,19 @@ pub fn parse(text: &str) -> Result<Range, Fault> {
             format!("a repository holds at most {MAX_VIPS} VIPs"),
         ));
     }
-    unicast(text, range)?;
+    check_unicast(text, range)?;
     Ok(range)
 }
 
 /// The fault of an entry that was copied from a word processor or a wiki. Their dashes, spaces and
 /// quotes look like those of ASCII.
-fn typeset(text: &str) -> Option<Fault> {
-    let is_dash = |sign: char| matches!(sign, '\u{2010}'..='\u{2015}' | '\u{2212}');
-    let sign = text.chars().find(|sign| !sign.is_ascii())?;
-    let what = match sign {
-        sign if is_dash(sign) => "a typographic dash instead of `-`",
+fn non_ascii_fault(text: &str) -> Option<Fault> {
+    let is_dash = |character: char| matches!(character, '\u{2010}'..='\u{2015}' | '\u{2212}');
+    let character = text.chars().find(|character| !character.is_ascii())?;
+    let what = match character {
+        character if is_dash(character) => "a typographic dash instead of `-`",
         '\u{2018}'..='\u{201f}' => "a typographic quote",
-        sign if sign.is_whitespace() => "a typographic space",
+        character if character.is_whitespace() => "a typographic space",
         _ => "a character that no address has",
     };
     let plain: String = text.replace(is_dash, "-").chars().filter(char::is_ascii).collect();
@@ -168,7 +169,7 @@ fn typeset(text: &str) -> Option<Fault> {
     };
     Some(fault(
         Code::BadAddress,
-        format!("{} has {what} (U+{:04X})", quoted(text), u32::from(sign)),
+        format!("{} has {what} (U+{:04X})", quoted(text), u32::from(character)),
         help,
     ))
 }
@@ -214,9 +215,11 @@ pub(super) fn leading_zeros(text: &str) -> Option<String> {
 fn cidr(text: &str, base: &str, length: &str) -> Result<Range, Fault> {
     let base = address(base)?;
     let bits = if base.is_ipv4() { 32 } else { 128 };
-    let plain = !length.is_empty() && length.bytes().all(|b| b.is_ascii_digit());
+    let is_digits = !length.is_empty() && length.bytes().all(|b| b.is_ascii_digit());
     let length = match length.parse::<u32>() {
-        Ok(number) if plain && number <= bits && (length == "0" || !length.starts_with('0')) => {
+        Ok(number)
+            if is_digits && number <= bits && (length == "0" || !length.starts_with('0')) =>
+        {
             number
         }
         _ => {
@@ -228,7 +231,7 @@ fn cidr(text: &str, base: &str, length: &str) -> Result<Range, Fault> {
             ));
         }
     };
-    let host = if base.is_ipv4() {
+    let host_mask = if base.is_ipv4() {
         u128::from(u32::MAX.checked_shr(length).unwrap_or(0))
     } else {
         u128::MAX.checked_shr(length).unwrap_or(0)
@@ -237,7 +240,7 @@ fn cidr(text: &str, base: &str, length: &str) -> Result<Range, Fault> {
         IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::from_bits(bits as u32)),
         IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::from_bits(bits)),
     };
-    let first = make(number(base) & !host);
+    let first = make(number(base) & !host_mask);
     if first != base {
         let message =
             format!("{} has host bits: it is not the first address of its network", quoted(text));
@@ -245,30 +248,31 @@ fn cidr(text: &str, base: &str, length: &str) -> Result<Range, Fault> {
             format!("write `{first}/{length}` for the network, or `{base}` for the one address");
         return Err(fault(Code::HostBits, message, help));
     }
-    Ok(Range { first, last: make(number(base) | host) })
+    Ok(Range { first, last: make(number(base) | host_mask) })
 }
 
 /// The blocks that [`Vip::new`] refuses, so that a range can be checked without looking at each
 /// address.
 const REFUSED_V4: [(u32, u32); 4] = [
-    (0, 0x00ff_ffff),
-    (0x7f00_0000, 0x7fff_ffff),
-    (0xa9fe_0000, 0xa9fe_ffff),
-    (0xe000_0000, 0xffff_ffff),
+    (0, 0x00ff_ffff),           // 0.0.0.0/8
+    (0x7f00_0000, 0x7fff_ffff), // 127.0.0.0/8
+    (0xa9fe_0000, 0xa9fe_ffff), // 169.254.0.0/16
+    (0xe000_0000, 0xffff_ffff), // 224.0.0.0/3
 ];
+/// `::` and `::1`, IPv4-mapped addresses, and multicast.
 const REFUSED_V6: [(u128, u128); 3] =
     [(0, 1), (0xffff_0000_0000, 0xffff_ffff_ffff), (0xff00 << 112, u128::MAX)];
 
-fn unicast(text: &str, range: Range) -> Result<(), Fault> {
+fn check_unicast(text: &str, range: Range) -> Result<(), Fault> {
     let first = number(range.first);
     let last = number(range.last);
-    let meets =
+    let first_overlap =
         |(low, high): (u128, u128)| (first <= high && low <= last).then_some(first.max(low));
     let address: Option<IpAddr> = if range.first.is_ipv4() {
         let mut blocks = REFUSED_V4.iter().map(|(low, high)| (u128::from(*low), u128::from(*high)));
-        blocks.find_map(meets).map(|bits| Ipv4Addr::from_bits(bits as u32).into())
+        blocks.find_map(first_overlap).map(|bits| Ipv4Addr::from_bits(bits as u32).into())
     } else {
-        REFUSED_V6.into_iter().find_map(meets).map(|bits| Ipv6Addr::from_bits(bits).into())
+        REFUSED_V6.into_iter().find_map(first_overlap).map(|bits| Ipv6Addr::from_bits(bits).into())
     };
     let Some(address) = address else { return Ok(()) };
     let why = Vip::new(address).err().unwrap_or(NotAVip::Reserved);
@@ -355,7 +359,7 @@ mod tests {
             };
             let range = Range { first, last };
             let all_fine = range.vips(false).count() as u128 == range.size();
-            prop_assert_eq!(unicast("x", range).is_ok(), all_fine);
+            prop_assert_eq!(check_unicast("x", range).is_ok(), all_fine);
         }
 
         #[test]

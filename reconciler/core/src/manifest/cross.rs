@@ -31,10 +31,11 @@ const MANY_IPV6: usize = 1_000;
 /// Other systems are similar.
 const NEIGHBOURS: usize = 1_024;
 
-/// Number of VIPs that have run with the default heartbeat, and the heartbeat that each VIP of a
-/// larger cluster needs. The source is `cargo bench --bench scale`: 65,536 VIPs start with 1 s,
-/// hardly with 250 ms, and never with the default.
+/// Largest number of VIPs that is known to work with the default heartbeat.
 const MANY_VIPS: usize = 10_000;
+
+/// Heartbeat interval per VIP that a larger cluster needs. In `cargo bench --bench scale`, 65,536
+/// VIPs start with 1 s, hardly with 250 ms, and never with the default.
 const HEARTBEAT_MICROS_PER_VIP: u64 = 15;
 
 fn at(code: Code, place: &Location, message: impl Into<String>) -> Diagnostic {
@@ -49,16 +50,17 @@ pub(super) fn check(
     allowed: Option<&[IpNet]>,
     out: &mut Vec<Diagnostic>,
 ) -> Option<Desired> {
-    let cluster = cluster(&draft, out);
-    let vips = vips(&draft, out);
-    nodes(&draft, &vips, out);
-    pool_names(&draft, out);
+    let cluster = check_cluster(&draft, out);
+    let vips = expand_vips(&draft, out);
+    check_nodes(&draft, &vips, out);
+    check_pool_names(&draft, out);
+    // Collect in reverse, so that the first of two nodes with one name wins.
     let nodes: BTreeMap<&NodeName, &NodeDraft> =
         draft.nodes.iter().rev().map(|node| (&node.name, node)).collect();
     for pool in &draft.pools {
-        references(pool, &nodes, &draft, out);
+        check_references(pool, &nodes, &draft, out);
     }
-    host_names(&draft, &vips, out);
+    check_host_names(&draft, &vips, out);
     too_many_checks(&draft, out);
     // The numbers of IPv4 and IPv6 VIPs in each pool.
     let mut sizes = vec![[0; 2]; draft.pools.len()];
@@ -66,8 +68,8 @@ pub(super) fn check(
         let family = if claim.vip.is_ipv4() { 0 } else { 1 };
         sizes[claim.pool][family] += 1;
     }
-    let has: Vec<[bool; 2]> = sizes.iter().map(|size| size.map(|count| count > 0)).collect();
-    sender::check(&draft.pools, &has, &nodes, out);
+    let has_family: Vec<[bool; 2]> = sizes.iter().map(|size| size.map(|count| count > 0)).collect();
+    sender::check(&draft.pools, &has_family, &nodes, out);
     let mut addresses = vec![Vec::new(); draft.pools.len()];
     for claim in &vips {
         addresses[claim.pool].push(claim.vip);
@@ -86,7 +88,7 @@ pub(super) fn check(
     if let Some(cluster) = &cluster {
         warn_of_pair(&draft, cluster, out);
     }
-    warn(&draft, &nodes, &sizes, out);
+    warn_of_doubtful_settings(&draft, &nodes, &sizes, out);
     warn_of_neighbours(&draft, &sizes, out);
     if let Some(cluster) = &cluster {
         warn_of_short_heartbeat(&draft, cluster, &sizes, out);
@@ -103,7 +105,7 @@ pub(super) fn check(
     Some(Desired::new(cluster, nodes, pools))
 }
 
-fn cluster(draft: &Draft, out: &mut Vec<Diagnostic>) -> Option<Cluster> {
+fn check_cluster(draft: &Draft, out: &mut Vec<Diagnostic>) -> Option<Cluster> {
     let Some((first, cluster)) = draft.clusters.first() else {
         if !draft.incomplete {
             let file: Arc<str> = ".".into();
@@ -139,15 +141,16 @@ fn cluster(draft: &Draft, out: &mut Vec<Diagnostic>) -> Option<Cluster> {
     Some(made)
 }
 
-/// An address and the entry that claims it.
+/// A VIP, with the indexes of the pool and of the entry in `addresses` that declare it.
 struct Declaration {
     vip: Vip,
     pool: usize,
     entry: usize,
 }
 
-/// Expands all entries up to the limit, and reports addresses that two entries claim.
-fn vips(draft: &Draft, out: &mut Vec<Diagnostic>) -> Vec<Declaration> {
+/// Expands all entries up to the limit, and reports addresses that two entries claim. Returns
+/// the earliest declaration of each VIP, sorted by address for binary search.
+fn expand_vips(draft: &Draft, out: &mut Vec<Diagnostic>) -> Vec<Declaration> {
     let mut claims: Vec<Declaration> = Vec::new();
     let mut full = false;
     for (index, pool) in draft.pools.iter().enumerate() {
@@ -223,6 +226,7 @@ fn clash(
     };
     let mine = later.range;
     let theirs = earlier.range;
+    // If the later range extends beyond the earlier one on only one side, suggest that remainder.
     let rest_after = (mine.first >= theirs.first && mine.last > theirs.last)
         .then(|| step(theirs.last, 1))
         .flatten();
@@ -243,8 +247,8 @@ fn clash(
 
 /// Size of one node in a heartbeat: its name five times, and numbers. A test of
 /// `membership::heartbeat` checks it.
-const fn bytes_of_node(name: usize) -> usize {
-    5 * name + 64
+const fn bytes_of_node(name_len: usize) -> usize {
+    5 * name_len + 64
 }
 
 /// Room for nodes in a heartbeat.
@@ -253,8 +257,8 @@ const ROOM_FOR_NODES: usize = MAX_PAYLOAD - 4_096;
 /// Maximum number of nodes with names of this length. A node whose heartbeat is too long would lose
 /// its lease.
 #[cfg(test)]
-pub fn nodes_that_fit(name: usize) -> usize {
-    ROOM_FOR_NODES / bytes_of_node(name)
+pub fn nodes_that_fit(name_len: usize) -> usize {
+    ROOM_FOR_NODES / bytes_of_node(name_len)
 }
 
 fn too_many_nodes(draft: &Draft, out: &mut Vec<Diagnostic>) {
@@ -288,7 +292,7 @@ fn too_many_checks(draft: &Draft, out: &mut Vec<Diagnostic>) {
     }
 }
 
-fn nodes(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
+fn check_nodes(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
     too_many_nodes(draft, out);
     let mut names: BTreeMap<&NodeName, &Location> = BTreeMap::new();
     let mut addresses: BTreeMap<IpAddr, (&NodeDraft, &Location)> = BTreeMap::new();
@@ -319,10 +323,11 @@ fn nodes(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
                     .help("a node has one socket: use IPv4 or IPv6 for all paths"),
             );
         }
-        let is_twice = |(other, _): &&(&NodeDraft, &Location)| {
-            other.name != node.name || std::ptr::eq(*other, node)
-        };
-        if let Some((other, first)) = addresses.get(&ip).filter(is_twice) {
+        // A second declaration of one name already has `NodeTwice`. An address that a single
+        // declaration repeats is still an error.
+        if let Some((other, first)) = addresses.get(&ip)
+            && (other.name != node.name || std::ptr::eq(*other, node))
+        {
             let message = format!("node `{}` has the address of node `{}`", node.name, other.name);
             let twice = at(Code::NodeAddressTwice, place, message);
             out.push(
@@ -358,7 +363,7 @@ fn nodes(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
     }
 }
 
-fn pool_names(draft: &Draft, out: &mut Vec<Diagnostic>) {
+fn check_pool_names(draft: &Draft, out: &mut Vec<Diagnostic>) {
     let mut names: BTreeMap<&str, &PoolDraft> = BTreeMap::new();
     for pool in draft.pools.iter().filter(|pool| pool.name.is_some()) {
         if let Some(first) = names.get(pool.written_name.as_str()) {
@@ -380,7 +385,8 @@ fn pool_names(draft: &Draft, out: &mut Vec<Diagnostic>) {
 
 /// Reports names of addresses that are not in the pool, and warns of a name in two pools: DNS would
 /// spread its clients over both.
-fn host_names(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
+fn check_host_names(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
+    // The first pool and VIP with each host name, per family (`true` is IPv4).
     let mut first: BTreeMap<(&HostName, bool), (usize, Vip)> = BTreeMap::new();
     // After one of these errors, it is unclear which pool has an address.
     let is_unclear = out.iter().any(|it| matches!(it.code, Code::ClaimedTwice | Code::TooManyVips));
@@ -419,7 +425,7 @@ fn host_names(draft: &Draft, vips: &[Declaration], out: &mut Vec<Diagnostic>) {
     }
 }
 
-fn references(
+fn check_references(
     pool: &PoolDraft,
     nodes: &BTreeMap<&NodeName, &NodeDraft>,
     draft: &Draft,
@@ -429,13 +435,15 @@ fn references(
     if draft.hides_nodes || nodes.is_empty() {
         return;
     }
-    let nameless = draft.nameless.iter().any(|node| pool.can_be_owned_by(&node.fields));
-    if !nameless && !nodes.values().any(|node| pool.can_be_owned_by(&node.fields)) {
+    // A node with an invalid name has its own error, and must not cause a second one here.
+    let has_nameless_candidate =
+        draft.nameless.iter().any(|node| pool.can_be_owned_by(&node.fields));
+    if !has_nameless_candidate && !nodes.values().any(|node| pool.can_be_owned_by(&node.fields)) {
         let place = pool.selector_place.as_ref().unwrap_or(&pool.place);
         let wanted: Vec<String> =
             pool.fields.selector.iter().map(|(key, value)| format!("{key}={value}")).collect();
-        let witnesses = nodes.values().any(|node| pool.fields.selects(&node.fields));
-        let message = match (pool.fields.selector.is_empty(), witnesses) {
+        let selects_witnesses = nodes.values().any(|node| pool.fields.selects(&node.fields));
+        let message = match (pool.fields.selector.is_empty(), selects_witnesses) {
             (true, _) => {
                 format!("no node can own pool {}: all have weight 0", quoted(&pool.written_name))
             }
@@ -452,7 +460,7 @@ fn references(
             }
         };
         let mut diagnostic = at(Code::SelectsNobody, place, message);
-        if witnesses {
+        if selects_witnesses {
             diagnostic = diagnostic
                 .help("give one of them a weight above 0, or let the selector match another node");
         } else if let Some((key, _)) = pool.fields.selector.first_key_value() {
@@ -476,10 +484,10 @@ fn references(
         out.push(diagnostic);
     }
     for (name, place) in pool.fields.prefer.iter().zip(&pool.prefer_places) {
-        let means = |node: &node::Draft| {
+        let may_be_preferred_node = |node: &node::Draft| {
             node.written_name.is_empty() || meant(&node.written_name, &[name.as_str()]).is_some()
         };
-        if nodes.contains_key(name) || draft.nameless.iter().any(means) {
+        if nodes.contains_key(name) || draft.nameless.iter().any(may_be_preferred_node) {
             continue;
         }
         let known: Vec<&str> = nodes.keys().map(|name| name.as_str()).collect();
@@ -505,9 +513,9 @@ fn is_placeholder(address: IpAddr) -> bool {
 /// Warns of two nodes that cannot do without each other.
 fn warn_of_pair(draft: &Draft, cluster: &Cluster, out: &mut Vec<Diagnostic>) {
     let strict = |pool: &PoolDraft| pool.fields.partition == Partition::Strict;
-    let is_needed = draft.pools.is_empty() || draft.pools.iter().any(strict);
+    let needs_quorum = draft.pools.is_empty() || draft.pools.iter().any(strict);
     if let [_, later] = &draft.nodes[..]
-        && is_needed
+        && needs_quorum
         && cluster.tie_breaker != TieBreaker::Git
     {
         let message =
@@ -519,7 +527,7 @@ fn warn_of_pair(draft: &Draft, cluster: &Cluster, out: &mut Vec<Diagnostic>) {
 }
 
 /// Warns of settings that work, but perhaps not as intended.
-fn warn(
+fn warn_of_doubtful_settings(
     draft: &Draft,
     nodes: &BTreeMap<&NodeName, &NodeDraft>,
     sizes: &[[usize; 2]],
@@ -630,6 +638,7 @@ fn warn_of_short_heartbeat(
     out: &mut Vec<Diagnostic>,
 ) {
     let vips: usize = sizes.iter().flatten().sum();
+    // Round up to a multiple of 100 ms.
     let needed =
         Duration::from_millis((vips as u64 * HEARTBEAT_MICROS_PER_VIP).div_ceil(100_000) * 100);
     if vips <= MANY_VIPS || cluster.failover.heartbeat >= needed {

@@ -5,7 +5,8 @@
 //! what is wrong with them.
 //! Not here: reading these files (`agent`), which cluster has which files (`sites`).
 //!
-//! Paths are relative to the directory that is read. One beside it begins with `../`.
+//! Paths are relative to the manifest root: the directory that the node or the command reads. A
+//! path outside that root begins with `../`. The argument `root` is its path in the repository.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,16 +16,16 @@ use super::diagnostic::{Code, Diagnostic, Location, quoted};
 use super::kinds::Draft;
 use crate::name::PoolName;
 
-/// The remedy for most entries.
-const HELP: &str = "name a directory or a file with manifests in the same repository, relative to the directory of this file, such as `../common`";
+/// The remedy for an entry that matches no manifest.
+const NO_MANIFEST_HELP: &str = "name a directory or a file with manifests in the same repository, relative to the directory of this file, such as `../common`";
 
 /// The directory of a file.
 pub fn folder_of(file: &str) -> &str {
     file.rsplit_once('/').map_or("", |(folder, _)| folder)
 }
 
-/// Whether a path is that of this file or directory, or below it. The directory that is read has
-/// the empty path.
+/// Whether `path` equals `folder` or is below it. `folder` may also name a file. An empty `folder`
+/// contains every path that does not lead out through `..`.
 pub fn is_in(path: &str, folder: &str) -> bool {
     if folder.is_empty() {
         return path != ".." && !path.starts_with("../");
@@ -37,7 +38,7 @@ pub fn is_relative(entry: &str) -> bool {
     !entry.is_empty() && !entry.starts_with('/') && !entry.contains(char::is_control)
 }
 
-/// The path to which `entry` leads from `folder`; `None` if it cannot.
+/// Joins `entry` to `folder`, and resolves `.` and `..`. `None` if `entry` fails [`is_relative`].
 pub fn target(folder: &str, entry: &str) -> Option<String> {
     if !is_relative(entry) {
         return None;
@@ -53,17 +54,18 @@ pub fn target(folder: &str, entry: &str) -> Option<String> {
     Some(parts.join("/"))
 }
 
-/// The path in the repository of an include that leads out of the directory at `place`. `None` if
-/// it leads out of the repository, or back into the directory.
-pub fn in_repository(place: &str, include: &str) -> Option<String> {
-    let path = target(place, include)?;
-    let is_inside = !path.is_empty() && is_in(&path, "");
-    (is_inside && !is_in(&path, place) && !is_in(place, &path)).then_some(path)
+/// Converts `include` from a path relative to `root` to a path in the repository. `None` if the
+/// result is outside the repository, is within `root`, or contains `root`.
+pub fn in_repository(root: &str, include: &str) -> Option<String> {
+    let path = target(root, include)?;
+    let is_in_repository = !path.is_empty() && is_in(&path, "");
+    let overlaps_root = is_in(&path, root) || is_in(root, &path);
+    (is_in_repository && !overlaps_root).then_some(path)
 }
 
-/// The path of a file of the repository, relative to the directory at `place`.
-pub fn seen_from(place: &str, path: &str) -> String {
-    let mut folders = place.split('/').filter(|part| !part.is_empty()).peekable();
+/// Converts a file's path in the repository to the shortest path relative to `root`.
+pub fn seen_from(root: &str, path: &str) -> String {
+    let mut folders = root.split('/').filter(|part| !part.is_empty()).peekable();
     let mut rest = path;
     while let Some(folder) = folders.peek()
         && let Some(below) = rest.strip_prefix(folder).and_then(|below| below.strip_prefix('/'))
@@ -112,8 +114,8 @@ impl Shared {
     }
 }
 
-/// Checks the `include` of the cluster. Another Cluster in an included directory is reported there,
-/// and leaves the draft.
+/// Checks the `include` of the cluster. If an included directory has another Cluster, reports the
+/// `include` entry and removes that Cluster from the draft.
 pub(super) fn check(draft: &mut Draft, files: &[SourceFile], out: &mut Vec<Diagnostic>) -> Shared {
     let mut includes = Vec::new();
     for (cluster, fields) in &draft.clusters {
@@ -126,13 +128,17 @@ pub(super) fn check(draft: &mut Draft, files: &[SourceFile], out: &mut Vec<Diagn
     let (overlapping, mut includes): (Vec<Include>, Vec<Include>) =
         includes.into_iter().partition(|it| overlaps(&it.target, folder_of(&it.place.file)));
     let targets: Vec<String> = includes.iter().map(|include| include.target.clone()).collect();
-    let is_own = |place: &Location| !targets.iter().any(|target| is_in(&place.file, target));
+    let is_outside_includes =
+        |place: &Location| !targets.iter().any(|target| is_in(&place.file, target));
     let clusters: Vec<Location> = draft.clusters.iter().map(|(place, _)| place.clone()).collect();
-    if clusters.iter().any(is_own) {
-        draft.clusters.retain(|(place, _)| is_own(place));
-        includes.retain(|include| is_own(&include.place));
+    // If the Clusters all include each other, keep them all, or the draft would have none.
+    if clusters.iter().any(is_outside_includes) {
+        draft.clusters.retain(|(place, _)| is_outside_includes(place));
+        includes.retain(|include| is_outside_includes(&include.place));
     }
-    for Include { written, place, .. } in overlapping.iter().filter(|it| is_own(&it.place)) {
+    for Include { written, place, .. } in
+        overlapping.iter().filter(|it| is_outside_includes(&it.place))
+    {
         let message = format!("{written} overlaps the directory of this Cluster");
         let help = "remove it: all manifests in the directory of a Cluster belong to it. Keep shared manifests beside the clusters' directories";
         out.push(Diagnostic::new(Code::BadInclude, &place.file, place.span, message).help(help));
@@ -147,7 +153,10 @@ pub(super) fn check(draft: &mut Draft, files: &[SourceFile], out: &mut Vec<Diagn
                 "clusters share directories without a Cluster: move the shared manifests into one",
             ));
         } else if !files.iter().any(|file| is_in(&file.path, target)) {
-            out.push(report(format!("this repository has no manifest at {written}")).help(HELP));
+            out.push(
+                report(format!("this repository has no manifest at {written}"))
+                    .help(NO_MANIFEST_HELP),
+            );
         }
     }
     let cluster = draft.clusters.first().and_then(|(_, cluster)| cluster.name());

@@ -55,7 +55,8 @@ impl Generation {
         self.desired.nodes.iter().filter(|(_, node)| is_carrier(pool, node)).map(|(name, _)| name)
     }
 
-    /// Whether the node `name` is one of the pool's [`Self::carriers`].
+    /// Whether the node `name` is one of the pool's [`Self::carriers`]. This is unrelated to the
+    /// carrier of a link.
     pub fn has_carrier(&self, pool: &Pool, name: &NodeName) -> bool {
         self.desired.nodes.get(name).is_some_and(|node| is_carrier(pool, node))
     }

@@ -5,8 +5,8 @@
 use chacha20::ChaCha8Rng;
 use chacha20::rand_core::{Rng, SeedableRng};
 
-/// A stream of random numbers. Streams with different numbers are independent, so that a change to
-/// the draws of one file does not shift those of another.
+/// A stream of random numbers. Drawing from one `Random` never shifts the draws of another.
+/// Equal seeds and stream numbers give equal sequences, so a new user needs an unused number.
 #[derive(Debug)]
 pub(super) struct Random(ChaCha8Rng);
 
@@ -17,9 +17,9 @@ impl Random {
         Self(rng)
     }
 
-    /// A number in `0..below`, or 0 if that is empty.
-    pub fn below(&mut self, below: u64) -> u64 {
-        if below == 0 { 0 } else { self.0.next_u64() % below }
+    /// A number in `0..limit`, or 0 if `limit` is 0.
+    pub fn below(&mut self, limit: u64) -> u64 {
+        if limit == 0 { 0 } else { self.0.next_u64() % limit }
     }
 
     /// A number in `from..=to`.
@@ -27,7 +27,7 @@ impl Random {
         from + self.below(to - from + 1)
     }
 
-    /// True with this chance.
+    /// True in `chance` of 1,000 calls on average. A chance of 0 draws no number.
     pub fn per_mille(&mut self, chance: u32) -> bool {
         chance > 0 && self.below(1000) < u64::from(chance)
     }

@@ -11,14 +11,14 @@ use crate::placement::generation::Generation;
 use crate::time::Instant;
 use crate::vip::Vip;
 
-/// A broken promise.
+/// The time, VIP and nodes of a broken promise. The list in [`Report`] says which promise broke.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// The simulated time.
     pub at: Instant,
-    /// The VIP.
+    /// The affected VIP. `Premature`, `RefusedStop` and `LostLease` have a placeholder here.
     pub vip: Vip,
-    /// The two nodes that answered, or the same number twice where no node did after healing.
+    /// The indexes of the nodes involved. Each list in [`Report`] gives their meaning.
     pub nodes: [usize; 2],
 }
 
@@ -33,7 +33,7 @@ pub enum Breach {
     Unhealthy,
     /// The VIP moved without a fault, a failback or a commit that asks for it.
     Unexplained,
-    /// The VIP moved although a hiccup or its owner's pause ended within the patience.
+    /// The VIP moved although a switch outage or its owner's pause ended within the patience.
     Impatient,
     /// The node runs a commit that a hold, a soak or a rewritten history forbids.
     Premature,
@@ -65,38 +65,39 @@ pub struct Outage {
 /// The result of a run.
 #[derive(Debug, Clone, Default)]
 pub struct Report {
-    /// Two nodes answered for one VIP.
+    /// Split brain: both `nodes` answered for one VIP.
     pub violations: Vec<Violation>,
-    /// No node answered for a VIP in time after healing, or only one with a bad cable.
+    /// No node answered for a VIP in time after healing, or only one with a bad cable. `nodes` has
+    /// one index twice: a faulty node, or 0 as a placeholder.
     pub unanswered: Vec<Violation>,
     /// A VIP moved back and forth between nodes more than ten times within a second, or because of
-    /// one bad cable more than twelve times within an hour.
+    /// one bad cable more than twelve times within an hour. `nodes` has the last two owners.
     pub restless: Vec<Violation>,
     /// Other broken promises. Each names the node twice.
     pub breaches: Vec<(Breach, Violation)>,
     /// The nodes did not stop accepting views after the faults had ended: when that was judged, and
     /// the number of views until then.
     pub too_many_views: Vec<(Instant, u64)>,
-    /// A planned change ended an open connection within `handover.linger`: its server, and the node
-    /// that did not pass packets on.
+    /// A planned change ended an open connection within `handover.linger`. `nodes` has the
+    /// connection's server, then the node that did not forward its packets.
     pub lost_flows: Vec<Violation>,
-    /// A connection that no node knew got no reset for a second: the owner of the VIP, and the node
-    /// that kept it from that.
+    /// A connection that no node knew got no reset for a second. `nodes` has the owner of the VIP,
+    /// then the node whose silence prevented the reset.
     pub hung_flows: Vec<Violation>,
     /// How often an operator had to form the cluster again, because the voters had lost a majority
     /// of their disks.
     pub formed_by_hand: u64,
-    /// Claims of a ticket that the git server took.
+    /// Claims of a ticket that the git server accepted.
     pub wins: u64,
     /// Planned stops after a yes of `may-stop` that were watched for an outage.
     pub approved_stops: u64,
     /// VIPs taken over from a crashed owner.
     pub takeovers: u64,
-    /// Leases that expired without a fault, or after a stall that they survive if the nodes
-    /// exchange heartbeats in pairs.
+    /// Leases that lapsed although no fault excused it, whether or not a VIP moved. A stall is no
+    /// excuse if the lease would have survived it with unicast heartbeats.
     pub false_takeovers: u64,
-    /// The leases among `false_takeovers` that were below 165 ms. Leases of that length would have
-    /// survived some of the causes.
+    /// The lapses among `false_takeovers` on nodes that had just asked for a shortened lease. The
+    /// full lease, 165 ms by default, would have survived some of the causes.
     pub short_leases: u64,
     /// Times from a crash to the first answer of the successor.
     pub outages: Vec<Duration>,
@@ -108,13 +109,14 @@ pub struct Report {
     pub span: Duration,
     /// Episodes of faults and healing.
     pub episodes: u64,
-    /// Digest of every step and of every VIP started or stopped.
+    /// Digest of the time, node and view of each step, and of every VIP started or stopped. Other
+    /// decisions count only with `Options::full_trace`.
     pub trace: Digest,
     /// One event of each kind that an engine got.
     pub events: Vec<Event>,
-    /// The generations that the cluster ran when it was judged, in the first hours.
+    /// The generation at the start of each trial, up to the limit in `world/verdict.rs`.
     pub judged: Vec<Arc<Generation>>,
-    /// Recordings of a node, one for each of its incarnations.
+    /// Recordings of the node in `Options::record`, one for each run of its daemon.
     pub recordings: Vec<Vec<u8>>,
 }
 
@@ -138,14 +140,10 @@ impl Report {
         let mut millis: Vec<u64> =
             self.outages.iter().map(|outage| outage.as_millis() as u64).collect();
         millis.sort_unstable();
-        let at = |per_mille: usize| {
-            millis
-                .get((millis.len() * per_mille / 1000).min(millis.len().saturating_sub(1)))
-                .copied()
-        };
+        let percentile = |percent: usize| millis.get(millis.len() * percent / 100).copied();
         Outage {
-            p50: at(500).unwrap_or(0),
-            p99: at(990).unwrap_or(0),
+            p50: percentile(50).unwrap_or(0),
+            p99: percentile(99).unwrap_or(0),
             max: millis.last().copied().unwrap_or(0),
         }
     }

@@ -678,7 +678,7 @@ impl World {
         }
     }
 
-    /// The incarnation of the recorded node is over.
+    /// Ends the recording when the recorded daemon or the simulation stops.
     fn end_recording(&mut self) {
         if let Some((_, writer)) = self.recording.take() {
             self.report.recordings.push(writer.end(Ending::Stopped).expect("memory takes it"));

@@ -12,15 +12,15 @@ use pnet_packet::util::{checksum, ipv6_checksum};
 /// The identifier of all echoes. The filter of the packet socket accepts no other.
 pub const IDENTIFIER: u16 = 0x7276;
 
-/// The sequence number and the data. They name the sender in a packet capture.
+/// The sequence number, always 1, and a payload that identifies rendezvip in a packet capture.
 const CONTENT: &[u8] = b"\0\x01rendezvip router check";
 
 /// Length of the ICMP message: type, code, checksum, identifier and content.
-const MESSAGE: usize = 6 + CONTENT.len();
+const MESSAGE_LEN: usize = 6 + CONTENT.len();
 /// The place of the checksum in the message, in words of 16 bits.
-const CHECKSUM: usize = 1;
-const IPV4: usize = Ipv4Packet::minimum_packet_size();
-const IPV6: usize = Ipv6Packet::minimum_packet_size();
+const CHECKSUM_WORD: usize = 1;
+const IPV4_HEADER_LEN: usize = Ipv4Packet::minimum_packet_size();
+const IPV6_HEADER_LEN: usize = Ipv6Packet::minimum_packet_size();
 const HOP_LIMIT: u8 = 64;
 const ICMP_ECHO_REQUEST: u8 = 8;
 const ICMP_ECHO_REPLY: u8 = 0;
@@ -89,7 +89,7 @@ impl Repr {
         {
             return None;
         }
-        Self::parse(Ends::V4(ip.get_source(), ip.get_destination()), packet.get(IPV4..)?)
+        Self::parse(Ends::V4(ip.get_source(), ip.get_destination()), packet.get(IPV4_HEADER_LEN..)?)
     }
 
     /// Reads an IPv6 packet without extension headers.
@@ -98,17 +98,19 @@ impl Repr {
         if ip.get_version() != 6 || ip.get_next_header() != Icmpv6 {
             return None;
         }
-        Self::parse(Ends::V6(ip.get_source(), ip.get_destination()), packet.get(IPV6..)?)
+        Self::parse(Ends::V6(ip.get_source(), ip.get_destination()), packet.get(IPV6_HEADER_LEN..)?)
     }
 
+    /// The addresses determine every byte of a request or reply, so one comparison also verifies
+    /// the checksum. Trailing bytes, such as Ethernet padding, do not count.
     fn parse(ends: Ends, message: &[u8]) -> Option<Self> {
         let request = Self { ends, is_reply: false };
         let reply = Self { ends, is_reply: true };
         [request, reply].into_iter().find(|echo| message.starts_with(&echo.message()))
     }
 
-    fn message(self) -> [u8; MESSAGE] {
-        let mut message = [0; MESSAGE];
+    fn message(self) -> [u8; MESSAGE_LEN] {
+        let mut message = [0; MESSAGE_LEN];
         message[0] = match self.ends {
             Ends::V4(..) if self.is_reply => ICMP_ECHO_REPLY,
             Ends::V4(..) => ICMP_ECHO_REQUEST,
@@ -118,9 +120,9 @@ impl Repr {
         message[4..6].copy_from_slice(&IDENTIFIER.to_be_bytes());
         message[6..].copy_from_slice(CONTENT);
         let sum = match self.ends {
-            Ends::V4(..) => checksum(&message, CHECKSUM),
+            Ends::V4(..) => checksum(&message, CHECKSUM_WORD),
             Ends::V6(source, destination) => {
-                ipv6_checksum(&message, CHECKSUM, &[], &source, &destination, Icmpv6)
+                ipv6_checksum(&message, CHECKSUM_WORD, &[], &source, &destination, Icmpv6)
             }
         };
         message[2..4].copy_from_slice(&sum.to_be_bytes());
@@ -129,7 +131,7 @@ impl Repr {
 
     /// Number of bytes that [`Repr::emit`] writes.
     pub const fn size(self) -> usize {
-        MESSAGE + if self.is_ipv4() { IPV4 } else { IPV6 }
+        MESSAGE_LEN + if self.is_ipv4() { IPV4_HEADER_LEN } else { IPV6_HEADER_LEN }
     }
 
     /// Writes the packet over the first [`size`](Self::size) bytes.
@@ -137,7 +139,7 @@ impl Repr {
     /// # Panics
     /// If the buffer is shorter.
     pub fn emit(self, buffer: &mut [u8]) {
-        let (header, message) = buffer[..self.size()].split_at_mut(self.size() - MESSAGE);
+        let (header, message) = buffer[..self.size()].split_at_mut(self.size() - MESSAGE_LEN);
         header.fill(0);
         message.copy_from_slice(&self.message());
         match self.ends {
@@ -156,7 +158,7 @@ impl Repr {
             Ends::V6(source, destination) => {
                 let mut ip = MutableIpv6Packet::new(header).expect("IPV6 bytes");
                 ip.set_version(6);
-                ip.set_payload_length(MESSAGE as u16);
+                ip.set_payload_length(MESSAGE_LEN as u16);
                 ip.set_next_header(Icmpv6);
                 ip.set_hop_limit(HOP_LIMIT);
                 ip.set_source(source);
@@ -197,7 +199,7 @@ mod tests {
                 let bytes = frame.to_bytes();
                 assert_eq!(Frame::parse(&bytes), Ok(frame));
                 assert!((0..bytes.len()).all(|length| Frame::parse(&bytes[..length]).is_err()));
-                for place in ethernet::LEN + echo.size() - MESSAGE..bytes.len() {
+                for place in ethernet::LEN + echo.size() - MESSAGE_LEN..bytes.len() {
                     let mut changed = bytes.clone();
                     changed[place] ^= 1;
                     assert!(Frame::parse(&changed).is_err(), "{frame}, byte {place}");

@@ -20,17 +20,17 @@ use crate::wire::level::Level;
 
 /// Size of a part. A few datagrams of this size leave room for other heartbeats in a socket's
 /// default buffer of 208 KiB.
-const PART: usize = 16 << 10;
+const PART_BYTES: usize = 16 << 10;
 
 /// Maximum number of parts. They hold 65,536 names of the maximum length.
 const MAX_PARTS: usize = 1_024;
 
-/// Maximum size without parts. It fits in one datagram of 65,507 bytes, with room for the rest of
-/// the heartbeat.
-const MAX_UNSPLIT: usize = 56_000;
+/// Maximum size in a cluster below [`Level::SECOND`], which cannot use parts. The eligibility then
+/// shares one datagram of 65,507 bytes with the rest of the heartbeat.
+const MAX_UNSPLIT_BYTES: usize = 56_000;
 
 pub(super) fn is_long(eligibility: &NodeEligibility) -> bool {
-    eligibility.size() > PART
+    eligibility.size() > PART_BYTES
 }
 
 /// Precedes the bytes of a part.
@@ -68,15 +68,16 @@ pub(super) struct LongEligibility {
 }
 
 impl LongEligibility {
-    /// Shortens this node's eligibility until a cluster of this level can carry it. Each step gives
-    /// up more.
+    /// Shortens this node's eligibility until a cluster of this level can carry it. The last resort
+    /// is an empty eligibility, with which the node gets no VIP.
     pub fn fit(&mut self, eligibility: &mut NodeEligibility, commits: &Commits, level: Level) {
-        let limit = if level >= Level::SECOND { PART * MAX_PARTS } else { MAX_UNSPLIT };
+        let limit = if level >= Level::SECOND { PART_BYTES * MAX_PARTS } else { MAX_UNSPLIT_BYTES };
         self.is_shortened = eligibility.size() > limit;
         if !self.is_shortened {
             return;
         }
-        // The name of a pool is usually shorter than those of its checks.
+        // Replace the failing checks with the pools that they rule out, because a pool's name is
+        // usually shorter than the names of its checks. Pools in `despite` stay eligible.
         let failing = std::mem::take(&mut eligibility.failing);
         let despite = std::mem::take(&mut eligibility.despite);
         for (name, pool) in commits.pools() {
@@ -84,7 +85,8 @@ impl LongEligibility {
                 eligibility.left_out.insert(name.clone());
             }
         }
-        // An early failback is better than a VIP at a dead service.
+        // Without `spare`, pools may fail back early. That is safer than clearing `left_out`, which
+        // would put VIPs on a failed service.
         if eligibility.size() > limit {
             eligibility.spare.clear();
         }
@@ -117,11 +119,11 @@ impl LongEligibility {
             }
         };
         let sent = self.sent.entry(to.cloned()).or_default();
-        let count = encoded.bytes.len().div_ceil(PART).max(1);
+        let count = encoded.bytes.len().div_ceil(PART_BYTES).max(1);
         let header = Header { digest: encoded.digest, index: *sent % count, count };
         *sent += 1;
         let mut content = postcard::to_allocvec(&header).unwrap_or_default();
-        content.extend(encoded.bytes.chunks(PART).nth(header.index).unwrap_or_default());
+        content.extend(encoded.bytes.chunks(PART_BYTES).nth(header.index).unwrap_or_default());
         heartbeat.gossip.push(Kind::ReportPart.message(&content));
         self.encoded = Some(encoded);
     }
@@ -135,7 +137,7 @@ impl LongEligibility {
         is_known: impl Fn(&Digest) -> bool,
     ) -> Option<NodeEligibility> {
         let (Header { digest, index, count }, bytes) = postcard::take_from_bytes(content).ok()?;
-        if is_known(&digest) || index >= count || count > MAX_PARTS || bytes.len() > PART {
+        if is_known(&digest) || index >= count || count > MAX_PARTS || bytes.len() > PART_BYTES {
             return None;
         }
         let arriving = self.arriving.entry(from.clone()).or_default();
@@ -171,11 +173,13 @@ mod tests {
                 ..Heartbeat::default()
             };
             there.split(Some(&peer), &mut heartbeat);
-            assert!(heartbeat.to_bytes().len() < PART + 200 && heartbeat.eligibilities.len() == 1);
+            assert!(
+                heartbeat.to_bytes().len() < PART_BYTES + 200 && heartbeat.eligibilities.len() == 1
+            );
             let content = Kind::ReportPart.content(&heartbeat.gossip[0]).filter(|_| number != 2)?;
             Some((number, here.receive(&peer, content, |_| false)?))
         });
-        assert_eq!(arrived, Some((2 + report.size().div_ceil(PART), (*report).clone())));
+        assert_eq!(arrived, Some((2 + report.size().div_ceil(PART_BYTES), (*report).clone())));
     }
 
     proptest! {

@@ -1,8 +1,7 @@
 //! The interfaces of this host, and the subnets for which they can carry VIPs.
 //!
-//! An interface that loses its link counts as unchanged for a short grace period. A switch that
-//! renegotiates, or `ip link set down` and `up`, takes less time than a move of the VIPs, so they
-//! stay.
+//! An interface that loses its link counts as unchanged for a grace period of one heartbeat. Such a
+//! short flap, as from `ip link set down` and `up`, takes less time than a move, so the VIPs stay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,7 +32,7 @@ pub(super) struct Links {
     last_subnets: Subnets,
     in_grace: BTreeMap<InterfaceName, Grace>,
     /// Interfaces whose link returned after the grace period, and when. Their VIPs may have moved
-    /// to other nodes.
+    /// to other nodes. An interface that comes up for the first time has no entry.
     returned: BTreeMap<InterfaceName, Instant>,
 }
 

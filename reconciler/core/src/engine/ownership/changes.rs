@@ -1,4 +1,5 @@
-//! The results that the engine passes from this part to the advertiser and the datapath.
+//! The starts, stops and other changes of VIPs that `ownership` returns to the engine. The engine
+//! passes them to the advertiser and the datapath.
 
 use super::vips::{Attachment, Vips};
 use crate::name::NodeName;
@@ -29,9 +30,10 @@ pub enum StopCause {
     Moved,
     /// The VIP starts again on this node, on another interface or with another MAC address.
     Restarts,
+    /// The node has lost the view's lease, or has given it up, as for `form` or an immediate stop.
     LeaseLost,
-    /// The VIP is no longer declared, or was served without a view. Nothing of it stays on the
-    /// host.
+    /// The VIP is no longer declared, or the node stops serving it under [`Lease::Own`]. The VIP
+    /// does not linger, and keeps no open connections.
     Released,
 }
 
@@ -51,6 +53,7 @@ pub struct VipStart {
 /// The lease under which a VIP starts.
 #[derive(Debug, Clone, Copy)]
 pub enum Lease {
+    /// The lease that a quorum grants to a member of the view.
     OfView,
     /// The lease that a node without a view gives itself.
     Own,

@@ -1,7 +1,7 @@
 //! Judges when the hooks of single-instance pools would run.
 //!
-//! A node runs the service behind a VIP while it serves the VIP, or while the VIP rests there after
-//! a lost lease. The agent runs a hook when the service has to start or to stop.
+//! A node runs the service behind a VIP while it serves the VIP, or expects the VIP back after a
+//! lost lease. The agent runs a hook when the service has to start or to stop.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::vip::Vip;
 /// The services that have to keep running.
 #[derive(Default)]
 pub(super) struct HookWatch {
-    /// Owners with their VIPs, during a pause or a hiccup that ends within the patience.
+    /// Owners with their VIPs, during a pause or a switch outage that ends within the patience.
     protected: BTreeSet<(usize, Vip)>,
 }
 
@@ -24,7 +24,8 @@ impl HookWatch {
 }
 
 impl World {
-    /// The node wants a new state of its host. No protected service may stop in that state.
+    /// Reports each protected service that the node's wanted host state stops, unless a failback
+    /// explains the stop.
     pub(super) fn judge_stopped_services(&mut self, node: usize) {
         let host = &self.kernels[node].wanted;
         let mut stopped = Vec::new();
@@ -47,8 +48,9 @@ impl World {
     /// The node starts a VIP. The former owner must have stopped the service by now, unless it is
     /// paused and cannot.
     pub(super) fn judge_started_service(&mut self, node: usize, vip: Vip) {
-        // The wait for an absent owner is kept in memory. It is promised for one fault, but not
-        // across a restart or a commit.
+        // Nodes keep the wait for an absent owner in memory, so a restart or a commit may end it.
+        // The promise therefore covers only a single fault. It excludes VIPs that were recently in
+        // a pool with `partition: available`, because those may have two owners.
         if !self.is_single_fault || self.were_available.contains(&vip) {
             return;
         }
