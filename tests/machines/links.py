@@ -29,6 +29,7 @@ CASES = [
     "bond-downdelay:untuned,doctor",
     "alb:doctor",
     "vrf:doctor",
+    "ovs:doctor",
 ]
 # A planned move may lose one ping.
 PLANNED_MS = 1.5 * PING_MS
@@ -126,6 +127,8 @@ def death(cluster: Cluster, layout: Layout) -> None:
 def doctor(cluster: Cluster, layout: Layout) -> None:
     """`doctor` names the setting that harms VIPs."""
     setting = "VRF" if layout.vrf else "balance-alb" if "alb" in layout.bond else "downdelay"
+    if layout.open_vswitch:
+        setting = "Open vSwitch"
     report = json.loads(cluster.command("a", "doctor --for 100ms --format json", check=False))
     findings = [finding for finding in report["findings"] if setting in finding["message"]]
     for finding in findings:

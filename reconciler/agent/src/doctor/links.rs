@@ -1,4 +1,4 @@
-//! Bonds and VRFs whose settings harm VIPs.
+//! Bonds, VRFs and virtual switches whose settings harm VIPs.
 //!
 //! In: the settings of links, and the timing of the cluster. Out: findings. Not here: other facts
 //! about interfaces (`judge`).
@@ -117,6 +117,14 @@ fn in_vrf(interface: &str) -> Finding {
     Finding::refused(interface, Refusal { code: "RV0333".to_owned(), message, help: Some(help) })
 }
 
+fn on_open_vswitch(interface: &str) -> Finding {
+    let message = "Open vSwitch caches the port of a MAC address: by default, a VIP with \
+                   `virtualMac` can lose half a second more when it moves";
+    let help = "if you use `virtualMac`, run \
+                `ovs-vsctl set Open_vSwitch . other_config:max-revalidator=100` once";
+    note(interface, message.to_owned(), help.to_owned())
+}
+
 fn carries_vips(facts: &Facts, name: &str) -> bool {
     let Seen::So(interfaces) = &facts.interfaces else { return false };
     interfaces
@@ -124,8 +132,8 @@ fn carries_vips(facts: &Facts, name: &str) -> bool {
         .any(|interface| interface.name == name && interface.allowed && interface.wanted)
 }
 
-/// Judges the bonds of this host, and interfaces in a VRF. `failover` is `None` while the node has
-/// not loaded the manifests.
+/// Judges the bonds of this host, and interfaces in a VRF or of Open vSwitch. `failover` is `None`
+/// while the node has not loaded the manifests.
 pub fn findings(facts: &Facts, failover: Option<Failover>) -> Vec<Finding> {
     let mut findings = Vec::new();
     // The check of the interfaces reports a host whose links cannot be read.
@@ -134,7 +142,11 @@ pub fn findings(facts: &Facts, failover: Option<Failover>) -> Vec<Finding> {
         let attributes = body.get(LINK_HEADER..).unwrap_or_default();
         let Some(name) = attribute(attributes, libc::IFLA_IFNAME).and_then(text) else { return };
         let Some(info) = attribute(attributes, libc::IFLA_LINKINFO) else { return };
-        if attribute(info, libc::IFLA_INFO_KIND).and_then(text) == Some("bond") {
+        let kind = attribute(info, libc::IFLA_INFO_KIND).and_then(text);
+        if kind == Some("openvswitch") && carries_vips(facts, name) {
+            findings.push(on_open_vswitch(name));
+        }
+        if kind == Some("bond") {
             let bond = Bond::parse(attribute(info, libc::IFLA_INFO_DATA).unwrap_or_default());
             findings.extend(bond.judge_timers(name, failover.unwrap_or_default()));
             findings.extend(bond.judge_mode(name));
