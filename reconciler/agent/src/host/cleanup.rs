@@ -40,6 +40,7 @@ use super::netlink::Netlink;
 use super::nft::Closer;
 use super::source_routes::SourceRoutes;
 use super::uplink_routes::UplinkRoutes;
+use crate::system::descriptors::closing_early;
 use crate::system::error::{HostCode, HostError, errno};
 
 /// The first argument that starts the binary as a cleanup helper. `--help` does not show it.
@@ -100,6 +101,7 @@ impl CleanupHelper {
         let flags = SockFlag::SOCK_CLOEXEC;
         let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, flags)
             .map_err(|error| cleanup_error("make a socket for", error as i32))?;
+        let ours = closing_early(&ours).unwrap_or(ours);
         let _ = setsockopt(&ours, sockopt::SndBuf, &(2 * MAX_MESSAGE));
         let child = Command::new(program)
             .arg0("rendezvip-cleanup")

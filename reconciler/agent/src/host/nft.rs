@@ -143,7 +143,8 @@ impl Table {
             }
             code => HostError::admin("open the fence by", "nfnetlink", code),
         })?;
-        Ok(Self::new(Some(channel)))
+        // This socket owns the table. The cleanup helper can end the lease once it is closed.
+        Ok(Self::new(Some(channel.closing_early())))
     }
 
     fn begin(&mut self) {

@@ -276,6 +276,17 @@ impl Channel {
         })
     }
 
+    /// Makes the kernel close this socket early when the process dies, if a descriptor is free.
+    #[expect(unsafe_code, reason = "netlink-sys accepts only a raw descriptor")]
+    pub fn closing_early(mut self) -> Self {
+        use std::os::fd::{FromRawFd, IntoRawFd};
+        if let Ok(duplicate) = crate::system::descriptors::closing_early(&self.socket) {
+            // SAFETY: the duplicate is a netlink socket, and gives up its ownership here.
+            self.socket = unsafe { Socket::from_raw_fd(duplicate.into_raw_fd()) };
+        }
+        self
+    }
+
     pub fn socket(&self) -> &Socket {
         &self.socket
     }

@@ -6,6 +6,7 @@ pub mod audit;
 pub mod cannot_run;
 pub mod child;
 pub mod clock;
+pub mod descriptors;
 pub mod error;
 pub mod log;
 #[cfg(target_env = "gnu")]
