@@ -1,7 +1,8 @@
-//! Compares binaries of rendezvip in one run: failover times, and the time to list a large firewall
-//! beside the daemon.
+//! Compares binaries of rendezvip in one run: failover times, CPU time at rest, and the time to
+//! list a large firewall beside the daemon.
 
 mod lab;
+mod processes;
 
 use std::fmt::Write as _;
 use std::io;
@@ -10,7 +11,7 @@ use std::process::{Command, ExitCode};
 use std::thread;
 use std::time::Duration;
 
-use rendezvip_lab::cluster::Layout;
+use rendezvip_lab::cluster::{Cluster, Layout};
 use rendezvip_lab::namespace::Host;
 use rendezvip_lab::stage::Stage;
 use rendezvip_lab::{LabError, now};
@@ -18,9 +19,10 @@ use rendezvip_lab::{LabError, now};
 use lab::step;
 
 const USAGE: &str = "\
-usage: release failover|firewall ROUNDS BINARY...
+usage: release failover|firewall|rest ROUNDS BINARY...
   failover  the time to take over after a host's death and after kill -9, on a new cluster each round
   firewall  iptables-save with 25,000 rules on an owner with `spread`, and on a host without the daemon; needs root
+  rest      CPU time of the busiest of three idle nodes, with 100 and 10,000 VIPs; a round takes 10 s
   BINARY    an absolute path; `tests/released` provides earlier releases";
 
 const NODES: [&str; 3] = ["edge-a", "edge-b", "edge-c"];
@@ -44,6 +46,7 @@ fn options(words: &[String]) -> Result<Options, String> {
     let measure: Measure = match part.as_str() {
         "failover" => failover,
         "firewall" => firewall,
+        "rest" => rest,
         _ => return Err(format!("unknown part {part}")),
     };
     let Ok(rounds @ 1..) = rounds.parse() else {
@@ -100,6 +103,54 @@ fn failover(rounds: u32, binaries: &[PathBuf]) -> Result<(), LabError> {
         }
         for (binary, times) in binaries.iter().zip(takeovers) {
             println!("{fault} | {} | {}", binary.display(), summary(times));
+        }
+    }
+    Ok(())
+}
+
+/// Starts a cluster with one pool and without clients.
+fn idle_cluster(binary: &Path, addresses: &str) -> Result<Cluster, LabError> {
+    let pool = format!(
+        "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: web}}\n\
+         spec: {{addresses: [{addresses}]}}\n"
+    );
+    let mut cluster = Cluster::new(&NODES, Layout::default())?;
+    let base = cluster.base_manifests();
+    let mut files = vec![("pools/web.yaml", pool.as_str())];
+    files.extend(base.iter().map(|(path, text)| (path.as_str(), text.as_str())));
+    cluster.repository.push("Nodes and pools", &files)?;
+    for name in NODES {
+        cluster.install(name, binary);
+        cluster.start(name)?;
+    }
+    Ok(cluster)
+}
+
+fn rest(rounds: u32, binaries: &[PathBuf]) -> Result<(), LabError> {
+    const WARM_UP: Duration = Duration::from_secs(45);
+    let span = Duration::from_secs(10) * rounds;
+    for (vips, addresses) in [(100, "10.99.32.0-10.99.32.99"), (10_000, "10.99.32.0-10.99.71.15")] {
+        for binary in binaries {
+            let cluster = idle_cluster(binary, addresses)?;
+            thread::sleep(WARM_UP);
+            let mut nodes = Vec::new();
+            let mut served = 0;
+            for name in NODES {
+                let mut list = Command::new("ip");
+                list.args(["-4", "-oneline", "address"]);
+                let listed =
+                    step("list addresses", cluster.segment.node(name).host().output(list))?;
+                served += String::from_utf8_lossy(&listed.stdout).matches("/32 ").count();
+                let daemon = cluster.process(name).ok_or(io::ErrorKind::NotFound.into());
+                let family = processes::family(step("find the daemon", daemon)?);
+                nodes.push((processes::ran(&family), family));
+            }
+            thread::sleep(span);
+            let used =
+                nodes.iter().map(|(before, family)| processes::ran(family).saturating_sub(*before));
+            let busiest = Duration::from_nanos(used.max().unwrap_or_default());
+            let percent = 100.0 * busiest.div_duration_f64(span);
+            println!("{served} of {vips} VIPs | {} | {percent:.2} % of a core", binary.display());
         }
     }
     Ok(())
