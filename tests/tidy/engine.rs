@@ -1,6 +1,7 @@
 //! The parts of the engine form no cycle, and none sees the engine or changes another part.
 //!
-//! A call on `self` needs no import. So the import graph is complete only while all methods of a type are in one file, which this test checks too.
+//! A call on `self` needs no import. So the import graph is complete only while all methods of a
+//! type are in one file, which this test checks too.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Queues frames from the node's own addresses until the rate limits of their interface, which
-//! `schedule` keeps, let them leave.
+//! Queues frames that the node sends from its own addresses, not from a VIP. They wait until
+//! `schedule` has room for them on their interface.
 //!
 //! Decisions wait for the replies to these frames, so they leave before announcements.
 
@@ -19,10 +19,13 @@ const RETRY: Duration = Duration::from_millis(20);
 /// The frames that have not left yet.
 #[derive(Debug, Default)]
 pub struct Backlog {
-    /// Frames that wait only for `announce.rate`.
+    /// Gateway probes, and announcements of the node's own addresses after a MAC address change.
+    /// They wait only for `announce.rate`.
     urgent: VecDeque<(InterfaceName, Frame)>,
-    /// Requests, each with the address that it asks for. They get half of each limit.
+    /// ARP requests and neighbour solicitations, each with its target: a host's address or a VIP.
+    /// They may use half of `announce.rate` or of the ARP inspection limit, whichever is lower.
     requests: VecDeque<(Vip, InterfaceName, Frame)>,
+    /// Counts the requests of all interfaces together.
     sent_requests: Window,
     /// When the last request for each address left, if that was within the last second.
     asked_at: BTreeMap<Vip, Instant>,
@@ -69,10 +72,10 @@ impl Backlog {
             frames.push((interface, frame));
         }
         for (address, interface, frame) in std::mem::take(&mut self.requests) {
+            let request_limit = schedule.lowest_limit_on(&interface).div_ceil(2);
             let has_room = schedule.room_on(now, &interface) > 0
                 && schedule.inspection_room_on(now, &interface) > 0
-                && self.sent_requests.room(now, schedule.lowest_limit_on(&interface).div_ceil(2))
-                    > 0;
+                && self.sent_requests.room(now, request_limit) > 0;
             if !has_room {
                 self.requests.push_back((address, interface, frame));
                 continue;

@@ -11,9 +11,9 @@
 //! - The limit counts every frame that this node sends on an interface in any second, also those of
 //!   other parts ([`Schedule::sent`]). Switches with ARP inspection shut down a port that exceeds
 //!   theirs.
-//! - An interface with at most three IPv4 VIPs also has a *quiet limit* for ARP, so that it passes
-//!   such a switch without any setting. First announcements and probes never wait for the quiet
-//!   limit. Two or three VIPs alternate between the two forms.
+//! - An interface with at most three IPv4 VIPs also has a *limit for ARP inspection* for ARP, so
+//!   that it passes such a switch without any setting. First announcements and probes never wait
+//!   for the quiet limit. Two or three VIPs alternate between the two forms.
 //! - At rest, an interface sends one frame in 30 s, for each VIP in turn. It keeps the MAC address
 //!   in the switches' tables.
 
@@ -57,7 +57,7 @@ const MAX_BACKLOG: Duration = Duration::from_secs(40);
 /// The default limit of Cisco's dynamic ARP inspection, in frames a second.
 const INSPECTION_LIMIT: u32 = 15;
 
-/// Maximum number of IPv4 VIPs on an interface with a quiet limit.
+/// Maximum number of IPv4 VIPs on an interface with a limit for ARP inspection.
 const FEW: usize = 3;
 
 /// One announcement after the first round.
@@ -140,8 +140,8 @@ impl Schedule {
     /// At most `rate` frames in any second on an interface, and fewer than `refresh` of them in
     /// later rounds.
     pub fn new(rate: u32, refresh: u32) -> Self {
-        // The quiet limit leaves room for the first announcement of each VIP. A higher `refresh`
-        // shows that the switch allows more.
+        // The limit for ARP inspection leaves room for the first announcement of each VIP. A higher
+        // `refresh` shows that the switch allows more.
         let inspection_limit = refresh.max(INSPECTION_LIMIT) as usize - 1 - FEW;
         // Later rounds leave half of the limit to first announcements.
         let refresh = refresh.min(rate / 2);
@@ -218,8 +218,8 @@ impl Schedule {
         }
     }
 
-    /// Counts a frame that is no reply. Replies do not count towards the quiet limit, or busy
-    /// clients could silence the node.
+    /// Counts a frame that is no reply. Replies do not count towards the limit for ARP inspection,
+    /// or busy clients could silence the node.
     pub fn count_unsolicited(&mut self, now: Instant, iface: &InterfaceName, frame: &Frame) {
         self.sent(now, iface);
         if let (Some(lane), Body::Arp(_)) = (self.lanes.get_mut(iface), &frame.body) {
@@ -232,7 +232,7 @@ impl Schedule {
         self.rate
     }
 
-    /// The rate, or the interface's quiet limit if that is lower.
+    /// The rate, or the interface's limit for ARP inspection if that is lower.
     pub fn lowest_limit_on(&self, iface: &InterfaceName) -> usize {
         self.lanes
             .get(iface)
@@ -245,14 +245,14 @@ impl Schedule {
         self.lanes.get_mut(iface).map_or(self.rate, |lane| lane.window.room(now, self.rate))
     }
 
-    /// Number of ARP frames that the quiet limit still allows now on this interface.
+    /// Number of ARP frames that the limit for ARP inspection still allows now on this interface.
     pub fn inspection_room_on(&mut self, now: Instant, iface: &InterfaceName) -> usize {
         self.lanes
             .get_mut(iface)
             .map_or(self.inspection_limit, |lane| lane.inspection_room(now, self.inspection_limit))
     }
 
-    /// Number of ARP frames that the quiet limit still allows now on each interface.
+    /// Number of ARP frames that the limit for ARP inspection still allows now on each interface.
     pub fn inspection_room(&mut self, now: Instant) -> usize {
         self.lanes
             .values_mut()
@@ -261,8 +261,8 @@ impl Schedule {
             .unwrap_or(self.inspection_limit)
     }
 
-    /// The earliest time with room below the quiet limit on each interface. A past instant means
-    /// now.
+    /// The earliest time with room below the limit for ARP inspection on each interface. A past
+    /// instant means now.
     pub fn has_inspection_room_at(&self) -> Instant {
         self.lanes
             .values()
@@ -346,8 +346,8 @@ fn announcement(iface: &InterfaceName, vip: Vip, form: Form) -> Announcement {
     Announcement { iface: iface.clone(), vip, form }
 }
 
-/// Whether this number of IPv4 VIPs has a quiet limit, and both forms in each round would use it
-/// up.
+/// Whether this number of IPv4 VIPs has a limit for ARP inspection, and both forms in each round
+/// would use it up.
 fn alternates(ipv4_vips: usize) -> bool {
     (2..=FEW).contains(&ipv4_vips)
 }

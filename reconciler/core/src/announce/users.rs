@@ -1,9 +1,9 @@
 //! Remembers which neighbours have asked for each VIP, so that the next owner can update them
 //! directly.
 //!
-//! Only the owner sees unicast requests, and on most segments IPv6 solicitations. So it tells its
-//! peers, one of which is the next owner. An entry does not expire: a client with an open
-//! connection may never ask again.
+//! These neighbours are the VIP's *users*. Only the owner sees their unicast requests, and on most
+//! segments their IPv6 solicitations. So it tells its peers, one of which is the next owner. An
+//! entry does not expire: a client with an open connection may never ask again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -14,13 +14,13 @@ use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::ethernet::MacAddr;
 
-/// Maximum number of entries. The one with the oldest request makes room.
+/// Maximum number of entries. A full table evicts the entry with the oldest timestamp.
 const MAX_ENTRIES: usize = 8_192;
 
 /// Maximum size of a message, so that it leaves room for others in a heartbeat.
 const MAX_MESSAGE: usize = 200;
 
-/// Requests of a known user count once in this time.
+/// Minimum time between two refreshes of an entry whose MAC address has not changed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A VIP and a neighbour.
@@ -34,10 +34,11 @@ pub(super) fn pairs_of(vip: Vip) -> RangeInclusive<Pair> {
 /// The users of all VIPs of the cluster.
 #[derive(Debug, Default)]
 pub struct Users {
-    /// The MAC address of each user, and the time of its last request.
+    /// The MAC address of each user, and when this node last stored it. A peer's message that
+    /// repeats a known entry does not refresh the timestamp.
     entries: BTreeMap<Pair, (MacAddr, Instant)>,
     by_age: BTreeSet<(Instant, Pair)>,
-    /// Entries that peers may lack.
+    /// The keys of `entries` that are queued for the next messages to peers.
     untold: BTreeSet<Pair>,
 }
 
@@ -111,12 +112,12 @@ impl Users {
         &mut self,
         now: Instant,
         message: &[u8],
-        declares: impl Fn(Vip) -> bool,
+        is_declared: impl Fn(Vip) -> bool,
     ) -> Vec<(Pair, MacAddr)> {
         let mut rest = message;
         let mut new = Vec::new();
         while let Ok(((pair, mac), after)) = postcard::take_from_bytes::<(Pair, MacAddr)>(rest) {
-            if declares(pair.0)
+            if is_declared(pair.0)
                 && mac.is_unicast()
                 && self.entries.get(&pair).is_none_or(|(known, _)| *known != mac)
             {

@@ -3,8 +3,7 @@
 //! In: the bytes of a file of any commit. Out: [`Declared`].
 //! Not here: which commits are asked about (`agent`), whether a file is valid (`kinds`, `cross`).
 //!
-//! The file goes through the reader of manifests itself, so that no file is valid here and
-//! unreadable there.
+//! This module uses the same YAML parser as validation (`tree`), so it can read every valid file.
 
 use std::collections::BTreeSet;
 
@@ -17,11 +16,11 @@ use super::tree::{self, Node, Value};
 pub struct Cluster {
     /// Its name, valid or not.
     pub name: String,
-    /// The place of its `kind`.
+    /// The position of its `kind` in the file.
     pub span: Span,
     /// The entries of `include`.
     pub include: Vec<String>,
-    /// The clusters in `rollout.after`, each with its place.
+    /// The clusters in `rollout.after`, each with its position in the file.
     pub after: Vec<(String, Span)>,
 }
 
@@ -42,10 +41,10 @@ pub fn read(bytes: &[u8]) -> Declared {
     let file = "".into();
     let Ok(text) = tree::text(&file, bytes) else { return Declared::default() };
     let tree = tree::read(&file, &text);
-    let nodes = tree.documents.iter().filter(|document| is_node(&document.root));
-    let names = nodes
+    let node_documents = tree.documents.iter().filter(|document| is_node_document(&document.root));
+    let names = node_documents
         .flat_map(|document| values(&document.root, "metadata"))
-        .flat_map(|node| values(node, "name"));
+        .flat_map(|metadata| values(metadata, "name"));
     let clusters = tree.documents.iter().filter_map(|document| cluster(&document.root));
     Declared {
         nodes: names.filter_map(scalar).map(str::to_owned).collect(),
@@ -54,30 +53,31 @@ pub fn read(bytes: &[u8]) -> Declared {
     }
 }
 
+/// Reads a Cluster document of the current API version. Of duplicate keys, only the first counts.
 fn cluster(root: &Node) -> Option<Cluster> {
     let kind = root.get("kind")?;
-    let is_ours =
-        scalar(kind)? == "Cluster" && scalar(root.get("apiVersion")?)? == kinds::API_VERSION;
+    if scalar(kind)? != "Cluster" || scalar(root.get("apiVersion")?)? != kinds::API_VERSION {
+        return None;
+    }
     let name =
         root.get("metadata").and_then(|it| scalar(it.get("name")?)).unwrap_or_default().to_owned();
-    let list = |keys: &[&str]| {
-        let node = keys.iter().try_fold(root, |node, key| node.get(key));
-        let items = match node.map(|node| &node.value) {
-            Some(Value::List(items)) => items.as_slice(),
-            _ => &[],
-        };
-        items
-            .iter()
-            .filter_map(|item| Some((scalar(item)?.to_owned(), item.span)))
-            .collect::<Vec<_>>()
-    };
-    let include = list(&["spec", "include"]).into_iter().map(|(entry, _)| entry).collect();
-    let after = list(&["spec", "rollout", "after"]);
-    is_ours.then_some(Cluster { name, span: kind.span, include, after })
+    let include = list_at(root, &["spec", "include"]).into_iter().map(|(entry, _)| entry).collect();
+    let after = list_at(root, &["spec", "rollout", "after"]);
+    Some(Cluster { name, span: kind.span, include, after })
 }
 
-/// Kubernetes has a kind `Node` too.
-fn is_node(root: &Node) -> bool {
+/// The scalars of the list at a path of keys, each with its position. Empty if there is no list.
+fn list_at(root: &Node, keys: &[&str]) -> Vec<(String, Span)> {
+    let Some(list) = keys.iter().try_fold(root, |node, key| node.get(key)) else {
+        return Vec::new();
+    };
+    let Value::List(items) = &list.value else { return Vec::new() };
+    items.iter().filter_map(|item| Some((scalar(item)?.to_owned(), item.span))).collect()
+}
+
+/// Whether a document declares a rendezvip node, in any API version. Kubernetes has a kind `Node`
+/// too.
+fn is_node_document(root: &Node) -> bool {
     values(root, "kind").filter_map(scalar).any(|kind| kind == "Node")
         && values(root, "apiVersion")
             .filter_map(scalar)

@@ -7,7 +7,7 @@ use crate::membership::protocol::OnDisk;
 /// A disk that does one write at a time.
 #[derive(Debug, Default)]
 pub(super) struct Disk {
-    /// The content after a crash now.
+    /// The content of the last completed write, which survives a crash.
     pub holds: OnDisk,
     writing: Option<OnDisk>,
     /// The next write. A later one replaces it.
@@ -31,15 +31,15 @@ impl Disk {
         self.writing.is_some()
     }
 
-    /// Completes a write. Returns true if another one begins now, and None if there was none, after
-    /// a crash.
+    /// Completes the current write, and returns whether a queued one begins now. Returns `None` if
+    /// no write is under way, because a crash has ended it.
     pub fn written(&mut self) -> Option<bool> {
         self.holds = self.writing.take()?;
         self.writing = self.waiting.take();
         Some(self.writing.is_some())
     }
 
-    /// The machine dies. The current write may or may not reach the disk.
+    /// The daemon or its machine stops. The current write may or may not reach the disk.
     pub fn crash(&mut self, completes_write: bool) {
         self.waiting = None;
         if let Some(writing) = self.writing.take()

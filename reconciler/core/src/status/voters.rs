@@ -13,7 +13,8 @@ use crate::name::{ClusterName, NodeName};
 /// The path of the file below `status/`.
 pub const FILE: &str = "cluster.yaml";
 
-/// An upper bound for configuration numbers, which grow by two a second from 1970 on.
+/// An upper bound for configuration numbers. A cluster's first number is usually twice the Unix
+/// time in seconds ([`Configuration::formed`]), and each change of the voters adds two.
 const MAX_NUMBER: u64 = 1 << 40;
 
 /// The voters, and the number of their configuration.
@@ -48,8 +49,8 @@ pub fn parse(text: &str, cluster: &ClusterName) -> Option<Configuration> {
     Some(configuration)
 }
 
-/// The new file. Later voters in the previous one stay: a part of the cluster that does not know
-/// them may write the status, too.
+/// Renders the file, or returns `None` if no voters are known. Keeps the previous file if it has
+/// later voters, because a partition that missed a change may also write the status.
 pub(super) fn render(
     cluster: &ClusterName,
     voters: Option<&Voters>,
@@ -120,6 +121,7 @@ mod tests {
         assert!(parse(&text("{configuration: 2, voters: [a]}"), &edge).is_some());
         for status in [
             "{configuration: 2, voters: []}",
+            // An odd number means that a change is under way.
             "{configuration: 3, voters: [a]}",
             "{configuration: 18446744073709551614, voters: [a]}",
             "{configuration: 2, voters: [\"/\"]}",

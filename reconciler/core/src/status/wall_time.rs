@@ -12,10 +12,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub struct WallTime(u64);
 
 /// 9999-12-30T22:00:00Z, the maximum of [`Timestamp`].
-const LAST: u64 = 253_402_207_200_000;
+const MAX_MILLIS: u64 = 253_402_207_200_000;
 
 impl WallTime {
-    /// The time since an earlier one, for a table.
+    /// Formats the time from `earlier` to `self` for a table, as in `now.age_of(event)`.
     pub fn age_of(self, earlier: Self) -> String {
         crate::duration::compact(self.as_millis().saturating_sub(earlier.as_millis()) / 1000)
     }
@@ -23,7 +23,7 @@ impl WallTime {
     /// The time this number of milliseconds after 1970-01-01T00:00:00Z, at most the end of the
     /// year 9999.
     pub const fn from_millis(millis: u64) -> Self {
-        Self(if millis > LAST { LAST } else { millis })
+        Self(if millis > MAX_MILLIS { MAX_MILLIS } else { millis })
     }
 
     /// Milliseconds since 1970.

@@ -50,27 +50,29 @@ kinds! {
     History = [0x00, 1], since FIRST,
     /// The number of open connections (the agent's `peer_reports`).
     Connections = [0x00, 2], since FIRST,
-    /// VIPs that moved away from the sender while connections stayed there (`engine::former_vips`).
+    /// VIPs that moved away from the sender while connections stayed there
+    /// (`engine::datapath::former_vips`).
     FormerVips = [0x00, 3], since FIRST,
     /// Pools whose services run on the sender (the agent's `peer_reports`).
     Services = [0x00, 4], since FIRST,
     /// The number of the datagram on its link (`loss`).
     Number = [0xff], since FIRST,
-    /// The feature level of the sender (`engine::levels`).
+    /// The feature level of the sender (`engine::cluster::levels`).
     Level = [0xfe, 1], since SECOND,
-    /// A part of a long eligibility report (`engine::report_parts`).
+    /// A part of a long eligibility report (`engine::cluster::long_eligibility`).
     ReportPart = [0xfe, 2], since SECOND,
     /// The sender's record (`membership::record`).
     Record = [0xfe, 3], since SECOND,
-    /// Absent nodes whose VIPs wait for them (`engine::absences`).
+    /// Absent nodes whose VIPs wait for them (`engine::ownership::absences`).
     Awaiting = [0xfe, 8], since SECOND,
     /// Neighbours that use the sender's VIPs (`announce::users`).
     Users = [0xfe, 9], since SECOND,
-    /// The latest ticket that the sender has seen, and whether it would win (`engine::tie`).
+    /// The latest ticket that the sender has seen, and whether it would win
+    /// (`engine::cluster::tie`).
     Tie = [0xfe, 10], since SECOND,
     /// The path on which a copy arrived. The receiver adds it (`Heartbeat::mark_path`).
     Path = [0xfe, 11], since SECOND,
-    /// The sender hears the receiver only on other paths than the first (`engine::paths`).
+    /// The sender hears the receiver only on other paths than the first (`engine::health::paths`).
     HeardAside = [0xfe, 12], since SECOND,
 }
 

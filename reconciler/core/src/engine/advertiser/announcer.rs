@@ -424,12 +424,12 @@ impl Announcer {
         if self.prober.delays_a_start() { 0 } else { self.schedule.spare_room(now, served) }
     }
 
-    /// Number of ARP frames that the quiet limit of few VIPs still allows now on this interface.
+    /// Number of ARP frames that the limit for ARP inspection still allows now on this interface.
     pub fn inspection_room_on(&mut self, now: Instant, interface: &InterfaceName) -> usize {
         self.schedule.inspection_room_on(now, interface)
     }
 
-    /// Number of ARP frames that the quiet limit of few VIPs still allows now on each interface.
+    /// Number of ARP frames that the limit for ARP inspection still allows now on each interface.
     pub fn inspection_room(&mut self, now: Instant) -> usize {
         self.schedule.inspection_room(now)
     }

@@ -5,8 +5,8 @@
 //! wait of zero. After a lost quorum, even those wait a moment for the nodes that return with it.
 //! Claims treat the awaited node as the owner, so the view after its return gives it the same VIPs.
 //!
-//! The absent node keeps an absence of itself, and learns from its peers' heartbeats which of their
-//! waits are over.
+//! A node that loses its lease also tracks its own absence. Its peers' heartbeats tell it which of
+//! their waits are over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ const PROBE_AFTER: Duration = Duration::from_secs(30);
 const MAX_MISSED: Duration = Duration::from_secs(86_400);
 
 /// The waits for an absent node that are over. Each pool has its own length of wait, so the shorter
-/// ones end first.
+/// ones end first. Comparisons rely on the order of the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "Option<Duration>", into = "Option<Duration>")]
 enum Expired {
@@ -72,7 +72,7 @@ impl From<Option<Duration>> for Expired {
     }
 }
 
-/// An entry of the extension: the sender still waits for a node.
+/// An entry of the heartbeat extension [`Kind::Awaiting`]: the sender still waits for a node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Awaiting {
     node: NodeName,
@@ -81,7 +81,7 @@ struct Awaiting {
     missed_for: Duration,
 }
 
-/// A node that was left out without a goodbye. It may be this one.
+/// A node that was left out although its daemon did not announce a stop. It may be this node.
 #[derive(Debug)]
 struct Absence {
     node: NodeName,
@@ -164,6 +164,7 @@ impl Absence {
             self.expired = Expired::UpTo(wait);
         }
         let patience_ends = self.since + self.last.generation.desired.longest_patience();
+        // No VIP waits any more, but the absence lasts until the longest patience ends.
         self.forget_at = self.forget_at.min(patience_ends.max(not_before));
         self.forget_at
     }
@@ -180,7 +181,9 @@ impl Absence {
         protocol: &Protocol,
         waiting_peers: &BTreeMap<NodeName, Expired>,
     ) -> Instant {
-        for peer in protocol.peers_that_left_view(now, &self.last.view) {
+        // These peers have accepted a later view without this node. A peer that reports no wait may
+        // have started any VIP.
+        for peer in protocol.peers_that_moved_on(now, &self.last.view) {
             let at_peer = waiting_peers.get(peer).copied().unwrap_or(Expired::Everything);
             self.expired = self.expired.max(at_peer);
         }
@@ -200,7 +203,7 @@ pub(super) struct Absences {
     has_changed: bool,
     /// Grows whenever `awaited` is derived with another result.
     version: u64,
-    /// The last view that was compared. It may be older than the view before the accepted one.
+    /// The view last passed to `begin_for_left_out`. The protocol may have accepted several since.
     last_view: Option<Arc<View>>,
     /// The peers whose last heartbeat said that they wait for this node.
     waiting_peers: BTreeMap<NodeName, Expired>,
@@ -277,7 +280,8 @@ impl Absences {
         self.version += 1;
     }
 
-    /// Begins an absence for each peer that a new view lacks, unless the peer has said goodbye.
+    /// Begins an absence for each peer that a new view lacks, unless its daemon has stopped. A
+    /// goodbye after a lapsed lease is no stop.
     pub fn begin_for_left_out(&mut self, now: Instant, cluster: &Cluster, view: &Arc<View>) {
         let protocol = cluster.protocol();
         let Some(before) = self.last_view.replace(view.clone()) else { return };
@@ -290,8 +294,8 @@ impl Absences {
                 // Other members may have heard the peer for longer than this node did.
                 since = since.max(now.before(protocol.silence_for(name)));
             }
-            // After a lost quorum the peer is probably alive, and the view has only overtaken its
-            // heartbeat.
+            // After a lost quorum the peer is probably alive: the new view may just have arrived
+            // before the peer's next heartbeat.
             let is_probably_alive =
                 protocol.lost_quorum_recently(now) || protocol.lease().is_none();
             let expired =
@@ -355,7 +359,8 @@ impl Absences {
         let protocol = cluster.protocol();
         let mut deadlines = Vec::new();
         for absence in self.by_node.values_mut() {
-            let Absence { expired, longest_elapsed, .. } = *absence;
+            let expired_before = absence.expired;
+            let elapsed_before = absence.longest_elapsed;
             absence.observe(now, cluster);
             if absence.node == *cluster.me() {
                 deadlines.push(absence.expire_by_peers(now, protocol, &self.waiting_peers));
@@ -363,7 +368,7 @@ impl Absences {
                 deadlines.push(absence.expire_by_time(now, protocol));
             }
             self.has_changed |=
-                absence.expired != expired || absence.longest_elapsed != longest_elapsed;
+                absence.expired != expired_before || absence.longest_elapsed != elapsed_before;
         }
         self.next_deadline = deadlines.into_iter().min();
         let count = self.by_node.len();
@@ -382,8 +387,8 @@ impl Absences {
         let mut awaited = BTreeMap::new();
         for absence in latest_first {
             for (vip, _) in absence.waiting_vips() {
-                // Without a view, this node may have taken over from a daemon that said goodbye and
-                // is back.
+                // A VIP that this node already serves without a view waits for no peer. The node
+                // may have taken it over from a daemon that stopped and has since restarted.
                 if absence.node == *me || !vips.alone().contains(&vip) {
                     awaited.insert(vip, absence.node.clone());
                 }

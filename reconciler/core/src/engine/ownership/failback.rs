@@ -1,4 +1,5 @@
-//! How long a pool waits before it returns to a node that can serve it again.
+//! The delays before a pool returns to a node that can serve it again. The returning node applies
+//! them in `stay`; the current owner has no say.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -374,7 +374,8 @@ impl Vips {
         });
     }
 
-    /// VIPs that this node gave away and still accepts traffic for.
+    /// VIPs that this node has stopped and still accepts traffic for, including those that wait to
+    /// start here again.
     pub fn lingering(&self) -> impl Iterator<Item = Vip> + '_ {
         self.linger_ends.iter().map(|(_, vip)| *vip)
     }

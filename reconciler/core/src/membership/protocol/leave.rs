@@ -14,7 +14,9 @@ impl Protocol {
             self.own.changed_at = now;
             self.tell_all();
         }
-        self.own.gives_away &= draining;
+        if !draining {
+            self.own.gives_away = false;
+        }
         self.give_away_when_ready(now);
     }
 
@@ -36,6 +38,7 @@ impl Protocol {
         }
     }
 
+    /// Reports an empty eligibility from now on, so the next view assigns this node no VIP.
     pub(super) fn give_away(&mut self, now: Instant) {
         self.own.gives_away = true;
         self.own.changed_at = now;

@@ -113,7 +113,7 @@ impl Protocol {
 
     /// The reachable peers that have moved from `view` to a later view without this node's
     /// incarnation.
-    pub fn peers_that_left_view<'a>(
+    pub fn peers_that_moved_on<'a>(
         &'a self,
         now: Instant,
         view: &'a View,

@@ -17,16 +17,17 @@ use crate::name::NodeName;
 use crate::revision::CommitHash;
 use crate::time::Instant;
 
-/// How soon this node claims the ticket.
+/// How soon this node claims the ticket, from earliest to latest.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub enum Bid {
     /// The node has more VIPs than its peer, and claims first.
     First,
     /// The node has fewer VIPs than its peer.
     Second,
-    /// The peer may be the better owner. The lease still outlasts the push.
+    /// The node's gateway is silent, or the node still receives from its peer. The claim leaves
+    /// early enough to win before the lease ends.
     Third,
-    /// The node claims only after its peer could have won.
+    /// The node has lost a link or fails a check, so it claims only after its peer could have won.
     Late,
     /// The node can serve nothing.
     #[default]
@@ -55,7 +56,7 @@ pub(super) struct Tie {
     is_declared: bool,
     times: TicketTimes,
     bid: Bid,
-    /// Since when no acknowledgement is fresh.
+    /// When this node began to lack a lease or a fresh acknowledgement, or saw its peer stop.
     doubt_since: Option<Instant>,
     /// Whether this node wants the ticket.
     is_claiming: bool,
@@ -74,7 +75,8 @@ impl Tie {
 }
 
 impl Protocol {
-    /// Sets whether the git server breaks ties, and how soon this node claims the ticket.
+    /// Sets whether the git server breaks ties, and how soon this node claims the ticket. `times`
+    /// is `None` unless the cluster declares `tieBreaker: git`.
     pub fn set_bid(&mut self, times: Option<TicketTimes>, bid: Bid) {
         self.tie.is_declared = times.is_some();
         self.tie.times = times.unwrap_or(self.tie.times);
@@ -116,11 +118,9 @@ impl Protocol {
         self.tie.branch.current().filter(|(_, ticket)| is_ours(ticket))
     }
 
-    /// The time of a push, or the reason why this node could not win now.
+    /// The measured duration of a push, or the reason why this node could not win now.
     pub fn armed(&self, now: Instant) -> Result<Duration, Unarmed> {
         let branch = &self.tie.branch;
-        // A trial of the peer replaces the ticket, and this node reads the next one within a
-        // moment.
         let holder = self.ticket().and_then(|(_, ticket)| ticket.holder());
         if let Some(holder) = holder
             && *holder != self.me
@@ -136,6 +136,8 @@ impl Protocol {
         if branch.behind.is_some() {
             return Err(Unarmed::NoTicket);
         }
+        // An unread ticket does not disarm the node: each trial push of the peer replaces the
+        // ticket, and this node reads the new one within a moment.
         if branch.current().is_some() && self.ticket().is_none() {
             return Err(Unarmed::OtherVoters);
         }
@@ -159,11 +161,16 @@ impl Protocol {
     /// from two repositories, so neither counts.
     pub fn hear_of_ticket(&mut self, serial: u64, commit: Option<CommitHash>) {
         let (highest, own) = self.ticket_seen();
-        // A winner may push its claim twice.
+        // Only free tickets can conflict, because a winner may push one claim as two commits.
         let is_free =
             self.tie.branch.current().is_some_and(|(_, ticket)| ticket.holder().is_none());
         let differs = serial == highest && own.zip(commit).is_some_and(|(own, other)| own != other);
-        self.tie.branch.hear_of(serial.saturating_add(u64::from(differs && is_free)));
+        if differs && is_free {
+            // A higher serial number makes both tickets outdated.
+            self.tie.branch.hear_of(serial.saturating_add(1));
+        } else {
+            self.tie.branch.hear_of(serial);
+        }
     }
 
     /// The highest serial number, if it has to be saved.
@@ -177,7 +184,7 @@ impl Protocol {
         self.tie.branch.hurry();
     }
 
-    /// Makes the next request for the ticket at once.
+    /// Makes the next request for the ticket at once, to find out whether the git server is down.
     pub const fn check_ticket(&mut self) {
         self.tie.branch.hurry();
     }
@@ -220,7 +227,8 @@ impl Protocol {
         }
     }
 
-    /// The shortest lease that outlasts a claim, which leaves when a lease of this rung would end.
+    /// The shortest lease that leaves time to push a claim. `rung` is the lease that the ladder
+    /// would choose without a tie-breaker. The claim leaves when that lease would end.
     pub(super) fn tie_lease(&self, rung: Duration) -> Option<Duration> {
         let Tie { is_declared, times, branch, .. } = &self.tie;
         if !is_declared || self.partner().is_none() {
@@ -282,8 +290,8 @@ impl Protocol {
                 return;
             }
             self.tie.win = None;
-            // The peer was only slow. The ladder delays later claims, so that a busy pair does not
-            // push all the time.
+            // If no view was accepted since the doubt began, the peer was only slow. The ladder
+            // then delays later claims, so that a busy pair does not push all the time.
             if let Some(since) =
                 self.tie.doubt_since.take().filter(|since| self.current.accepted_at < *since)
             {
@@ -326,7 +334,8 @@ impl Protocol {
         }
     }
 
-    /// Why this node wants the ticket now, if it does.
+    /// Why this node wants the ticket now, if it does. Also updates `doubt_since`, and schedules a
+    /// wake-up for a claim that is not due yet.
     fn reason_to_claim(&mut self, now: Instant) -> Option<Purpose> {
         let partner = if self.tie.is_declared { self.partner_state() } else { None };
         let Some((name, peer)) = partner else {
@@ -345,7 +354,8 @@ impl Protocol {
         let since = *self.tie.doubt_since.get_or_insert(now);
         let step = self.timing.heartbeat / 2;
         // A node that still hears its peer would have to wait for its silence after the win.
-        let delay = match self.tie.bid.max(if is_heard { Bid::Third } else { Bid::First }) {
+        let bid = if is_heard { self.tie.bid.max(Bid::Third) } else { self.tie.bid };
+        let delay = match bid {
             Bid::Never => return None,
             _ if self.superseded_by(now).is_some() || self.is_reading_recorded() => return None,
             _ if has_stopped => return Some(Purpose::PeerStops),
@@ -357,7 +367,9 @@ impl Protocol {
             Bid::Third => step * 2,
             Bid::Late => self.asked_lease(),
         };
-        let slack = self.choose_rung(now, false).0.saturating_sub(self.times().risk);
+        // Doubt begins when an acknowledgement is `risk` old. A claim waits until it is `rung` old.
+        let (rung, _) = self.choose_rung(now, false);
+        let slack = rung.saturating_sub(self.times().risk);
         self.waited_until(now, since + slack + delay).then_some(Purpose::PeerIsSilent)
     }
 
@@ -462,7 +474,7 @@ impl Protocol {
     }
 
     /// The request to make now. Call this after [`Protocol::advance`]. The kernel must have the
-    /// present lease before it leaves.
+    /// current lease before the request leaves.
     pub fn take_ticket_request(&mut self, now: Instant) -> Option<Request> {
         let wanted = self.wanted_request(now)?;
         let Tie { branch, times, is_claiming, .. } = &self.tie;
