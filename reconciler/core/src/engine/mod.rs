@@ -210,11 +210,14 @@ impl Engine {
     /// Renews the lease and sends heartbeats. See `routine`.
     fn routine_step(&mut self, now: Instant, actions: &mut Vec<Action>) {
         self.cluster.renew_lease(now);
+        // A renewal that came just in time may have lengthened the lease.
+        actions.extend(self.cluster.take_strains().map(Action::Strains));
         self.send_heartbeats(now, actions);
         self.timers.set(Timer::Protocol, self.protocol().due());
     }
 
-    /// Takes a full step after a routine one. It may only bring the record up to date, and send it.
+    /// Takes a full step after a routine one. It may only do what waits for a full step on purpose:
+    /// update the record, and send postponed frames.
     fn verify_routine_step(
         &mut self,
         now: Instant,
@@ -222,13 +225,16 @@ impl Engine {
         actions: &mut Vec<Action>,
     ) {
         let host = self.host();
+        let has_postponed = self.advertiser.has_postponed_frames(now);
         let eligibility = self.protocol().own_eligibility().clone();
+        let routine_actions = actions.len();
         self.full_step(now, before, false, actions);
         assert_eq!(host, self.host(), "a routine step missed a change of the host");
         assert_eq!(eligibility, *self.protocol().own_eligibility(), "a routine step missed it");
-        for action in actions {
+        for action in &actions[routine_actions..] {
             let is_heartbeat = matches!(action, Action::Send(_) | Action::Multicast(_));
-            assert!(is_heartbeat, "a routine step missed {action:?}");
+            let is_postponed = has_postponed && matches!(action, Action::Transmit(_));
+            assert!(is_heartbeat || is_postponed, "a routine step missed {action:?}");
         }
     }
 

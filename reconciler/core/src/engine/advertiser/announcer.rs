@@ -450,6 +450,11 @@ impl Announcer {
         self.conflicts.is_node(mac)
     }
 
+    /// Whether probes of owners are due. They wait for a full step, up to [`OWNER_PROBES_WAIT`].
+    pub fn are_owner_probes_due(&self, now: Instant) -> bool {
+        self.resolver.next_deadline().is_some_and(|due| due <= now)
+    }
+
     /// When to poll next.
     pub fn next_deadline(&self) -> Instant {
         let has_room_at = self.schedule.has_room_at();

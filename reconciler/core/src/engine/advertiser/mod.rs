@@ -65,6 +65,11 @@ impl Advertiser {
         ])
     }
 
+    /// Whether frames are due but postponed: probes of owners, or requests at a rate limit.
+    pub fn has_postponed_frames(&self, now: Instant) -> bool {
+        self.announcer.are_owner_probes_due(now) || self.neighbours.next_work(now) <= now
+    }
+
     pub const fn virtual_macs(&self) -> &Arc<VirtualMacs> {
         self.macs.on_host()
     }

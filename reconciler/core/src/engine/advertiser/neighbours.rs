@@ -68,7 +68,7 @@ impl Neighbours {
     }
 
     /// When there is work to do, whether the rate limits allow it or not.
-    fn next_work(&self, now: Instant) -> Instant {
+    pub fn next_work(&self, now: Instant) -> Instant {
         if !self.just_announced.is_empty() {
             return now;
         }
