@@ -737,7 +737,7 @@ fn included_folder_is_read_from_the_commit() {
         })
     };
     let (berlin, paris) =
-        (site("berlin", "edge", "../common"), site("paris", "west", "../common/dns.yaml"));
+        (site("berlin", "edge", "../../sites/common"), site("paris", "west", "../common/dns.yaml"));
     repository.commit(&[
         ("cluster.yaml", None),
         ("sites/berlin/a.yaml", Some(&berlin)),

@@ -168,7 +168,11 @@ fn add_included(root: &Path, listing: &mut Listing) {
         }
     }
     read_files(top, &found, &mut shared);
-    let seen = |path: &str| include::seen_from(&place, path);
+    if found.is_empty() && shared.diagnostics.is_empty() {
+        return;
+    }
+    let entries = sites::included_elsewhere(&listing.files);
+    let seen = |path: &str| include::seen_through(&place, &entries, path);
     listing
         .files
         .extend(shared.files.into_iter().map(|file| SourceFile { path: seen(&file.path), ..file }));

@@ -76,6 +76,27 @@ pub fn seen_from(root: &str, path: &str) -> String {
     "../".repeat(folders.count()) + rest
 }
 
+/// Like [`seen_from`], but keeps the detour of the entry that includes the file, such as
+/// `../../sites/common` in `sites/berlin`. Validation does not know `root`, and looks for the file
+/// under the entry's spelling.
+pub fn seen_through(root: &str, includes: &BTreeSet<String>, path: &str) -> String {
+    let mut seen = seen_from(root, path);
+    let shortest = seen.clone();
+    let mut prefix = "../".repeat(seen.split('/').take_while(|part| *part == "..").count());
+    let mut rest = seen[prefix.len()..].to_owned();
+    let mut parents = root.rsplit('/').skip(prefix.len() / "../".len());
+    loop {
+        let mut folders = seen.match_indices('/').map(|(end, _)| &seen[..end]);
+        if includes.contains(&seen) || folders.any(|folder| includes.contains(folder)) {
+            return seen;
+        }
+        let Some(parent) = parents.next() else { return shortest };
+        prefix += "../";
+        rest = format!("{parent}/{rest}");
+        seen = format!("{prefix}{rest}");
+    }
+}
+
 /// Whether a path is the directory of a Cluster itself, a part of it, or a directory above it.
 pub fn overlaps(path: &str, folder: &str) -> bool {
     let is_above = path.split('/').all(|part| part == "..");

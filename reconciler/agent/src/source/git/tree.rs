@@ -98,24 +98,24 @@ pub fn survey(
     if place.is_empty() {
         return Ok(Some(survey));
     }
-    let mut included = BTreeSet::new();
+    let mut entries = BTreeSet::new();
     for Manifest { path, blob } in &survey.manifests {
         let Ok(blob) = blob else { continue };
         let clusters = match known.entry(*blob) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => new.insert(clusters(repository, *blob)?),
         };
-        included.extend(
-            sites::included(path, clusters).filter_map(|path| include::in_repository(place, &path)),
-        );
+        entries.extend(sites::included(path, clusters));
     }
+    let included: BTreeSet<String> =
+        entries.iter().filter_map(|entry| include::in_repository(place, entry)).collect();
     let mut shared = Survey::default();
     for path in included {
         let Survey { manifests, passed_over } = survey_below(repository, root, &path)?;
         shared.manifests.extend(manifests);
         shared.passed_over.extend(passed_over);
     }
-    let seen = |path: &str| include::seen_from(place, path);
+    let seen = |path: &str| include::seen_through(place, &entries, path);
     survey
         .manifests
         .extend(shared.manifests.into_iter().map(|it| Manifest { path: seen(&it.path), ..it }));
