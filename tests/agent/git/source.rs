@@ -737,7 +737,7 @@ fn included_folder_is_read_from_the_commit() {
         })
     };
     let (berlin, paris) =
-        (site("berlin", "edge", "../../sites/common"), site("paris", "west", "../common/dns.yaml"));
+        (site("berlin", "edge", "../common"), site("paris", "west", "../common/dns.yaml"));
     repository.commit(&[
         ("cluster.yaml", None),
         ("sites/berlin/a.yaml", Some(&berlin)),
@@ -752,6 +752,12 @@ fn included_folder_is_read_from_the_commit() {
             Ok((cluster.to_owned(), 2)),
             "{path}"
         );
+    }
+    // An entry need not be the shortest path.
+    let detour = site("berlin", "edge", "../../sites/common");
+    repository.commit(&[("sites/berlin/a.yaml", Some(&detour))]);
+    for path in ["sites/berlin", ""] {
+        assert_eq!(declared(port(path).pull(None, None, None)), Ok(("berlin".to_owned(), 2)));
     }
     // Findings name the shared file and the cluster.
     repository

@@ -408,6 +408,7 @@ mod tests {
         let node = SingleNode::new("addresses: [10.99.0.100]");
         let mut advertiser = advertiser(&node);
         assert!(!advertiser.probe_until_free(node.now, &eth0(), vip));
+        advertiser.frames_were_read(node.now);
         let (_, probe) = advertiser.poll(node.context_after(0)).remove(0);
         let reply = answer(&probe, &LocalInterface::with_mac(OTHER_HOST), |_| true).unwrap();
         advertiser.receive_frame(node.context_after(1), &eth0(), &reply);
