@@ -217,6 +217,7 @@ pub fn run(args: &Simulate) -> Exit {
         loss: args.loss,
         available: None,
         full_trace: false,
+        verify_routine_steps: false,
         faults: match args.faults {
             Kind::All => Faults::All,
             Kind::Attacks => Faults::Attacks(None),
