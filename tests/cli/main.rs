@@ -33,6 +33,7 @@ mod secrets;
 mod sections;
 mod sites;
 mod validate;
+mod version;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

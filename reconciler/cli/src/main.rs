@@ -65,7 +65,7 @@ use rendezvip_agent::host::cleanup;
 
 /// Virtual IP addresses on a layer-2 segment, declared in git.
 #[derive(Debug, Parser)]
-#[command(name = "rendezvip", version)]
+#[command(name = "rendezvip", version = env!("RENDEZVIP_VERSION_TEXT"))]
 struct Cli {
     #[command(subcommand)]
     command: Command,
