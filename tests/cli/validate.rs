@@ -78,6 +78,33 @@ fn wrong_command_line_exits_64() {
 }
 
 #[test]
+fn config_option_equals_its_earlier_names() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("node.yaml");
+    let text = "apiVersion: rendezvip/v1\nkind: Agent\nsource: {directory: /srv/vips}\n\
+                allow: {prefixes: []}\n";
+    std::fs::write(&path, text).expect("it is written");
+    let file = path.to_str().expect("UTF-8");
+
+    let alone = run(&["validate", "--config", file]);
+    assert!(alone.contains("follows /srv/vips"), "{alone}");
+    assert_eq!(alone, run(&["validate", "--agent", file]));
+
+    let with_manifests = run(&["validate", "examples/minimal-lab", "--config", file]);
+    assert!(with_manifests.contains("RV0297"), "{with_manifests}");
+    assert_eq!(with_manifests, run(&["validate", "examples/minimal-lab", "--node-file", file]));
+}
+
+#[test]
+fn every_named_configuration_is_checked() {
+    let files = ["--config", "packaging/node.yaml", "--config", "missing.yaml"];
+    for command in [&["validate"][..], &["validate", "examples/minimal-lab"]] {
+        let shown = run(&[command, &files].concat());
+        assert!(shown.starts_with("exit: 1\n") && shown.contains("missing.yaml"), "{shown}");
+    }
+}
+
+#[test]
 fn agent_option_checks_node_file() {
     insta::assert_snapshot!(run(&["validate", "--agent", "examples/node.yaml"]), @r#"
         exit: 0

@@ -1,4 +1,4 @@
-//! `rendezvip validate`: is this repository, or this node's own file, valid?
+//! `rendezvip validate`: is this repository, or this node configuration, valid?
 //!
 //! In: a directory or a file. Out: findings on stdout; exit 0 without errors, 1 with.
 //! Not here: the checks (`manifest`), the formats (`findings`).
@@ -24,11 +24,14 @@ use rendezvip_core::phrase::count;
 /// Check the manifests in a directory, or a node configuration, and report all problems
 #[derive(Debug, Args)]
 pub struct Validate {
-    /// The directory with the manifests
-    #[arg(default_value = ".")]
-    dir: PathBuf,
-    /// Check a node configuration (kind Agent) instead
-    #[arg(long, value_name = "FILE", conflicts_with = "dir")]
+    /// The directory with the manifests [default: .]
+    dir: Option<PathBuf>,
+    /// Check this node configuration; repeat the option for more nodes. With DIR, check the
+    /// manifests too, and warn about VIPs that none of these nodes allows
+    #[arg(long, value_name = "FILE", conflicts_with = "agent")]
+    config: Vec<PathBuf>,
+    /// The earlier name of `--config` without DIR
+    #[arg(long, value_name = "FILE", conflicts_with = "dir", hide = true)]
     agent: Option<PathBuf>,
     /// Read DIR from this revision instead of the disk, as a node does
     #[arg(long, value_name = "REV", conflicts_with = "agent")]
@@ -37,9 +40,8 @@ pub struct Validate {
     /// path of DIR in the repository
     #[arg(long, value_name = "PATH", conflicts_with = "agent")]
     prefix: Option<String>,
-    /// A node configuration; repeat the option for more nodes. Warns about VIPs that none of them
-    /// allows
-    #[arg(long, value_name = "FILE", conflicts_with = "agent")]
+    /// The earlier name of `--config` with DIR
+    #[arg(long, value_name = "FILE", conflicts_with = "agent", hide = true)]
     node_file: Vec<PathBuf>,
     /// Check only the cluster with this name, if DIR has several
     #[arg(long, value_name = "NAME", conflicts_with = "agent")]
@@ -49,14 +51,30 @@ pub struct Validate {
     format: Format,
 }
 
+impl Validate {
+    /// The node configurations, under all names of the option.
+    fn configurations(&self) -> Vec<PathBuf> {
+        self.config.iter().chain(&self.agent).chain(&self.node_file).cloned().collect()
+    }
+
+    /// Whether an argument applies to manifests.
+    fn names_manifests(&self) -> bool {
+        self.dir.is_some()
+            || self.revision.is_some()
+            || self.prefix.is_some()
+            || self.cluster.is_some()
+            || !self.node_file.is_empty()
+    }
+}
+
 /// Runs the command.
 pub fn run(args: &Validate) -> Exit {
-    match &args.agent {
-        Some(file) => validate_agent(file, args.format),
-        None => {
-            validate_directory(args, &args.dir).unwrap_or_else(|failure| terminal::fail(&failure))
-        }
+    let configurations = args.configurations();
+    if !configurations.is_empty() && !args.names_manifests() {
+        return validate_configurations(&configurations, args.format);
     }
+    let dir = args.dir.as_deref().unwrap_or(Path::new("."));
+    validate_directory(args, dir).unwrap_or_else(|failure| terminal::fail(&failure))
 }
 
 fn finish(report: &Report<'_>, format: Format) -> Exit {
@@ -68,8 +86,10 @@ fn finish(report: &Report<'_>, format: Format) -> Exit {
 /// no file is given.
 fn allowed(files: &[PathBuf]) -> Result<Option<Vec<IpNet>>, CannotRun> {
     let mut all = Vec::new();
-    for file in files {
-        match node_file(file)?.allow.prefixes {
+    let configurations: Vec<_> =
+        files.iter().map(|file| node_file(file)).collect::<Result<_, _>>()?;
+    for configuration in configurations {
+        match configuration.allow.prefixes {
             Some(prefixes) => all.extend(prefixes),
             None => return Ok(None),
         }
@@ -81,7 +101,7 @@ fn allowed(files: &[PathBuf]) -> Result<Option<Vec<IpNet>>, CannotRun> {
 
 fn validate_directory(args: &Validate, dir: &Path) -> Result<Exit, CannotRun> {
     let listing = revision::listing(dir, args.revision.as_deref(), args.prefix.as_deref())?;
-    let allowed = allowed(&args.node_file)?;
+    let allowed = allowed(&args.configurations())?;
     let Clusters { each, findings: mut diagnostics } =
         clusters::divide(&listing, args.cluster.as_deref())?;
     let mut success = Vec::new();
@@ -111,7 +131,25 @@ fn summary(desired: &Desired) -> String {
     )
 }
 
-fn validate_agent(file: &Path, format: Format) -> Exit {
+/// The result for one node configuration.
+struct CheckedConfiguration {
+    path: String,
+    /// The content, with passwords masked.
+    shown: String,
+    diagnostics: Vec<Diagnostic>,
+    /// The line to print if no file has an error.
+    success: String,
+}
+
+fn validate_configurations(paths: &[PathBuf], format: Format) -> Exit {
+    let checked: Vec<_> = paths.iter().map(|path| check_configuration(path)).collect();
+    let diagnostics: Vec<_> = checked.iter().flat_map(|it| it.diagnostics.clone()).collect();
+    let files: Vec<_> = checked.iter().map(|it| (it.path.as_str(), it.shown.as_bytes())).collect();
+    let success = checked.iter().map(|it| it.success.as_str()).collect::<Vec<_>>().join("\n");
+    finish(&Report { diagnostics: &diagnostics, files: &files, success: &success }, format)
+}
+
+fn check_configuration(file: &Path) -> CheckedConfiguration {
     let path = file.to_string_lossy();
     let (text, result) = match std::fs::read(file) {
         Ok(text) => {
@@ -146,8 +184,7 @@ fn validate_agent(file: &Path, format: Format) -> Exit {
         Err(diagnostics) => diagnostics,
     };
     let shown = masked(&tree::decode(&text).0);
-    let files = [(&*path, shown.as_bytes())];
-    finish(&Report { diagnostics: &diagnostics, files: &files, success: &success }, format)
+    CheckedConfiguration { path: path.into_owned(), shown, diagnostics, success }
 }
 
 /// A warning if the URL of the repository is still that of a manual. No server has a name in
