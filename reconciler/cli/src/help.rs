@@ -56,7 +56,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
         &[
             ("lab", "the lab cannot start, or --script measured a broken promise"),
             ("simulate", "a check failed, or the replay differs"),
-            ("explain", "the code is unknown"),
+            ("explain", "the output cannot be written; an unknown code or reason gives 64"),
             ("keygen", "the key cannot be created or written"),
             ("schema", "the files cannot be written"),
         ],
