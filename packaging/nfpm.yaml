@@ -60,7 +60,6 @@ contents:
   - {src: packaging/copyright, dst: /usr/share/doc/rendezvip/copyright}
   - {src: /usr/share/common-licenses/LGPL-2.1, dst: /usr/share/doc/rendezvip/LGPL-2.1}
   - {src: "LICENSE-*", dst: /usr/share/doc/rendezvip/}
-  - {src: README.md, dst: /usr/share/doc/rendezvip/README.md}
   - {src: "docs/*.*", dst: /usr/share/doc/rendezvip/}
   - {src: "docs/internals/*.md", dst: /usr/share/doc/rendezvip/internals/}
   - {src: examples, dst: /usr/share/doc/rendezvip/examples, type: tree}
