@@ -517,3 +517,14 @@ fn red_report_names_the_revert() {
     let commit = story.merge(0, "addresses: [10.99.0.300]");
     story.says(&commit, "red", &[&format!("`git revert {}`", &commit[..12])]);
 }
+
+/// After a commit that never ran, an undo would take back the good one before it.
+#[test]
+fn only_running_commit_is_offered_an_undo() {
+    let story = Story::new(LONG_AGO);
+    let invalid = story.merge(0, "addresses: [10.99.0.300]");
+    assert!(!story.says(&invalid, "red", &[]).to_string().contains("rendezvip undo"));
+    let harmful = story.merge(10, &format!("{WEB}, interfaces: [eth9]"));
+    story.publish(15, &status(&harmful, &[("0.100", "null", "")]));
+    story.says(&harmful, "red", &["`git revert ", "`rendezvip undo`"]);
+}

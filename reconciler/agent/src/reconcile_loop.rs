@@ -25,16 +25,19 @@ use crate::segment::multicast_log::MulticastLog;
 use crate::segment::peer_reports;
 use crate::segment::shared_names::SharedName;
 use crate::shared::inlet::Inlet;
-use crate::shared::message::{Answer, ControlCommand, Message};
+use crate::shared::message::{Answer, ControlCommand, Message, UndoPreview};
 use crate::shared::state::{Published, SharedState};
 use crate::source::ancestry::AncestryCache;
 use crate::source::git::protocol::History;
 use crate::source::git::{GitPort, Outcome};
+use crate::source::new_addresses::{self, NewAddresses};
+use crate::source::undo;
 use crate::source::watch::Watch;
 use crate::system::clock;
 use rendezvip_core::digest::Digest;
 use rendezvip_core::engine::event::{AgentReport, Event};
 use rendezvip_core::engine::report::Report;
+use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::desired::{Desired, Pool};
 use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::membership::protocol::{Forming, Recorded};
@@ -46,6 +49,7 @@ use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::revision::Revision;
 use rendezvip_core::source::problem::{Code, Problem};
 use rendezvip_core::source::rollout::Order;
+use rendezvip_core::source::undo::REFUSED;
 use rendezvip_core::source::{Load, Seen, Source, UNASKED, undeclared};
 use rendezvip_core::status::condition::{Condition, say_not_ready};
 use rendezvip_core::status::rollout::Soak;
@@ -137,6 +141,7 @@ pub struct LoopState {
     soak: Option<Soak>,
     history: StatusHistory,
     ancestry: AncestryCache,
+    new_addresses: NewAddresses,
     lifelines: Lifelines,
     skewed: Vec<Skew>,
     shared_names: Vec<SharedName>,
@@ -177,6 +182,7 @@ impl ReconcileLoop {
                 }
                 Ok(message) => {
                     self.handle(message);
+                    self.end_reverted_undo();
                     self.update_record();
                 }
                 Err(RecvTimeoutError::Timeout) => {}
@@ -350,6 +356,13 @@ impl ReconcileLoop {
                 }
             }
             ControlCommand::Rollout { hold, reason } => self.order(hold, &printable(&reason)),
+            ControlCommand::PreviewUndo => {
+                let preview = self.preview_undo().map_err(|failure| failure.to_string())?;
+                serde_json::to_string(&preview).map_err(|error| error.to_string())
+            }
+            ControlCommand::Undo { from, reason } => {
+                self.undo(from, &printable(&reason)).map_err(|failure| failure.to_string())
+            }
             ControlCommand::Reload => {
                 let ring = self.keys.read().map_err(|error| error.to_string())?;
                 let answer = ring.to_string();
@@ -393,12 +406,81 @@ impl ReconcileLoop {
         Ok(answer)
     }
 
+    fn preview_undo(&mut self) -> Result<UndoPreview, Failure> {
+        self.take_order();
+        if let Some(undo) = self.source.undo() {
+            return Ok(UndoPreview::InForce(Box::new(undo.clone())));
+        }
+        let proposal = self.source.propose_undo(&self.me, self.history.next_order_time())?;
+        let Some(Published { report, .. }) = self.shared.published() else {
+            return Err(Failure::new(REFUSED, "this node is still starting", "try again"));
+        };
+        undo::check_level(report.level, &report.to_upgrade)?;
+        if report.leased_generation.is_some_and(|runs| runs != proposal.undo.from_digest) {
+            return Err(undo::missed_a_commit());
+        }
+        undo::check_history(&proposal.undo, &self.shared.journal())?;
+        Ok(UndoPreview::Possible(Box::new(proposal)))
+    }
+
+    /// An operator takes back the generation `from`.
+    fn undo(&mut self, from: Digest, reason: &str) -> Result<String, Failure> {
+        let undo = match self.preview_undo()? {
+            UndoPreview::InForce(undo) => {
+                return Ok(format!("already undone: {}", undo.sentence()));
+            }
+            UndoPreview::Possible(proposal) => proposal.undo,
+        };
+        if undo.from_digest != from {
+            let message = format!("the cluster has moved on to {}", undo.from.short());
+            return Err(Failure::new(REFUSED, message, "run the command again for a new plan"));
+        }
+        let answer = format!(
+            "undone: the cluster runs {}; new commits wait until one reverts the change in {}",
+            undo.to.short(),
+            undo.from.short()
+        );
+        self.history.order(&Order::Undo(Box::new(undo)), reason);
+        self.take_order();
+        Ok(answer)
+    }
+
+    /// Ends the undo for the whole cluster if the newest commit reverts the change.
+    fn end_reverted_undo(&mut self) {
+        if let Some((undo, revert)) = self.source.undo().zip(self.source.revert()) {
+            self.history.end_undo(undo, revert);
+            self.take_order();
+        }
+    }
+
     /// Obeys the latest order of an operator on any node.
     fn take_order(&mut self) {
-        if let Some(order) = self.history.latest_order()
-            && let Some(load) = self.source.order(order)
+        let Some(order) = self.history.latest_order() else { return };
+        let undo_before = self.source.undo().cloned();
+        let load = self.source.order(order);
+        if self.source.undo() != undo_before.as_ref() {
+            // The order must reach the disk before its manifests do. Otherwise the node would load
+            // the undone commit again after a power failure.
+            self.history.save(clock::now(), &self.state_writer);
+            if let Some(undo) = self.source.undo() {
+                tracing::warn!(from = %undo.from, to = %undo.to, "an operator undid a commit");
+            } else {
+                tracing::info!("the undo has ended; this node follows its source again");
+                self.source.reconcile(clock::now());
+            }
+        }
+        if load.is_some() {
+            self.observed(load);
+        }
+    }
+
+    /// Loads a commit that waits for new node addresses, once enough hosts have them.
+    fn check_new_addresses(&mut self, now: Instant, report: &Report) {
+        if let Some(renumbering) = self.source.renumbering()
+            && self.state.new_addresses.are_ready(now, &renumbering, report)
         {
-            self.observed(Some(load));
+            let load = self.source.confirm_addresses();
+            self.observed(load);
         }
     }
 
@@ -681,8 +763,11 @@ impl ReconcileLoop {
         let stalled =
             self.source.problem().map(|problem| Note::new(Reason::Stalled, problem.to_string()));
         let notes = stalled.into_iter().chain(self.state.host_notes.iter().cloned());
+        let new_address =
+            self.source.renumbering().and_then(|it| new_addresses::note(&self.me, &it));
         let drift = self.shared.audit.ledger().notes();
         let notes = notes
+            .chain(new_address)
             .chain(drift)
             .chain(self.auditor.note())
             .chain(self.ruleset_watch.note(now))
@@ -716,6 +801,7 @@ impl ReconcileLoop {
             .for_each(|bytes| self.inlet.put(Event::Load(bytes)));
         self.note_running(&report);
         self.compare_with_peers(now, &report);
+        self.check_new_addresses(now, &report);
         let report = Arc::new(report);
         let mut snapshot = self.snapshot(now, &report);
         let is_served = |address| {
@@ -729,6 +815,14 @@ impl ReconcileLoop {
         let elected = snapshot.cluster.as_ref().and_then(|cluster| {
             elect(cluster, report.established, can_write.map(|(name, _)| name))
         });
+        // This node does not try again while another one writes the status without a problem.
+        if let Some(scribe) = elected
+            && *scribe != self.me
+            && now >= self.state.push_pause_until
+            && report.note_of(scribe, &Reason::StatusNotWritten).is_none()
+        {
+            self.state.push_problem = None;
+        }
         self.scribe.observe(now, &snapshot, elected == Some(&self.me));
         self.history.observe(now, &report, &snapshot, self.source.problem());
         self.state.history.add_vip_conditions(&mut snapshot);
@@ -748,6 +842,10 @@ impl ReconcileLoop {
         {
             tracing::info!(%revision, "the cluster runs this revision");
             self.save_last_good(&revision, desired);
+            if let Some(previous) = self.source.previous().cloned() {
+                let consequence = "after a restart, `rendezvip undo` does not work on this node";
+                self.state_writer.save(consequence, move |state| state.save_previous(&previous));
+            }
             if let Some((_, newest)) = self.state.loaded.back() {
                 self.run_declared_checks(newest);
             }

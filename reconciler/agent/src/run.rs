@@ -255,7 +255,9 @@ fn start(
         .map_err(|error| no_thread(&error))?;
     let reconcile_loop = ReconcileLoop {
         me: me.clone(),
-        source: Source::new(config, seed, last_loaded, now),
+        source: Source::new(config, seed, last_loaded, now)
+            .with_previous(state.previous())
+            .checking_addresses(),
         scribe: Scribe::new(seed),
         git,
         watch,

@@ -9,7 +9,11 @@ use super::args::Format;
 use super::exit::Exit;
 use super::node_client::NodeArgs;
 use super::terminal;
-use rendezvip_agent::shared::message::ControlCommand;
+use rendezvip_agent::shared::message::{Answer, ControlCommand};
+use rendezvip_core::failure::Failure;
+
+/// The result of a command that the operator did not confirm.
+pub const CANCELLED: &str = "cancelled: the cluster is unchanged";
 
 /// Sends the command and prints the answer.
 pub fn send(node: &NodeArgs, command: &ControlCommand, format: Format) -> Exit {
@@ -17,7 +21,19 @@ pub fn send(node: &NodeArgs, command: &ControlCommand, format: Format) -> Exit {
         Ok(node) => node,
         Err(error) => return terminal::fail(&error),
     };
-    match node.send(command) {
+    print(node.send(command), format)
+}
+
+/// Asks the operator on the terminal whether to continue.
+pub fn is_confirmed() -> bool {
+    eprint!("Type `yes` to continue: ");
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes"
+}
+
+/// Prints the node's answer, or why there is none.
+pub fn print(answer: Result<Answer, Failure>, format: Format) -> Exit {
+    match answer {
         Ok(Ok(text)) => {
             answer::print(format, true, &text);
             Exit::Fine

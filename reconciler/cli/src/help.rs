@@ -46,6 +46,7 @@ const GROUPS: [(&str, &[(&str, &str)]); 4] = [
             ("drain", "the daemon cannot be reached or refuses, or --wait timed out"),
             ("resume", "the daemon cannot be reached"),
             ("reconcile", "the daemon cannot be reached or refuses"),
+            ("undo", "you did not confirm, the node refuses, or the cluster did not follow"),
             ("reload", "the daemon cannot be reached, or the key file has an error"),
             ("form", "you did not confirm, or the daemon cannot be reached or refuses"),
             ("run", "the daemon cannot start or continue"),

@@ -51,6 +51,7 @@ mod simulate;
 mod status;
 mod status_branch;
 mod status_source;
+mod undo;
 mod validate;
 mod vip;
 mod wait;
@@ -99,6 +100,7 @@ enum Command {
     Resume(resume::Resume),
     Reconcile(reconcile::Reconcile),
     Rollout(rollout::RolloutCommand),
+    Undo(undo::UndoCommand),
     Reload(reload::Reload),
     Form(form::Form),
     Doctor(doctor::Doctor),
@@ -197,6 +199,7 @@ fn run(command: Command) -> Exit {
         Command::Resume(args) => resume::run(&args),
         Command::Reconcile(args) => reconcile::run(&args),
         Command::Rollout(args) => rollout::run(&args),
+        Command::Undo(args) => undo::run(&args),
         Command::Reload(args) => reload::run(&args),
         Command::Form(args) => form::run(&args),
         Command::Doctor(args) => doctor::run(&args),

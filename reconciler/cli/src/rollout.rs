@@ -5,6 +5,8 @@
 //! Out: a line. Not here: whether a commit has to wait (`source::rollout`), the connection to the
 //! node (`node_client`).
 
+use std::io::IsTerminal as _;
+
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -38,7 +40,7 @@ pub struct RolloutCommand {
 
 #[derive(Debug, Subcommand)]
 enum OrderCommand {
-    /// Load the commit that waits now, and end `hold`. Later commits wait as usual
+    /// Load the commit that waits now, and end `hold` or `undo`. Later commits wait as usual
     Pass(OrderArgs),
     /// Load no new commit until `pass`
     Hold(OrderArgs),
@@ -71,11 +73,24 @@ pub fn run(args: &RolloutCommand) -> Exit {
         Some(OrderCommand::Pass(order)) => (false, order),
         Some(OrderCommand::Hold(order)) => (true, order),
     };
+    if !hold && !may_end_undo(&order.node) {
+        return control::print(Ok(Err(control::CANCELLED.to_owned())), order.format);
+    }
     control::send(
         &order.node,
         &ControlCommand::Rollout { hold, reason: order.reason.clone() },
         order.format,
     )
+}
+
+/// Warns if `pass` would end an undo, and asks for a confirmation on a terminal.
+fn may_end_undo(node: &NodeArgs) -> bool {
+    let Ok(node) = node.client() else { return true };
+    let Ok((snapshot, _)) = node.status() else { return true };
+    let Some(undo) = snapshot.undo() else { return true };
+    eprintln!("warning: {}", printable(&undo.sentence()));
+    eprintln!("`rollout pass` ends the undo, and the newest commit may still contain that change");
+    !std::io::stdin().is_terminal() || control::is_confirmed()
 }
 
 fn show(args: &RolloutCommand) -> Exit {
@@ -103,9 +118,16 @@ fn show(args: &RolloutCommand) -> Exit {
     }
 }
 
-/// `main@sha1:0123456789ab waits for staging: 12 of 30 min without an incident`.
+/// `main@sha1:0123456789ab waits for staging: 12 of 30 min without an incident`. An undo has a line
+/// of its own before that.
 pub fn waits(snapshot: &Snapshot, now: WallTime) -> Option<String> {
     let rollout = snapshot.rollout.as_ref()?;
-    let (waiting, sentence) = (rollout.waiting.as_ref()?, rollout.sentence(Some(now))?);
-    Some(printable(&format!("{} {sentence}", waiting.revision.short())).into_owned())
+    let mut lines = Vec::new();
+    if let Some(undo) = &rollout.undo {
+        lines.push(printable(&undo.sentence()).into_owned());
+    }
+    if let Some((waiting, sentence)) = rollout.waiting.as_ref().zip(rollout.sentence(Some(now))) {
+        lines.push(printable(&format!("{} {sentence}", waiting.revision.short())).into_owned());
+    }
+    if lines.is_empty() { None } else { Some(lines.join("\n")) }
 }

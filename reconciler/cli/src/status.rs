@@ -126,9 +126,11 @@ pub fn human(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
     let members = snapshot.members.iter().map(|member| {
         let holds =
             snapshot.vips.iter().filter(|vip| vip.actual.as_ref() == Some(&member.node)).count();
+        // A node that answers is not dead, although no view contains it yet.
+        let is_joining = member.node == snapshot.node && member.state == MemberState::Dead;
         [
             member.node.to_string(),
-            paint.member(member.state),
+            if is_joining { paint.fair("joining") } else { paint.member(member.state) },
             now.age_of(member.since),
             holds.to_string(),
             member

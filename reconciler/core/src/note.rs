@@ -19,6 +19,8 @@ words! {
         HostDrift = "HostDrift",
         /// The host lacks the address that the repository gives the node.
         AddressMissing = "AddressMissing",
+        /// The host lacks the address that a waiting commit gives the node.
+        NewAddressMissing = "NewAddressMissing",
         /// The node left the view, because it lags behind the others.
         Behind = "Behind",
         /// Datagrams get lost between the node and others.

@@ -124,7 +124,12 @@ fn soak(
     berlin: &Port,
 ) -> (Snapshot, CommitHash, CommitHash) {
     let first = repository.head("main");
-    let follows = Rollout { after: vec![cluster("staging")], soak_seconds: 86_400, waiting: None };
+    let follows = Rollout {
+        after: vec![cluster("staging")],
+        soak_seconds: 86_400,
+        waiting: None,
+        undo: None,
+    };
     let waits = Snapshot { rollout: Some(follows), ..status("berlin", first, 0) };
     assert_eq!(berlin.write_status(&waits), Written::Committed);
     let shared = repository.commit(&[("common/pool.yaml", Some("# for both\n"))]);

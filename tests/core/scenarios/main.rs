@@ -37,6 +37,7 @@
 //! | `rival_voters` | how do nodes with different changes of the voters reunite? |
 //! | `suspended` | do the owners of a suspended pool stay? |
 //! | `ties` | does either of two nodes take over with `tieBreaker: git`? |
+//! | `undo` | does the cluster return to the previous manifests, and stay there? |
 //!
 //! `lan` is the cluster of most of these: it loses nothing but what a test cuts. With
 //! `RENDEZVIP_SCENARIOS=deep`, tests that let a fault come at many instants try ten times as many.
@@ -80,3 +81,4 @@ mod replay;
 mod rival_voters;
 mod suspended;
 mod ties;
+mod undo;

@@ -25,8 +25,10 @@ use crate::shared::state::SharedState;
 use crate::system::cannot_run::CannotRun;
 use rendezvip_core::failure::Failure;
 
-/// Maximum length of a command or its reply: `form` with a few thousand names.
+/// Maximum length of a command: `form` with a few thousand names.
 const MAX_COMMAND_BYTES: u64 = 256 * 1024;
+/// Maximum length of a reply: the preview of an undo contains all manifests twice.
+const MAX_REPLY_BYTES: u64 = 256 << 20;
 /// Maximum number of simultaneous connections. Further ones wait in the socket's queue.
 const MAX_CONNECTIONS: usize = 8;
 /// Time limit for a client to send its command.
@@ -176,7 +178,7 @@ fn exchange(
     line.push(b'\n');
     stream.write_all(&line)?;
     let mut reply = String::new();
-    BufReader::new(stream).take(MAX_COMMAND_BYTES).read_line(&mut reply)?;
+    BufReader::new(stream).take(MAX_REPLY_BYTES).read_line(&mut reply)?;
     Ok(match serde_json::from_str(&reply)? {
         Reply::Done(text) => Ok(text),
         Reply::Error(text) => Err(text),

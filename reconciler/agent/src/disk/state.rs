@@ -6,6 +6,7 @@
 //! ```text
 //!  stateDir/lock           locked by the daemon that uses the directory
 //!           desired        the last good state: a revision and its declared state
+//!           previous       the state that ran before, for `rendezvip undo`
 //!           phase          the highest incarnation, the newest voters with their configuration number, the max lease
 //!           settings       kernel settings as they were before this program changed them
 //!           strains        recent stalls and losses, which determine the lease
@@ -42,6 +43,7 @@ use rendezvip_core::name::PoolName;
 use rendezvip_core::placement::Owners;
 use rendezvip_core::revision::Revision;
 use rendezvip_core::source::problem::{Code, Problem};
+use rendezvip_core::source::undo::Previous;
 use rendezvip_core::time::Instant;
 
 /// The version of the format of `desired`.
@@ -132,6 +134,18 @@ impl State {
         let bytes = serde_json::to_vec(&good)
             .map_err(|error| unusable(&self.path, "written", &error.into()))?;
         self.write("desired", &bytes)
+    }
+
+    /// The state that ran before the last good one. `None` if the file is missing or damaged.
+    pub fn previous(&self) -> Option<Previous> {
+        serde_json::from_slice(&self.read("previous").ok()??).ok()
+    }
+
+    /// Saves the state that ran before the last good one.
+    pub fn save_previous(&self, previous: &Previous) -> Result<(), Problem> {
+        let bytes = serde_json::to_vec(previous)
+            .map_err(|error| unusable(&self.path, "written", &error.into()))?;
+        self.write("previous", &bytes)
     }
 
     /// The incarnation, the voters and the max lease; zeros if nothing was saved yet. A damaged

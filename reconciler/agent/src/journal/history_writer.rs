@@ -28,10 +28,11 @@ use rendezvip_core::history::{Kind, Record, files};
 use rendezvip_core::name::{CheckName, NodeName};
 use rendezvip_core::note::{Note, Reason};
 use rendezvip_core::revision::Revision;
+use rendezvip_core::source::orders::{self, Orders};
 use rendezvip_core::source::problem::Problem;
 use rendezvip_core::source::rollout::Order;
 use rendezvip_core::status::files::Files;
-use rendezvip_core::status::rollout::Soak;
+use rendezvip_core::status::rollout::{Soak, Undo};
 use rendezvip_core::status::snapshot::{MemberState, Snapshot};
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::time::Instant;
@@ -46,9 +47,6 @@ const ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// Once there is a majority, other nodes report the end of this node's last incarnation within this
 /// time, if they saw it.
 const REPORT_TIME: Duration = Duration::from_secs(15);
-
-/// An order to hold that is older than this is recorded again.
-const ORDER_AGE_MS: u64 = 7 * 86_400_000;
 
 /// How long the first records wait until this node has compared its clock with that of a peer.
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -202,17 +200,22 @@ impl HistoryWriter {
         self.append(record);
     }
 
-    /// An operator holds new commits, or lets one pass. All nodes obey, as the journal reaches each
-    /// of them.
+    /// Records an operator's order. All nodes obey, as the journal reaches each of them.
     pub fn order(&mut self, order: &Order, reason: &str) {
-        // It counts at once, also right after the start.
+        // The order counts at once, also right after the start.
         self.append_early();
-        let (kind, revision) = match order {
-            Order::Hold(_) => (Kind::Held, String::new()),
-            Order::Pass(revision) => (Kind::Passed, revision.to_string()),
-        };
-        let record = Record::new(self.common(clock::wall()), kind, Some(&self.me)).because(reason);
-        self.append([Record { revision, ..record }]);
+        self.append([orders::record(order, reason, &self.me, self.next_order_time())]);
+    }
+
+    /// Records that the commit `revert` ends an undo.
+    pub fn end_undo(&mut self, undo: &Undo, revert: &Revision) {
+        self.append_early();
+        self.append([orders::record_revert(undo, revert, self.next_order_time())]);
+    }
+
+    /// The time of an order that is given now.
+    pub fn next_order_time(&self) -> WallTime {
+        Orders::of(&self.shared.journal()).next_time(self.common(clock::wall()))
     }
 
     /// The latest order of an operator on any node, if the journal has changed since the last call.
@@ -221,23 +224,13 @@ impl HistoryWriter {
         if self.ordered.replace(journal.changes()) == Some(journal.changes()) {
             return None;
         }
-        let latest = journal
-            .newest()
-            .find(|record| matches!(record.kind, Kind::Held | Kind::Passed))
-            .cloned();
+        let orders = Orders::of(&journal);
         drop(journal);
-        // The journal forgets its oldest records, and an order to hold lasts until another one.
-        let now = self.common(clock::wall()).as_millis();
-        if let Some(held) = latest
-            .as_ref()
-            .filter(|it| it.kind == Kind::Held && it.at.as_millis() + ORDER_AGE_MS < now)
-        {
-            self.append([Record { at: WallTime::from_millis(now), ..held.clone() }]);
+        // An order may have ended while this node was off.
+        if self.established_at.is_some() && self.has_history(clock::now()) {
+            self.append(orders.renewals(self.common(clock::wall())));
         }
-        Some(latest.and_then(|record| match record.kind {
-            Kind::Held => Some(Order::Hold(record.reason)),
-            _ => record.revision.parse::<Revision>().ok().map(Order::Pass),
-        }))
+        Some(orders.current())
     }
 
     /// Of these generations, the one that was activated last in the history.
@@ -345,7 +338,8 @@ impl HistoryWriter {
         self.save(clock::now(), state_writer);
     }
 
-    fn save(&mut self, now: Instant, state_writer: &StateWriter) {
+    /// Saves the journal if it has changed.
+    pub fn save(&mut self, now: Instant, state_writer: &StateWriter) {
         let journal = self.shared.journal();
         if journal.changes() == self.saved {
             return;

@@ -7,6 +7,7 @@ use std::fmt;
 
 use rendezvip_core::engine::report::Report;
 use rendezvip_core::name::NodeName;
+use rendezvip_core::placement::generation::Generation;
 use rendezvip_core::placement::{Candidate, Eligibility, Reason};
 use rendezvip_core::status::snapshot::MemberState;
 use rendezvip_core::vip::Vip;
@@ -39,6 +40,8 @@ pub enum MoveCause {
     Commit(String),
     /// A node that the VIP prefers took it back.
     Failback,
+    /// The pool prefers no node, and a node that is new or back took its share.
+    Rebalanced,
 }
 
 impl MoveCause {
@@ -95,9 +98,15 @@ impl MoveCause {
             {
                 Self::Commit(now.revision.clone())
             }
-            _ => Self::Failback,
+            Some(now) if has_preferred_nodes(now, vip) => Self::Failback,
+            _ => Self::Rebalanced,
         }
     }
+}
+
+fn has_preferred_nodes(generation: &Generation, vip: Vip) -> bool {
+    let Some(name) = generation.ranking.declaring(vip) else { return false };
+    generation.desired.pools.get(name).is_some_and(|pool| !pool.prefer.is_empty())
 }
 
 impl fmt::Display for MoveCause {
@@ -114,6 +123,7 @@ impl fmt::Display for MoveCause {
             Self::Ineligible { owner, reason, .. } => write!(f, "{owner}: {reason}"),
             Self::Commit(revision) => write!(f, "changed by {revision}"),
             Self::Failback => f.write_str("failback to the preferred node"),
+            Self::Rebalanced => f.write_str("rebalanced over the available nodes"),
         }
     }
 }

@@ -279,7 +279,10 @@ impl Observer {
         self.listen(&moment);
         let lapse = self.lapse(&moment);
         records.extend(self.pauses.observe(now, report, lapse, |at| moment.wall(at)));
-        records.extend(self.majority(&moment, journal));
+        // The others no longer talk to a node that a commit has removed.
+        if !moment.is_removed(&self.me) {
+            records.extend(self.majority(&moment, journal));
+        }
         records.extend(self.claimed(&moment));
         records.extend(self.interfaces(&moment));
         records.extend(self.links(&moment));
@@ -369,6 +372,9 @@ impl Observer {
     fn lapse(&self, moment: &Moment<'_>) -> Option<Record> {
         let last = self.last.as_ref().filter(|last| last.lapses < moment.report.lapses)?;
         let served = last.attached.difference(&moment.report.attached).count();
+        if served == 0 && moment.is_removed(&self.me) {
+            return None;
+        }
         let mut reason = "no majority confirmed it in time".to_owned();
         if served > 0 {
             reason += &format!("; {} stopped", rendezvip_core::vip::count(served));
@@ -825,6 +831,7 @@ impl Moment<'_> {
         let kept_running =
             known.and_then(|known| known.epoch).is_some_and(|latest| is_same_run(epoch, latest));
         let (kind, how) = match (said_goodbye || is_back, owned) {
+            (_, false) if self.is_removed(name) => (Kind::Left, End::Removed),
             _ if silent.is_some() => (Kind::Died, End::WasSilent),
             _ if is_back && kept_running => (Kind::Died, End::LostLease),
             (true, false) => (Kind::Left, End::Stopped),
@@ -841,6 +848,11 @@ impl Moment<'_> {
             }
             None => end(name, incarnation(name, epoch), self.wall(at), kind, how.as_str()),
         }
+    }
+
+    /// Whether the running generation no longer declares a node.
+    fn is_removed(&self, name: &NodeName) -> bool {
+        self.report.generation.as_ref().is_some_and(|it| !it.desired.nodes.contains_key(name))
     }
 
     /// The note of a node whose host lacks its declared address.

@@ -22,6 +22,8 @@ use rendezvip_core::name::{CheckName, ClusterName, NodeName, PoolName};
 use rendezvip_core::note::Note;
 use rendezvip_core::placement::Owners;
 use rendezvip_core::source::Seen;
+use rendezvip_core::source::undo::Proposal;
+use rendezvip_core::status::rollout::Undo;
 use rendezvip_core::time::Instant;
 use rendezvip_core::wire::version::Skew;
 
@@ -106,6 +108,15 @@ pub enum ControlCommand {
         /// Why, for the others.
         reason: String,
     },
+    /// Change nothing, and answer with the JSON of an [`UndoPreview`].
+    PreviewUndo,
+    /// Return to the previous manifests.
+    Undo {
+        /// The running generation in the preview that the operator confirmed.
+        from: Digest,
+        /// The operator's reason.
+        reason: String,
+    },
     /// Read the key file again.
     Reload,
     /// Form the cluster again from these nodes.
@@ -113,6 +124,16 @@ pub enum ControlCommand {
         /// Their names.
         nodes: Vec<NodeName>,
     },
+}
+
+/// The effect that an undo would have.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum UndoPreview {
+    /// The cluster would return to the previous manifests.
+    Possible(Box<Proposal>),
+    /// Nothing would change, because this undo is in force.
+    InForce(Box<Undo>),
 }
 
 /// The answer to a command: a line for the operator, or an error with its code.

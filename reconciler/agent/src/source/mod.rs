@@ -6,6 +6,8 @@
 pub mod ancestry;
 pub mod directory;
 pub mod git;
+pub mod new_addresses;
 pub mod own_cluster;
 pub mod scan;
+pub mod undo;
 pub mod watch;

@@ -20,6 +20,7 @@ mod pull_request;
 mod risks;
 mod settings;
 mod several;
+mod undo;
 mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -294,7 +295,8 @@ fn plan(
     let (mut plan, base) = match running {
         Some(Ok(((runs, snapshot), is_held))) => {
             let commit = snapshot.revision.as_ref().map(Revision::hex);
-            (Plan { is_held, ..against_running(args, desired, runs, &snapshot)? }, commit)
+            let plan = Plan { is_held, ..against_running(args, desired, runs, &snapshot)? };
+            (undo::add(plan, bases, &snapshot), commit)
         }
         Some(Err(failure)) if args.running => return Err(failure),
         unread => {

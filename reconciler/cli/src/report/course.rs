@@ -18,6 +18,8 @@ use rendezvip_core::history::{Event, Filter, Kind, Timeline};
 use rendezvip_core::manifest::desired::Desired;
 use rendezvip_core::name::NodeName;
 use rendezvip_core::revision::Revision;
+use rendezvip_core::source::orders;
+use rendezvip_core::status::rollout::Undo;
 use rendezvip_core::status::snapshot::{Snapshot, VipState};
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::status::{AddressBook, message};
@@ -86,6 +88,8 @@ pub enum Course {
     Unknown(Failure),
     /// Its latest report, in which an earlier commit runs.
     Behind(Box<Reported>),
+    /// An operator undid the commit, and a later one has reverted it.
+    Reverted(Box<Undo>),
     /// It has run the commit.
     Loaded(Box<Run>),
 }
@@ -150,6 +154,11 @@ impl Merged {
         })
     }
 
+    /// Whether the undo took this commit back.
+    pub fn is_undone_by(&self, undo: &Undo) -> bool {
+        self.is_in(&undo.from) && !self.is_in(&undo.to)
+    }
+
     /// The commits of the status branch, newest first, back to one that is older than this commit.
     pub fn status_commits(&self, branch: &StatusBranch) -> Vec<StatusCommit> {
         let tip = branch.tip().and_then(|tip| self.repository.find_commit(tip).ok());
@@ -198,11 +207,18 @@ impl Merged {
             Ok((_, latest)) => return Course::Behind(Box::new(latest)),
             Err(failure) => return Course::Unknown(failure),
         };
-        // Each revision descends from the one before, so the reports with the commit are the newest
-        // ones.
+        let journal = newest.journal().unwrap_or_default();
+        if let Some(undo) = orders::reverted(&journal).find(|undo| self.is_undone_by(undo)) {
+            return Course::Reverted(Box::new(undo));
+        }
+        // Each revision descends from the one before, so the reports with the commit or with its
+        // undo are the newest ones.
+        let has_run = |report: Reported| {
+            runs(&report) || report.snapshot.undo().is_some_and(|undo| self.is_undone_by(undo))
+        };
         let places: Vec<usize> = (0..commits.len()).collect();
-        let count = places.partition_point(|at| read(*at).is_some_and(|report| runs(&report)));
-        let first = count.saturating_sub(1);
+        let count = places.partition_point(|at| read(*at).is_some_and(has_run));
+        let first = (0..count).rfind(|at| read(*at).is_some_and(|it| runs(&it))).unwrap_or(0);
         let (before, mut judged) = (read(count), read(first).unwrap_or(latest));
         let (revision, reported_at) = (judged.snapshot.revision.clone(), judged.snapshot.at);
 
@@ -248,7 +264,6 @@ impl Merged {
         }
         let final_at = if is_same { WallTime::default() } else { end(&judged) };
 
-        let journal = newest.journal().unwrap_or_default();
         let label = revision.as_ref().map(ToString::to_string).unwrap_or_default();
         let activated =
             journal.newest().filter(|it| it.kind == Kind::Activated && it.revision == label);

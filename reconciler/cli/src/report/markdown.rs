@@ -31,11 +31,19 @@ pub fn page(merged: &Merged, state: State, summary: &str, sites: &[Site]) -> Mar
     let label = |site: &Site| if site.state == State::Red { "Problem" } else { "Problem so far" };
     list(&mut page, sites, &label, |site| &site.problems);
     list(&mut page, sites, &|_| "Warning", |site| &site.warnings);
-    if state == State::Red {
+    let failed = || sites.iter().filter(|site| site.state == State::Red);
+    if failed().any(|site| !site.is_reverted) {
         let revert = Markdown::code(merged.revert_command());
         page.add(
             "\n**Next:** fix the problem, or take the change back with {} in a new pull request.\n",
             &[&revert],
+        );
+    }
+    if failed().any(|site| site.loaded_at.is_some()) {
+        page.add(
+            "\nTo take back the cluster's latest change at once, run `rendezvip undo` on any node. \
+             It works without the forge.\n",
+            &[],
         );
     }
     page.add("\n| Cluster | Result | Commit in force since |\n| --- | --- | --- |\n", &[]);
@@ -113,6 +121,9 @@ fn list(
 }
 
 fn loaded(site: &Site) -> String {
+    if site.is_undone {
+        return "undone".to_owned();
+    }
     let Some(at) = site.loaded_at else { return "not loaded".to_owned() };
     let delay =
         site.loaded_after_ms.map(|millis| format!(", {} after the commit", roughly(millis)));

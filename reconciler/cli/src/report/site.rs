@@ -21,6 +21,7 @@ use rendezvip_core::manifest::Loaded;
 use rendezvip_core::manifest::desired::Desired;
 use rendezvip_core::manifest::diagnostic::Diagnostic;
 use rendezvip_core::name::{NodeName, PoolName};
+use rendezvip_core::note::Reason;
 use rendezvip_core::phrase::count;
 use rendezvip_core::revision::Revision;
 use rendezvip_core::source::problem::Code;
@@ -32,6 +33,8 @@ use rendezvip_core::vip::{self, Vip};
 /// A cluster that has neither loaded a commit after this time nor given a reason is down or cut
 /// off.
 const OVERDUE: Duration = Duration::from_secs(900);
+
+const UNDONE: &str = "an operator undid the commit";
 
 const NO_QUORUM: &str = "too few declared nodes are alive for a quorum";
 
@@ -76,6 +79,12 @@ pub struct Site {
     /// The time that a pending result needs at least. None if waiting does not help.
     #[serde(skip)]
     pub due_within: Option<Duration>,
+    /// Whether a later commit has reverted this one after an undo.
+    #[serde(skip)]
+    pub is_reverted: bool,
+    /// Whether an operator undid the commit.
+    #[serde(skip)]
+    pub is_undone: bool,
 }
 
 /// The plan and the facts for one VIP.
@@ -167,6 +176,11 @@ impl Site {
                 site.expect("no node has reported yet", merged.pushed_at, now);
             }
             Course::Behind(latest) => site.behind(desired, merged, &latest, now),
+            Course::Reverted(undo) => {
+                site.is_undone = true;
+                site.is_reverted = true;
+                site.fail(UNDONE, format!("{}; a later commit reverted it", undo.action()));
+            }
             Course::Loaded(run) => site.loaded(desired, merged, &run, now)?,
         }
         Ok(site)
@@ -194,6 +208,13 @@ impl Site {
     /// The cluster still runs an earlier commit.
     fn behind(&mut self, desired: Desired, merged: &Merged, latest: &Reported, now: WallTime) {
         let snapshot = &latest.snapshot;
+        if let Some(undo) = snapshot.undo() {
+            if merged.is_undone_by(undo) {
+                self.is_undone = true;
+                return self.fail(UNDONE, undo.sentence());
+            }
+            self.warnings.push(undo.sentence());
+        }
         let lost_quorum = faults::lost_quorum(&desired, snapshot);
         // Nodes refuse a commit that has no plan, and say why below.
         let plan = planned(desired, Some(latest)).ok();
@@ -231,6 +252,12 @@ impl Site {
             self.summary = format!("the commit {}", rollout.sentence(None).unwrap_or_default());
             self.due_within =
                 waiting.held.is_none().then(|| Duration::from_secs(rollout.soak_seconds));
+            for member in &snapshot.members {
+                for note in member.notes().filter(|it| it.reason == Reason::NewAddressMissing) {
+                    let problem = format!("{}: {}", member.node, note.message);
+                    self.fail("the commit waits, because hosts lack their new addresses", problem);
+                }
+            }
         } else if let Some(problem) = lost_quorum {
             self.fail(NO_QUORUM, problem);
         } else {

@@ -112,7 +112,7 @@ fn latest(history: &Files, book: &AddressBook) -> Vec<Summary> {
     }
 }
 
-/// Adds the history to the status files, and the latest incidents to the top of the summary.
+/// Adds the history to the status files, and the latest incidents to the summary.
 pub fn add(files: &mut Files, history: Files, book: &AddressBook) {
     if let Some(summary) = files.get_mut(SUMMARY) {
         add_incidents(summary, &latest(&history, book));
@@ -170,16 +170,17 @@ pub fn causes(files: &Files) -> impl Fn(&NodeName, Option<&NodeName>, Vip) -> Op
     }
 }
 
+/// Adds the incidents below the current state and problems, and above the details.
 fn add_incidents(summary: &mut String, incidents: &[Summary]) {
     if incidents.is_empty() {
         return;
     }
-    let Some(title) = summary.find('\n') else { return };
-    let mut lines = Markdown::new("\n", &[]);
+    let details = summary.find("\n## Nodes\n");
+    let mut lines = Markdown::new("\n## Latest incidents\n\n", &[]);
     for Summary { at, text, .. } in incidents {
         lines.add("- {} {}\n", &[&at.whole_second(), text]);
     }
-    summary.insert_str(title + 1, &lines.into_string());
+    summary.insert_str(details.unwrap_or(summary.len()), &lines.into_string());
 }
 
 #[cfg(test)]
@@ -230,8 +231,8 @@ mod tests {
     }
 
     #[test]
-    fn summary_opens_with_incidents() {
-        let mut files = status("# lab: all 12 VIPs are held\n\n`main@1` runs.\n");
+    fn incidents_follow_current_problems() {
+        let mut files = status("# lab\n\nA current problem.\n\n## Nodes\n");
         add(&mut files, render(&samples::cluster()), &AddressBook::default());
         insta::assert_snapshot!(files[SUMMARY]);
     }

@@ -37,9 +37,10 @@ words! {
         Activated = "activated",
         /// A commit is refused.
         Refused = "refused",
-        /// An operator holds new commits.
+        /// An operator holds new commits. With a revision, the record is an undo.
         Held = "held",
-        /// An operator let a commit pass without the wait for other clusters.
+        /// An operator let a commit pass without the wait for other clusters. With a key, a
+        /// revert ended an undo.
         Passed = "passed",
         /// An operator drained a node.
         Drained = "drained",
@@ -169,6 +170,8 @@ words! {
         WasSilent = "it sent no heartbeats",
         /// The node handed over its VIPs and said goodbye.
         Stopped = "it was stopped",
+        /// A commit removed the node.
+        Removed = "a commit removed it",
         /// The node said goodbye while it had VIPs.
         WithoutHandover = "its daemon ended without a handover",
         /// The daemon crashed, and its cleanup helper said goodbye. Peers cannot tell that from an

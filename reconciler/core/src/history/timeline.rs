@@ -158,6 +158,10 @@ fn words(line: &Line<'_>, says_why: bool, book: &AddressBook) -> String {
         Kind::Undeclared => format!("no longer declared: {}", vips()),
         Kind::Activated => format!("{} runs", revision()),
         Kind::Refused => format!("{} is refused{}", revision(), why()),
+        Kind::Held if !line.record.revision.is_empty() => {
+            format!("an undo on {name} returns the cluster to {}{}", revision(), why())
+        }
+        Kind::Passed if !line.record.key.is_empty() => format!("{} ends the undo", revision()),
         Kind::Held => format!("new commits are held{}", why()),
         Kind::Passed => format!("{} need not wait for other clusters{}", revision(), why()),
         Kind::Drained => format!("{name} is drained"),

@@ -25,6 +25,9 @@ impl Source {
         if !self.is_held() {
             return true;
         }
+        if let Some(undo) = self.undo() {
+            return undo.to_digest == digest;
+        }
         match self.pending.in_force {
             Some(in_force) => in_force == digest,
             None => self.activated.is_none(),
@@ -33,13 +36,14 @@ impl Source {
 
     /// Whether this node has loaded a generation that the hold keeps from running.
     fn is_past_hold(&self) -> bool {
-        let runs = [self.running_digest(), self.pending.in_force];
+        let undo_target = self.undo().map(|undo| undo.to_digest);
+        let runs = [self.running_digest(), self.pending.in_force, undo_target];
         self.is_held()
             && self.loaded.as_ref().is_some_and(|(_, digest)| !runs.contains(&Some(*digest)))
     }
 
     /// Lets the loaded revision wait, if it is the newest one.
-    fn let_loaded_wait(&mut self) {
+    pub(super) fn let_loaded_wait(&mut self) {
         let proofs = BTreeMap::new();
         let Some(load) =
             self.labels.front().filter(|load| self.attempted() == Some(&load.revision)).cloned()
@@ -65,8 +69,11 @@ impl Source {
     }
 
     /// Loads the running revision again. A view may have activated the held one just before the
-    /// order arrived: then that one runs.
+    /// order arrived: then that one runs. During an undo, loads the revision that it names.
     pub(super) fn return_to_running(&mut self) -> Option<Load> {
+        if let Some(target) = self.go_back() {
+            return Some(target);
+        }
         if !self.is_past_hold() {
             return None;
         }

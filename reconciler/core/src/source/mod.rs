@@ -6,7 +6,9 @@
 //! directory instead, and reports each change with the number [`UNASKED`].
 //!
 //! I20: a loaded revision descends from the last activated one, or from one that an operator
-//! accepted. I21: a fetch that fails, hangs or brings an invalid revision changes nothing that
+//! accepted. The one exception is the revision that an undo names (`undo`).
+//!
+//! I21: a fetch that fails, hangs or brings an invalid revision changes nothing that
 //! runs.
 //!
 //! A valid revision may have to wait for other clusters or for an operator (`rollout`). The nodes
@@ -14,9 +16,15 @@
 //! they follow only what the cluster runs (`hold`).
 
 mod hold;
+pub mod orders;
 mod pending;
 pub mod problem;
+pub mod renumbering;
+pub mod revert;
 pub mod rollout;
+#[cfg(test)]
+mod samples;
+pub mod undo;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -195,6 +203,8 @@ pub struct Source {
     /// The number of nodes in `loaded`.
     nodes: usize,
     activated: Option<Load>,
+    /// The manifests that ran before `activated`.
+    previous: Option<undo::Previous>,
     /// The last revision whose history an operator accepted.
     rewritten_to: Option<Revision>,
     /// The latest loaded revision of each generation, the newest first.
@@ -240,6 +250,7 @@ impl Source {
             vips,
             nodes,
             activated: last.clone(),
+            previous: None,
             rewritten_to: None,
             labels: last.into_iter().collect(),
             hints: VecDeque::new(),
@@ -273,7 +284,10 @@ impl Source {
         self.under_way = Some((id, now + self.config.limit));
         self.again = false;
         let at = self.pending.begin(id, self.lacks_newest());
-        let must_read_tree = at.is_some() || self.may_pass_on_retry();
+        let must_read_tree = at.is_some() || self.pending.is_outdated || self.may_pass_on_retry();
+        // The commit of an undo does not descend from the running one. Its signature is checked
+        // like that of a node's first commit.
+        let goes_back = at.is_some() && self.undo().is_some();
         Some(Attempt {
             id,
             known: if must_read_tree {
@@ -281,7 +295,7 @@ impl Source {
             } else {
                 self.attempted.as_ref().and_then(Revision::commit)
             },
-            activated: self.running().and_then(Revision::commit),
+            activated: if goes_back { None } else { self.running().and_then(Revision::commit) },
             accepted: self.accepted.iter().cloned().collect(),
             at,
             after: self.pending.awaited(),
@@ -354,8 +368,12 @@ impl Source {
                     // would load it again.
                     && self.lacks_newest()
                     && (self.may_follow(desired.digest) || self.may_follow(desired.first_digest()))
-                    && change::refusal(self.vips, &desired).is_none() =>
+                    && self.renumbering_in(&revision, &desired).is_none()
+                    && (self.undo().is_some() || change::refusal(self.vips, &desired).is_none()) =>
             {
+                if self.lacks_undo_target() {
+                    self.let_loaded_wait();
+                }
                 self.succeeded(now);
                 self.pending.is_provisional = false;
                 Some(self.accept(Load { revision, desired, by_hand: false }))
@@ -459,6 +477,8 @@ impl Source {
         self.attempted = Some(revision.clone());
         self.pending.candidate = None;
         self.pending.is_asked = false;
+        self.pending.is_outdated = false;
+        self.pending.ends_undo = false;
         let by_hand = !lineage.activated;
         if by_hand && !lineage.accepted {
             let runs = self.running().map_or_else(String::new, Revision::short);
@@ -510,15 +530,24 @@ impl Source {
             );
         }
         let is_loaded = self.loaded.as_ref().is_some_and(|(known, _)| *known == load.revision);
+        let mut waiting = rollout::waiting(
+            &load.revision,
+            &self.pending.rollout,
+            self.pending.order.as_ref(),
+            &proofs,
+        );
+        if self.is_revert(&load) {
+            // A revert waits for a hold or a soak like any other commit.
+            let hold = self.undo().and_then(|undo| undo.hold.clone()).map(Order::Hold);
+            let other_reasons =
+                rollout::waiting(&load.revision, &self.pending.rollout, hold.as_ref(), &proofs);
+            self.pending.ends_undo = other_reasons.is_none();
+            waiting = other_reasons.or(waiting);
+        }
         let waiting = if is_loaded && !self.pending.is_provisional {
             None
         } else {
-            rollout::waiting(
-                &load.revision,
-                &self.pending.rollout,
-                self.pending.order.as_ref(),
-                &proofs,
-            )
+            waiting.or_else(|| self.waiting_for_addresses(&load))
         };
         let Some(waiting) = waiting else {
             self.pending.clear();
@@ -538,6 +567,9 @@ impl Source {
 
     /// Decides again about the revision that waits.
     fn decide(&mut self) -> Option<Load> {
+        if self.pending.is_outdated {
+            return None;
+        }
         let Candidate { load, proofs, .. } = self.pending.candidate.take()?;
         self.consider(load, proofs)
     }
@@ -545,7 +577,14 @@ impl Source {
     /// Handles the latest order of an operator.
     pub fn order(&mut self, order: Option<Order>) -> Option<Load> {
         let was_held = self.is_held();
+        if self.pending.order != order {
+            self.pending.is_outdated = false;
+        }
+        let undo_before = self.undo().cloned();
         self.pending.order = order;
+        if self.undo() != undo_before.as_ref() {
+            self.handle_undo_change();
+        }
         if was_held != self.is_held() {
             // The order decides which revisions of peers count.
             self.hints.clear();
@@ -608,6 +647,7 @@ impl Source {
         if std::mem::take(&mut self.pending.is_provisional) {
             self.pending.candidate = None;
         }
+        self.keep_previous(load.desired.digest);
         self.activated = Some(Load { by_hand: false, ..load });
     }
 
@@ -656,7 +696,7 @@ impl Source {
         if self.is_held() {
             return self.return_to_running().or_else(|| self.catch_up(now, &loaded));
         }
-        if is_passed { self.pass_candidate() } else { None }
+        if is_passed && self.renumbering().is_none() { self.pass_candidate() } else { None }
     }
 
     /// Reports a digest mismatch with a peer once it has lasted for [`MISMATCH_GRACE`].
@@ -766,19 +806,20 @@ impl Source {
         self.pending.candidate.is_some()
     }
 
-    /// Whether the newest revision waits or is refused. The peers may run one before it.
-    pub const fn lacks_newest(&self) -> bool {
-        self.waits() || self.refusal.is_some()
+    /// Whether the newest revision waits or is refused or undone. The peers may run one before it.
+    pub fn lacks_newest(&self) -> bool {
+        self.waits() || self.refusal.is_some() || self.lacks_undo_target()
     }
 
     /// Whether an operator holds new revisions.
     pub const fn is_held(&self) -> bool {
-        matches!(self.pending.order, Some(Order::Hold(_)))
+        matches!(self.pending.order, Some(Order::Hold(_) | Order::Undo(_)))
     }
 
     /// The last revision that was seen, valid or not. At first the one on disk.
     pub fn attempted(&self) -> Option<&Revision> {
-        self.attempted.as_ref().or_else(|| self.running())
+        let waiting = self.pending.candidate.as_ref().map(|candidate| &candidate.load.revision);
+        self.attempted.as_ref().or(waiting).or_else(|| self.running())
     }
 
     /// The accepted history to report to peers: the latest that did not run yet, or else the latest
@@ -864,6 +905,9 @@ impl Source {
                 "Activating",
                 &format!("{loaded} is loaded; it runs once every member has it"),
             );
+        }
+        if let Some(undo) = self.undo() {
+            return reconciling(Truth::False, "Undone", &undo.sentence());
         }
         if let Some(candidate) = &self.pending.candidate
             && let Some(rollout) = self.rollout()

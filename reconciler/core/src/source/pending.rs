@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::renumbering::AddressCheck;
 use super::rollout::{Order, Proof};
 use super::{HINTS, Load};
 use crate::digest::Digest;
@@ -30,6 +31,12 @@ pub struct Pending {
     /// The settings in the newest valid revision.
     pub rollout: Rollout,
     pub order: Option<Order>,
+    /// The newest revision reverts the undone change, and waits for nothing else.
+    pub ends_undo: bool,
+    /// An undo ended with another revision than `candidate`, which may still contain the harm. The
+    /// node reads its source again before it decides.
+    pub is_outdated: bool,
+    pub(super) address_check: AddressCheck,
     /// The loaded revision should still wait. The node loaded it only because it had none, and
     /// could not reach its peers without one.
     pub is_provisional: bool,
@@ -45,6 +52,14 @@ pub struct Pending {
 }
 
 impl Pending {
+    /// The undo that is in force.
+    pub fn undo(&self) -> Option<&status::rollout::Undo> {
+        match &self.order {
+            Some(Order::Undo(undo)) => Some(undo),
+            _ => None,
+        }
+    }
+
     /// Chooses what the attempt `id` reads: a revision of a peer if the newest one waits or is
     /// refused, or else the newest one.
     pub fn begin(&mut self, id: u64, lacks_newest: bool) -> Option<CommitHash> {
@@ -111,9 +126,10 @@ impl Pending {
         let waiting = self.candidate.as_ref().map(|candidate| candidate.waiting.clone());
         let Rollout { after, soak, .. } = &self.rollout;
         let soak_seconds = u64::try_from(soak.as_millis().div_ceil(1_000)).unwrap_or(u64::MAX);
-        if waiting.is_none() && after.is_empty() {
+        let undo = self.undo().cloned();
+        if undo.is_none() && waiting.is_none() && after.is_empty() {
             return None;
         }
-        Some(status::rollout::Rollout { after: after.clone(), soak_seconds, waiting })
+        Some(status::rollout::Rollout { after: after.clone(), soak_seconds, waiting, undo })
     }
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::manifest::desired::Rollout;
 use crate::name::ClusterName;
 use crate::revision::Revision;
-use crate::status::rollout::{Awaited, Proven, Waiting};
+use crate::status::rollout::{Awaited, Proven, Undo, Waiting};
 
 /// The evidence of another cluster about a commit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +38,15 @@ pub enum Order {
     Hold(String),
     /// This commit need not wait.
     Pass(Revision),
+    /// Return to the previous manifests, and load no commit that still contains the change.
+    Undo(Box<Undo>),
+}
+
+/// The reason why a commit waits during an undo.
+pub fn waiting_for_revert(revision: &Revision, undo: &Undo) -> Waiting {
+    let from = undo.from.short();
+    let held = format!("until a commit reverts {from}, or until `rendezvip rollout pass`");
+    Waiting { revision: revision.clone(), held: Some(held), clusters: Vec::new() }
 }
 
 /// The reasons why a commit waits. `None`: the nodes may load it.
@@ -49,6 +58,7 @@ pub fn waiting(
 ) -> Option<Waiting> {
     let held = match order {
         Some(Order::Pass(passed)) if passed == revision => return None,
+        Some(Order::Undo(undo)) => return Some(waiting_for_revert(revision, undo)),
         Some(Order::Hold(why)) => {
             let why = if why.is_empty() { String::new() } else { format!(": {why}") };
             Some(format!("until `rendezvip rollout pass`{why}"))
@@ -124,8 +134,12 @@ mod tests {
             .collect();
         let waiting = waiting(&revision(2), rollout, order, &proofs);
         let soak_seconds = rollout.soak.as_secs();
-        let report =
-            crate::status::rollout::Rollout { after: rollout.after.clone(), soak_seconds, waiting };
+        let report = crate::status::rollout::Rollout {
+            after: rollout.after.clone(),
+            soak_seconds,
+            waiting,
+            undo: None,
+        };
         report.sentence(Some(WallTime::from_millis(720_000))).unwrap_or_else(|| "passes".to_owned())
     }
 

@@ -104,6 +104,7 @@ fn verdict(snapshot: &Snapshot, problems: usize) -> String {
     ) {
         (Some(stalled), _) => format!("the cluster is stalled ({})", stalled.reason),
         (None, Some(ready)) => format!("the cluster is not ready ({})", ready.reason),
+        (None, None) if snapshot.undo().is_some() => "a commit is undone".to_owned(),
         (None, None) if down.is_empty() => return vips,
         (None, None) => {
             format!("{} {} down", some(&down, 3), if down.len() == 1 { "is" } else { "are" })
@@ -138,6 +139,9 @@ fn add_revisions(page: &mut Markdown, snapshot: &Snapshot, web: Option<&str>) {
     page.add("| revision | {} | {} |\n", &[&cell(newest), &cell(snapshot.revision.as_ref())]);
     page.add("| VIPs | {} | {} served |\n", &[&snapshot.vips.len(), &served]);
     page.add("| nodes | {} | {} alive |\n", &[&snapshot.members.len(), &alive]);
+    if let Some(undo) = snapshot.undo() {
+        page.add("\n**Undone**: {}.\n", &[&Markdown::sentence(&undo.sentence())]);
+    }
     if let Some(waits) = snapshot.rollout.as_ref().and_then(|rollout| rollout.sentence(None)) {
         page.add("\nThe desired revision {}.\n", &[&Markdown::sentence(&waits)]);
     }

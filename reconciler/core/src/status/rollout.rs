@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 use super::document::{API_VERSION, Document, Files, document};
 use super::snapshot::Snapshot;
 use super::wall_time::WallTime;
+use crate::digest::Digest;
 use crate::duration::{in_unit, in_words};
-use crate::name::ClusterName;
+use crate::name::{ClusterName, NodeName};
 use crate::revision::Revision;
 
 /// The path of the file below `status/`.
@@ -33,6 +34,53 @@ pub struct Rollout {
     /// The newest revision, while it waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting: Option<Waiting>,
+    /// The undo that is in force.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo: Option<Undo>,
+}
+
+/// An operator's order to run the previous manifests instead of those in git.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Undo {
+    /// The revision that ran when the order was given.
+    pub from: Revision,
+    /// The generation of `from`.
+    pub from_digest: Digest,
+    /// The revision to which the cluster returns.
+    pub to: Revision,
+    /// The generation of `to`.
+    pub to_digest: Digest,
+    /// The time of the order.
+    pub since: WallTime,
+    /// The node on which the order was given.
+    pub node: NodeName,
+    /// The operator's reason.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// The reason of a `rollout hold` that is in force as well. A revert then waits, too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<String>,
+}
+
+impl Undo {
+    /// Says that the source and the cluster differ, since when and why.
+    pub fn sentence(&self) -> String {
+        let source = if self.from.commit().is_some() { "git" } else { "the directory" };
+        let since = self.since.whole_second();
+        format!("{source} and the cluster differ since {since}: {}", self.action())
+    }
+
+    /// Says what the operator did.
+    pub fn action(&self) -> String {
+        let Self { node, from, to, reason, .. } = self;
+        let why = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
+        format!(
+            "`rendezvip undo` on {node} took back {} and returned to {}{why}",
+            from.short(),
+            to.short()
+        )
+    }
 }
 
 /// A valid revision that the nodes do not load yet.
@@ -206,7 +254,12 @@ mod tests {
         let problem = problem.map(str::to_owned);
         let staging = Awaited { cluster: cluster("staging"), since: since.map(at), problem };
         let waiting = Waiting { revision: revision(2), held: None, clusters: vec![staging] };
-        Rollout { after: vec![cluster("staging")], soak_seconds: 1_800, waiting: Some(waiting) }
+        Rollout {
+            after: vec![cluster("staging")],
+            soak_seconds: 1_800,
+            waiting: Some(waiting),
+            undo: None,
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::condition::Condition;
-use super::rollout::{Rollout, Soak};
+use super::rollout::{Rollout, Soak, Undo};
 use super::voters::Voters;
 use super::wall_time::WallTime;
 use crate::digest::Digest;
@@ -270,6 +270,11 @@ pub struct VipStatus {
 }
 
 impl Snapshot {
+    /// The undo that is in force.
+    pub fn undo(&self) -> Option<&Undo> {
+        self.rollout.as_ref()?.undo.as_ref()
+    }
+
     /// Whether the cluster runs this desired state. A node of level 1 may have reported its
     /// incomplete digest.
     pub fn runs(&self, desired: &Desired) -> bool {

@@ -1,10 +1,12 @@
 //! The repository and the status branch.
 
-mod holds;
+pub mod holds;
 mod lifelines;
-mod report;
+mod nodes;
+pub mod report;
 mod signed_status;
 pub mod sites;
 mod sources;
 mod stops;
 mod transcript;
+mod undo;

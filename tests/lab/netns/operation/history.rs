@@ -289,8 +289,8 @@ fn bad_night_reads_the_same_everywhere() {
         assert!(within(PATIENCE * 2, same), "{}\n{}", of_clone(), stage.logs());
         let files = stage.cluster.repository.files(rendezvip_lab::repository::STATUS);
         let summary = String::from_utf8(files["status/SUMMARY.md"].clone()).unwrap();
-        let first = summary.lines().nth(2).unwrap_or_default();
-        assert!(first.starts_with("- ") && summary.contains("edge-a died"), "{summary}");
+        let (_, incidents) = summary.split_once("## Latest incidents\n\n").unwrap_or_default();
+        assert!(incidents.starts_with("- ") && incidents.contains("edge-a died"), "{summary}");
 
         // One message for each incident in the whole cluster.
         let told = messages();

@@ -98,6 +98,12 @@ const drainedOf = status => clauseOf(status.members.filter(member => noteOf(memb
 /** What the newest commit waits for. */
 function waitsOf(status) {
   const rollout = status.rollout, waiting = rollout?.waiting;
+  const undo = rollout?.undo;
+  if (undo) {
+    const elapsed = age(Math.max(0, Date.parse(status.time) - Date.parse(undo.since)));
+    const why = undo.reason ? ` (${short(undo.reason)})` : "";
+    return [`git and the cluster differ since an undo on ${undo.node} ${elapsed} ago${why}`];
+  }
   if (!waiting) return [];
   if (waiting.held) return ["the newest commit is held"];
   const soak = rollout.soakSeconds * 1e3, elapsed = it => Math.min(soak, Math.max(0, Date.parse(status.time) - Date.parse(it.since)));

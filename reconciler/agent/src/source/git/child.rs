@@ -254,7 +254,14 @@ fn do_pull(
         return Ok(Answer::Unchanged);
     }
     let reference = super::mirrored(&pull.reference);
-    let fetched = transport::fetch(repository, remote, &pull.reference, &reference)?;
+    let mirrored = repository.find_reference(&reference).and_then(|it| it.peel_to_commit());
+    let fetched = match (mirrored, pull.pin, pull.activated) {
+        // An undo asks for an earlier commit, and must not depend on the server.
+        (Ok(tip), Some(pin), None) if descends_from(repository, tip.id(), &pin.to_string())? => {
+            Some(tip.id())
+        }
+        _ => transport::fetch(repository, remote, &pull.reference, &reference)?,
+    };
     let Some(tip) = fetched else { return Err(no_such(remote, &pull.reference).into()) };
     let head = match pull.pin {
         None => tip,

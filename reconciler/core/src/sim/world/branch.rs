@@ -1,5 +1,5 @@
 //! The branch of the simulated repository, and the real [`Source`] by which each node follows it:
-//! holds, soaks, rewritten history.
+//! holds, undos, soaks, rewritten history.
 //!
 //! In: commits, orders of an operator, the nodes' records. Out: generations that a node loads, and
 //! commits that ran too early.
@@ -14,13 +14,16 @@ use std::time::Duration;
 
 use super::{Occurrence, World};
 use crate::engine::event::{AgentReport, Event};
+use crate::failure::Failure;
+use crate::manifest::desired::Desired;
 use crate::placement::generation::Generation;
 use crate::revision::Revision;
-use crate::sim::addresses::vip;
+use crate::sim::addresses::{name, vip};
 use crate::sim::commits::{edition_of, revision};
 use crate::sim::report::Breach;
 use crate::source::problem::{Code, Problem};
 use crate::source::rollout::{Order, Proof};
+use crate::source::undo::Previous;
 use crate::source::{Attempt, Config, Lineage, Load, Seen, Source};
 use crate::status::WallTime;
 use crate::status::rollout::{Proven, Soak};
@@ -51,6 +54,8 @@ pub(super) struct Branch {
     followers: BTreeMap<usize, Follower>,
     /// The latest order on the disk of each node.
     orders: BTreeMap<usize, Order>,
+    /// The previous manifests on the disk of each node.
+    previous: BTreeMap<usize, Previous>,
 }
 
 /// The reconcile loop of one daemon.
@@ -88,7 +93,7 @@ impl Branch {
         self.cleared = newest;
         self.is_bypassed = false;
         let is_held = self.commits.get(&newest).is_some_and(|it| it.desired.cluster.rollout.hold);
-        if is_held || matches!(self.order, Some(Order::Hold(_))) {
+        if is_held || matches!(self.order, Some(Order::Hold(_) | Order::Undo(_))) {
             self.give_order(false, newest);
         }
         self.orders = (0..nodes).filter_map(|node| Some((node, self.order.clone()?))).collect();
@@ -97,6 +102,7 @@ impl Branch {
     /// A node has an empty disk.
     pub fn wipe(&mut self, node: usize) {
         self.orders.remove(&node);
+        self.previous.remove(&node);
     }
 
     fn descends(&self, later: u64, earlier: u64) -> bool {
@@ -105,6 +111,9 @@ impl Branch {
 
     /// Whether the cluster must not run this commit yet.
     fn forbids(&self, generation: &Generation) -> bool {
+        if let Some(Order::Undo(undo)) = &self.order {
+            return generation.digest() != undo.to_digest;
+        }
         let edition = generation.revision.parse().map_or(0, |revision| number(&revision));
         let rollout = &generation.desired.cluster.rollout;
         let waits = (rollout.hold || !rollout.after.is_empty()) && edition > self.passed;
@@ -126,9 +135,36 @@ impl World {
             .as_ref()
             .and_then(|it| Some((it.revision.parse().ok()?, &*it.desired)));
         let config = Config::git(Duration::from_secs(15));
-        let source = Source::new(config, self.order, last, machine.clock.local(self.now));
+        let source = Source::new(config, self.order, last, machine.clock.local(self.now))
+            .with_previous(branch.previous.get(&node).cloned());
         branch.followers.insert(node, Follower { source, reported: None });
         self.after(Duration::ZERO, Occurrence::Reconcile { node, since: machine.up_since });
+    }
+
+    /// An operator runs `rendezvip undo` on a node.
+    pub(super) fn undo(&mut self, node: usize) -> Result<(), Failure> {
+        let Some(branch) = &mut self.branch else { return Ok(()) };
+        let source = &branch.followers[&node].source;
+        if source.undo().is_none() {
+            let proposal = source.propose_undo(&name(node), WallTime::default())?;
+            let order = Order::Undo(Box::new(proposal.undo));
+            branch.orders.insert(node, order.clone());
+            branch.order = Some(order);
+        }
+        Ok(())
+    }
+
+    /// Gives the newest commit the nodes to which the undo returned. Each simulated commit changes
+    /// a label of the nodes, so a revert has to restore that label, too.
+    pub(super) fn revert_nodes(&mut self) {
+        let Some(branch) = &mut self.branch else { return };
+        let Some(Order::Undo(undo)) = &branch.order else { return };
+        let nodes = branch.commits[&number(&undo.to)].desired.nodes.clone();
+        let newest = &self.generation;
+        let desired =
+            Desired::new(newest.desired.cluster.clone(), nodes, newest.desired.pools.clone());
+        self.generation = Arc::new(Generation::new(Arc::new(desired), newest.revision.clone()));
+        branch.push(self.commit.edition, self.generation.clone());
     }
 
     /// A webhook tells the node to fetch.
@@ -263,6 +299,14 @@ impl World {
             .in_force()
             .filter(|generation| source.activated(generation.digest()).is_some())
             .cloned();
+        if let Some(previous) = source.previous() {
+            branch.previous.insert(node, previous.clone());
+        }
+        if let Some(revert) = source.revert()
+            && branch.order == order
+        {
+            branch.order = Some(Order::Pass(revert.clone()));
+        }
         if let Some(digest) = protocol.generation_of_leased(now) {
             source.cluster_runs(digest);
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::World;
 use super::branch::Branch;
 use crate::engine::Engine;
+use crate::failure::Failure;
 use crate::manifest::desired::Pool;
 use crate::sim::addresses::vip;
 use crate::sim::faults::{Fault, links};
@@ -50,6 +51,8 @@ impl Script {
         let mut commit = self.world.commit.next();
         commit.pools.values_mut().for_each(change);
         self.world.push_to_all(commit);
+        // During an undo, the pools alone decide whether the commit is a revert.
+        self.world.revert_nodes();
         self.run(SETTLING);
     }
 
@@ -60,6 +63,11 @@ impl Script {
             branch.rewrite(commit.edition);
         }
         self.world.push_to_all(commit);
+    }
+
+    /// An operator runs `rendezvip undo` on the node.
+    pub fn undo(&mut self, node: usize) -> Result<(), Failure> {
+        self.world.undo(node)
     }
 
     /// The host loses power, and stays off.

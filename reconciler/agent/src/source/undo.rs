@@ -1,0 +1,74 @@
+//! Checks that the whole cluster can follow an undo that this node proposes.
+
+use rendezvip_core::failure::Failure;
+use rendezvip_core::history::{Journal, Kind};
+use rendezvip_core::name::NodeName;
+use rendezvip_core::phrase::some;
+use rendezvip_core::source::undo::REFUSED;
+use rendezvip_core::status::rollout::Undo;
+use rendezvip_core::wire::level::Level;
+
+/// Refuses while a running node would not go back, and so keep the others from doing it.
+pub fn check_level(level: Level, to_upgrade: &[NodeName]) -> Result<(), Failure> {
+    if level >= Level::THIRD {
+        return Ok(());
+    }
+    let message = format!("an undo needs version {} on every running node", Level::THIRD.version());
+    let help = format!("upgrade {}, or use `git revert`", some(to_upgrade, 5));
+    Err(Failure::new(REFUSED, message, help))
+}
+
+/// Refuses if the cluster ran other manifests after those that this node would return to.
+pub fn check_history(undo: &Undo, journal: &Journal) -> Result<(), Failure> {
+    let activated = journal.newest().filter(|record| record.kind == Kind::Activated);
+    let mut others = activated.filter(|record| record.cause != undo.from_digest.short());
+    match others.position(|record| record.cause == undo.to_digest.short()) {
+        // The record of an activation may still be on its way.
+        None | Some(0) => Ok(()),
+        Some(_) => Err(missed_a_commit()),
+    }
+}
+
+/// The refusal of a node whose manifests are not the cluster's last two.
+pub fn missed_a_commit() -> Failure {
+    let message = "this node has missed a commit that the cluster ran";
+    Failure::new(REFUSED, message, "run `rendezvip undo` on another node")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rendezvip_core::digest::Digest;
+    use rendezvip_core::history::Record;
+    use rendezvip_core::revision::Revision;
+    use rendezvip_core::status::WallTime;
+
+    #[test]
+    fn earlier_build_forbids_an_undo() {
+        let refusal = check_level(Level::SECOND, &["edge-c".parse().unwrap()]).unwrap_err();
+        assert!(refusal.help.contains("upgrade edge-c"), "{refusal}");
+        assert_eq!(check_level(Level::THIRD, &[]), Ok(()));
+    }
+
+    #[test]
+    fn missed_commit_forbids_an_undo() {
+        let digests = [b"1", b"2", b"3"].map(|content| Digest::of(content));
+        let mut journal = Journal::default();
+        for digest in digests {
+            let record = Record::new(WallTime::default(), Kind::Activated, None);
+            journal.append(Record { cause: digest.short(), ..record });
+        }
+        let undo = |to_digest| Undo {
+            from: Revision::Directory(digests[2]),
+            from_digest: digests[2],
+            to: Revision::Directory(to_digest),
+            to_digest,
+            since: WallTime::default(),
+            node: "edge-a".parse().unwrap(),
+            reason: String::new(),
+            hold: None,
+        };
+        assert_eq!(check_history(&undo(digests[1]), &journal), Ok(()));
+        assert_eq!(check_history(&undo(digests[0]), &journal), Err(missed_a_commit()));
+    }
+}

@@ -1,0 +1,126 @@
+//! `rendezvip undo`: shows the way back to the previous manifests, asks, and gives the order. The
+//! node decides whether an undo is possible (`source::undo`).
+
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
+
+use clap::Args;
+
+use super::args::Format;
+use super::exit::Exit;
+use super::node_client::{NodeArgs, NodeClient, POLL_INTERVAL};
+use super::{answer, control, plan, terminal};
+use rendezvip_agent::shared::message::{Answer, ControlCommand, UndoPreview};
+use rendezvip_agent::system::clock;
+use rendezvip_core::failure::Failure;
+use rendezvip_core::manifest::diagnostic::printable;
+use rendezvip_core::phrase::some;
+use rendezvip_core::source::undo::{Proposal, REFUSED};
+use rendezvip_core::status::rollout::Undo;
+
+/// Maximum time that the command waits for the cluster.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Return the cluster to the manifests that it ran before, without git
+///
+/// The command shows what will move, and asks. It applies to the whole cluster and survives
+/// restarts. New commits wait until one reverts the change, or until `rendezvip rollout pass`.
+#[derive(Debug, Args)]
+pub struct UndoCommand {
+    #[command(flatten)]
+    node: NodeArgs,
+    /// The reason, for the status and the history
+    #[arg(long, value_name = "TEXT", default_value = "")]
+    reason: String,
+    /// Skip the confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    format: Format,
+}
+
+/// Runs the command.
+pub fn run(args: &UndoCommand) -> Exit {
+    match args.node.client() {
+        Ok(node) => control::print(undo(args, &node), args.format),
+        Err(error) => terminal::fail(&error),
+    }
+}
+
+fn undo(args: &UndoCommand, node: &NodeClient) -> Result<Answer, Failure> {
+    let preview = match node.send(&ControlCommand::PreviewUndo)? {
+        Ok(json) => {
+            serde_json::from_str(&json).map_err(|error| node.unexpected(&error.to_string()))?
+        }
+        Err(refusal) => return Ok(Err(refusal)),
+    };
+    let proposal = match preview {
+        UndoPreview::Possible(proposal) => *proposal,
+        UndoPreview::InForce(undo) => {
+            wait(node, &undo)?;
+            return Ok(Ok(format!("already undone: {}", printable(&undo.sentence()))));
+        }
+    };
+    let undo = proposal.undo.clone();
+    let moves = moves(node, proposal)?;
+    match args.format {
+        Format::Human => answer::print(Format::Human, true, &moves),
+        Format::Json => eprintln!("{moves}"),
+    }
+    if !args.yes {
+        if !io::stdin().is_terminal() {
+            let message = "`undo` needs a confirmation, and stdin is not a terminal";
+            return Err(Failure::new(REFUSED, message, "run it on a terminal, or add --yes"));
+        }
+        if !control::is_confirmed() {
+            return Ok(Err(control::CANCELLED.to_owned()));
+        }
+    }
+    let answer =
+        node.send(&ControlCommand::Undo { from: undo.from_digest, reason: args.reason.clone() })?;
+    if answer.is_ok() {
+        wait(node, &undo)?;
+    }
+    Ok(answer)
+}
+
+/// The plan of the undo, as text.
+fn moves(node: &NodeClient, proposal: Proposal) -> Result<String, Failure> {
+    let Proposal { undo, running, mut previous } = proposal;
+    // The change may have added the first VIP.
+    previous.cluster.allow_empty = true;
+    let (snapshot, _) = node.status()?;
+    let plan = plan::against_status(previous, running, &snapshot)?;
+    Ok(format!(
+        "undo returns the cluster from {} to {}\n{}",
+        undo.from.short(),
+        undo.to.short(),
+        plan::human(&plan, false)
+    ))
+}
+
+/// Waits until the cluster runs the manifests that the undo names.
+fn wait(node: &NodeClient, undo: &Undo) -> Result<(), Failure> {
+    let deadline = clock::now() + TIMEOUT;
+    loop {
+        let (snapshot, _) = node.status()?;
+        if snapshot.digest == Some(undo.to_digest) {
+            return Ok(());
+        }
+        if clock::now() >= deadline {
+            let mut message = format!(
+                "the undo is ordered, but the cluster does not run {} yet",
+                undo.to.short()
+            );
+            let behind = snapshot.members.iter().filter(|it| it.digest != Some(undo.to_digest));
+            let behind: Vec<_> = behind.map(|member| &member.node).collect();
+            if !behind.is_empty() {
+                message += &format!("; it is not loaded on {}", some(behind, 5));
+            }
+            let help = "the order stays in force and needs a quorum; see `rendezvip status`";
+            return Err(Failure::new("RV0613", message, help));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}

@@ -1,0 +1,171 @@
+//! Stores the orders of operators as records of the history, which reaches every node.
+//!
+//! An undo is a `held` record that names a revision. So a node that is downgraded during an undo
+//! reads a hold, and stays at the manifests on its disk.
+
+use std::collections::BTreeSet;
+
+use super::rollout::Order;
+use crate::history::{Journal, Kind, Record};
+use crate::name::NodeName;
+use crate::revision::Revision;
+use crate::status::WallTime;
+use crate::status::rollout::Undo;
+
+/// The journal forgets its oldest records, so a lasting order is recorded again at this age.
+const RENEWAL_AGE_MS: u64 = 7 * 86_400_000;
+
+/// The record of an order that an operator gave on `node`.
+pub fn record(order: &Order, reason: &str, node: &NodeName, at: WallTime) -> Record {
+    let held = Record::new(at, Kind::Held, Some(node)).because(reason);
+    match order {
+        Order::Hold(_) => held,
+        Order::Pass(revision) => {
+            Record { kind: Kind::Passed, revision: revision.to_string(), ..held }
+        }
+        Order::Undo(undo) => Record { key: key(undo), revision: undo.to.to_string(), ..held },
+    }
+}
+
+/// The record that the commit `revert` ends an undo. It has no effect on any other order.
+pub fn record_revert(undo: &Undo, revert: &Revision, at: WallTime) -> Record {
+    Record { key: key(undo), revision: revert.to_string(), ..Record::new(at, Kind::Passed, None) }
+}
+
+/// Identifies an undo. The layout of a record is frozen, so the key also carries the details.
+fn key(undo: &Undo) -> String {
+    format!("{} {} {} {}", undo.since.as_millis(), undo.from, undo.from_digest, undo.to_digest)
+}
+
+fn undo_in(record: &Record) -> Option<Undo> {
+    if record.kind != Kind::Held {
+        return None;
+    }
+    let mut words = record.key.split(' ');
+    Some(Undo {
+        since: WallTime::from_millis(words.next()?.parse().ok()?),
+        from: words.next()?.parse().ok()?,
+        from_digest: words.next()?.parse().ok()?,
+        to_digest: words.next()?.parse().ok()?,
+        to: record.revision.parse().ok()?,
+        node: record.node.clone()?,
+        reason: record.reason.clone(),
+        hold: None,
+    })
+}
+
+/// The undos that a revert has ended, the newest first.
+pub fn reverted(journal: &Journal) -> impl Iterator<Item = Undo> {
+    journal.newest().filter_map(undo_in).filter(|undo| journal.has(&Kind::Passed, &key(undo)))
+}
+
+/// The records of the orders that are in force.
+#[derive(Debug, Default)]
+pub struct Orders {
+    hold: Option<Record>,
+    undo: Option<Record>,
+    pass: Option<Revision>,
+    latest_at: WallTime,
+}
+
+impl Orders {
+    /// Replays the orders in a journal.
+    pub fn of(journal: &Journal) -> Self {
+        let records: Vec<&Record> =
+            journal.newest().filter(|it| matches!(it.kind, Kind::Held | Kind::Passed)).collect();
+        let mut orders = Self::default();
+        let mut seen = BTreeSet::new();
+        for record in records.into_iter().rev() {
+            let is_current = orders.undo.as_ref().is_some_and(|undo| undo.key == record.key);
+            if record.kind == Kind::Passed {
+                if record.key.is_empty() {
+                    orders.hold = None;
+                }
+                if record.key.is_empty() || is_current {
+                    orders.undo = None;
+                    orders.pass = record.revision.parse().ok();
+                }
+            } else if undo_in(record).is_none() {
+                orders.hold = Some(record.clone());
+            } else if seen.insert(&record.key) || is_current {
+                // A node that was off may renew an undo that has ended. That copy does not count.
+                orders.undo = Some(record.clone());
+            }
+            orders.latest_at = record.at;
+        }
+        orders
+    }
+
+    /// The order to obey.
+    pub fn current(&self) -> Option<Order> {
+        let hold = self.hold.as_ref().map(|record| record.reason.clone());
+        if let Some(undo) = self.undo.as_ref().and_then(undo_in) {
+            return Some(Order::Undo(Box::new(Undo { hold, ..undo })));
+        }
+        hold.map(Order::Hold).or_else(|| self.pass.clone().map(Order::Pass))
+    }
+
+    /// The time for a new order. It follows all others, even if a clock was set back.
+    pub fn next_time(&self, now: WallTime) -> WallTime {
+        now.max(WallTime::from_millis(self.latest_at.as_millis().saturating_add(1)))
+    }
+
+    /// New copies of the lasting orders that the journal might soon forget.
+    pub fn renewals(&self, now: WallTime) -> Vec<Record> {
+        let lasting = self.hold.iter().chain(&self.undo);
+        lasting
+            .filter(|record| now.as_millis().saturating_sub(record.at.as_millis()) > RENEWAL_AGE_MS)
+            .map(|record| Record { at: now, ..record.clone() })
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::digest::Digest;
+    use crate::status::samples::revision;
+
+    fn undo() -> Undo {
+        Undo {
+            from: revision(2),
+            from_digest: Digest::of(b"two"),
+            to: revision(1),
+            to_digest: Digest::of(b"one"),
+            since: WallTime::from_millis(1),
+            node: "edge-a".parse().unwrap(),
+            reason: "why".to_owned(),
+            hold: None,
+        }
+    }
+
+    fn give(journal: &mut Journal, order: &Order) {
+        let at = Orders::of(journal).next_time(WallTime::default());
+        journal.append(record(order, "why", &undo().node, at));
+    }
+
+    #[test]
+    fn hold_does_not_replace_an_undo() {
+        let mut journal = Journal::default();
+        give(&mut journal, &Order::Undo(Box::new(undo())));
+        give(&mut journal, &Order::Hold(String::new()));
+        let held = Undo { hold: Some("why".to_owned()), ..undo() };
+        assert_eq!(Orders::of(&journal).current(), Some(Order::Undo(Box::new(held))));
+        give(&mut journal, &Order::Pass(revision(2)));
+        assert_eq!(Orders::of(&journal).current(), Some(Order::Pass(revision(2))));
+    }
+
+    /// A node that was off for weeks acts on its old journal before it gets the new records.
+    #[test]
+    fn late_records_change_no_order() {
+        let mut journal = Journal::default();
+        give(&mut journal, &Order::Undo(Box::new(undo())));
+        let later = WallTime::from_millis(RENEWAL_AGE_MS * 2);
+        let renewal = Orders::of(&journal).renewals(later).remove(0);
+        journal.append(record_revert(&undo(), &revision(3), WallTime::from_millis(5)));
+        for late in [renewal, record_revert(&undo(), &revision(4), later)] {
+            journal.append(late);
+            assert_eq!(Orders::of(&journal).current(), Some(Order::Pass(revision(3))));
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Lets a commit wait if it changes so many node addresses that the quorum depends on them.
+//!
+//! A node sends its heartbeats to the new addresses as soon as it loads a commit. So it loads such
+//! a commit only after the agent has confirmed that enough hosts have those addresses.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use super::rollout::Order;
+use super::{Load, Source};
+use crate::digest::Digest;
+use crate::manifest::desired::Desired;
+use crate::name::NodeName;
+use crate::revision::Revision;
+use crate::status::rollout::Waiting;
+
+/// The state of the check of new addresses.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum AddressCheck {
+    /// The caller has no hosts to look at.
+    #[default]
+    Off,
+    /// No generation is confirmed.
+    Required,
+    /// The hosts have the addresses of this generation.
+    Confirmed(Digest),
+}
+
+/// A commit that waits for new addresses.
+#[derive(Debug)]
+pub struct Renumbering {
+    /// The commit.
+    pub revision: Revision,
+    /// The old and the new address of each node that gets another one.
+    pub moved: BTreeMap<NodeName, (IpAddr, IpAddr)>,
+    /// The number of nodes that the quorum can do without.
+    pub dispensable: usize,
+}
+
+impl Source {
+    /// Lets renumberings wait for [`Self::confirm_addresses`].
+    #[must_use]
+    pub const fn checking_addresses(mut self) -> Self {
+        self.pending.address_check = AddressCheck::Required;
+        self
+    }
+
+    /// The newest revision, if it waits for new addresses.
+    pub fn renumbering(&self) -> Option<Renumbering> {
+        let load = &self.pending.candidate.as_ref()?.load;
+        self.renumbering_in(&load.revision, &load.desired)
+    }
+
+    /// Enough hosts have the addresses in the newest revision.
+    pub fn confirm_addresses(&mut self) -> Option<Load> {
+        let digest = self.pending.candidate.as_ref()?.load.desired.digest;
+        self.pending.address_check = AddressCheck::Confirmed(digest);
+        self.decide()
+    }
+
+    pub(super) fn renumbering_in(
+        &self,
+        revision: &Revision,
+        next: &Desired,
+    ) -> Option<Renumbering> {
+        let check = self.pending.address_check;
+        if check == AddressCheck::Off
+            || check == AddressCheck::Confirmed(next.digest)
+            || [self.pending.in_force, self.loaded_digest()].contains(&Some(next.digest))
+            || matches!(&self.pending.order, Some(Order::Pass(passed)) if passed == revision)
+        {
+            return None;
+        }
+        let running = &self.activated.as_ref()?.desired;
+        let mut moved = BTreeMap::new();
+        for (name, old) in &running.nodes {
+            if let Some(new) = next.nodes.get(name)
+                && new.address.ip() != old.address.ip()
+            {
+                moved.insert(name.clone(), (old.address.ip(), new.address.ip()));
+            }
+        }
+        let dispensable = running.nodes.len().saturating_sub(1) / 2;
+        if moved.len() <= dispensable {
+            return None;
+        }
+        Some(Renumbering { revision: revision.clone(), moved, dispensable })
+    }
+
+    pub(super) fn waiting_for_addresses(&self, load: &Load) -> Option<Waiting> {
+        let Renumbering { revision, .. } = self.renumbering_in(&load.revision, &load.desired)?;
+        let held = "until a majority of the hosts have their new addresses".to_owned();
+        Some(Waiting { revision, held: Some(held), clusters: Vec::new() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::source::samples::{manifests, read, started};
+    use crate::status::samples::revision;
+    use crate::time::Instant;
+
+    /// A source that has read a commit with new addresses for this many of three nodes.
+    fn renumbered(nodes: u8) -> Source {
+        let mut next = manifests(2, "");
+        for (node, last) in next.nodes.values_mut().zip(1..=nodes) {
+            node.address.set_ip([10, 0, 9, last].into());
+        }
+        let mut source = started(1, &manifests(1, "")).checking_addresses();
+        read(&mut source, revision(2), &next);
+        source.handle_peer_revisions(Instant::ZERO, [(&revision(2), next.digest)].into_iter());
+        source
+    }
+
+    #[test]
+    fn renumbered_majority_needs_confirmation() {
+        assert_eq!([1, 2, 3].map(|nodes| renumbered(nodes).waits()), [false, true, true]);
+        assert!(renumbered(3).confirm_addresses().is_some());
+        assert!(renumbered(3).order(Some(Order::Pass(revision(2)))).is_some());
+    }
+}
