@@ -87,8 +87,9 @@ fn undo(args: &UndoCommand, node: &NodeClient) -> Result<Answer, Failure> {
 
 /// The plan of the undo, as text.
 fn moves(node: &NodeClient, proposal: Proposal) -> Result<String, Failure> {
-    let Proposal { undo, running, mut previous } = proposal;
-    // The change may have added the first VIP.
+    let Proposal { undo, mut running, mut previous } = proposal;
+    // The change may have added the first VIP. Both sides agree, so that the plan shows no change.
+    running.cluster.allow_empty = true;
     previous.cluster.allow_empty = true;
     let (snapshot, _) = node.status()?;
     let plan = plan::against_status(previous, running, &snapshot)?;

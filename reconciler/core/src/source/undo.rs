@@ -82,7 +82,7 @@ impl Source {
         for later in std::iter::once(running).chain(self.labels.front()) {
             if let Some(obstacle) = revert::obstacle(&previous.desired, &later.desired) {
                 let message = format!(
-                    "an undo is unsafe, because {} changes {obstacle}",
+                    "an undo is not safe, because {} changes {obstacle}",
                     later.revision.short()
                 );
                 return Err(Failure::new(REFUSED, message, "use `git revert`"));
