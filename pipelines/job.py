@@ -11,11 +11,17 @@ The workflow passes the settings as variables. An empty one has its default.
     FAIL_ON  the kinds of risk that fail the check, or `none`; `rendezvip plan --help` lists them
     WAIT     the time limit for the result after a push
     SETTLE   a cluster is judged this long after it loaded the commit
+
+If the nodes write their status to another repository, the jobs also need these:
+
+    STATUS_URL         the URL of that repository
+    STATUS_READ_TOKEN  a token that can read it over HTTPS; this needs git 2.31 or newer
 """
 
 from __future__ import annotations
 
 import argparse
+import base64
 import hashlib
 import os
 import shutil
@@ -28,7 +34,7 @@ from pathlib import Path
 import comment
 
 DIRECTORY = os.environ.get("DIR") or "."
-FAIL_ON = os.environ.get("FAIL_ON") or "unserved"
+FAIL_ON = os.environ.get("FAIL_ON") or "risk"
 WAIT = os.environ.get("WAIT") or "2m"
 SETTLE = os.environ.get("SETTLE") or "30s"
 
@@ -64,6 +70,33 @@ def prepare_clone() -> None:
     if project:
         server = os.environ["CI_REPOSITORY_URL"].rpartition(os.environ["CI_PROJECT_PATH"] + ".git")[0]
         git("remote", "set-url", "origin", f"{server}{project}.git")
+    if status_url := os.environ.get("STATUS_URL"):
+        add_status_remote(status_url)
+
+
+def add_status_remote(url: str) -> None:
+    """Lets `plan` and `report` read the status from another repository."""
+    git("config", "remote.rendezvip-status.url", url)
+    if token := os.environ.get("STATUS_READ_TOKEN"):
+        credentials = base64.b64encode(f"x-access-token:{token.strip()}".encode()).decode()
+        # actions/checkout sends the job's own token to the whole server. The empty value removes
+        # that header for this URL.
+        add_git_setting(f"http.{url}.extraHeader", "")
+        add_git_setting(f"http.{url}.extraHeader", f"Authorization: Basic {credentials}")
+    # Without the status, a plan would compare only files, and a report would blame the nodes.
+    try:
+        git("ls-remote", "rendezvip-status", "HEAD")
+    except JobError:
+        remedy = "check the URL, and put a token that can read it into STATUS_READ_TOKEN"
+        raise JobError(f"cannot read the repository of STATUS_URL; {remedy}") from None
+
+
+def add_git_setting(key: str, value: str) -> None:
+    """Configures git through the environment, which keeps a token out of files and arguments."""
+    count = int(os.environ.get("GIT_CONFIG_COUNT") or 0)
+    os.environ[f"GIT_CONFIG_KEY_{count}"] = key
+    os.environ[f"GIT_CONFIG_VALUE_{count}"] = value
+    os.environ["GIT_CONFIG_COUNT"] = str(count + 1)
 
 
 def install_binary(directory: Path) -> None:

@@ -47,7 +47,8 @@ const STATUS_REMOTE: &str = "rendezvip-status";
 /// repository.
 pub fn why_unread(failure: &Failure) -> String {
     format!(
-        "{}; a status in another repository needs `git remote add {STATUS_REMOTE} URL`",
+        "{}; a status in another repository needs `git remote add {STATUS_REMOTE} URL`, or \
+         `STATUS_URL` in the pipeline",
         failure.message
     )
 }

@@ -2,6 +2,7 @@
 # A job's own token cannot write comments, so add two project access tokens with the scope `api` as masked CI/CD variables:
 #   GITLAB_TOKEN         role Reporter, not protected: writes the comments
 #   GITLAB_STATUS_TOKEN  role Maintainer, protected: sets the status of commits on the protected branch
+# If the nodes write their status to another repository, add the variables STATUS_URL and STATUS_READ_TOKEN.
 # With `rollout.after`, add a pipeline schedule. It finishes the reports of commits that a site loads later.
 spec:
   inputs:
