@@ -13,6 +13,8 @@ use crate::explain::MANUAL;
 use rendezvip_core::manifest::diagnostic::Code;
 
 const SCHEMA: &str = "https://json.schemastore.org/sarif-2.1.0.json";
+/// The manual as the packages install it. SARIF requires absolute URIs.
+const DOCS: &str = "file:///usr/share/doc/rendezvip/";
 
 /// A path as a relative URI (RFC 3986, 2.3 and 3.3).
 fn uri(path: &str) -> String {
@@ -24,6 +26,13 @@ fn uri(path: &str) -> String {
         }
         uri
     })
+}
+
+/// The anchor of a code's section in the manual, built from the heading as forges do.
+fn anchor(code: Code) -> String {
+    let mut heading = format!("{code}: {}", code.title()).to_lowercase();
+    heading.retain(|sign| sign.is_alphanumeric() || sign == ' ' || sign == '-');
+    heading.replace(' ', "-")
 }
 
 /// Replaces each link with its text, because the manual has no address on the web.
@@ -65,6 +74,7 @@ pub(super) fn render(report: &Report<'_>) -> String {
                 "shortDescription": { "text": code.title() },
                 "fullDescription": { "text": explanation(*code, "Cause") },
                 "help": { "text": remedy, "markdown": remedy },
+                "helpUri": format!("{DOCS}errors.md#{}", anchor(*code)),
                 "defaultConfiguration": { "level": code.severity().as_str() },
             })
         })
@@ -99,6 +109,7 @@ pub(super) fn render(report: &Report<'_>) -> String {
             "tool": { "driver": {
                 "name": "rendezvip",
                 "version": env!("CARGO_PKG_VERSION"),
+                "informationUri": format!("{DOCS}README.md"),
                 "rules": rules,
             }},
             "columnKind": "unicodeCodePoints",
