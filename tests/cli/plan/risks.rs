@@ -100,6 +100,53 @@ fn routine_requests_are_green() {
     }
 }
 
+/// Like [`running`], but the pool `db` prefers edge-a, and has a check that only edge-c passes.
+fn with_one_healthy_node(setting: &str) -> Change {
+    let change = running("");
+    let spec = "addresses: [10.99.0.110]\n  prefer: [edge-a]\n  health: [{tcp: 'node:5432'}]";
+    change.pool("db", &format!("{spec}\n  {setting}"));
+    change.commit_all();
+    change.git(&["branch", "--force", "main"]);
+    change.git(&["checkout", "--quiet", "rendezvip/status"]);
+    change.edit(
+        "git checkout main pools
+         sed -i 's/alive/alive, failingChecks: [tcp-node-5432]/' status/nodes/edge-[ab].yaml",
+    );
+    change.git(&["checkout", "--quiet", "request"]);
+    change
+}
+
+#[test]
+fn move_away_from_the_service_is_red() {
+    for (setting, script) in [
+        ("ifAllFail: keep", "rendezvip node drain edge-c"),
+        ("ifAllFail: keep", "echo '  weight: 0' >>nodes/edge-c.yaml"),
+        ("ifAllFail: keep", "sed -i '/health/d; /ifAll/d; s/db/other/' pools/db.yaml"),
+        ("ifAllFail: release", "sed -i s/release/takeOver/ pools/*; rendezvip node drain edge-c"),
+        ("spread: flows", "sed -i '/health/d; s/edge-a/edge-c/' pools/db.yaml"),
+    ] {
+        let change = with_one_healthy_node(setting);
+        change.edit(script);
+        let plan = change.check("risk");
+        says(&plan, &["exit: 1", "move to edge-a, which fails the check `tcp://node:5432`"]);
+        assert!(!plan.contains("passes again"), "{plan}");
+    }
+}
+
+#[test]
+fn failing_standby_blocks_no_routine_work() {
+    for (setting, script) in [
+        ("ifAllFail: keep", "rendezvip node drain edge-a"),
+        ("ifAllFail: release", "sed -i 's/{tcp/{fall: 5, tcp/' pools/db.yaml"),
+        ("ifAllFail: takeOver", "rendezvip node drain edge-c"),
+        ("spread: flows", "sed -i s/105/109/ pools/web.yaml"),
+    ] {
+        let change = with_one_healthy_node(setting);
+        change.edit(script);
+        says(&change.check("risk"), &["exit: 0"]);
+    }
+}
+
 #[test]
 fn trailer_accepts_only_its_risk() {
     let change = running("");

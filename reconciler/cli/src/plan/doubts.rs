@@ -289,6 +289,45 @@ pub fn unknown_owner(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     Some(format!("no status shows that {} can take over", some(pool.candidates(vip), NAMED)))
 }
 
+/// A node can own a VIP without its service: if no healthy node is left, or if the check is gone.
+pub fn missing_service(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+    let Change { before, after, .. } = pool.change;
+    let results = &after.results;
+    let old_owner = before.owner_of(vip)?;
+    let new_owner = after.owner_of(vip)?;
+    // A check that has not run yet may choose another owner. `checks` judges that case.
+    if pool.new.health.iter().any(|check| results.passes(check, new_owner).is_none()) {
+        return None;
+    }
+    let servers: Vec<&NodeName> = match pool.new.spread {
+        Spread::None => vec![new_owner],
+        _ => pool.candidates(vip).collect(),
+    };
+    // With `takeOver`, a check is expected to fail until a hook on the new owner has run.
+    let promotes =
+        pool.old.if_all_fail == IfAllFail::TakeOver && pool.new.if_all_fail == IfAllFail::TakeOver;
+    for check in pool.old.health.iter().chain(&pool.new.health) {
+        let may_pass_later = promotes && pool.new.health.contains(check);
+        if may_pass_later || results.passes(check, old_owner) != Some(true) {
+            continue;
+        }
+        for server in &servers {
+            let result = match results.passes(check, server) {
+                Some(false) => "fails",
+                None if pool.new.health.is_empty() => "has not run",
+                _ => continue,
+            };
+            let declared = pool.old.checks.get(check).or(pool.new.checks.get(check));
+            let text = declared.map_or_else(|| check.to_string(), Check::text);
+            return Some(format!(
+                "clients move to {server}, which {result} the check `{text}` that the current \
+                 owner passes"
+            ));
+        }
+    }
+    None
+}
+
 /// The owner's interface for a VIP, and whether a subnet of that interface contains the VIP.
 fn carrying_interface<'a>(
     side: &'a Forecast,

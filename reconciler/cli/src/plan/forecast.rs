@@ -30,7 +30,7 @@ use rendezvip_core::placement::node_eligibility::NodeEligibility;
 use rendezvip_core::placement::senders::{destinations, sending};
 use rendezvip_core::placement::spread::{Buckets, Service, Shares};
 use rendezvip_core::placement::{
-    Candidate, Cause, Move, Placement, Ranking, State, eligibility, explain, moves, place,
+    Candidate, Cause, Move, Placement, Ranking, Reason, State, eligibility, explain, moves, place,
 };
 use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState};
 use rendezvip_core::vip::{self, Vip};
@@ -418,6 +418,17 @@ impl Plan {
                 for one in &mut moves {
                     if one.to.is_none() && after.is_without_majority(&one.pool) {
                         one.cause = Cause::NoMajority;
+                    }
+                    // The check does not pass again: the VIP no longer depends on it.
+                    if let Cause::Gained(node, Reason::CheckFails(check)) = &one.cause
+                        && after.results.passes(check, node) == Some(false)
+                    {
+                        one.cause = match before.ranking.declaring(one.vip) {
+                            Some(old) if *old != one.pool => {
+                                Cause::PoolChanged(old.clone(), one.pool.clone())
+                            }
+                            _ => Cause::OrderChanged(one.pool.clone()),
+                        };
                     }
                     let due = unchanged
                         .as_ref()

@@ -96,9 +96,9 @@ pub fn add_untried(plan: &mut Plan) {
     let Some(change) = Change::of(plan) else { return };
     let served = plan.served_vips();
     let mut risks = routers_as_vips(&change);
-    // All fields that choose owners share one doubt: the forecast may rest on a node of which
-    // nothing is known.
-    let mut pool_rules: Vec<PoolRule> = vec![doubts::unknown_owner];
+    // All fields that choose owners share two doubts: the new owner may be a node of which nothing
+    // is known, or one without the service.
+    let mut pool_rules: Vec<PoolRule> = vec![doubts::unknown_owner, doubts::missing_service];
     for (_, hazard) in CLUSTER.iter().chain(NODE).chain(POOL) {
         match hazard {
             Harmless | Forecast => {}
