@@ -25,7 +25,7 @@ const ON_HOSTS: [&str; 2] = ["sh host", "sh cluster"];
 
 /// Codes whose examples cannot run here, and the reason. Unit tests compare the manual with most of
 /// their messages.
-const NOT_PROVOKED: [(&str, &str); 17] = [
+const NOT_PROVOKED: [(&str, &str); 18] = [
     ("RV0305", "the kernel has to have no nf_tables"),
     ("RV0306", "the kernel has to lack hooks of nftables"),
     (
@@ -38,6 +38,7 @@ const NOT_PROVOKED: [(&str, &str); 17] = [
     ("RV0332", "the network card has to merge packets, and virtual ones do not"),
     ("RV0333", "the kernel has to have VRFs, as in `tests/machines/run vrf:doctor`"),
     ("RV0340", "a service manager has to start a process as its service"),
+    ("RV0342", "a service manager has to fail at starting the unit"),
     ("RV0350", "the one host has no address of the repository that it could lose"),
     ("RV0351", "the wall clocks of two hosts have to differ, and namespaces share one"),
     (

@@ -4,8 +4,10 @@
 //! something must be fixed.
 //! Not here: collecting facts and judging them (`agent::doctor`).
 
+mod unit;
+
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -57,6 +59,10 @@ pub fn run(args: &Doctor) -> Exit {
     let mut findings: Vec<Finding> =
         refused.map(|refusal| Finding::refused("file", refusal)).collect();
     let daemon = file.as_ref().and_then(host::daemon);
+    // Another configuration may belong to a daemon that the unit does not start.
+    if daemon.is_none() && args.config == Path::new(DEFAULT_PATH) {
+        findings.extend(unit::finding());
+    }
     let timing = match file.as_ref().map(|file| NodeClient::of(file).loop_timing()) {
         Some(Ok(timing)) => Some(timing),
         Some(Err(Failure { code, message, help })) if daemon.is_some() => {

@@ -1,0 +1,50 @@
+//! Asks systemd whether the daemon's unit can start.
+
+use std::process::{Command, Stdio};
+
+use rendezvip_agent::doctor::Refusal;
+use rendezvip_agent::doctor::judge::Finding;
+
+/// The problem of the unit. A host without systemd has none.
+pub fn finding() -> Option<Finding> {
+    let output = Command::new("systemctl")
+        .args(["show", "--property=LoadState,SubState", "rendezvip.service"])
+        .stdin(Stdio::null())
+        .output()
+        .ok()?;
+    let (message, help) = problem(&String::from_utf8_lossy(&output.stdout))?;
+    let refusal = Refusal {
+        code: "RV0342".to_owned(),
+        message: format!("rendezvip.service {message}"),
+        help: Some(help.to_owned()),
+    };
+    Some(Finding::refused("unit", refusal))
+}
+
+/// The problem and its remedy, for the output of `systemctl show`.
+fn problem(properties: &str) -> Option<(&'static str, &'static str)> {
+    properties.lines().find_map(|line| match line {
+        "LoadState=masked" => Some(("is masked", "run `systemctl unmask rendezvip`")),
+        "LoadState=bad-setting" | "LoadState=error" => {
+            Some(("has an invalid setting", "`systemd-analyze verify rendezvip.service` names it"))
+        }
+        "SubState=failed" | "SubState=auto-restart" => Some((
+            "has failed",
+            "`journalctl -eu rendezvip` has the reason; then run `systemctl restart rendezvip`",
+        )),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stopped_unit_is_no_problem() {
+        assert!(problem("").is_none());
+        assert!(problem("LoadState=not-found\nSubState=dead\n").is_none());
+        assert!(problem("LoadState=loaded\nSubState=dead\n").is_none());
+        assert!(problem("LoadState=loaded\nSubState=auto-restart\n").is_some());
+    }
+}
