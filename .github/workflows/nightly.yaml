@@ -23,6 +23,7 @@ jobs:
           - {name: ordinary user, run: .ci/run tools && .ci/run user_all}
           - {name: no optional programs, run: .ci/run tools && .ci/run user_bare}
           - {name: first pool, run: .ci/run tools && .ci/run first_pool}
+          - {name: from init, run: .ci/run tools && .ci/run from_init}
           - {name: release build, run: packaging/build program && target/dist/rendezvip lab --script}
           - {name: old kernels, run: .ci/run tools && tests/kernels/run}
           - {name: machines, run: tests/machines/run}
@@ -38,6 +39,8 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/run allow_namespaces
+      - if: matrix.name == 'from init'
+        uses: mamba-org/setup-micromamba@v2
       - run: ${{ matrix.run }}
       - if: failure() && matrix.name == 'fuzz'
         uses: actions/upload-artifact@v4

@@ -113,9 +113,16 @@ class Gitea:
         self.environment = {"PATH": os.environ["PATH"], "HOME": str(home), "USER": "root", "GOGC": "off", "GOMEMLIMIT": "512MiB"}
         subprocess.run(["ip", "address", "add", f"{ADDRESS}/32", "dev", "lo"], check=True)
         self.log = home / "gitea.log"
-        with self.log.open("w") as log:
+        self.start()
+
+    def start(self) -> None:
+        with self.log.open("a") as log:
             self.process = subprocess.Popen([*self.binary, "web"], env=self.environment, stdout=log, stderr=log)
         until(self.is_up, "Gitea starts")
+
+    def stop(self) -> None:
+        self.process.kill()
+        self.process.wait()
 
     def is_up(self):
         assert self.process.poll() is None, self.log.read_text()

@@ -18,9 +18,9 @@ def segment(net):
 
 
 class Node:
-    """A node, which starts at once. `git` is `source.git` of its configuration."""
+    """A node, which starts at once. `git` is `source.git` of its configuration, and `more` has further keys."""
 
-    def __init__(self, rendezvip, name, net, host, home, git, gossip_key):
+    def __init__(self, rendezvip, name, net, host, home, git, gossip_key, more):
         self.name, self.address, self.link = name, f"172.20.{net}.{host}", f"node{net}-{host}"
         home.mkdir()
         ip(f"netns add {self.link}", f"link add {self.link} up master segment{net} type veth peer name eth0 netns {self.link}")
@@ -29,6 +29,7 @@ class Node:
         (home / "node.yaml").write_text(json.dumps({
             "apiVersion": "rendezvip/v1", "kind": "Agent", "node": name, "source": {"git": git}, "gossip": {"keyFile": gossip_key},
             "http": f"{self.address}:9747", "stateDir": home / "state", "checks": {"haproxy": {"file": home / "node.yaml"}},
+            **more,
         }, default=str))
         self.rendezvip, self.config, self.log = rendezvip, f"--config={home / 'node.yaml'}", home / "daemon.log"
         with self.log.open("w") as log:

@@ -14,6 +14,7 @@ from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from http.client import HTTPException
 from pathlib import Path
 
 import gitea
@@ -64,7 +65,12 @@ class Runner:
     def fetch(self):
         queues = defaultdict(lambda: ThreadPoolExecutor(1))
         while True:
-            if task := self.call("FetchTask").get("task"):
+            try:
+                task = self.call("FetchTask").get("task")
+            except (OSError, HTTPException):
+                # A story has stopped the server.
+                task = None
+            if task:
                 queues[task["context"]["repository"]].submit(self.run, task).add_done_callback(lambda done: done.result())
             else:
                 time.sleep(1)

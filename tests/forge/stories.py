@@ -3,9 +3,21 @@
 import json
 import subprocess
 
+import gitea
 import pages
 from load import until
-from team import HEARTBEAT, README, STATUS_BRANCH, down, held, manifest, pool, runs
+from team import (
+    HEARTBEAT,
+    NODES,
+    README,
+    STATUS_BRANCH,
+    Team,
+    down,
+    held,
+    manifest,
+    pool,
+    runs,
+)
 
 
 def says(comment, *parts):
@@ -78,7 +90,7 @@ def misspelt_check(team):
     """The nodes define `haproxy`."""
     team.create()
     pull = team.propose("Check HAProxy for mail", {"pools/mail.yaml": pool("mail", team.ip(110), "health: [hapoxy]")})
-    says(pull.plan("success"), "**Risk:** no node defines the check `hapoxy` of pool mail")
+    says(pull.plan("failure"), "**Risk:** no node defines the check `hapoxy` of pool mail")
     pull.merge()
     says(pull.report("failure", "pool mail"), "hapoxy")
 
@@ -133,7 +145,7 @@ def dead_node(team):
     says(text, "prod: all 5 VIPs are held, but lb3 is down")
     says(picture, "lb3: dead")
     pull = team.propose("Retire lb2", {"nodes/lb2.yaml": None, "pools/web.yaml": team.files["pools/web.yaml"]})
-    plan = pull.plan("success")
+    plan = pull.plan("failure")
     says(plan, "**Risk:** 1 of 2 nodes (down: lb3) are no quorum", f"| `{team.ip(50)}` | web | lb2 | lb1 |")
     pull.merge()
     until(lambda: list(team.owners().values()) == ["lb1"] * 5, "lb1 has all VIPs")
@@ -233,6 +245,35 @@ def status_branch(team):
     team.until_settled(pull.merged)
 
 
+def separate_status(team: Team) -> None:
+    """The status is in a private repository, which the job's own token cannot read."""
+    owner = team.forge.owner
+    team.create_repository(team.files)
+    name = f"{team.name}-status"
+    owner.call("POST", "/user/repos", name=f"{team.home.name}-status", private=True)
+    key = team.home / "status_key"
+    owner.call("POST", f"/repos/{name}/keys", title="nodes", key=gitea.ssh_key(key), read_only=False)
+    status = {"url": f"ssh://git@{gitea.ADDRESS}/{name}.git", "sshKeyFile": key,
+              "knownHostsFile": team.forge.server.known_hosts}
+    team.start(team.net, NODES, {"status": {"git": status}})
+    team.git("remote", "add", "rendezvip-status", team.url(owner).replace(".git", "-status.git"))
+    team.status_repository = name
+    team.until_settled(team.git("rev-parse", "HEAD"))
+
+    path = ".gitea/workflows/rendezvip.yaml"
+    workflow = team.forge.pipeline[path].replace("# STATUS_", "STATUS_")
+    workflow = workflow.replace("https://git.example/team/vips-status", f"{gitea.URL}/{name}")
+    pull = team.propose("Read the status in its own repository", {path: workflow})
+    pull.plan("failure")
+    says(pull.job(pull.head, "pull_request").log, "cannot read the repository of STATUS_URL")
+
+    team.call("PUT", "/actions/secrets/STATUS_READ_TOKEN", data=owner.token)
+    pull.push("Add a VIP for DNS", {"pools/dns.yaml": dns(team)})
+    says(pull.plan("success"), "which runs", f"/{name}/src/branch/{STATUS_BRANCH}")
+    pull.merge()
+    pull.report("success", "1 VIP was added, as planned")
+
+
 def pair(team):
     """The forge breaks the tie of two nodes. The ticket starts no job."""
     nodes = {"lb1": 11, "lb2": 12}
@@ -252,5 +293,5 @@ def pair(team):
     assert not team.jobs("push")
 
 
-STORIES = [soak, pair, settings, good_change, dead_node, fork, status_branch, second_site,
+STORIES = [soak, pair, settings, good_change, dead_node, fork, separate_status, status_branch, second_site,
            wrong_range, wrong_subnet, misspelt_check, wrong_api_version, same_address]

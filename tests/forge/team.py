@@ -72,6 +72,7 @@ class Team:
         self.forge, self.net, self.name = forge, net, f"{forge.owner.name}/{name}"
         self.home, self.nodes, self.pulls = forge.home / name, [], []
         self.clone, self.ssh_url = self.home / "clone", f"ssh://git@{gitea.ADDRESS}/{self.name}.git"
+        self.status_repository = self.name
         self.files = {
             "cluster.yaml": manifest("Cluster", "prod", HEARTBEAT),
             **{f"nodes/{name}.yaml": manifest("Node", name, f"address: {self.ip(host)}") for name, host in NODES.items()},
@@ -109,12 +110,13 @@ class Team:
         for it in self.nodes:
             it.lose_power()
 
-    def start(self, net, nodes):
+    def start(self, net, nodes, more=None):
         """Starts the nodes of a site. The first one gets the webhook; polling only makes up for a fetch that timed out."""
         node.segment(net)
         git = {"url": self.ssh_url, "poll": "2m", "sshKeyFile": self.home / "deploy_key", "knownHostsFile": self.forge.server.known_hosts,
                "webhook": {"bind": "0.0.0.0:9748", "secretFile": self.home / "webhook.secret"}}
-        started = [node.Node(self.forge.rendezvip, name, net, host, self.home / name, git, self.home / "gossip.key") for name, host in nodes.items()]
+        started = [node.Node(self.forge.rendezvip, name, net, host, self.home / name, git, self.home / "gossip.key", more or {})
+                   for name, host in nodes.items()]
         self.nodes += started
         until(started[0].status, "the first node starts")
         hook = {"url": f"http://{started[0].address}:9748/", "content_type": "json", "secret": (self.home / "webhook.secret").read_text()}
@@ -159,7 +161,7 @@ class Team:
     def until_reported(self, what, holds, cluster="prod"):
         """Waits until a condition holds for a cluster's status on the status branch."""
         # A look at the server's file costs much less than a fetch.
-        ref, seen, status = self.forge.server.repositories / f"{self.name}.git/refs/heads/{STATUS_BRANCH}", None, None
+        ref, seen, status = self.forge.server.repositories / f"{self.status_repository}.git/refs/heads/{STATUS_BRANCH}", None, None
 
         def is_reported():
             nonlocal seen, status
@@ -200,8 +202,8 @@ class Team:
 
     def adopt(self, title, branch):
         """Opens a pull request for a branch that is on the server."""
-        self.git("checkout", "--quiet", "--detach", "origin/main")
         pull = PullRequest(self, title, branch, self.forge.owner)
+        pull.base = self.git("rev-parse", "origin/main")
         pull.head = self.git("rev-parse", f"origin/{branch}")
         self.pulls.append(pull)
         pull.open()
