@@ -53,6 +53,22 @@ fn approved_stop_causes_no_outage() {
     assert_eq!(report.approved_stops, 1);
 }
 
+/// Of three nodes, the one in the middle holds the quorum together. Five have a voter to spare.
+#[test]
+fn may_stop_sees_a_cut_between_peers() {
+    for (nodes, is_safe) in [(3, false), (5, true)] {
+        let mut script = Script::new(&Options { nodes, available: Some(0), ..Options::default() });
+        script.cut(1, 2);
+        script.run(seconds(15));
+        assert!(script.is_reachable(0));
+        assert_eq!(script.may_stop(0), is_safe, "{nodes} nodes");
+        script.stop(0, seconds(60));
+        script.run(seconds(5));
+        assert_eq!(script.is_reachable(0), is_safe, "{nodes} nodes");
+        assert_eq!(script.finish().breaches, []);
+    }
+}
+
 #[test]
 fn short_pause_runs_no_hook() {
     let (mut script, owner) = single_instance();

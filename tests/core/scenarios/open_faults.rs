@@ -63,17 +63,6 @@ fn blocked_port_leaves_a_pair_ready() {
     assert_breaks(script, Breach::FalseReady);
 }
 
-#[test]
-fn may_stop_overlooks_a_cut_between_peers() {
-    let mut script = cluster(3, TieBreaker::None);
-    script.cut(1, 2);
-    script.run(seconds(15));
-    assert!(script.is_reachable(0) && script.may_stop(0));
-    script.stop(0, seconds(60));
-    script.run(seconds(5));
-    assert!(!script.is_reachable(0));
-}
-
 /// `may-stop --wait` tries a push first, and would refuse.
 #[test]
 fn may_stop_trusts_an_old_push() {

@@ -1,7 +1,7 @@
 //! Decides whether this node can stop now without an outage of any VIP.
 //!
 //! Every released daemon publishes these inputs, so a new binary can answer for the old daemon that
-//! it is about to replace.
+//! it is about to replace. Only cuts between peers are missing before version 0.3.0.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ const MAX_NAMED: usize = 5;
 words! {
     /// The kind of an obstacle.
     pub enum StopReason {
-        /// Other voters are down, and the rest would have no quorum.
+        /// Other voters are down or do not reach each other, so the rest would have no quorum.
         NoQuorum = "NoQuorum",
         /// The cluster has no quorum without this node, even with all voters alive.
         TooFewVoters = "TooFewVoters",
@@ -143,7 +143,8 @@ fn quorum(snapshot: &Snapshot, view: &ViewStatus, desired: Option<&Desired>) -> 
         .filter(|node| *node != me)
         .partition(|node| is_alive(snapshot, node) && !reinstalled.contains(node));
     if left.len() >= needed {
-        return None;
+        let (message, nodes) = cut_off_member(view, &left, needed)?;
+        return obstacle(StopReason::NoQuorum, message, nodes);
     }
     let tie_of =
         |node: &NodeName| snapshot.members.iter().find(|member| member.node == *node)?.tie.as_ref();
@@ -168,6 +169,36 @@ fn quorum(snapshot: &Snapshot, view: &ViewStatus, desired: Option<&Desired>) -> 
         message,
         down,
     )
+}
+
+/// Describes a member that reaches too few of the voters that are `left`, and names the nodes at
+/// its cuts. Each member needs a quorum for its own lease, and an acknowledgement needs both
+/// directions of a link.
+fn cut_off_member(
+    view: &ViewStatus,
+    left: &[&NodeName],
+    needed: usize,
+) -> Option<(String, BTreeSet<NodeName>)> {
+    let mut unreachable: BTreeMap<&NodeName, BTreeSet<NodeName>> = BTreeMap::new();
+    for (receiver, senders) in &view.cuts {
+        for sender in senders {
+            unreachable.entry(receiver).or_default().insert(sender.clone());
+            unreachable.entry(sender).or_default().insert(receiver.clone());
+        }
+    }
+    for (member, mut nodes) in unreachable {
+        let votes = left.iter().filter(|voter| !nodes.contains(**voter)).count();
+        if votes < needed {
+            let message = format!(
+                "{member} is cut off from {}, so it would have {}, but a quorum needs {needed}",
+                phrase::some(&nodes, MAX_NAMED),
+                phrase::count(votes, "vote")
+            );
+            nodes.insert(member.clone());
+            return Some((message, nodes));
+        }
+    }
+    None
 }
 
 /// Why these voters do not count, after `separator`. Empty if there are none.
@@ -372,6 +403,21 @@ mod tests {
                  "message": "no other node can take pool web (b: drained, c: not alive)"},
             ])
         );
+    }
+
+    #[test]
+    fn each_member_needs_its_own_quorum() {
+        for (states, cuts, reasons) in [
+            ("aaa", json!({"b": ["c"]}), "NoQuorum"),
+            ("aaaa", json!({"b": ["c"]}), "NoQuorum"),
+            ("aaaaa", json!({"b": ["c"], "c": ["b"]}), ""),
+            ("aaaaa", json!({"b": ["c"], "d": ["b"]}), "NoQuorum"),
+            ("aaaad", json!({"b": ["c"]}), "NoQuorum"),
+        ] {
+            let mut case = cluster(states, "partition: strict");
+            case.view().cuts = serde_json::from_str(&cuts.to_string()).unwrap();
+            assert_eq!(case.reasons(), reasons, "{states} {cuts}");
+        }
     }
 
     #[test]

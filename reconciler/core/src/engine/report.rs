@@ -111,6 +111,8 @@ pub struct Report {
     pub to_upgrade: Vec<NodeName>,
     /// Declared nodes that this node does not hear.
     pub missing: Vec<NodeName>,
+    /// For each other member, the members that it does not hear although this node does.
+    pub cuts: BTreeMap<NodeName, BTreeSet<NodeName>>,
     /// Nodes with a vote.
     pub voters: Vec<NodeName>,
     /// Later voters on the status branch that this node does not hear, and that keep it from going
@@ -609,6 +611,7 @@ impl Report {
                     .map(|(name, member)| format!("{name}@{}", member.epoch))
                     .collect(),
                 missing: self.missing.clone(),
+                cuts: self.cuts.clone(),
                 level: Some(self.level),
                 to_upgrade: self.to_upgrade.clone(),
                 voters: self.voters.clone(),

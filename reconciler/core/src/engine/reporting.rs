@@ -74,6 +74,7 @@ pub(super) fn compile(context: Context<'_>, advertiser: &Advertiser) -> Report {
             .filter(|name| *name != cluster.me() && !protocol.hears(now, name))
             .cloned()
             .collect(),
+        cuts: cuts(now, cluster),
         voters: nodes
             .keys()
             .filter(|name| protocol.is_voter(name) && protocol.why_no_vote(now, name).is_none())
@@ -181,6 +182,20 @@ fn nodes_to_upgrade(now: Instant, cluster: &Cluster) -> Vec<NodeName> {
     let highest = levels.values().copied().fold(Level::OWN, Level::max);
     levels.retain(|_, level| *level < highest);
     levels.into_keys().cloned().collect()
+}
+
+/// See [`Report::cuts`].
+fn cuts(now: Instant, cluster: &Cluster) -> BTreeMap<NodeName, BTreeSet<NodeName>> {
+    let protocol = cluster.protocol();
+    let mut cuts: BTreeMap<NodeName, BTreeSet<NodeName>> = BTreeMap::new();
+    for receiver in protocol.peers().filter(|peer| cluster.is_in_view(peer)) {
+        for sender in protocol.unheard_by(now, receiver) {
+            if cluster.is_in_view(sender) && protocol.hears(now, sender) {
+                cuts.entry(receiver.clone()).or_default().insert(sender.clone());
+            }
+        }
+    }
+    cuts
 }
 
 /// See [`Report::bad_links`].

@@ -72,7 +72,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::heartbeat::{Flags, Heartbeat};
+use super::heartbeat::{Flags, Heartbeat, Says};
 use super::peer::Peer;
 use super::record::NodeRecord;
 use super::rule::Rule;
@@ -450,6 +450,16 @@ impl Protocol {
     /// Is a peer reachable?
     pub fn hears(&self, now: Instant, name: &NodeName) -> bool {
         self.reachable(now, name).is_some()
+    }
+
+    /// The nodes that a reachable peer does not hear, by its last heartbeat.
+    pub fn unheard_by(&self, now: Instant, name: &NodeName) -> Vec<&NodeName> {
+        let Some(peer) = self.reachable(now, name) else { return Vec::new() };
+        let reports = peer.reported.peers.iter();
+        reports
+            .filter(|report| report.counter == 0 || report.says.contains(Says::GONE))
+            .map(|report| &report.name)
+            .collect()
     }
 
     /// The generation of the last accepted view. Before the first view, it is the generation that

@@ -170,21 +170,11 @@ impl World {
     }
 
     /// Whether `may-stop` is known to be wrong on this node (docs/internals/evidence.md, "Open
-    /// faults"). It overlooks a cut between two peers that the node hears, and a partner that has
-    /// lost the git server since its last request.
+    /// faults"). It overlooks a partner that has lost the git server since its last request.
     fn has_unseen_obstacle(&self, node: usize) -> bool {
         let Some(engine) = &self.machines[node].engine else { return false };
-        if let Some(partner) = engine.protocol().partner()
-            && self.machines[self.indices[partner]].git_away
-        {
-            return true;
-        }
-        let heard: Vec<usize> = (0..self.machines.len())
-            .filter(|peer| *peer != node && !self.network.is_cut(*peer, node))
-            .collect();
-        heard
-            .iter()
-            .any(|from| heard.iter().any(|to| from != to && self.network.is_cut(*from, *to)))
+        let Some(partner) = engine.protocol().partner() else { return false };
+        self.machines[self.indices[partner]].git_away
     }
 
     fn judge_approved_stop(&mut self) {
