@@ -3,4 +3,4 @@ apiVersion: rendezvip/v1
 kind: Cluster
 metadata: {name: one-rack}
 spec:
-  failover: {heartbeat: 100ms, profile: default}
+  failover: {profile: default}

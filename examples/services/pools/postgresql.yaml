@@ -6,9 +6,5 @@ spec:
   addresses: [10.99.0.100]
   # Patroni answers 200 on the primary and 503 on all other nodes.
   health: [{http: "http://node:8008/primary", interval: 500ms, fall: 2, rise: 1}]
-  # While there is no primary, nobody has the address.
-  ifAllFail: release
-  # The address follows the primary, and no order of the nodes.
-  failback: manual
-  # Connections to a former primary end.
-  handover: {linger: 0s}
+  # Only the primary has the address, and connections to a former primary end.
+  singleInstance: true

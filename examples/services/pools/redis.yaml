@@ -6,6 +6,4 @@ spec:
   addresses: [10.99.0.101]
   # A check in the node configurations, as a program has to ask Sentinel.
   health: [redis-primary]
-  ifAllFail: release
-  failback: manual
-  handover: {linger: 0s}
+  singleInstance: true

@@ -336,10 +336,14 @@ fn change_each_field(seeds: u64) {
     for seed in first..first + seeds {
         let mut random = Random(seed);
         for (kind, field) in all_fields() {
-            let runs = Manifests::random(&mut random);
-            let next = runs.changed(kind, field, &mut random);
-            let next =
-                next.unwrap_or_else(|| panic!("VALUES needs a valid value for {}", field.path));
+            // Some manifests allow no change of a field: `singleInstance` needs a strict pool.
+            let change = (0..20).find_map(|_| {
+                let runs = Manifests::random(&mut random);
+                let next = runs.changed(kind, field, &mut random)?;
+                Some((runs, next))
+            });
+            let (runs, next) =
+                change.unwrap_or_else(|| panic!("VALUES needs a valid value for {}", field.path));
             let next = next.with_second_change(&mut random);
             let mut cluster = Cluster::start(runs.load().unwrap());
             assert_eq!(cluster.reachable().len(), 5, "seed {seed}:\n{}", runs.text());

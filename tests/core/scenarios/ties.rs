@@ -615,3 +615,60 @@ fn planned_stops_keep_connections() {
     let report = run(&Options { available: Some(0), ..simulated(Faults::Leaves, 1, &[]) });
     assert!(report.is_clean() && report.wins == report.episodes, "{report:?}");
 }
+
+const PROXY: &str = "10.99.0.100";
+const DATABASE: &str = "10.99.0.101";
+
+/// A pair whose first node owns an available pool and a single-instance pool.
+fn pair_with_both_kinds() -> Lan {
+    let pools = format!(
+        "kind: VipPool\nmetadata: {{name: web}}\n\
+         spec: {{addresses: [{PROXY}, 10.99.0.102-10.99.0.{}], prefer: [edge-a], partition: available}}\n\
+         ---\napiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: db}}\n\
+         spec: {{addresses: [{DATABASE}], prefer: [edge-a], singleInstance: true}}\n",
+        99 + VIPS
+    );
+    let with_git =
+        |text: &str| text.replace("{name: lab}\n", "{name: lab}\nspec: {tieBreaker: git}\n");
+    let mut lan = Lan::formed_among(2, &generation_where(1, &NAMES[..2], &pools, with_git));
+    lan.run(ms(15_000));
+    assert!(is_armed(&lan) && holds(&lan, 0, PROXY) && holds(&lan, 0, DATABASE), "{:?}", lan.held);
+    lan
+}
+
+fn holds(lan: &Lan, node: usize, vip: &str) -> bool {
+    lan.held[node].iter().any(|held| held.to_string() == vip)
+}
+
+#[test]
+fn only_single_instance_pool_needs_git() {
+    for has_git in [true, false] {
+        let mut lan = pair_with_both_kinds();
+        if !has_git {
+            lan.forge.away.extend([0, 1]);
+        }
+        lan.kill(0);
+        let took = (0..5_000).find(|_| {
+            lan.run(ms(1));
+            holds(&lan, 1, PROXY)
+        });
+        println!("git: {has_git}, the available pool moved after {took:?} ms");
+        assert!(took.is_some_and(|millis| millis < 1_500));
+        assert!(!holds(&lan, 1, DATABASE), "the owner may be merely paused");
+        lan.run(ms(4_000));
+        assert!(holds(&lan, 1, PROXY));
+        assert_eq!(holds(&lan, 1, DATABASE), has_git);
+    }
+}
+
+#[test]
+fn cut_splits_only_the_available_pool() {
+    let mut lan = pair_with_both_kinds();
+    lan.isolate(0);
+    for _ in 0..10_000 {
+        lan.run(ms(1));
+        assert!(!(holds(&lan, 0, DATABASE) && holds(&lan, 1, DATABASE)));
+    }
+    assert!(holds(&lan, 0, DATABASE) || holds(&lan, 1, DATABASE));
+    assert!(holds(&lan, 0, PROXY) && holds(&lan, 1, PROXY));
+}

@@ -8,5 +8,4 @@ spec:
   health: [postgresql-primary]
   # After the owner's death, another node takes the address although its check fails. Then the hook promotes it.
   ifAllFail: takeOver
-  failback: manual
-  handover: {linger: 0s}
+  singleInstance: true

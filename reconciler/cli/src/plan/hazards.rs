@@ -72,6 +72,7 @@ const POOL: &[(&str, Hazard)] = &[
     ("spec.virtualMacs", OfPool(doubts::virtual_mac)),
     ("spec.spread", OfPool(doubts::spread)),
     ("spec.together", Forecast),
+    ("spec.singleInstance", OfPool(doubts::checks)),
     ("spec.failback", Forecast),
     ("spec.failback.after", Forecast),
     ("spec.failover", Harmless),

@@ -92,6 +92,8 @@ struct StoredPool {
     uplink: Option<Uplink>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     macs: Macs,
+    #[serde(default, skip_serializing_if = "is_default")]
+    single_instance: bool,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -176,6 +178,7 @@ impl Serialize for Pool {
             verifies,
             uplink,
             macs,
+            single_instance,
             partition,
             health,
             checks,
@@ -215,6 +218,7 @@ impl Serialize for Pool {
             unverified,
             uplink,
             macs,
+            single_instance,
         }
         .serialize(serializer)
     }
@@ -236,6 +240,7 @@ impl<'de> Deserialize<'de> for Pool {
             unverified,
             uplink,
             macs,
+            single_instance,
         } = Deserialize::deserialize(deserializer)?;
         let verifies = !unverified;
         Ok(Self {
@@ -251,6 +256,7 @@ impl<'de> Deserialize<'de> for Pool {
             verifies,
             uplink,
             macs,
+            single_instance,
             ..first.into()
         })
     }

@@ -13,11 +13,11 @@ use ipnet::IpNet;
 
 use super::addresses::{MAX_VIPS, confuses_buggy_firmware, step};
 use super::check::MAX_DECLARED;
-use super::desired::{Attach, Cluster, Desired, IfAllFail, Partition, Pool, TieBreaker};
+use super::desired::{Attach, Cluster, Desired, Failover, IfAllFail, Partition, Pool, TieBreaker};
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::kinds::vip_pool::{Draft as PoolDraft, Entry};
 use super::kinds::{Draft, NodeDraft, node};
-use super::{attachments, mac_assignment, sender};
+use super::{attachments, mac_assignment, sender, single_instance};
 use crate::duration::written;
 use crate::name::{HostName, InterfaceName, NodeName};
 use crate::vip::Vip;
@@ -57,6 +57,7 @@ pub(super) fn check(
         draft.nodes.iter().rev().map(|node| (&node.name, node)).collect();
     for pool in &draft.pools {
         references(pool, &nodes, &draft, out);
+        single_instance::refuse_second_instance(pool, out);
     }
     host_names(&draft, &vips, out);
     too_many_checks(&draft, out);
@@ -85,6 +86,10 @@ pub(super) fn check(
     }
     if let Some(cluster) = &cluster {
         warn_of_pair(&draft, cluster, out);
+        warn_of_fixed_heartbeat(&draft, cluster, out);
+        for pool in &draft.pools {
+            single_instance::warn_of_implied_wait(pool, cluster, out);
+        }
     }
     warn(&draft, &nodes, &sizes, out);
     warn_of_neighbours(&draft, &sizes, out);
@@ -518,6 +523,21 @@ fn warn_of_pair(draft: &Draft, cluster: &Cluster, out: &mut Vec<Diagnostic>) {
     }
 }
 
+/// Warns of a heartbeat that looks like the default. Any other value is a deliberate choice.
+fn warn_of_fixed_heartbeat(draft: &Draft, cluster: &Cluster, out: &mut Vec<Diagnostic>) {
+    let Some((_, document)) = draft.clusters.first() else { return };
+    let Some(place) = &document.heartbeat_place else { return };
+    let heartbeat = cluster.failover.heartbeat;
+    if heartbeat == Failover::default().heartbeat {
+        let message = format!(
+            "`heartbeat: {}` keeps the nodes from tuning their failover time",
+            written(heartbeat)
+        );
+        let help = "remove `heartbeat`, unless you need a fixed failover time";
+        out.push(at(Code::TuningOff, place, message).help(help));
+    }
+}
+
 /// Warns of settings that work, but perhaps not as intended.
 fn warn(
     draft: &Draft,
@@ -557,7 +577,8 @@ fn warn(
                 "pool {} has `ifAllFail: release`, and its open connections continue on the former owner after a planned move",
                 quoted(&pool.written_name)
             );
-            let help = "set `handover: {linger: 0s}` if only one instance of the service works, or else the time that you want";
+            let help = "set `singleInstance: true` if the service must not run twice, or else set \
+                        `handover.linger`";
             out.push(at(Code::OldInstance, &pool.place, message).help(help));
         }
         for (name, place) in pool.fields.prefer.iter().zip(&pool.prefer_places) {

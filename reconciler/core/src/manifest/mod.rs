@@ -31,6 +31,7 @@ pub mod reader;
 pub mod reference;
 pub mod schema;
 pub mod sender;
+mod single_instance;
 pub mod sites;
 mod table;
 pub mod tree;
@@ -245,7 +246,7 @@ kind: Cluster
 metadata: {name: lab}
 spec:
   placement: balanced            # balanced (default) | rendezvous
-  failover: {heartbeat: 100ms, profile: default}
+  failover: {heartbeat: 200ms, profile: default}
 ---
 apiVersion: rendezvip/v1
 kind: Node

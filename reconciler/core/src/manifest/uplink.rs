@@ -41,7 +41,7 @@ impl Uplink {
 
     /// The first mistake with its remedy, for a pool with these ascending VIPs in a cluster with
     /// these nodes.
-    pub(super) fn mistake(
+    pub fn mistake(
         &self,
         vips: &[Vip],
         mut nodes: impl Iterator<Item = IpAddr>,

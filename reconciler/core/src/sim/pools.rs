@@ -113,7 +113,10 @@ fn change_host_rule(pool: &mut Pool, random: &mut Random) {
         7 => pool.patience = Some(patience(random)),
         0 => {
             pool.linger =
-                [None, Some(0), Some(1), Some(30)][random.pick(4)].map(Duration::from_secs)
+                [None, Some(0), Some(1), Some(30)][random.pick(4)].map(Duration::from_secs);
+            // With this linger, only the field makes the pool wait for a silent owner.
+            pool.single_instance =
+                pool.linger == Some(Duration::from_secs(1)) && has_one_server(pool);
         }
         1 => pool.finish = Duration::from_secs(random.below(2)),
         2 => pool.gateway = !pool.gateway,
@@ -197,4 +200,10 @@ fn change_placement(pool: &mut Pool, random: &mut Random, nodes: usize) {
         }
         _ => {}
     }
+    pool.single_instance &= has_one_server(pool);
+}
+
+/// Whether `validate` allows `singleInstance` in this pool.
+fn has_one_server(pool: &Pool) -> bool {
+    pool.partition == Partition::Strict && pool.spread == Spread::None
 }

@@ -33,11 +33,12 @@ impl Level {
     /// - A Cluster may have a `tieBreaker`, and a Node `otherAddresses`.
     pub const SECOND: Self = Self(2);
 
-    /// Version 0.3.0. Earlier nodes ignore both features, so a node uses them at any level of its
-    /// cluster:
+    /// Version 0.3.0. Earlier nodes ignore the first two features, so a node uses them at any level
+    /// of its cluster:
     /// - Of two clusters after `rendezvip form`, the one with the earlier voters stops. Removed
     ///   nodes get a reply.
     /// - Nodes greet each other on the segments of VIPs with `spread`.
+    /// - Pools may have `singleInstance`.
     pub const THIRD: Self = Self(3);
 
     /// The level of this build. Add a level with each release that changes what peers must

@@ -497,8 +497,9 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         Form::Text(&pattern::HTTP),
         Means("none"),
         "Passes if an `http://` or `https://` URL on this host answers a GET with status 200 to 399. `https://` uses \
-         TLS 1.2 or 1.3, accepts any certificate and sends none, like a Kubernetes probe. To verify a certificate, \
-         use `exec` with curl.",
+         TLS 1.2 or 1.3, verifies no certificate and sends none, like a Kubernetes probe. Servers \
+         with P-521 or RSA-PSS keys need TLS 1.3, and Ed448 keys do not work. To verify a \
+         certificate, use `exec` with curl.",
         "http://127.0.0.1:8080/healthz",
         NOTHING,
     )

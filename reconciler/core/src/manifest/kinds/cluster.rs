@@ -183,6 +183,7 @@ pub(in super::super) struct Draft {
     pub tie_breaker: TieBreaker,
     allow_empty: bool,
     rollout: Rollout,
+    pub heartbeat_place: Option<Location>,
     /// The places of the clusters in `rollout.after`.
     pub after_places: Vec<Location>,
     /// The entries of `include`, which decide which files are read and are no setting.
@@ -263,6 +264,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
         |r, _, node, draft| {
             keep(&mut draft.failover.heartbeat, r.duration_within(node, "heartbeat", HEARTBEAT.0, HEARTBEAT.1));
             draft.failover.adapts = false;
+            draft.heartbeat_place = Some(place(r, node.span));
         },
         |cluster, lines| {
             let Failover { heartbeat, adapts, .. } = cluster.failover;
@@ -324,8 +326,8 @@ pub(in super::super) static FIELDS: &[Row<Draft, Cluster>] = &[
         "spec.rollout",
         Form::Mapping,
         Absent::Means("each commit at once"),
-        "Delays a commit until [other clusters have run it](sites.md#one-site-at-a-time). The commit itself decides, \
-         so an urgent one can leave it out.",
+        "Delays a commit until [other clusters have run it](sites.md#one-site-at-a-time). Nodes read this \
+         setting from the new commit. Remove it there to skip the wait.",
         "{after: [staging], soak: 30m}",
         |_, _, _, _| {},
     ),

@@ -61,6 +61,8 @@ pub struct Pool {
     pub spread: Spread,
     /// All addresses of the pool have one owner.
     pub together: bool,
+    /// `singleInstance`, as the pool declares it. See [`Pool::is_single_instance`].
+    pub single_instance: bool,
     /// When a node that came back gets its VIPs back.
     pub failback: Failback,
     /// `handover.linger`, if the pool sets it. See [`Pool::linger`].
@@ -110,6 +112,7 @@ impl Default for Pool {
             macs: Macs::new(),
             spread: Spread::None,
             together: false,
+            single_instance: false,
             failback: Failback::After(Duration::from_secs(10)),
             linger: None,
             finish: Duration::ZERO,
@@ -153,6 +156,14 @@ impl Pool {
         }
     }
 
+    /// Sets `singleInstance`, and the defaults that it changes.
+    fn declare_single_instance(&mut self) {
+        self.single_instance = true;
+        self.linger = Some(Duration::ZERO);
+        self.if_all_fail = IfAllFail::Release;
+        self.failback = Failback::Manual;
+    }
+
     /// How long connections stay open on the old owner after a planned move.
     pub fn linger(&self) -> Duration {
         self.linger.unwrap_or(LINGER)
@@ -160,7 +171,7 @@ impl Pool {
 
     /// Whether the service behind the pool must not run twice, so that a move cannot be undone.
     pub fn is_single_instance(&self) -> bool {
-        self.linger().is_zero() || !self.finish.is_zero()
+        self.single_instance || self.linger().is_zero() || !self.finish.is_zero()
     }
 
     /// How long the old owner accepts traffic after a move, with or without a connection. A
@@ -291,6 +302,9 @@ pub(in super::super) struct Draft {
     pub avoid_buggy: bool,
     pub selector_place: Option<Location>,
     pub uplink_place: Option<Location>,
+    /// The place of `singleInstance`, if it is true.
+    pub single_instance_place: Option<Location>,
+    pub handover_place: Option<Location>,
     /// The place of each node in `prefer`.
     pub prefer_places: Vec<Location>,
     /// The networks of `source.to`.
@@ -320,6 +334,8 @@ impl Draft {
             avoid_buggy: false,
             selector_place: None,
             uplink_place: None,
+            single_instance_place: None,
+            handover_place: None,
             prefer_places: Vec::new(),
             sends_to: Vec::new(),
             names: Vec::new(),
@@ -543,6 +559,20 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         |r, _, node, draft| keep(&mut draft.fields.together, r.boolean(node, "together")),
         |pool, lines| lines.flag("together", pool.together),
     ),
+    // Rows are read in this order, so the explicit fields below replace this row's defaults.
+    digested(
+        "spec.singleInstance",
+        Form::Boolean,
+        Absent::Value("false"),
+        "`true` if the service must not run twice, such as a database primary. The pool then waits \
+         for a silent owner (`failover.patience`), and its defaults are `linger: 0s`, \
+         `ifAllFail: release` and `failback: manual`. Does not work with `partition: available` or \
+         `spread`. See [single-instance services](services.md#single-instance-services).",
+        "true",
+        single_instance,
+        |pool: &Pool, lines| lines.flag("singleInstance", pool.single_instance),
+    )
+    .since(Level::THIRD, None, |pool| pool.single_instance),
     digested(
         "spec.failback",
         Form::Words(|| vec![("manual", "VIPs stay where they are when a node comes back.")]),
@@ -581,7 +611,7 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         Form::Text(&pattern::DURATION),
         Absent::Means("as in the Cluster"),
         "How long a silent owner may be merely [paused](faults.md#pauses), up to 30s. Its connections are not reset \
-         before then. A pool with `linger: 0s` or `finish` does not move before then.",
+         before then. A pool with `singleInstance`, `linger: 0s` or `finish` does not move before then.",
         "10s",
         |r, _, node, draft: &mut Draft| {
             draft.fields.patience = r.duration_within(node, "patience", Duration::ZERO, LONGEST_PATIENCE);
@@ -595,14 +625,14 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         Absent::Value("{linger: 10h}"),
         "Handling of open connections at a planned move.",
         "{linger: 5m}",
-        |_, _, _, _| {},
+        |r, key, _, draft| draft.handover_place = Some(place(r, key.span)),
     ),
     digested(
         "spec.handover.linger",
         Form::Text(&pattern::DURATION),
         Absent::Value("10h"),
         "How long TCP connections stay open after a planned move, each on the node that accepted it. `0s` ends them \
-         at once, for single-instance services. See [connections](operations.md#open-connections).",
+         at once, and makes a failover wait for `failover.patience`. See [connections](operations.md#open-connections).",
         "5m",
         |r, _, node, draft| draft.fields.linger = r.duration(node, "linger"),
         |pool, lines| match pool.linger.map(|linger| linger.as_millis()) {
@@ -741,6 +771,13 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
         |pool, lines| lines.flag("suspend", pool.suspend),
     ),
 ];
+
+fn single_instance(r: &mut Reader<'_>, key: &tree::Key, node: &tree::Node, draft: &mut Draft) {
+    if r.boolean(node, "singleInstance") == Some(true) {
+        draft.single_instance_place = Some(place(r, key.span));
+        draft.fields.declare_single_instance();
+    }
+}
 
 /// `health`: names, and checks that are declared in place.
 fn health(r: &mut Reader<'_>, _: &tree::Key, node: &tree::Node, draft: &mut Draft) {
