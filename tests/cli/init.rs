@@ -13,6 +13,7 @@ use crate::home::{Home, text};
 use crate::{needs, top};
 
 const NODES: &str = "--nodes edge-a=10.99.0.10,edge-b=10.99.0.11,edge-c=10.99.0.12";
+const PAIR: &str = "--nodes edge-a=10.99.0.10,edge-b=10.99.0.11";
 const KEYS: &str = ".config/rendezvip/vips";
 /// Storing the real binary takes seconds. `runner_gets_only_the_committed_binary` does that.
 const SMALL_BINARY: &str = "--runner-binary /bin/sh";
@@ -93,6 +94,47 @@ fn two_nodes_can_do_without_each_other() {
             "{url}"
         );
         assert!(!home.run("rendezvip validate vips 2>&1").contains("warning"), "{url}");
+    }
+}
+
+#[test]
+fn service_decides_how_a_pair_continues() {
+    let git = "--url https://10.98.0.1/vips.git";
+    for (flags, fields, note) in [
+        ("--may-run-twice", &["partition"][..], "both serve"),
+        ("--single-instance", &["tieBreaker", "singleInstance"], "all VIPs stop"),
+        ("--single-instance --witness w=10.99.0.12", &["singleInstance"], "about 3 s"),
+        ("", &["tieBreaker"], "If the service may run twice"),
+    ] {
+        let home = Home::new();
+        let printed = home.run(&format!("rendezvip init {PAIR} --vips 10.99.0.100 {git} {flags}"));
+        assert!(printed.contains(note), "{flags}: {printed}");
+        let manifests = home.read("vips/cluster.yaml") + &home.read("vips/pools/web.yaml");
+        for field in ["partition", "tieBreaker", "singleInstance"] {
+            assert_eq!(manifests.contains(field), fields.contains(&field), "{flags}: {manifests}");
+        }
+        assert!(!home.run("rendezvip validate vips").contains("warning"), "{flags}");
+    }
+}
+
+#[test]
+fn single_instance_needs_a_third_machine() {
+    let printed = Home::new().refused(&format!("{PAIR} --vips 10.99.0.100 --single-instance"), 1);
+    assert!(printed.contains("RV0680") && printed.contains("--witness"), "{printed}");
+}
+
+#[test]
+fn terminal_is_asked_about_the_service() {
+    for (answer, field) in [("yes", "partition"), ("No", "singleInstance"), ("", "tieBreaker")] {
+        let home = Home::new();
+        let terminal = nix::pty::openpty(None, None).expect("a terminal");
+        let mut keyboard = File::from(terminal.master);
+        writeln!(keyboard, "10.99.0.100\nperhaps\n{answer}").expect("the answers are typed");
+        let command = format!("rendezvip init {PAIR} --url https://10.98.0.1/v.git --forge none");
+        let output = home.shell(&command).stdin(terminal.slave).output().expect("it runs");
+        assert_eq!(text(&output.stderr).matches("May the service").count(), 2, "{output:?}");
+        let manifests = home.read("vips/cluster.yaml") + &home.read("vips/pools/web.yaml");
+        assert!(manifests.contains(field), "{answer}: {manifests}");
     }
 }
 

@@ -12,6 +12,7 @@ mod earlier;
 mod files;
 mod keys;
 mod pipeline;
+mod quorum;
 mod readme;
 pub mod remote;
 mod settings;
@@ -30,6 +31,7 @@ use binary::Binary;
 use creation::Creation;
 use files::File;
 pub use files::PLAYBOOK;
+use quorum::Quorum;
 use remote::{Forge, Remote, Transport};
 use rendezvip_agent::source::directory;
 use rendezvip_core::failure::Failure;
@@ -68,7 +70,11 @@ fn print(output: Result<String, Failure>) -> Exit {
 }
 
 fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
-    let manifests = files::manifests(settings);
+    let quorum = match load(&files::manifests(settings, Quorum::Majority)).desired {
+        Some(desired) => Quorum::choose(settings, &desired)?,
+        None => Quorum::Majority,
+    };
+    let manifests = files::manifests(settings, quorum);
     if !report_problems(&manifests) {
         return Ok(Exit::Bad);
     }
@@ -107,16 +113,20 @@ fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
             let _ = writeln!(text, "\n{warning}");
         }
     }
-    terminal::print(&(text + &next_steps(settings)));
+    terminal::print(&(text + &quorum.note(settings) + &next_steps(settings)));
     Ok(Exit::Fine)
+}
+
+fn load(manifests: &[File]) -> manifest::Loaded {
+    let source =
+        |file: &File| SourceFile { path: file.path.clone(), text: file.text.clone().into_bytes() };
+    manifest::load(&manifests.iter().map(source).collect::<Vec<_>>())
 }
 
 /// Prints the errors and warnings that `validate` would print. Returns whether the manifests are
 /// valid.
 fn report_problems(manifests: &[File]) -> bool {
-    let source =
-        |file: &File| SourceFile { path: file.path.clone(), text: file.text.clone().into_bytes() };
-    let loaded = manifest::load(&manifests.iter().map(source).collect::<Vec<_>>());
+    let loaded = load(manifests);
     if !loaded.diagnostics.is_empty() {
         let files: Vec<(&str, &[u8])> =
             manifests.iter().map(|file| (&*file.path, file.text.as_bytes())).collect();

@@ -8,9 +8,9 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::keys::{DEPLOY_KEY, GOSSIP_KEY, TOKEN};
+use super::quorum::Quorum;
 use super::remote::Transport;
-use super::settings::{Settings, Software};
-use rendezvip_core::manifest::{SourceFile, load};
+use super::settings::{Service, Settings, Software};
 
 pub const PLAYBOOK: &str = "ansible/site.yml";
 pub const KNOWN_HOSTS: &str = "ansible/known_hosts";
@@ -55,34 +55,19 @@ pub fn portable(path: &Path) -> String {
     )
 }
 
-/// Two nodes get the git server as their tie-breaker if it is a third machine, and otherwise an
-/// `available` pool.
-pub fn manifests(settings: &Settings) -> Vec<File> {
-    let plain = manifests_with(settings, "", "");
-    let source =
-        |file: &File| SourceFile { path: file.path.clone(), text: file.text.clone().into_bytes() };
-    let pair = load(&plain.iter().map(source).collect::<Vec<_>>())
-        .desired
-        .filter(|desired| desired.nodes.len() == 2);
-    match pair.map(|desired| {
-        settings.remote.as_ref().is_some_and(|remote| remote.is_third_machine(&desired))
-    }) {
-        None => plain,
-        Some(true) => manifests_with(
-            settings,
-            "spec:\n  tieBreaker: git # either of the two nodes can continue alone\n",
-            "",
-        ),
-        Some(false) => manifests_with(
-            settings,
-            "",
-            "  partition: available # both nodes serve while they cannot reach each other\n",
-        ),
-    }
-}
-
-/// The manifests with further lines for the cluster and for the pool.
-fn manifests_with(settings: &Settings, cluster: &str, pool: &str) -> Vec<File> {
+/// The cluster, its nodes and its pool.
+pub fn manifests(settings: &Settings, quorum: Quorum) -> Vec<File> {
+    let cluster = match quorum {
+        Quorum::Git => "spec:\n  tieBreaker: git # either of the two nodes can continue alone\n",
+        Quorum::Majority | Quorum::NotNeeded => "",
+    };
+    let pool = if quorum == Quorum::NotNeeded {
+        "  partition: available # both nodes serve while they cannot reach each other\n"
+    } else if settings.service == Service::SingleInstance {
+        "  singleInstance: true # the service must not run twice\n  together: true\n"
+    } else {
+        ""
+    };
     let mut files = vec![manifest("cluster.yaml", "Cluster", settings.cluster.as_str(), cluster)];
     for node in &settings.nodes {
         let address = if node.address.is_ipv6() {

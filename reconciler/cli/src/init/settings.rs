@@ -17,8 +17,8 @@ use rendezvip_core::name::{ClusterName, NodeName, PoolName};
 /// Create the repository, an Ansible inventory and the keys for a new cluster
 ///
 /// On a terminal, asks for the nodes, the VIPs, the git URL and the forge unless --nodes and --vips
-/// are given. Overwrites nothing, changes no host, and ends with the commands that start the
-/// cluster.
+/// are given. For two nodes, it then also asks whether the service may run twice. Overwrites
+/// nothing, changes no host, and ends with the commands that start the cluster.
 ///
 /// The repository gets its own copy of the Ansible collection, the schemas, and the pipeline with
 /// this binary. After an upgrade, --update refreshes them.
@@ -27,6 +27,7 @@ use rendezvip_core::name::{ClusterName, NodeName, PoolName};
     ArgGroup::new("existing")
         .args(["update", "bundle"])
         .conflicts_with_all(["nodes", "witness", "vips", "url", "known_hosts", "keys", "cluster", "pool"])
+        .conflicts_with_all(["single_instance", "may_run_twice"])
 ))]
 pub struct Init {
     /// The directory for the repository [default: vips, or . with --update and --bundle]
@@ -47,6 +48,14 @@ pub struct Init {
     /// The VIPs: addresses, ranges or CIDRs
     #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',', value_parser = vips)]
     vips: Vec<String>,
+    /// The service must not run twice, such as a database primary. Two nodes then need --witness,
+    /// or --url of a third machine
+    #[arg(long)]
+    single_instance: bool,
+    /// The service may run twice, such as a proxy. Either of two nodes then serves alone, as with
+    /// VRRP
+    #[arg(long, conflicts_with = "single_instance")]
+    may_run_twice: bool,
     /// The git repository that the nodes follow. Without it, the playbook copies the manifests to
     /// the nodes
     #[arg(long, value_name = "URL")]
@@ -90,6 +99,7 @@ pub struct Settings {
     pub nodes: Vec<Node>,
     pub pool: PoolName,
     pub vips: Vec<String>,
+    pub service: Service,
     pub remote: Option<Remote>,
     pub forge: Forge,
     pub known_hosts: Option<PathBuf>,
@@ -101,6 +111,14 @@ pub struct Node {
     pub name: NodeName,
     pub address: IpAddr,
     pub is_witness: bool,
+}
+
+/// The user's statement about the service behind the VIPs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Service {
+    SingleInstance,
+    MayRunTwice,
+    Unknown,
 }
 
 /// The package or binary that the playbook installs on the nodes.
@@ -171,6 +189,15 @@ impl Settings {
             (None, Some(remote)) => remote.forge,
             (None, None) => Forge::None,
         };
+        let service = if args.single_instance {
+            Service::SingleInstance
+        } else if args.may_run_twice {
+            Service::MayRunTwice
+        } else if is_asking && nodes.len() == 2 {
+            ask_for_service()
+        } else {
+            Service::Unknown
+        };
         let real_dir = real(&args.dir())?;
         let named =
             real_dir.file_name().and_then(|name| name.to_str()?.to_lowercase().parse().ok());
@@ -190,6 +217,7 @@ impl Settings {
             nodes,
             pool,
             vips,
+            service,
             remote,
             forge,
             known_hosts,
@@ -242,6 +270,19 @@ fn list<T>(line: &str, parse: impl Fn(&str) -> Result<T, String>) -> Result<Vec<
         .map(parse)
         .collect::<Result<_, _>>()?;
     if items.is_empty() { Err("name at least one".to_owned()) } else { Ok(items) }
+}
+
+/// The question is optional, so an empty line or the end of the input leaves the service unknown.
+fn ask_for_service() -> Service {
+    let question = "May the service run on both hosts at once? yes for a proxy or a router, no for \
+                    a database primary";
+    let answer = ask(question, |line| match line.to_lowercase().as_str() {
+        "y" | "yes" => Ok(Service::MayRunTwice),
+        "n" | "no" => Ok(Service::SingleInstance),
+        "" => Ok(Service::Unknown),
+        _ => Err("answer yes or no".to_owned()),
+    });
+    answer.unwrap_or(Service::Unknown)
 }
 
 /// Repeats the question until the answer parses.

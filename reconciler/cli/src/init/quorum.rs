@@ -1,0 +1,81 @@
+//! Chooses how a new cluster continues without one of its nodes, and explains what that costs.
+
+use super::settings::{Service, Settings, unusable};
+use rendezvip_core::failure::Failure;
+use rendezvip_core::manifest::desired::Desired;
+
+/// The permission that a node needs for a takeover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Quorum {
+    /// The votes of more than half of the nodes.
+    Majority,
+    /// A push to the git server: `tieBreaker: git`.
+    Git,
+    /// No permission: `partition: available`.
+    NotNeeded,
+}
+
+impl Quorum {
+    /// Chooses for the nodes and VIPs of `desired`.
+    pub fn choose(settings: &Settings, desired: &Desired) -> Result<Self, Failure> {
+        if desired.nodes.len() != 2 {
+            return Ok(Self::Majority);
+        }
+        if settings.service == Service::MayRunTwice {
+            return Ok(Self::NotNeeded);
+        }
+        if settings.remote.as_ref().is_some_and(|remote| remote.is_third_machine(desired)) {
+            return Ok(Self::Git);
+        }
+        if settings.service == Service::SingleInstance {
+            return Err(unusable(
+                "two nodes need a third machine to keep a service from running twice",
+                "add --witness NAME=ADDRESS, or --url of a git server that is no node and no VIP",
+            ));
+        }
+        Ok(Self::NotNeeded)
+    }
+
+    /// The paragraphs that tell the user what the choice costs, and how to change it.
+    pub fn note(self, settings: &Settings) -> String {
+        let mut text = String::new();
+        match self {
+            Self::Git => {
+                text += "\nThe git server decides which host continues, so there is no split brain. A \
+                         takeover needs a push.\nIf one host fails or stops while the server is \
+                         down, all VIPs stop.\n";
+            }
+            Self::NotNeeded => {
+                text += "\nEither host serves alone, as with VRRP. While they cannot reach each \
+                         other, both serve.\n";
+            }
+            Self::Majority if settings.service == Service::Unknown => {}
+            Self::Majority => {
+                text += "\nThe VIPs stop unless more than half of the nodes run. A witness counts as \
+                         a node.\n";
+            }
+        }
+        let pool = &settings.pool;
+        match (settings.service, self) {
+            (Service::SingleInstance, _) => {
+                text +=
+                    "A failover takes about 3 s, because a silent owner may be merely paused.\n";
+            }
+            (Service::Unknown, Self::Git) => {
+                text += &format!(
+                    "If the service may run twice, add `partition: available` to pools/{pool}.yaml \
+                     and remove `tieBreaker`\nfrom cluster.yaml. Otherwise add \
+                     `singleInstance: true` to the pool.\n"
+                );
+            }
+            (Service::Unknown, Self::NotNeeded) => {
+                text += &format!(
+                    "If the service must not run twice, add a witness, and replace `partition` in \
+                     pools/{pool}.yaml\nwith `singleInstance: true`.\n"
+                );
+            }
+            (Service::Unknown, Self::Majority) | (Service::MayRunTwice, _) => {}
+        }
+        text
+    }
+}
