@@ -9,6 +9,7 @@ mod keepalived;
 mod metallb;
 mod moving;
 mod release;
+mod services;
 
 use std::fs;
 use std::path::Path;
@@ -117,12 +118,12 @@ fn pair_keeps_its_master() {
 }
 
 #[test]
-fn third_machine_breaks_the_tie() {
-    for (url, has_git) in [("git@10.250.0.1:vips.git", true), ("git@lb2:vips.git", false)] {
+fn pair_of_proxies_needs_no_git() {
+    for url in ["git@10.250.0.1:vips.git", "git@lb2:vips.git"] {
         let report =
             import_with_plan("keepalived", &["pair/lb1.conf", "pair/lb2.conf", "--url", url]);
-        assert_eq!(file(&report, "cluster.yaml").contains("tieBreaker: git"), has_git, "{report}");
-        assert_eq!(report.contains("partition: available"), !has_git, "{report}");
+        assert!(!file(&report, "cluster.yaml").contains("tieBreaker"), "{report}");
+        assert_has(&report, &["\n  partition: available\n"]);
         assert!(
             file(&report, "hosts/lb1.yaml").contains(url) && !report.contains("git.example"),
             "{report}"

@@ -88,7 +88,7 @@ struct Common {
     #[arg(long, value_name = "NAME=ADDRESS,…", value_delimiter = ',', value_parser = node)]
     nodes: Vec<(NodeName, IpAddr)>,
     /// The git repository that the nodes will follow. If it is on a third machine, it breaks the
-    /// tie of two hosts
+    /// tie of two hosts with a single-instance service
     #[arg(long, value_name = "URL")]
     url: Option<String>,
     /// The name of the cluster

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::shell::{hidden_files, is_program};
 use rendezvip_core::manifest::desired::PlacementMode;
+use rendezvip_core::manifest::uplink::Uplink;
 use rendezvip_core::manifest::virtual_mac::Macs;
 use rendezvip_core::name::{CheckName, ClusterName, InterfaceName, NodeName, PoolName};
 use rendezvip_core::vip::Vip;
@@ -17,10 +18,12 @@ pub(crate) use rendezvip_core::yaml::scalar;
 /// The placeholder for the URL of the repository. No server has a name in `.example` (RFC 2606).
 pub const URL: &str = "ssh://git@git.example/vips.git";
 
-/// The start of the note on two nodes, and the command of its decision.
+/// The start of the note on two nodes, and the decision for their single-instance pools.
 const NO_MAJORITY: &str = "two nodes have no majority without each other";
-const STRICT_POOLS: &str =
-    "sed -i '/partition: available/d' pools/*.yaml   # only with a third machine";
+const NEEDS_THIRD_MACHINE: &str = "While two nodes cannot reach each other, both serve. For a \
+    service that must not run twice, replace `partition` in its pool with `singleInstance: true`. \
+    Then add a third machine to nodes/ with `weight: 0`, or set `tieBreaker: git` in cluster.yaml \
+    if the repository is on a third machine.";
 
 /// The result of an import.
 #[derive(Debug)]
@@ -120,8 +123,23 @@ pub struct PoolDraft {
     pub health: BTreeSet<CheckName>,
     /// `ifAllFail: takeOver`
     pub takes_over: bool,
-    /// `handover: {linger: 0s}`.
+    /// The service must not run twice.
     pub is_single_instance: bool,
+    /// `uplink`.
+    pub uplink: Option<Uplink>,
+    /// `gateway`.
+    pub is_gateway: bool,
+    /// Problems that an operator must solve before the pool moves.
+    pub unsolved: Vec<Unsolved>,
+}
+
+/// A reason why a pool may work worse than it does today.
+#[derive(Debug, Clone)]
+pub struct Unsolved {
+    /// The thing that the pool may lack: `owner` or `failback`.
+    pub lacks: &'static str,
+    /// The cause and the remedy.
+    pub reason: String,
 }
 
 /// `failback`.
@@ -261,10 +279,8 @@ impl Draft {
                     "{NO_MAJORITY}, so the pools are `partition: available`: as with {from}, both nodes own the \
                      VIPs while they cannot reach each other"
                 ),
-                "While two nodes cannot reach each other, both serve. To avoid it, import again with --url of a repository on a third machine, \
-                 or add a third machine to nodes/ with `weight: 0` and remove `partition` from the pools."
-                    .to_owned(),
-                STRICT_POOLS,
+                NEEDS_THIRD_MACHINE.to_owned(),
+                None,
             ),
             _ => (
                 format!(
@@ -275,25 +291,35 @@ impl Draft {
                     "Without more than half of the nodes, no node takes a VIP over, so there is no split brain. To serve with the last node \
                      alive, as {from} does, and on both sides of a broken network, choose `partition: available`."
                 ),
-                "sed -i 's/^spec:$/spec:\\n  partition: available/' pools/*.yaml   # only to serve without a majority",
+                Some(
+                    "grep -L singleInstance pools/*.yaml | xargs -r sed -i 's/^spec:$/spec:\\n  partition: available/'   # only to serve without a majority",
+                ),
             ),
         };
         self.note(Fate::Differs, at, note);
-        self.decisions.push(Action { node: None, task, commands: vec![command.to_owned()] });
+        let commands = command.into_iter().map(str::to_owned).collect();
+        self.decisions.push(Action { node: None, task, commands });
     }
 
-    /// The nodes follow this repository. On a third machine, it breaks the tie of two nodes, whose
-    /// pools then have one owner at most.
+    /// The nodes follow this repository. On a third machine, it breaks the tie of two nodes if a
+    /// single-instance pool needs that. The other pools stay available without the git server.
     pub fn follow(&mut self, url: String, is_third_machine: bool) {
         self.url = Some(url);
+        if !is_third_machine || !self.pools.values().any(|pool| pool.is_single_instance) {
+            return;
+        }
         let weighed = self.notes.iter().find(|note| note.message.starts_with(NO_MAJORITY)).cloned();
-        let Some(weighed) = weighed.filter(|_| is_third_machine) else { return };
+        let Some(weighed) = weighed else { return };
         self.has_tie_breaker = true;
-        self.pools.values_mut().for_each(|pool| pool.available = false);
-        self.decisions.retain(|decision| decision.commands != [STRICT_POOLS]);
+        for pool in self.pools.values_mut().filter(|pool| pool.is_single_instance) {
+            pool.available = false;
+        }
+        self.decisions.retain(|decision| decision.task != NEEDS_THIRD_MACHINE);
         self.notes.remove(&weighed);
         let message = format!(
-            "{NO_MAJORITY}, so the cluster has `tieBreaker: git`: there is no split brain, but a takeover needs a push to the git server"
+            "{NO_MAJORITY}, so the cluster has `tieBreaker: git`: pools with `singleInstance` have \
+             no split brain, but stop if a host fails while the git server is down; other pools \
+             need no server, and both nodes serve them while they cannot reach each other"
         );
         self.notes.insert(Note { message, ..weighed });
     }
@@ -369,6 +395,11 @@ impl PoolDraft {
         self.selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
     }
 
+    /// The interfaces of `interfaces` and of `uplink`.
+    pub fn named_interfaces(&self) -> impl Iterator<Item = &InterfaceName> {
+        self.interfaces.iter().chain(self.uplink.as_ref().map(|uplink| &uplink.interface))
+    }
+
     fn file(&self, name: &PoolName) -> String {
         let mut text = format!(
             "apiVersion: rendezvip/v1\nkind: VipPool\nmetadata: {{name: {}}}\nspec:\n  addresses:\n",
@@ -391,6 +422,12 @@ impl PoolDraft {
                 "  interfaces: {}\n",
                 list(interfaces.into_iter().map(InterfaceName::as_str))
             );
+        }
+        if let Some(uplink) = &self.uplink {
+            text += &uplink_lines(uplink);
+        }
+        if self.is_gateway {
+            text += "  gateway: true\n";
         }
         match self.macs.values().next() {
             Some(first)
@@ -424,6 +461,8 @@ impl PoolDraft {
             Some(FailbackDraft::After(after)) => {
                 text += &format!("  failback: {{after: {}}}\n", in_seconds(after))
             }
+            // `singleInstance` would turn off the failback that the hosts have today.
+            None if self.is_single_instance => text += "  failback: {after: 10s}\n",
             None => {}
         }
         if self.available {
@@ -435,11 +474,25 @@ impl PoolDraft {
         if self.takes_over {
             text += "  ifAllFail: takeOver\n";
         }
-        if self.is_single_instance {
-            text += "  handover: {linger: 0s}\n";
+        if self.is_single_instance && self.available {
+            // `singleInstance` needs a quorum. These fields give the protection that needs none.
+            text += "  handover: {linger: 0s}\n  failover: {patience: 3s}\n";
+        } else if self.is_single_instance {
+            text += "  singleInstance: true\n";
         }
         text
     }
+}
+
+fn uplink_lines(uplink: &Uplink) -> String {
+    let subnets: Vec<String> = uplink.subnets.iter().map(ToString::to_string).collect();
+    let gateways: Vec<String> = uplink.gateways.iter().map(ToString::to_string).collect();
+    let mut text = format!("  uplink:\n    interface: {}\n", scalar(uplink.interface.as_str()));
+    text += &format!("    subnets: {}\n", list(subnets.iter().map(String::as_str)));
+    if !gateways.is_empty() {
+        text += &format!("    gateways: {}\n", list(gateways.iter().map(String::as_str)));
+    }
+    text
 }
 
 impl HostDraft {

@@ -49,10 +49,10 @@ fn promoting_hook_makes_single_instance_pool() {
         imported(&(script + &instance("main", 3, &body)))
     };
     for report in [with("alive", "/opt/promote.sh"), with("chk_mysql", "/opt/up.sh")] {
-        assert_has(&report, &["handover: {linger: 0s}", "its hook seems to promote a database"]);
+        assert_has(&report, &["\n  singleInstance: true", "its hook seems to promote a database"]);
     }
     let proxy = with("chk_haproxy", "/opt/tell.sh");
-    assert!(!proxy.contains("linger"), "{proxy}");
+    assert!(!proxy.contains("\n  singleInstance"), "{proxy}");
 }
 
 /// A pool can move without the other pools of its instance. The new owner then had the VIP without
@@ -60,7 +60,7 @@ fn promoting_hook_makes_single_instance_pool() {
 #[test]
 fn hooks_run_for_each_pool_of_an_instance() {
     let gateway = " notify_master \"/opt/nat on\"\n virtual_routes {\n  10.9.0.0/16 via 10.5.0.1 dev eth0\n }\n virtual_ipaddress {\n  \
-                   10.5.0.9\n  198.51.100.9 dev wan0\n }";
+                   10.5.0.9\n  198.51.100.9 dev wan0\n  203.0.113.9 dev wan1\n }";
     let other = instance("dmz", 4, " virtual_ipaddress {\n  10.6.0.9\n }");
     let report = imported(&(instance("gw", 3, gateway) + &other));
     let case = "case \" $* \" in *\" 10.5.0.9 \"*|*\" 198.51.100.9 \"*)";

@@ -87,17 +87,12 @@ fn single_vips_keep_virtual_mac_addresses() {
     let other_family = " virtual_ipaddress_excluded {\n  fd05::9\n }";
     for (body, addresses, pool, kept) in [
         ("", "10.5.0.9 use_vmac\n  10.5.0.10", "gw", "\"10.5.0.9\": \"00:00:5e:00:01:07\""),
-        (
-            "",
-            "10.5.0.9\n  10.6.0.9 dev eth1 use_vmac",
-            "gw-eth1",
-            "virtualMac: \"00:00:5e:00:01:07\"",
-        ),
+        ("", "10.5.0.9\n  10.6.0.9 dev eth1 use_vmac", "gw", "\"10.6.0.9\": \"00:00:5e:00:01:07\""),
         (
             " use_vmac_addr",
             "10.5.0.9\n  10.6.0.9 dev eth1",
-            "gw-eth1",
-            "virtualMac: \"00:00:5e:00:01:07\"",
+            "gw",
+            "\"10.6.0.9\": \"00:00:5e:00:01:07\"",
         ),
         (
             &format!(" use_vmac_addr\n{other_family}"),
@@ -136,9 +131,7 @@ fn links_without_vips_become_checks() {
         &["198.51.100.9: on another interface than `vrrp_instance gw`; each host needs an address"],
     );
     let both = imported(&with_vip("", "10.5.0.9\n  198.51.100.9 dev wan0"));
-    for pool in ["pools/gw.yaml", "pools/gw-wan0.yaml"] {
-        assert_has(file(&both, pool), &["health: [link-eth0, link-wan0]"]);
-    }
+    assert_has(file(&both, "pools/gw.yaml"), &["health: [link-eth0, link-wan0]"]);
     let ignored =
         imported(&with_vip(" dont_track_primary", "10.5.0.9\n  198.51.100.9 dev wan0 no_track"));
     assert!(!file(&ignored, "pools/gw.yaml").contains("health"), "{ignored}");

@@ -28,10 +28,10 @@ fn host_in_two_networks_is_one_node() {
 }
 
 /// `interfaces` applies to a whole pool. With both addresses in one pool, the second one was on the
-/// wrong interface.
+/// wrong interface. Only one further interface can be the uplink.
 #[test]
 fn addresses_elsewhere_get_their_pool() {
-    let body = " priority 150\n virtual_ipaddress {\n  10.5.0.9\n  10.5.0.10\n  198.51.100.7/32 dev dmz0\n }";
+    let body = " priority 150\n virtual_ipaddress {\n  10.5.0.9\n  10.5.0.10\n  198.51.100.7/32 dev dmz0\n  203.0.113.7 dev wan0\n }";
     let report = import_texts("keepalived", &[("one.conf", &instance("gw", 3, body))], &[]);
     assert_has(
         file(&report, "pools/gw.yaml"),
@@ -460,7 +460,7 @@ fn addresses_decide_without_interface() {
     let text = "vrrp_instance gw {\n virtual_router_id 7\n virtual_ipaddress {\n  10.8.0.254/24 dev lan0\n  203.0.113.254/32 dev wan0\n }\n}\n";
     let report = import_texts("keepalived", &[("one.conf", text)], &[]);
     assert_has(file(&report, "pools/gw.yaml"), &["- 10.8.0.254", "interfaces: [lan0]"]);
-    assert_has(file(&report, "pools/gw-wan0.yaml"), &["- 203.0.113.254", "interfaces: [wan0]"]);
+    assert_has(file(&report, "pools/gw.yaml"), &["- 203.0.113.254", "interface: wan0"]);
 }
 
 /// The address from which a host speaks VRRP may be valid on one link only. The written cluster was

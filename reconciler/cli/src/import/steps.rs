@@ -34,7 +34,7 @@ pub struct Plan {
 struct Open {
     addresses: Vec<String>,
     pool: Option<PoolName>,
-    /// `owner`, `successor` or `service`.
+    /// `owner`, `successor`, `service` or `failback`.
     lacks: &'static str,
     reason: String,
 }
@@ -91,7 +91,7 @@ pub fn plan(draft: &Draft, forecast: &Forecast, out: &str, is_repository: bool) 
 }
 
 /// Addresses that no manifest has, pools that only one node can own, and those whose hooks need
-/// root.
+/// root or that the importer could not convert.
 fn open(draft: &Draft, forecast: &Forecast) -> Vec<Open> {
     let left_out = draft.left_out.iter().map(|(address, reason)| Open {
         addresses: vec![address.clone()],
@@ -138,6 +138,14 @@ fn open(draft: &Draft, forecast: &Forecast) -> Vec<Open> {
         Some(Open { addresses: draft.pools.get(name)?.addresses.clone(), pool: Some(name.clone()), lacks: "service", reason })
     });
     open.extend(without_root);
+    for (name, pool) in &draft.pools {
+        open.extend(pool.unsolved.iter().map(|unsolved| Open {
+            addresses: pool.addresses.clone(),
+            pool: Some(name.clone()),
+            lacks: unsolved.lacks,
+            reason: unsolved.reason.clone(),
+        }));
+    }
     open
 }
 

@@ -20,7 +20,7 @@ use rendezvip_core::manifest::diagnostic::printable;
 use rendezvip_core::manifest::{SourceFile, load};
 use rendezvip_core::name::{NodeName, PoolName};
 use rendezvip_core::phrase::count;
-use rendezvip_import::draft::{Draft, FailbackDraft};
+use rendezvip_import::draft::{Draft, FailbackDraft, PoolDraft};
 use rendezvip_lab::trial::networks::Carried;
 use rendezvip_lab::trial::{MAX_HOSTS, Round, Setup, peers, run as play};
 
@@ -175,7 +175,7 @@ fn replace(draft: &mut Draft, from: &str) -> Result<Vec<String>, String> {
         "The nodes reach each other over a network of their own, not at the addresses in nodes/."
             .to_owned(),
     ];
-    let names = draft.pools.values().flat_map(|pool| &pool.interfaces).map(ToString::to_string);
+    let names = draft.pools.values().flat_map(PoolDraft::named_interfaces).map(ToString::to_string);
     let names: BTreeSet<String> = names.collect();
     let names = if names.is_empty() {
         INTERFACE.to_owned()
@@ -215,6 +215,12 @@ fn replace(draft: &mut Draft, from: &str) -> Result<Vec<String>, String> {
         };
         let count = declared.addresses.len();
         let some = declared.addresses.iter().step_by(count.div_ceil(most));
+        // Each subnet of an uplink must contain a VIP.
+        if let Some(uplink) = &mut pool.uplink {
+            uplink.subnets.retain(|subnet| some.clone().any(|vip| subnet.contains(&vip.address())));
+            uplink.gateways.clear();
+        }
+        pool.uplink.take_if(|uplink| uplink.subnets.is_empty());
         pool.addresses = some.map(ToString::to_string).collect();
         replaced.push(format!("Pool {name} has {} of its {count} VIPs.", pool.addresses.len()));
     }

@@ -30,7 +30,7 @@ const SNMP: &str = "no SNMP; use /metrics with Prometheus";
 const IPVS: &str = "rendezvip does not balance connections; keep keepalived or ipvsadm for IPVS";
 const SCHEDULE: &str = "announcements have a fixed schedule: 0, 0.1, 1.1 and 3 s";
 const USER: &str = "checks and hooks run as the user of the daemon";
-const BFD: &str = "heartbeats are just as fast; if the neighbour is a router, add a check such as `uplink: {nextHop: ADDRESS}` to hosts/, and name it under `health` in the pool";
+const BFD: &str = "heartbeats are just as fast; if the neighbour is a router, add `{nextHop: ADDRESS}` to `health` in the pool";
 const NETWORK: &str = "no counterpart; put it into the system's network configuration";
 const MASTER_HOOK: &str = "`hooks.acquired` in the node configuration, if the instance has VIPs";
 const BACKUP_HOOK: &str =
@@ -38,8 +38,7 @@ const BACKUP_HOOK: &str =
 const ANY_HOOK: &str =
     "`hooks` in the node configuration, with the same arguments; the state is MASTER or BACKUP";
 const PRIORITIES: &str = "no counterpart, as no priority changes while a node runs";
-const ROUTES: &str =
-    "`hooks` in the node configuration, which set them while the node has the VIPs";
+const ROUTES: &str = "`hooks` in the node configuration, which set them while the node has the VIPs; a router's default route also gives `uplink.gateways` and `gateway: true`";
 const FIFO: &str = "no counterpart; use `hooks` in the node configuration";
 const CHECK: &str = "a check in each node configuration, named under `health` in the pool";
 const MAC: &str = "`virtualMac` in the pool keeps the MAC address, without an interface of its own; name the interface below it in firewall rules";
@@ -234,14 +233,14 @@ pub const SETTINGS: &[Row] = &[
         ADDRESS,
         "dev",
         Kept(
-            "`interfaces`, in a pool of its own if it is not the instance's interface; an interface that keepalived makes counts as the one below it",
+            "`interfaces`; a second interface becomes the pool's `uplink` where possible, and any other gets a pool of its own; an interface that keepalived makes counts as the one below it",
         ),
     ),
     row(
         ADDRESS,
         "/prefix",
         Differs(
-            "the interface gets the address as /32 or /128, without a route to the subnet; each host needs an address of its own there",
+            "the interface gets the address as /32 or /128, without a route to the subnet; each host needs an address of its own there, unless it is the pool's `uplink`",
         ),
     ),
     row(ADDRESS, "label", Lost("no labels; `ip -d addr` shows VIPs by their protocol 118")),

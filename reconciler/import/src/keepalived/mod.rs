@@ -21,7 +21,9 @@ mod notes;
 mod probe;
 mod release;
 mod routers;
+mod service;
 mod syntax;
+mod uplink;
 mod virtual_mac;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,8 +37,9 @@ use identity::{Book, Named, Read};
 use release::Moving;
 use routers::{Member, Routers};
 
-use crate::draft::{Action, Draft, FailbackDraft, Fate, PoolDraft, named};
+use crate::draft::{Action, Draft, FailbackDraft, Fate, PoolDraft, Unsolved, named};
 use rendezvip_core::failure::Failure;
+use rendezvip_core::manifest::uplink::Uplink;
 use rendezvip_core::name::{ClusterName, InterfaceName, NodeName, PoolName};
 use rendezvip_core::vip::Vip;
 
@@ -257,6 +260,14 @@ struct Spot<'a> {
     elsewhere: Option<InterfaceName>,
 }
 
+impl Spot<'_> {
+    /// The interface of the VIP, if all hosts have the same name for it.
+    fn common_interface(&self) -> Option<&InterfaceName> {
+        let first = self.interfaces.values().next()?;
+        self.interfaces.values().all(|other| other == first).then_some(first)
+    }
+}
+
 /// Adds the pools of an instance or a sync group. Returns what moves with them, or nothing if no
 /// address can be a VIP.
 fn pool<'a>(
@@ -331,17 +342,16 @@ fn pool<'a>(
         failback: election::failback(&name, &members, hosts, &prefer, draft),
         health: health::unite(&members, hosts, &prefer, draft),
         takes_over: members.iter().any(|(_, instance)| instance.is_lowered),
-        is_single_instance: members.iter().any(|(host, it)| {
-            hosts[*host].host.calls.iter().any(|call| call.promotes(&it.name, &it.checks))
-        }),
         available: draft.nodes.len() == 2,
         prefer: prefer.clone(),
         ..PoolDraft::default()
     };
-    if pool.is_single_instance {
+    service::describe(&name, &members, hosts, &mut pool, draft);
+    if !pool.is_gateway && is_router(&members, &vips) {
+        pool.is_gateway = true;
         let message = format!(
-            "{name}: its hook seems to promote a database, so the pool has `linger: 0s`: it waits 3 s for a silent owner, and \
-             a move ends its connections; remove `handover` if several instances may run"
+            "{name}: it seems to be a router, so the pool has `gateway: true`, which keeps routed \
+             connections open at a planned move"
         );
         draft.note(Fate::Differs, first.place.at(), message);
     }
@@ -366,18 +376,36 @@ fn pool<'a>(
     let may_differ = pool.failback == Some(FailbackDraft::Manual) && pool.prefer.len() > 1;
     let owner = pool.prefer.first().filter(|_| is_sure && !is_backup && !may_differ);
     draft.owners.extend(vips.keys().map(|vip| (*vip, owner.cloned())));
-    // `interfaces` holds for a whole pool, so addresses on another interface are a pool of their
-    // own.
+    let mut uplink = uplink::find(&vips, &members, draft);
+    if let Some(uplink) = &uplink {
+        note_uplink(&name, uplink, first.place.at(), draft);
+    }
+    // `interfaces` holds for a whole pool, so addresses on another interface than the uplink are a
+    // pool of their own.
     let mut groups: BTreeMap<Option<InterfaceName>, Vec<(Vip, Spot<'_>)>> = BTreeMap::new();
+    let mut on_uplink = Vec::new();
     for (vip, spot) in vips {
-        groups.entry(spot.elsewhere.clone()).or_default().push((vip, spot));
+        if uplink.as_ref().is_some_and(|uplink| uplink.holds(vip.address())) {
+            on_uplink.push((vip, spot));
+        } else {
+            groups.entry(spot.elsewhere.clone()).or_default().push((vip, spot));
+        }
     }
     note_networks(&name, &groups, draft);
     let main = groups.keys().next().cloned().flatten();
+    groups.entry(main.clone()).or_default().extend(on_uplink);
     let all = groups.values().flatten().map(|(vip, _)| *vip).collect();
     let mut released = Vec::new();
     for (elsewhere, group) in groups {
         let mut group_name = pool_name.clone();
+        // The first group has the VIPs of the uplink.
+        let uplink = uplink.take();
+        let mut unsolved = pool.unsolved.clone();
+        if pool.is_gateway
+            && let Some(interface) = &elsewhere
+        {
+            unsolved.extend(lacks_address(interface, &group, draft));
+        }
         if main.is_some() && elsewhere == main {
             let message = format!(
                 "{}: on another interface than `vrrp_instance {}`; each host needs an address of its own there",
@@ -419,16 +447,58 @@ fn pool<'a>(
             addresses: group.iter().map(|(vip, _)| vip.to_string()).collect(),
             interfaces: group
                 .iter()
+                .filter(|(vip, _)| {
+                    uplink.as_ref().is_none_or(|uplink| !uplink.holds(vip.address()))
+                })
                 .flat_map(|(_, spot)| spot.interfaces.values().cloned())
                 .collect(),
             carriers: group.iter().map(|(vip, spot)| (*vip, spot.interfaces.clone())).collect(),
             together: group.len() > 1,
+            uplink,
+            unsolved,
             ..pool.clone()
         };
         released.push(group_name.clone());
         draft.pools.insert(group_name, pool);
     }
     Some(Moving { pools: released, vips: all, members, prefer })
+}
+
+/// Whether a default route moves with VIPs on several interfaces.
+fn is_router(members: &[Member<'_>], vips: &BTreeMap<Vip, Spot<'_>>) -> bool {
+    let interfaces: BTreeSet<&InterfaceName> =
+        vips.values().filter_map(|spot| spot.interfaces.values().next()).collect();
+    interfaces.len() > 1 && members.iter().any(|(_, instance)| !instance.default_routes.is_empty())
+}
+
+/// Routers often have no address beside a VIP. Reports that risk for an interface without adverts,
+/// unless a node is known to have an address there.
+fn lacks_address(
+    interface: &InterfaceName,
+    group: &[(Vip, Spot<'_>)],
+    draft: &Draft,
+) -> Option<Unsolved> {
+    let mut subnets = group.iter().filter_map(|(vip, spot)| spot.instance.subnets.get(vip));
+    if subnets.any(|subnet| draft.nodes.values().any(|node| subnet.contains(&node.address))) {
+        return None;
+    }
+    let reason = format!(
+        "each host needs an address of its own on {interface}, and no file shows one; add it if it \
+         is missing, and keep all VIPs of a router in one pool, see docs/routers.md"
+    );
+    Some(Unsolved { lacks: "owner", reason })
+}
+
+fn note_uplink(name: &str, uplink: &Uplink, line: (&str, u32), draft: &mut Draft) {
+    let interface = &uplink.interface;
+    let mut message =
+        format!("{name}: {interface} is the pool's `uplink`, so the hosts need no address there");
+    if let Some(gateway) = uplink.gateways.first() {
+        message += &format!(
+            "; add `{{nextHop: \"{gateway}%{interface}\"}}` to `health` to notice a dead uplink"
+        );
+    }
+    draft.note(Fate::Differs, line, message);
 }
 
 /// Notes that the subnets of the hosts decide which interface gets an address, where the instances

@@ -1,5 +1,6 @@
 //! Moving from keepalived and MetalLB.
 
 mod pages;
+mod router;
 mod routes;
 mod trial;

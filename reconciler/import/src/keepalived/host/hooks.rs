@@ -17,7 +17,7 @@ use crate::keepalived::interfaces::Interfaces;
 use crate::keepalived::notes::{differs, lost, note_hidden};
 use crate::keepalived::syntax::Statement;
 use crate::shell::quoted;
-use rendezvip_core::name::{CheckName, NodeName, PoolName};
+use rendezvip_core::name::{NodeName, PoolName};
 use rendezvip_core::vip::Vip;
 
 /// A command, and the instances that it belongs to.
@@ -34,29 +34,17 @@ pub struct Call {
     how: String,
 }
 
-/// Parts of words that point to a database or a replicated disk.
-const OF_DATABASES: [&str; 14] = [
-    "promot", "primary", "replica", "slaveof", "postgres", "pg_", "pgsql", "psql", "repmgr",
-    "mysql", "maria", "redis", "valkey", "drbd",
-];
-
 impl Call {
-    /// Whether this command probably makes a database of the instance the primary, by its own text
-    /// or the names of the checks.
-    pub fn promotes<'a>(
-        &'a self,
-        instance: &str,
-        checks: impl IntoIterator<Item = &'a CheckName>,
-    ) -> bool {
-        let texts = checks.into_iter().map(CheckName::as_str).chain([self.command.as_str()]);
-        let is_database = texts
-            .map(str::to_lowercase)
-            .any(|text| OF_DATABASES.iter().any(|word| text.contains(word)));
-        self.is_start
-            && self.statement.keyword().starts_with("notify")
-            && self.instances.contains(instance)
-            && is_database
+    /// The command, if a `notify*` directive runs it on the new master of this instance.
+    pub fn on_new_master(&self, instance: &str) -> Option<&str> {
+        let is_notify = self.statement.keyword().starts_with("notify");
+        (self.is_start && is_notify && self.instances.contains(instance)).then_some(&self.command)
     }
+}
+
+/// Whether a command controls conntrackd, whose package ships the script `primary-backup.sh`.
+pub fn calls_conntrackd(command: &str) -> bool {
+    command.contains("conntrackd") || command.contains("primary-backup.sh")
 }
 
 /// The block that a `notify*` belongs to.
@@ -304,7 +292,7 @@ pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, dra
             continue;
         }
         differs(&call.statement, &call.how, draft);
-        if needs_root(&call.command) {
+        if needs_root(&call.command) || calls_conntrackd(&call.command) {
             for pool in vips.keys() {
                 draft
                     .without_root

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ipnet::IpNet;
+
 use super::Host;
 use super::checks::{self, Tracked, seconds};
 use super::hooks::{self, Block};
@@ -56,6 +58,10 @@ pub struct Instance {
     pub vips: BTreeMap<Vip, (Option<InterfaceName>, Location)>,
     /// Their texts in the file.
     pub written: BTreeMap<Vip, String>,
+    /// The subnets of the addresses that have a prefix length.
+    pub subnets: BTreeMap<Vip, IpNet>,
+    /// The default routes among its `virtual_routes`.
+    pub default_routes: Vec<DefaultRoute>,
     /// Addresses that cannot be VIPs.
     pub impossible: Vec<String>,
     /// `unicast_src_ip` or `mcast_src_ip`.
@@ -77,6 +83,15 @@ pub struct Instance {
     /// Whether a check lowers its priority, so that the host still takes the VIPs if it is the last
     /// one.
     pub is_lowered: bool,
+}
+
+/// A default route of the main table.
+#[derive(Debug, Clone)]
+pub struct DefaultRoute {
+    /// `via`.
+    pub gateway: IpAddr,
+    /// `dev`, if the route names it.
+    pub interface: Option<InterfaceName>,
 }
 
 /// A check that changes the priority.
@@ -146,6 +161,8 @@ pub fn read(block: &Statement, host: &mut Host, draft: &mut Draft) {
         interface: host.interfaces.default.clone(),
         vips: BTreeMap::new(),
         written: BTreeMap::new(),
+        subnets: BTreeMap::new(),
+        default_routes: Vec::new(),
         impossible: Vec::new(),
         source: None,
         peers: Vec::new(),
@@ -194,6 +211,8 @@ pub fn read(block: &Statement, host: &mut Host, draft: &mut Draft) {
             "preempt" => no_preempt = None,
             "preempt_delay" => preempt_delay = Some(statement),
             "virtual_routes" | "virtual_rules" => {
+                let routes = statement.block.iter().filter_map(|entry| default_route(entry, host));
+                found.default_routes.extend(routes);
                 hooks::routes(statement, &found.name, host, draft)
             }
             "track_script" | "track_process" | "track_file" | "track_interface" => {
@@ -260,6 +279,18 @@ fn address(text: &str) -> Option<IpAddr> {
     text.split('/').next()?.parse().ok()
 }
 
+fn default_route(entry: &Statement, host: &Host) -> Option<DefaultRoute> {
+    const EVERYWHERE: [&str; 5] = ["default", "default6", "0.0.0.0/0", "0/0", "::/0"];
+    let after = |keyword: &str| entry.words.iter().skip_while(|word| *word != keyword).nth(1);
+    let is_default = entry.words.iter().any(|word| EVERYWHERE.contains(&word.as_str()));
+    if !is_default || after("table").is_some_and(|table| table != "main") {
+        return None;
+    }
+    let gateway = after("via").or_else(|| after("gw"))?.parse().ok()?;
+    let interface = after("dev").and_then(|name| name.parse().ok());
+    Some(DefaultRoute { gateway, interface: interface.map(|name| host.interfaces.lasting(&name)) })
+}
+
 fn peers(block: &Statement, instance: &mut Instance, draft: &mut Draft) {
     for peer in &block.block {
         let mut words = peer.words.iter();
@@ -315,10 +346,13 @@ fn addresses(
                 continue;
             }
         };
+        if let Ok(subnet) = text.parse::<IpNet>() {
+            instance.subnets.insert(vip, subnet.trunc());
+        }
         let whole = if vip.is_ipv4() { "32" } else { "128" };
         if prefix.is_some_and(|prefix| prefix != whole) {
             let how = format!(
-                "the interface gets it as /{whole}, without a route to the subnet; each host needs an address of its own there"
+                "the interface gets it as /{whole}, without a route to the subnet; each host needs an address of its own there, unless it is the pool's `uplink`"
             );
             draft.note(Fate::Differs, statement.place.at(), format!("{text}: {how}"));
         }

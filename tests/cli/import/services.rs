@@ -1,0 +1,102 @@
+//! The pools that routers, firewalls and databases get from keepalived.conf.
+
+use super::{assert_has, file, import_texts, instance};
+
+const ROUTER: &str = include_str!("../cases/keepalived/router/keepalived.conf");
+const FIREWALL: &str = include_str!("../cases/keepalived/firewall/keepalived.conf");
+const THIRD_MACHINE: &str = "--url=git@10.250.0.1:vips.git";
+
+/// The report for two hosts that share a file.
+fn pair(text: &str, url: &str) -> String {
+    let nodes = "--nodes=edge-a=10.99.0.10,edge-b=10.99.0.11";
+    import_texts("keepalived", &[("keepalived.conf", text)], &[nodes, url])
+}
+
+/// An instance of both hosts, whose VIP ends in `number`.
+fn service(name: &str, number: u8, body: &str) -> String {
+    let priorities = "@edge-a priority 101\n@edge-b priority 100";
+    let vip = format!("virtual_ipaddress {{\n10.99.0.{number}\n}}");
+    instance(name, number, &format!("{priorities}\n{body}\n{vip}"))
+}
+
+#[test]
+fn router_gets_one_pool_with_an_uplink() {
+    for text in [
+        ROUTER.to_owned(),
+        ROUTER.replace("0.0.0.0/0 via 203.0.113.1 dev wan0", "default gw 203.0.113.1"),
+        ROUTER.replace("/30", ""),
+    ] {
+        let report = pair(&text, THIRD_MACHINE);
+        assert_has(&report, &["Ready to migrate"]);
+        let pool = file(&report, "pools/router.yaml");
+        assert_has(pool, &["interfaces: [eth0]", "interface: wan0", "gateways: [203.0.113.1]"]);
+        assert_has(pool, &["- 203.0.113.2", "gateway: true", "together: true"]);
+    }
+}
+
+#[test]
+fn route_of_another_table_is_no_default() {
+    let report = pair(&ROUTER.replace(".1 dev wan0", ".1 dev wan0 table 7"), THIRD_MACHINE);
+    assert!(!file(&report, "pools/router.yaml").contains("gateways"), "{report}");
+}
+
+#[test]
+fn third_interface_must_be_solved_first() {
+    let text = ROUTER.replace("10.99.0.1/16", "10.99.0.1/16\n10.98.0.1/24 dev wlan0");
+    let report = pair(&text, THIRD_MACHINE);
+    assert_has(file(&report, "pools/router.yaml"), &["interface: wan0"]);
+    assert_has(
+        &report,
+        &["Solve first", "no owner: each host needs an address of its own on wlan0"],
+    );
+}
+
+#[test]
+fn conntrackd_is_no_database() {
+    let report = pair(FIREWALL, THIRD_MACHINE);
+    let pool = file(&report, "pools/firewall.yaml");
+    assert_has(pool, &["gateway: true", "together: true", "partition: available"]);
+    assert!(!pool.contains("linger") && !pool.contains("singleInstance"), "{pool}");
+    assert_has(&report, &["hooks run without root"]);
+}
+
+#[test]
+fn only_the_database_depends_on_git() {
+    let text = service("db", 100, "notify_master /opt/promote") + &service("web", 101, "");
+    let report = pair(&text, THIRD_MACHINE);
+    assert_has(file(&report, "cluster.yaml"), &["tieBreaker: git"]);
+    assert_has(file(&report, "pools/db.yaml"), &["singleInstance: true", "failback: {after"]);
+    assert_has(file(&report, "pools/web.yaml"), &["partition: available"]);
+    assert!(!report.contains("cannot tell"), "{report}");
+
+    // Without a third machine, a strict pool would stop with either host.
+    let report = pair(&text, "--url=git@edge-b:vips.git");
+    assert_has(file(&report, "pools/db.yaml"), &["partition: available", "linger: 0s"]);
+    assert_has(&report, &["add a third machine"]);
+}
+
+#[test]
+fn unclear_service_stays_available() {
+    for (name, body) in [("mysql", ""), ("app", "notify_master \"/opt/state.sh primary\"")] {
+        let report = pair(&service(name, 100, body), THIRD_MACHINE);
+        assert_has(file(&report, &format!("pools/{name}.yaml")), &["partition: available"]);
+        assert_has(&report, &["cannot tell whether its service may run twice"]);
+    }
+}
+
+#[test]
+fn ranked_roles_must_be_solved_first() {
+    for (checks, verdict) in [
+        ([("replica", 10), ("writer", 5)], "remove writer from `health`"),
+        ([("replica", -10), ("writer", -5)], "remove writer from `health`"),
+        ([("haproxy", -10), ("nginx", -5)], "Ready to migrate"),
+    ] {
+        let mut text = String::new();
+        for (name, weight) in checks {
+            text += &format!("vrrp_script {name} {{\nscript /opt/{name}\nweight {weight}\n}}\n");
+        }
+        let tracked = checks.map(|(name, _)| name).join("\n");
+        text += &service("readers", 100, &format!("track_script {{\n{tracked}\n}}"));
+        assert_has(&pair(&text, THIRD_MACHINE), &[verdict]);
+    }
+}
