@@ -114,9 +114,6 @@ fn change_host_rule(pool: &mut Pool, random: &mut Random) {
         0 => {
             pool.linger =
                 [None, Some(0), Some(1), Some(30)][random.pick(4)].map(Duration::from_secs);
-            // With this linger, only the field makes the pool wait for a silent owner.
-            pool.single_instance =
-                pool.linger == Some(Duration::from_secs(1)) && has_one_server(pool);
         }
         1 => pool.finish = Duration::from_secs(random.below(2)),
         2 => pool.gateway = !pool.gateway,
@@ -137,6 +134,9 @@ fn change_host_rule(pool: &mut Pool, random: &mut Random) {
         }
         _ => {}
     }
+    // With a linger of one second, only the field makes the pool wait for a silent owner.
+    let suits_one_instance = pool.linger() <= Duration::from_secs(1) || !pool.finish.is_zero();
+    pool.single_instance = suits_one_instance && has_one_server(pool);
 }
 
 fn change_health(pool: &mut Pool, random: &mut Random) {
