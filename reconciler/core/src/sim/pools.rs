@@ -113,7 +113,7 @@ fn change_host_rule(pool: &mut Pool, random: &mut Random) {
         7 => pool.patience = Some(patience(random)),
         0 => {
             pool.linger =
-                [None, Some(0), Some(1), Some(30)][random.pick(4)].map(Duration::from_secs)
+                [None, Some(0), Some(1), Some(30)][random.pick(4)].map(Duration::from_secs);
         }
         1 => pool.finish = Duration::from_secs(random.below(2)),
         2 => pool.gateway = !pool.gateway,
@@ -134,6 +134,9 @@ fn change_host_rule(pool: &mut Pool, random: &mut Random) {
         }
         _ => {}
     }
+    // With a linger of one second, only the field makes the pool wait for a silent owner.
+    let suits_one_instance = pool.linger() <= Duration::from_secs(1) || !pool.finish.is_zero();
+    pool.single_instance = suits_one_instance && has_one_server(pool);
 }
 
 fn change_health(pool: &mut Pool, random: &mut Random) {
@@ -197,4 +200,10 @@ fn change_placement(pool: &mut Pool, random: &mut Random, nodes: usize) {
         }
         _ => {}
     }
+    pool.single_instance &= has_one_server(pool);
+}
+
+/// Whether `validate` allows `singleInstance` in this pool.
+fn has_one_server(pool: &Pool) -> bool {
+    pool.partition == Partition::Strict && pool.spread == Spread::None
 }
