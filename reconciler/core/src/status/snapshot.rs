@@ -82,6 +82,9 @@ pub struct ViewStatus {
     pub members: Vec<String>,
     /// Declared nodes that are not in the view.
     pub missing: Vec<NodeName>,
+    /// For each other member, the members that it does not hear although this node does.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cuts: BTreeMap<NodeName, BTreeSet<NodeName>>,
     /// The feature level of the cluster: the lowest one of its running nodes. Version 0.1.0 reports
     /// none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
