@@ -160,7 +160,9 @@ fn pick(edit: &Edit, supply: Supply) -> Result<Vip, Failure> {
         .collect();
     let candidates = supply.candidates();
     let mut subnets = BTreeSet::new();
+    let mut used: BTreeSet<IpAddr> = nodes.iter().copied().collect();
     if let Some(status) = edit.status() {
+        used.extend(status.members.iter().flat_map(|member| &member.gateways));
         subnets.extend(status.members.iter().flat_map(|member| member.subnets.values().flatten()));
     }
     if let Some(first) = candidates.first() {
@@ -171,7 +173,6 @@ fn pick(edit: &Edit, supply: Supply) -> Result<Vip, Failure> {
     {
         subnets.insert(network);
     }
-    let mut used: BTreeSet<IpAddr> = nodes.into_iter().collect();
     for desired in edit.clusters() {
         used.extend(routers::likely(desired, &subnets).into_keys());
         for pool in desired.pools.values() {

@@ -67,6 +67,7 @@ fn harmful_requests_are_red() {
         ("echo '  health: [hapoxy]' >>pools/db.yaml", "plan: ⚠️ a check is unknown"),
         ("mv pools/db.yaml pools/db.ymal", "`pools/db.ymal:1:1`: no node reads this file"),
         ("sed -i 's/110/110, 10.99.0.1/' pools/db.yaml", "a usual address for the router"),
+        ("sed -i 's/110/110, 10.99.0.77/' pools/db.yaml", "the default gateway of edge-c"),
         ("echo 'spec: {failover: {heartbeat: 20ms}}' >>cluster.yaml", "shortens the failover time"),
         (
             "sed -i s/db/renamed/ pools/db.yaml; echo '  attach: none' >>pools/db.yaml",
@@ -231,4 +232,11 @@ fn boolean_virtual_mac_suggests_auto() {
     let change = Change::new();
     change.pool("db", &format!("{DB}\n  virtualMac: true"));
     says(&change.run("plan", &[]), &["exit: 1", "write `auto`"]);
+}
+
+#[test]
+fn picked_vip_is_no_gateway() {
+    let change = running("");
+    change.edit("rendezvip vip add --pool db --from 10.99.0.77-10.99.0.78");
+    says(&change.check("risk"), &["exit: 0", "10.99.0.78"]);
 }

@@ -14,7 +14,7 @@ impl Change {
             let facts = if node == dead {
                 "state: dead"
             } else {
-                "state: alive, subnets: {eth0: [10.99.0.0/24]}"
+                "state: alive, subnets: {eth0: [10.99.0.0/24]}, gateways: [10.99.0.77]"
             };
             let checks = if node == "edge-a" { "[haproxy]" } else { "[haproxy, nginx]" };
             let text = format!(

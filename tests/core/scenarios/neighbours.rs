@@ -127,3 +127,16 @@ fn new_port_learns_virtual_macs_at_once() {
     lan.step(0, Event::PortChanged);
     assert_eq!(lan.announcers.len(), lan.served());
 }
+
+/// The plan and `vip add` keep VIPs off these addresses.
+#[test]
+fn status_names_the_gateways() {
+    let mut lan = Lan::serving(&super::lan::generation(1));
+    lan.add_gateway();
+    lan.run(Duration::from_secs(3));
+    let members = lan.report(0).snapshot(Default::default(), Vec::new()).members;
+    assert_eq!(members.len(), 3);
+    for member in members {
+        assert_eq!(member.gateways, [super::lan::GATEWAY.into()].into());
+    }
+}

@@ -75,6 +75,11 @@ impl Results {
         self.passes.get(check)?.get(node).copied()
     }
 
+    /// The default gateways that the nodes report.
+    pub fn gateways(&self) -> impl Iterator<Item = (&NodeName, IpAddr)> {
+        self.hosts.iter().flat_map(|(node, host)| host.gateways.iter().map(move |it| (node, *it)))
+    }
+
     /// The subnets that the nodes have published.
     pub fn subnets(&self) -> BTreeSet<IpNet> {
         self.hosts.values().flat_map(|host| host.subnets.values().flatten()).copied().collect()

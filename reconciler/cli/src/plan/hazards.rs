@@ -126,11 +126,15 @@ pub fn add_untried(plan: &mut Plan) {
     plan.add_risks(risks);
 }
 
-/// New VIPs that probably belong to a router. The status does not name the gateways of the nodes.
+/// New VIPs that are the gateway of a node, or probably belong to another router.
 fn routers_as_vips(change: &Change<'_>) -> Vec<Risk> {
     let after = change.after;
     let mut risks = Vec::new();
-    for (address, what) in routers::likely(&after.desired, &after.results.subnets()) {
+    let mut routers = routers::likely(&after.desired, &after.results.subnets());
+    for (node, gateway) in after.results.gateways() {
+        routers.insert(gateway, format!("the default gateway of {node}"));
+    }
+    for (address, what) in routers {
         let Ok(vip) = Vip::new(address) else { continue };
         let Some(name) = after.ranking.declaring(vip) else { continue };
         let is_new = change.before.ranking.index_of(vip).is_none();

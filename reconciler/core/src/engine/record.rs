@@ -119,6 +119,7 @@ impl OwnRecord {
             contradicted: advertiser.contradictions(context),
             notes: self.notes(context),
             defined_checks: None,
+            gateways: Default::default(),
             failover: None,
             tie: None,
         };
@@ -128,6 +129,7 @@ impl OwnRecord {
             let (time, cause) = protocol.failover_time(now);
             record.defined_checks = self.defined_checks.clone();
             record.failover = Some(FailoverTime::new(time, cause));
+            record.gateways = health.routable_gateways();
             record.tie = cluster.tie_record(now);
         }
         record

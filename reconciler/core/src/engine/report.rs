@@ -564,6 +564,7 @@ impl Report {
                     failing_checks: latest.map(|it| it.failing.clone()).unwrap_or_default(),
                     subnets: latest.map(|it| it.interfaces.clone()).unwrap_or_default(),
                     allowed_prefixes: latest.and_then(|it| it.allowed.clone()),
+                    gateways: record.map(|record| record.gateways.clone()).unwrap_or_default(),
                     defined_checks: record.and_then(|record| record.defined_checks.clone()),
                     spare_for: latest
                         .iter()

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,8 @@ pub struct NodeRecord {
     pub failover: Option<FailoverTime>,
     /// The node's state in the tie-breaker, if it is one of a pair with `tieBreaker: git`.
     pub tie: Option<TieRecord>,
+    /// The default gateways of the host. Empty at level 1, and from builds before 0.3.0.
+    pub gateways: BTreeSet<IpAddr>,
 }
 
 /// Whether a node of a pair can take over from the other.
@@ -142,6 +145,7 @@ numbered! {
     13 = defined_checks,
     20 = failover,
     21 = tie,
+    22 = gateways,
 }
 
 fn bytes_of(value: &impl Serialize) -> Vec<u8> {

@@ -9,6 +9,7 @@
 //! neither the name of that node nor the number of its view nor the current time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
@@ -93,6 +94,8 @@ struct NodeBody {
     allowed_prefixes: Option<BTreeSet<IpNet>>,
     #[serde(skip_serializing_if = "Option::is_none", default)]
     defined_checks: Option<BTreeSet<CheckName>>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
+    gateways: BTreeSet<IpAddr>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
     spare_for: BTreeSet<PoolName>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty", default)]
@@ -329,6 +332,7 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
             subnets: member.subnets.clone(),
             allowed_prefixes: member.allowed_prefixes.clone(),
             defined_checks: member.defined_checks.clone(),
+            gateways: member.gateways.clone(),
             spare_for: member.spare_for.clone(),
             kept_pools: member.kept_pools.clone(),
             last_owner_of: member.last_owner_of.clone(),
@@ -411,6 +415,7 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
             subnets: body.subnets,
             allowed_prefixes: body.allowed_prefixes,
             defined_checks: body.defined_checks,
+            gateways: body.gateways,
             spare_for: body.spare_for,
             kept_pools: body.kept_pools,
             last_owner_of: body.last_owner_of,

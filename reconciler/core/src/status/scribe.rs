@@ -232,6 +232,7 @@ fn content_digest(snapshot: &Snapshot, vips: Digest) -> Digest {
                     &member.subnets,
                     &member.allowed_prefixes,
                     &member.defined_checks,
+                    &member.gateways,
                     &member.refused_vips,
                 ),
                 (

@@ -2,6 +2,7 @@
 //! of `rendezvip status --format json`, so the field names are an interface.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
@@ -162,6 +163,9 @@ pub struct MemberStatus {
     /// too many for a heartbeat.
     #[serde(default, rename = "definedChecks", skip_serializing_if = "Option::is_none")]
     pub defined_checks: Option<BTreeSet<CheckName>>,
+    /// The default gateways of the host, apart from link-local ones.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub gateways: BTreeSet<IpAddr>,
     /// Pools with `failback: manual` or `suspend` that the node takes only if no other node can.
     /// Other pools return by themselves.
     #[serde(default, rename = "spareFor", skip_serializing_if = "BTreeSet::is_empty")]

@@ -39,6 +39,7 @@ impl Level {
     ///   nodes get a reply.
     /// - Nodes greet each other on the segments of VIPs with `spread`.
     /// - Pools may have `singleInstance`.
+    /// - `rendezvip undo` is allowed.
     pub const THIRD: Self = Self(3);
 
     /// The level of this build. Add a level with each release that changes what peers must

@@ -81,6 +81,17 @@ impl Health {
         self.gateways.on(interface)
     }
 
+    /// The default gateways that an operator could mistake for a free address, as far as a record
+    /// has room. Link-local ones are left out, because they come and go with router advertisements.
+    pub fn routable_gateways(&self) -> BTreeSet<IpAddr> {
+        const MAX_IN_RECORD: usize = 16;
+        let all = self.interfaces().keys().flat_map(|interface| self.gateways.on(interface));
+        all.copied()
+            .filter(|address| Vip::new(*address).is_ok_and(|vip| !vip.is_link_local()))
+            .take(MAX_IN_RECORD)
+            .collect()
+    }
+
     pub fn has_failing_checks(&self) -> bool {
         !self.checks.failing().is_empty()
     }
