@@ -389,6 +389,13 @@ impl ReconcileLoop {
                     "held: the nodes load no new commit until `rendezvip rollout pass`".to_owned();
                 (Order::Hold(reason.to_owned()), answer)
             }
+            Some(waiting) if self.source.has_hidden_address_wait() => {
+                return Err(format!(
+                    "{} changes node addresses, and too few hosts have confirmed theirs: \
+                     add the addresses or correct the Nodes, and try again",
+                    waiting.revision.short()
+                ));
+            }
             Some(waiting) => {
                 let answer = format!("passed: the nodes load {} now", waiting.revision.short());
                 (Order::Pass(waiting.revision), answer)
@@ -415,6 +422,7 @@ impl ReconcileLoop {
         let Some(Published { report, .. }) = self.shared.published() else {
             return Err(Failure::new(REFUSED, "this node is still starting", "try again"));
         };
+        undo::check_contact(&report, proposal.running.nodes.len())?;
         undo::check_level(report.level, &report.to_upgrade)?;
         if report.leased_generation.is_some_and(|runs| runs != proposal.undo.from_digest) {
             return Err(undo::missed_a_commit());
@@ -448,7 +456,27 @@ impl ReconcileLoop {
     /// Ends the undo for the whole cluster if the newest commit reverts the change.
     fn end_reverted_undo(&mut self) {
         if let Some((undo, revert)) = self.source.undo().zip(self.source.revert()) {
+            // Each node has its own directory, which may still contain the harm.
+            let is_everywhere = revert.commit().is_some()
+                || self
+                    .shared
+                    .published()
+                    .is_some_and(|it| undo::have_peers_read(revert, &it.report));
+            if !is_everywhere {
+                return;
+            }
             self.history.end_undo(undo, revert);
+            self.take_order();
+        }
+    }
+
+    /// Ends an undo whose node had missed a change of the quorum's rules.
+    fn end_unsafe_undo(&mut self, report: &Report) {
+        if let Some(undo) = self.source.undo()
+            && let Some(running) = self.source.undo_obstacle(report.leased_generation)
+        {
+            tracing::warn!(%running, "the undo is not safe from this revision; use `git revert`");
+            self.history.end_unsafe_undo(undo, running);
             self.take_order();
         }
     }
@@ -476,6 +504,12 @@ impl ReconcileLoop {
 
     /// Loads a commit that waits for new node addresses, once enough hosts have them.
     fn check_new_addresses(&mut self, now: Instant, report: &Report) {
+        // A commit that waits for a hold or a soak can also wait for the next poll.
+        let is_urgent = !self.source.is_held()
+            && (self.source.rollout().is_none() || self.source.renumbering().is_some());
+        if is_urgent && self.state.new_addresses.needs_fetch(self.source.attempted(), report) {
+            self.source.reconcile(now);
+        }
         if let Some(renumbering) = self.source.renumbering()
             && self.state.new_addresses.are_ready(now, &renumbering, report)
         {
@@ -801,6 +835,7 @@ impl ReconcileLoop {
             .for_each(|bytes| self.inlet.put(Event::Load(bytes)));
         self.note_running(&report);
         self.compare_with_peers(now, &report);
+        self.end_unsafe_undo(&report);
         self.check_new_addresses(now, &report);
         let report = Arc::new(report);
         let mut snapshot = self.snapshot(now, &report);

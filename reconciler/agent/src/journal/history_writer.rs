@@ -213,6 +213,12 @@ impl HistoryWriter {
         self.append([orders::record_revert(undo, revert, self.next_order_time())]);
     }
 
+    /// Records that an undo ends, because it is not safe to leave the revision `running`.
+    pub fn end_unsafe_undo(&mut self, undo: &Undo, running: &Revision) {
+        self.append_early();
+        self.append([orders::record_obstacle(undo, running, self.next_order_time())]);
+    }
+
     /// The time of an order that is given now.
     pub fn next_order_time(&self) -> WallTime {
         Orders::of(&self.shared.journal()).next_time(self.common(clock::wall()))

@@ -1,6 +1,7 @@
 //! Finds out whether the hosts have the addresses that a waiting commit gives their nodes. Each
 //! node looks at its own host, and tells its peers by a note in its record.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -41,6 +42,8 @@ pub fn note(me: &NodeName, renumbering: &Renumbering) -> Option<Note> {
 pub struct NewAddresses {
     revision: Option<Revision>,
     since: Instant,
+    /// The revisions that waited at peers in the last report.
+    waiting_at_peers: BTreeSet<String>,
 }
 
 impl NewAddresses {
@@ -53,9 +56,36 @@ impl NewAddresses {
         if note(&report.node, renumbering).is_some() {
             return false;
         }
-        let peers = renumbering.moved.keys().filter(|name| **name != report.node);
-        let doubtful = peers.filter(|peer| !self.is_peer_ready(now, peer, report));
-        doubtful.count() <= renumbering.dispensable
+        let is_doubtful = |peer: &&NodeName| !self.is_peer_ready(now, peer, report);
+        let is_heard = |name: &&NodeName| **name != report.node && !report.missing.contains(name);
+        let heard = renumbering.moved.keys().filter(is_heard).filter(is_doubtful).count();
+        // A silent node may be off. It must not stand in for a node that the quorum has now.
+        let silent = if report.established && heard > 0 {
+            report.missing.len()
+        } else {
+            report.missing.iter().filter(is_doubtful).count()
+        };
+        heard + silent <= renumbering.dispensable
+    }
+
+    /// Whether a valid revision other than `attempted` has begun to wait at a peer. That peer may
+    /// need this node to look for its new address.
+    pub fn needs_fetch(&mut self, attempted: Option<&Revision>, report: &Report) -> bool {
+        let mut waiting = BTreeSet::new();
+        for (name, peer) in &report.nodes {
+            if let Some(record) = &peer.record
+                && record.attempted != record.revision
+                && !record.revision.is_empty()
+                && *name != report.node
+                && report.note_of(name, &Reason::Stalled).is_none()
+            {
+                waiting.insert(record.attempted.clone());
+            }
+        }
+        let is_unknown = |label: &String| label.parse::<Revision>().ok().as_ref() != attempted;
+        let has_news = waiting.difference(&self.waiting_at_peers).any(is_unknown);
+        self.waiting_at_peers = waiting;
+        has_news
     }
 
     fn is_peer_ready(&self, now: Instant, peer: &NodeName, report: &Report) -> bool {

@@ -1,9 +1,12 @@
 //! Checks that the whole cluster can follow an undo that this node proposes.
 
+use rendezvip_core::engine::report::Report;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::history::{Journal, Kind};
 use rendezvip_core::name::NodeName;
 use rendezvip_core::phrase::some;
+use rendezvip_core::revision::Revision;
+use rendezvip_core::source::orders;
 use rendezvip_core::source::undo::REFUSED;
 use rendezvip_core::status::rollout::Undo;
 use rendezvip_core::wire::level::Level;
@@ -18,8 +21,45 @@ pub fn check_level(level: Level, to_upgrade: &[NodeName]) -> Result<(), Failure>
     Err(Failure::new(REFUSED, message, help))
 }
 
+/// Refuses on a node that may be cut off from a majority of the `nodes`. The survivor of a pair may
+/// undo, because its peer alone is no majority.
+pub fn check_contact(report: &Report, nodes: usize) -> Result<(), Failure> {
+    if report.leased_generation.is_some() || report.missing.is_empty() || nodes <= 2 {
+        return Ok(());
+    }
+    let message =
+        format!("this node has no quorum, and does not hear {}", some(&report.missing, 5));
+    let help = "run `rendezvip undo` on a node with a quorum, or use `git revert`";
+    Err(Failure::new(REFUSED, message, help))
+}
+
+/// Whether every running peer has read `revert`. Without a quorum, this node cannot tell.
+pub fn have_peers_read(revert: &Revision, report: &Report) -> bool {
+    let label = revert.to_string();
+    report.established
+        && report.nodes.iter().all(|(name, peer)| {
+            *name == report.node
+                || report.missing.contains(name)
+                || peer.record.as_ref().is_some_and(|record| record.attempted == label)
+        })
+}
+
+/// Whether the undo returns to manifests that were undone and reverted, and have not run since.
+fn returns_to_harm(undo: &Undo, journal: &Journal) -> bool {
+    let target = undo.to_digest.short();
+    let last_run = journal.newest().find(|it| it.kind == Kind::Activated && it.cause == target);
+    orders::reverted(journal).any(|earlier| {
+        let is_same_commit = earlier.from == undo.to && undo.to.commit().is_some();
+        let has_run_again = last_run.is_some_and(|record| record.at > earlier.since);
+        is_same_commit || (earlier.from_digest == undo.to_digest && !has_run_again)
+    })
+}
+
 /// Refuses if the cluster ran other manifests after those that this node would return to.
 pub fn check_history(undo: &Undo, journal: &Journal) -> Result<(), Failure> {
+    if returns_to_harm(undo, journal) {
+        return Err(missed_a_commit());
+    }
     let activated = journal.newest().filter(|record| record.kind == Kind::Activated);
     let mut others = activated.filter(|record| record.cause != undo.from_digest.short());
     match others.position(|record| record.cause == undo.to_digest.short()) {
@@ -40,7 +80,7 @@ mod tests {
     use super::*;
     use rendezvip_core::digest::Digest;
     use rendezvip_core::history::Record;
-    use rendezvip_core::revision::Revision;
+    use rendezvip_core::source::rollout::Order;
     use rendezvip_core::status::WallTime;
 
     #[test]
@@ -70,5 +110,12 @@ mod tests {
         };
         assert_eq!(check_history(&undo(digests[1]), &journal), Ok(()));
         assert_eq!(check_history(&undo(digests[0]), &journal), Err(missed_a_commit()));
+
+        // The second manifests were undone and reverted while this node was off.
+        let missed = Undo { from_digest: digests[1], ..undo(digests[0]) };
+        let order = Order::Undo(Box::new(missed.clone()));
+        journal.append(orders::record(&order, "", &missed.node, missed.since));
+        journal.append(orders::record_revert(&missed, &missed.to, missed.since));
+        assert_eq!(check_history(&undo(digests[1]), &journal), Err(missed_a_commit()));
     }
 }

@@ -16,7 +16,15 @@ use crate::time::Instant;
 impl Source {
     /// Records the generation that the cluster runs, with this node or without it.
     pub fn cluster_runs(&mut self, name: Digest) {
-        self.pending.in_force = Some(self.digest_of(name, None));
+        let digest = self.digest_of(name, None);
+        if self.pending.in_force.replace(digest) == Some(digest) {
+            return;
+        }
+        self.pending.is_undo_unsafe = false;
+        if std::mem::take(&mut self.pending.has_deferred_peer) {
+            self.hints.clear();
+            self.pending.wanted.clear();
+        }
     }
 
     /// Whether this node may load a generation because a peer has it. A node with an empty disk

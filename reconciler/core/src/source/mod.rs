@@ -368,9 +368,16 @@ impl Source {
                     // would load it again.
                     && self.lacks_newest()
                     && (self.may_follow(desired.digest) || self.may_follow(desired.first_digest()))
-                    && self.renumbering_in(&revision, &desired).is_none()
                     && (self.undo().is_some() || change::refusal(self.vips, &desired).is_none()) =>
             {
+                if self.refuse_unsafe_undo(&desired)
+                    || self.renumbering_in(&revision, &desired).is_some()
+                {
+                    self.pending.has_deferred_peer = true;
+                    self.again |= !self.accepted.is_empty();
+                    self.succeeded(now);
+                    return None;
+                }
                 if self.lacks_undo_target() {
                     self.let_loaded_wait();
                 }
@@ -537,10 +544,11 @@ impl Source {
             &proofs,
         );
         if self.is_revert(&load) {
-            // A revert waits for a hold or a soak like any other commit.
+            // A revert waits for a hold, a soak or new addresses like any other commit.
             let hold = self.undo().and_then(|undo| undo.hold.clone()).map(Order::Hold);
             let other_reasons =
-                rollout::waiting(&load.revision, &self.pending.rollout, hold.as_ref(), &proofs);
+                rollout::waiting(&load.revision, &self.pending.rollout, hold.as_ref(), &proofs)
+                    .or_else(|| self.waiting_for_addresses(&load));
             self.pending.ends_undo = other_reasons.is_none();
             waiting = other_reasons.or(waiting);
         }

@@ -15,6 +15,10 @@ use crate::status::rollout::Undo;
 /// The journal forgets its oldest records, so a lasting order is recorded again at this age.
 const RENEWAL_AGE_MS: u64 = 7 * 86_400_000;
 
+/// The reason in a record that cancels a late copy of an ended undo. The record is one millisecond
+/// later than the copy, so the journal forgets the copy first.
+const LATE_COPY: &str = "the undo had already ended";
+
 /// The record of an order that an operator gave on `node`.
 pub fn record(order: &Order, reason: &str, node: &NodeName, at: WallTime) -> Record {
     let held = Record::new(at, Kind::Held, Some(node)).because(reason);
@@ -30,6 +34,15 @@ pub fn record(order: &Order, reason: &str, node: &NodeName, at: WallTime) -> Rec
 /// The record that the commit `revert` ends an undo. It has no effect on any other order.
 pub fn record_revert(undo: &Undo, revert: &Revision, at: WallTime) -> Record {
     Record { key: key(undo), revision: revert.to_string(), ..Record::new(at, Kind::Passed, None) }
+}
+
+/// The record that an undo ends without a revert, because it is not safe to leave `running`.
+pub fn record_obstacle(undo: &Undo, running: &Revision, at: WallTime) -> Record {
+    record_revert(undo, running, at).because("the undo is not safe")
+}
+
+fn just_after(at: WallTime) -> WallTime {
+    WallTime::from_millis(at.as_millis().saturating_add(1))
 }
 
 /// Identifies an undo. The layout of a record is frozen, so the key also carries the details.
@@ -56,7 +69,9 @@ fn undo_in(record: &Record) -> Option<Undo> {
 
 /// The undos that a revert has ended, the newest first.
 pub fn reverted(journal: &Journal) -> impl Iterator<Item = Undo> {
-    journal.newest().filter_map(undo_in).filter(|undo| journal.has(&Kind::Passed, &key(undo)))
+    let reverts = journal.newest().filter(|it| it.kind == Kind::Passed && it.reason.is_empty());
+    let keys: BTreeSet<&String> = reverts.map(|record| &record.key).collect();
+    journal.newest().filter_map(undo_in).filter(move |undo| keys.contains(&key(undo)))
 }
 
 /// The records of the orders that are in force.
@@ -65,6 +80,8 @@ pub struct Orders {
     hold: Option<Record>,
     undo: Option<Record>,
     pass: Option<Revision>,
+    /// Copies of ended undos that no record cancels yet.
+    late_copies: Vec<Record>,
     latest_at: WallTime,
 }
 
@@ -75,6 +92,11 @@ impl Orders {
             journal.newest().filter(|it| matches!(it.kind, Kind::Held | Kind::Passed)).collect();
         let mut orders = Self::default();
         let mut seen = BTreeSet::new();
+        let cancellations: BTreeSet<(&String, WallTime)> = records
+            .iter()
+            .filter(|record| record.kind == Kind::Passed && record.reason == LATE_COPY)
+            .map(|record| (&record.key, record.at))
+            .collect();
         for record in records.into_iter().rev() {
             let is_current = orders.undo.as_ref().is_some_and(|undo| undo.key == record.key);
             if record.kind == Kind::Passed {
@@ -87,9 +109,13 @@ impl Orders {
                 }
             } else if undo_in(record).is_none() {
                 orders.hold = Some(record.clone());
+            } else if cancellations.contains(&(&record.key, just_after(record.at))) {
+                seen.insert(&record.key);
             } else if seen.insert(&record.key) || is_current {
-                // A node that was off may renew an undo that has ended. That copy does not count.
                 orders.undo = Some(record.clone());
+            } else {
+                // A node that was off may renew an undo that has ended. That copy does not count.
+                orders.late_copies.push(record.clone());
             }
             orders.latest_at = record.at;
         }
@@ -107,12 +133,27 @@ impl Orders {
 
     /// The time for a new order. It follows all others, even if a clock was set back.
     pub fn next_time(&self, now: WallTime) -> WallTime {
-        now.max(WallTime::from_millis(self.latest_at.as_millis().saturating_add(1)))
+        now.max(just_after(self.latest_at))
+    }
+
+    fn cancellation(&self, copy: &Record) -> Record {
+        Record {
+            key: copy.key.clone(),
+            revision: self.pass.as_ref().map_or_else(|| copy.revision.clone(), Revision::to_string),
+            ..Record::new(just_after(copy.at), Kind::Passed, None).because(LATE_COPY)
+        }
     }
 
     /// New copies of the lasting orders that the journal might soon forget.
+    /// Also cancels late copies, which would count once the journal forgets their original.
     pub fn renewals(&self, now: WallTime) -> Vec<Record> {
         let lasting = self.hold.iter().chain(&self.undo);
+        if !self.late_copies.is_empty() {
+            let cancellations = self.late_copies.iter().map(|copy| self.cancellation(copy));
+            // Version 0.2.0 obeys only the latest record.
+            let at = just_after(self.next_time(now));
+            return cancellations.chain(lasting.map(|it| Record { at, ..it.clone() })).collect();
+        }
         lasting
             .filter(|record| now.as_millis().saturating_sub(record.at.as_millis()) > RENEWAL_AGE_MS)
             .map(|record| Record { at: now, ..record.clone() })
@@ -166,6 +207,28 @@ mod tests {
         for late in [renewal, record_revert(&undo(), &revision(4), later)] {
             journal.append(late);
             assert_eq!(Orders::of(&journal).current(), Some(Order::Pass(revision(3))));
+        }
+    }
+
+    #[test]
+    fn late_copy_stays_void_without_its_original() {
+        let mut journal = Journal::default();
+        give(&mut journal, &Order::Undo(Box::new(undo())));
+        let later = WallTime::from_millis(RENEWAL_AGE_MS * 2);
+        let copy = Orders::of(&journal).renewals(later).remove(0);
+        give(&mut journal, &Order::Pass(revision(2)));
+        give(&mut journal, &Order::Hold(String::new()));
+        let mut shortened = Journal::default();
+        journal.append(copy.clone());
+        shortened.append(copy);
+        for record in Orders::of(&journal).renewals(later) {
+            journal.append(record.clone());
+            shortened.append(record);
+        }
+        for journal in [journal, shortened] {
+            assert_eq!(Orders::of(&journal).current(), Some(Order::Hold("why".to_owned())));
+            assert!(Orders::of(&journal).renewals(later).is_empty());
+            assert_eq!(reverted(&journal).count(), 0);
         }
     }
 }

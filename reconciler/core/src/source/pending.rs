@@ -33,6 +33,10 @@ pub struct Pending {
     pub order: Option<Order>,
     /// The newest revision reverts the undone change, and waits for nothing else.
     pub ends_undo: bool,
+    /// The undo would take the cluster back across a change of the quorum's rules.
+    pub is_undo_unsafe: bool,
+    /// This node has refused a peer's revision that it may load once `in_force` changes.
+    pub has_deferred_peer: bool,
     /// An undo ended with another revision than `candidate`, which may still contain the harm. The
     /// node reads its source again before it decides.
     pub is_outdated: bool,

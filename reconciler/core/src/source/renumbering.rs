@@ -51,6 +51,13 @@ impl Source {
         self.renumbering_in(&load.revision, &load.desired)
     }
 
+    /// Whether the newest revision waits for new addresses while the status names another reason.
+    pub fn has_hidden_address_wait(&self) -> bool {
+        let Some(candidate) = &self.pending.candidate else { return false };
+        self.waiting_for_addresses(&candidate.load)
+            .is_some_and(|it| it.held != candidate.waiting.held)
+    }
+
     /// Enough hosts have the addresses in the newest revision.
     pub fn confirm_addresses(&mut self) -> Option<Load> {
         let digest = self.pending.candidate.as_ref()?.load.desired.digest;
@@ -97,7 +104,7 @@ impl Source {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::source::samples::{manifests, read, started};
+    use crate::source::samples::{manifests, read, seen, started};
     use crate::status::samples::revision;
     use crate::time::Instant;
 
@@ -118,5 +125,32 @@ mod tests {
         assert_eq!([1, 2, 3].map(|nodes| renumbered(nodes).waits()), [false, true, true]);
         assert!(renumbered(3).confirm_addresses().is_some());
         assert!(renumbered(3).order(Some(Order::Pass(revision(2)))).is_some());
+    }
+
+    #[test]
+    fn hold_hides_the_address_wait() {
+        let mut source = renumbered(3);
+        assert!(!source.has_hidden_address_wait());
+        source.order(Some(Order::Hold(String::new())));
+        assert!(source.has_hidden_address_wait());
+        source.confirm_addresses();
+        assert!(!source.has_hidden_address_wait());
+    }
+
+    #[test]
+    fn running_renumbering_is_read_again() {
+        let mut source = renumbered(3);
+        let next = renumbered(3).confirm_addresses().unwrap().desired;
+        let mut held = manifests(3, "");
+        held.cluster.rollout.hold = true;
+        read(&mut source, revision(3), &held);
+        let now = Instant::ZERO;
+        for is_running in [false, true] {
+            source.handle_peer_revisions(now, [(&revision(2), next.digest)].into_iter());
+            let attempt = source.poll(now).unwrap();
+            let load = source.observe(now, attempt.id, seen(revision(2), &next));
+            assert_eq!(load.is_some(), is_running);
+            source.cluster_runs(next.digest);
+        }
     }
 }

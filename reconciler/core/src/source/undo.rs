@@ -111,6 +111,24 @@ impl Source {
         if self.pending.ends_undo { self.attempted.as_ref() } else { None }
     }
 
+    /// The running revision, if it makes the undo unsafe and nodes with a lease run it as the
+    /// generation `leased`. The caller ends the undo for the whole cluster.
+    pub fn undo_obstacle(&self, leased: Option<Digest>) -> Option<&Revision> {
+        let is_leased = self.running_digest() == Some(self.digest_of(leased?, None));
+        if self.pending.is_undo_unsafe && is_leased { self.running() } else { None }
+    }
+
+    /// Refuses the `target` of an undo if the cluster has changed the quorum's rules since then.
+    /// The node that gave the order may have missed that change. A node that is itself behind the
+    /// cluster cannot judge, and follows.
+    pub(super) fn refuse_unsafe_undo(&mut self, target: &Desired) -> bool {
+        let Some(running) = &self.activated else { return false };
+        self.pending.is_undo_unsafe = self.undo().is_some()
+            && self.pending.in_force == Some(running.desired.digest)
+            && revert::obstacle(target, &running.desired).is_some();
+        self.pending.is_undo_unsafe
+    }
+
     /// Keeps the running manifests as the previous ones, because `successor` replaces them.
     pub(super) fn keep_previous(&mut self, successor: Digest) {
         let Some(running) = &self.activated else { return };
@@ -154,6 +172,9 @@ impl Source {
             return None;
         }
         let target = self.verified(self.undo()?.to_digest)?;
+        if self.refuse_unsafe_undo(&target.desired) {
+            return None;
+        }
         self.let_loaded_wait();
         self.pending.is_provisional = false;
         Some(self.accept(target))
@@ -162,6 +183,7 @@ impl Source {
     /// Adjusts the revision that waits, because an undo has begun or ended.
     pub(super) fn handle_undo_change(&mut self) {
         self.pending.ends_undo = false;
+        self.pending.is_undo_unsafe = false;
         if let Some(Order::Pass(passed)) = &self.pending.order {
             // A peer may have fetched the revert while the undone commit still waits here.
             let waiting = self.pending.candidate.as_ref();
@@ -309,5 +331,49 @@ mod tests {
         never_updated.order(order);
         read(&mut never_updated, old.clone(), &good());
         assert_eq!(never_updated.revert(), None);
+    }
+
+    /// Manifests without the harm, in which all nodes have other addresses.
+    fn renumbered() -> Desired {
+        let mut desired = manifests(2, "");
+        for (node, last) in desired.nodes.values_mut().zip(1..=3_u8) {
+            node.address.set_ip([10, 0, 9, last].into());
+        }
+        desired
+    }
+
+    #[test]
+    fn late_order_crosses_no_obstacle() {
+        let (mut source, later) = (harmed(), renumbered());
+        read(&mut source, revision(3), &later);
+        source.activated(later.digest);
+        source.cluster_runs(later.digest);
+        assert!(source.order(order_of(&harmed())).is_none());
+        assert_eq!(source.undo_obstacle(Some(later.digest)), Some(&revision(3)));
+        assert_eq!(source.undo_obstacle(None), None);
+    }
+
+    #[test]
+    fn outdated_node_sees_no_obstacle() {
+        let mut source = started(3, &renumbered());
+        let now = Instant::ZERO;
+        source.order(order_of(&harmed()));
+        for (in_force, is_loaded) in [(renumbered().digest, false), (harm().digest, true)] {
+            source.cluster_runs(in_force);
+            source.handle_peer_revisions(now, [(&revision(1), good().digest)].into_iter());
+            let attempt = source.poll(now).unwrap();
+            let load = source.observe(now, attempt.id, seen(revision(1), &good()));
+            assert_eq!(load.is_some(), is_loaded);
+            assert_eq!(source.undo_obstacle(Some(in_force)).is_none(), is_loaded);
+        }
+    }
+
+    #[test]
+    fn revert_waits_for_new_addresses() {
+        let mut source = undone().checking_addresses();
+        read(&mut source, revision(3), &renumbered());
+        assert_eq!(source.revert(), None);
+        source.confirm_addresses();
+        assert_eq!(source.revert(), Some(&revision(3)));
     }
 }

@@ -4,14 +4,21 @@ use std::time::Duration;
 
 use rendezvip_core::note::Reason;
 use rendezvip_core::status::snapshot::MemberStatus;
+use rendezvip_lab::stage::Stage;
 
 use crate::git::holds::{members_have, waits};
 use crate::git::sites::runs;
 use crate::in_an_idle_lab;
 use crate::support::stages::{NODES, PATIENCE, await_status, calm, run};
 
+fn add_new_address(stage: &Stage, name: &str) {
+    let node = stage.cluster.segment.node(name);
+    let last = node.seat().v4().octets()[3];
+    run(node.host(), &format!("ip address add 10.99.9.{last}/24 dev eth0"));
+}
+
 #[test]
-#[ignore = "long: takes about 15 s"]
+#[ignore = "long: takes about 30 s"]
 fn renumbering_waits_for_the_hosts() {
     in_an_idle_lab(|| {
         let stage = &mut calm();
@@ -24,9 +31,6 @@ fn renumbering_waits_for_the_hosts() {
         let renumbered = stage.cluster.repository.push("Renumber", &files).unwrap();
         stage.cluster.stop_daemon("edge-c").unwrap();
         stage.cluster.start("edge-c").unwrap();
-        for node in &NODES[..2] {
-            stage.command(node, &["reconcile"]).unwrap();
-        }
         let lacks_address = |member: &MemberStatus| {
             member.notes().any(|note| note.reason == Reason::NewAddressMissing)
         };
@@ -37,10 +41,16 @@ fn renumbering_waits_for_the_hosts() {
         });
         assert!(stage.client.answered(&stage.vips(), PATIENCE), "{}", stage.logs());
 
-        for node in stage.cluster.segment.nodes() {
-            let last = node.seat().v4().octets()[3];
-            run(node.host(), &format!("ip address add 10.99.9.{last}/24 dev eth0"));
-        }
+        // A node that is off does not count as renumbered, even after five seconds of silence.
+        stage.cluster.stop_daemon("edge-c").unwrap();
+        add_new_address(stage, "edge-a");
+        std::thread::sleep(Duration::from_secs(9));
+        assert!(waits(&stage.cluster.status("edge-a").unwrap(), renumbered), "{}", stage.logs());
+        stage.cluster.start("edge-c").unwrap();
+        await_status(stage, "edge-c", |status| members_have(status, 3, first));
+
+        add_new_address(stage, "edge-b");
+        add_new_address(stage, "edge-c");
         await_status(stage, "edge-a", |status| {
             runs(renumbered)(status) && members_have(status, 3, renumbered)
         });
