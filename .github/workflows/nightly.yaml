@@ -22,6 +22,7 @@ jobs:
           - {name: advisories, run: .ci/run advisories}
           - {name: ordinary user, run: .ci/run tools && .ci/run user_all}
           - {name: no optional programs, run: .ci/run tools && .ci/run user_bare}
+          - {name: rollout, run: .ci/run tools && .ci/run rollout}
           - {name: first pool, run: .ci/run tools && .ci/run first_pool}
           - {name: from init, run: .ci/run tools && .ci/run from_init}
           - {name: release build, run: packaging/build program && target/dist/rendezvip lab --script}

@@ -15,7 +15,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The checks start hosts in namespaces.
     container: {image: "rust:1-bookworm", options: --privileged}
-    timeout-minutes: 90
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
         with:
@@ -24,6 +24,7 @@ jobs:
       - run: .ci/run allow_namespaces
       - uses: mamba-org/setup-micromamba@v2
       - run: .ci/run
+      - run: .ci/run rollout
   build:
     strategy:
       matrix:
