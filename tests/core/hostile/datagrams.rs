@@ -106,7 +106,7 @@ proptest! {
 }
 
 /// A guest that is reverted to a snapshot with its memory repeats its counters with other content.
-/// Somebody records both datagrams.
+/// An eavesdropper records both datagrams.
 #[test]
 fn reverted_guest_reveals_no_key_stream() {
     const TAG: usize = 16;

@@ -400,7 +400,7 @@ mod tests {
         Timeline::new(journal, &filter, now, None, &nobody()).events
     }
 
-    /// Somebody reads at night what broke, and whom to call.
+    /// Events tell the on-call engineer what broke, and whom to call.
     #[test]
     fn events_tell_names_and_teams() {
         let book: AddressBook = serde_json::from_str(

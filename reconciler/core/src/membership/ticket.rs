@@ -208,7 +208,7 @@ pub(super) struct Branch {
     highest: u64,
     /// `highest` still has to be written to disk.
     is_unsaved: bool,
-    /// What the last reply showed, if that was not the latest ticket.
+    /// The tip in the last reply, unless it was the latest ticket.
     pub behind: Option<StaleTip>,
     /// The last request.
     last: Option<Request>,

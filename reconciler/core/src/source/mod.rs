@@ -1213,7 +1213,7 @@ mod tests {
             conditions(&source)
         );
 
-        // Somebody reset the branch: no copy catches up.
+        // An operator reset the branch, so no replica catches up.
         let since = source.next_deadline();
         while source.next_deadline() < since + REPLICA_LAG {
             look(&mut source, older());
