@@ -42,6 +42,8 @@ class GuestCluster(Cluster):
         v4, v6 = addresses(self.network, HOSTS[node])
         guest.write("/etc/network/interfaces",
                     f"allow-hotplug eth0\niface eth0 inet static\n address {v4}/24\niface eth0 inet6 static\n address {v6}/64")
+        # The guest accepts commands before udev has loaded the card's driver.
+        guest.run("timeout 60 sh -c 'until [ -e /sys/class/net/eth0 ]; do sleep 0.5; done'")
         guest.run("ifup eth0; dpkg --install /job/rendezvip.deb; mkdir /srv/vips")
         guest.write("/srv/vips/all.yaml", Path("source/all.yaml").read_text())
         guest.write("/etc/rendezvip/node.yaml", "apiVersion: rendezvip/v1\nkind: Agent\nnode: a\nsource: {directory: /srv/vips}")
