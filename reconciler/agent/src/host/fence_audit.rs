@@ -50,6 +50,10 @@ impl WantedFence {
     /// Whether the kernel has accepted the rules that rewrite advertisements, and refuses the
     /// rewrite for most frames.
     pub fn skips_rewrites(&self) -> bool {
+        // Reading the counters takes a dump of all rules, and only IPv6 has advertisements.
+        if self.state.vips.served().all(|vip| vip.is_ipv4()) {
+            return false;
+        }
         let Ok(mut channel) = Channel::open(NETLINK_NETFILTER) else { return false };
         self.coverage.families().iter().any(|&family| {
             let counters = Reader { channel: &mut channel, family, table: TABLE }

@@ -1,5 +1,5 @@
-//! The fence worker renews the leases in the kernel, so that the event loop need not wait for the
-//! firewalls of other programs.
+//! The fence worker runs nftables transactions, so that the event loop need not wait for the
+//! firewalls of other programs. The worker sleeps while frames extend the leases.
 //!
 //! The kernel runs one nftables transaction at a time in a network namespace. While another program
 //! loads a large ruleset, every other transaction waits, for hundreds of milliseconds. An event
@@ -36,6 +36,8 @@ struct Changes {
     /// Another program changed the table.
     rebuild: bool,
     state: Option<HostState>,
+    /// Frames failed to extend a lease.
+    renew: bool,
 }
 
 /// The state through which the event loop and the worker communicate.
@@ -52,7 +54,7 @@ struct Pending {
 
 impl Changes {
     const fn is_empty(&self) -> bool {
-        self.interfaces.is_none() && !self.rebuild && self.state.is_none()
+        self.interfaces.is_none() && !self.rebuild && self.state.is_none() && !self.renew
     }
 
     fn apply(self, fence: &mut Fence) -> Result<(), HostError> {
@@ -69,6 +71,9 @@ impl Changes {
         }
         if let Some(state) = &self.state {
             fence.follow(state)?;
+        }
+        if self.renew {
+            fence.renew()?;
         }
         Ok(())
     }
@@ -98,7 +103,7 @@ fn keeps_or_extends(old: Option<Instant>, new: Option<Instant>) -> bool {
 }
 
 #[derive(Debug)]
-struct ForwardingTables {
+struct Shared {
     /// Always lock this before `pending`, so that changes taken from there are in the kernel before
     /// another thread gets the fence.
     fence: Mutex<Fence>,
@@ -113,7 +118,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl ForwardingTables {
+impl Shared {
     /// Applies the pending changes.
     fn apply_pending(&self, fence: &mut Fence) -> Result<(), HostError> {
         let mut pending = lock(&self.pending);
@@ -130,6 +135,31 @@ impl ForwardingTables {
         result
     }
 
+    /// Extends the leases without waiting for the kernel or the worker.
+    fn extend(&self, wanted: &HostState) {
+        // Frames must not overtake a change that is pending or in progress.
+        if let Ok(mut fence) = self.fence.try_lock()
+            && fence.can_extend()
+            && self.is_idle()
+        {
+            let has_arrived = fence.extend(wanted);
+            self.are_frames_failing.store(fence.are_frames_failing(), Ordering::Relaxed);
+            if has_arrived {
+                return;
+            }
+            lock(&self.pending).changes.renew = true;
+        } else {
+            lock(&self.pending).changes.state = Some(wanted.clone());
+        }
+        self.changed.notify_one();
+    }
+
+    /// Whether the kernel has accepted every change so far. The caller must hold the fence.
+    fn is_idle(&self) -> bool {
+        let pending = lock(&self.pending);
+        pending.changes.is_empty() && pending.failure.is_none()
+    }
+
     /// Waits until a change is pending. Returns false once the thread must end.
     fn wait_for_changes(&self) -> bool {
         let woken = self.changed.wait_while(lock(&self.pending), |pending| {
@@ -140,9 +170,10 @@ impl ForwardingTables {
 
     fn work(&self, failed: impl Fn()) {
         while self.wait_for_changes() {
-            let result = self.apply_pending(&mut lock(&self.fence));
-            if let Err(error) = result {
+            let mut fence = lock(&self.fence);
+            if let Err(error) = self.apply_pending(&mut fence) {
                 lock(&self.pending).failure = Some(error);
+                drop(fence);
                 failed();
             }
         }
@@ -151,7 +182,7 @@ impl ForwardingTables {
 
 /// Ends the thread when it is dropped, also by a panic of the event loop.
 #[derive(Debug)]
-struct EndOnDrop(Arc<ForwardingTables>);
+struct EndOnDrop(Arc<Shared>);
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
@@ -160,10 +191,10 @@ impl Drop for EndOnDrop {
     }
 }
 
-/// The fence, and the thread that renews its leases.
+/// The fence, and the thread for its slow changes.
 #[derive(Debug)]
 pub struct FenceWorker {
-    shared: Arc<ForwardingTables>,
+    shared: Arc<Shared>,
     end: EndOnDrop,
     thread: thread::Joined,
     coverage: Coverage,
@@ -173,7 +204,7 @@ impl FenceWorker {
     /// Starts the thread. It calls `failed` when [`failure`](Self::failure) has an error.
     pub fn start(fence: Fence, failed: impl Fn() + Send + 'static) -> io::Result<Self> {
         let coverage = fence.coverage();
-        let shared = Arc::new(ForwardingTables {
+        let shared = Arc::new(Shared {
             fence: Mutex::new(fence),
             pending: Mutex::default(),
             changed: Condvar::new(),
@@ -207,10 +238,8 @@ impl FenceWorker {
             }
             Some(last) if may_wait(&last, wanted) => {
                 pending.last = Some(wanted.clone());
-                pending.changes.state = Some(wanted.clone());
-                // Otherwise the worker would wake only to wait for this lock.
                 drop(pending);
-                self.shared.changed.notify_one();
+                self.shared.extend(wanted);
                 return Ok(());
             }
             _ => drop(pending),

@@ -491,14 +491,22 @@ impl Fence {
     /// Applies a state to the kernel. The fence drops the claims of guarded VIPs for which the host
     /// may not answer. Frames of other addresses pass freely.
     pub fn follow(&mut self, wanted: &HostState) -> Result<(), HostError> {
-        let guarded = wanted.guarded.clone().or_else(|| self.state.guarded.clone());
-        let before = std::mem::replace(&mut self.state, HostState { guarded, ..wanted.clone() });
+        let before = self.replace_state(wanted);
         let sent = if self.is_refused { self.build(Found::Nothing) } else { self.change(&before) };
         sent.map_err(|refusal| self.refused("change", refusal))?;
         // The kernel may have taken longer than a lease lasts. Its absolute end has passed then,
         // but a wall clock that was set back would revive it.
-        let is_over = |until: &Option<Instant>| until.is_some_and(|until| clock::now() >= until);
-        if lease_ends(&self.state).iter().any(is_over) { self.renew() } else { Ok(()) }
+        if self.has_ended_lease() { self.renew() } else { Ok(()) }
+    }
+
+    /// Records the wanted state, and returns the previous one.
+    fn replace_state(&mut self, wanted: &HostState) -> HostState {
+        let guarded = wanted.guarded.clone().or_else(|| self.state.guarded.clone());
+        std::mem::replace(&mut self.state, HostState { guarded, ..wanted.clone() })
+    }
+
+    fn has_ended_lease(&self) -> bool {
+        lease_ends(&self.state).into_iter().flatten().any(|end| clock::now() >= end)
     }
 
     /// Writes the difference between `before` and the current state. Deletions are the additions of
@@ -600,6 +608,30 @@ impl Fence {
             batch.replace_lease_rules(&self.interfaces);
         }
         batch.write_lease(batch.leases[index], end);
+    }
+
+    /// Whether [`extend`](Self::extend) can be tried.
+    pub const fn can_extend(&self) -> bool {
+        self.renews_by_frames() && !self.is_refused
+    }
+
+    /// Applies a state that changes nothing in the fence but to extend leases. Makes no
+    /// transaction, and so never waits for another program. Returns false if a call of
+    /// [`renew`](Self::renew) must follow.
+    #[must_use]
+    pub fn extend(&mut self, wanted: &HostState) -> bool {
+        // Record the new ends first. Frames that fail in part still extend the kernel's lease, and
+        // an earlier end must then count as shortening it.
+        let before = self.replace_state(wanted);
+        let mut has_arrived = true;
+        for (index, (old, new)) in
+            lease_ends(&before).into_iter().zip(lease_ends(wanted)).enumerate()
+        {
+            if new != old {
+                has_arrived &= new > old && self.extend_lease(index);
+            }
+        }
+        has_arrived && !self.has_ended_lease()
     }
 
     /// Extends one lease by frames. Returns false if that takes a transaction.

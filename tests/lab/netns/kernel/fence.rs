@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rendezvip_agent::host::connections::Connections;
@@ -19,7 +20,7 @@ use rendezvip_core::name::InterfaceName;
 use rendezvip_core::wire::ethernet::MacAddr;
 use rendezvip_lab::now;
 
-use crate::support::namespace::{host, veth, vip, vips, within};
+use crate::support::namespace::{host, ip, veth, vip, vips, within};
 use crate::support::stages::{NODES, no_moves, one_owner, run, settle, web};
 use crate::support::{debian, privileges};
 use crate::{in_a_lab, needs};
@@ -398,6 +399,7 @@ fn released_fence_is_taken_over() {
 fn late_renewal_opens_nothing() {
     within(|| {
         let Some(_) = needs::program("nftables", "nft") else { return };
+        ip("link set lo up");
         let worker = FenceWorker::start(Fence::open().unwrap(), || ()).unwrap();
         let leased =
             |millis| worker.follow(&host(&[], &[], Duration::from_millis(millis))).unwrap();
@@ -423,6 +425,45 @@ fn late_renewal_opens_nothing() {
         assert_eq!(worker.failure(), None);
         leased(60_000);
         assert!(is_open());
+        worker.stop().remove().unwrap();
+    });
+}
+
+/// Waking a second thread for each renewal would cost an idle node a tenth of its CPU time. The
+/// worker is needed only when frames fail.
+#[test]
+fn worker_renews_only_when_frames_fail() {
+    within(|| {
+        let Some(_) = needs::program("nftables", "nft") else { return };
+        ip("link set lo up");
+        let mut fence = Fence::open().unwrap();
+        if !fence.renews_by_frames() {
+            return needs::skip("this kernel has no egress hook");
+        }
+        static BY_WORKER: AtomicBool = AtomicBool::new(false);
+        fence.clock = |end| {
+            BY_WORKER.fetch_or(std::thread::current().name() == Some("fence"), Ordering::SeqCst);
+            clock::lease_end(end)
+        };
+        let worker = FenceWorker::start(fence, || ()).unwrap();
+        let lease = |seconds| worker.follow(&host(&[], &[], Duration::from_secs(seconds))).unwrap();
+        let last_slot = || {
+            let listed = nft(&["list", "set", "netdev", "rendezvip", "lease-slots"]).unwrap();
+            listed.split('"').skip(1).step_by(2).max().map(str::to_owned)
+        };
+        lease(60);
+        let first = last_slot();
+        lease(64);
+        let second = last_slot();
+        assert!(second > first && !BY_WORKER.load(Ordering::SeqCst), "{first:?} {second:?}");
+
+        ip("link set lo down");
+        lease(68);
+        let until = now() + MINUTE;
+        while last_slot() <= second {
+            assert!(now() < until, "no transaction follows the lost frames");
+        }
+        assert!(BY_WORKER.load(Ordering::SeqCst));
         worker.stop().remove().unwrap();
     });
 }
