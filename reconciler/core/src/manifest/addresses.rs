@@ -112,10 +112,16 @@ pub fn parse(text: &str) -> Result<Range, Fault> {
         let last = address(last.trim_matches(' ')).map_err(|mut fault| {
             if !last.contains(['.', ':']) {
                 // The short form of nmap and others: `10.0.0.1-9`.
-                let full = match (first, last.trim_matches(' ').parse()) {
+                let full = match (first, last.trim_matches(' ').parse::<u8>()) {
                     (IpAddr::V4(v4), Ok(octet)) => {
-                        let [a, b, c, _] = v4.octets();
-                        Ipv4Addr::new(a, b, c, octet).into()
+                        let [a, b, c, start] = v4.octets();
+                        // `120-5` means 120 to 125.
+                        let end = if octet < start {
+                            (start - start % 10).saturating_add(octet % 10)
+                        } else {
+                            octet
+                        };
+                        Ipv4Addr::new(a, b, c, end.max(start)).into()
                     }
                     _ => first,
                 };
@@ -223,7 +229,7 @@ fn cidr(text: &str, base: &str, length: &str) -> Result<Range, Fault> {
             number
         }
         _ => {
-            let message = format!("{} has no prefix length", quoted(text));
+            let message = format!("{} has an invalid prefix length", quoted(text));
             return Err(fault(
                 Code::BadAddress,
                 message,
@@ -292,6 +298,15 @@ fn check_unicast(text: &str, range: Range) -> Result<(), Fault> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn suggested_range_is_valid() {
+        for (short, last) in [("1-9", 9), ("120-5", 125), ("128-5", 128), ("250-9", 255)] {
+            let help = parse(&format!("10.0.0.{short}")).unwrap_err().help;
+            let suggested = parse(help.split('`').nth(1).unwrap()).unwrap();
+            assert_eq!(suggested.last, Ipv4Addr::new(10, 0, 0, last));
+        }
+    }
 
     #[test]
     fn addresses_ranges_and_cidrs_parse() {
