@@ -74,6 +74,7 @@ impl Changes {
         }
         if self.renew {
             fence.renew()?;
+            fence.remove_ended_leases()?;
         }
         Ok(())
     }

@@ -494,6 +494,11 @@ impl Fence {
         let before = self.replace_state(wanted);
         let sent = if self.is_refused { self.build(Found::Nothing) } else { self.change(&before) };
         sent.map_err(|refusal| self.refused("change", refusal))?;
+        self.remove_ended_leases()
+    }
+
+    /// Removes a lease that ended while its transaction waited for the kernel.
+    pub fn remove_ended_leases(&mut self) -> Result<(), HostError> {
         // The kernel may have taken longer than a lease lasts. Its absolute end has passed then,
         // but a wall clock that was set back would revive it.
         if self.has_ended_lease() { self.renew() } else { Ok(()) }
