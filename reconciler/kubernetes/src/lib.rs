@@ -1,0 +1,1 @@
+//! Watches Kubernetes Services, and allocates their addresses.
