@@ -11,6 +11,7 @@ use crate::{rendezvip, run};
 mod agreement;
 mod green;
 mod risks;
+mod services;
 mod truth;
 
 /// A repository with three nodes and two pools, committed as `HEAD`. Tests then change its work

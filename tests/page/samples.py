@@ -134,6 +134,10 @@ def hostile():
     events = [event("refused", markup, f"{markup} is refused", time=ago(minutes=3), node=markup, reason=markup), moved(ago(minutes=2), "x", markup, "edge-b", [markup], 12, pool=markup)]
     return status(vips, members, Stalled=("True", "InvalidManifests", markup)) | {
         "cluster": markup, "revision": markup, "attemptedRevision": markup + "2",
+        "services": [{"name": markup, "policy": markup, "addresses": [], "problem": markup},
+                     {"name": "shop/web", "policy": "Local", "addresses": ["10.99.0.100"],
+                      "hasEndpoints": True}],
+        "usage": {markup: {"used": 1, "size": 12}},
         "pools": {"web": {"description": markup, "annotations": {markup: "javascript:alert(1)"}}}}, events
 
 

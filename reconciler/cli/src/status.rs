@@ -163,6 +163,10 @@ pub fn human(snapshot: &Snapshot, now: WallTime, paint: Paint) -> String {
         let header = ["VIP", "POOL", "STATE", "OWNER", "SINCE", "NAME", "NOTE"];
         text += &format!("\n{}", columns_but("", "NAME", header, &vips));
     }
+    let services = snapshot.service_rows().into_iter();
+    text += &table(["SERVICE", "POLICY", "ADDRESS", "OWNER", "NOTE"], services);
+    let usage = snapshot.usage.iter().map(|(pool, usage)| [pool.to_string(), usage.to_string()]);
+    text += &table(["POOL", "ADDRESSES"], usage);
     let pools = snapshot.pools.iter().map(|(pool, about)| [pool.to_string(), described(about)]);
     text += &table(["POOL", "DESCRIPTION"], pools);
     let shares =

@@ -24,8 +24,8 @@ use rendezvip_core::manifest::desired::Desired;
 use rendezvip_core::manifest::diagnostic::{printable, quoted};
 use rendezvip_core::manifest::sites;
 use rendezvip_core::name::NodeName;
-use rendezvip_core::placement::Candidate;
 use rendezvip_core::placement::spread::{Buckets, Client, Served, Service};
+use rendezvip_core::placement::{Candidate, Eligibility};
 use rendezvip_core::revision::{CommitHash, Revision};
 use rendezvip_core::status::files::{self, Files};
 use rendezvip_core::status::markdown::Markdown;
@@ -229,6 +229,9 @@ impl StatusBranch {
             let results = Results::of_running(&desired, &snapshot);
             Forecast::running(desired, &results, &snapshot).without_change()
         });
+        // The servers of a Service with the policy Local depend on endpoints that the branch lacks.
+        let is_local = cluster.as_ref().is_some_and(|it| it.results.services.is_local(vip));
+        let client = if is_local { None } else { client };
         let served =
             cluster.as_ref().zip(client).map(|(cluster, client)| served(cluster, &status, client));
         let ranking =
@@ -513,6 +516,7 @@ fn served(cluster: &Forecast, status: &VipStatus, client: Client) -> Served {
         &cluster.desired,
         Some(&buckets),
         &status.pool,
+        status.vip,
         status.actual.as_ref(),
         eligibility,
     )
@@ -537,6 +541,8 @@ fn ranking(cluster: &Forecast, snapshot: &Snapshot, status: &VipStatus) -> Vec<R
                     "no node is eligible; the branch does not contain the reason".to_owned()
                 }),
             )
+        } else if candidate.eligibility == Eligibility::Finishing {
+            (true, "only with an endpoint; the branch does not say which nodes have one".to_owned())
         } else {
             (true, candidate.to_string())
         };

@@ -19,9 +19,11 @@ use rendezvip_agent::system::cannot_run::CannotRun;
 use rendezvip_core::columns::columns;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::diagnostic::printable;
+use rendezvip_core::manifest::services::is_service_name;
 use rendezvip_core::name::HostName;
 use rendezvip_core::placement::senders;
 use rendezvip_core::placement::spread::Client;
+use rendezvip_core::status::services::ServiceStatus;
 use rendezvip_core::status::snapshot::Snapshot;
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::vip::Vip;
@@ -29,7 +31,8 @@ use rendezvip_core::vip::Vip;
 /// Show why a VIP is on its node: the ranking of all nodes, and the latest moves
 #[derive(Debug, Args)]
 pub struct Why {
-    /// The address, or its name in the repository, such as shop.example.com
+    /// The address, its name in the repository, such as shop.example.com, or a Kubernetes Service,
+    /// such as shop/web
     #[arg(value_name = "VIP|NAME")]
     vip: Subject,
     /// Name the node that serves this client, such as 198.51.100.7 or one of its TCP connections,
@@ -49,6 +52,8 @@ enum Subject {
     Vip(Vip),
     /// All VIPs with this name: one of each family, or several that share the clients.
     Name(HostName),
+    /// The addresses of a Kubernetes Service.
+    Service(String),
 }
 
 impl FromStr for Subject {
@@ -59,6 +64,9 @@ impl FromStr for Subject {
             Ok(vip) => return Ok(Self::Vip(vip)),
             Err(reason) => reason,
         };
+        if is_service_name(text) {
+            return Ok(Self::Service(text.to_owned()));
+        }
         // DNS does not tell upper from lower case, and its own tools end a name with a dot.
         let name = text.strip_suffix('.').unwrap_or(text).to_lowercase();
         HostName::new(&name).map(Self::Name).map_err(|no_name| format!("{reason}; {no_name}"))
@@ -75,6 +83,7 @@ fn explain(args: &Why) -> Result<Exit, CannotRun> {
     let vips = match &args.vip {
         Subject::Vip(vip) => vec![*vip],
         Subject::Name(name) => named(&source.status()?.0, name)?,
+        Subject::Service(name) => print_service(&source.status()?.0, name, args.format)?,
     };
     for (at, vip) in vips.into_iter().enumerate() {
         let (explanation, json) = source.explain(vip, args.client)?;
@@ -88,6 +97,38 @@ fn explain(args: &Why) -> Result<Exit, CannotRun> {
         });
     }
     Ok(Exit::Fine)
+}
+
+/// Prints the state of a Service. Returns those of its addresses that have a ranking.
+fn print_service(snapshot: &Snapshot, name: &str, format: Format) -> Result<Vec<Vip>, Failure> {
+    let Some(service) = snapshot.known_services().iter().find(|it| it.name == name) else {
+        let help = if snapshot.services.is_some() {
+            "`rendezvip status` lists the Services; check the type and `loadBalancerClass`"
+        } else {
+            "the node needs `kubernetes` in its configuration, and must reach the API server"
+        };
+        return Err(Failure::new("RV0609", format!("the status has no Service {name}"), help));
+    };
+    terminal::print(&match format {
+        Format::Human => service_in_words(service),
+        Format::Json => format!("{}\n", serde_json::json!({ "service": service })),
+    });
+    let listed = snapshot.vips.iter().map(|row| row.vip);
+    Ok(listed.filter(|vip| service.addresses.contains(vip)).collect())
+}
+
+fn service_in_words(service: &ServiceStatus) -> String {
+    let mut text = format!("Service {} with policy {} ", service.name, service.policy);
+    if service.addresses.is_empty() {
+        text += "is pending";
+    } else {
+        let addresses: Vec<String> = service.addresses.iter().map(Vip::to_string).collect();
+        text += &format!("has {}", addresses.join(" and "));
+    }
+    if !service.note().is_empty() {
+        text += &format!(": {}", service.note());
+    }
+    format!("{}\n", printable(&text))
 }
 
 /// The VIPs with this name.

@@ -31,6 +31,8 @@ words! {
         NoGateway = "NoGateway",
         /// The node refuses the newest revision, or does not reach its source.
         Stalled = "Stalled",
+        /// The node cannot follow the Kubernetes API server.
+        ApiServer = "ApiServer",
         /// Another program changed the host so that it endangers VIPs.
         HostSetting = "HostSetting",
         /// The node cannot write the status branch.
@@ -56,6 +58,8 @@ words! {
         /// A node gets no answer for the VIP or a wrong one, or a router sends its packets
         /// elsewhere.
         Unresolved = "Unresolved",
+        /// A Service with this address has endpoints, but no node serves it.
+        ServiceUnserved = "ServiceUnserved",
         /// Operators stopped the nodes that the VIP needs.
         Stopped = "Stopped",
     }

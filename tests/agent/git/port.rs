@@ -282,5 +282,7 @@ pub fn snapshot(commit: CommitHash, scribe: &str, owner: &str) -> Snapshot {
         )],
         rollout: None,
         soak: None,
+        services: None,
+        usage: Default::default(),
     }
 }

@@ -582,6 +582,11 @@ impl Lan {
         number.checked_sub(Configuration::number_at(BOOT)).unwrap_or(number)
     }
 
+    /// The VIPs that the fence of a node covers.
+    pub fn guarded(&self, node: usize) -> Vec<Vip> {
+        self.wanted[node].guarded.iter().flat_map(|vips| vips.iter().copied()).collect()
+    }
+
     /// The report of a node.
     pub fn report(&self, node: usize) -> Report {
         self.engines[node].report(self.now.before(self.lag(node)))

@@ -68,6 +68,7 @@ mod lost_vote;
 mod mutants;
 mod neighbours;
 mod notes;
+mod offers;
 mod open_faults;
 mod pace;
 mod partial_links;

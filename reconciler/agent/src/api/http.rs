@@ -220,6 +220,10 @@ async fn why(State(shared): State<SharedState>, Query(query): Query<WhyQuery>) -
     let moves = tokio::task::spawn_blocking(latest).await.unwrap_or_default();
     match published.explain(vip, client, moves) {
         Some(explanation) => json(&explanation),
+        None if published.report.generation.as_ref().is_some_and(|it| it.is_on_demand(vip)) => {
+            let message = format!("error[RV0609]: no Service with endpoints has {vip}\n");
+            (StatusCode::NOT_FOUND, message).into_response()
+        }
         None => (StatusCode::NOT_FOUND, format!("error[RV0609]: no pool declares {vip}\n"))
             .into_response(),
     }

@@ -253,6 +253,11 @@ impl Connections {
     /// Opens the sockets. `kept` are the VIPs that an earlier daemon left for their connections.
     /// They accept no new clients.
     pub fn open(kept: BTreeSet<Vip>) -> Result<Self, HostError> {
+        Self::open_for(kept, &BTreeSet::new())
+    }
+
+    /// Like [`Self::open`], but the VIPs that this node has `offered` keep accepting new clients.
+    pub fn open_for(kept: BTreeSet<Vip>, offered: &BTreeSet<Vip>) -> Result<Self, HostError> {
         let table = ConnectionTable::open()?;
         let next_hops = NextHops::open()?;
         let content = Content::default();
@@ -266,8 +271,10 @@ impl Connections {
         };
         // The VIPs are closed on all interfaces, because their segments are not known yet.
         let interfaces: Vec<u32> = if_nameindex().iter().flatten().map(Interface::index).collect();
-        let closed =
-            kept.iter().flat_map(|vip| interfaces.iter().map(|index| (*index, *vip))).collect();
+        let closed = kept
+            .difference(offered)
+            .flat_map(|vip| interfaces.iter().map(|index| (*index, *vip)))
+            .collect();
         connections.set(Content { vips: kept, closed, ..Content::default() });
         Ok(connections)
     }

@@ -58,7 +58,10 @@ impl MoveCause {
         let candidates = report.candidates(vip);
         let state = report.nodes.get(from).map(|known| known.state);
         // A node with a bad cable misses heartbeats as well.
-        let is_spare = |it: &&Candidate| it.node == *from && it.eligibility == Eligibility::Spare;
+        let is_spare = |it: &&Candidate| {
+            it.node == *from
+                && matches!(it.eligibility, Eligibility::Spare | Eligibility::Finishing)
+        };
         if let Some(candidate) = candidates.iter().find(is_spare)
             && !report.missing.contains(from)
         {

@@ -290,6 +290,7 @@ impl Observer {
         if let Some(view) = &established {
             self.members(&moment, view, journal);
             self.commits(&moment, view, journal);
+            self.forget_free_addresses(&moment);
             self.unserved(&moment, view, journal);
         }
         // A move belongs to the view in which it happened, and the cause of that view is known by
@@ -583,7 +584,11 @@ impl Observer {
         let (Some(old), Some(new)) = (&last.generation, &moment.report.generation) else { return };
         let mut gone: BTreeMap<(PoolName, Option<NodeName>), Vec<Vip>> = BTreeMap::new();
         for ranked in old.ranking.vips().iter().filter(|ranked| !new.declares(ranked.vip)) {
-            self.unserved.remove(&ranked.vip);
+            let was_unserved = self.unserved.remove(&ranked.vip).is_some();
+            let was_used = was_unserved || self.owners.contains_key(&ranked.vip);
+            if !was_used && old.is_on_demand(ranked.vip) {
+                continue;
+            }
             gone.entry((ranked.pool.clone(), self.owners.remove(&ranked.vip)))
                 .or_default()
                 .push(ranked.vip);
@@ -652,6 +657,19 @@ impl Observer {
             self.propose(now, view, Record { key: refused.clone(), ..record });
         }
         self.refused = refused;
+    }
+
+    /// Forgets the on-demand VIPs that nobody needs any more. Their next Service starts afresh.
+    fn forget_free_addresses(&mut self, moment: &Moment<'_>) {
+        let Moment { report, snapshot, .. } = *moment;
+        let Some(generation) = &report.generation else { return };
+        if snapshot.usage.is_empty() || Arc::ptr_eq(&self.vips, &snapshot.vips) {
+            return;
+        }
+        let listed: BTreeSet<Vip> = snapshot.vips.iter().map(|row| row.vip).collect();
+        let is_free = |vip: &Vip| !listed.contains(vip) && generation.is_on_demand(*vip);
+        self.owners.retain(|vip, _| !is_free(vip));
+        self.unserved.retain(|vip, _| !is_free(vip));
     }
 
     /// VIPs that have had no owner for a while.

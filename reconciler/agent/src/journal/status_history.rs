@@ -4,14 +4,15 @@
 //! In: reports, conditions. Out: a [`Snapshot`] with times. Not here: the content of a report
 //! (`engine::report`), publishing it (`reconcile_loop`), why a VIP moved (`observer`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use rendezvip_core::engine::report::Report;
-use rendezvip_core::name::NodeName;
+use rendezvip_core::name::{NodeName, PoolName};
 use rendezvip_core::status::condition::{Condition, carry_over};
 use rendezvip_core::status::files;
+use rendezvip_core::status::services::{ServiceStatus, Usage};
 use rendezvip_core::status::snapshot::{MemberState, Snapshot, VipState, VipStatus};
 use rendezvip_core::status::wall_time::WallTime;
 use rendezvip_core::vip::Vip;
@@ -35,9 +36,22 @@ pub struct StatusHistory {
     /// The VIPs in `last` that need attention or have no owner. Otherwise each report would search
     /// all VIPs.
     troubled: Vec<VipStatus>,
+    /// The last complete list of the Kubernetes Services.
+    services: Option<Arc<Vec<ServiceStatus>>>,
+    /// The use of the pools with `services`, as of `last`.
+    usage: BTreeMap<PoolName, Usage>,
 }
 
 impl StatusHistory {
+    /// Sets the Services for the next snapshots.
+    pub fn set_services(&mut self, services: Arc<Vec<ServiceStatus>>) {
+        let services: Vec<_> = services.iter().map(ServiceStatus::sanitized).collect();
+        if self.services.as_deref() != Some(&services) {
+            self.services = Some(Arc::new(services));
+            self.last = None;
+        }
+    }
+
     /// The snapshot for a report, with the times of the latest changes.
     pub fn add(
         &mut self,
@@ -50,8 +64,12 @@ impl StatusHistory {
         let last = self.last.take().filter(|(last, _)| report.has_same_vips(last));
         let is_new = last.is_none();
         let mut snapshot = match last {
-            Some((_, vips)) => report.snapshot_with(vips, &self.troubled, now, conditions),
-            None => report.snapshot(now, conditions),
+            Some((_, vips)) => Snapshot {
+                services: self.services.clone(),
+                usage: self.usage.clone(),
+                ..report.snapshot_with(vips, &self.troubled, now, conditions)
+            },
+            None => report.snapshot_of_services(self.services.clone(), now, conditions),
         };
         for member in &mut snapshot.members {
             let known = self.members.entry(member.node.clone()).or_insert((member.state, now));
@@ -67,6 +85,7 @@ impl StatusHistory {
             member.since = known.1;
         }
         if is_new {
+            self.usage.clone_from(&snapshot.usage);
             self.add_owners(now, report, &mut snapshot);
             self.troubled = snapshot
                 .vips
@@ -111,14 +130,10 @@ impl StatusHistory {
             vip.since = known.1;
         }
         // Every VIP of the snapshot has an entry now. With more entries than that, some VIPs are no
-        // longer declared.
-        if self.owners.len() > snapshot.vips.len() {
-            let is_declared = |vip: &Vip| {
-                let in_effect =
-                    report.generation.as_ref().is_none_or(|generation| generation.declares(*vip));
-                in_effect || report.alone_for(*vip).is_some()
-            };
-            self.owners.retain(|vip, _| is_declared(vip));
+        // longer declared or in use.
+        if self.owners.len() > snapshot.vips.len() && report.generation.is_some() {
+            let listed: BTreeSet<Vip> = snapshot.vips.iter().map(|row| row.vip).collect();
+            self.owners.retain(|vip, _| listed.contains(vip));
         }
     }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use serde::Serialize;
 
+use super::services::ServiceFacts;
 use rendezvip_agent::host::subnet;
 use rendezvip_agent::programs::checks::run_once;
 use rendezvip_agent::segment::next_hop;
@@ -33,6 +34,8 @@ pub struct Results {
     hosts: BTreeMap<NodeName, MemberStatus>,
     /// Whether each VIP of the status has an owner, or is on its way to one.
     served: Arc<BTreeMap<Vip, bool>>,
+    /// The use of addresses by Kubernetes Services.
+    pub services: Arc<ServiceFacts>,
 }
 
 /// The nodes that pass a check of a pool, those that fail it, and those of which nobody knows.
@@ -67,6 +70,10 @@ impl Results {
 
     /// Whether a VIP has an owner or is on its way to one, if the status lists the VIP.
     pub fn is_served(&self, vip: Vip) -> Option<bool> {
+        // A Service without endpoints still depends on its address.
+        if self.services.is_idle(vip) {
+            return Some(!self.services.users(&[vip]).is_empty());
+        }
         self.served.get(&vip).copied()
     }
 
@@ -104,8 +111,12 @@ impl Results {
             .vips
             .iter()
             .map(|it| (it.vip, it.actual.is_some() || it.state == VipState::Moving));
-        let mut results =
-            Self { hosts: hosts.collect(), served: Arc::new(served.collect()), ..Self::default() };
+        let mut results = Self {
+            hosts: hosts.collect(),
+            served: Arc::new(served.collect()),
+            services: Arc::new(ServiceFacts::new(runs, snapshot)),
+            ..Self::default()
+        };
         let mut runners: BTreeMap<&CheckName, BTreeSet<&NodeName>> = BTreeMap::new();
         for pool in runs.pools.values() {
             for check in &pool.health {

@@ -389,6 +389,41 @@ pub fn attach(pool: &PoolChange<'_>, _: Vip) -> Option<String> {
     )
 }
 
+/// A pool with `services` serves an address only where a Service has endpoints for it.
+pub fn services(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+    let Change { before, after, .. } = pool.change;
+    let facts = &after.results.services;
+    if !pool.new.is_on_demand() {
+        let doubt = "without `services`, nodes answer even where a Service has no endpoint";
+        return pool.old.is_on_demand().then(|| doubt.to_owned());
+    }
+    if !pool.old.is_on_demand() && facts.users(&[vip]).is_empty() {
+        return Some("with `services`, nodes answer only for the addresses of Services".to_owned());
+    }
+    let old_owner = before.owner_of(vip)?;
+    if !facts.is_local(vip) || after.owner_of(vip)? == old_owner {
+        return None;
+    }
+    Some(format!("Services with the policy Local may have no endpoint outside of {old_owner}"))
+}
+
+/// New rules may contradict the address that a Service has.
+pub fn service_rules(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
+    let users = pool.change.after.results.services.users(&[vip]);
+    let service =
+        users.into_iter().find(|it| allows(pool.old, it, vip) && !allows(pool.new, it, vip))?;
+    Some(format!("`services` no longer allows the Service `{service}` its address"))
+}
+
+fn allows(pool: &Pool, service: &str, vip: Vip) -> bool {
+    let Some(rules) = &pool.services else { return true };
+    if let Some(reserved_for) = rules.reserve.get(&vip) {
+        return reserved_for == service;
+    }
+    let namespace = service.split('/').next().unwrap_or_default();
+    rules.namespaces.is_empty() || rules.namespaces.contains(namespace)
+}
+
 /// Networks filter unknown MAC addresses.
 pub fn virtual_mac(pool: &PoolChange<'_>, vip: Vip) -> Option<String> {
     let new = pool.new.macs.get(&vip)?;

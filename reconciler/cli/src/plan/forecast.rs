@@ -70,7 +70,10 @@ impl Forecast {
         let ideal = NodeEligibility::ideal(&desired);
         let alive =
             desired.nodes.keys().filter(|node| live.is_none_or(|live| live.contains(*node)));
-        let eligible = |name| Arc::new(checks.apply(name, ideal.clone()));
+        let eligible = |name| {
+            let offers = checks.services.offers(&desired, name);
+            Arc::new(checks.apply(name, NodeEligibility { offers, ..ideal.clone() }))
+        };
         let members: BTreeMap<_, _> = alive.map(|node| (node.clone(), eligible(node))).collect();
         let ranking = Ranking::new(&desired);
         let placement = place(&desired, &ranking, &members);
@@ -112,19 +115,37 @@ impl Forecast {
     pub fn spread(&self) -> BTreeMap<&NodeName, usize> {
         let mut spread: BTreeMap<&NodeName, usize> =
             self.desired.nodes.keys().map(|node| (node, 0)).collect();
-        for owner in (0..self.placement.len()).filter_map(|vip| self.placement.owner(vip)) {
-            *spread.entry(owner).or_default() += 1;
+        for (index, ranked) in self.ranking.vips().iter().enumerate() {
+            if let Some(owner) = self.placement.owner(index)
+                && !self.is_idle(ranked.vip)
+            {
+                *spread.entry(owner).or_default() += 1;
+            }
         }
         spread
+    }
+
+    /// Whether the VIP is in a pool with `services`, and no Service with endpoints has it.
+    fn is_idle(&self, vip: Vip) -> bool {
+        if !self.results.services.is_idle(vip) {
+            return false;
+        }
+        let pool = self.ranking.declaring(vip).and_then(|name| self.desired.pools.get(name));
+        pool.is_some_and(Pool::is_on_demand)
     }
 
     /// The pools whose clients several nodes serve: the owners of their VIPs, and the share of each
     /// node.
     pub fn shares(&self) -> BTreeMap<&PoolName, (BTreeSet<&NodeName>, Shares)> {
         let mut shares = BTreeMap::new();
-        let pools = self.desired.pools.iter().filter(|(_, pool)| pool.spread != Spread::None);
+        let pools = self
+            .desired
+            .pools
+            .iter()
+            .filter(|(_, pool)| pool.spread != Spread::None && !pool.is_on_demand());
         let mut buckets = None;
         for (name, pool) in pools {
+            let Some(&first_vip) = pool.addresses.first() else { continue };
             let buckets = buckets.get_or_insert_with(|| Buckets::new(&self.desired));
             let owner = |vip: &Vip| self.placement.owner(self.ranking.index_of(*vip)?);
             let owners: BTreeSet<&NodeName> = pool.addresses.iter().filter_map(owner).collect();
@@ -133,6 +154,7 @@ impl Forecast {
                 &self.desired,
                 Some(&*buckets),
                 name,
+                first_vip,
                 owners.first().copied(),
                 eligibility,
             );
@@ -413,6 +435,7 @@ impl Plan {
                     unchanged.map(|it| it.join().expect("a forecast does not panic"))
                 });
                 let mut moves = moves(before.state(), after.state());
+                moves.retain(|one| !after.is_idle(one.vip));
                 moves.extend(after.new_without_owner(before));
                 moves.sort_by(|a, b| (&a.pool, a.vip).cmp(&(&b.pool, b.vip)));
                 for one in &mut moves {

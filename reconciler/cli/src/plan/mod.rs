@@ -18,6 +18,7 @@ mod markdown;
 mod playbook;
 mod pull_request;
 mod risks;
+mod services;
 mod settings;
 mod several;
 mod undo;

@@ -19,6 +19,9 @@ use rendezvip_core::vip::{self, Vip};
 /// Maximum number of VIPs or nodes that a risk names.
 pub const NAMED: usize = 3;
 
+/// Maximum number of Services that a risk names.
+const NAMED_SERVICES: usize = 10;
+
 /// A kind of risk, as `--fail-on` names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
@@ -211,7 +214,7 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
     }
     let risk = |((kind, pool, what), vips): ((Kind, &PoolName, Option<&String>), Vec<Vip>)| {
         let these = these_vips(Some(pool), &vips);
-        let message = match kind {
+        let mut message = match kind {
             Kind::Removed => format!("the change removes {these}"),
             Kind::Connections => format!("open connections to {these} end"),
             Kind::NoSuccessor => format!("no other node can take over {these} if the owner fails"),
@@ -223,9 +226,17 @@ fn of_vips(plan: &Plan) -> Vec<Risk> {
                 format!("no node will serve {these}: {why}")
             }
         };
+        let users = after.results.services.users(&vips);
+        let is_used = !users.is_empty();
+        if is_used {
+            let noun = if users.len() == 1 { "Service" } else { "Services" };
+            let names = some(users.iter().map(|name| format!("`{name}`")), NAMED_SERVICES);
+            message += &format!("; this affects the {noun} {names}");
+        }
         let mut risk = Risk { pool: Some(pool.clone()), vips, ..Risk::new(kind, message) };
         // The revert of a mistaken addition stops nothing.
         if kind == Kind::Removed
+            && !is_used
             && base.is_some_and(|base| !risk.vips.iter().any(|vip| base.serves(*vip)))
         {
             risk.verdict = Verdict::Informs;

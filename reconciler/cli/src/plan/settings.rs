@@ -119,6 +119,7 @@ fn of_pool(pool: &Pool) -> Fields {
         uplink,
         selector,
         prefer,
+        services,
         attach,
         macs,
         spread,
@@ -145,6 +146,7 @@ fn of_pool(pool: &Pool) -> Fields {
     let health = health
         .iter()
         .map(|name| checks.get(name).map_or_else(|| name.to_string(), |check| check.text()));
+    let rules = services.clone().unwrap_or_default();
     vec![
         ("interfaces", list(interfaces)),
         ("uplink.interface", list(uplink.iter().map(|it| &it.interface))),
@@ -152,6 +154,10 @@ fn of_pool(pool: &Pool) -> Fields {
         ("uplink.gateways", list(uplink.iter().flat_map(|it| &it.gateways))),
         ("nodeSelector", pairs(selector)),
         ("prefer", list(prefer)),
+        ("services", services.is_some().to_string()),
+        ("services.autoAssign", rules.auto_assign.to_string()),
+        ("services.namespaces", list(&rules.namespaces)),
+        ("services.reserve", list(rules.reserve.iter().map(|(vip, name)| format!("{vip}={name}")))),
         ("attach", attach.word().to_owned()),
         ("virtualMac", list(macs.iter().map(|(vip, mac)| format!("{vip}={mac}")))),
         ("spread", spread.word().to_owned()),

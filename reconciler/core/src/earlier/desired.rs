@@ -15,7 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::digest::Digest;
 use crate::manifest::check::Check;
 use crate::manifest::desired::{
-    About, Attach, Cluster, Desired, Failback, IfAllFail, Node, Partition, Pool, Spread,
+    About, Attach, Cluster, Desired, Failback, IfAllFail, Node, Partition, Pool, Services, Spread,
 };
 use crate::manifest::uplink::Uplink;
 use crate::manifest::virtual_mac::Macs;
@@ -94,6 +94,8 @@ struct StoredPool {
     macs: Macs,
     #[serde(default, skip_serializing_if = "is_default")]
     single_instance: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    services: Option<Services>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -127,12 +129,20 @@ enum FirstAttach {
     LoopbackFlows,
     NoneClients,
     NoneFlows,
+    // An earlier build must fail to read a pool with `services`, and then discards the stored
+    // state. Otherwise it would compute other owners than its peers, under the same digest.
+    OnDemand,
+    OnDemandClients,
+    OnDemandFlows,
 }
 
 impl FirstAttach {
     /// `None` for a pair that has no word. No manifest results in one.
-    const fn join(attach: Attach, spread: Spread) -> Option<Self> {
+    const fn join(attach: Attach, spread: Spread, is_on_demand: bool) -> Option<Self> {
         Some(match (attach, spread) {
+            (Attach::None, Spread::None) if is_on_demand => Self::OnDemand,
+            (Attach::None, Spread::Clients) if is_on_demand => Self::OnDemandClients,
+            (Attach::None, Spread::Flows) if is_on_demand => Self::OnDemandFlows,
             (Attach::Interface, Spread::None) => Self::Interface,
             (Attach::Loopback, Spread::None) => Self::Loopback,
             (Attach::None, Spread::None) => Self::None,
@@ -148,11 +158,11 @@ impl FirstAttach {
         match self {
             Self::Interface => (Attach::Interface, Spread::None),
             Self::Loopback => (Attach::Loopback, Spread::None),
-            Self::None => (Attach::None, Spread::None),
+            Self::None | Self::OnDemand => (Attach::None, Spread::None),
             Self::LoopbackClients => (Attach::Loopback, Spread::Clients),
             Self::LoopbackFlows => (Attach::Loopback, Spread::Flows),
-            Self::NoneClients => (Attach::None, Spread::Clients),
-            Self::NoneFlows => (Attach::None, Spread::Flows),
+            Self::NoneClients | Self::OnDemandClients => (Attach::None, Spread::Clients),
+            Self::NoneFlows | Self::OnDemandFlows => (Attach::None, Spread::Flows),
         }
     }
 }
@@ -179,6 +189,7 @@ impl Serialize for Pool {
             uplink,
             macs,
             single_instance,
+            services,
             partition,
             health,
             checks,
@@ -187,7 +198,7 @@ impl Serialize for Pool {
             about,
             names,
         } = self.clone();
-        let attach = FirstAttach::join(attach, spread)
+        let attach = FirstAttach::join(attach, spread, services.is_some())
             .ok_or_else(|| S::Error::custom(format!("cannot store {attach:?} with {spread:?}")))?;
         let linger = linger.unwrap_or(NO_LINGER);
         let first = FirstFields {
@@ -219,6 +230,7 @@ impl Serialize for Pool {
             uplink,
             macs,
             single_instance,
+            services,
         }
         .serialize(serializer)
     }
@@ -241,6 +253,7 @@ impl<'de> Deserialize<'de> for Pool {
             uplink,
             macs,
             single_instance,
+            services,
         } = Deserialize::deserialize(deserializer)?;
         let verifies = !unverified;
         Ok(Self {
@@ -257,6 +270,7 @@ impl<'de> Deserialize<'de> for Pool {
             uplink,
             macs,
             single_instance,
+            services,
             ..first.into()
         })
     }

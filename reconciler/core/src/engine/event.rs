@@ -111,6 +111,13 @@ pub enum Event {
     /// The host may be behind another switch port: a bond has failed over, or the guest has
     /// migrated.
     PortChanged,
+    /// All addresses that this node can serve on demand. They replace the earlier offers.
+    Offers {
+        /// Addresses for which the node wants new clients.
+        ready: BTreeSet<Vip>,
+        /// Addresses that the node serves only while no other node is ready.
+        finishing: BTreeSet<Vip>,
+    },
 }
 
 impl Event {
@@ -124,6 +131,7 @@ impl Event {
                 | Self::Frame { .. }
                 | Self::Check { .. }
                 | Self::Load(_)
+                | Self::Offers { .. }
         )
     }
 }

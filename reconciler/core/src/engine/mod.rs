@@ -35,6 +35,7 @@ mod record;
 pub mod recording;
 pub mod replay;
 pub mod report;
+mod report_services;
 mod reporting;
 mod routine;
 mod timer;
@@ -250,6 +251,10 @@ impl Engine {
         if self.health.are_check_results_due(now) {
             self.apply_check_results(now);
         }
+        if self.health.are_offers_due(now) {
+            self.health.apply_offers(now, &self.cluster);
+            self.update_fence(now);
+        }
         self.cluster.follow_level(now);
         self.judge_network(now);
         self.ownership.end_refusals(now);
@@ -363,6 +368,7 @@ impl Engine {
             Event::Routers(routers) => self.health.set_gateways(routers),
             Event::PortChanged => self.advertiser.port_changed(now),
             Event::Check { check, passes } => self.health.queue_check_result(check, passes),
+            Event::Offers { ready, finishing } => self.health.queue_offers(ready, finishing),
             Event::Load(bytes) => self.health.set_load(bytes),
             Event::AgentReport(report) => self.record.set_agent_report(*report),
             Event::DefinedChecks(checks) => self.record.set_defined_checks(checks),
@@ -397,7 +403,7 @@ impl Engine {
             Event::Owners(owners) => self.ownership.restore_former_owners(owners),
             Event::Kept(vips) => {
                 self.ownership.restore_lingering(&vips);
-                self.datapath.restore_connections(now, &vips);
+                self.datapath.restore_connections(now, &vips, |vip| self.health.offers(vip));
             }
 
             // Operators.

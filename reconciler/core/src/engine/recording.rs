@@ -20,7 +20,7 @@
 //! host by edits, whose order and number depended on the build, so a replay compares only the other
 //! decisions. Format 4 adds [`Event::Owners`], format 5 [`Event::DefinedChecks`],
 //! [`Event::Strains`], [`Event::Load`], [`Event::Routers`] and [`Event::Ticket`]. Format 6 adds
-//! [`Event::PortChanged`].
+//! [`Event::PortChanged`] and [`Event::Offers`].
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -582,6 +582,9 @@ pub fn describe_event(event: &Event) -> String {
         }
         Event::Strains(_) => "the recent stalls of an earlier run".to_owned(),
         Event::Load(bytes) => format!("the interface carries {bytes} bytes a second"),
+        Event::Offers { ready, finishing } => {
+            format!("offers: {} ready, {} finishing", ready.len(), finishing.len())
+        }
         Event::PortChanged => "the switch port may have changed".to_owned(),
         Event::Routers(routers) => {
             format!("default gateways: [{}]", some(routers.values().flatten(), 3))

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ownership::ServedAlone;
 use super::ownership::stay::is_frozen;
+use super::report_services;
 use crate::announce::conflict::ForeignClaim;
 use crate::announce::router_check::Lag;
 use crate::announce::users::Pair;
@@ -20,9 +21,11 @@ use crate::name::{NodeName, PoolName};
 use crate::note::{Note, Reason};
 use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
+use crate::placement::offers::Offers;
 use crate::placement::spread::{Service, Shares};
 use crate::placement::{self, Candidate, Eligibility, Owners, Placement, explain};
 use crate::status::condition::{Condition, NOTHING_ACTIVATED, say_not_ready};
+use crate::status::services::ServiceStatus;
 use crate::status::snapshot::{
     MemberState, MemberStatus, Snapshot, ViewStatus, VipState, VipStatus,
 };
@@ -279,14 +282,16 @@ impl Report {
         let pool = generation.ranking.declaring(vip)?;
         let owner = self.placement.as_ref()?.owner(generation.ranking.index_of(vip)?);
         let eligibility = |name: &NodeName| self.nodes.get(name)?.eligibility.as_deref();
-        Some(Service::new(&generation.desired, generation.buckets(), pool, owner, eligibility))
+        Some(Service::new(&generation.desired, generation.buckets(), pool, vip, owner, eligibility))
     }
 
-    /// The share of each node in the clients of pools with `spread`.
+    /// The share of each node in the clients of pools with `spread`. In an on-demand pool each
+    /// address has its own shares, which only `why` shows.
     fn shares(&self) -> BTreeMap<PoolName, Shares> {
         let pools = self.generation.iter().flat_map(|generation| &generation.desired.pools);
-        let shares =
-            pools.filter(|(_, pool)| pool.spread != Spread::None).filter_map(|(name, pool)| {
+        let shares = pools
+            .filter(|(_, pool)| pool.spread != Spread::None && !pool.is_on_demand())
+            .filter_map(|(name, pool)| {
                 let shares = self.service(*pool.addresses.first()?)?.shares();
                 (!shares.is_empty()).then(|| (name.clone(), shares))
             });
@@ -463,8 +468,27 @@ impl Report {
 
     /// The status of the cluster. The reconcile loop keeps the conditions and the times in `since`.
     pub fn snapshot(&self, at: WallTime, conditions: Vec<Condition>) -> Snapshot {
-        let vips = Arc::new(self.vips(at));
-        self.snapshot_with(vips.clone(), &vips, at, conditions)
+        self.snapshot_of_services(None, at, conditions)
+    }
+
+    /// The status of a cluster with these Services, if they are known.
+    pub fn snapshot_of_services(
+        &self,
+        services: Option<Arc<Vec<ServiceStatus>>>,
+        at: WallTime,
+        conditions: Vec<Condition>,
+    ) -> Snapshot {
+        let known = services.as_deref().map(Vec::as_slice).unwrap_or_default();
+        let mut vips = self.vips(at);
+        report_services::keep_wanted(self, known, &mut vips);
+        let usage = report_services::usage(self, known, &vips);
+        let vips = Arc::new(vips);
+        Snapshot { services, usage, ..self.snapshot_with(vips.clone(), &vips, at, conditions) }
+    }
+
+    /// The latest offers of the reporting node.
+    pub(super) fn own_offers(&self) -> Option<&Offers> {
+        Some(&self.nodes.get(&self.node)?.latest_eligibility.as_ref()?.offers)
     }
 
     /// The status of all VIPs, ordered by pool and address.
@@ -509,6 +533,7 @@ impl Report {
             && Arc::ptr_eq(&self.awaited, &earlier.awaited)
             && Arc::ptr_eq(&self.expected_back, &earlier.expected_back)
             && Arc::ptr_eq(&self.held_alone, &earlier.held_alone)
+            && self.own_offers() == earlier.own_offers()
             && self.too_few == earlier.too_few
             && self.foreign == earlier.foreign
             && self.nodes.keys().eq(earlier.nodes.keys())
@@ -634,6 +659,8 @@ impl Report {
             conditions,
             rollout: None,
             soak: None,
+            services: None,
+            usage: BTreeMap::new(),
         }
     }
 

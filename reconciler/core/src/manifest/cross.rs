@@ -17,7 +17,7 @@ use super::desired::{Attach, Cluster, Desired, Failover, IfAllFail, Partition, P
 use super::diagnostic::{Code, Diagnostic, Location, Span, meant, quoted};
 use super::kinds::vip_pool::{Draft as PoolDraft, Entry};
 use super::kinds::{Draft, NodeDraft, node};
-use super::{attachments, mac_assignment, sender, single_instance};
+use super::{attachments, mac_assignment, sender, services, single_instance};
 use crate::duration::written;
 use crate::name::{HostName, InterfaceName, NodeName};
 use crate::vip::Vip;
@@ -80,6 +80,8 @@ pub(super) fn check(
     if !out.iter().any(Diagnostic::is_error) {
         for (pool, vips) in draft.pools.iter().zip(&addresses) {
             attachments::check(pool, vips, &draft.nodes, out);
+            pool.check_on_demand(out);
+            services::check_reservations(&pool.reservations, vips, out);
         }
         macs = mac_assignment::assign(&draft.pools, &addresses, out);
     }

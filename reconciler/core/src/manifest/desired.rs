@@ -14,6 +14,7 @@ pub use super::kinds::cluster::{Cluster, Failover, PlacementMode, Profile, Rollo
 pub use super::kinds::node::{MAX_OTHER_ADDRESSES, Node};
 pub use super::kinds::vip_pool::{Attach, Failback, IfAllFail, Partition, Pool, Spread};
 use super::kinds::{cluster, node, vip_pool};
+pub use super::services::Services;
 use crate::digest::Digest;
 use crate::name::{CheckName, NodeName, PoolName};
 

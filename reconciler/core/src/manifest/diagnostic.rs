@@ -315,6 +315,7 @@ codes! {
     BadAttachment = "RV0224" Error "VIPs that cannot be attached as declared",
     BadVirtualMac = "RV0225" Error "a virtual MAC address that cannot work",
     SecondInstance = "RV0226" Error "a single-instance pool that two nodes could serve",
+    BadServices = "RV0227" Error "a pool that Services cannot use as declared",
     TuningOff = "RV0286" Warning "a heartbeat that only turns tuning off",
     SlowFailover = "RV0287" Warning "a handover setting that delays failover",
     CheckBesideUplink = "RV0288" Warning "a check of the uplink on another interface",

@@ -108,6 +108,8 @@ patterns! {
     // RFC 1123, section 2.1: labels of a-z, 0-9 and `-`, joined by dots.
     NAME = "name", "names", r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?(\.[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)*$";
     HOST = "host name", "host names", r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?(\.[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)+$";
+    NAMESPACE = "namespace", "namespaces", r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$";
+    SERVICE = "Service", "Services", r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?/[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$";
     DURATION = "duration", "durations", r"^(0|[1-9][0-9]*)(ms|s|m|h)$";
     RATE = "frames a second", "rates", r"^[1-9][0-9]*/s$";
     INTERFACE = "interface", "interfaces", r"^[^\s/:%]{1,15}$";

@@ -31,6 +31,7 @@ pub mod reader;
 pub mod reference;
 pub mod schema;
 pub mod sender;
+pub mod services;
 mod single_instance;
 pub mod sites;
 mod table;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::manifest::desired::{Desired, IfAllFail, Node, Pool};
 use crate::name::{CheckName, InterfaceName, NodeName, PoolName};
 use crate::placement::node_eligibility::NodeEligibility;
+use crate::placement::offers::Offer;
 use crate::vip::Vip;
 
 /// Whether a node is eligible for a VIP.
@@ -24,13 +25,15 @@ pub enum Eligibility {
     LastResort(CheckName),
     /// The node cannot own the VIP.
     No(Reason),
+    /// The node owns the on-demand VIP only while no other node is ready for it.
+    Finishing,
 }
 
 impl Eligibility {
     /// Whether the node can have the VIP, at least as a spare, and all checks of the pool pass
     /// there.
     pub const fn is_able(&self) -> bool {
-        matches!(self, Self::Eligible | Self::Spare)
+        matches!(self, Self::Eligible | Self::Spare | Self::Finishing)
     }
 }
 
@@ -75,6 +78,8 @@ pub enum Reason {
     },
     /// No usable interface has a subnet that holds the VIP.
     NoSubnet(Vip),
+    /// The node does not offer this address of an on-demand pool.
+    NoOffer,
 }
 
 impl fmt::Display for Reason {
@@ -88,6 +93,9 @@ impl fmt::Display for Reason {
             Self::NotSelected { key, wanted, has: Some(has) } => {
                 write!(f, "not selected: label {key}={wanted} wanted, it has {key}={has}")
             }
+            Self::NoOffer => f.write_str(
+                "does not offer the address: it has no usable endpoint, or Kubernetes excludes it",
+            ),
             Self::Cordoned => f.write_str("cordoned"),
             Self::NotMember => f.write_str("not a member of the view"),
             Self::EligibleForNothing => f.write_str(
@@ -133,6 +141,8 @@ impl fmt::Display for Reason {
 pub(super) enum Tier {
     Full,
     Spare,
+    /// Only a single address has this tier.
+    Finishing,
     /// The number of the pool's checks that fail on the node.
     LastResort(usize),
 }
@@ -145,6 +155,7 @@ impl fmt::Display for Eligibility {
             Self::LastResort(check) => {
                 write!(f, "check {check} fails: only while the pool's checks pass nowhere")
             }
+            Self::Finishing => f.write_str("finishing: only while no other node is ready"),
             Self::No(reason) => reason.fmt(f),
         }
     }
@@ -175,7 +186,11 @@ pub fn eligibility(
     if let Err(reason) = carries(declared_pool, member, vip) {
         return Eligibility::No(reason);
     }
+    let Some(tier) = tier_by_offer(declared_pool, member, tier, vip) else {
+        return Eligibility::No(Reason::NoOffer);
+    };
     match tier {
+        Tier::Finishing => Eligibility::Finishing,
         Tier::Full => Eligibility::Eligible,
         Tier::Spare => Eligibility::Spare,
         Tier::LastResort(_) => {
@@ -279,6 +294,23 @@ pub(super) fn admit<'a>(
             Ok((member, Tier::LastResort(failing(pool, name, member).count())))
         }
         Some(check) => Err(Reason::CheckFails(check.clone())),
+    }
+}
+
+/// A node's tier for one VIP, given its tier for the pool. `None` if the VIP needs an offer that
+/// the node does not make.
+pub(super) fn tier_by_offer(
+    pool: &Pool,
+    member: &NodeEligibility,
+    tier: Tier,
+    vip: Vip,
+) -> Option<Tier> {
+    if !pool.is_on_demand() {
+        return Some(tier);
+    }
+    match member.offers.get(vip)? {
+        Offer::Ready => Some(tier),
+        Offer::Finishing => Some(tier.max(Tier::Finishing)),
     }
 }
 

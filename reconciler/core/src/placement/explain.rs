@@ -66,7 +66,7 @@ impl fmt::Display for Candidate {
         if standing.full {
             f.write_str(", but has its cap of the pool already")?;
         }
-        if self.eligibility == Eligibility::Spare {
+        if matches!(self.eligibility, Eligibility::Spare | Eligibility::Finishing) {
             write!(f, "; {}", self.eligibility)?;
         }
         Ok(())

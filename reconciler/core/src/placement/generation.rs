@@ -66,6 +66,11 @@ impl Generation {
         self.desired.pools.get(self.ranking.declaring(vip)?)
     }
 
+    /// Whether the VIP is served only while a node offers it.
+    pub fn is_on_demand(&self, vip: Vip) -> bool {
+        self.pool_of(vip).is_some_and(Pool::is_on_demand)
+    }
+
     /// Whether a pool declares the VIP.
     pub fn declares(&self, vip: Vip) -> bool {
         self.ranking.index_of(vip).is_some()

@@ -11,9 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::vip::Vip;
 
+/// A bitmap for each block of addresses.
+pub(super) type Blocks = BTreeMap<IpAddr, Vec<u8>>;
+
 /// VIPs, by blocks of 256 addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Kept(BTreeMap<IpAddr, Vec<u8>>);
+pub struct Kept(pub(super) Blocks);
 
 /// The block of an address, and its bit there.
 fn place(vip: Vip) -> (IpAddr, usize) {

@@ -18,6 +18,7 @@ mod hash;
 mod kept;
 mod moves;
 pub mod node_eligibility;
+pub mod offers;
 mod place;
 mod ranking;
 pub mod senders;

@@ -226,7 +226,9 @@ fn changed_hands(
             }
             Eligibility::No(Reason::NotMember) => return Cause::NodeGone(node.clone()),
             Eligibility::No(reason) => return Cause::Lost(node.clone(), reason),
-            Eligibility::Spare => spare_cause = Some(Cause::Spare(node.clone())),
+            Eligibility::Spare | Eligibility::Finishing => {
+                spare_cause = Some(Cause::Spare(node.clone()))
+            }
             Eligibility::Eligible | Eligibility::LastResort(_) => {}
         }
     }
@@ -242,7 +244,10 @@ fn changed_hands(
             Eligibility::Spare if spare_cause.is_none() => {
                 spare_cause = Some(Cause::NoLongerSpare(node.clone()))
             }
-            Eligibility::Spare | Eligibility::Eligible | Eligibility::LastResort(_) => {}
+            Eligibility::Spare
+            | Eligibility::Finishing
+            | Eligibility::Eligible
+            | Eligibility::LastResort(_) => {}
         }
     }
     if let Some(cause) = spare_cause {

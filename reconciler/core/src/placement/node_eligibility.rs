@@ -4,17 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::digest::Digest;
 use crate::manifest::desired::Desired;
 use crate::name::{CheckName, InterfaceName, PoolName};
 use crate::placement::kept::Kept;
+use crate::placement::offers::{Offer, Offers};
 use crate::vip::Vip;
 
 /// The facts that decide which VIPs a node can carry. Without an interface the node is eligible for
 /// nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct NodeEligibility {
     /// Usable interfaces (up, with carrier, allowed) and the subnets on each.
     pub interfaces: BTreeMap<InterfaceName, BTreeSet<IpNet>>,
@@ -36,6 +38,29 @@ pub struct NodeEligibility {
     pub left_out: BTreeSet<PoolName>,
     /// VIPs of suspended pools that the node owns. It keeps them, whatever rank and `prefer` say.
     pub kept: Kept,
+    /// The addresses of on-demand pools that the node can serve. They are encoded within `kept`.
+    #[serde(skip)]
+    pub offers: Offers,
+}
+
+// With `remote = "Self"`, serde derives inherent functions, which these implementations call.
+impl Serialize for NodeEligibility {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.offers.blocks().is_empty() {
+            return Self::serialize(self, serializer);
+        }
+        let mut merged = self.clone();
+        merged.kept.0.extend(self.offers.blocks().clone());
+        Self::serialize(&merged, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for NodeEligibility {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut eligibility = Self::deserialize(deserializer)?;
+        eligibility.offers = Offers::take_from(&mut eligibility.kept.0);
+        Ok(eligibility)
+    }
 }
 
 impl NodeEligibility {
@@ -61,6 +86,7 @@ impl NodeEligibility {
             && (other.allowed.is_none() || other.allowed == self.allowed)
             && other.spare.is_subset(&self.spare)
             && self.kept.is_subset(&other.kept)
+            && self.offers.is_within(&other.offers)
     }
 
     /// A node on which all works: each interface that a pool names is usable, and its subnet holds
@@ -71,7 +97,10 @@ impl NodeEligibility {
         let named = desired.pools.values().flat_map(|pool| pool.named_interfaces().cloned());
         let any = InterfaceName::new("any").ok();
         let interfaces = named.chain(any).map(|name| (name, nets.clone())).collect();
-        Self { interfaces, ..Self::default() }
+        let on_demand = desired.pools.values().filter(|pool| pool.is_on_demand());
+        let offers =
+            on_demand.flat_map(|pool| &pool.addresses).map(|vip| (*vip, Offer::Ready)).collect();
+        Self { interfaces, offers, ..Self::default() }
     }
 
     /// The encoded size in a heartbeat, in bytes.

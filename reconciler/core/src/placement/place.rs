@@ -5,6 +5,9 @@
 //! dies loses only its own VIPs, and gets the same ones back. If the pool's checks fail everywhere,
 //! `ifAllFail: takeOver` lets the node have it on which the fewest fail.
 //!
+//! In an on-demand pool, only nodes that offer the VIP count. Those that are finishing come after
+//! the spares.
+//!
 //! In a pool with `suspend: true` the node that has a VIP keeps it while it can carry it. The
 //! members report what they have.
 //!
@@ -18,7 +21,7 @@ use std::sync::Arc;
 
 use crate::manifest::desired::{Desired, Pool};
 use crate::name::NodeName;
-use crate::placement::eligibility::{Tier, admit, carries};
+use crate::placement::eligibility::{Tier, admit, carries, tier_by_offer};
 use crate::placement::node_eligibility::NodeEligibility;
 use crate::placement::ranking::{NOBODY, RankedPool, Ranking};
 use crate::vip::Vip;
@@ -127,7 +130,9 @@ pub fn place(
 fn current_owner(pool: &Pool, vip: Vip, admissions: &[Admission]) -> Option<u16> {
     let keeps = |admission: &Admission| {
         admission.is_some_and(|(member, tier)| {
-            tier <= Tier::Spare && member.kept.contains(vip) && carries(pool, member, vip).is_ok()
+            tier_by_offer(pool, member, tier, vip).is_some_and(|tier| tier <= Tier::Spare)
+                && member.kept.contains(vip)
+                && carries(pool, member, vip).is_ok()
         })
     };
     admissions.iter().position(keeps).and_then(|node| u16::try_from(node).ok())
@@ -143,15 +148,18 @@ fn put_first(slots: &mut [u16; SLOTS], node: u16) {
 fn place_one(pool: &Pool, ranking: &Ranking, vip: usize, admissions: &[Admission]) -> [u16; SLOTS] {
     let mut full = Slots::default();
     let mut spare = Slots::default();
+    let mut finishing = Slots::default();
     let mut last_resorts = Vec::new();
     let address = ranking.vips()[vip].vip;
     for node in ranking.succession(vip) {
         let Some((member, tier)) = admissions.get(usize::from(node)).copied().flatten() else {
             continue;
         };
+        let Some(tier) = tier_by_offer(pool, member, tier, address) else { continue };
         let slots = match tier {
             Tier::Full => &mut full,
             Tier::Spare => &mut spare,
+            Tier::Finishing => &mut finishing,
             Tier::LastResort(failing) => {
                 if carries(pool, member, address).is_ok() {
                     last_resorts.push((failing, node));
@@ -168,7 +176,7 @@ fn place_one(pool: &Pool, ranking: &Ranking, vip: usize, admissions: &[Admission
     }
     // The sort is stable: of equals, the first of the succession wins.
     last_resorts.sort_by_key(|(failing, _)| *failing);
-    for node in spare.nodes {
+    for node in spare.nodes.into_iter().chain(finishing.nodes) {
         full.push(node);
     }
     for (_, node) in last_resorts {

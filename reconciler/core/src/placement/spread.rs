@@ -17,6 +17,7 @@ use crate::name::{NodeName, PoolName};
 use crate::placement::eligibility::{Eligibility, eligibility};
 use crate::placement::hash::{Hash, Score};
 use crate::placement::node_eligibility::NodeEligibility;
+use crate::vip::Vip;
 
 /// Number of buckets: a node's share is within a few percent of its weight.
 pub const BUCKETS: usize = 1024;
@@ -58,6 +59,13 @@ impl Buckets {
         self.orders.iter().map(|order| order.iter().map(|node| &self.names[usize::from(*node)]))
     }
 
+    /// For each bucket, the number of the first node in its order that has a number.
+    pub fn first_numbers(&self, number_of: impl Fn(&NodeName) -> Option<u16>) -> Vec<Option<u16>> {
+        let numbers: Vec<Option<u16>> = self.names.iter().map(number_of).collect();
+        let first = |order: &[u16]| order.iter().find_map(|node| numbers[usize::from(*node)]);
+        self.orders.iter().map(|order| first(order)).collect()
+    }
+
     /// The first node of each bucket's order that may serve it.
     pub fn servers(
         &self,
@@ -67,30 +75,39 @@ impl Buckets {
     }
 }
 
-/// The nodes that serve clients of a pool with `spread`. `member` returns the eligibility of a
+/// The nodes that serve clients of a VIP with `spread`. `member` returns the eligibility of a
 /// member of the view.
 pub fn servers<'a>(
     desired: &Desired,
     pool: &PoolName,
+    vip: Vip,
     member: impl Fn(&NodeName) -> Option<&'a NodeEligibility>,
 ) -> BTreeSet<NodeName> {
     let declared = desired.pools.get(pool).filter(|pool| pool.spread != Spread::None);
-    let Some(vip) = declared.and_then(|pool| pool.addresses.first()) else {
-        return BTreeSet::new();
+    let Some(declared) = declared else { return BTreeSet::new() };
+    // All addresses of an ordinary pool have the same servers.
+    let vip = match declared.addresses.first() {
+        Some(first) if !declared.is_on_demand() => *first,
+        _ => vip,
     };
     let mut eligible = BTreeSet::new();
     let mut spares = BTreeSet::new();
+    let mut finishing = BTreeSet::new();
     let mut last_resorts = BTreeSet::new();
     for node in desired.nodes.keys() {
-        let tier = match eligibility(desired, member(node), node, pool, *vip) {
+        let tier = match eligibility(desired, member(node), node, pool, vip) {
             Eligibility::Eligible => &mut eligible,
             Eligibility::Spare => &mut spares,
+            Eligibility::Finishing => &mut finishing,
             Eligibility::LastResort(_) => &mut last_resorts,
             Eligibility::No(_) => continue,
         };
         tier.insert(node.clone());
     }
-    [eligible, spares, last_resorts].into_iter().find(|tier| !tier.is_empty()).unwrap_or_default()
+    [eligible, spares, finishing, last_resorts]
+        .into_iter()
+        .find(|tier| !tier.is_empty())
+        .unwrap_or_default()
 }
 
 /// The share of each node that serves clients of a VIP, in per cent; empty without `spread`.
@@ -190,11 +207,12 @@ impl<'a> Service<'a> {
         desired: &Desired,
         buckets: Option<&'a Buckets>,
         pool: &PoolName,
+        vip: Vip,
         owner: Option<&'a NodeName>,
         member: impl Fn(&NodeName) -> Option<&'a NodeEligibility>,
     ) -> Self {
         let spread = desired.pools.get(pool).map(|pool| pool.spread).unwrap_or_default();
-        let mut nodes = servers(desired, pool, member);
+        let mut nodes = servers(desired, pool, vip, member);
         // Until its VIPs have moved, an owner serves its share.
         nodes.extend(owner.cloned());
         Self { owner, spread, nodes, buckets }
@@ -341,7 +359,8 @@ mod tests {
         let members = everybody(&desired);
         let owner = "n2".parse().unwrap();
         let service = |desired: &Desired, owner: Option<&NodeName>| {
-            let service = Service::new(desired, Some(&buckets), &web, owner, |node| {
+            let vip = desired.pools[&web].addresses[0];
+            let service = Service::new(desired, Some(&buckets), &web, vip, owner, |node| {
                 members.get(node).map(|it| &**it)
             });
             let served = |client: &str| {

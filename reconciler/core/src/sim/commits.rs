@@ -255,6 +255,7 @@ impl Commit {
             if pool.attach != Attach::Interface {
                 pool.uplink = None;
             }
+            pool.services = pools::services(pool);
             !pool.addresses.is_empty()
         });
         let cluster = Cluster {

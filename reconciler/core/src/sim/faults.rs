@@ -228,6 +228,7 @@ impl FaultRates {
                     trouble: Trouble::NoLink(random.pick(SEGMENTS)),
                     on: coin,
                 },
+                4 if coin => Fault::Trouble { node, trouble: Trouble::Withdrawn, on: true },
                 4 => Fault::Flush(node),
                 other => {
                     let trouble = [Trouble::Refusing, Trouble::Limited, Trouble::Occupied]

@@ -127,6 +127,8 @@ pub(super) enum Trouble {
     Limited,
     /// Another program has added the first VIP to the host.
     Occupied,
+    /// The node has withdrawn half of its offers, and is finishing the others.
+    Withdrawn,
 }
 
 impl Machine {

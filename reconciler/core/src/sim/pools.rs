@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::addresses::{CHECKS, Deaf, SEGMENTS, check, interface_name, name};
 use super::random::Random;
 use crate::manifest::check::{Check, Probe};
-use crate::manifest::desired::{Attach, Failback, IfAllFail, Partition, Pool, Spread};
+use crate::manifest::desired::{Attach, Failback, IfAllFail, Partition, Pool, Services, Spread};
 use crate::manifest::uplink::Uplink;
 use crate::manifest::virtual_mac::{Macs, derived};
 use crate::name::PoolName;
@@ -163,6 +163,13 @@ pub(super) fn macs(pool: &Pool) -> Macs {
     pool.addresses.iter().map(of).collect()
 }
 
+/// The value of `services`. A pool with `attach: none` has it wherever `validate` allows that.
+pub(super) fn services(pool: &Pool) -> Option<Services> {
+    let contradicts =
+        pool.together || pool.single_instance || pool.gateway || !pool.macs.is_empty();
+    (pool.attach == Attach::None && !contradicts).then(Services::default)
+}
+
 /// The second segment as an uplink.
 fn uplink() -> Uplink {
     let router = Deaf::Router.interface(1);
@@ -196,7 +203,11 @@ fn change_placement(pool: &mut Pool, random: &mut Random, nodes: usize) {
         _ if pool.sends_to.is_empty() => {
             pool.spread =
                 if is_on { [Spread::Clients, Spread::Flows][random.pick(2)] } else { Spread::None };
-            pool.attach = if is_on { Attach::Loopback } else { Attach::Interface };
+            pool.attach = match pool.spread {
+                Spread::None => Attach::Interface,
+                Spread::Clients => Attach::Loopback,
+                Spread::Flows => Attach::None,
+            };
         }
         _ => {}
     }

@@ -12,6 +12,7 @@ mod hooks;
 mod host;
 mod injection;
 mod leases;
+mod offers;
 mod recorded;
 mod script;
 mod status;
@@ -635,6 +636,7 @@ impl World {
         }
         self.step(node, self.interfaces(node));
         self.step(node, Self::routers());
+        self.step(node, self.offers(node));
         self.begin_to_follow(node);
         if let Some(generation) = self.machines[node].last_good.clone() {
             self.step(node, Event::Loaded(generation));

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::condition::{Condition, ConditionType, Truth, carry_over};
 pub use super::document::Files;
 use super::document::{API_VERSION, Document, document};
+use super::services::{self, Usage};
 use super::snapshot::{MemberState, MemberStatus, Snapshot, VipState, VipStatus};
 use super::wall_time::WallTime;
 use super::{page, rollout, voters};
@@ -48,6 +49,9 @@ struct PoolBody {
     /// The share of each node, if the pool has `spread`.
     #[serde(skip_serializing_if = "Shares::is_empty", default)]
     shares: Shares,
+    /// The number of used addresses, if the pool has `services`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    usage: Option<Usage>,
     vips: Vec<VipLine>,
 }
 
@@ -208,7 +212,27 @@ pub(super) fn after(previous: &Files, snapshot: &Snapshot) -> Snapshot {
             member.state = MemberState::Left;
         }
     }
+    if snapshot.services.is_none() && !snapshot.usage.is_empty() {
+        keep_services(previous, &mut snapshot);
+    }
     snapshot
+}
+
+/// Copies the Services from the previous files, for a writer that has no list of its own.
+fn keep_services(previous: &Files, snapshot: &mut Snapshot) {
+    let Some(earlier) = earlier_services(previous) else { return };
+    snapshot.services = Some(Arc::new(earlier));
+    let pools = documents::<PoolBody>(previous, "pools/");
+    for (name, usage) in &mut snapshot.usage {
+        if let Some(earlier) = pools.get(name.as_str()).and_then(|pool| pool.usage) {
+            usage.used = usage.used.max(earlier.used).min(usage.size);
+        }
+    }
+}
+
+/// The Services in the previous files.
+pub(super) fn earlier_services(files: &Files) -> Option<Vec<services::ServiceStatus>> {
+    services::parse(files.get(services::FILE)?)
 }
 
 /// The running revision in the previous files.
@@ -293,7 +317,7 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
     let mut files = Files::new();
     let now = snapshot.at.whole_second();
     let before = documents::<PoolBody>(previous, "pools/");
-    for (pool, vips) in by_pool(&snapshot.vips) {
+    for (pool, vips) in all_pools(&snapshot) {
         let mut conditions = pool_conditions(&snapshot, vips, now);
         carry_over(before.get(pool.as_str()).map_or(&[], |pool| &pool.conditions), &mut conditions);
         let About { description, annotations } =
@@ -306,6 +330,7 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
             description,
             annotations,
             shares: snapshot.shares.get(pool).cloned().unwrap_or_default(),
+            usage: snapshot.usage.get(pool).copied(),
             vips: vips.iter().map(line).collect(),
         };
         files.insert(format!("pools/{pool}.yaml"), document("PoolStatus", pool.as_str(), body));
@@ -350,6 +375,9 @@ fn render_exactly(snapshot: &Snapshot, previous: &Files, web: Option<&str>) -> F
         let written = voters::render(cluster, snapshot.settled_voters.as_ref(), previous);
         files.extend(written.map(|text| (voters::FILE.to_owned(), text)));
     }
+    if let Some(all) = &snapshot.services {
+        files.insert(services::FILE.to_owned(), services::render(all, &snapshot.owners()));
+    }
     // The page has the time of the last change, or it would differ each time.
     let is_unchanged = files.iter().all(|(path, text)| previous.get(path) == Some(text));
     let changed = match previous.get(SUMMARY) {
@@ -368,6 +396,10 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
     if let Some(path) = damaged_node.or(damaged_pool) {
         return Err(path);
     }
+    let services = match files.get(services::FILE) {
+        Some(text) => Some(Arc::new(services::parse(text).ok_or(services::FILE)?)),
+        None => None,
+    };
     let first = pools.values().next();
     let mut conditions = Vec::new();
     let mut attempted = None;
@@ -398,6 +430,8 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
         conditions,
         rollout: files.get(rollout::FILE).and_then(|text| rollout::parse(text)),
         soak: None,
+        services,
+        usage: BTreeMap::new(),
     };
     for (name, body) in nodes {
         let Ok(node) = NodeName::new(&name) else { continue };
@@ -443,6 +477,9 @@ pub fn parse(files: &Files, node: NodeName, at: WallTime) -> Result<Snapshot, &s
     let vips = Arc::make_mut(&mut snapshot.vips);
     for (name, body) in pools {
         let Ok(pool) = PoolName::new(&name) else { continue };
+        if let Some(usage) = body.usage {
+            snapshot.usage.insert(pool.clone(), usage);
+        }
         if !body.shares.is_empty() {
             snapshot.shares.insert(pool.clone(), body.shares);
         }
@@ -495,6 +532,15 @@ pub(super) fn by_pool(vips: &[VipStatus]) -> impl Iterator<Item = (&PoolName, &[
     vips.chunk_by(|a, b| a.pool == b.pool).map(|vips| (&vips[0].pool, vips))
 }
 
+/// The VIPs of each pool, including the pools whose addresses are all free.
+pub(super) fn all_pools(snapshot: &Snapshot) -> BTreeMap<&PoolName, &[VipStatus]> {
+    let mut pools: BTreeMap<_, _> = by_pool(&snapshot.vips).collect();
+    for pool in snapshot.usage.keys() {
+        pools.entry(pool).or_default();
+    }
+    pools
+}
+
 /// The number of VIPs of each node that serves some.
 pub(super) fn holdings(snapshot: &Snapshot) -> BTreeMap<&NodeName, usize> {
     let mut holdings = BTreeMap::new();
@@ -545,7 +591,11 @@ fn explain_all<'a>(vips: &[&'a VipStatus]) -> Option<(&'a str, String)> {
 }
 
 fn all_held(vips: usize) -> String {
-    if vips == 1 { "the VIP is held".to_owned() } else { format!("all {vips} VIPs are held") }
+    match vips {
+        0 => "no Service needs a VIP".to_owned(),
+        1 => "the VIP is held".to_owned(),
+        _ => format!("all {vips} VIPs are held"),
+    }
 }
 
 /// The conditions of the cluster including its VIPs, as [`parse`] reads them from the files: not

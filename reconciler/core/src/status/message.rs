@@ -150,7 +150,12 @@ fn sentences(previous: &Files, snapshot: &Snapshot, why: Why<'_>) -> Vec<String>
     }
     if !removed.is_empty() {
         let verb = if removed.len() == 1 { "is" } else { "are" };
-        sentences.push(format!("{} {verb} no longer declared", first_and_count(&removed, &book)));
+        let state = if snapshot.usage.is_empty() { "declared" } else { "in use" };
+        sentences.push(format!("{} {verb} no longer {state}", first_and_count(&removed, &book)));
+    }
+    // The names stay out of the message, where a forge could take them for references.
+    if files::earlier_services(previous).unwrap_or_default() != snapshot.known_services() {
+        sentences.push("Services changed".to_owned());
     }
 
     // A sentence about lost VIPs already contains the state of the node.

@@ -10,6 +10,7 @@ pub mod message;
 mod page;
 pub mod rollout;
 pub mod scribe;
+pub mod services;
 pub mod snapshot;
 pub mod tie;
 pub mod undefined_checks;

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use super::condition::{Condition, ConditionType};
-use super::files::{by_pool, explain, holdings, needs_attention, with_vips};
+use super::files::{all_pools, by_pool, explain, holdings, needs_attention, with_vips};
 use super::markdown::Markdown;
 use super::snapshot::{MemberState, MemberStatus, Snapshot, VipStatus};
 use super::wall_time::WallTime;
@@ -51,6 +51,7 @@ pub(super) fn render(snapshot: &Snapshot, changed: WallTime, web: Option<&str>) 
     add_problems(&mut page, &problems);
     add_picture(&mut page, snapshot);
     add_nodes(&mut page, snapshot, web);
+    add_services(&mut page, snapshot);
 
     if !snapshot.conditions.is_empty() {
         page.add("\n## Conditions\n\n| condition | status | reason | message |\n| --- | --- | --- | --- |\n", &[]);
@@ -63,7 +64,7 @@ pub(super) fn render(snapshot: &Snapshot, changed: WallTime, web: Option<&str>) 
         }
     }
     let mut omitted = 0;
-    for (pool, vips) in by_pool(&snapshot.vips) {
+    for (pool, vips) in all_pools(snapshot) {
         if page.size() < MAX_BYTES {
             add_pool(&mut page, snapshot, pool, vips);
         } else {
@@ -87,6 +88,7 @@ fn verdict(snapshot: &Snapshot, problems: usize) -> String {
     }
     let total = snapshot.vips.len();
     let vips = match problems {
+        0 if total == 0 && !snapshot.usage.is_empty() => "no Service needs a VIP".to_owned(),
         0 if total == 0 => "no VIPs are declared".to_owned(),
         0 if total == 1 => "the VIP is held".to_owned(),
         0 => format!("all {total} VIPs are held"),
@@ -265,10 +267,34 @@ fn add_nodes(page: &mut Markdown, snapshot: &Snapshot, web: Option<&str>) {
     }
 }
 
+fn add_services(page: &mut Markdown, snapshot: &Snapshot) {
+    let mut rows = snapshot.service_rows();
+    if rows.is_empty() {
+        return;
+    }
+    // Services with a note come first, because the list may be cut.
+    rows.sort_by_key(|[.., note]| note.is_empty());
+    page.add("\n## Services\n\n| Service | policy | address | owner | note |\n", &[]);
+    page.add("| --- | --- | --- | --- | --- |\n", &[]);
+    for (listed, [name, policy, address, owner, note]) in rows.iter().enumerate() {
+        if listed == MAX_LISTED || page.size() >= MAX_BYTES {
+            page.add("\nAnd {} more: see `services.yaml`.\n", &[&(rows.len() - listed)]);
+            return;
+        }
+        page.add("| {} | {} | {} | {} | {} |\n", &[name, policy, address, owner, note]);
+    }
+}
+
 fn add_pool(page: &mut Markdown, snapshot: &Snapshot, pool: &PoolName, vips: &[VipStatus]) {
     page.add("\n## Pool {}\n\n", &[pool]);
     if let Some(about) = snapshot.pools.get(pool) {
         page.add("{}\n\n", &[&Markdown::about(about)]);
+    }
+    if let Some(usage) = snapshot.usage.get(pool) {
+        page.add("Addresses for Services: {}.\n\n", &[usage]);
+    }
+    if vips.is_empty() {
+        return;
     }
     if let Some(shares) = snapshot.shares.get(pool) {
         page.add("Its clients are served by {}.\n\n", &[shares]);

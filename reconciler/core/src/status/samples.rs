@@ -90,6 +90,8 @@ pub fn snapshot() -> Snapshot {
         ],
         rollout: None,
         soak: None,
+        services: None,
+        usage: Default::default(),
     }
 }
 

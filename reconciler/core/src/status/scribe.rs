@@ -12,6 +12,7 @@ use std::time::Duration;
 use chacha20::ChaCha8Rng;
 use chacha20::rand_core::{Rng as _, SeedableRng as _};
 
+use super::services::ServiceStatus;
 use super::snapshot::{Snapshot, VipStatus};
 use super::wall_time::WallTime;
 use crate::digest::Digest;
@@ -106,6 +107,8 @@ pub struct Scribe {
     /// The VIPs of the latest snapshot. They are hashed again only if they are replaced.
     vips: Arc<Vec<VipStatus>>,
     vips_digest: Digest,
+    /// The Services of the latest snapshot.
+    services: Option<Arc<Vec<ServiceStatus>>>,
     /// The time of the latest change.
     changed: Instant,
     /// The time of the first change that is not written yet.
@@ -128,6 +131,7 @@ impl Scribe {
             latest: None,
             vips: Arc::default(),
             vips_digest: Digest::default(),
+            services: None,
             changed: Instant::ZERO,
             first_change: Instant::ZERO,
             has_changes: false,
@@ -149,7 +153,8 @@ impl Scribe {
         let digest = content_digest(snapshot, self.vips_digest);
         let starts = is_elected && !self.is_elected;
         self.is_elected = is_elected;
-        if self.latest != Some(digest) || starts {
+        if self.latest != Some(digest) || self.services != snapshot.services || starts {
+            self.services.clone_from(&snapshot.services);
             self.latest = Some(digest);
             self.changed = now;
             if !self.has_changes || starts {

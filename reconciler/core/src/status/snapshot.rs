@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::condition::Condition;
 use super::rollout::{Rollout, Soak, Undo};
+use super::services::{ServiceStatus, Usage};
 use super::voters::Voters;
 use super::wall_time::WallTime;
 use crate::digest::Digest;
@@ -51,7 +52,8 @@ pub struct Snapshot {
     pub multicast: Option<bool>,
     /// All declared nodes, and undeclared ones that are still in the view, ordered by name.
     pub members: Vec<MemberStatus>,
-    /// All VIPs, ordered by pool and address. Snapshots share them until one changes.
+    /// All VIPs, ordered by pool and address. Snapshots share them until one changes. Pools with
+    /// `services` list only the addresses that have endpoints.
     pub vips: Arc<Vec<VipStatus>>,
     /// The share of each node in the clients of pools with `spread`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -68,6 +70,12 @@ pub struct Snapshot {
     /// one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub soak: Option<Soak>,
+    /// The Kubernetes Services, ordered by name. `None` unless the node has a complete list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub services: Option<Arc<Vec<ServiceStatus>>>,
+    /// The use of each pool with `services`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub usage: BTreeMap<PoolName, Usage>,
 }
 
 /// The view that the node has accepted.
@@ -277,6 +285,23 @@ pub struct VipStatus {
 }
 
 impl Snapshot {
+    /// The Kubernetes Services, as far as they are known.
+    pub fn known_services(&self) -> &[ServiceStatus] {
+        self.services.as_deref().map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The node that serves each VIP.
+    pub fn owners(&self) -> BTreeMap<Vip, &NodeName> {
+        self.vips.iter().filter_map(|row| Some((row.vip, row.actual.as_ref()?))).collect()
+    }
+
+    /// The [rows](ServiceStatus::rows) of all Services.
+    pub fn service_rows(&self) -> Vec<[String; 5]> {
+        let Some(services) = &self.services else { return Vec::new() };
+        let owners = self.owners();
+        services.iter().flat_map(|service| service.rows(&owners)).collect()
+    }
+
     /// The undo that is in force.
     pub fn undo(&self) -> Option<&Undo> {
         self.rollout.as_ref()?.undo.as_ref()

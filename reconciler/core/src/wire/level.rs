@@ -38,7 +38,7 @@ impl Level {
     /// - Of two clusters after `rendezvip form`, the one with the earlier voters stops. Removed
     ///   nodes get a reply.
     /// - Nodes greet each other on the segments of VIPs with `spread`.
-    /// - Pools may have `singleInstance`.
+    /// - Pools may have `singleInstance` and `services`.
     /// - `rendezvip undo` is allowed.
     pub const THIRD: Self = Self(3);
 

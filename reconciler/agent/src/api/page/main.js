@@ -102,6 +102,7 @@ function showTables(status, of, now) {
   $("vips-title").textContent = page.query ? `${found.length.toLocaleString("en")} of ${count(status.vips.length, "VIP")}` : count(status.vips.length, "VIP");
   $("vips").hidden = !found.length;
   offer($("more"), "Show more", rest);
+  showServices(status, page.query, page.rows);
   showNodes($("nodes").tBodies[0], status, now);
   const newest = status.attemptedRevision && status.attemptedRevision !== status.revision ? `, newest is ${short(status.attemptedRevision)}` : "";
   $("runs").textContent = (status.revision ? `The cluster runs ${short(status.revision)}` : "The cluster runs no revision yet") + newest +

@@ -30,6 +30,42 @@ function showVips(body, vips, status, most, pick) {
   return vips.length - shown.length;
 }
 
+/** The remark on a Kubernetes Service. It is empty if all is well. */
+function noteOfService(service) {
+  if (service.problem) return service.problem;
+  if (!service.addresses.length) return "waits for an address";
+  return service.hasEndpoints ? "" : "no endpoints";
+}
+
+/** Fills the table of the Services that match the search, those with a note first. */
+function showServices(status, query, most) {
+  const owners = new Map(status.vips.map(vip => [vip.vip, vip.actual]));
+  const words = query.toLowerCase().split(/\s+/).filter(Boolean);
+  const rows = (status.services ?? []).map(service => ({
+    Service: service.name,
+    Policy: service.policy,
+    Address: service.addresses.join(", ") || "pending",
+    Owner: service.addresses.map(address => owners.get(address) ?? "nobody").join(", "),
+    Note: noteOfService(service),
+  }));
+  const found = rows.filter(row => {
+    const text = Object.values(row).join(" ").toLowerCase();
+    return words.every(word => text.includes(word));
+  });
+  const shown = [...found.filter(row => row.Note), ...found.filter(row => !row.Note)].slice(0, most);
+  const cells = row => Object.entries(row).map(([label, text]) => cell(label, text));
+  $("services").tBodies[0].replaceChildren(...shown.map(row => element("tr", {}, ...cells(row))));
+  $("services").hidden = !shown.length;
+
+  const pools = Object.entries(status.usage ?? {});
+  const lines = pools.map(([pool, { used, size }]) => `Pool ${pool}: ${used} of ${size} used.`);
+  if (found.length > shown.length) {
+    lines.unshift(`Search to find ${count(found.length - shown.length, "more Service")}.`);
+  }
+  $("usage").textContent = lines.join(" ");
+  $("kubernetes").hidden = !rows.length && !pools.length;
+}
+
 function showNodes(body, status, now) {
   const holds = new Map();
   for (const vip of status.vips) if (vip.actual) holds.set(vip.actual, (holds.get(vip.actual) ?? 0) + 1);

@@ -134,11 +134,12 @@ function sentenceOf(status, lone, clauses) {
   if (all === 1 && down.length) return `The VIP is not served${also}`;
   if (down.length) return `${down.length === all ? "None" : down.length.toLocaleString("en")} of ${count(all, "VIP")} ${down.length === all ? "is served" : `${are(down)} not served`}${also}`;
 
-  const notices = noticesOf(status), served = all === 0 ? "No VIP is declared" : all === 1 ? "The VIP is served" : `All ${count(all, "VIP")} are served`;
+  const wanted = status.usage ? "in use" : "declared";
+  const notices = noticesOf(status), served = all === 0 ? `No VIP is ${wanted}` : all === 1 ? "The VIP is served" : `All ${count(all, "VIP")} are served`;
   if (clauses.length) return [`${served}, but ${list(clauses, 4)}`, ...drainedOf(status)].join("; ");
   if (notices.length) return `${served}; ${list(notices, 4)}`;
   const serving = status.members.filter(member => member.state === "alive"), nodes = count(serving.length, "node");
-  return `All is well: ${nodes} ${all ? `${are(serving, "serves", "serve")} ${count(all, "VIP")}` : `${are(serving, "runs", "run")}, and no VIP is declared yet`}`;
+  return `All is well: ${nodes} ${all ? `${are(serving, "serves", "serve")} ${count(all, "VIP")}` : `${are(serving, "runs", "run")}, and no VIP is ${wanted} yet`}`;
 }
 
 /** `level`, `sentence`, and `lines` with details. */

@@ -30,6 +30,7 @@ struct KeptVip {
     accepts_until: Instant,
     attach: Attach,
     /// The host serves no new client of the VIP, because the node has lost its lease or restarted.
+    /// On-demand VIPs are never closed: this host may have their only endpoint.
     is_closed: bool,
 }
 
@@ -109,7 +110,12 @@ impl KeptConnections {
         true
     }
 
-    pub fn restore(&mut self, now: Instant, vips: &BTreeMap<Vip, Instant>) {
+    pub fn restore(
+        &mut self,
+        now: Instant,
+        vips: &BTreeMap<Vip, Instant>,
+        is_offered: impl Fn(Vip) -> bool,
+    ) {
         for (&vip, &until) in vips {
             self.vips.insert(
                 vip,
@@ -118,7 +124,7 @@ impl KeptConnections {
                     until,
                     accepts_until: now,
                     attach: Attach::Interface,
-                    is_closed: true,
+                    is_closed: !is_offered(vip),
                 },
             );
         }
@@ -131,9 +137,12 @@ impl KeptConnections {
         }
     }
 
-    /// Refuses new clients of all kept VIPs.
-    pub fn close_all(&mut self, now: Instant) {
-        for kept in self.vips.values_mut().filter(|kept| !kept.is_closed) {
+    /// Refuses new clients of all kept VIPs, except the on-demand ones.
+    pub fn close_all(&mut self, now: Instant, is_on_demand: impl Fn(Vip) -> bool) {
+        for (vip, kept) in &mut self.vips {
+            if kept.is_closed || is_on_demand(*vip) {
+                continue;
+            }
             kept.is_closed = true;
             kept.accepts_until = now;
             self.version += 1;

@@ -10,6 +10,7 @@
 //! Only the owner can tell, so the kernels of holders send their resets to the owner. It resets the
 //! connection once each holder has sent one.
 
+mod address_servers;
 mod former_vips;
 mod forwarding;
 mod holders;
@@ -130,8 +131,13 @@ impl Datapath {
     }
 
     /// Adopts the VIPs that an earlier run of the daemon left on the host for their connections.
-    pub fn restore_connections(&mut self, now: Instant, vips: &BTreeMap<Vip, Instant>) {
-        self.kept.restore(now, vips);
+    pub fn restore_connections(
+        &mut self,
+        now: Instant,
+        vips: &BTreeMap<Vip, Instant>,
+        is_offered: impl Fn(Vip) -> bool,
+    ) {
+        self.kept.restore(now, vips, is_offered);
     }
 
     /// Takes the agent's count of the VIPs with open connections. Returns the kept VIPs that have
@@ -148,7 +154,9 @@ impl Datapath {
                 self.keep_spread_connections(context, vip);
             }
         }
-        self.kept.close_all(context.now);
+        self.kept.close_all(context.now, |vip| {
+            context.cluster.in_force().is_some_and(|generation| generation.is_on_demand(vip))
+        });
     }
 
     /// Determines the servers of each pool with `spread` in a view that was just accepted.
@@ -161,14 +169,7 @@ impl Datapath {
         let change =
             self.spreads.apply_view(context.now, context.cluster, placed, were_vips_served);
         let mut probes = Vec::new();
-        for (node, pool) in &change.departed_peers {
-            let vips = placed
-                .generation
-                .desired
-                .pools
-                .get(pool)
-                .map(|pool| &pool.addresses[..])
-                .unwrap_or_default();
+        for (node, vips) in &change.departed_peers {
             probes.extend(self.holders.add_former_owner(context, node, vips));
         }
         for vip in change.lost_vips {

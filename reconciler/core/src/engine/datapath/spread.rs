@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::address_servers::AddressServers;
 use super::servers::{Servers, Table};
 use crate::engine::cluster::{Cluster, PlacedView};
 use crate::engine::host::Spreading;
@@ -17,8 +18,8 @@ use crate::vip::Vip;
 
 /// The effect of a view on the servers.
 pub(super) struct ServerChange {
-    /// Peers that no longer serve a pool. They have not reported their connections yet.
-    pub departed_peers: Vec<(NodeName, PoolName)>,
+    /// Peers that no longer serve these VIPs. They have not reported their connections yet.
+    pub departed_peers: Vec<(NodeName, Vec<Vip>)>,
     /// VIPs of whose clients this node no longer has a share.
     pub lost_vips: Vec<Vip>,
 }
@@ -26,6 +27,7 @@ pub(super) struct ServerChange {
 #[derive(Debug, Default)]
 pub(super) struct Spreads {
     pools: BTreeMap<PoolName, Servers>,
+    on_demand: AddressServers,
     own: BTreeSet<Vip>,
 }
 
@@ -38,15 +40,17 @@ impl Spreads {
     /// Whether a server may get packets of connections that another present server has. A server
     /// that went away is a holder instead.
     pub fn has_moved(&self) -> bool {
-        self.pools.values().any(Servers::has_moved)
+        self.pools.values().any(Servers::has_moved) || self.on_demand.has_moved()
     }
 
     pub fn next_deadline(&self) -> Instant {
         earliest(self.pools.values().flat_map(Servers::deadlines))
+            .min(self.on_demand.next_deadline())
     }
 
     /// Forgets earlier servers whose connections have ended.
     pub fn forget_earlier(&mut self, now: Instant) {
+        self.on_demand.forget_earlier(now);
         for servers in self.pools.values_mut() {
             servers.forget_earlier(now);
         }
@@ -55,7 +59,7 @@ impl Spreads {
     /// Gives the new servers their buckets, because every member has accepted the view. Returns
     /// whether a bucket has moved.
     pub fn take_over(&mut self) -> bool {
-        let mut has_moved = false;
+        let mut has_moved = self.on_demand.take_over();
         for servers in self.pools.values_mut() {
             has_moved |= servers.take_over();
         }
@@ -66,6 +70,7 @@ impl Spreads {
     /// of which it had a share.
     pub fn clear(&mut self) -> BTreeSet<Vip> {
         self.pools.clear();
+        self.on_demand = AddressServers::default();
         std::mem::take(&mut self.own)
     }
 
@@ -79,13 +84,20 @@ impl Spreads {
     ) -> ServerChange {
         let PlacedView { view, generation, .. } = placed;
         let mut before = std::mem::take(self);
-        let mut departed_peers = Vec::new();
-        for (name, pool) in
-            generation.desired.pools.iter().filter(|(_, pool)| pool.spread != Spread::None)
-        {
+        self.on_demand = before.on_demand;
+        let departed =
+            self.on_demand.apply_view(now, cluster, placed, were_vips_served, |node, pool, vip| {
+                can_still_serve(now, cluster, placed, node, pool, vip)
+            });
+        let mut departed_peers: Vec<_> = departed.into_iter().collect();
+        self.own.extend(self.on_demand.served_by(cluster.me()));
+        for (name, pool) in &generation.desired.pools {
+            if pool.spread == Spread::None || pool.is_on_demand() {
+                continue;
+            }
             let Some(buckets) = generation.buckets() else { continue };
             let Some(&first_vip) = pool.addresses.first() else { continue };
-            let nodes = spread::servers(&generation.desired, name, |node| {
+            let nodes = spread::servers(&generation.desired, name, first_vip, |node| {
                 cluster.eligibility_in(view, node)
             });
             if nodes.contains(cluster.me()) {
@@ -97,7 +109,7 @@ impl Spreads {
                 departed_peers.extend(
                     last.nodes()
                         .difference(servers.nodes())
-                        .map(|node| (node.clone(), name.clone())),
+                        .map(|node| (node.clone(), pool.addresses.clone())),
                 );
                 servers.succeed(last, linger_ends, |node| {
                     can_still_serve(now, cluster, placed, node, name, first_vip)
@@ -119,7 +131,9 @@ impl Spreads {
         }
         // A commit has ended `spread` in the remaining pools.
         for (name, servers) in &before.pools {
-            departed_peers.extend(servers.nodes().iter().map(|node| (node.clone(), name.clone())));
+            let pool = generation.desired.pools.get(name);
+            let vips = pool.map(|pool| pool.addresses.clone()).unwrap_or_default();
+            departed_peers.extend(servers.nodes().iter().map(|node| (node.clone(), vips.clone())));
         }
         departed_peers.retain(|(node, _)| node != cluster.me());
         ServerChange {
@@ -136,7 +150,7 @@ impl Spreads {
         holders: &BTreeMap<NodeName, BTreeSet<Vip>>,
         receives: impl Fn(Vip) -> bool,
     ) -> Vec<Spreading> {
-        let mut tables: Vec<Spreading> = Vec::new();
+        let mut tables = self.on_demand.tables(generation, me, holders, &receives);
         for (name, servers) in &self.pools {
             let Some(pool) = generation.desired.pools.get(name) else { continue };
             let vips: Vec<Vip> =
@@ -193,7 +207,7 @@ fn can_still_serve(
     }
     let reported = cluster.eligibility_in(&placed.view, node);
     match eligibility(&placed.generation.desired, reported, node, pool, vip) {
-        Eligibility::Eligible | Eligibility::Spare => true,
+        Eligibility::Eligible | Eligibility::Spare | Eligibility::Finishing => true,
         Eligibility::No(reason) => {
             matches!(
                 reason,

@@ -74,7 +74,8 @@ fn delay_of(
             continue;
         }
         for vip in &pool.addresses {
-            if interface_for(pool, eligibility, *vip) != Some(interface) {
+            let is_wanted = !pool.is_on_demand() || eligibility.offers.get(*vip).is_some();
+            if !is_wanted || interface_for(pool, eligibility, *vip) != Some(interface) {
                 continue;
             }
             match failback_delay(name, pool, *vip) {

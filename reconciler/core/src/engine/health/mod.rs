@@ -9,6 +9,7 @@ mod checks;
 mod eligibility;
 mod gateways;
 mod links;
+mod offers;
 mod paths;
 mod restrictions;
 
@@ -22,6 +23,7 @@ use checks::Checks;
 use gateways::{Gateways, Reach};
 use ipnet::IpNet;
 use links::Links;
+use offers::OwnOffers;
 use paths::Paths;
 use restrictions::Restrictions;
 
@@ -40,6 +42,7 @@ use crate::wire::frame::Frame;
 pub(super) struct Health {
     links: Links,
     checks: Checks,
+    offers: OwnOffers,
     restrictions: Restrictions,
     cable: Cable,
     paths: Paths,
@@ -52,14 +55,17 @@ pub(super) struct Health {
 impl Health {
     // ---- Reading ----
 
-    /// A number that grows whenever this part changes a verdict about checks, the cable or the
-    /// paths.
+    /// A number that grows whenever this part changes a verdict about checks, offers, the cable or
+    /// the paths.
     pub const fn version(&self) -> u64 {
-        self.checks.version() + self.cable.version() + self.paths.version()
+        self.checks.version() + self.offers.version() + self.cable.version() + self.paths.version()
     }
 
     pub fn next_deadline(&self) -> Instant {
-        self.checks.next_deadline().min(self.gateways.next_deadline())
+        self.checks
+            .next_deadline()
+            .min(self.offers.next_deadline())
+            .min(self.gateways.next_deadline())
     }
 
     pub const fn interfaces(&self) -> &BTreeMap<InterfaceName, LocalInterface> {
@@ -277,6 +283,25 @@ impl Health {
         self.checks.apply(now, cluster.newest().map_or(0, |newest| newest.desired.pools.len()))
     }
 
+    // ---- Offers ----
+
+    /// Whether the agent offers this address, declared or not.
+    pub fn offers(&self, vip: Vip) -> bool {
+        self.offers.contains(vip)
+    }
+
+    pub fn queue_offers(&mut self, ready: BTreeSet<Vip>, finishing: BTreeSet<Vip>) {
+        self.offers.queue(ready, finishing);
+    }
+
+    pub fn are_offers_due(&self, now: Instant) -> bool {
+        now >= self.offers.next_deadline()
+    }
+
+    pub fn apply_offers(&mut self, now: Instant, cluster: &Cluster) {
+        self.offers.apply(now, cluster.newest().map_or(0, |newest| newest.ranking.vips().len()));
+    }
+
     // ---- The network ----
 
     /// Counts a heartbeat for packet loss, and notes the path on which it arrived.
@@ -360,6 +385,7 @@ impl Health {
     ) -> (NodeEligibility, Instant) {
         let next_grace_end = self.links.end_grace_periods(now);
         let mut facts = eligibility::of_interfaces(&self.links, commits);
+        facts.offers = self.offers.declared(commits);
         facts.allowed = self.restrictions.allowed_prefixes().cloned();
         facts.refused =
             self.restrictions.refused().chain(refused_by_kernel.iter().copied()).collect();

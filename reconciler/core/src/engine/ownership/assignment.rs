@@ -184,6 +184,9 @@ pub(super) fn released_vips(
                 Some(owner) => {
                     !is_in_both(&before, view, owner) || cluster.protocol().is_known_clean(owner)
                 }
+                // Members fence an on-demand VIP only once it has an owner. Before that, another
+                // announcer on their hosts could reply to the probes.
+                None if cluster.pool_of(*vip).is_some_and(|pool| pool.is_on_demand()) => false,
                 // A node without a view may still serve a VIP that had no owner.
                 None => !may_be_alone.contains(vip),
             };

@@ -1,12 +1,17 @@
 //! The VIPs that the kernel's fence covers. The fence drops the host's ARP and NDP replies for them
 //! unless the node has a lease.
+//!
+//! An address of an on-demand pool is covered from its first use until a commit removes it.
+//! Covering the whole range would silence other announcers on this host, such as MetalLB's speaker.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::vips::Vips;
 use crate::engine::cluster::Cluster;
+use crate::engine::health::Health;
+use crate::manifest::desired::{Attach, Partition};
 use crate::time::Instant;
 use crate::vip::Vip;
 
@@ -14,13 +19,20 @@ use crate::vip::Vip;
 /// the address by then.
 const RELEASE_DELAY: Duration = Duration::from_secs(10);
 
+/// The delay with `attach: none`. The host has no such address, so only queued replies matter.
+const UNATTACHED_RELEASE_DELAY: Duration = Duration::from_millis(500);
+
 #[derive(Debug, Default)]
 pub(super) struct Fence {
     guarded: Arc<BTreeSet<Vip>>,
     /// Whether a generation was loaded. Until then the kernel keeps covering the VIPs of the
     /// daemon's last run.
     is_known: bool,
-    /// When the undeclared VIPs leave `guarded`, if there are any.
+    /// The covered VIPs that were last declared with `attach: none`.
+    unattached: BTreeSet<Vip>,
+    /// When each undeclared VIP leaves `guarded`.
+    leaving: BTreeMap<Vip, Instant>,
+    /// The earliest time in `leaving`.
     release_at: Option<Instant>,
 }
 
@@ -37,32 +49,70 @@ impl Fence {
         self.release_at.unwrap_or(Instant::NEVER)
     }
 
-    /// Covers every declared VIP, except the `foreign` ones that another program added to this
+    /// Covers the declared VIPs, except those that another program added to this
     /// host. Returns the VIPs that are no longer covered.
     pub fn update(
         &mut self,
         now: Instant,
         cluster: &Cluster,
-        foreign: &BTreeSet<Vip>,
+        health: &Health,
         vips: &Vips,
     ) -> Vec<Vip> {
-        let mut guarded: BTreeSet<Vip> = cluster.declared_vips().collect();
-        let may_release = now >= self.next_deadline()
-            && vips.served_addresses().all(|vip| guarded.contains(&vip));
-        if may_release || self.guarded.is_subset(&guarded) {
-            self.release_at = None;
-        } else {
-            // An undeclared VIP would stay on the host if the daemon hung just now.
-            guarded.extend(self.guarded.iter().copied());
-            self.release_at = Some(now + RELEASE_DELAY);
+        let mut guarded = self.declared_in_use(cluster, health, vips);
+        // An undeclared VIP would stay on the host if the daemon hung just now.
+        let mut leaving = BTreeMap::new();
+        for vip in self.guarded.difference(&guarded) {
+            let release_at = match self.leaving.get(vip) {
+                Some(known) if !vips.serves(*vip) => *known,
+                _ if self.unattached.contains(vip) => now + UNATTACHED_RELEASE_DELAY,
+                _ => now + RELEASE_DELAY,
+            };
+            if now < release_at {
+                leaving.insert(*vip, release_at);
+            }
         }
-        guarded.retain(|vip| !foreign.contains(vip));
+        guarded.extend(leaving.keys());
+        self.release_at = leaving.values().min().copied();
+        self.leaving = leaving;
+        guarded.retain(|vip| !health.foreign_vips().contains(vip));
         self.is_known = cluster.newest().is_some();
         if guarded == *self.guarded {
             return Vec::new();
         }
         let released = self.guarded.difference(&guarded).copied().collect();
+        self.unattached.retain(|vip| guarded.contains(vip));
         self.guarded = Arc::new(guarded);
         released
+    }
+
+    /// The declared VIPs, without the on-demand ones that were never used. Updates `unattached`.
+    fn declared_in_use(
+        &mut self,
+        cluster: &Cluster,
+        health: &Health,
+        vips: &Vips,
+    ) -> BTreeSet<Vip> {
+        let Some(commits) = cluster.commits() else { return BTreeSet::new() };
+        let mut in_use = Vec::new();
+        for (_, pool) in commits.pools().filter(|(_, pool)| pool.attach == Attach::None) {
+            for &vip in &pool.addresses {
+                let is_used = !pool.is_on_demand() || self.guarded.contains(&vip)
+                    || cluster.owner(vip).is_some()
+                    // An earlier run of the daemon may have left the address for its connections.
+                    || vips.on_host().get(vip).is_some()
+                    || (pool.partition == Partition::Available && health.offers(vip));
+                if is_used {
+                    in_use.push(vip);
+                    self.unattached.insert(vip);
+                }
+            }
+        }
+        for (_, pool) in commits.pools().filter(|(_, pool)| pool.attach != Attach::None) {
+            for vip in &pool.addresses {
+                in_use.push(*vip);
+                self.unattached.remove(vip);
+            }
+        }
+        in_use.into_iter().collect()
     }
 }

@@ -602,7 +602,7 @@ impl Ownership {
 
     /// Determines the VIPs that the fence covers. Returns those that it no longer covers.
     pub fn update_fence(&mut self, now: Instant, cluster: &Cluster, health: &Health) -> Vec<Vip> {
-        let released = self.fence.update(now, cluster, health.foreign_vips(), &self.vips);
+        let released = self.fence.update(now, cluster, health, &self.vips);
         self.alone.find_allowed(cluster, self.fence.guarded());
         released
     }

@@ -15,7 +15,7 @@ use crate::manifest::desired::Pool;
 use crate::name::{InterfaceName, NodeName, PoolName};
 use crate::placement::generation::Generation;
 use crate::placement::node_eligibility::NodeEligibility;
-use crate::placement::{eligibility, failing_count, interface_for, is_healthier};
+use crate::placement::{eligibility, failing_count, interface_for, is_able, is_healthier};
 use crate::time::Instant;
 use crate::vip::Vip;
 use crate::wire::level::Level;
@@ -195,9 +195,10 @@ impl<'a> PoolFacts<'a> {
             }
             0 => stay::CheckState::Passes {
                 // A VIP that only this node can serve does not bring the others back.
-                is_chosen: vips
-                    .iter()
-                    .any(|vip| situation.is_own(*vip) && self.can_peer_serve(name, *vip)),
+                is_chosen: !self.may_own_by_offer(name, pool)
+                    && vips
+                        .iter()
+                        .any(|vip| situation.is_own(*vip) && self.can_peer_serve(name, *vip)),
                 others_own: vips.iter().any(|vip| situation.belongs_to_peer(pool, *vip)),
             },
             failing => stay::CheckState::Fails {
@@ -231,6 +232,16 @@ impl<'a> PoolFacts<'a> {
             failing_there
                 .is_some_and(|failing_there| is_healthier(pool, failing_there, failing_here))
         })
+    }
+
+    /// Whether this node may own VIPs only because a peer with a full claim does not offer them.
+    fn may_own_by_offer(&self, name: &PoolName, pool: &Pool) -> bool {
+        pool.is_on_demand()
+            && self.rivals.iter().any(|rival| {
+                !rival.in_view.spare.contains(name)
+                    && is_able(&self.generation.desired, rival.in_view, rival.name, name)
+            })
+            && self.situation.cluster.protocol().own_eligibility().spare.contains(name)
     }
 
     /// Whether another member can serve the VIP, at least as a spare, or can once it has its lease.

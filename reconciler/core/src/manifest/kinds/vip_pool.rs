@@ -15,11 +15,12 @@ use serde::{Deserialize, Serialize};
 use super::super::about::{self, About, Named};
 use super::super::addresses::{self, Range, runs};
 use super::super::check::{self, Check};
-use super::super::diagnostic::{Code, Location, Span, quoted};
+use super::super::diagnostic::{Code, Diagnostic, Location, Span, quoted};
 use super::super::field::{Absent, Form, Word, pattern, words};
 use super::super::neighbours;
 use super::super::reader::{self, Reader};
 use super::super::sender;
+use super::super::services::{self, Reservation, Services};
 use super::super::table::{Row, digested, keep, row};
 use super::super::tree::{self, Value};
 use super::super::uplink::{self, Uplink};
@@ -53,6 +54,8 @@ pub struct Pool {
     pub selector: BTreeMap<String, String>,
     /// Nodes that go before the order of the hash and before the cap, in order of preference.
     pub prefer: Vec<NodeName>,
+    /// The rules for Kubernetes Services. See [`Pool::is_on_demand`].
+    pub services: Option<Services>,
     /// Where the address is configured.
     pub attach: Attach,
     /// The MAC addresses that move with the VIPs. Only VIPs of a pool with `together` share one.
@@ -108,6 +111,7 @@ impl Default for Pool {
             uplink: None,
             selector: BTreeMap::new(),
             prefer: Vec::new(),
+            services: None,
             attach: Attach::Interface,
             macs: Macs::new(),
             spread: Spread::None,
@@ -136,6 +140,11 @@ impl Pool {
     /// Whether the pool selects this node by its labels.
     pub fn selects(&self, node: &Node) -> bool {
         self.selector.iter().all(|(key, value)| node.labels.get(key) == Some(value))
+    }
+
+    /// Whether a node serves an address of the pool only while it offers that address.
+    pub const fn is_on_demand(&self) -> bool {
+        self.services.is_some()
     }
 
     /// The uplink, if it carries this VIP.
@@ -305,6 +314,8 @@ pub(in super::super) struct Draft {
     /// The place of `singleInstance`, if it is true.
     pub single_instance_place: Option<Location>,
     pub handover_place: Option<Location>,
+    pub services_place: Option<Location>,
+    pub reservations: Vec<Reservation>,
     /// The place of each node in `prefer`.
     pub prefer_places: Vec<Location>,
     /// The networks of `source.to`.
@@ -322,6 +333,26 @@ impl Draft {
         node.weight != 0 && self.fields.selects(node)
     }
 
+    /// Refuses settings that contradict `services`.
+    pub fn check_on_demand(&self, out: &mut Vec<Diagnostic>) {
+        let Some(place) = &self.services_place else { return };
+        let settings = [
+            ("attach", self.fields.attach != Attach::None),
+            ("together", self.fields.together),
+            ("singleInstance", self.fields.single_instance),
+            ("gateway", self.fields.gateway),
+            ("virtualMac", self.virtual_macs.of_pool.is_some()),
+            ("virtualMacs", !self.virtual_macs.of_vips.is_empty()),
+        ];
+        for (setting, _) in settings.into_iter().filter(|(_, is_set)| *is_set) {
+            let name = quoted(&self.written_name);
+            let message =
+                format!("pool {name} has `services`, which does not work with `{setting}`");
+            let error = Diagnostic::new(Code::BadServices, &place.file, place.span, message);
+            out.push(error.help(format!("remove `{setting}`")));
+        }
+    }
+
     /// A document of which nothing was read yet.
     pub fn at(place: Location) -> Self {
         Self {
@@ -336,6 +367,8 @@ impl Draft {
             uplink_place: None,
             single_instance_place: None,
             handover_place: None,
+            services_place: None,
+            reservations: Vec::new(),
             prefer_places: Vec::new(),
             sends_to: Vec::new(),
             names: Vec::new(),
@@ -508,6 +541,71 @@ pub(in super::super) static FIELDS: &[Row<Draft, Pool>] = &[
             draft.fields.prefer = plain(names);
         },
         |pool, lines| lines.add_each("prefer", &pool.prefer),
+    ),
+    // This row comes before `attach`, whose default it changes.
+    digested(
+        "spec.services",
+        Form::Mapping,
+        Absent::Means("all addresses are always served"),
+        "Kubernetes Services get their addresses from this pool, and nodes answer only for \
+         addresses in use. `{}` is enough. Implies `attach: none`. See [services](#services).",
+        "{namespaces: [shop]}",
+        |r, key, _, draft: &mut Draft| {
+            draft.services_place = Some(place(r, key.span));
+            draft.fields.services = Some(Services::default());
+            draft.fields.attach = Attach::None;
+        },
+        |pool: &Pool, lines| lines.flag("services", pool.is_on_demand()),
+    )
+    .since(Level::THIRD, None, Pool::is_on_demand),
+    digested(
+        "spec.services.autoAssign",
+        Form::Boolean,
+        Absent::Means("`true`"),
+        "With `false`, a Service gets an address only by a request or a reservation.",
+        "false",
+        |r, _, node, draft| {
+            let services = draft.fields.services.get_or_insert_default();
+            keep(&mut services.auto_assign, r.boolean(node, "autoAssign"));
+        },
+        |pool, lines| {
+            if let Some(services) = &pool.services {
+                lines.flag("onRequest", !services.auto_assign);
+            }
+        },
+    ),
+    digested(
+        "spec.services.namespaces",
+        Form::Set(&pattern::NAMESPACE),
+        Absent::Means("every namespace"),
+        "The namespaces whose Services may get addresses.",
+        "[shop]",
+        |r, _, node, draft| {
+            let namespaces = services::namespaces(r, node);
+            draft.fields.services.get_or_insert_default().namespaces = namespaces;
+        },
+        |pool, lines| {
+            if let Some(services) = &pool.services {
+                lines.add_each("namespace", &services.namespaces);
+            }
+        },
+    ),
+    digested(
+        "spec.services.reserve",
+        Form::Map(&pattern::SERVICE),
+        Absent::Means("none"),
+        "Addresses that are kept for one Service each, which need not exist yet.",
+        "{10.99.0.100: ingress/nginx}",
+        |r, _, node, draft| {
+            draft.reservations = services::reservations(r, node);
+            let reserve = draft.reservations.iter().map(|it| (it.vip, it.service.clone()));
+            draft.fields.services.get_or_insert_default().reserve = reserve.collect();
+        },
+        |pool, lines| {
+            for (vip, service) in pool.services.iter().flat_map(|services| &services.reserve) {
+                lines.add("reserve", format_args!("{vip}\t{service}"));
+            }
+        },
     ),
     digested(
         "spec.attach",

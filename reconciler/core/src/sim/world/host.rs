@@ -31,6 +31,7 @@ impl World {
                 Event::Limits(Limits { prefixes, ..Limits::default() })
             }
             Trouble::Occupied => Event::Foreign(on.then(|| vip(0)).into_iter().collect()),
+            Trouble::Withdrawn => self.offers(node),
             Trouble::Refusing if on => return,
             // The operator who removes the cause asks for a retry.
             Trouble::Refusing => Event::Resume,

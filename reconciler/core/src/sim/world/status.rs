@@ -117,6 +117,10 @@ impl World {
         let Some(generation) = engine.in_force() else { return Vec::new() };
         let mut outages = Vec::new();
         for vip in self.status.outages.keys() {
+            // Simulated nodes have no list of Services, so they take such an address for free.
+            if generation.is_on_demand(*vip) && self.withholds(node, *vip) {
+                continue;
+            }
             if let Some(pool) = generation.pool_of(*vip) {
                 outages.push((*vip, generation.desired.wait(pool)));
             }

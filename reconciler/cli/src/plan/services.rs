@@ -1,0 +1,75 @@
+//! The facts about Kubernetes Services that a plan takes from the status.
+//!
+//! The status does not say which nodes have endpoints. So a plan assumes that a Service with the
+//! policy Local stays at its owner if it can. `doubts` reports each such Service that has to move.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rendezvip_core::manifest::desired::Desired;
+use rendezvip_core::manifest::diagnostic::printable;
+use rendezvip_core::name::NodeName;
+use rendezvip_core::placement::offers::{Offer, Offers};
+use rendezvip_core::status::services::TrafficPolicy;
+use rendezvip_core::status::snapshot::Snapshot;
+use rendezvip_core::vip::Vip;
+
+/// The use of addresses by Services. It is empty without a running cluster.
+#[derive(Debug, Default)]
+pub struct ServiceFacts {
+    /// The Services that have each address.
+    users: BTreeMap<Vip, Vec<String>>,
+    /// The addresses of Services with the policy Local, and their owners.
+    local: BTreeMap<Vip, Option<NodeName>>,
+    /// The addresses of pools with `services` that no node answers for, and none should.
+    idle: BTreeSet<Vip>,
+}
+
+impl ServiceFacts {
+    /// The facts of a cluster that runs this desired state.
+    pub fn new(runs: &Desired, snapshot: &Snapshot) -> Self {
+        let mut facts = Self { idle: on_demand(runs).collect(), ..Self::default() };
+        for row in snapshot.vips.iter() {
+            facts.idle.remove(&row.vip);
+        }
+        let owners = snapshot.owners();
+        for service in snapshot.known_services() {
+            for vip in &service.addresses {
+                facts.users.entry(*vip).or_default().push(printable(&service.name).into_owned());
+                if service.policy == TrafficPolicy::Local && service.has_endpoints {
+                    facts.local.insert(*vip, owners.get(vip).copied().cloned());
+                }
+            }
+        }
+        facts
+    }
+
+    /// The Services that have any of these addresses.
+    pub fn users(&self, vips: &[Vip]) -> BTreeSet<&String> {
+        vips.iter().filter_map(|vip| self.users.get(vip)).flatten().collect()
+    }
+
+    /// Whether the address is free, or its Service has no endpoints.
+    pub fn is_idle(&self, vip: Vip) -> bool {
+        self.idle.contains(&vip)
+    }
+
+    /// Whether only nodes with an endpoint can serve the address.
+    pub fn is_local(&self, vip: Vip) -> bool {
+        self.local.contains_key(&vip)
+    }
+
+    /// The assumed offers of a node. They include idle addresses, so that a plan finds a pool that
+    /// no node could serve.
+    pub fn offers(&self, desired: &Desired, node: &NodeName) -> Offers {
+        let offer = |vip: Vip| match self.local.get(&vip) {
+            Some(Some(owner)) if owner != node => (vip, Offer::Finishing),
+            _ => (vip, Offer::Ready),
+        };
+        on_demand(desired).map(offer).collect()
+    }
+}
+
+fn on_demand(desired: &Desired) -> impl Iterator<Item = Vip> {
+    let pools = desired.pools.values().filter(|pool| pool.is_on_demand());
+    pools.flat_map(|pool| pool.addresses.iter().copied())
+}

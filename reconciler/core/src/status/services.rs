@@ -1,0 +1,134 @@
+//! Describes the Kubernetes Services in the status, and their file on the status branch.
+//!
+//! The nodes that have endpoints are left out on purpose. They change all the time, and a change
+//! that moves no VIP must cause no commit.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::document::{Document, document};
+use crate::manifest::diagnostic::printable;
+use crate::name::NodeName;
+use crate::phrase::shorten;
+use crate::vip::Vip;
+
+/// The path of the file below `status/`.
+pub const FILE: &str = "services.yaml";
+
+/// A Service's `externalTrafficPolicy`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TrafficPolicy {
+    /// Every node can serve the Service.
+    Cluster,
+    /// Only nodes with an endpoint can serve the Service.
+    Local,
+}
+
+impl fmt::Display for TrafficPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+/// A Service of the type LoadBalancer. Its texts come from Kubernetes, so each output escapes them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceStatus {
+    /// The Service as `namespace/name`.
+    pub name: String,
+    /// The nodes that can serve the Service.
+    pub policy: TrafficPolicy,
+    /// The addresses in the Service's status, even those that no pool has.
+    pub addresses: Vec<Vip>,
+    /// Whether any endpoint in the cluster serves.
+    pub has_endpoints: bool,
+    /// The reason why the Service is pending, or a warning.
+    pub problem: Option<String>,
+}
+
+impl ServiceStatus {
+    /// The Service with texts that are short and printable.
+    #[must_use]
+    pub fn sanitized(&self) -> Self {
+        let clean = |text: &str| shorten(printable(text).into_owned());
+        Self {
+            name: clean(&self.name),
+            problem: self.problem.as_deref().map(clean),
+            ..self.clone()
+        }
+    }
+
+    /// The remark for a table. It is empty if all is well.
+    pub fn note(&self) -> &str {
+        match &self.problem {
+            Some(problem) => problem,
+            None if self.addresses.is_empty() => "waits for an address",
+            None if !self.has_endpoints => "no endpoints",
+            None => "",
+        }
+    }
+
+    /// The rows for a table: name, policy, address, owner and note. Each address has one row.
+    pub fn rows(&self, owners: &BTreeMap<Vip, &NodeName>) -> Vec<[String; 5]> {
+        let policy = self.policy.to_string();
+        let row = |address: &str, owner: &str| {
+            [&self.name, &policy, address, owner, self.note()]
+                .map(|cell: &str| printable(cell).into_owned())
+        };
+        let mut rows = Vec::new();
+        for vip in &self.addresses {
+            rows.push(row(&vip.to_string(), owners.get(vip).map_or("-", |owner| owner.as_str())));
+        }
+        if rows.is_empty() {
+            rows.push(row("pending", "-"));
+        }
+        rows
+    }
+}
+
+/// The use of a pool with `services`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Usage {
+    /// The number of addresses that Services have.
+    pub used: usize,
+    /// The number of all addresses.
+    pub size: usize,
+}
+
+impl fmt::Display for Usage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} used", self.used, self.size)
+    }
+}
+
+/// `status` of a ServicesStatus.
+#[derive(Serialize, Deserialize)]
+struct Body<S> {
+    services: Vec<S>,
+}
+
+/// A Service in the file. Readers take the owners from the files of the pools.
+#[derive(Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    service: &'a ServiceStatus,
+    owners: BTreeMap<String, &'a NodeName>,
+}
+
+pub(super) fn render(services: &[ServiceStatus], owners: &BTreeMap<Vip, &NodeName>) -> String {
+    let mut lines = Vec::new();
+    for service in services {
+        let owned = service.addresses.iter().filter_map(|vip| owners.get_key_value(vip));
+        let owners = owned.map(|(vip, owner)| (vip.to_string(), *owner)).collect();
+        lines.push(Line { service, owners });
+    }
+    document("ServicesStatus", "services", Body { services: lines })
+}
+
+/// The Services in the file, or `None` if it is damaged.
+pub(super) fn parse(text: &str) -> Option<Vec<ServiceStatus>> {
+    let document: Document<Body<ServiceStatus>> = serde_yaml::from_str(text).ok()?;
+    Some(document.status.services)
+}
