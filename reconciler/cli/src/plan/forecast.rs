@@ -264,12 +264,14 @@ impl Forecast {
 
     /// A node that takes no VIPs may still vote.
     pub fn count_as_up(&mut self, snapshot: &Snapshot) {
-        for member in snapshot
-            .members
-            .iter()
-            .filter(|it| matches!(it.state, MemberState::Alive | MemberState::Suspect))
-        {
-            self.down.remove(&member.node);
+        // Without a majority no view can exclude a dead node, so it stays a suspect.
+        let alive = snapshot.members.iter().filter(|it| it.state == MemberState::Alive).count();
+        let has_majority = alive * 2 > snapshot.members.len();
+        for member in &snapshot.members {
+            let may_be_late = member.state == MemberState::Suspect && has_majority;
+            if member.state == MemberState::Alive || may_be_late {
+                self.down.remove(&member.node);
+            }
         }
     }
 
