@@ -74,8 +74,8 @@ pub struct UplinkRoute {
     pub to: IpNet,
     /// The gateway of a default route.
     pub gateway: Option<IpAddr>,
-    /// The host serves a VIP of the subnet. Otherwise it has only older connections, and any other
-    /// route goes first.
+    /// The host serves a VIP of the subnet. Otherwise it has only older connections, and its own
+    /// programs prefer any other route.
     pub is_owner: bool,
 }
 
@@ -115,8 +115,8 @@ pub struct ForwardingTables {
     /// Nodes that get a copy of each packet for these VIPs whose connection this host does not
     /// know. The owner resets such a connection once each of them has refused it.
     pub holders: BTreeMap<NodeName, BTreeSet<Vip>>,
-    /// The holders that lost their VIPs without a handover. Their hosts may be dead, so they get no
-    /// packet that may also begin something new.
+    /// The holders that lost their VIPs without a handover, or that answer no probe. Their hosts
+    /// may be dead, so they get no packet that may also begin something new.
     pub silent: BTreeSet<NodeName>,
     /// Owners of VIPs on this host. They get the resets for connections that this host does not
     /// know.

@@ -455,7 +455,9 @@ impl Engine {
         let Some(contact) = self.cluster.receive_heartbeat(now, received, actions) else { return };
         let context = Context::new(now, &self.cluster, &self.health, &self.ownership);
         self.advertiser.receive_heartbeat(context, received, contact);
-        self.datapath.receive_heartbeat(now, received);
+        if self.datapath.receive_heartbeat(now, received) {
+            self.routine.interrupt(now);
+        }
         if let Some(missed_for) = self.ownership.receive_heartbeat(&self.cluster, received) {
             self.cluster.was_missed_for(now, missed_for);
         }

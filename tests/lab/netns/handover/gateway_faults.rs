@@ -157,6 +157,19 @@ fn new_flows_need_no_uplink_at_stopped_gateway() {
     });
 }
 
+/// The patience is longer than the test waits, and applies only to open connections.
+#[test]
+fn new_flows_wait_for_no_dead_gateway() {
+    in_a_patient_lab(|| {
+        let pool = format!("{POOL}  failover: {{patience: 30s}}\n");
+        let stage = &mut stage(slow(), &[("pools/gateway.yaml", &pool)]);
+        let _server = uplinks(stage);
+        let _open = moved(stage, drain);
+        stage.cluster.segment.power_off("edge-a").unwrap();
+        new_flows_begin(stage, Duration::from_secs(15));
+    });
+}
+
 /// ARP requests wait at each deadline of the owner. It lets them wait only if its deadlines are at
 /// most 100 ms apart.
 #[test]

@@ -52,7 +52,8 @@ struct Holder {
     reported: Option<(u64, u64)>,
     /// VIPs that the node has just lost. It may have connections of these that it has not reported.
     just_lost: BTreeSet<Vip>,
-    /// When the node's reports cover `just_lost`; `None` until it is heard again.
+    /// A heartbeat that arrives from this time on covers `just_lost`; `None` until the node is
+    /// heard again. The time alone proves nothing, because the node may have stalled.
     reports_by: Option<Instant>,
     liveness: Liveness,
     /// Number of unanswered probes since the host's last reply; `None` before its first reply.
@@ -60,6 +61,16 @@ struct Holder {
     /// The longest patience that has passed without a sign of life. Pools with at most this
     /// patience no longer forward to the node.
     expired_patience: Option<Duration>,
+    /// The node is silent, and the last probe brought no sign of life from its host.
+    may_be_dead: bool,
+}
+
+impl Holder {
+    /// Whether the first packets of new flows must avoid this node. Only open connections wait for
+    /// a host that may be dead.
+    fn is_silent(&self) -> bool {
+        self.may_be_dead || (self.reported.is_none() && self.liveness != Liveness::Heard)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -86,21 +97,13 @@ impl Holders {
             if let Liveness::Silent { next_check } = holder.liveness {
                 next = next.min(next_check);
             }
-            if let Some(reports_by) = holder.reports_by
-                && !holder.just_lost.is_empty()
-            {
-                next = next.min(reports_by);
-            }
         }
         next
     }
 
-    /// The holders that fell silent without reporting any connection.
+    /// The holders that fell silent without reporting any connection, or whose hosts may be dead.
     pub fn silent(&self) -> BTreeSet<NodeName> {
-        let silent = self
-            .by_node
-            .iter()
-            .filter(|(_, holder)| holder.reported.is_none() && holder.liveness != Liveness::Heard);
+        let silent = self.by_node.iter().filter(|(_, holder)| holder.is_silent());
         silent.map(|(name, _)| name.clone()).collect()
     }
 
@@ -141,7 +144,8 @@ impl Holders {
         self.former_vips.add_to(to, heartbeat);
     }
 
-    pub fn receive_heartbeat(&mut self, now: Instant, received: Received<'_>) {
+    /// Returns whether the heartbeat ends the wait for the sender's report.
+    pub fn receive_heartbeat(&mut self, now: Instant, received: Received<'_>) -> bool {
         let Received { from, epoch, heartbeat, .. } = received;
         self.former_vips.hear(from, epoch, heartbeat);
         for content in received.messages(Kind::FormerVips) {
@@ -149,7 +153,7 @@ impl Holders {
         }
         let reported = self.former_vips.version(from);
         if reported.is_none() && !self.by_node.contains_key(from) {
-            return;
+            return false;
         }
         let holder = self.by_node.entry(from.clone()).or_default();
         if holder.reported != reported || holder.liveness != Liveness::Heard {
@@ -164,7 +168,15 @@ impl Holders {
         holder.liveness = Liveness::Heard;
         holder.missed = None;
         holder.expired_patience = None;
+        holder.may_be_dead = false;
         self.probes.forget(from);
+        let ends_wait =
+            !holder.just_lost.is_empty() && holder.reports_by.is_some_and(|at| now >= at);
+        if ends_wait {
+            holder.just_lost.clear();
+            self.version += 1;
+        }
+        ends_wait
     }
 
     /// Notes that a peer served these VIPs, or a share of their clients, until a moment ago.
@@ -208,6 +220,10 @@ impl Holders {
         if result == ProbeResult::Replied {
             holder.liveness = Liveness::Silent { next_check: context.now + PROBE_INTERVAL };
             holder.missed = Some(0);
+            if holder.may_be_dead {
+                holder.may_be_dead = false;
+                self.version += 1;
+            }
         } else {
             holder.liveness = Liveness::Silent { next_check: context.now };
             holder.missed = None;
@@ -295,6 +311,10 @@ impl Holders {
             }
         }
 
+        if !holder.is_silent() {
+            holder.may_be_dead = true;
+            self.version += 1;
+        }
         let patiences = patiences(context.cluster);
         let Some(next_patience) = patiences.iter().find(|patience| silent_for < **patience) else {
             self.forget(node);
@@ -320,11 +340,7 @@ impl Holders {
     pub fn forget_finished(&mut self, now: Instant, cluster: &Cluster) {
         let protocol = cluster.protocol();
         let mut finished = Vec::new();
-        for (node, holder) in &mut self.by_node {
-            if !holder.just_lost.is_empty() && holder.reports_by.is_some_and(|at| now >= at) {
-                holder.just_lost.clear();
-                self.version += 1;
-            }
+        for (node, holder) in &self.by_node {
             let has_none = holder.reported.is_none() && holder.just_lost.is_empty();
             let is_finished = if protocol.has_left(node) {
                 has_none

@@ -207,8 +207,9 @@ impl Datapath {
         self.holders.add_former_owner(context, from, &[vip])
     }
 
-    pub fn receive_heartbeat(&mut self, now: Instant, received: Received<'_>) {
-        self.holders.receive_heartbeat(now, received);
+    /// Returns whether the forwarding needs an update, even if the heartbeat only repeats the last.
+    pub fn receive_heartbeat(&mut self, now: Instant, received: Received<'_>) -> bool {
+        self.holders.receive_heartbeat(now, received)
     }
 
     /// Tells a peer, or all, of which VIPs this node is a holder.
@@ -380,6 +381,23 @@ mod tests {
         datapath.forwarding = Arc::default();
         datapath.update(node.context_after(200));
         assert!(datapath.forwarding().silent.is_empty(), "the forwarding was computed again");
+    }
+
+    /// The former owner stalls, sends one heartbeat before it notices the move, and stalls again.
+    #[test]
+    fn second_stall_ends_no_connection() {
+        let node = SingleNode::serving("addresses: [10.99.0.100]");
+        let mut datapath = Datapath::default();
+        datapath.take_over_connections(node.context_after(0), &peer(), vip("10.99.0.100"));
+        let received =
+            Received { from: &peer(), epoch: 1, counter: 1, heartbeat: &Heartbeat::default() };
+        datapath.receive_heartbeat(node.context_after(100).now, received);
+        datapath.update(node.context_after(1_200));
+        assert!(datapath.forwarding().holders.contains_key(&peer()));
+
+        assert!(datapath.receive_heartbeat(node.context_after(1_300).now, received));
+        datapath.update(node.context_after(1_300));
+        assert!(datapath.forwarding().holders.is_empty());
     }
 
     #[test]
