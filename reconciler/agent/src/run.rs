@@ -191,7 +191,7 @@ fn start(
         move |event| inlet.put(event)
     };
     let (hooks, hooks_ended) =
-        Hooks::start(file.hooks.clone()).map_err(|error| no_thread(&error))?;
+        Hooks::start(file.hooks.clone(), &file.state_dir).map_err(|error| no_thread(&error))?;
     let damped = state.damped()?.into_iter().map(|(pool, until)| {
         let left = Duration::from_millis(until.saturating_sub(wall));
         (pool, now + left)

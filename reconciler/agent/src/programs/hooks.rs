@@ -5,15 +5,16 @@
 //! hook.
 //!
 //! A program learns only the latest state of a VIP: if a VIP starts and stops while another program
-//! runs, no hook runs for it. After a crash of the daemon, `released` does not run.
+//! runs, no hook runs for it. After a crash of the daemon, `released` runs at its next start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
+use super::acquired_file::AcquiredFile;
 use crate::system::child::Run;
 use crate::system::clock;
 use crate::system::thread;
@@ -43,14 +44,20 @@ pub struct Hooks(Option<Sender<Change>>);
 impl Hooks {
     /// Starts the thread if there is a program to run. It ends after the last clone of the handle
     /// is dropped; the receiver is disconnected then.
-    pub fn start(programs: Programs) -> io::Result<(Self, Receiver<()>)> {
+    pub fn start(programs: Programs, state_dir: &Path) -> io::Result<(Self, Receiver<()>)> {
         let (running, ended) = channel();
         if programs.acquired.is_empty() && programs.released.is_empty() {
             return Ok((Self(None), ended));
         }
         let (changes, inbox) = channel();
+        let (file, left) = AcquiredFile::open(state_dir)?;
         thread::start("hooks", move || {
-            run_all(&programs, &inbox);
+            if !left.is_empty() {
+                run_each(&programs.released, &left);
+                file.save(&BTreeSet::new());
+            }
+            run_all(&programs, &inbox, &file);
+            drop(file);
             drop(running);
         })?;
         Ok((Self(Some(changes)), ended))
@@ -73,9 +80,9 @@ impl Hooks {
     }
 }
 
-fn run_all(programs: &Programs, inbox: &Receiver<Change>) {
+fn run_all(programs: &Programs, inbox: &Receiver<Change>, file: &AcquiredFile) {
     // The VIPs on this host, as the programs know them.
-    let mut reported: BTreeMap<Vip, bool> = BTreeMap::new();
+    let mut reported = BTreeSet::new();
     let mut is_last = false;
     while !is_last {
         let Ok(Change { acquired, vips }) = inbox.recv() else { return };
@@ -94,23 +101,28 @@ fn run_all(programs: &Programs, inbox: &Receiver<Change>) {
                 }
             }
         }
-        changed.retain(|vip, acquired| reported.get(vip).copied().unwrap_or(false) != *acquired);
-        for (acquired, programs) in [(false, &programs.released), (true, &programs.acquired)] {
-            let vips: Vec<String> = changed
-                .iter()
-                .filter(|(_, it)| **it == acquired)
-                .map(|(vip, _)| vip.to_string())
-                .collect();
-            for vips in vips.chunks(MAX_ARGUMENTS) {
-                programs.iter().for_each(|program| _ = run(program, vips, None));
+        let mut acquired = BTreeSet::new();
+        let mut released = BTreeSet::new();
+        for (vip, is_here) in changed {
+            if is_here && reported.insert(vip) {
+                acquired.insert(vip);
+            } else if !is_here && reported.remove(&vip) {
+                released.insert(vip);
             }
         }
-        for (vip, acquired) in changed {
-            if acquired {
-                reported.insert(vip, true)
-            } else {
-                reported.remove(&vip)
-            };
+        run_each(&programs.released, &released);
+        // In this order, a crash during either hook leads to `released`.
+        file.save(&reported);
+        run_each(&programs.acquired, &acquired);
+    }
+}
+
+/// Runs each program for these VIPs, if there are any.
+fn run_each(programs: &[PathBuf], vips: &BTreeSet<Vip>) {
+    let vips: Vec<String> = vips.iter().map(Vip::to_string).collect();
+    for arguments in vips.chunks(MAX_ARGUMENTS) {
+        for program in programs {
+            run(program, arguments, None);
         }
     }
 }
@@ -144,7 +156,6 @@ fn run_within(
 mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt as _;
-    use std::path::PathBuf;
 
     fn vips(texts: &[&str]) -> Vec<Vip> {
         texts.iter().map(|text| text.parse().unwrap()).collect()
@@ -174,7 +185,7 @@ mod tests {
             released: vec![program(folder.path(), "released", "0")],
             incident: Vec::new(),
         };
-        let (hooks, ended) = Hooks::start(programs).unwrap();
+        let (hooks, ended) = Hooks::start(programs, folder.path()).unwrap();
         hooks.acquired(vips(&["10.99.0.101"]));
         hooks.acquired(vips(&["10.99.0.100", "fd99::1"]));
         // While the program sleeps, changes are collected, and changes that cancel out are dropped.

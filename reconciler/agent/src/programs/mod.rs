@@ -3,5 +3,6 @@
 //! In: the checks of the node and of the repository, VIPs that start or stop. Out: results of
 //! checks, runs of programs. Not here: their effect (`engine`).
 
+mod acquired_file;
 pub mod checks;
 pub mod hooks;

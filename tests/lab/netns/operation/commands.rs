@@ -158,6 +158,29 @@ fn reconcile_fetches_at_once() {
 }
 
 #[test]
+fn released_runs_after_a_crash() {
+    in_a_patient_lab(|| {
+        let folder = tempfile::tempdir().unwrap();
+        let [hook, log] = ["released", "log"].map(|name| folder.path().join(name));
+        std::fs::write(&hook, format!("#!/bin/sh\necho \"$@\" >> {}\n", log.display())).unwrap();
+        std::fs::set_permissions(&hook, std::fs::Permissions::from_mode(0o755)).unwrap();
+        let agent = format!("hooks: {{released: [{}]}}\n", hook.display());
+        let (mut cluster, _) = started_with(POOL, agent);
+        let file = cluster.segment.node("edge-a").disk().join("state/acquired");
+        let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+        assert!(within(SOON, || read(&file).lines().count() == 3));
+
+        cluster.segment.node("edge-a").host().kill_all().unwrap();
+        assert!(within(SOON, || cluster.ended("edge-a").is_some()));
+        cluster.start("edge-a").unwrap();
+        assert!(within(SOON, || read(&log).starts_with("10.99.0.100 10.99.0.101 fd99::100\n")));
+        wait(&cluster, "held again", held);
+        assert!(cluster.stop_daemon("edge-a").unwrap().success());
+        assert_eq!(read(&file), "", "no hook runs at the start after a normal stop");
+    });
+}
+
+#[test]
 fn failing_check_blocks_vip_and_hooks_run() {
     in_a_patient_lab(|| {
         let folder = tempfile::tempdir().unwrap();

@@ -583,8 +583,8 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "hooks.released",
         Form::List(&pattern::PATH),
         Means("none"),
-        "Scripts that run after this node loses VIPs, with the same arguments. At a normal stop, they have 5 s. They \
-         do not run if the daemon is killed, so rely on `acquired` on the new owner.",
+        "Scripts that run after this node loses VIPs, with the same arguments. At a normal stop, they have 5 s. \
+         After a crash of the daemon or the host, they run at its next start.",
         "[/etc/rendezvip/on-released]",
         |r, key, node, draft| draft.file.hooks.released = programs(r, key, node),
     ),
