@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::routers::{is_own_router, shared_uplink_mac};
 use super::{ConnectionTables, EventLoop, Host, Link, timed};
 use crate::host::address_worker::Task;
 use crate::host::device::Device;
@@ -351,13 +352,22 @@ impl EventLoop {
         host.timers.poll_host = clock::now() + POLL_HOST_EVERY;
         let is_probed = |address| host.is_on_link(address) && !self.is_loopback_vip(address, next);
         let allowed = self.allow.prefixes.as_deref().unwrap_or_default();
-        let mut reserved = BTreeMap::from_iter(host.lifelines.reserved(allowed, is_probed));
+        let generations = [next, self.engine.newest(), self.engine.in_force()];
+        let is_own = |gateway| {
+            generations.iter().flatten().any(|known| is_own_router(&known.desired, gateway))
+        };
+        let lifelines = host.lifelines.without_routers(is_own);
+        let mut reserved = BTreeMap::from_iter(lifelines.reserved(allowed, is_probed));
         for (name, interface) in &host.interfaces {
             for (address, role) in interface.subnets.iter().flat_map(subnet::reserved) {
                 reserved.insert(address, format!("{role} on {name}"));
             }
         }
-        let routers = self.monitor.gateways();
+        let mut routers = self.monitor.gateways();
+        routers.retain(|interface, gateways| {
+            gateways.retain(|gateway| host.uplinks.contains(interface) || !is_own(*gateway));
+            !gateways.is_empty()
+        });
         for gateway in routers.values().flatten() {
             reserved.insert(*gateway, "the default gateway of this node".to_owned());
         }
@@ -409,6 +419,7 @@ impl EventLoop {
         let mut notes = host_watch::notes(silent, missing.as_ref());
         notes.extend(self.missing_fence());
         notes.extend(host.missing_resets());
+        notes.extend(shared_uplink_mac(&self.engine, host));
         if notes != host.notes {
             for note in notes.iter().filter(|note| !host.notes.contains(note)) {
                 tracing::error!("{}; `rendezvip doctor` names the remedy", note.message);

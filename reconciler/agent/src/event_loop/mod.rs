@@ -12,6 +12,7 @@ mod greetings;
 mod host;
 pub mod recorder;
 mod report_schedule;
+mod routers;
 mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};

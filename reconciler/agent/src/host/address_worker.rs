@@ -16,7 +16,9 @@ use std::time::Duration;
 
 use super::connections::{Connections, Sharing};
 use super::device::Device;
+use super::former_uplinks::FormerUplinks;
 use super::mac_filter::MacFilter;
+use super::name_servers;
 use super::netlink::{Edit, Netlink};
 use super::solicited::Groups;
 use super::source_routes::SourceRoutes;
@@ -126,6 +128,7 @@ impl AddressWorker {
                 netlink,
                 source_routes,
                 uplink_routes: UplinkRoutes::default(),
+                former_uplinks: FormerUplinks::default(),
                 state: HostState::default(),
                 connections: connections.as_mut(),
                 groups: Groups::default(),
@@ -141,6 +144,7 @@ impl AddressWorker {
                 delayed: Vec::new(),
             };
             work.run(&inbox);
+            work.former_uplinks.clear();
             work.uplink_routes.follow(&BTreeSet::new(), &work.interfaces);
         })?;
         Ok(Self { tasks, _thread: thread })
@@ -165,6 +169,7 @@ struct WorkerThread<'a, Deliver> {
     netlink: Netlink,
     source_routes: SourceRoutes,
     uplink_routes: UplinkRoutes,
+    former_uplinks: FormerUplinks,
     /// The last state that was wanted.
     state: HostState,
     connections: Option<&'a mut Connections>,
@@ -277,6 +282,7 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
         // The audit reports a refusal.
         let _ = self.update_mac_filter();
         if state.uplinks != before.uplinks {
+            self.former_uplinks.follow(&before, &state, &self.interfaces, &mut self.netlink);
             self.uplink_routes.follow(&state.uplinks, &self.interfaces);
         }
         for vip in gone {
@@ -309,6 +315,7 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
     fn detach(&mut self, before: &HostState, changed: &[Vip]) {
         let mut edits = Vec::new();
         let mut released = Vec::new();
+        let mut lingering = Vec::new();
         for &vip in changed {
             if self.state.vips.stays(vip, &before.vips) {
                 continue;
@@ -316,6 +323,7 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
             let has_route = self.state.vips.has_route(vip);
             if before.vips.attachment(vip).is_some() {
                 if has_route {
+                    lingering.push(vip);
                     edits.push(Edit::Linger(vip));
                 }
                 if let Some(interface) = self.placed.remove(&vip) {
@@ -326,6 +334,7 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
                 edits.push(Edit::StopLingering(vip));
             }
         }
+        name_servers::warn_if_bound(&lingering);
         self.apply(edits);
         for vip in &released {
             self.leave_group(*vip);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::address_worker::{AddressWorker, Task};
 use super::connection_count;
 use super::fence_worker::FenceWorker;
+use super::former_uplinks::FormerUplinks;
 use super::netlink::{Edit, Netlink};
 use super::nft::Fence;
 use super::uplink_routes::UplinkRoutes;
@@ -30,7 +31,7 @@ type Kept = BTreeMap<Vip, Duration>;
 /// Takes the host over from an earlier daemon, whether it stopped or crashed. VIPs that it kept get
 /// a local route instead of the address, as any VIP that moved away.
 pub fn take_over(netlink: &mut Netlink) -> Result<Kept, HostError> {
-    if let Err(error) = UplinkRoutes::remove_leftovers() {
+    if let Err(error) = UplinkRoutes::remove_leftovers().and(FormerUplinks::remove_leftovers()) {
         tracing::warn!(%error, "cannot remove the routes that an earlier daemon left on an uplink");
     }
     let kept = netlink.kept()?;

@@ -36,6 +36,7 @@ use nix::unistd::getppid;
 use serde::{Deserialize, Serialize};
 
 use super::connection_table::{ConnectionTable, Content};
+use super::former_uplinks::FormerUplinks;
 use super::netlink::Netlink;
 use super::nft::Closer;
 use super::source_routes::SourceRoutes;
@@ -295,7 +296,8 @@ impl Cleaner {
                 }
             }
         }
-        if let Err(error) = UplinkRoutes::remove_leftovers() {
+        if let Err(error) = UplinkRoutes::remove_leftovers().and(FormerUplinks::remove_leftovers())
+        {
             print_error(&format!("cannot remove the routes of an uplink: {error}"));
         }
         if let Some(tables) = &mut self.connections

@@ -72,6 +72,13 @@ impl Lifelines {
         Self(remaining)
     }
 
+    /// The lifelines without routers that this node can replace by its own uplink.
+    pub fn without_routers(&self, is_replaceable: impl Fn(IpAddr) -> bool) -> Self {
+        self.without(|address| {
+            self.0.get(&address) == Some(&Role::Router) && is_replaceable(address)
+        })
+    }
+
     /// The addresses that cannot be VIPs, each with the reason. An address that `allow.prefixes`
     /// lists by itself is a VIP on purpose.
     ///

@@ -631,16 +631,21 @@ impl Netlink {
     }
 
     /// The default gateways, IPv4 first, each with the index of its interface. These are the
-    /// gateways to documentation addresses, which no host has (RFC 5737, RFC 3849).
+    /// gateways to documentation addresses, which no host has (RFC 5737, RFC 3849). A test network
+    /// may be in such a prefix, so a second IPv4 address stands in.
     pub fn default_gateways(&mut self) -> Vec<(u32, IpAddr)> {
-        let unused: [IpAddr; 2] = [
-            Ipv4Addr::new(192, 0, 2, 1).into(),
-            Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into(),
+        let unused: [&[IpAddr]; 2] = [
+            &[Ipv4Addr::new(192, 0, 2, 1).into(), Ipv4Addr::new(255, 118, 2, 1).into()],
+            &[Ipv6Addr::new(0x2001, 0xdb8, 0x7276, 1, 0, 0, 0, 1).into()],
         ];
         let mut gateways = Vec::new();
-        for address in unused {
-            if let Some((index, Some(gateway))) = self.way_out(address) {
-                gateways.push((index, gateway));
+        for of_family in unused {
+            for &address in of_family {
+                let Some((index, gateway)) = self.way_out(address) else { break };
+                if let Some(gateway) = gateway {
+                    gateways.push((index, gateway));
+                    break;
+                }
             }
         }
         gateways

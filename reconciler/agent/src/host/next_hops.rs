@@ -2,8 +2,9 @@
 //! hop is an unused IP address with a route and a permanent neighbour entry.
 //!
 //! A node's own addresses would not do: its gossip address may be on another network, or of the
-//! other family. The addresses come from the documentation prefixes (RFC 5737, RFC 3849), which no
-//! host has.
+//! other family. The IPv4 addresses come from the reserved block 240.0.0.0/4 (RFC 1112), because
+//! test networks use all of the small documentation prefixes. That of IPv6 is large enough
+//! (RFC 3849).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,8 +20,8 @@ use rendezvip_core::wire::ethernet::MacAddr;
 
 /// Maximum number of next hops, more than nodes in a cluster. Each takes an address.
 const MAX_NEXT_HOPS: u16 = 512;
-/// The prefixes of the next hops' IPv4 addresses, with 256 each.
-const V4: [Ipv4Addr; 2] = [Ipv4Addr::new(198, 51, 100, 0), Ipv4Addr::new(203, 0, 113, 0)];
+/// The first of the next hops' IPv4 addresses.
+const V4: Ipv4Addr = Ipv4Addr::new(255, 118, 0, 0);
 /// The first of the next hops' IPv6 addresses.
 const V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0x7276, 0, 0, 0, 0, 0);
 
@@ -40,7 +41,7 @@ pub struct NextHops {
 
 fn addresses(slot: u16) -> [IpAddr; 2] {
     [
-        Ipv4Addr::from_bits(V4[usize::from(slot / 256)].to_bits() + u32::from(slot % 256)).into(),
+        Ipv4Addr::from_bits(V4.to_bits() + u32::from(slot)).into(),
         Ipv6Addr::from_bits(V6.to_bits() + u128::from(slot)).into(),
     ]
 }

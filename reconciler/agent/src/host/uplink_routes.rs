@@ -13,21 +13,23 @@ use ipnet::IpNet;
 use netlink_sys::protocols::NETLINK_ROUTE;
 
 use super::device::Device;
-use super::netlink::{family, mark_address, octets};
+use super::netlink::{Netlink, family, mark_address, octets};
 use super::tlv::{
     Channel, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, Writer, address, attribute, ne32,
 };
 use rendezvip_core::drift::Comparison;
-use rendezvip_core::engine::host::UplinkRoute;
+use rendezvip_core::engine::host::{HostState, UplinkRoute};
 use rendezvip_core::name::InterfaceName;
+use rendezvip_core::vip::Vip;
 
 /// The protocol of uplink routes. It differs from `netlink::PROTOCOL`, which marks next hops to
 /// peers in the main table.
-const PROTOCOL: u8 = 119;
+pub(super) const PROTOCOL: u8 = 119;
 /// The metric at the owner. It is above those of network managers, so no commit replaces a host's
 /// default route unasked.
 const OWNER_METRIC: u32 = 30_000;
-/// The metric at a former owner.
+/// The metric at a former owner. Any other default route goes first, except for open connections
+/// (`former_uplinks`).
 const FORMER_OWNER_METRIC: u32 = 4_000_000_000;
 /// The address that keeps the routes of an interface.
 const ANCHOR: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 118);
@@ -37,7 +39,7 @@ const TABLE_MAIN: u8 = 254;
 const SCOPE_LINK: u8 = 253;
 const SCOPE_HOST: u8 = 254;
 const TYPE_UNICAST: u8 = 1;
-const ONLINK: u32 = 4;
+pub(super) const ONLINK: u32 = 4;
 
 /// An address or a route on an uplink. Entries sort in the order in which the kernel must get them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,6 +113,25 @@ impl UplinkRoutes {
     }
 }
 
+/// Checks that the owner of an uplink does not route to itself, by the route that it needs as a
+/// standby.
+pub(super) fn audit_precedence(state: &HostState, netlink: &mut Netlink) -> Comparison {
+    if !state.uplinks.iter().any(|route| route.is_owner && route.gateway.is_some()) {
+        return Ok(());
+    }
+    for (index, gateway) in netlink.default_gateways() {
+        let Ok(vip) = Vip::new(gateway) else { continue };
+        let Some((interface, _)) = state.vips.attachment(vip) else { continue };
+        // The provider's router may have the same link-local address on another interface.
+        if nix::net::if_::if_nametoindex(interface.as_str()) == Ok(index) {
+            return Err(format!(
+                "the default route through the VIP {vip} hides the uplink; give it the metric 40000"
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn open() -> io::Result<Channel> {
     let channel = Channel::open(NETLINK_ROUTE)?;
     // With strict checking the kernel itself leaves out the routes of other protocols.
@@ -141,7 +162,7 @@ fn apply(channel: &mut Channel, new: &Entries, gone: &Entries) -> io::Result<usi
 
 /// Whether an error means that the host is already in the wanted state, or that the interface is
 /// down or gone.
-fn is_harmless(error: &io::Error) -> bool {
+pub(super) fn is_harmless(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
         Some(libc::EEXIST | libc::ESRCH | libc::EADDRNOTAVAIL | libc::ENETDOWN | libc::ENODEV)

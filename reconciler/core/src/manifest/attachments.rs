@@ -11,6 +11,7 @@ use crate::vip::Vip;
 
 /// Checks a pool with these VIPs.
 pub(super) fn check(pool: &Draft, vips: &[Vip], nodes: &[NodeDraft], out: &mut Vec<Diagnostic>) {
+    warn_of_link_local_vips(pool, vips, out);
     let name = quoted(&pool.written_name);
     let fields = &pool.fields;
     let mut report = |place: &Location, message: String, help: &str| {
@@ -52,6 +53,17 @@ pub(super) fn check(pool: &Draft, vips: &[Vip], nodes: &[NodeDraft], out: &mut V
     } else {
         warn_of_next_hops(pool, place, out);
     }
+}
+
+/// Warns of a pool that seems to have a link-local VIP for each of several interfaces.
+fn warn_of_link_local_vips(pool: &Draft, vips: &[Vip], out: &mut Vec<Diagnostic>) {
+    let [first, second, ..] = &pool.fields.interfaces[..] else { return };
+    let Some(vip) = vips.iter().filter(|vip| vip.is_link_local()).nth(1) else { return };
+    let place = &pool.addresses_place;
+    let message = format!("`{first}` carries all link-local VIPs of the pool, also `{vip}`");
+    let help = format!("give a link-local VIP for `{second}` a pool of its own");
+    let warning = Diagnostic::new(Code::LinkLocalsTogether, &place.file, place.span, message);
+    out.push(warning.help(help));
 }
 
 /// Warns of checks that ask a neighbour of the uplink on another interface.

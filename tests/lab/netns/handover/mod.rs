@@ -9,4 +9,5 @@ mod may_stop;
 mod planned;
 mod released;
 mod routers;
+mod standby_router;
 pub mod upgrade;

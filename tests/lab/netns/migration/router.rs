@@ -5,19 +5,17 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use rendezvip_core::status::snapshot::Snapshot;
-use rendezvip_lab::client::Client;
 use rendezvip_lab::cluster::Cluster;
-use rendezvip_lab::connections::{OpenConnections, serve};
+use rendezvip_lab::connections::serve;
 use rendezvip_lab::namespace::{BINARY, ROOT};
 use rendezvip_lab::routers::{self, SERVER};
 
 use crate::hosts::drift::slow;
+use crate::support::routers::{PAIR, assert_echo, assert_owner, connect, start_pair};
 use crate::support::stages::{PATIENCE, run, within};
 use crate::{in_a_patient_lab, needs};
 
 const KEEPALIVED: &str = include_str!("../../../cli/cases/keepalived/router/keepalived.conf");
-const PAIR: [&str; 2] = ["edge-a", "edge-b"];
 
 /// Imports the configuration, gives each node its checks and hooks, and returns the pool.
 fn import(cluster: &Cluster) -> String {
@@ -42,17 +40,13 @@ fn import(cluster: &Cluster) -> String {
     fs::read_to_string(directory.join("out/pools/router.yaml")).unwrap()
 }
 
-/// Waits until a router has both VIPs and has run its hook, and the LAN reaches the server.
+/// Waits until the hooks have given their route to this router alone.
 #[track_caller]
-fn assert_routes(cluster: &Cluster, client: &Client, name: &str) {
-    let has_both = |status: &Snapshot| {
-        let owners = status.vips.iter().filter_map(|vip| vip.actual.as_ref());
-        owners.filter(|owner| owner.as_str() == name).count() == 2
-    };
-    assert!(cluster.wait_status(name, PATIENCE, has_both).is_some(), "{}", cluster.log_tail(name));
-    let has_route = || run(cluster.segment.node(name).host(), "ip route").contains("proto 120");
-    assert!(within(PATIENCE, has_route), "{}", cluster.log_tail(name));
-    assert!(client.answered(&[SERVER[0]].into(), PATIENCE), "{}", cluster.log_tail(name));
+fn assert_route_at(cluster: &Cluster, owner: &str) {
+    for name in PAIR {
+        let has_route = || run(cluster.segment.node(name).host(), "ip route").contains("proto 120");
+        assert!(within(PATIENCE, || has_route() == (name == owner)), "{}", cluster.log_tail(name));
+    }
 }
 
 #[test]
@@ -63,32 +57,22 @@ fn imported_router_keeps_its_connections() {
         let mut cluster = Cluster::new(&PAIR, slow()).unwrap();
         let provider = routers::connect(&cluster, &radvd, |text| text).unwrap();
         serve(&provider, b's').unwrap();
-        let mut files = cluster.base_manifests();
-        files.push(("pools/router.yaml".to_owned(), import(&cluster)));
-        let files: Vec<(&str, &str)> =
-            files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
-        cluster.repository.push("Import the routers", &files).unwrap();
-        for name in PAIR {
-            cluster.start(name).unwrap();
+        // The standby reaches the internet through the owner, whose imported route goes first.
+        for (name, peer) in [("edge-a", "10.99.0.11"), ("edge-b", "10.99.0.10")] {
+            run(cluster.segment.node(name).host(), &format!("ip route add default via {peer}"));
         }
-        let client = Client::start(cluster.segment.client()).unwrap();
-        client.watch(&[SERVER[0]].into());
-        // An available pool is served before the nodes have met, but a handover needs both.
-        let has_met = |status: &Snapshot| {
-            status.view.as_ref().is_some_and(|view| view.established && view.members.len() == 2)
-                && status.members.iter().all(|member| member.failing_checks.is_empty())
-        };
-        assert!(
-            cluster.wait_status("edge-a", PATIENCE, has_met).is_some(),
-            "{}",
-            cluster.log_tail("edge-a")
-        );
-        assert_routes(&cluster, &client, "edge-a");
+        let pool = import(&cluster);
+        start_pair(&mut cluster, &pool);
+        assert_route_at(&cluster, "edge-a");
 
-        let open = OpenConnections::open(cluster.segment.client(), [SERVER[0]], 4).unwrap();
+        let open = connect(&cluster, SERVER[0]);
         cluster.tell("edge-a", &["drain"]).unwrap();
-        assert_routes(&cluster, &client, "edge-b");
-        let all_continue = || open.report().unanswered == 0 && open.report().all_go_on();
-        assert!(within(PATIENCE, all_continue), "{:?}", open.report());
+        assert_owner(&cluster, "edge-b");
+        assert_route_at(&cluster, "edge-b");
+        assert_echo(&open);
+        assert_echo(&connect(&cluster, SERVER[0]));
+        // ARP entries expire, and the provider ignores requests from the LAN's addresses.
+        run(cluster.segment.node("edge-a").host(), "ip neighbour flush dev wan0");
+        assert_echo(&open);
     });
 }

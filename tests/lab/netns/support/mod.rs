@@ -5,4 +5,5 @@ pub mod namespace;
 pub mod privileges;
 pub mod repeats;
 mod roles;
+pub mod routers;
 pub mod stages;

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::WorkerThread;
 use crate::host::connections::CONSEQUENCE;
 use crate::host::netlink::Edit;
+use crate::host::uplink_routes::audit_precedence;
 use crate::system::audit::Audit;
 use rendezvip_core::drift::{Comparison, Part};
 use rendezvip_core::engine::event::Event;
@@ -49,7 +50,11 @@ impl<Deliver: Fn(Event)> WorkerThread<'_, Deliver> {
             None => Err(format!("the daemon could not open nfnetlink at its start; {CONSEQUENCE}")),
         });
         audit.check(Part::SourceRoutes, || self.source_routes.audit());
-        audit.check(Part::UplinkRoutes, || self.uplink_routes.audit());
+        audit.check(Part::UplinkRoutes, || {
+            let routes = self.uplink_routes.audit();
+            let rules = self.former_uplinks.audit();
+            routes.and(rules).and(audit_precedence(&self.state, &mut self.netlink))
+        });
     }
 
     fn audit_addresses(&mut self, vips: &VipsOnHost, on_loopback: &BTreeSet<Vip>) -> Comparison {
