@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use crate::conntrackd::RoleCommands;
 use crate::shell::{hidden_files, is_program};
 use rendezvip_core::manifest::desired::PlacementMode;
 use rendezvip_core::manifest::uplink::Uplink;
@@ -160,6 +161,8 @@ pub struct HostDraft {
     pub acquired: Vec<String>,
     /// Commands for `hooks.released`.
     pub released: Vec<String>,
+    /// Commands that control conntrackd, by the pool that they follow.
+    pub conntrackd: BTreeMap<PoolName, RoleCommands>,
 }
 
 /// A check.
@@ -350,6 +353,7 @@ impl Draft {
             let host = self.hosts.get(name).unwrap_or(&plain);
             files.insert(format!("hosts/{name}.yaml"), host.file(name, from, self.url.as_deref()));
             files.extend(host.scripts().map(|(hook, text)| (format!("hosts/{name}.{hook}"), text)));
+            files.extend(host.units().map(|(unit, text)| (format!("hosts/{name}.{unit}"), text)));
         }
         files
     }
@@ -563,6 +567,11 @@ impl HostDraft {
             .chain(&self.released)
             .filter(|command| !command.starts_with("test "));
         commands.flat_map(|command| hidden_files(command)).collect()
+    }
+
+    /// The name and the text of each systemd unit for this host.
+    pub fn units(&self) -> impl Iterator<Item = (String, String)> {
+        self.conntrackd.iter().flat_map(|(pool, commands)| commands.units(pool))
     }
 
     /// Scripts for commands with arguments, as a hook is a program alone: the name of the hook, and

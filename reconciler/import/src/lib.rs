@@ -4,6 +4,7 @@
 //! is lost or differs. From NetBox's addresses: pools alone.
 //! Not here: files on disk and the report (`import` of the command line).
 
+pub mod conntrackd;
 pub mod draft;
 pub mod keepalived;
 pub mod metallb;

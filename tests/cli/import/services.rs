@@ -57,6 +57,19 @@ fn conntrackd_is_no_database() {
     let pool = file(&report, "pools/firewall.yaml");
     assert_has(pool, &["gateway: true", "together: true", "partition: available"]);
     assert!(!pool.contains("linger") && !pool.contains("singleInstance"), "{pool}");
+}
+
+#[test]
+fn conntrackd_gets_units_for_root() {
+    let report = pair(FIREWALL, THIRD_MACHINE);
+    assert_has(&report, &["Ready to migrate", "enable conntrackd-primary-firewall.service"]);
+    assert!(!file(&report, "hosts/edge-a.yaml").contains("hooks"), "{report}");
+    let unit = file(&report, "hosts/edge-a.conntrackd-primary-firewall.service");
+    assert_has(unit, &["WantedBy=rendezvip-pool@firewall.target", ".sh primary", ".sh backup"]);
+    assert_has(file(&report, "hosts/edge-a.conntrackd-boot-firewall.service"), &[".sh backup"]);
+
+    let report = pair(&FIREWALL.replace("\"\n", "\" nobody\n"), THIRD_MACHINE);
+    assert!(!report.contains("conntrackd-primary"), "{report}");
     assert_has(&report, &["hooks run without root"]);
 }
 

@@ -271,13 +271,31 @@ fn install(draft: &Draft) -> Step {
     let own = "chown rendezvip: /etc/rendezvip/gossip.key /etc/rendezvip/id_ed25519";
     let own =
         hosts(draft).map(|(_, host)| format!("ssh root@{} {own}", host.trim_matches(['[', ']'])));
-    let tasks = vec![
+    let mut tasks = vec![
         task("Install the package on every host, see docs/install.md.", []),
         task("Create the keys, which do not belong in the repository.", keys.map(str::to_owned)),
         task("Copy the keys and the node configuration to each host.", copy),
         task("The daemon's user owns the keys.", own),
     ];
+    let units = install_units(draft);
+    if !units.is_empty() {
+        tasks.push(task("Enable the units that control conntrackd. Do not start them.", units));
+    }
     Step { title: "Install rendezvip beside the current software".to_owned(), tasks }
+}
+
+fn install_units(draft: &Draft) -> Vec<String> {
+    let mut commands = Vec::new();
+    for (name, host) in hosts(draft) {
+        let Some(own) = draft.hosts.get(name) else { continue };
+        let login = host.trim_matches(['[', ']']);
+        for (unit, _) in own.units() {
+            let path = format!("/etc/systemd/system/{unit}");
+            commands.push(format!("scp hosts/{name}.{unit} root@{host}:{path}"));
+            commands.push(format!("ssh root@{login} systemctl enable {unit}"));
+        }
+    }
+    commands
 }
 
 fn start(draft: &Draft) -> Step {

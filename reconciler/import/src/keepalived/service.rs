@@ -44,10 +44,8 @@ pub fn describe(
 
     let place = members[0].1.place.at();
     if pool.is_gateway {
-        let message = format!(
-            "{name}: its hook controls conntrackd, so the pool has `gateway: true`; \
-             docs/services.md has a unit that replaces the hook"
-        );
+        let message =
+            format!("{name}: its hook controls conntrackd, so the pool has `gateway: true`");
         draft.note(Fate::Differs, place, message);
     }
     if pool.is_single_instance {

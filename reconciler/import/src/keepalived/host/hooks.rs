@@ -34,7 +34,16 @@ pub struct Call {
     how: String,
 }
 
+/// The note on a command for conntrackd.
+const IN_A_UNIT: &str = "runs as root, from a systemd unit in hosts/ that follows the pool";
+
 impl Call {
+    /// Whether a systemd unit runs the command. A command for which the file names another user
+    /// than root stays a hook, so that it gains no privileges.
+    fn needs_unit(&self) -> bool {
+        calls_conntrackd(&self.command) && self.statement.word(2).is_none_or(|user| user == "root")
+    }
+
     /// The command, if a `notify*` directive runs it on the new master of this instance.
     pub fn on_new_master(&self, instance: &str) -> Option<&str> {
         let is_notify = self.statement.keyword().starts_with("notify");
@@ -291,8 +300,9 @@ pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, dra
             ));
             continue;
         }
-        differs(&call.statement, &call.how, draft);
-        if needs_root(&call.command) || calls_conntrackd(&call.command) {
+        let how = if call.needs_unit() { IN_A_UNIT } else { &call.how };
+        differs(&call.statement, how, draft);
+        if !call.needs_unit() && (needs_root(&call.command) || calls_conntrackd(&call.command)) {
             for pool in vips.keys() {
                 draft
                     .without_root
@@ -320,7 +330,9 @@ pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, dra
         draft.decisions.push(Action { node: Some(node.clone()), task, commands: Vec::new() });
     }
     let all: BTreeSet<&PoolName> = own.values().flat_map(BTreeMap::keys).copied().collect();
-    for (Call { is_start, mut command, instances, block, .. }, vips) in calls {
+    for (call, vips) in calls {
+        let needs_unit = call.needs_unit();
+        let Call { is_start, mut command, instances, block, .. } = call;
         if let Some((kind, name)) = block {
             let state = if is_start { "MASTER" } else { "BACKUP" };
             let members =
@@ -328,11 +340,19 @@ pub fn finish(node: &NodeName, host: &Host, pools: &BTreeMap<Vip, PoolName>, dra
             let priority = members.map(|instance| instance.priority).max().unwrap_or(0);
             command = format!("{command} {kind} {} {state} {priority}", quoted(&name));
         }
+        let own = draft.hosts.entry(node.clone()).or_default();
+        if needs_unit {
+            for pool in vips.into_keys() {
+                let roles = own.conntrackd.entry(pool.clone()).or_default();
+                let commands = if is_start { &mut roles.primary } else { &mut roles.backup };
+                commands.push(command.clone());
+            }
+            continue;
+        }
         if vips.len() < all.len() {
             let vips: Vec<String> = vips.values().map(|vip| format!("*\" {vip} \"*")).collect();
             command = format!("case \" $* \" in {}) {command} ;; esac", vips.join("|"));
         }
-        let own = draft.hosts.entry(node.clone()).or_default();
         let hook = if is_start { &mut own.acquired } else { &mut own.released };
         if !hook.contains(&command) {
             hook.push(command);
