@@ -103,7 +103,7 @@ fn round(who: &str, number: usize) -> Result<Row, LabError> {
 
     if is_ours {
         let mut files = cluster.base_manifests();
-        files.push(("pools/gateway.yaml".to_owned(), step("read the pool", gateways::pool())?));
+        files.push(("pools/gateway.yaml".to_owned(), gateways::POOL.to_owned()));
         let files: Vec<(&str, &str)> =
             files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
         cluster.repository.push("A gateway", &files)?;

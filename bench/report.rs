@@ -529,7 +529,7 @@ fn gateways(page: &mut String, book: &Book) {
     }
     page.push_str(
         "\n## Death of a gateway's host\n\nTwo VIPs are the gateway of a network that translates addresses. conntrackd copies connections to \
-         the other host\n([recipe](services.md#pair-of-gateways)).\n\n| | rounds | no new connection for, ms | open TCP connections lost | \
+         the other host\n([recipe](routers.md#conntrackd)).\n\n| | rounds | no new connection for, ms | open TCP connections lost | \
          open UDP flows lost |\n| --- | --- | --- | --- | --- |\n",
     );
     for who in GATEWAYS {

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/services.md on hosts with Debian's packages, and uses each service at its VIP."""
+"""Runs the commands of services.md and routers.md on hosts with Debian's packages, and uses each service."""
 
 import re
 import shutil
@@ -11,10 +11,14 @@ GATEWAYS = ["edge-a", "edge-b"]
 
 
 def check(rollout, top):
-    page = (top / "docs" / "services.md").read_text()
+    page = "".join((top / "docs" / name).read_text() for name in ("services.md", "routers.md"))
     sections = {part.split("\n")[0]: part for part in page.split("\n## ")[1:]}
     commands = {title: found for title, part in sections.items() if (found := COMMAND.findall(part))}
     copy = shutil.copytree(top / "examples" / "services", rollout.folder / "services")
+    shutil.copytree(top / "examples" / "router-pair" / "hosts", copy / "hosts", dirs_exist_ok=True)
+    # These hosts have no uplink, so the routers get the lab's pool for one segment.
+    pool = (top / "reconciler" / "lab" / "src" / "gateways" / "pool.yaml").read_text()
+    (copy / "pools" / "router.yaml").write_text(pool.replace("name: gateway", "name: router"))
     subprocess.run(["bash", "-ec", "\n".join(commands.pop("Prepare the files"))], cwd=copy, check=True)
     assert not [file for file in copy.rglob("*") if file.is_file() and "change-me" in file.read_text()]
     rollout.on_all(lambda one: one.put(copy / "hosts", "/srv"))
@@ -37,7 +41,8 @@ def check(rollout, top):
         follow(title)
     for name in GATEWAYS:
         rollout.hosts[name].run(f"ip route replace default via {client.address}")
-    follow("Pair of gateways", GATEWAYS)
+    follow("Set up the routers", GATEWAYS)
+    follow("conntrackd", GATEWAYS)
     assert not commands, f"this test does not know these recipes: {list(commands)}"
     rollout.push(f"cp {copy}/pools/* pools")
 
@@ -96,10 +101,10 @@ def check_mail(client, before):
 
 
 def check_gateways(rollout):
-    rollout.hosts["edge-a"].until("systemctl is-active gateway-connections")
+    rollout.hosts["edge-a"].until("systemctl is-active router-connections")
     for name, ports in zip(GATEWAYS, ("10000-39999", "40000-65535")):
         one = rollout.hosts[name]
-        one.run(f"nft list table inet gateway | grep -q {ports} && nft list table inet filter && grep -x 1 /proc/sys/net/ipv4/ip_forward")
+        one.run(f"nft list table inet router | grep -q {ports} && nft list table inet filter && grep -x 1 /proc/sys/net/ipv4/ip_forward")
         # Each has received bytes from the other.
         one.until("conntrackd -s | grep -E '[1-9][0-9]* Bytes recv'")
 

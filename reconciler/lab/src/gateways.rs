@@ -1,4 +1,4 @@
-//! Two gateways with conntrackd, set up by the files of the recipe (`examples/services`).
+//! Two gateways on one segment, with conntrackd as in the recipe (`examples/router-pair`).
 //!
 //! In: a segment. Out: the packet filter of two of its hosts, a conntrackd on each, and the
 //! commands that follow their VIPs. Not here: who has the VIPs.
@@ -10,27 +10,20 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::namespace::ROOT;
+use super::routers::read;
 use super::segment::Segment;
-
-const RECIPE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/services");
 
 /// Each host, its peer, and the ports to which it translates.
 const PAIR: [(&str, &str, &str); 2] =
     [("edge-a", "edge-b", "10000-39999"), ("edge-b", "edge-a", "40000-65535")];
 
-fn read(path: &str) -> io::Result<String> {
-    fs::read_to_string(Path::new(RECIPE).join(path))
-}
-
 /// The manifest of the gateways' pool.
-pub fn pool() -> io::Result<String> {
-    read("pools/gateway.yaml")
-}
+pub const POOL: &str = include_str!("gateways/pool.yaml");
 
 /// Writes a script for the arrival of the VIPs, and one for their departure. They have the commands
 /// that systemd runs then.
 pub fn scripts(conntrackd: &Path) -> io::Result<[PathBuf; 2]> {
-    let unit = read("hosts/gateway/etc/systemd/system/gateway-connections.service")?;
+    let unit = read("hosts/router-connections.service")?;
     let write = |key: &str| {
         let own = format!("{} -C {ROOT}/$(hostname).conf", conntrackd.display());
         let commands = unit.lines().filter_map(|line| line.strip_prefix(key)?.strip_prefix('='));
@@ -51,10 +44,7 @@ pub fn start(segment: &Segment, nft: &Path, conntrackd: Option<&Path>) -> io::Re
     for (name, peer, ports) in PAIR {
         let host = segment.node(name).host();
         let file = |kind: &str| Path::new(ROOT).join(name).with_extension(kind);
-        fs::write(
-            file("nft"),
-            read("hosts/gateway/etc/nftables.d/gateway.nft")?.replace("10000-39999", ports),
-        )?;
+        fs::write(file("nft"), include_str!("gateways/gateway.nft").replace("10000-39999", ports))?;
         let mut load = Command::new(nft);
         load.arg("-f").arg(file("nft"));
         let loaded = host.output(load)?;
@@ -63,7 +53,7 @@ pub fn start(segment: &Segment, nft: &Path, conntrackd: Option<&Path>) -> io::Re
         }
         let Some(conntrackd) = conntrackd else { continue };
         let [own, other] = [name, peer].map(|name| segment.node(name).seat().v4());
-        let config = read("hosts/gateway/etc/conntrackd/conntrackd.conf")?
+        let config = read("hosts/conntrackd.conf")?
             .replace(
                 "IPv4_address 10.99.0.10\n\t\tIPv4_D",
                 &format!("IPv4_address {own}\n\t\tIPv4_D"),

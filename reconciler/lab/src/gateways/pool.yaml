@@ -1,4 +1,3 @@
-# yaml-language-server: $schema=../../../schemas/vippool.json
 apiVersion: rendezvip/v1
 kind: VipPool
 metadata: {name: gateway}
