@@ -14,6 +14,7 @@ mod import;
 mod init;
 mod ipam;
 mod keygen;
+mod kubernetes;
 #[allow(dead_code, reason = "the scenarios of the core use the rest")]
 #[path = "../core/scenarios/lan.rs"]
 mod lan;

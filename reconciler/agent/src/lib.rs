@@ -11,6 +11,7 @@ pub mod event_loop;
 pub mod host;
 pub mod host_name;
 pub mod journal;
+pub mod kubernetes;
 pub mod programs;
 pub mod reconcile_loop;
 pub mod run;

@@ -20,6 +20,9 @@ use crate::host::traffic::Traffic;
 use crate::journal::history_writer::HistoryWriter;
 use crate::journal::last_status::last_status;
 use crate::journal::status_history::StatusHistory;
+use crate::kubernetes::link::Link;
+use crate::kubernetes::protocol::Update;
+use crate::kubernetes::watchers;
 use crate::programs::checks::Checks;
 use crate::segment::multicast_log::MulticastLog;
 use crate::segment::peer_reports;
@@ -98,6 +101,8 @@ pub struct ReconcileLoop {
     pub(super) history: HistoryWriter,
     /// The checks of the services behind the VIPs.
     pub(super) checks: Checks,
+    /// `None` unless the node configuration has `kubernetes`.
+    pub(super) kubernetes: Option<Link>,
     /// None where the kernel lets everybody change the fence.
     pub(super) ruleset_watch: RulesetWatch,
     pub(super) auditor: Auditor,
@@ -287,6 +292,7 @@ impl ReconcileLoop {
             Message::Command(command, reply) => {
                 let _ = reply.send(self.execute(command));
             }
+            Message::Kubernetes(update) => self.handle_kubernetes(update),
             Message::Took(takeovers) => self.history.took(takeovers),
             Message::Checked(check, passes, last_pass) => {
                 self.history.checked(now, &check, passes, last_pass)
@@ -298,6 +304,33 @@ impl ReconcileLoop {
             }
             Message::Stop(..) => {}
         }
+    }
+
+    fn handle_kubernetes(&mut self, update: Update) {
+        let Some(link) = &mut self.kubernetes else { return };
+        if let Some(services) = link.handle(update, &self.state_writer) {
+            self.state.history.set_services(Arc::new(services));
+            self.inlet.want_report();
+        }
+        if let Some(offers) = link.poll_offers() {
+            self.inlet.put(offers);
+        }
+    }
+
+    fn report_to_kubernetes(&mut self, now: Instant, report: &Report) {
+        let Some(link) = &mut self.kubernetes else { return };
+        link.observe(now, report);
+        if let Some(offers) = link.poll_offers() {
+            self.inlet.put(offers);
+        }
+    }
+
+    fn kubernetes_notes(&self) -> Vec<Note> {
+        if let Some(link) = &self.kubernetes {
+            return link.notes();
+        }
+        let published = self.shared.published();
+        published.and_then(|it| watchers::unconfigured(&it.report)).into_iter().collect()
     }
 
     /// Passes a request on to git, and looks at the way there now and then.
@@ -803,6 +836,7 @@ impl ReconcileLoop {
         let notes = notes
             .chain(new_address)
             .chain(drift)
+            .chain(self.kubernetes_notes())
             .chain(self.auditor.note())
             .chain(self.ruleset_watch.note(now))
             .chain(unwritten);
@@ -837,6 +871,7 @@ impl ReconcileLoop {
         self.compare_with_peers(now, &report);
         self.end_unsafe_undo(&report);
         self.check_new_addresses(now, &report);
+        self.report_to_kubernetes(now, &report);
         let report = Arc::new(report);
         let mut snapshot = self.snapshot(now, &report);
         let is_served = |address| {
@@ -848,7 +883,8 @@ impl ReconcileLoop {
                 && peer.record.as_ref().is_some_and(|record| record.can_push)
         });
         let elected = snapshot.cluster.as_ref().and_then(|cluster| {
-            elect(cluster, report.established, can_write.map(|(name, _)| name))
+            let candidates = watchers::prefer_in_sync(&report, can_write.map(|(name, _)| name));
+            elect(cluster, report.established, candidates)
         });
         // This node does not try again while another one writes the status without a problem.
         if let Some(scribe) = elected

@@ -5,7 +5,7 @@
 //! runs until a signal stops it.
 //! Not here: the work of the threads (`event_loop`, `address_worker`, `reconcile_loop`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -35,6 +35,7 @@ use crate::host::source_routes::SourceRoutes;
 use crate::host_name::{HostNameWatch, node_name};
 use crate::journal::history_writer::HistoryWriter;
 use crate::journal::incident_hook::IncidentHook;
+use crate::kubernetes::link::Link;
 use crate::programs::checks::Checks;
 use crate::programs::hooks::Hooks;
 use crate::reconcile_loop::{LoopState, ReconcileLoop};
@@ -112,8 +113,9 @@ struct Kernel {
     kept: BTreeMap<Vip, Duration>,
 }
 
-/// Silences the host, and takes over what the last daemon left on it.
-fn open_kernel() -> Result<Kernel, CannotRun> {
+/// Silences the host, and takes over what the last daemon left on it. `offered` are the addresses
+/// of Services that this node still serves.
+fn open_kernel(offered: &BTreeSet<Vip>) -> Result<Kernel, CannotRun> {
     let (fence, no_fence) = match Fence::open() {
         Err(error) if matches!(error.code, HostCode::NoNfTables | HostCode::NoFence) => {
             tracing::warn!(%error, "this node votes, and serves no VIP: its kernel could not silence it if it hung");
@@ -132,7 +134,7 @@ fn open_kernel() -> Result<Kernel, CannotRun> {
     }
     let mut netlink = Netlink::open()?;
     let kept = between_runs::take_over(&mut netlink)?;
-    let connections = match Connections::open(kept.keys().copied().collect()) {
+    let connections = match Connections::open_for(kept.keys().copied().collect(), offered) {
         Ok(connections) => Some(connections),
         Err(error) => {
             tracing::warn!(%error, "open connections end when their VIP moves");
@@ -140,6 +142,17 @@ fn open_kernel() -> Result<Kernel, CannotRun> {
         }
     };
     Ok(Kernel { fence, no_fence, source_routes, netlink, connections, kept })
+}
+
+/// Starts the Kubernetes process, if the node configuration asks for it.
+fn start_kubernetes(
+    file: &AgentFile,
+    me: &NodeName,
+    shared: SharedState,
+) -> Result<Option<Link>, CannotRun> {
+    let Some(settings) = file.kubernetes.clone() else { return Ok(None) };
+    let deliver = move |update| shared.send(Message::Kubernetes(update));
+    Link::start(me, settings, &file.state_dir, deliver).map(Some).map_err(|error| no_thread(&error))
 }
 
 /// Starts all threads. The receiver gets a message once the host is prepared.
@@ -162,9 +175,13 @@ fn start(
     let gossip =
         Gossip::open(file.gossip.bind, me.clone(), ring, versions, shared.counters.clone())?;
 
+    let mut kubernetes = start_kubernetes(file, &me, shared.clone())?;
+    let offered = kubernetes.as_ref().map(Link::offered).unwrap_or_default();
+
     // After a crash the kernel may still answer for VIPs. That must end before this node sends its
     // first datagram.
-    let Kernel { fence, no_fence, source_routes, netlink, connections, kept } = open_kernel()?;
+    let Kernel { fence, no_fence, source_routes, netlink, connections, kept } =
+        open_kernel(&offered)?;
 
     let now = clock::now();
     let wall = clock::realtime_ns(now) / 1_000_000;
@@ -204,6 +221,10 @@ fn start(
         .into_iter()
         .for_each(|serial| inlet.put(Event::Ticket(Box::new(News::Seen(serial)))));
     inlet.put(Event::DefinedChecks(file.checks.keys().cloned().collect()));
+    // The engine needs the offers before it decides about the kept VIPs.
+    if let Some(offers) = kubernetes.as_mut().and_then(Link::poll_offers) {
+        inlet.put(offers);
+    }
     if !kept.is_empty() {
         tracing::info!(
             vips = kept.len(),
@@ -275,6 +296,7 @@ fn start(
             last_alive,
         ),
         checks,
+        kubernetes,
         ruleset_watch: RulesetWatch::default(),
         auditor: Auditor::new(shared.audit.clone(), inlet.clone()),
         state: LoopState::new(

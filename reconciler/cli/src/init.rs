@@ -10,6 +10,7 @@ mod bundle;
 mod creation;
 mod earlier;
 mod files;
+mod helm;
 mod keys;
 mod pipeline;
 mod quorum;
@@ -99,6 +100,12 @@ fn create(args: &Init, settings: &Settings) -> Result<Exit, Failure> {
         creation.file(&settings.dir.join(&file.path), &file.text, file.mode)?;
     }
     let deploy_key = keys::create(settings, &mut creation)?;
+    // The directory of the keys becomes the pods' Secret.
+    if let Some(known_hosts) = &known_hosts
+        && settings.kubernetes.is_some()
+    {
+        creation.file(&settings.keys.join("known_hosts"), known_hosts, 0o600)?;
+    }
     let fingerprints = known_hosts
         .map(|_| keys::fingerprints(&settings.dir.join(files::KNOWN_HOSTS)))
         .transpose()?;
@@ -231,6 +238,9 @@ fn next_steps(settings: &Settings) -> String {
             let _ = write!(text, " {}", binary::REFSPEC);
         }
         text.push('\n');
+    }
+    if let Some(kubernetes) = settings.kubernetes {
+        return text + &helm::steps(settings, kubernetes.ignore_exclude_label);
     }
     let _ = writeln!(text, "  ansible-playbook {PLAYBOOK}");
     text

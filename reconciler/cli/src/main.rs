@@ -28,6 +28,7 @@ mod host_git;
 mod import;
 mod init;
 mod keygen;
+mod kubernetes;
 mod lab;
 mod manual;
 mod may_stop;
@@ -133,6 +134,10 @@ fn main() -> ExitCode {
     if cleanup::is_wanted(std::env::args_os()) {
         cleanup::main();
         return Exit::Fine.into();
+    }
+    #[cfg(feature = "kubernetes")]
+    if std::env::args_os().skip(1).eq([rendezvip_agent::kubernetes::protocol::COMMAND]) {
+        return rendezvip_kubernetes::process::main();
     }
     let exit = match command_line()
         .try_get_matches()

@@ -50,7 +50,18 @@ pub fn node_file(path: &Path) -> Result<AgentFile, CannotRun> {
             "`--config FILE` names the node configuration",
         )
     })?;
-    parse_agent(&text, &shown).map_err(CannotRun::File)
+    let mut file = parse_agent(&text, &shown).map_err(CannotRun::File)?;
+    // All pods of a DaemonSet have the same file, and a Node's name may differ from its host's.
+    if file.kubernetes.is_some()
+        && file.node.is_none()
+        && let Ok(name) = std::env::var("NODE_NAME")
+    {
+        file.node = Some(name.parse().map_err(|error| {
+            let message = format!("NODE_NAME is not a valid node name: {error}");
+            Failure::new("RV0510", message, "set `node` in the node configuration")
+        })?);
+    }
+    Ok(file)
 }
 
 /// The addresses of one node.

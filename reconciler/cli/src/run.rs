@@ -15,6 +15,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use super::exit::Exit;
+use super::kubernetes;
 use super::node_client::node_file;
 use rendezvip_agent::api::server::End;
 use rendezvip_agent::api::{http, webhook};
@@ -94,6 +95,7 @@ fn start_again() -> std::io::Error {
 
 fn start(args: &Run) -> Result<End, CannotRun> {
     let file = node_file(&args.config)?;
+    let file = kubernetes::require_support(file, &args.config).map_err(CannotRun::File)?;
     let (address, control) = (file.http, file.control.clone());
     let webhook = match &file.source {
         Source::Git(git) => git.webhook.as_ref().map(webhook::open).transpose()?,

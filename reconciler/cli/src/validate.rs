@@ -12,6 +12,7 @@ use ipnet::IpNet;
 use super::clusters::{self, Clusters};
 use super::exit::Exit;
 use super::findings::{Format, Report};
+use super::kubernetes;
 use super::node_client::node_file;
 use super::{revision, terminal};
 use rendezvip_agent::system::cannot_run::CannotRun;
@@ -153,7 +154,8 @@ fn check_configuration(file: &Path) -> CheckedConfiguration {
     let path = file.to_string_lossy();
     let (text, result) = match std::fs::read(file) {
         Ok(text) => {
-            let result = parse_agent(&text, &path);
+            let result = parse_agent(&text, &path)
+                .and_then(|agent| kubernetes::require_support(agent, file));
             (text, result)
         }
         Err(error) => {

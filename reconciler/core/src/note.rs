@@ -37,6 +37,8 @@ words! {
         HostSetting = "HostSetting",
         /// The node cannot write the status branch.
         StatusNotWritten = "StatusNotWritten",
+        /// kube-proxy on the node is not healthy.
+        KubeProxy = "KubeProxy",
         /// The node's wall clock differs from that of the others.
         ClockDiffers = "ClockDiffers",
         /// Another program removed VIPs from the host.

@@ -77,6 +77,13 @@ argument_specs:
       node_announce:
         description: Rates of announcements per interface, like C(announce) in the node configuration.
         type: dict
+      node_kubernetes:
+        description: Settings for Kubernetes Services, like C(kubernetes) in the node configuration.
+        type: dict
+      node_kubeconfig:
+        description: The content of a ServiceAccount's kubeconfig. The node then serves Kubernetes Services. Ansible never prints it.
+        type: str
+        no_log: true
       node_ssh_key:
         description: The private ssh key for the git server. Ansible never prints it.
         type: str

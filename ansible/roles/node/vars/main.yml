@@ -51,6 +51,7 @@ node_secrets:
   credentials: "{{ node_git_credentials | default('') }}"
   webhook.secret: "{{ node_webhook_secret | default('') }}"
   status_signing_key: "{{ node_status_signing_key | default('') }}"
+  kubeconfig: "{{ node_kubeconfig | default('') }}"
 node_trust:
   known_hosts: "{{ node_known_hosts | default('') }}"
   ca.pem: "{{ node_git_ca | default('') }}"

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::host::fence_audit::WantedFence;
 use crate::host::netlink::Setting;
+use crate::kubernetes::protocol::Update;
 use crate::segment::group::Membership;
 use crate::segment::shared_names::SharedName;
 use crate::segment::takeover_clock::Takeover;
@@ -59,6 +60,8 @@ pub enum Message {
     Git(Outcome),
     /// The source directory was read.
     Directory(Seen),
+    /// An update of the Kubernetes process.
+    Kubernetes(Update),
     /// A command of an operator.
     Command(ControlCommand, Sender<Answer>),
     /// Whether the cluster runs this revision or a descendant of it, or whether the source has one.

@@ -87,7 +87,10 @@ pub fn manifests(settings: &Settings, quorum: Quorum) -> Vec<File> {
     }
     let addresses: String =
         settings.vips.iter().map(|vips| format!("    - {}\n", string(vips))).collect();
-    let spec = format!("spec:\n  addresses:\n{addresses}{pool}");
+    let mut spec = format!("spec:\n  addresses:\n{addresses}{pool}");
+    if settings.kubernetes.is_some() {
+        spec += "  services: {} # for Kubernetes Services of type LoadBalancer\n";
+    }
     files.push(manifest(
         &format!("pools/{}.yaml", settings.pool),
         "VipPool",
@@ -156,6 +159,11 @@ fn variables(settings: &Settings) -> String {
                 Transport::Path => {}
             }
         }
+    }
+    if let Some(kubernetes) = settings.kubernetes {
+        let ignore = kubernetes.ignore_exclude_label;
+        text += &format!("node_kubernetes: {{ignoreExcludeLabel: {ignore}}}\n");
+        text += &read("node_kubeconfig", "rendezvip_keys", "kubeconfig");
     }
     text + "node_firewall: none # nftables or firewalld: open the nodes' port there\n"
 }

@@ -22,10 +22,11 @@ pub fn create(settings: &Settings, creation: &mut Creation) -> Result<Option<Str
     let keys = &settings.keys;
     creation.directory(keys, 0o700)?;
     creation.file(&keys.join(GOSSIP_KEY), &format!("{}\n", keygen::new_line()?), 0o600)?;
+    let kubeconfig = if settings.kubernetes.is_some() { "/kubeconfig\n" } else { "" };
     // Some people keep their home directory in git.
     creation.file(
         &keys.join(".gitignore"),
-        &format!("/{GOSSIP_KEY}\n/{DEPLOY_KEY}\n/{TOKEN}\n"),
+        &format!("/{GOSSIP_KEY}\n/{DEPLOY_KEY}\n/{TOKEN}\n{kubeconfig}"),
         0o600,
     )?;
     match settings.remote.as_ref().map(|remote| &remote.transport) {

@@ -10,6 +10,7 @@ use std::path::{Component, Path, PathBuf};
 use clap::{ArgGroup, Args, ValueEnum as _};
 
 use super::remote::{Forge, Remote, Transport};
+use crate::kubernetes;
 use rendezvip_core::failure::Failure;
 use rendezvip_core::manifest::addresses;
 use rendezvip_core::name::{ClusterName, NodeName, PoolName};
@@ -27,7 +28,7 @@ use rendezvip_core::name::{ClusterName, NodeName, PoolName};
     ArgGroup::new("existing")
         .args(["update", "bundle"])
         .conflicts_with_all(["nodes", "witness", "vips", "url", "known_hosts", "keys", "cluster", "pool"])
-        .conflicts_with_all(["single_instance", "may_run_twice"])
+        .conflicts_with_all(["single_instance", "may_run_twice", "from_kubernetes"])
 ))]
 pub struct Init {
     /// The directory for the repository [default: vips, or . with --update and --bundle]
@@ -42,6 +43,15 @@ pub struct Init {
     /// The nodes, as host names or NAME=ADDRESS
     #[arg(long, value_name = "NODE,…", value_delimiter = ',', value_parser = host)]
     nodes: Vec<Host>,
+    /// Take the nodes from a Kubernetes cluster, and give the VIPs to its Services
+    #[arg(long, conflicts_with_all = ["nodes", "single_instance"])]
+    from_kubernetes: bool,
+    /// The kubeconfig for --from-kubernetes [default: that of kubectl]
+    #[arg(long, value_name = "FILE", requires = "from_kubernetes", conflicts_with = "nodes")]
+    kubeconfig: Option<PathBuf>,
+    /// Take only the Kubernetes nodes with these labels, such as role=ingress
+    #[arg(long, value_name = "LABELS", requires = "from_kubernetes", conflicts_with = "nodes")]
+    node_selector: Option<String>,
     /// An additional node that votes and owns no VIP
     #[arg(long, value_name = "NODE", value_parser = host)]
     witness: Option<Host>,
@@ -104,6 +114,15 @@ pub struct Settings {
     pub forge: Forge,
     pub known_hosts: Option<PathBuf>,
     pub software: Software,
+    /// `Some` if the VIPs are for Kubernetes Services.
+    pub kubernetes: Option<Kubernetes>,
+}
+
+/// The settings that follow from a Kubernetes cluster.
+#[derive(Debug, Clone, Copy)]
+pub struct Kubernetes {
+    /// Whether all nodes have the exclude label, so that none would serve otherwise.
+    pub ignore_exclude_label: bool,
 }
 
 #[derive(Debug)]
@@ -135,9 +154,36 @@ impl Init {
         self.dir.clone().unwrap_or_else(|| default.into())
     }
 
+    fn lacks_nodes(&self) -> bool {
+        self.nodes.is_empty() && !self.from_kubernetes
+    }
+
+    /// The hosts that the flags name, directly or through Kubernetes.
+    fn hosts(&self) -> Result<(Vec<Host>, Option<Kubernetes>), Failure> {
+        if !self.from_kubernetes {
+            return Ok((self.nodes.clone(), None));
+        }
+        let nodes = kubernetes::nodes(self.kubeconfig.as_deref(), self.node_selector.as_deref())?;
+        if nodes.is_empty() {
+            let help = "compare --node-selector with `kubectl get nodes --show-labels`";
+            return Err(unusable("Kubernetes has no matching Node", help));
+        }
+        let mut hosts = Vec::new();
+        for (node, _) in &nodes {
+            hosts.push(host(node).map_err(|error| {
+                unusable(
+                    &format!("cannot use {node}: {error}"),
+                    "leave it out with --node-selector",
+                )
+            })?);
+        }
+        let ignore_exclude_label = nodes.iter().all(|(_, is_excluded)| *is_excluded);
+        Ok((hosts, Some(Kubernetes { ignore_exclude_label })))
+    }
+
     /// A required flag that is missing and cannot be asked for.
     pub(super) fn missing_flag(&self) -> Option<&'static str> {
-        let flags = [("--nodes", self.nodes.is_empty()), ("--vips", self.vips.is_empty())];
+        let flags = [("--nodes", self.lacks_nodes()), ("--vips", self.vips.is_empty())];
         flags
             .into_iter()
             .find(|(_, is_missing)| *is_missing && !io::stdin().is_terminal())
@@ -147,8 +193,9 @@ impl Init {
 
 impl Settings {
     pub fn of(args: &Init) -> Result<Self, Failure> {
-        let is_asking = args.nodes.is_empty() || args.vips.is_empty();
-        let mut nodes = match &args.nodes[..] {
+        let is_asking = args.lacks_nodes() || args.vips.is_empty();
+        let (hosts, kubernetes) = args.hosts()?;
+        let mut nodes = match &hosts[..] {
             [] => ask("Nodes, as host names or NAME=ADDRESS", |line| {
                 list(line, |word| host(word)?.resolve())
             })?,
@@ -193,7 +240,7 @@ impl Settings {
             Service::SingleInstance
         } else if args.may_run_twice {
             Service::MayRunTwice
-        } else if is_asking && nodes.len() == 2 {
+        } else if is_asking && nodes.len() == 2 && kubernetes.is_none() {
             ask_for_service()
         } else {
             Service::Unknown
@@ -222,6 +269,7 @@ impl Settings {
             forge,
             known_hosts,
             software: software(args)?,
+            kubernetes,
         })
     }
 }

@@ -393,7 +393,12 @@ mod tests {
                     Absent::Required | Absent::Means(_) => continue,
                 };
                 let written = document(kind, field.path, Some(default));
-                let absent = document(kind, field.path, None);
+                // An empty `kubernetes` differs from none.
+                let absent = if field.path.starts_with("kubernetes.") {
+                    document(kind, "kubernetes", Some("{}"))
+                } else {
+                    document(kind, field.path, None)
+                };
                 assert_eq!(
                     read(kind, &written).expect(&written),
                     read(kind, &absent).expect(&absent),

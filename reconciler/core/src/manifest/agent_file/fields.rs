@@ -16,7 +16,7 @@ use super::values::{
     absolute_path, author, checks, commit, listen, message_prefix, one_place, one_revision,
     optional, prefix, programs, proxy, rate, reference, relative_path, repository_path, url,
 };
-use super::{Draft, StatusTarget, VerifyMode, Webhook};
+use super::{Draft, Kubernetes, StatusTarget, VerifyMode, Webhook};
 use crate::name::InterfaceName;
 use crate::wire::level::Level;
 use Absent::{Means, Null, Required, Value};
@@ -621,5 +621,64 @@ pub(in super::super) static FIELDS: &[Row<Draft, ()>] = &[
         "Limit for repeated announcements. They never take more than half of `rate`.",
         "30/s",
         |r, key, node, draft| keep(&mut draft.file.announce.refresh, rate(r, key, node)),
+    ),
+    row(
+        "kubernetes",
+        Form::Mapping,
+        Means("none"),
+        "The [cluster](#kubernetes) whose Services the node serves.",
+        "{kubeconfig: /etc/rendezvip/kubeconfig}",
+        |_, _, _, draft: &mut Draft| draft.file.kubernetes = Some(Kubernetes::default()),
+    )
+    .since(Level::THIRD, None, |_| false),
+    row(
+        "kubernetes.kubeconfig",
+        Form::Text(&pattern::PATH),
+        Means("the pod's ServiceAccount"),
+        "A kubeconfig that the daemon's user can read. The node reads it again after each error, \
+         and uses no proxy. Its context must name the same namespace on all nodes.",
+        "/etc/rendezvip/kubeconfig",
+        |r, key, node, draft| draft.kubernetes().kubeconfig = absolute_path(r, node, &key.text),
+    ),
+    row(
+        "kubernetes.class",
+        Form::Text(&pattern::TEXT),
+        Means("Services without a class"),
+        "Serve only Services with this `loadBalancerClass`. Set the same on all nodes.",
+        "example.org/rendezvip",
+        |r, _, node, draft| {
+            let class = r.text(node, "class").filter(|class| !class.is_empty());
+            draft.kubernetes().class = class.map(str::to_owned);
+        },
+    ),
+    row(
+        "kubernetes.allocate",
+        Form::Boolean,
+        Value("true"),
+        "Give addresses to Services. Set `false` on all nodes while another controller does that.",
+        "false",
+        |r, key, node, draft| keep(&mut draft.kubernetes().allocate, r.boolean(node, &key.text)),
+    ),
+    row(
+        "kubernetes.waitForKubeProxy",
+        Form::Boolean,
+        Value("true"),
+        "Serve a new address only once kube-proxy is healthy on port 10256, and on the health port \
+         of a Local Service. Set `false` if another program, such as Cilium, replaces kube-proxy.",
+        "false",
+        |r, key, node, draft| {
+            keep(&mut draft.kubernetes().wait_for_kube_proxy, r.boolean(node, &key.text));
+        },
+    ),
+    row(
+        "kubernetes.ignoreExcludeLabel",
+        Form::Boolean,
+        Value("false"),
+        "Serve in spite of the label `node.kubernetes.io/exclude-from-external-load-balancers`, \
+         which kubeadm puts on control-plane nodes.",
+        "true",
+        |r, key, node, draft| {
+            keep(&mut draft.kubernetes().ignore_exclude_label, r.boolean(node, &key.text));
+        },
     ),
 ];

@@ -58,6 +58,8 @@ pub struct AgentFile {
     pub hooks: Hooks,
     /// `announce`: limits per interface.
     pub announce: Announce,
+    /// `kubernetes`: the cluster whose Services this node serves.
+    pub kubernetes: Option<Kubernetes>,
 }
 
 impl AgentFile {
@@ -296,6 +298,33 @@ impl Default for Announce {
     }
 }
 
+/// `kubernetes`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Kubernetes {
+    /// `None` means the ServiceAccount of the pod.
+    pub kubeconfig: Option<PathBuf>,
+    /// The `loadBalancerClass` to serve. `None` means Services without a class.
+    pub class: Option<String>,
+    /// Whether the node gives addresses to Services.
+    pub allocate: bool,
+    /// Whether a new offer waits for kube-proxy.
+    pub wait_for_kube_proxy: bool,
+    /// Whether the node serves although a label excludes it from load balancers.
+    pub ignore_exclude_label: bool,
+}
+
+impl Default for Kubernetes {
+    fn default() -> Self {
+        Self {
+            kubeconfig: None,
+            class: None,
+            allocate: true,
+            wait_for_kube_proxy: true,
+            ignore_exclude_label: false,
+        }
+    }
+}
+
 /// Reads a node configuration. Diagnostics call it `path`.
 pub fn parse_agent(text: &[u8], path: &str) -> Result<AgentFile, Vec<Diagnostic>> {
     parse(text, path).map_err(|mut diagnostics| {
@@ -367,6 +396,7 @@ impl Default for Draft {
             checks: BTreeMap::new(),
             hooks: Hooks::default(),
             announce: Announce::default(),
+            kubernetes: None,
         };
         Self {
             file,
@@ -383,6 +413,10 @@ impl Default for Draft {
 impl Draft {
     fn git(&mut self) -> &mut GitSource {
         self.git.get_or_insert_default()
+    }
+
+    fn kubernetes(&mut self) -> &mut Kubernetes {
+        self.file.kubernetes.get_or_insert_default()
     }
 
     fn webhook(&mut self) -> &mut Webhook {

@@ -1,0 +1,223 @@
+//! Keeps the last updates of the Kubernetes process, and tells that process about the cluster.
+//!
+//! The offers stay while the process or the API server is away, so the node keeps serving.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use super::protocol::{Declared, Offers, Order, Role, ServicePool, Start, Update};
+use super::saved_offers::SavedOffers;
+use super::supervisor::Supervisor;
+use super::watchers;
+use crate::disk::state_writer::StateWriter;
+use rendezvip_core::digest::Digest;
+use rendezvip_core::engine::event::Event;
+use rendezvip_core::engine::report::Report;
+use rendezvip_core::manifest::agent_file::Kubernetes;
+use rendezvip_core::manifest::diagnostic::printable;
+use rendezvip_core::name::NodeName;
+use rendezvip_core::note::{Note, Reason};
+use rendezvip_core::placement::generation::Generation;
+use rendezvip_core::status::services::ServiceStatus;
+use rendezvip_core::time::Instant;
+use rendezvip_core::vip::Vip;
+
+/// A node becomes a spare after it has been out of sync for this time while a peer was in sync.
+const MAX_BEHIND: Duration = Duration::from_secs(30);
+
+/// The reconcile loop's connection to the Kubernetes process.
+#[derive(Debug)]
+pub struct Link {
+    supervisor: Supervisor,
+    saved: SavedOffers,
+    offers: Offers,
+    /// The offers that the engine has.
+    in_engine: Offers,
+    standing: Standing,
+    api_problem: Option<String>,
+    kube_proxy_problem: Option<String>,
+    /// The generation that the process knows.
+    generation: Option<Digest>,
+    role: Role,
+}
+
+impl Link {
+    /// Reads the saved offers, and starts the process. `deliver` receives its updates.
+    pub fn start(
+        me: &NodeName,
+        settings: Kubernetes,
+        state_dir: &Path,
+        deliver: impl Fn(Update) + Send + 'static,
+    ) -> io::Result<Self> {
+        let saved = SavedOffers::new(state_dir);
+        let offers = saved.read().unwrap_or_default();
+        let start = Start { node: me.to_string(), settings, offers: offers.clone() };
+        Ok(Self {
+            supervisor: Supervisor::start(start, deliver)?,
+            saved,
+            offers,
+            in_engine: Offers::default(),
+            standing: Standing::Trusted,
+            api_problem: None,
+            kube_proxy_problem: None,
+            generation: None,
+            role: Role::default(),
+        })
+    }
+
+    /// All addresses that this node offers.
+    pub fn offered(&self) -> BTreeSet<Vip> {
+        &self.offers.ready | &self.offers.finishing
+    }
+
+    /// Takes an update of the process. Returns the Services, if the update lists them.
+    pub fn handle(&mut self, update: Update, writer: &StateWriter) -> Option<Vec<ServiceStatus>> {
+        match update {
+            Update::Services(services) => return Some(services),
+            Update::Offers(offers) => {
+                self.saved.save(offers.clone(), writer);
+                self.offers = offers;
+            }
+            Update::ApiServer(problem) => {
+                let problem = problem.map(|it| format!("cannot watch Kubernetes: {it}"));
+                set_problem(&mut self.api_problem, problem, "this node follows Kubernetes again");
+            }
+            Update::KubeProxy(problem) => {
+                set_problem(&mut self.kube_proxy_problem, problem, "kube-proxy is healthy again");
+            }
+            Update::Info(line) => tracing::info!("{}", printable(&line)),
+            Update::Warning(line) => tracing::warn!("{}", printable(&line)),
+            Update::Alive => {}
+        }
+        None
+    }
+
+    /// Follows the state of the cluster.
+    pub fn observe(&mut self, now: Instant, report: &Report) {
+        // A node that starts alone has no generation in force, and may still serve some pools.
+        if let Some(generation) = report.generation.as_ref().or(report.newest.as_ref())
+            && self.generation != Some(generation.digest())
+        {
+            self.generation = Some(generation.digest());
+            self.supervisor.send(Order::Declared(declared(generation)));
+        }
+
+        let in_sync = watchers::in_sync(report);
+        let rank = in_sync.iter().position(|name| **name == report.node).unwrap_or(in_sync.len());
+        let role = Role {
+            rank: (report.established && report.lease).then_some(rank),
+            announced: &self.offered() & &report.attached,
+        };
+        if role != self.role {
+            self.role = role.clone();
+            self.supervisor.send(Order::Role(role));
+        }
+
+        let has_problem = self.api_problem.is_some() || self.kube_proxy_problem.is_some();
+        let has_healthy_peer = in_sync.iter().any(|peer| {
+            **peer != report.node && report.note_of(peer, &Reason::KubeProxy).is_none()
+        });
+        let standing = self.standing.next(now, has_problem, has_healthy_peer);
+        if standing == Standing::Spare && self.standing != Standing::Spare {
+            tracing::warn!("this node lags behind Kubernetes; its Services move to other nodes");
+        }
+        self.standing = standing;
+    }
+
+    /// The event for the engine, if the offers have changed since the last call.
+    pub fn poll_offers(&mut self) -> Option<Event> {
+        let offers = match self.standing {
+            Standing::Spare => Offers { ready: BTreeSet::new(), finishing: self.offered() },
+            Standing::Trusted | Standing::Behind { .. } => self.offers.clone(),
+        };
+        if offers == self.in_engine {
+            return None;
+        }
+        self.in_engine = offers.clone();
+        Some(Event::Offers { ready: offers.ready, finishing: offers.finishing })
+    }
+
+    /// The problems for this node's record.
+    pub fn notes(&self) -> Vec<Note> {
+        let api = self.api_problem.clone().map(|it| Note::new(Reason::ApiServer, it));
+        let kube_proxy = self.kube_proxy_problem.clone().map(|it| Note::new(Reason::KubeProxy, it));
+        api.into_iter().chain(kube_proxy).collect()
+    }
+}
+
+/// Replaces a problem, and logs the change.
+fn set_problem(current: &mut Option<String>, new: Option<String>, recovery: &str) {
+    let new = new.map(|problem| printable(&problem).into_owned());
+    if new == *current {
+        return;
+    }
+    match &new {
+        Some(problem) => tracing::warn!("{problem}; retrying"),
+        None => tracing::info!("{recovery}"),
+    }
+    *current = new;
+}
+
+fn declared(generation: &Generation) -> Declared {
+    let mut pools = Vec::new();
+    for (name, pool) in &generation.desired.pools {
+        let Some(rules) = &pool.services else { continue };
+        pools.push(ServicePool {
+            name: name.to_string(),
+            addresses: pool.addresses.iter().copied().collect(),
+            rules: rules.clone(),
+            nodes: generation.carriers(pool).map(ToString::to_string).collect(),
+        });
+    }
+    Declared { pools }
+}
+
+/// How this node's knowledge of Kubernetes compares with that of its peers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Standing {
+    /// The node is in sync, or no peer is.
+    Trusted,
+    /// A peer is in sync, and this node is not.
+    Behind { since: Instant },
+    /// The node's rules are probably outdated. It serves only addresses that no peer is ready for.
+    Spare,
+}
+
+impl Standing {
+    fn next(self, now: Instant, has_problem: bool, has_healthy_peer: bool) -> Self {
+        match self {
+            _ if !has_problem => Self::Trusted,
+            // Peers that lose the API server later still have the newer rules.
+            Self::Spare => Self::Spare,
+            _ if !has_healthy_peer => Self::Trusted,
+            Self::Trusted => Self::Behind { since: now },
+            Self::Behind { since } if now.since(since) >= MAX_BEHIND => Self::Spare,
+            Self::Behind { .. } => self,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lagging_behind_peers_makes_a_spare() {
+        let mut standing = Standing::Trusted;
+        let mut is_spare = |seconds: u64, has_problem, has_healthy_peer| {
+            let now = Instant::from_micros(seconds * 1_000_000);
+            standing = standing.next(now, has_problem, has_healthy_peer);
+            standing == Standing::Spare
+        };
+        // The API server is down for all nodes. Then a peer reaches it first.
+        assert!(!is_spare(0, true, true));
+        assert!(!is_spare(100, true, false));
+        assert!(!is_spare(200, true, true));
+        assert!(!is_spare(229, true, true));
+        assert!(is_spare(230, true, true));
+        assert!(is_spare(231, true, false));
+        assert!(!is_spare(232, false, false));
+    }
+}

@@ -1,0 +1,11 @@
+//! The daemon's side of Kubernetes: a child process watches the API server, and its updates become
+//! offers for the engine and notes for the status.
+//!
+//! The crate `rendezvip-kubernetes` has the code of that process.
+
+pub mod link;
+pub mod privileges;
+pub mod protocol;
+mod saved_offers;
+mod supervisor;
+pub mod watchers;

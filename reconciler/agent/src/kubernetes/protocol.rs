@@ -1,0 +1,105 @@
+//! Messages between the daemon and its Kubernetes process, as one line of JSON each.
+//!
+//! Both run the same binary, so the format needs no version.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use rendezvip_core::manifest::agent_file::Kubernetes;
+use rendezvip_core::manifest::services::Services;
+use rendezvip_core::status::services::ServiceStatus;
+use rendezvip_core::vip::Vip;
+
+/// The hidden command that runs the process.
+pub const COMMAND: &str = "__kubernetes";
+/// Interval at which the process sends [`Update::Alive`].
+pub const ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The first line from the daemon.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Start {
+    /// The name of this node, in git and in Kubernetes.
+    pub node: String,
+    /// `kubernetes` of the node configuration.
+    pub settings: Kubernetes,
+    /// The current offers. They need not wait for kube-proxy again.
+    pub offers: Offers,
+}
+
+/// A later line from the daemon. It replaces the previous one of its kind.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Order {
+    /// The cluster runs another generation.
+    Declared(Declared),
+    /// This node's part in the cluster has changed.
+    Role(Role),
+}
+
+/// The part of the desired state that applies to Services.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Declared {
+    /// The pools with `services`, by name.
+    pub pools: Vec<ServicePool>,
+}
+
+/// A pool with `services`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ServicePool {
+    /// The pool's name.
+    pub name: String,
+    /// All addresses of the pool.
+    pub addresses: BTreeSet<Vip>,
+    /// Which Services get these addresses.
+    pub rules: Services,
+    /// The nodes that may announce these addresses.
+    pub nodes: BTreeSet<String>,
+}
+
+/// This node's part in the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Role {
+    /// The number of nodes that allocate before this one. `None` without a quorum, because the
+    /// node's pools may then be out of date.
+    pub rank: Option<usize>,
+    /// The VIPs that this node announces.
+    pub announced: BTreeSet<Vip>,
+}
+
+/// The addresses that a node can serve.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offers {
+    /// The node is eligible for these addresses.
+    pub ready: BTreeSet<Vip>,
+    /// The node is a spare for these addresses.
+    pub finishing: BTreeSet<Vip>,
+}
+
+/// A line from the process.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Update {
+    /// All offers of this node, from complete lists.
+    Offers(Offers),
+    /// All Services of this load balancer, sorted by name.
+    Services(Vec<ServiceStatus>),
+    /// Why the node does not follow the API server, or `None` once it does.
+    ApiServer(Option<String>),
+    /// Why kube-proxy is not healthy, or `None` once it is.
+    KubeProxy(Option<String>),
+    /// A line for the daemon's log.
+    Info(String),
+    /// A warning for the daemon's log.
+    Warning(String),
+    /// The process does not hang.
+    Alive,
+}
+
+/// Writes one message.
+pub fn write(mut output: impl Write, message: &impl Serialize) -> io::Result<()> {
+    let mut line = serde_json::to_vec(message)?;
+    line.push(b'\n');
+    output.write_all(&line)?;
+    output.flush()
+}

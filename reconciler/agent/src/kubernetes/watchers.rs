@@ -1,0 +1,42 @@
+//! Finds the nodes that follow Kubernetes.
+//!
+//! A node that may own addresses of Services either follows Kubernetes or has a note that says why
+//! not. So its peers know its state from the manifests and its record.
+
+use rendezvip_core::engine::report::Report;
+use rendezvip_core::name::NodeName;
+use rendezvip_core::note::{Note, Reason};
+use rendezvip_core::status::snapshot::MemberState;
+
+/// The live nodes that are in sync with the API server, by name.
+pub fn in_sync(report: &Report) -> Vec<&NodeName> {
+    let nodes = report.nodes.iter().filter(|(name, node)| {
+        node.state == MemberState::Alive
+            && must_watch(report, name)
+            && report.note_of(name, &Reason::ApiServer).is_none()
+    });
+    nodes.map(|(name, _)| name).collect()
+}
+
+/// Keeps the candidates for the scribe that know the Services, if any of them does.
+pub fn prefer_in_sync<'a>(
+    report: &Report,
+    candidates: impl Iterator<Item = &'a NodeName>,
+) -> Vec<&'a NodeName> {
+    let in_sync = in_sync(report);
+    let (preferred, others): (Vec<_>, _) = candidates.partition(|name| in_sync.contains(name));
+    if preferred.is_empty() { others } else { preferred }
+}
+
+/// The note of a node without `kubernetes` in its configuration, if its pools need that.
+pub fn unconfigured(report: &Report) -> Option<Note> {
+    let message = "cannot watch Kubernetes: a pool has `services`, but the node configuration has \
+                   no `kubernetes`";
+    must_watch(report, &report.node).then(|| Note::new(Reason::ApiServer, message))
+}
+
+fn must_watch(report: &Report, node: &NodeName) -> bool {
+    let Some(generation) = &report.generation else { return false };
+    let mut pools = generation.desired.pools.values();
+    pools.any(|pool| pool.is_on_demand() && generation.has_carrier(pool, node))
+}

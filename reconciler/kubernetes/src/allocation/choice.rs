@@ -1,0 +1,160 @@
+//! Chooses addresses for one Service from those that the other Services leave it.
+
+use std::collections::BTreeMap;
+
+use super::sharing::Holders;
+use crate::ledger::Ledger;
+use crate::objects::{Family, Service};
+use rendezvip_agent::kubernetes::protocol::ServicePool;
+use rendezvip_core::manifest::diagnostic::quoted;
+use rendezvip_core::vip::Vip;
+
+/// The pools, and the use of their addresses.
+pub struct Supply<'a> {
+    pools: &'a [ServicePool],
+    ledger: &'a Ledger,
+    /// For each address that was ever used, its place in the order of release.
+    release_order: BTreeMap<Vip, usize>,
+    pub holders: Holders<'a>,
+}
+
+impl<'a> Supply<'a> {
+    pub fn new(pools: &'a [ServicePool], ledger: &'a Ledger, holders: Holders<'a>) -> Self {
+        let freed = ledger.freed.iter().map(|(vip, _)| vip);
+        let claimed = ledger.claims.values().flat_map(|claim| &claim.addresses);
+        let release_order = freed.chain(claimed).copied().zip(0..).collect();
+        Self { pools, ledger, release_order, holders }
+    }
+
+    pub fn pool_of(&self, vip: Vip) -> Option<&'a ServicePool> {
+        self.pools.iter().find(|pool| pool.addresses.contains(&vip))
+    }
+
+    /// The addresses that git reserves for a Service, in the families that it has.
+    pub fn reserved_for(&self, service: &Service) -> Vec<Vip> {
+        let all = self.pools.iter().flat_map(|pool| &pool.rules.reserve);
+        let own = all.filter(|(_, name)| **name == service.name).map(|(vip, _)| *vip);
+        own.filter(|vip| service.families.contains(&Family::of(*vip))).collect()
+    }
+
+    /// New addresses from one pool, or the reason why there are none.
+    pub fn choose(&self, service: &Service) -> Result<Vec<Vip>, String> {
+        let named = self.named_addresses(service);
+        let mut partial: Vec<Vip> = Vec::new();
+        let mut reasons = Vec::new();
+        for pool in self.pools_for(service)? {
+            let mut found = Vec::new();
+            for &family in &service.families {
+                match self.choose_in(pool, service, family) {
+                    Ok(vip) => found.push(vip),
+                    Err(reason) if named.iter().any(|vip| Family::of(*vip) == family) => {
+                        return Err(reason);
+                    }
+                    Err(reason) => reasons.push(reason),
+                }
+            }
+            if found.len() == service.families.len() {
+                return Ok(found);
+            }
+            partial.extend(found);
+        }
+        let is_secondary = |vip: &Vip| service.families.first() != Some(&Family::of(*vip));
+        match partial.into_iter().min_by_key(is_secondary) {
+            Some(vip) if !service.requires_all_families => Ok(vec![vip]),
+            _ => Err(reasons.join("; ")),
+        }
+    }
+
+    /// An address of one family from one pool.
+    pub fn choose_in(
+        &self,
+        pool: &ServicePool,
+        service: &Service,
+        family: Family,
+    ) -> Result<Vip, String> {
+        let has_family = |vip: &Vip| Family::of(*vip) == family;
+        if let Some(vip) = self.named_addresses(service).into_iter().find(has_family) {
+            return self.check_named(pool, service, vip).map(|()| vip);
+        }
+
+        let is_open = |vip: &Vip| has_family(vip) && !pool.rules.reserve.contains_key(vip);
+        let mut preferred = service.addresses.clone();
+        preferred.extend(self.ledger.former_addresses(&service.name));
+        preferred.extend(self.holders.with_key_of(service));
+        for vip in preferred.into_iter().filter(is_open) {
+            if pool.addresses.contains(&vip) && self.holders.admit(service, vip).is_ok() {
+                return Ok(vip);
+            }
+        }
+
+        // Clients and DNS may still use a released address, so it rests for as long as possible.
+        let free = pool.addresses.iter().filter(|vip| !self.holders.has(**vip) && is_open(vip));
+        let never_used = free.clone().find(|vip| !self.release_order.contains_key(vip));
+        let chosen = never_used.or_else(|| free.min_by_key(|vip| self.release_order.get(vip)));
+        chosen.copied().ok_or_else(|| format!("pool {} has no free {family} address", pool.name))
+    }
+
+    /// The reserved addresses, and then the requested ones.
+    fn named_addresses(&self, service: &Service) -> Vec<Vip> {
+        let mut addresses = self.reserved_for(service);
+        addresses.extend(service.valid_request());
+        addresses
+    }
+
+    fn check_named(&self, pool: &ServicePool, service: &Service, vip: Vip) -> Result<(), String> {
+        if !pool.addresses.contains(&vip) {
+            return Err(format!("{vip} is not in pool {}", pool.name));
+        }
+        // Others may share a reserved address once its Service has it.
+        if let Some(owner) = pool.rules.reserve.get(&vip)
+            && *owner != service.name
+            && !self.holders.of(vip).any(|holder| holder.name == *owner)
+        {
+            return Err(format!("{vip} is reserved for {owner}"));
+        }
+        self.holders.admit(service, vip)
+    }
+
+    /// The pools to try, best first.
+    fn pools_for(&self, service: &Service) -> Result<Vec<&'a ServicePool>, String> {
+        if let Some(pool) = self.reserved_for(service).first().and_then(|vip| self.pool_of(*vip)) {
+            return Ok(vec![pool]);
+        }
+        let namespace = service.namespace();
+        if let Some(pool) = self.requested_pool(service)? {
+            if !service.may_use(pool) {
+                return Err(format!("pool {} does not list namespace {namespace}", pool.name));
+            }
+            return Ok(vec![pool]);
+        }
+        let mut pools: Vec<&ServicePool> = self
+            .pools
+            .iter()
+            .filter(|pool| pool.rules.auto_assign && service.may_use(pool))
+            .collect();
+        if pools.is_empty() {
+            return Err(format!("no pool with `services` assigns to namespace {namespace}"));
+        }
+        let former = self.ledger.former_addresses(&service.name);
+        pools.sort_by_key(|pool| {
+            let is_new = !former.iter().any(|vip| pool.addresses.contains(vip));
+            let is_for_everybody = pool.rules.namespaces.is_empty();
+            (is_new, is_for_everybody)
+        });
+        Ok(pools)
+    }
+
+    /// The pool that a Service requests by name or by address.
+    fn requested_pool(&self, service: &Service) -> Result<Option<&'a ServicePool>, String> {
+        let requested = service.requested.clone()?;
+        let pool = if let Some(name) = &service.requested_pool {
+            let pool = self.pools.iter().find(|pool| pool.name == *name);
+            pool.ok_or_else(|| format!("no pool with `services` is named {}", quoted(name)))?
+        } else if let Some(&vip) = requested.first() {
+            self.pool_of(vip).ok_or_else(|| format!("{vip} is in no pool with `services`"))?
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(pool))
+    }
+}

@@ -1,0 +1,310 @@
+//! Decides the addresses of all Services, as a pure function of the pools, the Services and the
+//! ledger.
+
+mod choice;
+#[cfg(test)]
+mod races;
+mod sharing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::events::{Notice, Reason};
+use crate::ledger::Ledger;
+use crate::objects::{Family, Service, Services};
+use choice::Supply;
+use rendezvip_agent::kubernetes::protocol::ServicePool;
+use rendezvip_core::vip::Vip;
+use sharing::Holders;
+
+/// The outcome of an allocation.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// The ledger to store before any status is written.
+    pub ledger: Ledger,
+    pub writes: Vec<Write>,
+    /// Why Services lack what they request, by name.
+    pub problems: BTreeMap<String, Notice>,
+}
+
+/// New addresses for the status of a Service.
+#[derive(Debug, Clone)]
+pub struct Write {
+    pub service: Arc<Service>,
+    pub addresses: Vec<Vip>,
+    pub pool: Option<String>,
+}
+
+/// Allocates. `services` must be a complete list.
+pub fn plan(pools: &[ServicePool], services: &Services, ledger: &Ledger) -> Plan {
+    let mut holders = Holders::default();
+    for service in services.values() {
+        holders.add(service, ledger.occupied_by(service));
+    }
+    let mut supply = Supply::new(pools, ledger, holders);
+    let mut queue = valid_addresses(services);
+    // Services that accept any address choose last, and among them new names after returning ones.
+    queue.sort_by_cached_key(|(service, kept)| {
+        let is_new = kept.is_empty() && ledger.former_addresses(&service.name).is_empty();
+        (service.valid_request().is_empty(), is_new)
+    });
+    let mut awaited: BTreeSet<Vip> = BTreeSet::new();
+    for (service, kept) in &queue {
+        awaited.extend(service.valid_request().iter().filter(|vip| !kept.contains(vip)));
+    }
+
+    let mut plan = Plan::default();
+    let mut targets = BTreeMap::new();
+    for (service, kept) in queue {
+        let (addresses, problem) = decide(&supply, service, kept, &awaited);
+        if let Some(problem) = problem {
+            plan.problems.insert(service.name.clone(), problem);
+        }
+        if addresses != service.addresses {
+            supply.holders.add(service, addresses.clone());
+            targets.insert(&service.name, addresses.clone());
+            let pool = addresses.first().and_then(|vip| supply.pool_of(*vip));
+            let pool = pool.map(|pool| pool.name.clone());
+            plan.writes.push(Write { service: service.clone(), addresses, pool });
+        }
+    }
+    plan.ledger = ledger.next(services.values().map(|service| {
+        (&**service, targets.get(&service.name).unwrap_or(&service.addresses).as_slice())
+    }));
+    plan
+}
+
+/// Our Services, oldest first, with the addresses of their status that they may keep. Of two
+/// Services that cannot share an address, the older one keeps it.
+fn valid_addresses(services: &Services) -> Vec<(&Arc<Service>, Vec<Vip>)> {
+    let mut ours: Vec<&Arc<Service>> = services.values().filter(|it| it.is_ours).collect();
+    ours.sort_by_key(|service| service.created);
+    let mut older = Holders::default();
+    let mut valid = Vec::new();
+    for service in ours {
+        let mut kept = service.addresses.clone();
+        kept.retain(|vip| {
+            service.families.contains(&Family::of(*vip)) && older.admit(service, *vip).is_ok()
+        });
+        older.add(service, kept.clone());
+        valid.push((service, kept));
+    }
+    valid
+}
+
+/// The addresses of one Service. `awaited` are those that Services request and do not have.
+fn decide(
+    supply: &Supply<'_>,
+    service: &Service,
+    kept: Vec<Vip>,
+    awaited: &BTreeSet<Vip>,
+) -> (Vec<Vip>, Option<Notice>) {
+    if meets_request(supply, service, &kept) {
+        return add_missing_family(supply, service, kept);
+    }
+    match supply.choose(service) {
+        Ok(addresses) => add_missing_family(supply, service, addresses),
+        Err(reason) => {
+            // A mistyped request must not take a Service down. But two Services that swap their
+            // addresses would wait for each other forever.
+            let request = service.valid_request();
+            let is_in_the_way = !request.is_empty()
+                && kept.iter().any(|vip| awaited.contains(vip) && !request.contains(vip));
+            let addresses = if is_in_the_way { Vec::new() } else { kept };
+            (addresses, Some(Notice::new(Reason::AllocationFailed, reason)))
+        }
+    }
+}
+
+fn meets_request(supply: &Supply<'_>, service: &Service, kept: &[Vip]) -> bool {
+    let Some(&first) = kept.first() else { return false };
+    if supply.reserved_for(service).iter().any(|vip| kept.contains(vip)) {
+        return true;
+    }
+    let Ok(requested) = &service.requested else { return false };
+    // A commit that takes an address out of its pool must not renumber the Service.
+    let has_requested_pool = service.requested_pool.as_ref().is_none_or(|name| {
+        service.allocated_from.as_ref() == Some(name)
+            || supply.pool_of(first).is_some_and(|pool| pool.name == *name)
+    });
+    has_requested_pool && requested.iter().all(|vip| kept.contains(vip))
+}
+
+/// Completes a dual-stack Service from the pool of its first address.
+fn add_missing_family(
+    supply: &Supply<'_>,
+    service: &Service,
+    mut addresses: Vec<Vip>,
+) -> (Vec<Vip>, Option<Notice>) {
+    let is_missing = |family: &Family| addresses.iter().all(|vip| Family::of(*vip) != *family);
+    let missing = service.families.iter().copied().find(is_missing);
+    let pool = addresses.first().and_then(|vip| supply.pool_of(*vip));
+    let (Some(family), Some(pool)) = (missing, pool) else { return (addresses, None) };
+    match supply.choose_in(pool, service, family) {
+        Ok(vip) => {
+            addresses.push(vip);
+            (addresses, None)
+        }
+        Err(reason) => (addresses, Some(Notice::new(Reason::AdditionalAssignFailed, reason))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{by_name, pool, service, vips};
+
+    fn lan() -> Vec<ServicePool> {
+        vec![pool("lan", "10.0.0.1 10.0.0.2 10.0.0.3")]
+    }
+
+    fn requesting(addresses: &str, service: Service) -> Service {
+        Service { requested: Ok(vips(addresses)), ..service }
+    }
+
+    /// Allocates until nothing changes. Returns each Service's addresses and problem, by name.
+    fn settle(pools: &[ServicePool], services: &[Service], ledger: &mut Ledger) -> Vec<String> {
+        let mut services = by_name(services);
+        let mut problems = BTreeMap::new();
+        for round in 0..4 {
+            let plan = plan(pools, &services, ledger);
+            assert!(round < 3 || plan.writes.is_empty());
+            *ledger = plan.ledger;
+            problems = plan.problems;
+            for write in plan.writes {
+                let service = Arc::make_mut(services.get_mut(&write.service.name).unwrap());
+                service.addresses = write.addresses;
+                service.allocated_from = write.pool;
+                service.version.push('+');
+            }
+        }
+        let describe = |service: &Arc<Service>| {
+            let addresses = service.addresses.iter().map(ToString::to_string);
+            let problem = problems.get(&service.name).map(|it| format!("({})", it.message));
+            addresses.chain(problem).collect::<Vec<_>>().join(" ")
+        };
+        services.values().map(describe).collect()
+    }
+
+    fn allocate(pools: &[ServicePool], services: &[Service]) -> Vec<String> {
+        settle(pools, services, &mut Ledger::default())
+    }
+
+    #[test]
+    fn statuses_and_requests_go_first() {
+        let foreign = Service { is_ours: false, ..service("d", "10.0.0.3") };
+        let asking = requesting("10.0.0.1", service("b", ""));
+        assert_eq!(
+            allocate(&lan(), &[service("a", ""), asking, service("c", "10.0.0.2"), foreign]),
+            ["(pool lan has no free IPv4 address)", "10.0.0.1", "10.0.0.2", "10.0.0.3"]
+        );
+    }
+
+    #[test]
+    fn released_address_waits_for_its_name() {
+        let mut ledger = Ledger::default();
+        let mut only = |name| settle(&lan(), &[service(name, "")], &mut ledger).remove(0);
+        assert_eq!([only("a"), only("b"), only("a")], ["10.0.0.1", "10.0.0.2", "10.0.0.1"]);
+        assert_eq!([only("c"), only("d")], ["10.0.0.3", "10.0.0.2"]);
+    }
+
+    #[test]
+    fn reservation_keeps_others_out() {
+        let mut pools = lan();
+        pools[0].rules.reserve.insert(vips("10.0.0.1")[0], "shop/web".to_owned());
+        let others = [service("a", ""), requesting("10.0.0.1", service("b", ""))];
+        assert_eq!(allocate(&pools, &others), ["10.0.0.2", "(10.0.0.1 is reserved for shop/web)"]);
+        assert_eq!(allocate(&pools, &[requesting("10.0.0.3", service("web", ""))]), ["10.0.0.1"]);
+        assert_eq!(allocate(&pools, &[service("web", "10.0.0.3")]), ["10.0.0.3"]);
+    }
+
+    #[test]
+    fn pools_choose_their_services() {
+        let mut pools = [
+            pool("bank", "10.0.1.1"),
+            pool("manual", "10.0.2.1"),
+            pool("open", "10.0.3.1"),
+            pool("shop", "10.0.4.1"),
+        ];
+        pools[0].rules.namespaces.insert("bank".to_owned());
+        pools[1].rules.auto_assign = false;
+        pools[3].rules.namespaces.insert("shop".to_owned());
+        let manual = Service { requested_pool: Some("manual".to_owned()), ..service("c", "") };
+        let stranger = requesting("10.0.1.1", service("d", ""));
+        assert_eq!(
+            allocate(&pools, &[service("a", ""), service("b", ""), manual, stranger]),
+            ["10.0.4.1", "10.0.3.1", "10.0.2.1", "(pool bank does not list namespace shop)"]
+        );
+    }
+
+    #[test]
+    fn shrunk_pool_renumbers_nobody() {
+        let name = Some("lan".to_owned());
+        let named = Service {
+            requested_pool: name.clone(),
+            allocated_from: name,
+            ..service("b", "10.9.0.2")
+        };
+        assert_eq!(allocate(&lan(), &[service("a", "10.9.0.1"), named]), ["10.9.0.1", "10.9.0.2"]);
+    }
+
+    #[test]
+    fn impossible_request_keeps_the_address() {
+        assert_eq!(
+            allocate(&lan(), &[requesting("10.9.0.1", service("a", "10.0.0.1"))]),
+            ["10.0.0.1 (10.9.0.1 is in no pool with `services`)"]
+        );
+    }
+
+    #[test]
+    fn services_can_swap_addresses() {
+        let a = requesting("10.0.0.2", service("a", "10.0.0.1"));
+        let b = requesting("10.0.0.1", service("b", "10.0.0.2"));
+        assert_eq!(allocate(&lan(), &[a, b]), ["10.0.0.2", "10.0.0.1"]);
+    }
+
+    #[test]
+    fn older_service_wins_a_duplicate() {
+        let younger = Service { created: 9, ..service("a", "10.0.0.1") };
+        let both = [younger, service("b", "10.0.0.1")];
+        assert_eq!(allocate(&lan(), &both), ["10.0.0.2", "10.0.0.1"]);
+    }
+
+    /// Another controller allocated while the ledger had a claim that was never written.
+    #[test]
+    fn stale_ledger_yields_to_statuses() {
+        let mut ledger = plan(&lan(), &by_name(&[service("a", "")]), &Ledger::default()).ledger;
+        let both = [service("a", ""), service("b", "10.0.0.1")];
+        assert_eq!(settle(&lan(), &both, &mut ledger), ["10.0.0.2", "10.0.0.1"]);
+    }
+
+    #[test]
+    fn sharing_follows_the_rules_of_metallb() {
+        let key = Some("dns".to_owned());
+        let tcp = Service { sharing_key: key.clone(), ..service("a", "10.0.0.2") };
+        let udp =
+            Service { sharing_key: key, ports: ["UDP/80".to_owned()].into(), ..service("b", "") };
+        let shares = |second| allocate(&lan(), &[tcp.clone(), second])[1] == "10.0.0.2";
+        let other_pods = Service { selector: "other".to_owned(), ..udp.clone() };
+        assert!(shares(other_pods.clone()));
+        assert!(shares(Service { is_local: true, ..udp.clone() }));
+        assert!(!shares(Service { is_local: true, ..other_pods }));
+        assert!(!shares(Service { ports: tcp.ports.clone(), ..udp.clone() }));
+        assert!(!shares(requesting("10.0.0.2", Service { sharing_key: None, ..udp })));
+    }
+
+    #[test]
+    fn both_families_come_from_one_pool() {
+        let prefer = Service { families: vec![Family::V6, Family::V4], ..service("a", "") };
+        let require = Service { requires_all_families: true, ..prefer.clone() };
+        let half = Service { addresses: vips("10.0.1.1"), ..prefer.clone() };
+        let pools =
+            [pool("four", "10.0.0.1"), pool("six", "fd00::1"), pool("two", "10.0.1.1 fd01::1")];
+        let prefer = [prefer];
+        assert_eq!(allocate(&pools, &prefer), ["fd01::1 10.0.1.1"]);
+        assert_eq!(allocate(&pools[..2], &prefer), ["fd00::1 (pool six has no free IPv4 address)"]);
+        assert!(allocate(&pools[..2], &[require])[0].starts_with("(pool four has no free IPv6"));
+        assert_eq!(allocate(&pools, &[half]), ["10.0.1.1 fd01::1"]);
+        assert_eq!(allocate(&pools, &[service("a", "10.0.1.1 fd01::1")]), ["10.0.1.1"]);
+    }
+}

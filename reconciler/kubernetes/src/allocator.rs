@@ -1,0 +1,228 @@
+//! Carries out an allocation on the API server: first the ledger, then the statuses.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt as _, stream};
+use k8s_openapi::api::core::v1;
+use kube::Client;
+use kube::api::{ApiResource, DynamicObject, Patch, PatchParams, PostParams};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::allocation::{self, Plan, Write};
+use crate::client;
+use crate::events::{Notice, Reason};
+use crate::ledger::Ledger;
+use crate::objects::{Service, Services, split_name};
+use rendezvip_agent::kubernetes::protocol::Declared;
+
+/// The ConfigMap with the ledger, in the namespace of the pod or of the kubeconfig's context.
+const LEDGER_NAME: &str = "rendezvip-addresses";
+const LEDGER_KEY: &str = "ledger.json";
+const PARALLEL_REQUESTS: usize = 8;
+/// Minimum time between two rounds, which batches a burst of new Services.
+const ROUND_PAUSE: Duration = Duration::from_millis(200);
+const FAILURE_PAUSE: Duration = Duration::from_secs(3);
+/// Each rank waits this much longer for the Services to come to rest.
+const RANK_DELAY: Duration = Duration::from_secs(1);
+const MAX_RANK: u32 = 5;
+
+/// The time of this node's next round.
+///
+/// The first node allocates at once. The others follow later and normally find nothing to do, so
+/// allocation needs no election that could fail.
+#[derive(Debug, Default)]
+pub struct Turn {
+    /// The first and the latest change since the last round began.
+    changes: Option<(Instant, Instant)>,
+    not_before: Option<Instant>,
+}
+
+impl Turn {
+    pub fn changed(&mut self, now: Instant) {
+        let first = self.changes.map_or(now, |(first, _)| first);
+        self.changes = Some((first, now));
+    }
+
+    pub fn due(&self, rank: usize) -> Option<Instant> {
+        let (first, latest) = self.changes?;
+        let delay = RANK_DELAY * u32::try_from(rank).unwrap_or(MAX_RANK).min(MAX_RANK);
+        // Services that never come to rest must not postpone the round forever.
+        let due = (latest + delay).min(first + delay * 10);
+        Some(due.max(self.not_before.unwrap_or(due)))
+    }
+
+    pub fn begin(&mut self) {
+        self.changes = None;
+    }
+
+    pub fn end(&mut self, now: Instant, outcome: Option<&Outcome>) {
+        let has_failed = outcome.is_some_and(|outcome| outcome.failure.is_some());
+        self.not_before = Some(now + if has_failed { FAILURE_PAUSE } else { ROUND_PAUSE });
+        if has_failed || outcome.is_none() {
+            self.changed(now);
+        }
+    }
+}
+
+/// The result of a round.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// The statuses that this node has written.
+    pub written: Vec<Write>,
+    /// Why Services lack what they request, by name.
+    pub problems: BTreeMap<String, Notice>,
+    /// A request that failed. The round must be repeated.
+    pub failure: Option<String>,
+}
+
+impl Outcome {
+    fn fail(&mut self, service: &Service, message: String) {
+        self.failure = Some(message.clone());
+        self.problems.insert(service.name.clone(), Notice::new(Reason::AllocationFailed, message));
+    }
+}
+
+/// Runs one round. `None` means that another allocator was faster, or that `services` is outdated.
+pub async fn round(client: Client, declared: Arc<Declared>, services: Services) -> Option<Outcome> {
+    match claim(&client, &declared, &services).await {
+        Ok(plan) => Some(write_statuses(&client, plan?).await),
+        Err(error) if client::is_conflict(&error) => None,
+        Err(error) => {
+            let message = format!(
+                "cannot update the ConfigMap {}/{LEDGER_NAME}: {}",
+                client.default_namespace(),
+                client::describe(&error)
+            );
+            // This plan only shows which Services the failure affects.
+            let plan = allocation::plan(&declared.pools, &services, &Ledger::default());
+            let mut outcome = Outcome { problems: plan.problems, ..Outcome::default() };
+            for write in &plan.writes {
+                outcome.fail(&write.service, message.clone());
+            }
+            outcome.failure = Some(message);
+            Some(outcome)
+        }
+    }
+}
+
+/// Returns a plan whose claims are in the stored ledger, or `None` if `services` is outdated.
+async fn claim(
+    client: &Client,
+    declared: &Declared,
+    services: &Services,
+) -> kube::Result<Option<Plan>> {
+    let api = client::within::<v1::ConfigMap>(client, client.default_namespace());
+    let stored = api.get_opt(LEDGER_NAME).await?;
+    let ledger = stored.as_ref().and_then(read_ledger).unwrap_or_default();
+    let plan = allocation::plan(&declared.pools, services, &ledger);
+    if plan.ledger == ledger {
+        return Ok(Some(plan));
+    }
+    let mut confirmations = stream::iter(ledger.changed_claims(&plan.ledger))
+        .map(|name| is_current(client, services, name))
+        .buffer_unordered(PARALLEL_REQUESTS);
+    while let Some(is_current) = confirmations.next().await {
+        if !is_current? {
+            return Ok(None);
+        }
+    }
+    let text = serde_json::to_string(&plan.ledger).map_err(kube::Error::SerdeError)?;
+    let data = json!({"data": {LEDGER_KEY: text}});
+    match stored {
+        // The object has its `resourceVersion`, so this is a compare-and-swap.
+        Some(stored) => {
+            api.replace(LEDGER_NAME, &PostParams::default(), &stored.data(data)).await?
+        }
+        None => {
+            let new = DynamicObject::new(LEDGER_NAME, &ApiResource::erase::<v1::ConfigMap>(&()));
+            api.create(&PostParams::default(), &new.data(data)).await?
+        }
+    };
+    Ok(Some(plan))
+}
+
+/// `None` if the ledger is damaged. The statuses then rebuild it.
+fn read_ledger(config_map: &DynamicObject) -> Option<Ledger> {
+    let ledger: Ledger =
+        serde_json::from_str(config_map.data["data"][LEDGER_KEY].as_str()?).ok()?;
+    // Names become parts of URLs.
+    let is_label = |text: &str| {
+        !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    let mut names = ledger.claims.keys().map(|name| split_name(name));
+    names.all(|(namespace, name)| is_label(namespace) && is_label(name)).then_some(ledger)
+}
+
+/// Whether `services` has the same version of a Service as the API server, or both have none.
+async fn is_current(client: &Client, services: &Services, full_name: String) -> kube::Result<bool> {
+    let (namespace, name) = split_name(&full_name);
+    let object = client::within::<v1::Service>(client, namespace).get_opt(name).await?;
+    let live = object.and_then(|object| Service::read(&object, None));
+    Ok(live.as_ref().map(|it| &it.version) == services.get(&full_name).map(|it| &it.version))
+}
+
+async fn write_statuses(client: &Client, plan: Plan) -> Outcome {
+    let mut outcome = Outcome { problems: plan.problems, ..Outcome::default() };
+    let mut results = stream::iter(plan.writes)
+        .map(|write| async move { (write_status(client, &write).await, write) })
+        .buffer_unordered(PARALLEL_REQUESTS);
+    while let Some((result, write)) = results.next().await {
+        match result {
+            Ok(()) => outcome.written.push(write),
+            // The Service has changed or is gone, so the watch starts another round.
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
+            Err(error) => {
+                let message = format!("cannot write the status: {}", client::describe(&error));
+                outcome.fail(&write.service, message);
+            }
+        }
+    }
+    outcome
+}
+
+async fn write_status(client: &Client, write: &Write) -> kube::Result<()> {
+    let ingress: Vec<Value> = write.addresses.iter().map(|vip| json!({"ip": vip})).collect();
+    let patch = Patch::Merge(json!({
+        "metadata": {
+            "resourceVersion": write.service.version,
+            "annotations": {"metallb.io/ip-allocated-from-pool": write.pool},
+        },
+        "status": {"loadBalancer": {"ingress": ingress}},
+    }));
+    let (namespace, name) = split_name(&write.service.name);
+    let parameters =
+        PatchParams { field_manager: Some("rendezvip".to_owned()), ..PatchParams::default() };
+    client::within::<v1::Service>(client, namespace)
+        .patch_status(name, &parameters, &patch)
+        .await?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_ranks_wait_but_not_forever() {
+        let start = Instant::now();
+        let mut turn = Turn::default();
+        turn.changed(start);
+        assert_eq!(turn.due(0), Some(start));
+        assert_eq!(turn.due(2), Some(start + RANK_DELAY * 2));
+        turn.changed(start + RANK_DELAY * 60);
+        assert_eq!(turn.due(1), Some(start + RANK_DELAY * 10));
+    }
+
+    #[test]
+    fn only_unfinished_rounds_are_repeated() {
+        let now = Instant::now();
+        let mut turn = Turn::default();
+        turn.end(now, Some(&Outcome::default()));
+        assert_eq!(turn.due(0), None);
+        turn.end(now, None);
+        assert_eq!(turn.due(0), Some(now + ROUND_PAUSE));
+    }
+}

@@ -1,0 +1,179 @@
+//! Writes the events that `kubectl describe service` shows, with MetalLB's reasons.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1;
+use k8s_openapi::jiff::Timestamp;
+use kube::Client;
+use kube::api::{ApiResource, DynamicObject, PostParams};
+use serde_json::json;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::time::{Instant, sleep};
+
+use crate::client;
+use crate::daemon::{self, OnChange};
+use crate::objects::{Service, split_name};
+use rendezvip_agent::kubernetes::protocol::Update;
+use rendezvip_core::digest::Digest;
+use rendezvip_core::phrase::shorten;
+
+/// Maximum number of waiting events of each type. Further ones are dropped.
+const MAX_QUEUED: usize = 2_048;
+/// The pause between two events, so that a failover of many VIPs does not flood the API server.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The API server deletes events after an hour, so lasting warnings are sent again.
+const REPEAT: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason {
+    IpAllocated,
+    ClearAssignment,
+    NodeAssigned,
+    AllocationFailed,
+    AdditionalAssignFailed,
+    AnnounceFailed,
+}
+
+impl Reason {
+    /// MetalLB's spelling, which users' alerts match.
+    fn word(self) -> &'static str {
+        match self {
+            Self::IpAllocated => "IPAllocated",
+            Self::ClearAssignment => "ClearAssignment",
+            Self::NodeAssigned => "nodeAssigned",
+            Self::AllocationFailed => "AllocationFailed",
+            Self::AdditionalAssignFailed => "AdditionalAssignFailed",
+            Self::AnnounceFailed => "announceFailed",
+        }
+    }
+}
+
+/// The content of an event.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notice {
+    pub reason: Reason,
+    pub message: String,
+}
+
+impl Notice {
+    pub fn new(reason: Reason, message: String) -> Self {
+        Self { reason, message: shorten(message) }
+    }
+}
+
+struct Queued {
+    client: Client,
+    /// The name of the Event object.
+    name: String,
+    service: String,
+    uid: String,
+    notice: Notice,
+    at: Timestamp,
+}
+
+/// A handle to the task that writes events. Nothing ever waits for it.
+pub struct Events {
+    normal: Sender<Queued>,
+    warnings: Sender<Queued>,
+    /// When each current warning was last queued, by the name of its event.
+    warned: BTreeMap<String, Instant>,
+}
+
+impl Events {
+    pub fn start(node: String) -> Self {
+        let (normal, queued_normal) = channel(MAX_QUEUED);
+        let (warnings, queued_warnings) = channel(MAX_QUEUED);
+        tokio::spawn(write_all(node, queued_warnings, queued_normal));
+        Self { normal, warnings, warned: BTreeMap::new() }
+    }
+
+    /// Reports something that has happened.
+    pub fn record(&self, client: &Client, service: &Service, notice: Notice) {
+        let occasion = Timestamp::now().to_string();
+        let _ = self.normal.try_send(Queued::new(client, service, notice, &occasion));
+    }
+
+    /// Replaces the lasting problems, and reports the new ones.
+    pub fn warn(&mut self, now: Instant, client: &Client, problems: Vec<(&Service, Notice)>) {
+        let earlier = std::mem::take(&mut self.warned);
+        for (service, notice) in problems {
+            let event = Queued::new(client, service, notice, "");
+            let name = event.name.clone();
+            let queued_at = earlier.get(&name).copied();
+            if let Some(at) = queued_at.filter(|at| now < *at + REPEAT) {
+                self.warned.insert(name, at);
+                continue;
+            }
+            let line = format!("Service {}: {}", service.name, event.notice.message);
+            if self.warnings.try_send(event).is_ok() {
+                self.warned.insert(name, now);
+                if queued_at.is_none() {
+                    daemon::send(&Update::Warning(line));
+                }
+            }
+        }
+    }
+}
+
+impl Queued {
+    /// Events with the same content and `occasion` get the same name on all nodes, so the API
+    /// server keeps only one.
+    fn new(client: &Client, service: &Service, notice: Notice, occasion: &str) -> Self {
+        let content = format!("{} {} {occasion}", service.uid, notice.message);
+        let digest = Digest::of(content.as_bytes());
+        let number = digest.0[..8].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+        Self {
+            client: client.clone(),
+            name: format!("{}.{number:016x}", split_name(&service.name).1),
+            service: service.name.clone(),
+            uid: service.uid.clone(),
+            notice,
+            at: Timestamp::now(),
+        }
+    }
+
+    async fn write(&self, node: &str, severity: &str) -> kube::Result<()> {
+        let (namespace, name) = split_name(&self.service);
+        let time = format!("{:.0}", self.at);
+        let content = json!({
+            "involvedObject": {
+                "apiVersion": "v1",
+                "kind": "Service",
+                "namespace": namespace,
+                "name": name,
+                "uid": self.uid,
+            },
+            "type": severity,
+            "reason": self.notice.reason.word(),
+            "message": self.notice.message,
+            "source": {"component": "rendezvip", "host": node},
+            "firstTimestamp": time,
+            "lastTimestamp": time,
+            "count": 1,
+        });
+        let event = DynamicObject::new(&self.name, &ApiResource::erase::<v1::Event>(&()));
+        let api = client::within::<v1::Event>(&self.client, namespace);
+        api.create(&PostParams::default(), &event.data(content)).await?;
+        Ok(())
+    }
+}
+
+async fn write_all(node: String, mut warnings: Receiver<Queued>, mut normal: Receiver<Queued>) {
+    let mut log = OnChange::default();
+    loop {
+        let (event, severity) = tokio::select! {
+            biased;
+            Some(event) = warnings.recv() => (event, "Warning"),
+            Some(event) = normal.recv() => (event, "Normal"),
+            else => return,
+        };
+        if let Err(error) = event.write(&node, severity).await
+            && !client::is_conflict(&error)
+        {
+            let error = client::describe(&error);
+            log.send(Update::Warning(format!("cannot write a Kubernetes event: {error}")));
+        }
+        sleep(PAUSE).await;
+    }
+}

@@ -1,0 +1,377 @@
+//! The main loop of the Kubernetes process.
+//!
+//! Watches, probes, allocation and events are tasks of their own, so a slow request never delays
+//! the withdrawal of an offer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kube::Client;
+use tokio::sync::mpsc::{Receiver, channel};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use crate::allocation::Write;
+use crate::allocator::{self, Outcome, Turn};
+use crate::daemon::{self, OnChange};
+use crate::events::{Events, Notice, Reason};
+use crate::objects::Objects;
+use crate::offers::{self, Candidates};
+use crate::watch::{Change, News, Watches};
+use crate::{kube_proxy, status};
+use rendezvip_agent::kubernetes::privileges;
+use rendezvip_agent::kubernetes::protocol::{
+    ALIVE_INTERVAL, Declared, Offers, Order, Role, Start, Update,
+};
+use rendezvip_agent::system::thread;
+use rendezvip_core::manifest::agent_file::Kubernetes;
+
+const MAX_QUEUED: usize = 256;
+/// Changes within these times are handled together.
+const OFFERS_DELAY: Duration = Duration::from_millis(5);
+const STATUS_DELAY: Duration = Duration::from_millis(250);
+/// Interval at which the status is computed at rest, to repeat lasting warnings.
+const STATUS_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Runs until the daemon closes the connection.
+pub fn main() -> ExitCode {
+    // tokio would catch the panic of a task, and the process would continue without that task.
+    let report_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report_panic(panic);
+        std::process::abort();
+    }));
+    if let Err(error) = run() {
+        daemon::send(&Update::Warning(format!("the Kubernetes process cannot start: {error}")));
+    }
+    ExitCode::FAILURE
+}
+
+fn run() -> io::Result<()> {
+    privileges::drop_all()?;
+    let start: Start = daemon::receive();
+    let (sender, orders) = channel(MAX_QUEUED);
+    thread::start("orders", move || while sender.blocking_send(daemon::receive()).is_ok() {})?;
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let (sender, news) = channel(MAX_QUEUED);
+        tokio::spawn(Watches::new(start.node.clone(), start.settings.clone(), sender).run());
+        Process::new(start).run(orders, news).await;
+    });
+    Ok(())
+}
+
+/// Work that the main loop does at a given time.
+#[derive(Clone, Copy)]
+enum Timer {
+    /// Tell the daemon that the loop runs.
+    Alive,
+    /// Compute the offers after a change.
+    Offers,
+    /// Ask kube-proxy.
+    Probe,
+    /// Start a round of allocation.
+    Allocate,
+    /// Send the list of Services, and write warnings.
+    Status,
+}
+
+/// The last update of each kind.
+#[derive(Default)]
+struct Sent {
+    services: OnChange,
+    api_server: OnChange,
+    kube_proxy: OnChange,
+    allocation_failure: OnChange,
+}
+
+struct Process {
+    node: String,
+    settings: Kubernetes,
+    declared: Option<Arc<Declared>>,
+    role: Role,
+    /// `Some` while `objects` follows the API server.
+    client: Option<Client>,
+    objects: Objects,
+    /// Whether `objects` has ever been filled.
+    has_listed: bool,
+    /// `None` before the first lists and pools. The daemon's saved offers apply until then.
+    candidates: Option<Candidates>,
+    offers: Offers,
+    probe_schedule: kube_proxy::Schedule,
+    running_probe: JoinSet<BTreeSet<u16>>,
+    turn: Turn,
+    running_round: JoinSet<Option<Outcome>>,
+    allocation_problems: BTreeMap<String, Notice>,
+    events: Events,
+    sent: Sent,
+    alive_at: Instant,
+    offers_at: Option<Instant>,
+    status_at: Instant,
+}
+
+impl Process {
+    fn new(start: Start) -> Self {
+        Self {
+            events: Events::start(start.node.clone()),
+            node: start.node,
+            settings: start.settings,
+            declared: None,
+            role: Role::default(),
+            client: None,
+            objects: Objects::default(),
+            has_listed: false,
+            candidates: None,
+            offers: start.offers,
+            probe_schedule: kube_proxy::Schedule::default(),
+            running_probe: JoinSet::new(),
+            turn: Turn::default(),
+            running_round: JoinSet::new(),
+            allocation_problems: BTreeMap::new(),
+            sent: Sent::default(),
+            alive_at: Instant::now(),
+            offers_at: None,
+            status_at: Instant::now(),
+        }
+    }
+
+    async fn run(mut self, mut orders: Receiver<Order>, mut news: Receiver<News>) {
+        loop {
+            let (due, timer) = self.next_timer(Instant::now());
+            tokio::select! {
+                Some(order) = orders.recv() => self.handle_order(Instant::now(), order),
+                Some(news) = news.recv() => self.handle_news(Instant::now(), news),
+                Some(Ok(healthy)) = self.running_probe.join_next() => {
+                    self.handle_probe(Instant::now(), &healthy);
+                }
+                Some(Ok(outcome)) = self.running_round.join_next() => {
+                    self.handle_round(Instant::now(), outcome);
+                }
+                () = sleep_until(due) => self.handle_timer(Instant::now(), timer),
+            }
+        }
+    }
+
+    fn next_timer(&self, now: Instant) -> (Instant, Timer) {
+        let mut timers = vec![(self.alive_at, Timer::Alive), (self.status_at, Timer::Status)];
+        if let Some(due) = self.offers_at {
+            timers.push((due, Timer::Offers));
+        }
+        if self.settings.wait_for_kube_proxy
+            && self.candidates.is_some()
+            && self.running_probe.is_empty()
+        {
+            timers.push((self.probe_schedule.next_probe(now), Timer::Probe));
+        }
+        if self.settings.allocate
+            && self.running_round.is_empty()
+            && let Some(due) = self.role.rank.and_then(|rank| self.turn.due(rank))
+        {
+            timers.push((due, Timer::Allocate));
+        }
+        timers.sort_by_key(|(due, _)| *due);
+        timers[0]
+    }
+
+    fn handle_timer(&mut self, now: Instant, timer: Timer) {
+        match timer {
+            Timer::Alive => {
+                self.alive_at = now + ALIVE_INTERVAL;
+                daemon::send(&Update::Alive);
+            }
+            Timer::Offers => {
+                self.offers_at = None;
+                self.update_candidates(now);
+            }
+            Timer::Probe => {
+                let addresses = self.objects.node.clone().unwrap_or_default().addresses;
+                let ports = self.probe_schedule.awaited();
+                self.running_probe.spawn(kube_proxy::probe(addresses, ports));
+            }
+            Timer::Allocate => {
+                self.turn.begin();
+                if let Some((client, declared)) = self.client.clone().zip(self.declared.clone()) {
+                    let services = self.objects.services.clone();
+                    self.running_round.spawn(allocator::round(client, declared, services));
+                }
+            }
+            Timer::Status => {
+                self.status_at = now + STATUS_INTERVAL;
+                self.send_status(now);
+            }
+        }
+    }
+
+    fn handle_order(&mut self, now: Instant, order: Order) {
+        match order {
+            Order::Declared(declared) => {
+                self.declared = Some(Arc::new(declared));
+                self.offers_at = Some(now);
+                self.turn.changed(now);
+            }
+            Order::Role(role) => {
+                self.record_announcements(&role);
+                self.role = role;
+            }
+        }
+        self.want_status(now);
+    }
+
+    fn handle_news(&mut self, now: Instant, news: News) {
+        match news {
+            News::Listed(client, objects) => {
+                self.client = Some(client);
+                self.objects = objects;
+                self.has_listed = true;
+                self.turn.changed(now);
+            }
+            News::Changed(change) => {
+                let is_service = matches!(change, Change::Service(..));
+                let is_node = matches!(change, Change::Node(_));
+                if !change.apply(&mut self.objects) {
+                    return;
+                }
+                if is_service {
+                    self.turn.changed(now);
+                } else if is_node {
+                    self.send_sync_state();
+                }
+            }
+            News::Stable => return self.send_sync_state(),
+            News::Lost(problem) => {
+                self.client = None;
+                if problem.is_some() {
+                    self.sent.api_server.send(Update::ApiServer(problem));
+                }
+                return;
+            }
+        }
+        self.offers_at.get_or_insert(now + OFFERS_DELAY);
+        self.want_status(now);
+    }
+
+    fn handle_probe(&mut self, now: Instant, healthy: &BTreeSet<u16>) {
+        self.probe_schedule.probed(now, healthy);
+        self.sent.kube_proxy.send(Update::KubeProxy(self.probe_schedule.problem(now)));
+        if !self.probe_schedule.awaited().is_empty() {
+            self.update_offers(now, Some(healthy));
+            self.want_status(now);
+        }
+    }
+
+    fn handle_round(&mut self, now: Instant, outcome: Option<Outcome>) {
+        self.turn.end(now, outcome.as_ref());
+        let Some(outcome) = outcome else { return };
+        match outcome.failure {
+            Some(failure) => {
+                let line = format!("cannot allocate addresses: {failure}; retrying");
+                self.sent.allocation_failure.send(Update::Warning(line));
+            }
+            None => self.sent.allocation_failure = OnChange::default(),
+        }
+        for write in &outcome.written {
+            self.record_allocation(write);
+        }
+        self.allocation_problems = outcome.problems;
+        self.want_status(now);
+    }
+
+    fn update_candidates(&mut self, now: Instant) {
+        let Some(declared) = &self.declared else { return };
+        if !self.has_listed {
+            return;
+        }
+        let new =
+            offers::candidates(&self.objects, &declared.pools, self.settings.ignore_exclude_label);
+        if self.candidates.as_ref() != Some(&new) {
+            self.candidates = Some(new);
+            self.update_offers(now, None);
+        }
+    }
+
+    /// `healthy` is the result of a probe that has just ended, or `None` for new candidates.
+    fn update_offers(&mut self, now: Instant, healthy: Option<&BTreeSet<u16>>) {
+        let Some(candidates) = &self.candidates else { return };
+        let is_healthy = |port| {
+            !self.settings.wait_for_kube_proxy || healthy.is_some_and(|ports| ports.contains(&port))
+        };
+        let (offers, awaited) = offers::confirm(candidates, &self.offers, is_healthy);
+        self.probe_schedule.wait_for(now, &awaited, healthy.is_none());
+        if offers != self.offers {
+            self.offers = offers.clone();
+            daemon::send(&Update::Offers(offers));
+        }
+    }
+
+    /// Tells the daemon that the watches work, unless this host has no Node.
+    fn send_sync_state(&mut self) {
+        let problem = self.objects.node.is_none().then(|| {
+            format!("no Node is named {}; use the same name in git and in Kubernetes", self.node)
+        });
+        self.sent.api_server.send(Update::ApiServer(problem));
+    }
+
+    fn want_status(&mut self, now: Instant) {
+        self.status_at = self.status_at.min(now + STATUS_DELAY);
+    }
+
+    fn send_status(&mut self, now: Instant) {
+        let (Some(client), Some(declared)) = (&self.client, &self.declared) else { return };
+        let mut rows = Vec::new();
+        let mut warnings = Vec::new();
+        for (service, slices) in self.objects.our_services() {
+            let problem = status::obstacle(service, &slices, &declared.pools)
+                .or_else(|| self.allocation_problems.get(&service.name).cloned());
+            let mut row = status::row(service, &slices, problem.as_ref());
+            if service.addresses.is_empty() && !self.settings.allocate {
+                let reason = "`kubernetes.allocate` is false, so another controller must allocate";
+                row.problem = Some(reason.to_owned());
+            }
+            rows.push(row);
+            if let Some(problem) = problem
+                && self.role.rank == Some(0)
+            {
+                warnings.push((service, problem));
+            }
+            if let Some(port) = service.health_port
+                && self.probe_schedule.is_overdue(now, port)
+            {
+                let node = &self.node;
+                let message = format!("kube-proxy on {node} reports no pod on health port {port}");
+                warnings.push((service, Notice::new(Reason::AnnounceFailed, message)));
+            }
+        }
+        self.sent.services.send(Update::Services(rows));
+        self.events.warn(now, client, warnings);
+    }
+
+    fn record_allocation(&self, Write { service, addresses, .. }: &Write) {
+        let mut notices = Vec::new();
+        for vip in service.addresses.iter().filter(|vip| !addresses.contains(vip)) {
+            notices.push(Notice::new(Reason::ClearAssignment, format!("Released IP {vip}")));
+        }
+        if !addresses.is_empty() {
+            notices.push(Notice::new(Reason::IpAllocated, format!("Assigned IP {addresses:?}")));
+        }
+        for notice in notices {
+            daemon::send(&Update::Info(format!("Service {}: {}", service.name, notice.message)));
+            if let Some(client) = &self.client {
+                self.events.record(client, service, notice);
+            }
+        }
+    }
+
+    fn record_announcements(&self, role: &Role) {
+        let Some(client) = &self.client else { return };
+        let new = &role.announced - &self.role.announced;
+        for service in self.objects.services.values().filter(|service| service.is_ours) {
+            if service.addresses.iter().any(|vip| new.contains(vip)) {
+                let node = &self.node;
+                let message = format!("announcing from node \"{node}\" with protocol \"layer2\"");
+                self.events.record(client, service, Notice::new(Reason::NodeAssigned, message));
+            }
+        }
+    }
+}
