@@ -485,6 +485,16 @@ impl EventLoop {
             Ok(changed) if changed.is_empty() => {}
             // An orderly stop restores these settings.
             Ok(changed) => self.shared.send(Message::Settings(changed)),
+            // Containers have read-only settings, and their pools rarely put addresses on the host.
+            Err(error) if error.errno == Some(libc::EROFS) && !vips_on_loopback => {
+                static REPORTED: std::sync::Once = std::sync::Once::new();
+                REPORTED.call_once(|| {
+                    tracing::info!(
+                        "kernel settings are read-only; unless all pools have `services` or \
+                         `attach: none`, set arp_announce=2 and keep_addr_on_down=1 on the host"
+                    );
+                });
+            }
             Err(error) => {
                 tracing::warn!(%error, "cannot change a kernel setting that VIPs need on this interface")
             }
