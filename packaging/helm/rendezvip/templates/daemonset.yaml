@@ -1,0 +1,97 @@
+{{- if .Values.daemonSet }}
+{{- $http := .Values.config.http | default "127.0.0.1:9747" }}
+{{- $httpHost := regexReplaceAll ":[0-9]+$" $http "" | trimAll "[]" }}
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {{- include "rendezvip.metadata" . | nindent 2 }}
+spec:
+  selector:
+    matchLabels: {{- include "rendezvip.labels" . | nindent 6 }}
+  # Only one voter is away at a time, and it can take VIPs again before the next one stops.
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: {maxUnavailable: 1}
+  minReadySeconds: 5
+  template:
+    metadata:
+      labels: {{- include "rendezvip.labels" . | nindent 8 }}
+      annotations:
+        checksum/config: {{ include "rendezvip.config" . | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      serviceAccountName: {{ .Release.Name | quote }}
+      priorityClassName: {{ .Values.priorityClassName | quote }}
+      hostNetwork: true
+      # The host's name servers, so that git works without the cluster's DNS.
+      dnsPolicy: Default
+      enableServiceLinks: false
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      tolerations: {{ toJson .Values.tolerations }}
+      nodeSelector: {kubernetes.io/os: linux}
+      {{- with include "rendezvip.nodes" . | fromJsonArray }}
+      affinity:
+        nodeAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            nodeSelectorTerms:
+              {{- range . }}
+              - matchFields: [{key: metadata.name, operator: In, values: [{{ quote . }}]}]
+              {{- end }}
+      {{- end }}
+      containers:
+        - name: rendezvip
+          image: {{ .Values.image | default (print "localhost/rendezvip:" .Chart.AppVersion) | quote }}
+          command: [rendezvip, run]
+          env:
+            - name: NODE_NAME
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            {{- with .Values.env }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          # Passes while the node belongs to a quorum, whatever the state of any Service.
+          readinessProbe:
+            httpGet:
+              {{- if not (has $httpHost (list "0.0.0.0" "::")) }}
+              host: {{ quote $httpHost }}
+              {{- end }}
+              port: {{ regexFind "[0-9]+$" $http }}
+              path: /readyz
+            periodSeconds: 5
+          resources: {{ toJson .Values.resources }}
+          terminationMessagePolicy: FallbackToLogsOnError
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            seccompProfile: {type: RuntimeDefault}
+            capabilities:
+              drop: [ALL]
+              # For the fence, ARP and neighbour discovery, real-time priority, and locked memory.
+              add: [NET_ADMIN, NET_RAW, SYS_NICE, IPC_LOCK]
+          volumeMounts:
+            - {name: config, mountPath: /etc/rendezvip, readOnly: true}
+            - {name: state, mountPath: {{ .Values.config.stateDir | default "/var/lib/rendezvip" | quote }}}
+            - {name: tmp, mountPath: /tmp}
+            {{- if .Values.manifests }}
+            - {name: manifests, mountPath: /srv/manifests, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: config
+          projected:
+            defaultMode: 0400
+            sources:
+              - secret: {name: {{ .Values.existingSecret | quote }}}
+              - configMap:
+                  name: {{ .Release.Name | quote }}
+                  items: [{key: node.yaml, path: node.yaml}]
+        - name: state
+          hostPath: {path: {{ .Values.stateHostPath | quote }}, type: DirectoryOrCreate}
+        - name: tmp
+          emptyDir: {}
+        {{- if .Values.manifests }}
+        - name: manifests
+          configMap:
+            name: {{ .Release.Name | quote }}
+            items: [{key: manifests.yaml, path: manifests.yaml}]
+        {{- end }}
+{{- end }}
